@@ -27,35 +27,35 @@ struct Work {
 const ALL: &[Work] = &[
     Work {
         name: "blocked clients",
-        next: |engine| engine.store.rt.blocked.next_deadline(),
+        next: |engine| engine.local.rt.blocked.next_deadline(),
         go_on: Engine::time_out_clients,
     },
     Work {
         name: "delivery",
-        next: |engine| engine.delivery.next_delivery_work(&engine.store),
-        go_on: |engine, out| engine.delivery.do_delivery_work(&mut engine.store, out),
+        next: |engine| engine.delivery.next_delivery_work(&engine.local.store),
+        go_on: |engine, out| engine.delivery.do_delivery_work(&mut engine.local, out),
     },
     Work {
         name: "replication",
-        next: |engine| engine.replicator.next_replication_work(&engine.store),
+        next: |engine| engine.replicator.next_replication_work(&engine.local),
         go_on: |engine, out| {
-            engine.replicator.do_replication_work(&mut engine.store, out);
-            if engine.store.nodes.is_leaving() && engine.job_count() == 0 {
-                engine.replicator.report_drained(engine.store.rt.now);
+            engine.replicator.do_replication_work(&mut engine.local, out);
+            if engine.local.nodes.is_leaving() && engine.job_count() == 0 {
+                engine.replicator.report_drained(engine.local.store.now);
             }
         },
     },
     Work {
         name: "admission",
         next: |engine| engine.searches.next_deadline(),
-        go_on: |engine, out| engine.searches.search_again(&mut engine.store, &mut engine.replicator, out),
+        go_on: |engine, out| engine.searches.search_again(&mut engine.local, &mut engine.replicator, out),
     },
     Work {
         name: "features",
-        next: |engine| engine.features.next_feature_work(&engine.store),
+        next: |engine| engine.features.next_feature_work(&engine.local),
         go_on: |engine, out| {
             engine.features.do_feature_work(
-                &mut engine.store,
+                &mut engine.local,
                 &mut engine.replicator,
                 &mut engine.searches,
                 out,
@@ -64,13 +64,13 @@ const ALL: &[Work] = &[
     },
     Work {
         name: "other nodes",
-        next: |engine| engine.store.nodes.next_deadline(),
+        next: |engine| engine.local.nodes.next_deadline(),
         go_on: Engine::tick_nodes,
     },
     Work {
         name: "the store",
-        next: |engine| engine.store.next_store_work(),
-        go_on: |engine, out| engine.store.do_store_work(out),
+        next: |engine| engine.local.store.next_work().into_iter().chain(engine.local.policies.due).min(),
+        go_on: |engine, out| engine.local.do_store_work(out),
     },
 ];
 
@@ -82,30 +82,33 @@ fn next_work(engine: &Engine) -> Option<(UnixMillis, &'static str)> {
 impl Engine {
     /// Does the background work that is due.
     pub(crate) fn work_in_background(&mut self, out: &mut Effects) {
-        self.store.scan_slots = ScanSlots::FULL;
+        self.local.store.agenda.scan_slots = ScanSlots::FULL;
         for work in ALL {
             (work.go_on)(self, out);
         }
         for (sender, message) in self.features.joining.take_deferred() {
-            if let Some(sender) = self.store.nodes.find_member(&sender) {
+            if let Some(sender) = self.local.nodes.find_member(&sender) {
                 self.delivery_message(sender, message, out);
             }
         }
-        self.delivery.release_lines(&mut self.store);
+        self.delivery.release_lines(&mut self.local);
         self.deliver_events(out);
         self.plan_work();
     }
 
     /// Finds out anew when background work must go on.
     pub(crate) fn plan_work(&mut self) {
-        self.store.rt.work_at = next_work(self).map_or(UnixMillis::NEVER, |(at, _)| at);
+        self.local.store.agenda.work_at = next_work(self).map_or(UnixMillis::NEVER, |(at, _)| at);
     }
 
     /// Looks whether there is work that was not announced.
     pub(crate) fn audit_work(&self) -> Result<(), String> {
         match next_work(self) {
-            Some((at, name)) if at.max(self.store.rt.now) < self.store.rt.work_at => {
-                Err(format!("{name}: due at {at:?}, but the engine looks at {:?}", self.store.rt.work_at))
+            Some((at, name)) if at.max(self.local.store.now) < self.local.store.agenda.work_at => {
+                Err(format!(
+                    "{name}: due at {at:?}, but the engine looks at {:?}",
+                    self.local.store.agenda.work_at
+                ))
             }
             _ => Ok(()),
         }
@@ -115,9 +118,9 @@ impl Engine {
     ///
     /// An error says which two things contradict each other; it is always a defect of the engine.
     pub fn audit(&self) -> Result<(), String> {
-        self.store.audit_store()?;
-        self.replicator.audit_pending(&self.store)?;
-        self.delivery.audit_waiters(&self.store)?;
+        self.local.audit()?;
+        self.replicator.audit_pending(&self.local.store)?;
+        self.delivery.audit_waiters(&self.local)?;
         self.audit_work()
     }
 }
@@ -137,14 +140,14 @@ mod tests {
         let mut engine = Engine::new(EngineSettings::default(), &nodes, Seed([1; 32]), now);
         assert_eq!((engine.next_deadline(), engine.audit()), (None, Ok(())), "a new node has nothing to do");
         engine.features.purges.queues_were_purged(
-            &mut engine.store,
+            &mut engine.local,
             &mut engine.replicator,
             b"q",
             &mut Effects::new(),
         );
-        engine.store.rt.work_at = UnixMillis::NEVER;
+        engine.local.store.agenda.work_at = UnixMillis::NEVER;
         assert!(engine.audit().is_err());
-        engine.store.rt.work_by(now);
+        engine.local.store.agenda.work_by(now);
         assert_eq!((engine.next_deadline(), engine.audit()), (Some(now), Ok(())));
         engine.advance(now, &mut Effects::new());
         assert_eq!((engine.next_deadline(), engine.audit()), (None, Ok(())), "it is done");

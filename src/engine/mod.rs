@@ -21,6 +21,7 @@ mod background;
 mod cluster;
 mod delivery;
 mod features;
+mod local;
 mod monitoring;
 mod replication;
 mod router;
@@ -58,7 +59,7 @@ pub use api::schedule::{
 };
 pub use api::settings::{EngineSettings, EvictionPolicy};
 pub(crate) use runtime::effort::Effort;
-pub(crate) use store::disk_budget::DiskBudget;
+pub(crate) use store::disk::DiskBudget;
 pub(crate) use store::footprint::Footprint;
 pub use store::journal::Walk;
 pub use store::memory::{MemoryLevel, MemoryUse};

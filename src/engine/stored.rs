@@ -1,14 +1,14 @@
 //! What a driver needs to keep `nodes.conf` and its users up to date without a copy of all policies.
 
 use super::api::input::UserRules;
-use super::store::Store;
+use super::local::Local;
 use super::store::policy::map::Cursor;
 use crate::bus::NodesConf;
 use crate::types::policy::RowRef;
 
 /// The node table, the policies and the users, as they are stored.
 #[derive(Clone, Copy)]
-pub struct Stored<'a>(pub(super) &'a Store);
+pub struct Stored<'a>(pub(super) &'a Local);
 
 impl<'a> Stored<'a> {
     /// The node table without policies and users.
@@ -30,32 +30,32 @@ impl<'a> Stored<'a> {
 
     /// A number that changes when the stored rows and their changes are no longer right.
     pub fn replacements(self) -> u64 {
-        self.0.storing_policies.replacements
+        self.0.policies.replacements
     }
 
     /// The users that this node knows.
     pub fn users(self) -> UserRules {
-        self.0.users()
+        self.0.policies.users.rules()
     }
 
     /// A number that changes whenever [`Stored::users`] does.
     pub fn users_version(self) -> u64 {
-        self.0.users_version()
+        self.0.policies.users.version()
     }
 
     /// Whether this node has heard of any user, be it a removed one.
     pub fn knows_users(self) -> bool {
-        self.0.knows_users()
+        self.0.policies.users.knows_any()
     }
 
     /// What the file of users held when this node last read or wrote it.
     pub fn users_in_file(self) -> &'a UserRules {
-        self.0.users_in_file()
+        self.0.policies.users.in_file()
     }
 
     /// Whether there is room for these users. There is always room to remove one or to switch it off.
     pub fn has_room_for_users(self, users: &UserRules) -> bool {
-        self.0.has_room_for_users(users)
+        self.0.policies.users.has_room_for(users)
     }
 }
 
@@ -69,9 +69,9 @@ pub(crate) struct RowWalk {
 
 impl RowWalk {
     /// Shows the next piece. False if none follows.
-    pub(crate) fn go_on(&mut self, Stored(store): Stored<'_>, mut visit: impl FnMut(RowRef<'_>)) -> bool {
-        store.queues.policies.visit_piece(&mut self.policies, &mut visit)
-            || store.users.visit_piece(&mut self.users, &mut visit)
-            || store.users.visit_piece_of_file(&mut self.users_in_file, &mut visit)
+    pub(crate) fn go_on(&mut self, Stored(local): Stored<'_>, mut visit: impl FnMut(RowRef<'_>)) -> bool {
+        local.store.queues.policies.visit_piece(&mut self.policies, &mut visit)
+            || local.policies.users.visit_piece(&mut self.users, &mut visit)
+            || local.policies.users.visit_piece_of_file(&mut self.users_in_file, &mut visit)
     }
 }

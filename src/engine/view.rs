@@ -1,5 +1,6 @@
 //! What the shell may look at between two steps, without a request: queues in pieces, one queue, one job, the members.
 
+use super::store::Store;
 use crate::aof::{Entry, Record};
 use crate::bus::NodesConf;
 use crate::bus::internal::Message;
@@ -10,11 +11,11 @@ use crate::engine::api::request::Request;
 use crate::engine::features::query::dashboard;
 use crate::engine::features::{qconf, schedules};
 use crate::engine::internal::Engine;
+use crate::engine::local::Local;
 use crate::engine::monitoring::Monitoring;
 use crate::engine::runtime::effort::Effort;
 use crate::engine::runtime::handles::QueueId;
 use crate::engine::segments::{Segments, SegmentsMut};
-use crate::engine::store::Store;
 use crate::engine::store::journal::Walk;
 use crate::engine::store::memory::meter::{Cost, Purpose};
 use crate::engine::store::memory::{MemoryLevel, MemoryUse};
@@ -27,49 +28,49 @@ impl Engine {
     /// Shows the queues in `slots` slots from `from` on. Returns where to go on; `None` means that this was the end. A
     /// queue that exists throughout is seen once.
     pub fn queues_from(&self, from: usize, slots: usize, mut see: impl FnMut(QueueFacts)) -> Option<usize> {
-        let end = from.saturating_add(slots).min(self.store.queues.slots());
+        let end = from.saturating_add(slots).min(self.local.store.queues.slots());
         for slot in from..end {
-            if let Some((id, queue)) = self.store.queues.slot(slot) {
-                see(facts_of(&self.store, id, queue));
+            if let Some((id, queue)) = self.local.store.queues.slot(slot) {
+                see(facts_of(&self.local.store, id, queue));
             }
         }
-        (end < self.store.queues.slots()).then_some(end)
+        (end < self.local.store.queues.slots()).then_some(end)
     }
 
     /// One queue; `None` if it does not exist.
     pub fn queue_facts(&self, name: &[u8]) -> Option<QueueFacts> {
-        let (id, queue) = self.store.queues.find_queue(name)?;
-        Some(facts_of(&self.store, id, queue))
+        let (id, queue) = self.local.store.queues.find_queue(name)?;
+        Some(facts_of(&self.local.store, id, queue))
     }
 
     /// The next jobs of a queue, at most `count`, in the order of QPEEK.
     pub fn next_jobs(&self, name: &[u8], count: usize) -> Vec<JobDetails> {
-        let Some((_, queue)) = self.store.queues.find_queue(name) else { return Vec::new() };
+        let Some((_, queue)) = self.local.store.queues.find_queue(name) else { return Vec::new() };
         queue
-            .iter(&self.store.jobs)
+            .iter(&self.local.store.jobs)
             .take(count)
-            .map(|index| self.store.job_details(&self.store.jobs[index]))
+            .map(|index| self.local.job_details(&self.local.store.jobs[index]))
             .collect()
     }
 
     /// A job, in whatever state; `None` if this node does not know it.
     pub fn job(&self, id: &JobId) -> Option<JobDetails> {
-        self.store.jobs.find(id).map(|index| self.store.job_details(&self.store.jobs[index]))
+        self.local.store.jobs.find(id).map(|index| self.local.job_details(&self.local.store.jobs[index]))
     }
 
     /// The queue that a job is in or has ended in, if this node knows it.
     pub fn queue_of(&self, id: &JobId) -> Option<&[u8]> {
-        self.store.queue_of(id)
+        self.local.store.queue_of(id)
     }
 
     /// The nodes that this one knows, as CLUSTER NODES shows them.
     pub fn known_nodes(&self) -> NodesConf {
-        self.store.nodes_shown()
+        self.local.nodes.nodes_shown(&self.local.rt.settings)
     }
 
     /// Whether this node is leaving its cluster.
     pub fn is_leaving(&self) -> bool {
-        self.store.nodes.is_leaving()
+        self.local.nodes.is_leaving()
     }
 
     /// How many jobs with keys were added here since the start, and how often they were there already.
@@ -79,12 +80,12 @@ impl Engine {
 
     /// The nodes that can be asked, this one included, and how many members cannot.
     pub fn nodes_to_ask(&self) -> (Vec<NodeId>, u64) {
-        dashboard::nodes_to_ask(&self.store)
+        dashboard::nodes_to_ask(&self.local)
     }
 
     /// All schedules, by name.
     pub fn schedules(&self) -> Vec<ScheduleDetails> {
-        self.features.schedules.schedules(&self.store)
+        self.features.schedules.schedules(&self.local.store)
     }
 
     /// The schedules in numbers.
@@ -100,7 +101,7 @@ impl Engine {
     /// Whether a message that has waited for the disk confirms a copy that this node has given away meanwhile. The shell must
     /// drop such a message: its receiver may be leaving by now, and would remove the last copy.
     pub fn is_withdrawn(&self, message: &Message<'_>) -> bool {
-        self.replicator.is_withdrawn(&self.store, message)
+        self.replicator.is_withdrawn(&self.local.store, message)
     }
 
     /// Shows a record for each job and each outcome, in pieces: one call looks at about `slots` slots, and returns where the next
@@ -118,99 +119,99 @@ impl Engine {
 
     /// The same with the records of owners, which a rewrite needs too.
     pub fn walk_entries(&self, walk: Walk, slots: usize, show: impl FnMut(&Entry<'_>)) -> Walk {
-        self.store.walk(walk, slots, show)
+        self.local.store.walk(&self.local.nodes, walk, slots, show)
     }
 
     /// How many jobs have ended on this node since it was started, by reason.
     pub fn ended(&self) -> Ended {
-        self.store.ended()
+        self.local.store.statistics.ended
     }
 
     /// Accounted bytes.
     #[inline]
     pub fn memory_use(&self) -> MemoryUse {
-        self.store.memory_use()
+        self.local.store.memory_use()
     }
 
     /// What metrics and health checks ask.
     #[inline]
     pub(crate) fn monitoring(&self) -> Monitoring<'_> {
-        Monitoring(&self.store)
+        Monitoring(&self.local)
     }
 
     /// From now on, the engine measures how long jobs wait and run.
     pub(crate) fn time_deliveries(&mut self) {
-        self.store.timing.is_on = true;
+        self.local.store.statistics.timing.is_on = true;
     }
 
     /// How much of `maxmemory` is in use.
     pub fn memory_level(&self) -> MemoryLevel {
-        self.store.memory_level()
+        self.local.store.memory_level()
     }
 
     /// The node table as it is stored.
     pub fn nodes_conf(&self) -> NodesConf {
-        self.store.nodes_conf()
+        self.local.nodes_conf()
     }
 
     /// What `nodes.conf` and the file of users are kept up to date with.
     #[inline]
     pub fn stored(&self) -> Stored<'_> {
-        Stored(&self.store)
+        Stored(&self.local)
     }
 
     /// The users that have changed since the last call. The first call has all.
     pub(crate) fn take_changed_users(&mut self) -> Vec<ChangedUser> {
-        self.store.users.take_changed()
+        self.local.policies.users.take_changed()
     }
 
     /// The segments with spilled bodies.
     #[inline]
     pub fn segments(&self) -> Segments<'_> {
-        Segments(&self.store)
+        Segments(&self.local)
     }
 
     /// The same, to record what the driver knows of them.
     #[inline]
     pub fn segments_mut(&mut self) -> SegmentsMut<'_> {
-        SegmentsMut(&mut self.store)
+        SegmentsMut(&mut self.local)
     }
 
     /// The work that the steps have done so far beyond the usual.
     #[inline]
     pub(crate) fn effort(&self) -> Effort {
-        self.store.rt.effort
+        self.local.store.agenda.effort
     }
 
     /// Takes in one record. All records of the file must come in their order, before any step, and then
     /// [`Engine::finish_restore`].
     pub fn restore(&mut self, record: Record<'_>) {
-        self.store.restore(record)
+        self.local.restore(record)
     }
 
     /// The same for a record of any kind.
     #[inline]
     pub fn restore_entry(&mut self, entry: Entry<'_>) {
         match entry {
-            Entry::Record(record) => self.store.restore(record),
-            Entry::Owner(owner) => self.store.restore_owner(&owner),
+            Entry::Record(record) => self.local.restore(record),
+            Entry::Owner(owner) => self.local.store.restore_owner(&mut self.local.nodes, &owner),
         }
     }
 
     /// The tenants that limit connections, with their limits.
     pub fn connection_limits(&self) -> impl Iterator<Item = (&[u8], u32)> {
-        self.store.connection_limits()
+        self.local.store.tenants.connection_limits()
     }
 
     /// What permissions need to know of policies and schedules.
     pub(crate) fn policies(&self) -> PolicyView<'_> {
-        PolicyView(&self.store)
+        PolicyView(&self.local)
     }
 
     /// Another node has told the queue of a job. An outcome of it that this node has made lacks that name, on which
     /// permissions and quotas depend.
     pub(crate) fn set_queue_of_outcome(&mut self, id: JobId, queue: &[u8]) {
-        self.store.set_queue_of_outcome(id, queue);
+        self.local.store.set_queue_of_outcome(id, queue);
     }
 }
 
@@ -219,12 +220,12 @@ fn facts_of(store: &Store, id: QueueId, queue: &Queue) -> QueueFacts {
         name: store.queues.name(id).into(),
         len: queue.len() as u64,
         blocked: queue.line.len(),
-        jobs_in: queue.jobs_in,
-        jobs_out: queue.jobs_out,
+        jobs_in: queue.jobs_in(),
+        jobs_out: queue.jobs_out(),
         in_flight: store.queues.in_flight(id),
         moved: queue.moved(),
-        oldest: store.oldest_in(queue),
-        pause: store.policy(id).pause,
+        oldest: store.jobs.oldest_in(queue),
+        pause: store.queues.policy(id).pause,
         ended: queue.ended(),
         holdups: queue.holdups(),
         comings: queue.comings(),
@@ -243,11 +244,11 @@ pub struct ScheduleTotals {
 }
 
 /// See [`Engine::policies`].
-pub(crate) struct PolicyView<'a>(&'a Store);
+pub(crate) struct PolicyView<'a>(&'a Local);
 
 impl PolicyView<'_> {
     pub(crate) fn has_tenant(&self, name: &[u8]) -> bool {
-        !self.0.queues.policies.told(name).tenants.is_empty()
+        !self.0.store.queues.policies.told(name).tenants.is_empty()
     }
 
     /// Whether a user of some queues stays within its share of the policy map with this request. `is_own` tells its names.
@@ -258,8 +259,14 @@ impl PolicyView<'_> {
             return false;
         }
         qconf::stored_by(self.0, request).is_none_or(|stored| {
-            let (store, policies) = (self.0, &self.0.queues.policies);
-            let fits = |tenant: &[u8]| store.check_tenant(tenant, Purpose::Settings, stored.cost()).is_ok();
+            let (local, policies) = (self.0, &self.0.store.queues.policies);
+            let fits = |tenant: &[u8]| {
+                local
+                    .store
+                    .tenants
+                    .check(&local.store.queues, tenant, Purpose::Settings, stored.cost())
+                    .is_ok()
+            };
             policies.has_share_for(stored.bytes, is_own)
                 && policies.told(stored.name).tenants.iter().all(|name| fits(name))
         })
@@ -268,19 +275,21 @@ impl PolicyView<'_> {
     /// Each filter of a purge stays, so it must fit its tenants. A purge without a filter replaces them, and needs no room.
     fn has_room_for_purge(&self, queue: &[u8], filter: &Filter) -> bool {
         let cost = Cost::settings(PolicyMap::heap_bytes_for(queue.len() + filter.text().len()));
-        let fits = |tenant: &[u8]| self.0.check_tenant(tenant, Purpose::Note, cost).is_ok();
-        self.0.queues.policies.told(queue).tenants.iter().all(|name| fits(name))
+        let fits = |tenant: &[u8]| {
+            self.0.store.tenants.check(&self.0.store.queues, tenant, Purpose::Note, cost).is_ok()
+        };
+        self.0.store.queues.policies.told(queue).tenants.iter().all(|name| fits(name))
     }
 
     /// Whether a new binding would let `idle-delete` remove the queue with its jobs.
     pub(crate) fn exposes_to_idle_delete(&self, topic: &[u8], queue: &[u8]) -> bool {
-        let policies = &self.0.queues.policies;
+        let policies = &self.0.store.queues.policies;
         !policies.told(queue).idle_delete.is_zero() && !policies.is_bound(topic, queue)
     }
 
     /// The queue of the schedule with this name.
     pub(crate) fn queue_of_schedule(&self, name: &[u8]) -> Option<Vec<u8>> {
-        schedules::target_queue(self.0, name)
+        schedules::target_queue(&self.0.store, name)
     }
 }
 

@@ -6,8 +6,8 @@ use std::path::Path;
 use crate::tidy::{code, sources};
 
 /// From the bottom up. A layer may use only itself and the layers before it.
-const LAYERS: [&str; 8] =
-    ["api", "cluster", "runtime", "store", "replication", "delivery", "admission", "features"];
+const LAYERS: [&str; 9] =
+    ["api", "cluster", "runtime", "store", "local", "replication", "delivery", "admission", "features"];
 
 /// Every line of the engine outside tests and comments, with the path of its file below `src/engine`.
 fn lines() -> Vec<(String, String)> {
@@ -66,6 +66,9 @@ fn the_methods_of_an_owner_are_in_its_layer() {
         ("Cluster", "cluster/"),
         ("Runtime", "runtime/"),
         ("Store", "store/"),
+        ("JobTable", "store/"),
+        ("QueueTable", "store/"),
+        ("Local", "local/"),
         ("Replicator", "replication/"),
         ("Delivery", "delivery/"),
         ("Searches", "admission/"),
@@ -77,20 +80,40 @@ fn the_methods_of_an_owner_are_in_its_layer() {
     }
 }
 
+/// The lines between one that `begins` and the closing brace.
+fn blocks(mut lines: Vec<(String, String)>, begins: impl Fn(&str, &str) -> bool) -> Vec<(String, String)> {
+    let mut is_inside = false;
+    lines.retain(|(file, line)| {
+        let was_inside = is_inside;
+        is_inside = begins(file, line) || (is_inside && line != "}");
+        was_inside && is_inside && !line.trim().is_empty()
+    });
+    lines
+}
+
+/// The file of each method of a type of the engine.
+fn methods_of(owner: &str) -> Vec<String> {
+    let code = blocks(lines(), |_, line| line == format!("impl {owner} {{"));
+    let is_method = |line: &str| !line.starts_with("     ") && line.contains("fn ");
+    code.into_iter().filter(|(_, line)| is_method(line)).map(|(file, _)| file).collect()
+}
+
 #[test]
 fn the_engine_type_stays_a_thin_router() {
-    let (mut files, mut methods, mut is_inside) = (std::collections::BTreeSet::new(), 0, false);
-    for (file, line) in lines() {
-        if line == "impl Engine {" {
-            is_inside = true;
-            files.insert(file);
-        } else if line == "}" {
-            is_inside = false;
-        } else if is_inside && !line.starts_with("     ") && line.contains("fn ") {
-            methods += 1;
-        }
+    let methods = methods_of("Engine");
+    let files: std::collections::BTreeSet<&String> = methods.iter().collect();
+    assert!((1..=6).contains(&files.len()) && methods.len() < 80, "{} methods in {files:?}", methods.len());
+}
+
+#[test]
+fn the_shared_state_does_not_grow() {
+    for (owner, most_fields, most_methods) in [("Store", 16, 188), ("Local", 7, 22)] {
+        let record = blocks(lines(), |_, line| line == format!("pub(crate) struct {owner} {{"));
+        let fields = record.iter().filter(|(_, line)| line.ends_with(',')).count();
+        let methods = methods_of(owner).len();
+        assert!((1..=most_fields).contains(&fields), "{owner} has {fields} fields");
+        assert!((1..=most_methods).contains(&methods), "{owner} has {methods} methods");
     }
-    assert!((1..=6).contains(&files.len()) && methods < 80, "{methods} methods in {files:?}");
 }
 
 #[test]
@@ -102,6 +125,7 @@ fn each_kind_of_change_has_one_owner() {
         ("wheel.set(", "store/lifecycle/"),
         ("..Job::new(", "store/lifecycle/"),
         ("jobs.remove(", "store/lifecycle/"),
+        (".membership = ", "local/mod.rs"),
         (".replicas = ", "store/replica_set.rs"),
         ("Ok(Draft {", "admission/admit.rs"),
         ("(Draft {", "admission/"),
@@ -121,9 +145,9 @@ fn each_kind_of_change_has_one_owner() {
 }
 
 #[test]
-fn the_store_sends_no_message() {
+fn the_store_sees_neither_the_cluster_nor_a_way_to_send() {
     for (file, line) in lines().into_iter().filter(|(file, _)| file.starts_with("store/")) {
-        let ways = ["Message", "Outgoing", "Notice", "nodes.send"];
+        let ways = ["Message", "Outgoing", "Notice", "cluster::", "Runtime"];
         assert!(!ways.iter().any(|way| line.contains(way)), "{file}: {line}");
     }
 }
@@ -198,15 +222,8 @@ fn net_names(file: &str, code: &str) -> Vec<String> {
     code.split("crate::net::").skip(1).flat_map(names).collect()
 }
 
-/// The lines of `net` between one that `begins` and the closing brace.
 fn net_blocks(begins: impl Fn(&str, &str) -> bool) -> Vec<(String, String)> {
-    let (mut lines, mut is_inside) = (lines_of("net"), false);
-    lines.retain(|(file, line)| {
-        let was_inside = is_inside;
-        is_inside = begins(file, line) || (is_inside && line != "}");
-        was_inside && is_inside && !line.trim().is_empty()
-    });
-    lines
+    blocks(lines_of("net"), begins)
 }
 
 fn net_fields(owner: &str, folder: &str) -> Vec<(String, String)> {

@@ -5,6 +5,7 @@
 
 use std::num::NonZeroU16;
 
+use super::costs::{check_memory_for, check_tenants_for_records};
 use super::origin::Origin;
 use super::targets::Content;
 use super::{room, targets};
@@ -14,6 +15,7 @@ use crate::engine::api::policy::Policy;
 use crate::engine::api::policy::values::{GroupOrder, Overflow, Rate};
 use crate::engine::api::reply::Refusal;
 use crate::engine::api::request::{AddJob, Replication};
+use crate::engine::local::Local;
 use crate::engine::replication::placement::DISKS;
 use crate::engine::replication::{Replicator, create};
 use crate::engine::runtime::handles::{JobIndex, QueueId};
@@ -60,62 +62,63 @@ pub(crate) struct Terms {
 /// Inlined, so that ADDJOB pays nothing for the other origins and the large draft is not moved.
 #[inline(always)]
 pub(crate) fn admit(
-    store: &mut Store,
+    local: &mut Local,
     replicator: &Replicator,
     spec: Spec<'_>,
     origin: Origin,
 ) -> Result<Draft, Refusal> {
     let Spec { mut job, id, source, batch } = spec;
-    if origin.obeys_limits() && store.is_short_of_memory() && !store.free_memory() {
+    if origin.obeys_limits() && local.store.is_short_of_memory() && !local.store.free_memory() {
         return Err(Refusal::OutOfMemory);
     }
-    if origin.obeys_limits() && (store.disk.is_low || store.disk_fails) {
-        return Err(if store.disk_fails { Refusal::DiskFails } else { Refusal::DiskLow });
+    if origin.obeys_limits() && (local.store.disk.budget.is_low || local.store.disk.fails) {
+        return Err(if local.store.disk.fails { Refusal::DiskFails } else { Refusal::DiskLow });
     }
-    settle_delay(store, &mut job);
-    let name = store.queues.find(job.queue);
-    let policy = store.policy_by_name(name, job.queue);
-    let spilled = source.and_then(|source| store.jobs[source].body().spilled());
-    let mut terms = terms(store, &job, &policy, source);
-    let kept_here = origin == Origin::FanOut || !create::keeps_no_copies(store, terms.replicate);
+    settle_delay(&local.store, &mut job);
+    let name = local.store.queues.find(job.queue);
+    let policy = local.store.queues.policy_by_name(name, job.queue);
+    let spilled = source.and_then(|source| local.store.jobs[source].body().spilled());
+    let mut terms = terms(local, &job, &policy, source);
+    let kept_here = origin == Origin::FanOut || !create::keeps_no_copies(local, terms.replicate);
     if source.is_none() {
-        check_options(store, &job, &terms)?;
-        check_cluster(store, &job, &policy, &terms, kept_here)?;
+        check_options(local, &job, &terms)?;
+        check_cluster(local, &job, &policy, &terms, kept_here)?;
     }
     let stored = spilled.map(|at| Usage { jobs: 1, bytes: at.len.into() }).or(batch);
     if policy.says_more && origin.obeys_limits() {
-        store.check_tenants(&policy, (usage_of(&job, stored), &job.extras), source)?;
+        local.store.check_tenants(&policy, (usage_of(&job, stored), &job.extras), source)?;
     }
     let has_limit = job.maxlen.is_some() || policy.has_length_limit();
     if origin.obeys_limits() && (policy.pause.input || has_limit && origin != Origin::Replacement) {
-        check_queue(store, replicator, &job, name, &policy, batch)?;
+        check_queue(&local.store, replicator, &job, name, &policy, batch)?;
     }
     let targets_purged_until = match policy.says_more {
         true => {
-            targets::add_targets(store, &mut job, &policy, origin, Content::of(source, batch), &mut terms)?
+            targets::add_targets(local, &mut job, &policy, origin, Content::of(source, batch), &mut terms)?
         }
         false => None,
     };
     // A job that enters its own queue again takes the room of its source.
     let needs_room = origin.waits_for_room()
-        && source.is_none_or(|source| Some(store.jobs[source].queue) != name)
-        && room::check_room(store, replicator, &job, usage_of(&job, stored).bytes)?;
+        && source.is_none_or(|source| Some(local.store.jobs[source].queue) != name)
+        && room::check_room(&local.store, replicator, &job, usage_of(&job, stored).bytes)?;
     if policy.says_more {
-        charge(store, &job, &policy, origin, source, batch)?;
+        charge(&mut local.store, &job, &policy, origin, source, batch)?;
         policy.add_keep(&mut job.extras);
     }
-    let queue = name.unwrap_or_else(|| store.queues.intern(job.queue));
+    let queue = name.unwrap_or_else(|| local.store.queues.intern(job.queue));
     if policy.says_more {
         // The queue keeps its policy at hand, and with it the parsed filters.
-        store.queues.open(queue, store.rt.now);
+        local.store.queues.open(queue, local.store.now);
     }
-    let ctime = source.map(|source| derived_ctime(store, source, queue, origin));
+    let ctime = source.map(|source| derived_ctime(&mut local.store, source, queue, origin));
     let (count, like) = (batch.map_or(1, |batch| batch.jobs), source.filter(|_| !terms.retry.is_zero()));
     Ok(Draft {
         id,
-        holders: like.map_or(NodeSet::EMPTY, |source| store.jobs[source].holders()),
+        holders: like.map_or(NodeSet::EMPTY, |source| local.store.jobs[source].holders()),
         queue,
-        ctime: ctime.max(targets_purged_until.and_then(|until| store.ctime_after_purge(queue, until, count))),
+        ctime: ctime
+            .max(targets_purged_until.and_then(|until| local.store.ctime_after_purge(queue, until, count))),
         reserves_room: (has_limit || needs_room) && job.delay.is_zero(),
         body: if let Some(at) = spilled { JobBody::Spilled(at) } else { job.body.into() },
         extras: job.extras,
@@ -126,7 +129,7 @@ pub(crate) fn admit(
         replicate_min: terms.replicate_min,
         replication: job.replication,
         timeout: job.timeout,
-        kept_here: kept_here || (needs_room && !store.nodes.is_leaving()),
+        kept_here: kept_here || (needs_room && !local.nodes.is_leaving()),
     })
 }
 
@@ -140,11 +143,11 @@ fn charge(
     batch: Option<Usage>,
 ) -> Result<(), Refusal> {
     if origin.obeys_limits() {
-        store.check_memory_for(&job.extras, usage_of(job, batch))?;
-        store.check_tenants_for_records(policy, job, usage_of(job, batch), source)?;
+        check_memory_for(store, &job.extras, usage_of(job, batch))?;
+        check_tenants_for_records(store, policy, job, usage_of(job, batch), source)?;
     }
     if source.is_none() {
-        store.charge_tenants(policy, batch.map_or(1, |batch| batch.jobs));
+        store.tenants.charge(policy, batch.map_or(1, |batch| batch.jobs), store.now);
     }
     Ok(())
 }
@@ -153,7 +156,7 @@ fn charge(
 fn settle_delay(store: &Store, job: &mut AddJob<'_>) {
     if let Some(at) = job.at {
         // A date in the past is now.
-        job.delay = Span32::new(at.since(store.rt.now));
+        job.delay = Span32::new(at.since(store.now));
     }
     if !job.extras.is_empty() && job.extras.get(PREPARED).is_some() {
         // The commit needs it, and a later replica is told the time to the next status check instead.
@@ -166,25 +169,25 @@ fn usage_of(job: &AddJob<'_>, batch: Option<Usage>) -> Usage {
 }
 
 /// Why such a job would be refused whatever the load and the health of the cluster, if it would.
-pub(crate) fn validate(store: &Store, job: &AddJob<'_>) -> Result<(), Refusal> {
-    let policy = store.policy_by_name(store.queues.find(job.queue), job.queue);
-    let terms = terms(store, job, &policy, None);
-    check_options(store, job, &terms)?;
+pub(crate) fn validate(local: &Local, job: &AddJob<'_>) -> Result<(), Refusal> {
+    let policy = local.store.queues.policy_by_name(local.store.queues.find(job.queue), job.queue);
+    let terms = terms(local, job, &policy, None);
+    check_options(local, job, &terms)?;
     if terms.retry.is_zero() && policy.is_topic() { Err(Refusal::TopicAtMostOnce) } else { Ok(()) }
 }
 
 /// Whether a job with the default replication would be refused, at once or by its timeout, for lack of nodes that take a replica.
-pub(crate) fn lacks_nodes(store: &Store) -> bool {
-    let (nodes, fewest) = (&store.nodes, store.rt.settings.default_replicate_min);
-    let unable = nodes.exited(store.rt.now).union(nodes.those_with(Features::FULL));
+pub(crate) fn lacks_nodes(local: &Local) -> bool {
+    let (nodes, fewest) = (&local.nodes, local.rt.settings.default_replicate_min);
+    let unable = nodes.exited(local.store.now).union(nodes.those_with(Features::FULL));
     let replicas = nodes.reachable().without(unable).len() + u32::from(!nodes.is_leaving());
     replicas < u32::from(nodes.default_replicate().min(fewest))
 }
 
 /// Whether such a job would be delivered once at the most.
-pub(super) fn may_come_once(store: &Store, queue: &[u8], job: &AddJob<'_>) -> bool {
-    let policy = store.policy_by_name(store.queues.find(queue), queue);
-    terms(store, job, &policy, None).retry.is_zero()
+pub(super) fn may_come_once(local: &Local, queue: &[u8], job: &AddJob<'_>) -> bool {
+    let policy = local.store.queues.policy_named(queue);
+    terms(local, job, &policy, None).retry.is_zero()
 }
 
 /// The request for a job that follows from `source`: its body, and so far nothing else.
@@ -202,7 +205,7 @@ pub(crate) fn derived_job<'a>(
 }
 
 #[inline(always)]
-fn terms(store: &Store, job: &AddJob<'_>, policy: &Policy, source: Option<JobIndex>) -> Terms {
+fn terms(local: &Local, job: &AddJob<'_>, policy: &Policy, source: Option<JobIndex>) -> Terms {
     let life = job.ttl.unwrap_or_else(|| default_ttl(job, policy));
     // RC1 counts a given TTL from the command. A default one, and any with AT, counts from the due time.
     let ttl = if job.ttl.is_some() && job.at.is_none() {
@@ -219,23 +222,23 @@ fn terms(store: &Store, job: &AddJob<'_>, policy: &Policy, source: Option<JobInd
             Terms { ttl, retry, replicate: 1, replicate_min: 1 }
         }
         None => {
-            let replicate = store.nodes.default_replicate();
+            let replicate = local.nodes.default_replicate();
             Terms {
                 ttl,
                 retry,
                 replicate,
-                replicate_min: replicate.min(store.rt.settings.default_replicate_min),
+                replicate_min: replicate.min(local.rt.settings.default_replicate_min),
             }
         }
     };
     if let Some(source) = source {
-        terms = derived_terms(store, job, terms, policy, source);
+        terms = derived_terms(&local.store, job, terms, policy, source);
     }
     if is_strictly_ordered(job, policy) {
         // Every vote on the group's order must meet a holder, whatever the producer says.
-        terms.replicate = terms.replicate.max(store.nodes.majority());
+        terms.replicate = terms.replicate.max(local.nodes.majority());
         if source.is_none() {
-            terms.replicate_min = terms.replicate_min.max(store.nodes.majority());
+            terms.replicate_min = terms.replicate_min.max(local.nodes.majority());
         }
     }
     terms
@@ -271,48 +274,48 @@ fn derived_ctime(store: &mut Store, source: JobIndex, queue: QueueId, origin: Or
     let (ctime, from) = (store.jobs[source].ctime, store.jobs[source].queue);
     match origin {
         Origin::FanOut => ctime,
-        _ if store.is_dated_ahead(from) => store.new_ctime(queue),
+        _ if store.creation.is_dated_ahead(&store.queues, from) => store.new_ctime(queue),
         _ => store.new_ctime(queue).max(Ctime(ctime.0.saturating_add(1))),
     }
 }
 
 #[inline(always)]
 fn check_cluster(
-    store: &Store,
+    local: &Local,
     job: &AddJob<'_>,
     policy: &Policy,
     terms: &Terms,
     kept_here: bool,
 ) -> Result<(), Refusal> {
     if is_strictly_ordered(job, policy)
-        && store.nodes.reachable().len() + 1 < u32::from(store.nodes.majority())
+        && local.nodes.reachable().len() + 1 < u32::from(local.nodes.majority())
     {
         return Err(Refusal::NoMajority);
     }
-    if store.nodes.is_refused() {
+    if local.nodes.is_refused() {
         return Err(Refusal::NoMember);
     }
-    check_copies(store, u64::from(terms.replicate_min), job.replication, !kept_here)
+    check_copies(local, u64::from(terms.replicate_min), job.replication, !kept_here)
 }
 
 /// Whether so many copies can be made, now or when nodes are back that are only restarting. A node that leaves, or is
 /// short of memory, keeps none itself.
 fn check_copies(
-    store: &Store,
+    local: &Local,
     replicate: u64,
     replication: Replication,
     external: bool,
 ) -> Result<(), Refusal> {
     let on_disk = replication == Replication::OnDisk;
-    if on_disk && !store.has_file() {
+    if on_disk && !local.store.journal.has_file() {
         return Err(Refusal::NoFile);
     }
     let needed = if external { replicate } else { replicate - 1 };
     if needed == 0 {
         return Ok(());
     }
-    let reachable = u64::from(store.nodes.reachable().len());
-    let disks = || store.nodes.those_maybe_with(DISKS).intersection(store.nodes.reachable()).len();
+    let reachable = u64::from(local.nodes.reachable().len());
+    let disks = || local.nodes.those_maybe_with(DISKS).intersection(local.nodes.reachable()).len();
     match needed <= reachable {
         true if on_disk && needed > u64::from(disks()) => Err(Refusal::NotEnoughDisks),
         true => Ok(()),
@@ -355,9 +358,9 @@ fn check_queue(
 
 /// Options that contradict each other, or that a member does not know.
 #[inline(always)]
-fn check_options(store: &Store, job: &AddJob<'_>, terms: &Terms) -> Result<(), Refusal> {
+fn check_options(local: &Local, job: &AddJob<'_>, terms: &Terms) -> Result<(), Refusal> {
     if is_barrier(job) {
-        check_barrier(store, job)?;
+        check_barrier(local, job)?;
     }
     if !job.extras.is_empty()
         && (terms.retry.is_zero() || job.replication == Replication::Async)
@@ -374,10 +377,10 @@ fn check_options(store: &Store, job: &AddJob<'_>, terms: &Terms) -> Result<(), R
 }
 
 #[cold]
-fn check_barrier(store: &Store, job: &AddJob<'_>) -> Result<(), Refusal> {
+fn check_barrier(local: &Local, job: &AddJob<'_>) -> Result<(), Refusal> {
     if !is_grouped(job) {
         Err(Refusal::BarrierWithoutGroup)
-    } else if store.nodes.has_member_without(Features::QUEUE_CONTROLS) {
+    } else if local.nodes.has_member_without(Features::QUEUE_CONTROLS) {
         Err(Refusal::BarrierUnsupported)
     } else {
         Ok(())

@@ -2,6 +2,7 @@
 
 pub(crate) mod add;
 pub(crate) mod admit;
+pub(crate) mod costs;
 pub(crate) mod origin;
 pub(crate) mod owned;
 pub(crate) mod room;

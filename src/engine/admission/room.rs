@@ -30,7 +30,7 @@ pub(super) fn check_room(
     let (mut is_limited, mut from_topic) = (false, None);
     for name in Pairs::new(bound.unwrap_or_default()).map(|(name, _)| name).chain(own) {
         let id = store.queues.find(name);
-        let capacity = Capacity::of(&store.policy_by_name(id, name));
+        let capacity = Capacity::of(&store.queues.policy_by_name(id, name));
         if capacity.overflow == Overflow::Reject {
             continue;
         }
@@ -62,7 +62,7 @@ pub(super) fn check_room(
 /// The jobs of a topic that have reserved room and wait for their replicas, or fan out at the end of this step.
 fn about_to_fan_out(store: &Store, replicator: &Replicator, topic: QueueId) -> Usage {
     let mut usage = replicator.reserved_in(topic);
-    for event in &store.rt.events {
+    for event in &store.agenda.events {
         if let Event::ParkedJobDue(id) = event
             && let Some(index) = store.jobs.find(id).filter(|index| store.jobs[*index].queue == topic)
         {

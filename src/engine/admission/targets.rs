@@ -3,17 +3,20 @@
 use std::collections::BTreeSet;
 
 use super::admit::{Terms, default_retry, default_ttl, is_strictly_ordered};
+use super::costs::{check_room_to_fan_out, logged_by_fan_out};
 use super::origin::Origin;
+use crate::bus::Features;
 use crate::engine::api::policy::PolicyField;
 use crate::engine::api::reply::Refusal;
 use crate::engine::api::request::AddJob;
+use crate::engine::local::Local;
 use crate::engine::runtime::handles::JobIndex;
 use crate::engine::store::Store;
 use crate::engine::store::derived::is_derived;
 use crate::engine::store::job::Job;
 use crate::engine::store::policy::map::{Bindings, QueuePolicy};
 use crate::engine::store::tenants::Usage;
-use crate::types::extras::{FOR_NOW, GROUP, Pairs, STAYS, TARGET_TTLS, TARGETS};
+use crate::types::extras::{FOR_NOW, GROUP, MAX_TARGETS, Pairs, STAYS, TARGET_TTLS, TARGETS};
 use crate::types::value::Value as _;
 use crate::types::{Extras, JsonBody, Millis, Span32, UnixMillis};
 
@@ -42,7 +45,7 @@ impl Content {
 #[cold]
 #[inline(never)]
 pub(super) fn add_targets(
-    store: &mut Store,
+    local: &mut Local,
     job: &mut AddJob<'_>,
     policy: &QueuePolicy,
     origin: Origin,
@@ -55,15 +58,15 @@ pub(super) fn add_targets(
     // A status check that is redriven or replayed is still one.
     let is_check = matches!(origin, Origin::Move | Origin::Replay) && is_derived(&job.extras);
     let (asked_as, origin) = (origin, if is_check { Origin::StatusCheck } else { origin });
-    if followed_bindings(store, job.queue, origin).next().is_none() {
+    if followed_bindings(&local.store, job.queue, origin).next().is_none() {
         job.extras.set(STAYS, b"");
         return Ok(None);
     }
-    if !may_fan_out(store, job, asked_as, content)? {
+    if !may_fan_out(&mut local.store, job, asked_as, content)? {
         return Ok(None);
     }
-    await_body(store, job.queue, origin, content)?;
-    let lists = bound_queues(store, job, origin, content);
+    await_body(&mut local.store, job.queue, origin, content)?;
+    let lists = bound_queues(&local.store, job, origin, content);
     let is_at_most_once = terms.retry.is_zero();
     if is_at_most_once && matches!(origin, Origin::Client | Origin::Replacement | Origin::Replay) {
         return Err(Refusal::TopicAtMostOnce);
@@ -71,7 +74,7 @@ pub(super) fn add_targets(
     let (mut targets, mut ttls, mut last_retry) = (Vec::new(), Vec::new(), None);
     let mut purged_until = None;
     // Older holders would make replicas of such a job, and a group needs them.
-    let may_come_once = store.nodes.current() == store.nodes.members() && job.extras.get(GROUP).is_none();
+    let may_come_once = local.nodes.current() == local.nodes.members() && job.extras.get(GROUP).is_none();
     for (number, queue) in lists.iter().enumerate().flat_map(|(n, list)| list.iter().map(move |it| (n, *it)))
     {
         // A queue that several bindings let the job into gets it once.
@@ -79,11 +82,11 @@ pub(super) fn add_targets(
             continue;
         }
         // The map is mostly smaller than the queues, and so more often in the cache.
-        let bound = store.queues.policies.told(queue);
+        let bound = local.store.queues.policies.told(queue);
         purged_until = purged_until.max(Some(bound.last_purge()));
         let has_own_ttl = job.ttl.is_none()
             && bound.ttl != policy.ttl
-            && store.queues.policies.is_set(queue, PolicyField::Ttl);
+            && local.store.queues.policies.is_set(queue, PolicyField::Ttl);
         if has_own_ttl {
             Pairs::push(&mut ttls, (queue, &Span32::new(default_ttl(job, &bound)).show()));
         }
@@ -96,13 +99,13 @@ pub(super) fn add_targets(
         let (_, text) = last_retry.get_or_insert_with(|| (retry, retry.show()));
         Pairs::push(&mut targets, (queue, text));
         if !is_at_most_once {
-            let majority = if is_strictly_ordered(job, &bound) { store.nodes.majority() } else { 1 };
+            let majority = if is_strictly_ordered(job, &bound) { local.nodes.majority() } else { 1 };
             terms.replicate = terms.replicate.max(bound.replicate.unwrap_or(1)).max(majority);
         }
     }
-    store.rt.effort.add_jobs(lists.iter().map(Vec::len).sum());
+    local.store.agenda.effort.add_jobs(lists.iter().map(Vec::len).sum());
     // A node of an earlier release may have joined since the bindings were made.
-    if !store.can_all_read_targets(targets.len() + ttls.len()) && origin.obeys_limits() {
+    if !can_all_read_targets(local, targets.len() + ttls.len()) && origin.obeys_limits() {
         return Err(Refusal::TooManyBindings);
     }
     set_targets(job, &targets, &ttls, terms);
@@ -129,7 +132,7 @@ fn may_fan_out(
     let (Origin::Move | Origin::DeadLetter, Content::Source(source)) = (origin, content) else {
         return Ok(true);
     };
-    match store.check_room_to_fan_out(job.queue, source) {
+    match check_room_to_fan_out(store, job.queue, source) {
         Err(_) if origin == Origin::DeadLetter => {
             job.extras.set(STAYS, FOR_NOW);
             job.delay = Span32::new(FAN_OUT_AGAIN);
@@ -137,7 +140,7 @@ fn may_fan_out(
         }
         room => {
             room?;
-            store.disk.take_for_successor(store.logged_by_fan_out(job.queue, source));
+            store.disk.take_for_successor(logged_by_fan_out(store, job.queue, source));
             Ok(true)
         }
     }
@@ -147,7 +150,7 @@ fn may_fan_out(
 fn await_body(store: &mut Store, topic: &[u8], origin: Origin, content: Content) -> Result<(), Refusal> {
     if let (Origin::Move, Content::Source(source)) = (origin, content)
         && routes_by_body(store, topic)
-        && !matches!(store.body_for_filters(&store.jobs[source]), Some(Ok(_)))
+        && !matches!(store.spill.for_filters.body_of(&store.jobs[source]), Some(Ok(_)))
     {
         store.want_bodies_from(source);
         return Err(Refusal::BodyBeingRead);
@@ -165,7 +168,12 @@ fn bound_queues<'a>(
     let body = match content {
         Content::Source(source) if store.jobs[source].body().spilled().is_some() => {
             // A dead letter or a status check cannot wait for the disk. It lists each queue that may want it: see `unwanted_by`.
-            store.body_for_filters(&store.jobs[source]).and_then(Result::ok).unwrap_or_else(JsonBody::unknown)
+            store
+                .spill
+                .for_filters
+                .body_of(&store.jobs[source])
+                .and_then(Result::ok)
+                .unwrap_or_else(JsonBody::unknown)
         }
         Content::Own | Content::Source(_) => JsonBody::new(job.body.bytes()),
         Content::Batch => JsonBody::unknown(),
@@ -193,7 +201,7 @@ pub(crate) fn unwanted_by(store: &Store, job: &Job) -> Option<BTreeSet<Box<[u8]>
     if !is_derived(extras) || !routes_by_body(store, topic) {
         return Some(BTreeSet::new());
     }
-    let body = store.body_for_filters(job)?.unwrap_or_else(|_| JsonBody::unknown());
+    let body = store.spill.for_filters.body_of(job)?.unwrap_or_else(|_| JsonBody::unknown());
     let queues_for = |body: &JsonBody<'_>| -> BTreeSet<&[u8]> {
         let followed = followed_bindings(store, topic, Origin::DeadLetter);
         followed.flat_map(|bindings| bindings.queues_for(extras, body)).collect()
@@ -226,4 +234,13 @@ pub(super) fn narrow_targets(
         .filter(|(queue, _)| queues.contains(queue))
         .for_each(|pair| Pairs::push(&mut targets, pair));
     model.with(TARGETS, &targets)
+}
+
+/// Whether every member can read a job whose lists of bound queues take so many bytes, beside its other extras.
+fn can_all_read_targets(local: &Local, bytes: usize) -> bool {
+    bytes <= 180 * 1024 || (bytes <= 3 * MAX_TARGETS && !has_earlier_releases(local))
+}
+
+pub(crate) fn has_earlier_releases(local: &Local) -> bool {
+    !local.nodes.those_known_without(Features::LARGE_POLICIES).is_empty()
 }

@@ -16,6 +16,7 @@ mod links;
 mod node_table;
 pub(super) mod placement;
 mod presence;
+pub(super) mod references;
 mod seeds;
 mod strangers;
 #[cfg(test)]
@@ -34,6 +35,7 @@ use crate::types::{Millis, NodeId, NodeIndex, NodeSet, UnixMillis};
 use forgotten_nodes::Forgotten;
 use handshake::Handshake;
 use node_table::{Address, Node, NodeTable, Standing};
+use references::NodeReferences;
 use seeds::Seeds;
 
 pub(crate) use gossip::Heartbeat;
@@ -68,6 +70,7 @@ const MAX_STRANGERS: usize = 16;
 #[derive(Debug)]
 pub(in crate::engine) struct Cluster {
     table: NodeTable,
+    pub(in crate::engine) references: NodeReferences,
     handshakes: Vec<Handshake>,
     seeds: Seeds,
     forgotten: Forgotten,
@@ -138,6 +141,7 @@ impl Cluster {
         let is_new = table.is_alone() && conf.forgotten.is_empty();
         Cluster {
             table,
+            references: NodeReferences::default(),
             handshakes: Vec::new(),
             seeds: Seeds::of_last_run(myself, is_new, now),
             forgotten: Forgotten::new(&conf.forgotten, now),

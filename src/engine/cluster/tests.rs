@@ -91,7 +91,7 @@ fn a_table_comes_back_as_it_was_stored() {
         NOW.0 + 5000,
     );
     let engine = engine(&text);
-    let table = &engine.store.nodes.table;
+    let table = &engine.local.nodes.table;
     let row = |n| &table[table.find_member(&id(n)).expect("a member")];
     assert_eq!(row(2).address, Address::new(IpAddr::from([10, 0, 0, 2]), 7711, None));
     assert!(row(3).fail && row(3).leaving && !row(3).pfail);
@@ -100,7 +100,7 @@ fn a_table_comes_back_as_it_was_stored() {
     assert_eq!(row(4).address, None);
     assert_eq!(table.find(&id(5)), None, "a handshake was no member");
     assert_eq!(
-        engine.store.nodes.ip, None,
+        engine.local.nodes.ip, None,
         "the node may have another address now, and hears it from its peers"
     );
     let stored = engine.nodes_conf();
@@ -116,24 +116,24 @@ fn a_table_comes_back_as_it_was_stored() {
 #[test]
 fn a_holder_that_is_no_member_keeps_its_row_when_it_becomes_one() {
     let mut engine = engine("");
-    assert_eq!(engine.store.holder_row(id(1)), Some(NodeIndex::MYSELF));
-    let row = engine.store.holder_row(id(2)).expect("there is room for a stranger");
-    assert_eq!(engine.store.holder_row(id(2)), Some(row), "it has one row");
-    assert!(engine.store.nodes.is_alone() && engine.store.nodes.known() == 1, "it is not shown");
+    assert_eq!(engine.local.holder_row(id(1)), Some(NodeIndex::MYSELF));
+    let row = engine.local.holder_row(id(2)).expect("there is room for a stranger");
+    assert_eq!(engine.local.holder_row(id(2)), Some(row), "it has one row");
+    assert!(engine.local.nodes.is_alone() && engine.local.nodes.known() == 1, "it is not shown");
     join(&mut engine, 2);
-    assert_eq!(engine.store.nodes.table.find_member(&id(2)), Some(row));
-    assert_eq!(engine.store.holder_row(id(2)), Some(row));
+    assert_eq!(engine.local.nodes.table.find_member(&id(2)), Some(row));
+    assert_eq!(engine.local.holder_row(id(2)), Some(row));
 }
 
 #[test]
 fn strangers_are_bounded_and_their_rows_can_be_freed() {
     let mut engine = engine("");
     let rows: Vec<NodeIndex> =
-        (10..10 + MAX_STRANGERS as u8).filter_map(|n| engine.store.holder_row(id(n))).collect();
+        (10..10 + MAX_STRANGERS as u8).filter_map(|n| engine.local.holder_row(id(n))).collect();
     assert_eq!(rows.len(), MAX_STRANGERS);
-    assert_eq!((engine.store.holder_row(id(99)), engine.store.nodes.strangers_refused), (None, 1));
-    engine.store.nodes.release_row(rows[3]);
-    assert_eq!(engine.store.holder_row(id(99)), Some(rows[3]));
+    assert_eq!((engine.local.holder_row(id(99)), engine.local.nodes.strangers_refused), (None, 1));
+    engine.local.nodes.release_row(rows[3]);
+    assert_eq!(engine.local.holder_row(id(99)), Some(rows[3]));
     assert_eq!(engine.audit(), Ok(()));
 }
 
@@ -143,28 +143,28 @@ fn strangers_are_bounded_and_their_rows_can_be_freed() {
 fn a_forgotten_node_keeps_its_row_until_it_is_released_or_returns() {
     let mut engine = engine("");
     join(&mut engine, 2);
-    let row = engine.store.nodes.table.find_member(&id(2)).expect("a member");
+    let row = engine.local.nodes.table.find_member(&id(2)).expect("a member");
     ask(&mut engine, ClusterRequest::Forget { id: id(2) });
-    assert_eq!(engine.store.nodes.table[row].standing, Standing::Forgotten);
-    assert_eq!(engine.store.holder_row(id(2)), None, "no job may name it again");
+    assert_eq!(engine.local.nodes.table[row].standing, Standing::Forgotten);
+    assert_eq!(engine.local.holder_row(id(2)), None, "no job may name it again");
     join(&mut engine, 2);
-    assert_eq!(engine.store.nodes.table.find_member(&id(2)), Some(row));
-    engine.store.nodes.release_row(row);
-    assert_eq!(engine.store.nodes.table.find_member(&id(2)), Some(row), "a member keeps its row");
+    assert_eq!(engine.local.nodes.table.find_member(&id(2)), Some(row));
+    engine.local.nodes.release_row(row);
+    assert_eq!(engine.local.nodes.table.find_member(&id(2)), Some(row), "a member keeps its row");
     ask(&mut engine, ClusterRequest::Forget { id: id(2) });
-    engine.store.nodes.release_row(row);
-    assert_eq!(engine.store.nodes.table.find(&id(2)), None);
-    assert_eq!(engine.store.holder_row(id(2)), None, "it is still forgotten");
+    engine.local.nodes.release_row(row);
+    assert_eq!(engine.local.nodes.table.find(&id(2)), None);
+    assert_eq!(engine.local.holder_row(id(2)), None, "it is still forgotten");
 }
 
 /// A stranger that holds jobs and will never come back can be forgotten like a member.
 #[test]
 fn a_stranger_can_be_forgotten() {
     let mut engine = engine("");
-    let row = engine.store.holder_row(id(2)).expect("there is room");
+    let row = engine.local.holder_row(id(2)).expect("there is room");
     let out = ask(&mut engine, ClusterRequest::Forget { id: id(2) });
     assert!(matches!(out.iter().last(), Some(Effect::Reply { reply: Reply::Ok, .. })));
-    assert_eq!(engine.store.nodes.table[row].standing, Standing::Forgotten);
+    assert_eq!(engine.local.nodes.table[row].standing, Standing::Forgotten);
 }
 
 /// The reply says OK only about what is on disk.

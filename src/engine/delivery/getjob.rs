@@ -15,14 +15,14 @@ use crate::engine::api::effect::Effects;
 use crate::engine::api::input::ClientId;
 use crate::engine::api::reply::{Refusal, Reply};
 use crate::engine::api::request::{GetJob, Wait, With};
+use crate::engine::local::Local;
 use crate::engine::runtime::blocked::WaitsFor;
 use crate::engine::runtime::handles::QueueId;
-use crate::engine::store::Store;
 use crate::engine::store::memory::meter::Reservation;
 use crate::engine::store::queue::Queue;
 use crate::engine::store::queue::line::WaiterKey;
 use crate::types::{Millis, UnixMillis};
-use claims::{LINE_BYTES, claim_for, reserve_lines};
+use claims::{LINE_BYTES, claim_for, intern_if_room, reserve_lines};
 
 #[derive(Debug)]
 struct Waiter {
@@ -119,32 +119,32 @@ impl Delivery {
     /// GETJOB: takes what there is, or waits.
     pub(crate) fn get_job(
         &mut self,
-        store: &mut Store,
+        local: &mut Local,
         client: ClientId,
         request: &GetJob<'_>,
         out: &mut Effects,
     ) {
         let mut visited = std::mem::take(&mut self.visited);
         visited.clear();
-        visited.extend(request.queues.iter().filter_map(|name| store.queues.find(name)));
+        visited.extend(request.queues.iter().filter_map(|name| local.store.queues.find(name)));
         if visited.len() > 1
             && request.wait != Wait::No
-            && let Some(queue) = first_awaiting_permit(store, &visited)
+            && let Some(queue) = first_awaiting_permit(local, &visited)
         {
-            self.wait_for_permit(store, client, queue, request, out);
+            self.wait_for_permit(local, client, queue, request, out);
         } else {
             let mark = out.rows_mark();
-            self.take_in_turn(store, &visited, request.count, request.lease, out);
+            self.take_in_turn(local, &visited, request.count, request.lease, out);
             let rows = out.rows_since(mark);
-            if !store.old_members().is_empty() {
-                self.ask_for_empty_queues(store, request, out);
+            if !local.coordinators.old_members().is_empty() {
+                self.ask_for_empty_queues(local, request, out);
             }
-            if rows.is_empty() && request.wait == Wait::No && first_awaiting_permit(store, &visited).is_some()
+            if rows.is_empty() && request.wait == Wait::No && first_awaiting_permit(local, &visited).is_some()
             {
                 out.reply(client, Reply::Refused(Refusal::PermitInTransaction));
             } else if rows.is_empty() {
                 self.block(
-                    store,
+                    local,
                     client,
                     request.queues.iter(),
                     request.wait,
@@ -152,8 +152,8 @@ impl Delivery {
                     out,
                 );
             } else {
-                if request.queues.len() > 1 && store.can_poll() {
-                    self.pull_for_empty_queues(store, request, out);
+                if request.queues.len() > 1 && local.coordinators.can_poll(&local.nodes) {
+                    self.pull_for_empty_queues(local, request, out);
                 }
                 out.reply(client, Reply::Jobs { rows, with: request.with });
             }
@@ -166,7 +166,7 @@ impl Delivery {
     #[cold]
     fn wait_for_permit(
         &mut self,
-        store: &mut Store,
+        local: &mut Local,
         client: ClientId,
         queue: QueueId,
         request: &GetJob<'_>,
@@ -177,58 +177,58 @@ impl Delivery {
             count: request.count,
             wait: request.wait,
         };
-        self.join_line_for_permit(store, client, queue, (request.with, request.lease), next, out);
+        self.join_line_for_permit(local, client, queue, (request.with, request.lease), next, out);
     }
 
     /// The same for a worker that has named its queues by a pattern.
     pub(super) fn wait_for_permit_by_pattern(
         &mut self,
-        store: &mut Store,
+        local: &mut Local,
         client: ClientId,
         queue: QueueId,
         wait: PatternWait,
         out: &mut Effects,
     ) {
-        self.join_line_for_permit(store, client, queue, (wait.with, wait.lease), Next::Pattern(wait), out);
+        self.join_line_for_permit(local, client, queue, (wait.with, wait.lease), Next::Pattern(wait), out);
     }
 
     fn join_line_for_permit(
         &mut self,
-        store: &mut Store,
+        local: &mut Local,
         client: ClientId,
         queue: QueueId,
         (with, lease): (With, Option<Millis>),
         next: Next,
         out: &mut Effects,
     ) {
-        let reservation = store.grant(claim_for(store, &[queue], &next));
-        let (deadline, next) = (store.rt.now + PERMIT_TIMEOUT, Some(Box::new(next)));
+        let reservation = local.store.grant(claim_for(&local.store, &[queue], &next));
+        let (deadline, next) = (local.store.now + PERMIT_TIMEOUT, Some(Box::new(next)));
         let waiter =
             Waiter { client, queues: [queue].into(), deadline, with, lease, polls: None, next, reservation };
-        let key = self.join_lines(store, waiter, out);
+        let key = self.join_lines(local, waiter, out);
         self.waiters.for_permits.push((queue, key));
     }
 
     /// No permit is to be expected for this queue now: the clients that waited only for that turn to their other queues.
-    pub(super) fn stop_waiting_for_permits(&mut self, store: &mut Store, name: QueueId, out: &mut Effects) {
+    pub(super) fn stop_waiting_for_permits(&mut self, local: &mut Local, name: QueueId, out: &mut Effects) {
         let keys: Vec<_> = self.waiters.for_permits.extract_if(.., |(queue, _)| *queue == name).collect();
         for (_, key) in keys {
             if self.waiters.is_live(key) {
-                self.continue_waiter(store, key.slot, out);
+                self.continue_waiter(local, key.slot, out);
             }
         }
     }
 
     /// Other nodes may have jobs for the queues in which this one found none.
-    fn ask_for_empty_queues(&mut self, store: &mut Store, request: &GetJob<'_>, out: &mut Effects) {
+    fn ask_for_empty_queues(&mut self, local: &mut Local, request: &GetJob<'_>, out: &mut Effects) {
         for name in request.queues.iter() {
-            let found = store.queues.find_queue(name);
+            let found = local.store.queues.find_queue(name);
             if found.is_some_and(|(_, queue)| queue.has_next()) {
                 continue;
             }
-            let Some(id) = store.intern_if_room(name) else { continue };
-            store.queues.open(id, store.rt.now);
-            self.need(store, id, Need::Clients, out);
+            let Some(id) = intern_if_room(&mut local.store, name) else { continue };
+            local.store.queues.open(id, local.store.now);
+            self.need(local, id, Need::Clients, out);
         }
     }
 
@@ -236,7 +236,7 @@ impl Delivery {
     #[inline(always)]
     pub(super) fn take_in_turn(
         &mut self,
-        store: &mut Store,
+        local: &mut Local,
         queues: &[QueueId],
         mut wanted: u64,
         lease: Option<Millis>,
@@ -245,7 +245,7 @@ impl Delivery {
         loop {
             let before = wanted;
             for queue in queues {
-                if wanted > 0 && self.hand_out(store, *queue, wanted, lease, out) {
+                if wanted > 0 && self.hand_out(local, *queue, wanted, lease, out) {
                     wanted = if out.is_reply_full() { 0 } else { wanted - 1 };
                 }
             }
@@ -258,62 +258,62 @@ impl Delivery {
     /// Adds the next job of a queue to the rows, if one may go. The client wants so many more.
     pub(super) fn hand_out(
         &mut self,
-        store: &mut Store,
+        local: &mut Local,
         name: QueueId,
         wanted: u64,
         lease: Option<Millis>,
         out: &mut Effects,
     ) -> bool {
-        let is_handed_out = store.deliver(name, lease, out)
-            || (self.frees_a_job(store, name, wanted, out) && store.deliver(name, lease, out));
+        let is_handed_out = local.store.deliver(name, lease, out)
+            || (self.frees_a_job(local, name, wanted, out) && local.store.deliver(name, lease, out));
         if !is_handed_out {
             return false;
         }
-        if !store.nodes.is_alone() {
-            self.job_was_taken(store, name, out);
+        if !local.nodes.is_alone() {
+            self.job_was_taken(local, name, out);
         }
         true
     }
 
     /// No job may go: asks for the votes and the permit that the next job lacks. True if a job may go now.
     #[cold]
-    fn frees_a_job(&mut self, store: &mut Store, name: QueueId, wanted: u64, out: &mut Effects) -> bool {
-        if store.queues.queue(name).is_some_and(Queue::is_purging) {
-            store.skip_purged(name);
-            store.signal(name);
+    fn frees_a_job(&mut self, local: &mut Local, name: QueueId, wanted: u64, out: &mut Effects) -> bool {
+        if local.store.queues.queue(name).is_some_and(Queue::is_purging) {
+            local.store.skip_purged(name);
+            local.store.signal(name);
         }
-        if store.queues.queue(name).is_some_and(Queue::has_groups) {
-            self.call_votes(store, name, wanted, out);
+        if local.store.queues.queue(name).is_some_and(Queue::has_groups) {
+            self.call_votes(local, name, wanted, out);
         }
-        if store.queues.queue(name).is_some_and(Queue::lacks_permit) {
-            self.ask_for_permits(store, name, 1, out);
+        if local.store.queues.queue(name).is_some_and(Queue::lacks_permit) {
+            self.ask_for_permits(local, name, 1, out);
             // Unless the client waits, the end of the step withdraws its wish. Else the next permit would go to nobody.
-            store.ready.push(name);
+            local.store.agenda.ready.push(name);
         }
-        store.queues.queue(name).is_some_and(Queue::has_next)
+        local.store.queues.queue(name).is_some_and(Queue::has_next)
     }
 
     /// Other nodes may have more jobs, or want to know that there are fewer.
-    fn job_was_taken(&mut self, store: &mut Store, name: QueueId, out: &mut Effects) {
-        let now = store.rt.now;
-        let Some(queue) = store.queues.queue_mut(name) else { return };
+    fn job_was_taken(&mut self, local: &mut Local, name: QueueId, out: &mut Effects) {
+        let now = local.store.now;
+        let Some(queue) = local.store.queues.queue_mut(name) else { return };
         let is_empty = queue.is_empty();
         let may_pull = queue.traffic.as_mut().is_some_and(|traffic| {
             traffic.demand.job_taken(now);
             traffic.pulls.job_taken(is_empty, now)
         });
         if is_empty {
-            self.need(store, name, Need::ReachedZero, out);
+            self.need(local, name, Need::ReachedZero, out);
         } else if may_pull {
-            self.pull(store, name, out);
+            self.pull(local, name, out);
         }
-        store.ready.push(name);
+        local.store.agenda.ready.push(name);
     }
 
     /// A client has found no job: it waits, if it wants to and may.
     fn block<'a>(
         &mut self,
-        store: &mut Store,
+        local: &mut Local,
         client: ClientId,
         queues: impl Iterator<Item = &'a [u8]>,
         wait: Wait,
@@ -322,13 +322,15 @@ impl Delivery {
     ) {
         let deadline = match wait {
             Wait::No => return out.reply(client, Reply::NoJob),
-            Wait::Moment if !store.can_poll() => return out.reply(client, Reply::NoJob),
-            Wait::Moment => store.rt.now + POLL,
-            _ if store.nodes.is_leaving() => return out.reply(client, Reply::Refused(Refusal::Leaving)),
+            Wait::Moment if !local.coordinators.can_poll(&local.nodes) => {
+                return out.reply(client, Reply::NoJob);
+            }
+            Wait::Moment => local.store.now + POLL,
+            _ if local.nodes.is_leaving() => return out.reply(client, Reply::Refused(Refusal::Leaving)),
             Wait::Forever => UnixMillis::NEVER,
-            Wait::For(span) => store.rt.now + span,
+            Wait::For(span) => local.store.now + span,
         };
-        let (mut names, reservation) = match reserve_lines(store, queues) {
+        let (mut names, reservation) = match reserve_lines(&mut local.store, queues) {
             Ok(reserved) => reserved,
             Err(refusal) => return out.reply(client, Reply::Refused(refusal)),
         };
@@ -337,7 +339,7 @@ impl Delivery {
         names.sort_unstable();
         names.dedup();
         self.join_lines(
-            store,
+            local,
             Waiter { client, queues: names.into(), deadline, with, lease, polls, next: None, reservation },
             out,
         );
@@ -346,7 +348,7 @@ impl Delivery {
     /// A client waits in the lines of queues that it named by a pattern, and looks again at `until`.
     pub(super) fn wait_in_lines(
         &mut self,
-        store: &mut Store,
+        local: &mut Local,
         client: ClientId,
         mut queues: Vec<QueueId>,
         until: UnixMillis,
@@ -357,9 +359,10 @@ impl Delivery {
         queues.dedup();
         let (with, lease, queues) = (pattern.with, pattern.lease, queues.into_boxed_slice());
         let next = Next::Pattern(pattern);
-        let (reservation, next) = (store.grant(claim_for(store, &queues, &next)), Some(Box::new(next)));
+        let (reservation, next) =
+            (local.store.grant(claim_for(&local.store, &queues, &next)), Some(Box::new(next)));
         self.join_lines(
-            store,
+            local,
             Waiter { client, queues, deadline: until, with, lease, polls: None, next, reservation },
             out,
         )
@@ -368,108 +371,109 @@ impl Delivery {
     /// A client that waits by a pattern joins one more line. If it stands in too many, it looks again soon instead: false.
     pub(super) fn join_line(
         &mut self,
-        store: &mut Store,
+        local: &mut Local,
         key: WaiterKey,
         name: QueueId,
         out: &mut Effects,
     ) -> bool {
         let waiter = self.waiters.slots[key.slot as usize].waiter.as_mut().expect("the client waits");
-        let queue = store.queues.open(name, store.rt.now);
+        let queue = local.store.queues.open(name, local.store.now);
         if waiter.queues.len() >= MOST_LINES && !queue.has_next() {
-            waiter.deadline = waiter.deadline.min(store.rt.now + LOOK_AGAIN);
-            store.rt.blocked.insert_until(waiter.client, WaitsFor::Job(key.slot), waiter.deadline);
-            store.rt.work_by(waiter.deadline);
+            waiter.deadline = waiter.deadline.min(local.store.now + LOOK_AGAIN);
+            local.rt.blocked.insert_until(waiter.client, WaitsFor::Job(key.slot), waiter.deadline);
+            local.store.agenda.work_by(waiter.deadline);
             return false;
         }
         queue.line.join(key, false);
         let (before, behind) = waiter.queues.split_at(waiter.queues.partition_point(|queue| *queue < name));
         waiter.queues = [before, &[name], behind].concat().into();
-        store.extend(&mut waiter.reservation, LINE_BYTES);
-        if !store.nodes.is_alone() {
-            self.keep_asking(store, name, out);
-            store.ready.push(name);
+        local.store.memory.extend(&mut waiter.reservation, LINE_BYTES);
+        if !local.nodes.is_alone() {
+            self.keep_asking(local, name, out);
+            local.store.agenda.ready.push(name);
         }
         true
     }
 
-    fn join_lines(&mut self, store: &mut Store, waiter: Waiter, out: &mut Effects) -> WaiterKey {
+    fn join_lines(&mut self, local: &mut Local, waiter: Waiter, out: &mut Effects) -> WaiterKey {
         let (queues, deadline, is_poll) = (waiter.queues.clone(), waiter.deadline, waiter.polls.is_some());
         let client = waiter.client;
         let key = self.waiters.insert(waiter);
-        store.rt.blocked.insert_until(client, WaitsFor::Job(key.slot), deadline);
-        store.rt.work_by(deadline);
+        local.rt.blocked.insert_until(client, WaitsFor::Job(key.slot), deadline);
+        local.store.agenda.work_by(deadline);
         for id in queues {
-            store.queues.open(id, store.rt.now).line.join(key, is_poll);
-            if !store.nodes.is_alone() && !is_poll {
-                self.keep_asking(store, id, out);
-                store.ready.push(id);
+            local.store.queues.open(id, local.store.now).line.join(key, is_poll);
+            if !local.nodes.is_alone() && !is_poll {
+                self.keep_asking(local, id, out);
+                local.store.agenda.ready.push(id);
             }
         }
         if is_poll {
-            self.poll_next(store, key, out);
+            self.poll_next(local, key, out);
         }
         key
     }
 
     /// No node has a job for a client that wanted an answer at once, if it still waits for that.
-    pub(super) fn answer_poll(&mut self, store: &mut Store, key: WaiterKey, out: &mut Effects) {
+    pub(super) fn answer_poll(&mut self, local: &mut Local, key: WaiterKey, out: &mut Effects) {
         if self.waiters.is_live(key) {
-            let waiter = self.unblock(store, key.slot);
+            let waiter = self.unblock(local, key.slot);
             out.reply(waiter.client, Reply::NoJob);
         }
     }
 
     /// The client waits no longer: takes it out of all lines.
-    fn unblock(&mut self, store: &mut Store, slot: u32) -> Waiter {
+    fn unblock(&mut self, local: &mut Local, slot: u32) -> Waiter {
         let mut waiter = self.waiters.remove(slot);
-        store.rt.blocked.remove(waiter.client);
+        local.rt.blocked.remove(waiter.client);
         if let Some(next) = waiter.next.as_deref() {
             self.waiters.for_permits.retain(|(_, key)| key.slot != slot);
             if let Next::Pattern(pattern) = next {
-                self.patterns.leave(store, pattern);
+                self.patterns.leave(&mut local.store, pattern);
             }
         }
-        store.release(std::mem::take(&mut waiter.reservation));
+        local.store.release(std::mem::take(&mut waiter.reservation));
         for name in &waiter.queues {
-            let queue = store.queues.queue_mut(*name).expect("a queue with waiting clients stays");
+            let queue = local.store.queues.queue_mut(*name).expect("a queue with waiting clients stays");
             queue.line.leave(waiter.polls.is_some(), |key| self.waiters.is_live(key));
             // Its wish for a permit is withdrawn, or another worker of a pattern takes its place.
             let has_changed = !queue.is_empty() && (queue.line.is_watched() || queue.limiter().is_some());
-            store.queues.watch_idle(*name, store.rt.now);
-            if has_changed || !store.nodes.is_alone() {
-                store.ready.push(*name);
+            local.store.queues.watch_idle(*name, local.store.now);
+            if has_changed || !local.nodes.is_alone() {
+                local.store.agenda.ready.push(*name);
             }
         }
         waiter
     }
 
     /// The deadline of the worker in this slot has passed.
-    pub(crate) fn time_out_waiter(&mut self, store: &mut Store, slot: u32, out: &mut Effects) {
+    pub(crate) fn time_out_waiter(&mut self, local: &mut Local, slot: u32, out: &mut Effects) {
         if let Some((queue, _)) = self.waiters.for_permits.iter().find(|(_, key)| key.slot == slot)
-            && let Some(limiter) = store.queues.queue_mut(*queue).and_then(Queue::limiter_mut)
+            && let Some(limiter) = local.store.queues.queue_mut(*queue).and_then(Queue::limiter_mut)
         {
-            limiter.note_silence(store.rt.now);
+            limiter.note_silence(local.store.now);
         }
-        self.continue_waiter(store, slot, out);
+        self.continue_waiter(local, slot, out);
     }
 
-    fn continue_waiter(&mut self, store: &mut Store, slot: u32, out: &mut Effects) {
-        let waiter = self.unblock(store, slot);
-        self.take_next_step(store, waiter, out);
+    fn continue_waiter(&mut self, local: &mut Local, slot: u32, out: &mut Effects) {
+        let waiter = self.unblock(local, slot);
+        self.take_next_step(local, waiter, out);
     }
 
-    fn take_next_step(&mut self, store: &mut Store, waiter: Waiter, out: &mut Effects) {
+    fn take_next_step(&mut self, local: &mut Local, waiter: Waiter, out: &mut Effects) {
         let Waiter { client, with, lease, next, .. } = waiter;
         match next.map(|next| *next) {
             None => out.reply(client, Reply::NoJob),
-            Some(Next::Pattern(pattern)) => self.look_by_pattern(store, client, pattern, out),
+            Some(Next::Pattern(pattern)) => self.look_by_pattern(local, client, pattern, out),
             Some(Next::Fetch { queues, count, wait }) => {
-                let known: Vec<QueueId> = queues.iter().filter_map(|name| store.queues.find(name)).collect();
+                let known: Vec<QueueId> =
+                    queues.iter().filter_map(|name| local.store.queues.find(name)).collect();
                 let mark = out.rows_mark();
-                self.take_in_turn(store, &known, count, lease, out);
+                self.take_in_turn(local, &known, count, lease, out);
                 match out.rows_since(mark) {
                     rows if rows.is_empty() => {
-                        self.block(store, client, queues.iter().map(|name| &**name), wait, (with, lease), out)
+                        self.block(local, client, queues.iter().map(|name| &**name), wait, (with, lease), out)
                     }
                     rows => out.reply(client, Reply::Jobs { rows, with }),
                 }
@@ -478,37 +482,37 @@ impl Delivery {
     }
 
     /// The worker in this slot has disconnected.
-    pub(crate) fn drop_waiter(&mut self, store: &mut Store, slot: u32) {
-        self.unblock(store, slot);
+    pub(crate) fn drop_waiter(&mut self, local: &mut Local, slot: u32) {
+        self.unblock(local, slot);
     }
 
     /// Sends everybody who waits for a job to another node.
-    pub(super) fn send_waiters_away(&mut self, store: &mut Store, out: &mut Effects) {
+    pub(super) fn send_waiters_away(&mut self, local: &mut Local, out: &mut Effects) {
         for slot in 0..self.waiters.slots.len() as u32 {
             if self.waiters.slots[slot as usize].waiter.is_some() {
-                let waiter = self.unblock(store, slot);
+                let waiter = self.unblock(local, slot);
                 out.reply(waiter.client, Reply::Refused(Refusal::Leaving));
             }
         }
     }
 
-    pub(crate) fn serve_line(&mut self, store: &mut Store, name: QueueId, out: &mut Effects) {
-        while let Some(queue) = store.queues.queue(name).filter(|queue| queue.line.has_listeners()) {
+    pub(crate) fn serve_line(&mut self, local: &mut Local, name: QueueId, out: &mut Effects) {
+        while let Some(queue) = local.store.queues.queue(name).filter(|queue| queue.line.has_listeners()) {
             let is_watched = queue.line.is_watched();
-            if store.rt.is_joining {
+            if local.rt.is_joining {
                 if is_watched {
-                    store.queues.update_prefixes(name, &store.jobs);
+                    local.store.queues.update_prefixes(name, &local.store.jobs);
                 }
                 self.held_lines.insert(name);
                 return;
             }
             if !queue.has_next() || queue.has_groups() {
-                self.clear_the_way(store, name, out);
+                self.clear_the_way(local, name, out);
             }
             let queue =
-                store.queues.queue_mut(name).filter(|queue| !queue.line.is_empty() && queue.has_next());
+                local.store.queues.queue_mut(name).filter(|queue| !queue.line.is_empty() && queue.has_next());
             let Some(key) = queue.and_then(|queue| queue.line.pop_place()) else {
-                if is_watched && self.call_pattern_worker(store, name, out) {
+                if is_watched && self.call_pattern_worker(local, name, out) {
                     continue;
                 }
                 return;
@@ -516,15 +520,15 @@ impl Delivery {
             if !self.waiters.is_live(key) {
                 continue;
             }
-            let waiter = self.unblock(store, key.slot);
+            let waiter = self.unblock(local, key.slot);
             let mark = out.rows_mark();
-            self.hand_out(store, name, 1, waiter.lease, out);
+            self.hand_out(local, name, 1, waiter.lease, out);
             let rows = out.rows_since(mark);
             if rows.is_empty() {
                 // The jobs were set aside instead, such as those of an unreadable segment.
                 return match waiter.next {
-                    Some(_) => self.take_next_step(store, waiter, out),
-                    None => _ = self.join_lines(store, waiter, out),
+                    Some(_) => self.take_next_step(local, waiter, out),
+                    None => _ = self.join_lines(local, waiter, out),
                 };
             }
             out.reply(waiter.client, Reply::Jobs { rows, with: waiter.with });
@@ -532,29 +536,31 @@ impl Delivery {
     }
 
     /// Removes purged jobs from the front of a queue, and calls the votes that its waiting clients need.
-    fn clear_the_way(&mut self, store: &mut Store, name: QueueId, out: &mut Effects) {
-        if store.queues.queue(name).is_some_and(Queue::is_purging) {
-            store.skip_purged(name);
+    fn clear_the_way(&mut self, local: &mut Local, name: QueueId, out: &mut Effects) {
+        if local.store.queues.queue(name).is_some_and(Queue::is_purging) {
+            local.store.skip_purged(name);
         }
-        if store.queues.queue(name).is_some_and(|queue| queue.has_groups() && !queue.line.is_empty()) {
-            self.call_votes(store, name, 0, out);
+        if local.store.queues.queue(name).is_some_and(|queue| queue.has_groups() && !queue.line.is_empty()) {
+            self.call_votes(local, name, 0, out);
         }
     }
 }
 
 /// The first of these queues that has a job, if only the permit of another node is missing for that job.
 #[inline(never)]
-fn first_awaiting_permit(store: &Store, queues: &[QueueId]) -> Option<QueueId> {
-    let mut queues = queues.iter().filter_map(|name| Some((*name, store.queues.queue(*name)?)));
+fn first_awaiting_permit(local: &Local, queues: &[QueueId]) -> Option<QueueId> {
+    let mut queues = queues.iter().filter_map(|name| Some((*name, local.store.queues.queue(*name)?)));
     let rests =
-        |queue: &Queue| queue.limiter().is_some_and(|limiter| limiter.rests_until(store.rt.now).is_some());
+        |queue: &Queue| queue.limiter().is_some_and(|limiter| limiter.rests_until(local.store.now).is_some());
     let (name, _) = queues.find(|(_, queue)| queue.has_next() || queue.lacks_permit() && !rests(queue))?;
-    awaits_permit(store, name).then_some(name)
+    awaits_permit(local, name).then_some(name)
 }
 
 /// Whether the next job of a queue lacks only a permit, for which another node can be asked.
-pub(super) fn awaits_permit(store: &Store, name: QueueId) -> bool {
-    let Some(queue) = store.queues.queue(name).filter(|queue| queue.lacks_permit()) else { return false };
-    queue.limiter().is_some_and(|limiter| limiter.expects_answers(store.rt.now))
-        && store.coordinator(name).is_some_and(|node| node != store.nodes.me())
+pub(super) fn awaits_permit(local: &Local, name: QueueId) -> bool {
+    let Some(queue) = local.store.queues.queue(name).filter(|queue| queue.lacks_permit()) else {
+        return false;
+    };
+    queue.limiter().is_some_and(|limiter| limiter.expects_answers(local.store.now))
+        && local.coordinator(name).is_some_and(|node| node != local.nodes.me())
 }

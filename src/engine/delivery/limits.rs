@@ -18,9 +18,11 @@ use super::Delivery;
 use crate::bus::Matching;
 use crate::bus::internal::Message;
 use crate::engine::api::effect::Effects;
+use crate::engine::cluster::placement::PlaceName;
+use crate::engine::local::Local;
+use crate::engine::local::coordinators::Side;
 use crate::engine::runtime::handles::QueueId;
 use crate::engine::store::Store;
-use crate::engine::store::coordinators::Side;
 use crate::engine::store::phase::Phase;
 use crate::engine::store::queue::Queue;
 use crate::engine::store::queue::allocator::{AHEAD_MILLIS, Ask, Budget, Given};
@@ -28,7 +30,7 @@ use crate::engine::store::queue::limiter::{ASK_AGAIN, Limits, REPORT_TIME};
 use crate::types::extras::{self, PLACE};
 use crate::types::ownership::Stage;
 use crate::types::value::Value as _;
-use crate::types::{Extras, JobId, Millis, NodeId, NodeSet, UnixMillis};
+use crate::types::{Extras, JobId, Millis, NodeId, NodeIndex, NodeSet, UnixMillis};
 
 /// How long it takes until all nodes that can talk to each other know it.
 const SETTLING: Millis = Millis(2000);
@@ -45,14 +47,14 @@ const REVIEWED_SLOTS: usize = 256;
 impl Delivery {
     /// Something has changed at a queue, or its time has come: sees to it that workers get what the limits allow.
     #[inline]
-    pub(crate) fn see_to_limits(&mut self, store: &mut Store, name: QueueId, out: &mut Effects) {
-        if store.queues.queue(name).is_some_and(|queue| queue.limiter().is_some()) {
-            self.give_permits(store, name, out);
-            self.ask_for_permits(store, name, 0, out);
-            if !store.queues.queue(name).is_some_and(Queue::lacks_permit) {
-                self.stop_waiting_for_permits(store, name, out);
+    pub(crate) fn see_to_limits(&mut self, local: &mut Local, name: QueueId, out: &mut Effects) {
+        if local.store.queues.queue(name).is_some_and(|queue| queue.limiter().is_some()) {
+            self.give_permits(local, name, out);
+            self.ask_for_permits(local, name, 0, out);
+            if !local.store.queues.queue(name).is_some_and(Queue::lacks_permit) {
+                self.stop_waiting_for_permits(local, name, out);
             }
-            store.queues.watch_idle(name, store.rt.now);
+            local.store.queues.watch_idle(name, local.store.now);
         }
     }
 
@@ -60,21 +62,21 @@ impl Delivery {
     #[cold]
     pub(super) fn ask_for_permits(
         &mut self,
-        store: &mut Store,
+        local: &mut Local,
         name: QueueId,
         others: u32,
         out: &mut Effects,
     ) {
-        let (now, me) = (store.rt.now, store.nodes.me());
-        let home = store.coordinator(name).unwrap_or(me);
-        let in_flight = store.queues.in_flight(name);
-        let Some(queue) = store.queues.queue_mut(name) else { return };
+        let (now, me) = (local.store.now, local.nodes.me());
+        let home = local.coordinator(name).unwrap_or(me);
+        let in_flight = local.store.queues.in_flight(name);
+        let Some(queue) = local.store.queues.queue_mut(name) else { return };
         let wanted = (queue.may_go() as u32).min(queue.line.len() + others);
         let Some(limiter) = queue.limiter_mut() else { return };
         let transferred = limiter.transferred_leases(now, |id| {
-            let job = store.jobs.find(id).map(|index| &store.jobs[index]);
+            let job = local.store.jobs.by_id(id);
             job.is_none_or(|job| job.phase == Phase::Standby && job.stage() == Stage::Leased)
-                && !store.recently_removed.contains(id, now)
+                && !local.store.tombstones.removed.contains(id, now)
         });
         let rest = limiter.rests_until(now).filter(|_| wanted > 0);
         let usable = if rest.is_some() { 0 } else { wanted };
@@ -85,21 +87,21 @@ impl Delivery {
         if let Some(at) =
             [rest, again, (transferred > 0).then_some(now + LOOK_AT_LEASES)].into_iter().flatten().min()
         {
-            self.look_at_limits_by(store, name, at);
+            self.look_at_limits_by(&mut local.store, name, at);
         }
         if let Some(ask) = ask {
             if home == me {
-                self.permits_asked(store, me, name, ask, out);
+                self.permits_asked(local, me, name, ask, out);
             } else {
                 repeat_pace(
-                    store,
+                    local,
                     name,
-                    store.nodes.find_member(&home).map_or(NodeSet::EMPTY, NodeSet::only),
+                    local.nodes.find_member(&home).map_or(NodeSet::EMPTY, NodeSet::only),
                     out,
                 );
                 let Ask { round, received, used, wanted } = ask;
                 self.say_about(
-                    store,
+                    local,
                     home,
                     name,
                     Matching::AskPermits { round, received, used, wanted },
@@ -108,103 +110,108 @@ impl Delivery {
             }
         }
         if has_unused {
-            let queue = store.queues.name(name).to_vec();
-            match store.nodes.find_member(&home).filter(|_| home != me) {
-                Some(node) if queue.len() <= extras::MAX_ENDED_IN => store.nodes.send_if_supported(
+            let queue = local.store.queues.name(name).to_vec();
+            match local.nodes.find_member(&home).filter(|_| home != me) {
+                Some(node) if queue.len() <= extras::MAX_ENDED_IN => local.nodes.send_if_supported(
                     NodeSet::only(node),
                     &Message::PermitUnused { queue: queue.into() },
                     out,
                 ),
                 Some(_) => {}
-                None => permit_unused(store, me, &queue),
+                None => permit_unused(&mut local.store, me, &queue),
             }
         }
     }
 
     /// After links or members have changed, the next limited queues repeat their requests and grants without backoff.
-    pub(super) fn review_limits(&mut self, store: &mut Store, out: &mut Effects) {
+    pub(super) fn review_limits(&mut self, local: &mut Local, out: &mut Effects) {
         let Some(from) = self.limits_review else { return };
-        let end = (from + REVIEWED_SLOTS).min(store.queues.slots());
+        let end = (from + REVIEWED_SLOTS).min(local.store.queues.slots());
         for slot in from..end {
-            let Some((name, _)) = store.queues.slot(slot) else { continue };
-            let Some(limiter) = store.queues.queue_mut(name).and_then(Queue::limiter_mut) else { continue };
+            let Some((name, _)) = local.store.queues.slot(slot) else { continue };
+            let Some(limiter) = local.store.queues.queue_mut(name).and_then(Queue::limiter_mut) else {
+                continue;
+            };
             limiter.reset_backoff();
             let has_given = limiter.allocator.has_given();
             for given in limiter.allocator.under_way() {
-                self.tell_permits(store, name, given, out);
+                self.tell_permits(local, name, given, out);
             }
-            if has_given || store.coordinator(name) == Some(store.nodes.me()) {
-                repeat_pace(store, name, store.nodes.members(), out);
+            if has_given || local.coordinator(name) == Some(local.nodes.me()) {
+                repeat_pace(local, name, local.nodes.members(), out);
             }
-            store.ready.push(name);
+            local.store.agenda.ready.push(name);
         }
-        self.limits_review = (end < store.queues.slots()).then_some(end);
+        self.limits_review = (end < local.store.queues.slots()).then_some(end);
     }
 
     /// A node wants permits, or has jobs no more for which it had some.
-    fn permits_asked(&mut self, store: &mut Store, from: NodeId, name: QueueId, ask: Ask, out: &mut Effects) {
-        let Some(queue) = store.queues.queue_mut(name) else { return };
+    fn permits_asked(&mut self, local: &mut Local, from: NodeId, name: QueueId, ask: Ask, out: &mut Effects) {
+        let Some(queue) = local.store.queues.queue_mut(name) else { return };
         // A node that has just joined may not know the limit yet. The other node asks again until both have the same policy.
         let Some(limiter) = queue.limiter_mut() else { return };
-        limiter.allocator.hear(from, ask, store.rt.now);
+        limiter.allocator.hear(from, ask, local.store.now);
         // It may not have come.
         if let Some(given) = limiter.allocator.under_way_to(from) {
-            self.tell_permits(store, name, given, out);
+            self.tell_permits(local, name, given, out);
         }
-        self.give_permits(store, name, out);
-        store.queues.watch_idle(name, store.rt.now);
+        self.give_permits(local, name, out);
+        let store = &mut local.store;
+        store.queues.watch_idle(name, store.now);
         let is_wanting = store
             .queues
             .queue(name)
             .and_then(Queue::limiter)
             .is_some_and(|limiter| limiter.allocator.is_wanting(from));
         if is_wanting
-            && let Some(node) = store.nodes.find_member(&from)
+            && let Some(node) = local.nodes.find_member(&from)
             && store.queues.name(name).len() <= extras::MAX_ENDED_IN
         {
             let exhausted = Message::PermitsExhausted { queue: store.queues.name(name).to_vec().into() };
-            store.nodes.send_if_supported(NodeSet::only(node), &exhausted, out);
+            local.nodes.send_if_supported(NodeSet::only(node), &exhausted, out);
         }
     }
 
     /// The coordinator of a queue has no more permits at the moment.
-    pub(crate) fn permits_exhausted(&mut self, store: &mut Store, queue: &[u8], out: &mut Effects) {
-        if let Some(name) = store.queues.find(queue) {
-            let limiter = store.queues.queue_mut(name).and_then(Queue::limiter_mut);
-            limiter.into_iter().for_each(|limiter| limiter.note_exhausted(store.rt.now));
-            self.stop_waiting_for_permits(store, name, out);
+    pub(crate) fn permits_exhausted(&mut self, local: &mut Local, queue: &[u8], out: &mut Effects) {
+        if let Some(name) = local.store.queues.find(queue) {
+            let limiter = local.store.queues.queue_mut(name).and_then(Queue::limiter_mut);
+            limiter.into_iter().for_each(|limiter| limiter.note_exhausted(local.store.now));
+            self.stop_waiting_for_permits(local, name, out);
         }
     }
 
     /// Gives the permits that are wanted and allowed, if this node is the queue's home.
-    fn give_permits(&mut self, store: &mut Store, name: QueueId, out: &mut Effects) {
-        let (now, me) = (store.rt.now, store.nodes.me());
-        if store.coordinator(name).is_some_and(|home| home != me) {
-            let Some(limiter) = store.queues.queue_mut(name).and_then(Queue::limiter_mut) else { return };
+    fn give_permits(&mut self, local: &mut Local, name: QueueId, out: &mut Effects) {
+        let (now, me) = (local.store.now, local.nodes.me());
+        if local.coordinator(name).is_some_and(|home| home != me) {
+            let Some(limiter) = local.store.queues.queue_mut(name).and_then(Queue::limiter_mut) else {
+                return;
+            };
             limiter.allocator.resign(now - SETTLING);
             if limiter.allocator.has_accounts() {
-                self.look_at_limits_by(store, name, now + SETTLING);
+                self.look_at_limits_by(&mut local.store, name, now + SETTLING);
             }
             return;
         }
         // A leaving node keeps its leases.
-        let here = store.nodes.members().without(suspects(store)).without(store.nodes.exited(now));
+        let here = local.nodes.members().without(suspects(local)).without(local.nodes.exited(now));
         let is_here = |node: &NodeId, said_at| {
             // A node that has restarted reports its leases once, perhaps before it has answered a ping.
-            let is_back = |node| store.nodes.stopped_at(node).is_some_and(|at| at < said_at);
+            let is_back = |node| local.nodes.stopped_at(node).is_some_and(|at| at < said_at);
             *node == me
-                || store.nodes.find_member(node).is_some_and(|node| here.contains(node) || is_back(node))
+                || local.nodes.find_member(node).is_some_and(|node| here.contains(node) || is_back(node))
         };
-        let (budget, record) = (budget_of(store, name), pace_record_id(store, name));
-        let is_whole = budget == Ok(Limits::of(&store.policy(name)).share(1, 1));
-        let changed_at = last_change(store);
-        let Some(limiter) = store.queues.queue_mut(name).and_then(Queue::limiter_mut) else { return };
+        let (budget, record) = (budget_of(local, name), pace_record_id(&local.store, name));
+        let is_whole = budget == Ok(Limits::of(&local.store.queues.policy(name)).share(1, 1));
+        let changed_at = last_change(local);
+        let Some(limiter) = local.store.queues.queue_mut(name).and_then(Queue::limiter_mut) else { return };
         limiter.allocator.keep_only(is_here);
         if let Some(at) = changed_at.filter(|_| record.is_none() && !limiter.allocator.has_given()) {
             // The former home may have given a permit at its last moment.
             limiter.allocator.resume_pace(at + limiter.interval() + Millis(AHEAD_MILLIS));
         }
-        if let Some(pace) = record.and_then(|id| store.outcomes.get(&id)) {
+        if let Some(pace) = record.and_then(|id| local.store.outcomes.get(&id)) {
             limiter.allocator.resume_pace(pace.until);
         }
         let (given, next) = match budget {
@@ -216,26 +223,26 @@ impl Delivery {
         let next = next.into_iter().chain(recheck).min();
         let busy_until = limiter.busy_until();
         if let Some(id) = record.filter(|_| !given.is_empty()) {
-            record_pace(store, id, busy_until, out);
+            record_pace(local, id, busy_until, out);
         }
-        given.into_iter().for_each(|given| self.tell_permits(store, name, given, out));
+        given.into_iter().for_each(|given| self.tell_permits(local, name, given, out));
         if let Some(at) = next {
-            self.look_at_limits_by(store, name, at.max(now + Millis(1)));
+            self.look_at_limits_by(&mut local.store, name, at.max(now + Millis(1)));
         }
     }
 
-    fn tell_permits(&mut self, store: &mut Store, name: QueueId, given: Given, out: &mut Effects) {
-        if given.node == store.nodes.me() {
-            return permits_came(store, name, given);
+    fn tell_permits(&mut self, local: &mut Local, name: QueueId, given: Given, out: &mut Effects) {
+        if given.node == local.nodes.me() {
+            return permits_came(&mut local.store, name, given);
         }
         let Given { node, round, total } = given;
-        self.say_about(store, node, name, Matching::Permits { round, total }, out);
+        self.say_about(local, node, name, Matching::Permits { round, total }, out);
     }
 
     /// What nodes say to each other about permits.
     pub(super) fn hear_of_permits(
         &mut self,
-        store: &mut Store,
+        local: &mut Local,
         from: NodeId,
         name: QueueId,
         word: Matching,
@@ -243,17 +250,17 @@ impl Delivery {
     ) {
         match word {
             Matching::AskPermits { round, received, used, wanted } => {
-                self.permits_asked(store, from, name, Ask { round, received, used, wanted }, out);
+                self.permits_asked(local, from, name, Ask { round, received, used, wanted }, out);
             }
             Matching::Permits { round, total } => {
-                permits_came(store, name, Given { node: store.nodes.me(), round, total });
+                permits_came(&mut local.store, name, Given { node: local.nodes.me(), round, total });
             }
             _ => {}
         }
     }
 
     fn look_at_limits_by(&mut self, store: &mut Store, name: QueueId, at: UnixMillis) {
-        let now = store.rt.now;
+        let now = store.now;
         if let Some(queue) = store.queues.queue_mut(name) {
             queue.traffic_mut(now);
             self.look_by(store, name, at);
@@ -270,31 +277,32 @@ fn pace_record_id(store: &Store, name: QueueId) -> Option<JobId> {
 
 /// Keeps the pace of a slow rate as an outcome is kept, on the disk and on all nodes. So it outlasts a restart, and a change of
 /// the coordinator.
-fn record_pace(store: &mut Store, id: JobId, until: UnixMillis, out: &mut Effects) {
+fn record_pace(local: &mut Local, id: JobId, until: UnixMillis, out: &mut Effects) {
     let extras = Extras::NONE.with(PLACE, &until.0.to_le_bytes());
-    store.put_outcome(id, until, extras.clone());
-    store.nodes.send_if_supported(
-        store.nodes.members(),
-        &Message::Outcome { job: id, left: until.since(store.rt.now), extras },
+    local.store.put_outcome(id, until, extras.clone());
+    local.nodes.send_if_supported(
+        local.nodes.members(),
+        &Message::Outcome { job: id, left: until.since(local.store.now), extras },
         out,
     );
 }
 
 /// Tells nodes what this one knows of the pace, which they lack after a join or a restart without an AOF.
-fn repeat_pace(store: &mut Store, name: QueueId, nodes: NodeSet, out: &mut Effects) {
+fn repeat_pace(local: &mut Local, name: QueueId, nodes: NodeSet, out: &mut Effects) {
+    let store = &local.store;
     if let Some(id) = pace_record_id(store, name)
         && let Some(pace) = store.outcomes.get(&id)
     {
         let pace =
-            Message::Outcome { job: id, left: pace.until.since(store.rt.now), extras: pace.extras.clone() };
-        store.nodes.send_if_supported(nodes, &pace, out);
+            Message::Outcome { job: id, left: pace.until.since(store.now), extras: pace.extras.clone() };
+        local.nodes.send_if_supported(nodes, &pace, out);
     }
 }
 
 fn permits_came(store: &mut Store, name: QueueId, given: Given) {
     if let Some(limiter) = store.queues.queue_mut(name).and_then(Queue::limiter_mut) {
         limiter.take(given);
-        store.ready.push(name);
+        store.agenda.ready.push(name);
     }
 }
 
@@ -304,45 +312,45 @@ pub(crate) fn permit_unused(store: &mut Store, from: NodeId, queue: &[u8]) {
         && let Some(limiter) = store.queues.queue_mut(name).and_then(Queue::limiter_mut)
     {
         limiter.allocator.refund(from);
-        store.ready.push(name);
+        store.agenda.ready.push(name);
     }
 }
 
-fn suspects(store: &Store) -> NodeSet {
-    store.nodes.out_of_reach().fold(NodeSet::EMPTY, |nodes, node| nodes.union(NodeSet::only(node)))
+fn suspects(local: &Local) -> NodeSet {
+    local.nodes.out_of_reach().fold(NodeSet::EMPTY, |nodes, node| nodes.union(NodeSet::only(node)))
 }
 
 /// When the nodes that can be a queue's home last changed.
-fn last_change(store: &Store) -> Option<UnixMillis> {
-    store.coordinators.former_sides().last().filter(|_| !store.nodes.is_alone()).map(|side| side.until)
+fn last_change(local: &Local) -> Option<UnixMillis> {
+    local.coordinators.former_sides().last().filter(|_| !local.nodes.is_alone()).map(|side| side.until)
 }
 
 /// What this node, the queue's home, may give in all; or when it may give anything.
-fn budget_of(store: &Store, name: QueueId) -> Result<Budget, UnixMillis> {
-    let queue = store.queues.queue(name);
-    let limits = queue.map_or(Limits::default(), |queue| Limits::of(&queue.policy));
-    let (now, side, members) = (store.rt.now, store.coordinators.side(), store.nodes.members());
-    let (leaving, exited) = (members.without(store.nodes.without_leaving(members)), store.nodes.exited(now));
+fn budget_of(local: &Local, name: QueueId) -> Result<Budget, UnixMillis> {
+    let queue = local.store.queues.queue(name);
+    let limits = queue.map_or(Limits::default(), |queue| Limits::of(queue.policy()));
+    let (now, side, members) = (local.store.now, local.coordinators.side(), local.nodes.members());
+    let (leaving, exited) = (members.without(local.nodes.without_leaving(members)), local.nodes.exited(now));
     // A firewall can refuse connections too, so only a node that has said so needs no share.
-    let retired = members.iter().filter(|node| leaving.contains(*node) || store.nodes.has_stopped(*node));
+    let retired = members.iter().filter(|node| leaving.contains(*node) || local.nodes.has_stopped(*node));
     let all = members.len() + 1
-        - retired.filter(|node| !side.union(suspects(store)).contains(*node)).count() as u32;
+        - retired.filter(|node| !side.union(suspects(local)).contains(*node)).count() as u32;
     let better_homes =
-        store.nodes.out_of_reach().filter(|node| !store.is_home_among(name, NodeSet::only(*node)));
+        local.nodes.out_of_reach().filter(|node| !is_home_among(local, name, NodeSet::only(*node)));
     let mut here =
-        better_homes.fold(side, |side, home| side.intersection(store.nodes.cut_off_from(home))).len();
+        better_homes.fold(side, |side, home| side.intersection(local.nodes.cut_off_from(home))).len();
     let is_new = !queue.and_then(Queue::limiter).is_some_and(|limiter| limiter.allocator.has_given());
-    let needs_pace = is_new || pace_record_id(store, name).is_some();
+    let needs_pace = is_new || pace_record_id(&local.store, name).is_some();
     let mut waits_until = UnixMillis(0);
-    for Side { nodes, until } in store.coordinators.former_sides().iter().filter(|_| !members.is_empty()) {
+    for Side { nodes, until } in local.coordinators.former_sides().iter().filter(|_| !members.is_empty()) {
         if now.since(*until) < SETTLING {
             here = here.min(nodes.len() + 1);
         }
         let has_lost_some = !side.union(leaving).union(exited).contains_all(*nodes);
         // The home before may not know yet of a node that has come.
-        let has_gained_some = !nodes.contains_all(store.coordinators.peers());
-        if has_lost_some && !store.is_home_among(name, *nodes) {
-            waits_until = waits_until.max(*until + store.rt.settings.node_timeout);
+        let has_gained_some = !nodes.contains_all(local.coordinators.peers());
+        if has_lost_some && !is_home_among(local, name, *nodes) {
+            waits_until = waits_until.max(*until + local.rt.settings.node_timeout);
         } else if limits.limits_in_flight() || needs_pace && has_gained_some {
             waits_until = waits_until.max(*until + REPORT_TIME);
         }
@@ -350,7 +358,13 @@ fn budget_of(store: &Store, name: QueueId) -> Result<Budget, UnixMillis> {
     if limits.limits_in_flight() {
         // The leases of a node that is gone are yet to be taken over.
         waits_until =
-            waits_until.max(store.nodes.last_exit(now).map_or(UnixMillis(0), |at| at + REPORT_TIME));
+            waits_until.max(local.nodes.last_exit(now).map_or(UnixMillis(0), |at| at + REPORT_TIME));
     }
     if now < waits_until { Err(waits_until) } else { Ok(limits.share(here, all)) }
+}
+
+/// Whether this node was the home of a queue when these others could be reached.
+fn is_home_among(local: &Local, name: QueueId, others: NodeSet) -> bool {
+    let name = PlaceName::of_queue(local.store.queues.name(name));
+    local.nodes.home_of(name, others.union(NodeSet::only(NodeIndex::MYSELF))) == Some(NodeIndex::MYSELF)
 }

@@ -18,6 +18,7 @@ use crate::engine::api::input::ClientId;
 use crate::engine::api::reply::{Refusal, Reply};
 use crate::engine::api::request::topics::GetByPattern;
 use crate::engine::api::request::{Wait, With};
+use crate::engine::local::Local;
 use crate::engine::runtime::handles::QueueId;
 use crate::engine::store::Store;
 use crate::engine::store::memory::meter::{Claim, Cost, Reservation};
@@ -117,10 +118,10 @@ impl Patterns {
         if is_new || slots == usize::MAX {
             let is_indexed = store.queues.index_prefix(prefix, &store.jobs, slots);
             self.get(prefix).is_indexed = is_indexed;
-            self.attend_by(store, prefix, store.rt.now + if is_indexed { INDEX_LIFETIME } else { Millis(0) });
+            self.attend_by(store, prefix, store.now + if is_indexed { INDEX_LIFETIME } else { Millis(0) });
         }
         let pattern = self.get(prefix);
-        pattern.used_at = store.rt.now;
+        pattern.used_at = store.now;
         pattern
     }
 
@@ -135,7 +136,7 @@ impl Patterns {
                 self.due.remove(&(before, prefix.into()));
             }
             self.due.insert((at, prefix.into()));
-            store.rt.work_by(at);
+            store.agenda.work_by(at);
         }
     }
 
@@ -144,15 +145,15 @@ impl Patterns {
     pub(super) fn leave(&mut self, store: &mut Store, wait: &PatternWait) {
         let Some(pattern) = self.by_prefix.get_mut(&wait.prefix) else { return };
         pattern.waiters.remove(&wait.ticket);
-        pattern.used_at = store.rt.now;
+        pattern.used_at = store.now;
         if pattern.waiters.is_empty() {
-            store.queues.want_prefix(&wait.prefix, store.rt.now);
+            store.queues.want_prefix(&wait.prefix, store.now);
         }
     }
 
     /// Continues indexes, asks other nodes on behalf of waiting workers, and forgets unused prefixes.
-    pub(super) fn attend_to_due(&mut self, store: &mut Store, out: &mut Effects) {
-        let now = store.rt.now;
+    pub(super) fn attend_to_due(&mut self, local: &mut Local, out: &mut Effects) {
+        let now = local.store.now;
         for _ in 0..PREFIXES_PER_ROUND {
             if self.next_deadline().is_none_or(|at| at > now) {
                 return;
@@ -161,59 +162,59 @@ impl Patterns {
             let pattern = self.get(&prefix);
             pattern.due = None;
             if !pattern.is_indexed {
-                pattern.is_indexed = store.queues.index_prefix(&prefix, &store.jobs, INDEX_SLOTS);
-                return self.attend_by(store, &prefix, now);
+                pattern.is_indexed = local.store.queues.index_prefix(&prefix, &local.store.jobs, INDEX_SLOTS);
+                return self.attend_by(&mut local.store, &prefix, now);
             }
             for node in std::mem::take(&mut pattern.askers) {
-                store
+                local
                     .nodes
                     .find_member(&node)
                     .into_iter()
-                    .for_each(|node| pattern.send_names(store, node, &prefix, out));
+                    .for_each(|node| pattern.send_names(local, node, &prefix, out));
             }
             let expiry = pattern.used_at + INDEX_LIFETIME;
             if !pattern.waiters.is_empty() {
-                pattern.ask_other_nodes(store, &prefix, out);
+                pattern.ask_other_nodes(local, &prefix, out);
                 let next = pattern.asked_at + ASK_EVERY;
-                self.attend_by(store, &prefix, next);
+                self.attend_by(&mut local.store, &prefix, next);
             } else if expiry > now {
-                self.attend_by(store, &prefix, expiry);
+                self.attend_by(&mut local.store, &prefix, expiry);
             } else {
-                store.release(std::mem::take(&mut pattern.reservation));
+                local.store.release(std::mem::take(&mut pattern.reservation));
                 self.by_prefix.remove(&prefix);
-                store.queues.forget_prefix(&prefix);
+                local.store.queues.forget_prefix(&prefix);
             }
         }
     }
 
     /// ASKNAMES: a client of another node wants jobs of such queues.
-    fn ask_names(&mut self, store: &mut Store, sender: NodeIndex, prefix: &[u8], out: &mut Effects) {
-        let pattern = self.touch(store, prefix, INDEX_SLOTS);
+    fn ask_names(&mut self, local: &mut Local, sender: NodeIndex, prefix: &[u8], out: &mut Effects) {
+        let pattern = self.touch(&mut local.store, prefix, INDEX_SLOTS);
         if pattern.is_indexed {
-            pattern.send_names(store, sender, prefix, out);
+            pattern.send_names(local, sender, prefix, out);
         } else {
-            pattern.askers.insert(store.nodes.id(sender));
+            pattern.askers.insert(local.nodes.id(sender));
         }
     }
 }
 
 impl Pattern {
     /// Tells a node which matching queues have jobs: those with the oldest jobs, and the next of the others.
-    fn send_names(&mut self, store: &mut Store, to: NodeIndex, prefix: &[u8], out: &mut Effects) {
-        let node = store.nodes.id(to);
+    fn send_names(&mut self, local: &mut Local, to: NodeIndex, prefix: &[u8], out: &mut Effects) {
+        let node = local.nodes.id(to);
         let named_until = self.named_until.remove(&node);
-        if let Some(oldest_until) = send_names_after(store, to, prefix, None, out) {
-            let last = send_names_after(store, to, prefix, named_until.max(Some(oldest_until)), out);
+        if let Some(oldest_until) = send_names_after(local, to, prefix, None, out) {
+            let last = send_names_after(local, to, prefix, named_until.max(Some(oldest_until)), out);
             self.named_until.extend(last.map(|last| (node, last)));
         }
     }
 
-    fn ask_other_nodes(&mut self, store: &mut Store, prefix: &[u8], out: &mut Effects) {
-        if self.asked_at + ASK_EVERY <= store.rt.now {
-            self.asked_at = store.rt.now;
+    fn ask_other_nodes(&mut self, local: &mut Local, prefix: &[u8], out: &mut Effects) {
+        if self.asked_at + ASK_EVERY <= local.store.now {
+            self.asked_at = local.store.now;
             self.names.clear();
-            let able = store.nodes.those_with(Features::KEYS);
-            store.nodes.send_all(able, &Message::AskNames { prefix: prefix.to_vec().into() }, out);
+            let able = local.nodes.those_with(Features::KEYS);
+            local.nodes.send_all(able, &Message::AskNames { prefix: prefix.to_vec().into() }, out);
         }
     }
 }
@@ -222,26 +223,26 @@ impl Delivery {
     /// GETJOB … FROM PATTERN.
     pub(crate) fn get_by_pattern(
         &mut self,
-        store: &mut Store,
+        local: &mut Local,
         client: ClientId,
         request: &GetByPattern<'_>,
         out: &mut Effects,
     ) {
         let deadline = match request.wait {
-            Wait::No => store.rt.now,
-            Wait::Moment if !store.can_poll() => store.rt.now,
-            Wait::Moment => store.rt.now + MOMENT,
+            Wait::No => local.store.now,
+            Wait::Moment if !local.coordinators.can_poll(&local.nodes) => local.store.now,
+            Wait::Moment => local.store.now + MOMENT,
             Wait::Forever => UnixMillis::NEVER,
-            Wait::For(span) => store.rt.now + span,
+            Wait::For(span) => local.store.now + span,
         };
         let prefix = request.pattern.strip_suffix(b"*").unwrap_or(request.pattern);
-        if let Err(refusal) = self.patterns.admit(store, prefix) {
+        if let Err(refusal) = self.patterns.admit(&mut local.store, prefix) {
             return out.reply(client, Reply::Refused(refusal));
         }
         if request.wait == Wait::No {
             // A transaction cannot wait for the index, nor for a wildcard policy to reach the queues.
-            self.patterns.touch(store, prefix, usize::MAX);
-            store.finish_sweep(prefix);
+            self.patterns.touch(&mut local.store, prefix, usize::MAX);
+            local.store.finish_sweep(prefix);
         }
         self.patterns.last_ticket += 1;
         let (ticket, count, with, lease) =
@@ -249,53 +250,55 @@ impl Delivery {
         let is_in_transaction = request.wait == Wait::No;
         let wait =
             PatternWait { prefix: prefix.into(), ticket, count, deadline, is_in_transaction, with, lease };
-        self.look_by_pattern(store, client, wait, out);
+        self.look_by_pattern(local, client, wait, out);
     }
 
     /// Takes what there is, or waits.
     pub(super) fn look_by_pattern(
         &mut self,
-        store: &mut Store,
+        local: &mut Local,
         client: ClientId,
         wait: PatternWait,
         out: &mut Effects,
     ) {
-        let now = store.rt.now;
-        let pattern = self.patterns.touch(store, &wait.prefix, INDEX_SLOTS);
+        let now = local.store.now;
+        let pattern = self.patterns.touch(&mut local.store, &wait.prefix, INDEX_SLOTS);
         if pattern.waiters.is_empty() {
-            store.queues.want_prefix(&wait.prefix, now);
+            local.store.queues.want_prefix(&wait.prefix, now);
         }
         if !pattern.is_indexed {
-            self.wait_in_lines(store, client, Vec::new(), now + Millis(1), wait, out);
+            self.wait_in_lines(local, client, Vec::new(), now + Millis(1), wait, out);
             return;
         }
         let mark = out.rows_mark();
-        let held = match self.take_by_age(store, &wait, out) {
+        let held = match self.take_by_age(local, &wait, out) {
             Ok(held) => held,
-            Err(queue) => return self.wait_for_permit_by_pattern(store, client, queue, wait, out),
+            Err(queue) => return self.wait_for_permit_by_pattern(local, client, queue, wait, out),
         };
         let rows = out.rows_since(mark);
         if !rows.is_empty() {
-            if store.can_poll() {
-                self.patterns.get(&wait.prefix).ask_other_nodes(store, &wait.prefix, out);
+            if local.coordinators.can_poll(&local.nodes) {
+                self.patterns.get(&wait.prefix).ask_other_nodes(local, &wait.prefix, out);
             }
             out.reply(client, Reply::Jobs { rows, with: wait.with });
         } else if wait.deadline <= now
-            && store.is_sweeping(&wait.prefix)
+            && local.store.queues.is_sweeping(&wait.prefix)
             && now < wait.deadline + LONGEST_SWEEP
         {
             // A queue that has just been resumed may not be in the index yet.
-            self.wait_in_lines(store, client, Vec::new(), now + Millis(1), wait, out);
-        } else if wait.is_in_transaction && held.iter().any(|queue| awaits_permit(store, *queue)) {
+            self.wait_in_lines(local, client, Vec::new(), now + Millis(1), wait, out);
+        } else if wait.is_in_transaction && held.iter().any(|queue| awaits_permit(local, *queue)) {
             out.reply(client, Reply::Refused(Refusal::PermitInTransaction));
         } else if wait.deadline <= now {
             out.reply(client, Reply::NoJob);
-        } else if store.nodes.is_leaving() {
+        } else if local.nodes.is_leaving() {
             out.reply(client, Reply::Refused(Refusal::Leaving));
-        } else if let Err(refusal) = store.check_claim(&claim_for_pattern(store, &wait, held.len())) {
+        } else if let Err(refusal) =
+            local.store.check_claim(&claim_for_pattern(&local.store, &wait, held.len()))
+        {
             out.reply(client, Reply::Refused(refusal));
         } else {
-            self.wait_by_pattern(store, client, PatternWait { count: 1, ..wait }, held, out);
+            self.wait_by_pattern(local, client, PatternWait { count: 1, ..wait }, held, out);
         }
     }
 
@@ -304,68 +307,70 @@ impl Delivery {
     /// `Err` names a queue whose turn it is if another node gives a permit. Passing over it would starve it.
     fn take_by_age(
         &mut self,
-        store: &mut Store,
+        local: &mut Local,
         wait: &PatternWait,
         out: &mut Effects,
     ) -> Result<Vec<QueueId>, QueueId> {
         let (mut served, mut held, mut position) = (Vec::new(), Vec::new(), None);
         let mut wanted = wait.count;
         while wanted > 0
-            && let Some((age, queue)) = store.queues.next_by_age(&wait.prefix, position, &store.jobs)
+            && let Some((age, queue)) =
+                local.store.queues.next_by_age(&wait.prefix, position, &local.store.jobs)
         {
             position = Some((age, queue));
-            let (now, found) = (store.rt.now, store.queues.queue(queue));
+            let (now, found) = (local.store.now, local.store.queues.queue(queue));
             let is_exhausted =
                 found.and_then(Queue::limiter).is_some_and(|limiter| limiter.is_exhausted(now));
-            let is_remote = !is_exhausted && awaits_permit(store, queue);
-            if is_remote && served.is_empty() && wait.deadline > now && !store.nodes.is_leaving() {
+            let is_remote = !is_exhausted && awaits_permit(local, queue);
+            if is_remote && served.is_empty() && wait.deadline > now && !local.nodes.is_leaving() {
                 return Err(queue);
             }
-            if !is_exhausted && !is_remote && self.hand_out(store, queue, wanted, wait.lease, out) {
+            if !is_exhausted && !is_remote && self.hand_out(local, queue, wanted, wait.lease, out) {
                 served.push(queue);
                 wanted = if out.is_reply_full() { 0 } else { wanted - 1 };
             } else {
                 held.push(queue);
             }
         }
-        self.take_in_turn(store, &served, wanted, wait.lease, out);
-        served.into_iter().for_each(|queue| store.queues.update_prefixes(queue, &store.jobs));
+        self.take_in_turn(local, &served, wanted, wait.lease, out);
+        served.into_iter().for_each(|queue| local.store.queues.update_prefixes(queue, &local.store.jobs));
         Ok(held)
     }
 
     fn wait_by_pattern(
         &mut self,
-        store: &mut Store,
+        local: &mut Local,
         client: ClientId,
         wait: PatternWait,
         mut queues: Vec<QueueId>,
         out: &mut Effects,
     ) {
-        let (now, prefix, ticket) = (store.rt.now, wait.prefix.clone(), wait.ticket);
+        let (now, prefix, ticket) = (local.store.now, wait.prefix.clone(), wait.ticket);
         let until =
             if queues.len() > MOST_QUEUES { wait.deadline.min(now + LOOK_AGAIN) } else { wait.deadline };
         queues.truncate(MOST_QUEUES);
         // In a cluster a line makes the queue's coordinator send a new job at once.
-        let most = if store.nodes.is_alone() { FEW_QUEUES } else { MOST_QUEUES };
-        queues.extend(store.queues.few_with_prefix(&prefix, most, &store.jobs));
+        let most = if local.nodes.is_alone() { FEW_QUEUES } else { MOST_QUEUES };
+        queues.extend(local.store.queues.few_with_prefix(&prefix, most, &local.store.jobs));
         let pattern = self.patterns.get(&prefix);
-        pattern.ask_other_nodes(store, &prefix, out);
-        queues.extend(pattern.names.iter().map(|name| open_queue(store, name)));
+        pattern.ask_other_nodes(local, &prefix, out);
+        queues.extend(pattern.names.iter().map(|name| open_queue(&mut local.store, name)));
         let ask_at = pattern.asked_at + ASK_EVERY;
-        let key = self.wait_in_lines(store, client, queues, until, wait, out);
+        let key = self.wait_in_lines(local, client, queues, until, wait, out);
         self.patterns.get(&prefix).waiters.insert(ticket, key);
-        self.patterns.attend_by(store, &prefix, ask_at);
-        store.queues.want_prefix(&prefix, UnixMillis::NEVER);
+        self.patterns.attend_by(&mut local.store, &prefix, ask_at);
+        local.store.queues.want_prefix(&prefix, UnixMillis::NEVER);
     }
 
     /// A watched queue has changed and served its line. True if a worker that waits by a pattern has joined the line.
     #[cold]
     pub(super) fn call_pattern_worker(
         &mut self,
-        store: &mut Store,
+        local: &mut Local,
         name: QueueId,
         out: &mut Effects,
     ) -> bool {
+        let store = &mut local.store;
         store.queues.update_prefixes(name, &store.jobs);
         let is_wanted = store
             .queues
@@ -380,24 +385,24 @@ impl Delivery {
         };
         let first =
             store.queues.prefixes_with_job(name).filter_map(first_of).min_by_key(|(ticket, _)| **ticket);
-        first.map(|(_, key)| *key).is_some_and(|key| self.join_line(store, key, name, out))
+        first.map(|(_, key)| *key).is_some_and(|key| self.join_line(local, key, name, out))
     }
 
     /// ASKNAMES.
     pub(crate) fn ask_names(
         &mut self,
-        store: &mut Store,
+        local: &mut Local,
         sender: NodeIndex,
         prefix: &[u8],
         out: &mut Effects,
     ) {
-        self.patterns.ask_names(store, sender, prefix, out);
+        self.patterns.ask_names(local, sender, prefix, out);
     }
 
     /// NAMES: another node has jobs in these queues. The waiting workers are spread over their lines.
     pub(crate) fn names_message(
         &mut self,
-        store: &mut Store,
+        local: &mut Local,
         sender: NodeIndex,
         prefix: &[u8],
         mut names: Vec<Box<[u8]>>,
@@ -411,17 +416,17 @@ impl Delivery {
         pattern.names.extend(names.iter().cloned());
         let workers: Vec<WaiterKey> = pattern.waiters.values().take(JOINS_PER_MESSAGE).copied().collect();
         // A worker leaves all lines with its next job, and joins again only those of the names that are remembered.
-        self.pull_from(store, sender, &others, out);
+        self.pull_from(local, sender, &others, out);
         if workers.is_empty() {
-            return self.pull_from(store, sender, &names, out);
+            return self.pull_from(local, sender, &names, out);
         }
         let per_queue = (JOINS_PER_MESSAGE / names.len().max(1)).min(workers.len());
         let mut workers = workers.iter().cycle();
         for name in names.iter().filter(|_| per_queue > 0) {
-            let queue = open_queue(store, name);
+            let queue = open_queue(&mut local.store, name);
             for key in workers.by_ref().take(per_queue) {
                 if !self.waiters.is_in_line(*key, queue) {
-                    self.join_line(store, *key, queue, out);
+                    self.join_line(local, *key, queue, out);
                 }
             }
         }
@@ -430,13 +435,13 @@ impl Delivery {
 
 fn open_queue(store: &mut Store, name: &[u8]) -> QueueId {
     let id = store.queues.intern(name);
-    store.queues.open(id, store.rt.now);
+    store.queues.open(id, store.now);
     id
 }
 
 /// Names the queues with jobs after this position, by age. Returns the position of the last one if more follow.
 fn send_names_after(
-    store: &mut Store,
+    local: &mut Local,
     to: NodeIndex,
     prefix: &[u8],
     mut position: Option<Position>,
@@ -444,14 +449,14 @@ fn send_names_after(
 ) -> Option<Position> {
     let mut names = Vec::<Box<[u8]>>::new();
     while names.len() < MOST_QUEUES
-        && let Some((age, queue)) = store.queues.next_by_age(prefix, position, &store.jobs)
+        && let Some((age, queue)) = local.store.queues.next_by_age(prefix, position, &local.store.jobs)
     {
         position = Some((age, queue));
-        names.push(store.queues.name(queue).into());
+        names.push(local.store.queues.name(queue).into());
     }
     if !names.is_empty() {
         let prefix = prefix.to_vec().into();
-        store.nodes.send(to, Outgoing::Other(Box::new(Message::Names { prefix, names })), out);
+        local.nodes.send(to, Outgoing::Other(Box::new(Message::Names { prefix, names })), out);
     }
-    position.filter(|_| store.queues.next_by_age(prefix, position, &store.jobs).is_some())
+    position.filter(|_| local.store.queues.next_by_age(prefix, position, &local.store.jobs).is_some())
 }

@@ -9,15 +9,15 @@ use crate::engine::api::effect::Effects;
 use crate::engine::api::input::ClientId;
 use crate::engine::api::reply::Refusal;
 use crate::engine::api::request::{OnceAdded, Request};
+use crate::engine::local::Local;
 use crate::engine::replication::Replicator;
-use crate::engine::store::Store;
 use crate::types::JobId;
 
 impl FeatureSet {
     /// ADDJOB in any form, THEN and ADDJOBS.
     pub(crate) fn add(
         &mut self,
-        store: &mut Store,
+        local: &mut Local,
         replicator: &mut Replicator,
         searches: &mut Searches,
         client: ClientId,
@@ -26,15 +26,15 @@ impl FeatureSet {
     ) {
         let waits = self.joining.is_waiting();
         match request {
-            Request::AddJob(job) if waits => self.joining.hold(store, client, OwnedAdd::plain(job)),
-            Request::AddJobs(jobs) if waits => self.joining.hold(store, client, OwnedAdd::batch(*jobs)),
-            Request::AddUnique(job) if waits => self.joining.hold(store, client, OwnedAdd::unique(*job)),
-            Request::AddJob(job) => add::add_job(store, replicator, client, job, out),
-            Request::AddJobs(jobs) => add::add_jobs(store, replicator, client, *jobs, out),
+            Request::AddJob(job) if waits => self.joining.hold(local, client, OwnedAdd::plain(job)),
+            Request::AddJobs(jobs) if waits => self.joining.hold(local, client, OwnedAdd::batch(*jobs)),
+            Request::AddUnique(job) if waits => self.joining.hold(local, client, OwnedAdd::unique(*job)),
+            Request::AddJob(job) => add::add_job(local, replicator, client, job, out),
+            Request::AddJobs(jobs) => add::add_jobs(local, replicator, client, *jobs, out),
             Request::AddUnique(job) => {
-                let cx = &mut Context { store, replicator, searches, out };
+                let cx = &mut Context { local, replicator, searches, out };
                 if let Some(job) = self.forwards.verify_token(cx, &mut self.commands, client, *job) {
-                    searches.add_unique(store, replicator, Some(client), job, out);
+                    searches.add_unique(local, replicator, Some(client), job, out);
                 }
             }
             _ => unreachable!("the caller has handled the others"),
@@ -44,7 +44,7 @@ impl FeatureSet {
     /// A request for a unique job that a feature has made is settled.
     pub(crate) fn unique_job_settled(
         &mut self,
-        store: &mut Store,
+        local: &mut Local,
         replicator: &mut Replicator,
         searches: &mut Searches,
         settled: (OnceAdded, Result<JobId, Refusal>),
@@ -52,13 +52,13 @@ impl FeatureSet {
     ) {
         match settled {
             (OnceAdded::Replayed { task }, result) => {
-                self.replays.job_was_replayed(store, replicator, searches, task, result, out)
+                self.replays.job_was_replayed(local, replicator, searches, task, result, out)
             }
             (OnceAdded::ScheduleRan { schedule, time }, Ok(job)) => {
-                self.schedules.schedule_ran(store, &schedule, time, Some(job), out)
+                self.schedules.schedule_ran(local, &schedule, time, Some(job), out)
             }
             (OnceAdded::ScheduleRan { schedule, .. }, Err(why)) => {
-                self.schedules.schedule_failed(store, &schedule, why, out)
+                self.schedules.schedule_failed(local, &schedule, why, out)
             }
             // Its client has the refusal.
             (OnceAdded::EndJob { .. }, _) => {}
@@ -68,7 +68,7 @@ impl FeatureSet {
     /// Runs the THEN requests whose tokens the holders have been asked about.
     pub(crate) fn continue_chains(
         &mut self,
-        store: &mut Store,
+        local: &mut Local,
         replicator: &mut Replicator,
         searches: &mut Searches,
         out: &mut Effects,
@@ -76,7 +76,7 @@ impl FeatureSet {
         for (client, request) in self.forwards.take_verified() {
             request.run(|request| {
                 if let Request::AddUnique(job) = request {
-                    searches.add_unique(store, replicator, client, *job, out);
+                    searches.add_unique(local, replicator, client, *job, out);
                 }
             });
         }

@@ -5,8 +5,8 @@ use std::collections::BTreeMap;
 use super::qconf::transfers::Transfers;
 use crate::bus::internal::Message;
 use crate::engine::api::effect::Effects;
+use crate::engine::local::Local;
 use crate::engine::replication::ends::collect;
-use crate::engine::store::Store;
 use crate::engine::store::job::Job;
 use crate::engine::store::job_scan::JobScan;
 use crate::engine::store::phase::Phase;
@@ -28,31 +28,31 @@ impl CatchUps {
     }
 
     /// A node that has just joined or restarted probes this one.
-    pub(crate) fn probed(&mut self, store: &mut Store, node: NodeIndex, is_last: bool, out: &mut Effects) {
+    pub(crate) fn probed(&mut self, local: &mut Local, node: NodeIndex, is_last: bool, out: &mut Effects) {
         if is_last {
-            self.passes.entry(store.nodes.id(node)).or_insert(JobScan::START);
-            store.rt.work_by(self.next_at);
+            self.passes.entry(local.nodes.id(node)).or_insert(JobScan::START);
+            local.store.agenda.work_by(self.next_at);
         } else {
-            answer(store, node, false, out);
+            answer(local, node, false, out);
         }
     }
 
-    pub(crate) fn continue_catch_ups(&mut self, store: &mut Store, policies: &Transfers, out: &mut Effects) {
-        if self.passes.is_empty() || self.next_at > store.rt.now {
+    pub(crate) fn continue_catch_ups(&mut self, local: &mut Local, policies: &Transfers, out: &mut Effects) {
+        if self.passes.is_empty() || self.next_at > local.store.now {
             return;
         }
         self.passes.retain(|id, pass| {
             // The node asks again.
-            let Some(node) = store.nodes.find_member(id).filter(|node| store.nodes.linked().contains(*node))
+            let Some(node) = local.nodes.find_member(id).filter(|node| local.nodes.linked().contains(*node))
             else {
                 return false;
             };
-            if send_ends(store, node, pass, out) == ENDS_AT_ONCE {
-                self.next_at = store.rt.now + Millis(1);
+            if send_ends(local, node, pass, out) == ENDS_AT_ONCE {
+                self.next_at = local.store.now + Millis(1);
             }
             let is_done = !pass.is_running() && !policies.is_sending_to(id);
             if is_done {
-                answer(store, node, true, out);
+                answer(local, node, true, out);
             }
             !is_done
         });
@@ -60,8 +60,8 @@ impl CatchUps {
 }
 
 /// Goes on with the pass, and returns how many ends it has sent.
-fn send_ends(store: &mut Store, node: NodeIndex, pass: &mut JobScan, out: &mut Effects) -> usize {
-    if store.count_in(Phase::Ended) == 0 {
+fn send_ends(local: &mut Local, node: NodeIndex, pass: &mut JobScan, out: &mut Effects) -> usize {
+    if local.store.jobs.count_in(Phase::Ended) == 0 {
         *pass = JobScan::default();
     }
     let is_missed = |job: &Job| {
@@ -69,12 +69,12 @@ fn send_ends(store: &mut Store, node: NodeIndex, pass: &mut JobScan, out: &mut E
             && (job.is_dummy() || job.holders().contains(node))
             && !job.replicas().acknowledged().contains(node)
     };
-    let missed = pass.next(&store.jobs, store.scan_slots.take(), ENDS_AT_ONCE, is_missed);
-    missed.iter().for_each(|index| collect::ask(store, *index, NodeSet::only(node), out));
+    let missed = pass.next(&local.store.jobs, local.store.agenda.scan_slots.take(), ENDS_AT_ONCE, is_missed);
+    missed.iter().for_each(|index| collect::ask(local, *index, NodeSet::only(node), out));
     missed.len()
 }
 
-fn answer(store: &mut Store, node: NodeIndex, follows_policies: bool, out: &mut Effects) {
-    let reply = Message::ProbeReply { follows_policies, reached: store.nodes.reachable().len() };
-    store.nodes.send_if_supported(NodeSet::only(node), &reply, out);
+fn answer(local: &mut Local, node: NodeIndex, follows_policies: bool, out: &mut Effects) {
+    let reply = Message::ProbeReply { follows_policies, reached: local.nodes.reachable().len() };
+    local.nodes.send_if_supported(NodeSet::only(node), &reply, out);
 }

@@ -7,6 +7,8 @@ use crate::engine::admission::unique::resolve::is_prepared;
 use crate::engine::api::effect::{Effects, Hold};
 use crate::engine::api::input::ClientId;
 use crate::engine::api::reply::Reply;
+use crate::engine::local::Local;
+use crate::engine::replication::acting::is_first_of;
 use crate::engine::replication::handoff;
 use crate::engine::store::Store;
 use crate::engine::store::lifecycle::Cause;
@@ -27,33 +29,37 @@ pub(super) fn enqueue(
     client: Option<ClientId>,
     has_arrived: bool,
 ) -> Option<bool> {
-    let Some(index) = cx.store.jobs.find(id).filter(|_| !is_committed(cx.store, id)) else {
+    let Some(index) = cx.local.store.jobs.find(id).filter(|_| !is_committed(&cx.local.store, id)) else {
         return Some(false);
     };
-    let phase = cx.store.jobs[index].phase;
-    if is_prepared(cx.store, id) {
-        let claims = phase != Phase::Replicating && cx.searches.claim_key(cx.store, index, client);
+    let phase = cx.local.store.jobs[index].phase;
+    if is_prepared(&cx.local.store, id) {
+        let claims = phase != Phase::Replicating && cx.searches.claim_key(cx.local, index, client);
         return (!claims).then(|| commit(cx, id));
     }
-    let is_replaced = phase.is_held() && handoff::is_replaced(cx.store, id);
-    Some(!is_replaced && (cx.store.queue(index, Cause::Command) || has_arrived && phase == Phase::Queued))
+    let is_replaced = phase.is_held() && handoff::is_replaced(&cx.local.store, id);
+    Some(
+        !is_replaced
+            && (cx.local.store.queue(index, Cause::Command) || has_arrived && phase == Phase::Queued),
+    )
 }
 
 /// False if the job has ended, or is committed already.
 pub(super) fn commit(cx: &mut Context<'_>, id: &JobId) -> bool {
-    let index = cx.store.jobs.find(id).filter(|_| is_prepared(cx.store, id));
-    index.is_some_and(|index| prepared::commit_prepared(cx.store, cx.replicator, index, cx.out))
+    let index = cx.local.store.jobs.find(id).filter(|_| is_prepared(&cx.local.store, id));
+    index.is_some_and(|index| prepared::commit_prepared(cx.local, cx.replicator, index, cx.out))
 }
 
 /// Forwards the IDs that this node cannot act on. They may be prepared, and a status check can be answered at any node.
-pub(super) fn commit_elsewhere(store: &mut Store, ids: impl Iterator<Item = JobId>, out: &mut Effects) {
+pub(super) fn commit_elsewhere(local: &mut Local, ids: impl Iterator<Item = JobId>, out: &mut Effects) {
+    let store = &local.store;
     let is_elsewhere = |id: &JobId| match store.jobs.find(id) {
         Some(index) => !id.is_at_least_once() && !store.jobs[index].is_owned() && is_prepared(store, id),
         None => !store.remembers(id),
     };
     let jobs: Vec<JobId> = ids.filter(is_elsewhere).collect();
     if !jobs.is_empty() {
-        store.nodes.send_all(store.nodes.responsive(), &Message::Commit { jobs }, out);
+        local.nodes.send_all(local.nodes.responsive(), &Message::Commit { jobs }, out);
     }
 }
 
@@ -67,32 +73,36 @@ impl JobCommands {
         client: Option<ClientId>,
     ) {
         let caller = client.map_or(Caller::Nobody, Caller::Counting);
-        cx.store.hold_replies(Hold::Policy);
+        cx.local.store.journal.hold_replies(Hold::Policy);
         // A drain may have taken the job away meanwhile.
-        commit_elsewhere(cx.store, [job].into_iter(), cx.out);
-        let is_done = match (cx.store.jobs.find(&job).filter(|_| is_prepared(cx.store, &job)), holder) {
-            (Some(_), None) => return self.submit(cx, job, caller, Act::Commit),
-            (Some(index), Some(holder)) if holder != job => {
-                cx.replicator.end_known(cx.store, index, EndReason::Dropped, cx.out)
-            }
-            // It has ended, or another holder has committed it.
-            _ => false,
-        };
+        commit_elsewhere(cx.local, [job].into_iter(), cx.out);
+        let is_done =
+            match (cx.local.store.jobs.find(&job).filter(|_| is_prepared(&cx.local.store, &job)), holder) {
+                (Some(_), None) => return self.submit(cx, job, caller, Act::Commit),
+                (Some(index), Some(holder)) if holder != job => {
+                    cx.replicator.end_known(cx.local, index, EndReason::Dropped, cx.out)
+                }
+                // It has ended, or another holder has committed it.
+                _ => false,
+            };
         self.answer(cx, job, caller, Reply::Int(is_done.into()));
     }
 
     /// COMMIT: the owner of each prepared job commits it, or another holder if the owner cannot be relied on to have heard this.
     pub(crate) fn commit_message(&mut self, cx: &mut Context<'_>, jobs: &[JobId]) {
         for id in jobs {
-            let store = &*cx.store;
-            let Some(job) = store.jobs.find(id).map(|index| &store.jobs[index]) else { continue };
+            let local = &*cx.local;
+            let Some(job) = local.store.jobs.by_id(id) else { continue };
             let has_owner = job.has_announcing_owner()
-                && job.owner().is_some_and(|owner| store.nodes.is_answering(owner));
+                && job.owner().is_some_and(|owner| local.nodes.is_answering(owner));
             let is_mine = job.is_owned()
                 || !has_owner
-                    && store
-                        .is_first_of(job.replicas().confirmed().intersection(store.nodes.responsive()), *id);
-            if is_mine && job.phase != Phase::Replicating && is_prepared(store, id) {
+                    && is_first_of(
+                        local,
+                        job.replicas().confirmed().intersection(local.nodes.responsive()),
+                        *id,
+                    );
+            if is_mine && job.phase != Phase::Replicating && is_prepared(&local.store, id) {
                 self.submit(cx, *id, Caller::Nobody, Act::Enqueue);
             }
         }

@@ -8,10 +8,12 @@ use rand::Rng as _;
 use super::retry;
 use crate::bus::Counts;
 use crate::engine::admission::admit::{self, Spec, default_retry};
+use crate::engine::admission::costs::check_room_to_fan_out;
 use crate::engine::admission::origin::Origin;
 use crate::engine::api::effect::Effects;
 use crate::engine::api::policy::values::DeadQueue;
 use crate::engine::api::request::AddJob;
+use crate::engine::local::Local;
 use crate::engine::replication::pending::Then;
 use crate::engine::replication::{Replicator, handoff};
 use crate::engine::runtime::handles::JobIndex;
@@ -82,42 +84,42 @@ impl Death {
 /// Replaces a job by its dead letter. False if that cannot be: a dead letter does not die again, and an uncommitted job
 /// never does.
 pub(super) fn dead_letter(
-    store: &mut Store,
+    local: &mut Local,
     replicator: &mut Replicator,
     index: JobIndex,
     why: Death,
     out: &mut Effects,
 ) -> bool {
-    if !can_die(store, &store.jobs[index]) {
+    if !can_die(&local.store, &local.store.jobs[index]) {
         return false;
     }
-    if handoff::resume_hand_off(store, index, out) {
+    if handoff::resume_hand_off(local, index, out) {
         return true;
     }
     // An at-most-once job has no timer by which to try again.
-    if store.disk.take_for_successor(store.record_len(index) + LETTER_BYTES)
-        || store.jobs[index].is_at_most_once()
+    if local.store.disk.take_for_successor(local.store.record_len(index) + LETTER_BYTES)
+        || local.store.jobs[index].is_at_most_once()
     {
-        let letter = admit_letter(store, replicator, index, why);
-        replicator.hand_off(store, index, letter, EndReason::Dead, out);
+        let letter = admit_letter(local, replicator, index, why);
+        replicator.hand_off(local, index, letter, EndReason::Dead, out);
     } else {
-        store.change_extras(index, |jobs| jobs.set_extra(index, DYING, &[why as u8]));
-        let pause = Millis(1000 + store.rt.rng.next_u64() % MOST_JITTER.0);
-        store.begin_hand_off(index, pause);
+        local.store.change_extras(index, |jobs| jobs.set_extra(index, DYING, &[why as u8]));
+        let pause = Millis(1000 + local.rt.rng.next_u64() % MOST_JITTER.0);
+        local.store.begin_hand_off(index, pause);
     }
     true
 }
 
 /// Tries again for a job whose dead letter has had no room on the disk. False for any other job.
 pub(super) fn resume_dying(
-    store: &mut Store,
+    local: &mut Local,
     replicator: &mut Replicator,
     index: JobIndex,
     out: &mut Effects,
 ) -> bool {
-    let why = store.jobs.extras_at(index).get(DYING);
+    let why = local.store.jobs.extras_at(index).get(DYING);
     let why = Death::ALL.into_iter().find(|death| why == Some(&[*death as u8]));
-    why.is_some_and(|why| dead_letter(store, replicator, index, why, out))
+    why.is_some_and(|why| dead_letter(local, replicator, index, why, out))
 }
 
 /// A job expires that nobody has done. It gets a dead letter if its queue wants that, if it is a barrier, or if it has
@@ -126,40 +128,41 @@ pub(super) fn resume_dying(
 /// All holders lose the job at this moment, and the responsible one may be down or have no replica. So the others make their
 /// own replicas of the letter, and queue it unless they hear that somebody has.
 pub(super) fn dead_letter_expired(
-    store: &mut Store,
+    local: &mut Local,
     replicator: &mut Replicator,
     index: JobIndex,
     is_responsible: bool,
     out: &mut Effects,
 ) -> bool {
-    let job = &store.jobs[index];
-    let extras = store.jobs.extras_at(index);
-    let is_expected = store.policy(job.queue).dead_letters_expired(extras) || extras.get(DYING).is_some();
-    let is_limited = retry::retry_rules(store, index).max_deliveries > 0;
+    let job = &local.store.jobs[index];
+    let extras = local.store.jobs.extras_at(index);
+    let is_expected =
+        local.store.queues.policy(job.queue).dead_letters_expired(extras) || extras.get(DYING).is_some();
+    let is_limited = retry::retry_rules(&local.store, index).max_deliveries > 0;
     // No worker gets a topic's job, which has another use for `nacks`.
-    let has_failed = store.failures(index) > 0 && job.phase != Phase::AwaitingFanOut;
+    let has_failed = local.store.jobs.failures(index) > 0 && job.phase != Phase::AwaitingFanOut;
     let is_wanted = (is_expected || is_limited && (has_failed || job.stage() == Stage::Leased))
-        && can_die(store, job)
-        && !store.is_purged(job)
-        && (!handoff::is_replaced(store, &job.id) || handoff::is_move_unfinished(store, job));
+        && can_die(&local.store, job)
+        && !local.store.is_purged(job)
+        && (!handoff::is_replaced(&local.store, &job.id) || handoff::is_move_unfinished(&local.store, job));
     if !is_wanted || !is_responsible && job.is_at_most_once() {
         return false;
     }
-    let is_recent = store.rt.now.since(job.expires_at()) < RECENT_EXPIRY;
+    let is_recent = local.store.now.since(job.expires_at()) < RECENT_EXPIRY;
     // The other holders may not know of a first delivery from this node. Whoever has only heard of one waits for its owner.
     let may_know_alone = !is_expected && !has_failed && (job.phase == Phase::Leased || !is_recent);
     if is_responsible || may_know_alone {
-        let letter = admit_letter(store, replicator, index, Death::Expired);
-        replicator.create(store, letter, Then::Nothing, out);
+        let letter = admit_letter(local, replicator, index, Death::Expired);
+        replicator.create(local, letter, Then::Nothing, out);
     } else if is_recent {
         let confirmed = job.replicas().confirmed();
-        let letter = admit_letter(store, replicator, index, Death::Expired);
-        let letter = store.make(letter);
-        let holders = confirmed.intersection(store.jobs[letter].holders());
-        store.confirm_replicas(letter, holders.union(NodeSet::only(NodeIndex::MYSELF)));
-        store.follow_legacy(letter, None, Stage::Dequeued, store.rt.now + TAKEOVER);
-        store.wake_in_time(letter);
-        replicator.watch(store, letter);
+        let letter = admit_letter(local, replicator, index, Death::Expired);
+        let letter = local.make(letter);
+        let holders = confirmed.intersection(local.store.jobs[letter].holders());
+        local.store.confirm_replicas(letter, holders.union(NodeSet::only(NodeIndex::MYSELF)));
+        local.store.follow_legacy(letter, None, Stage::Dequeued, local.store.now + TAKEOVER);
+        local.store.wake_in_time(letter);
+        replicator.watch(local, letter);
     }
     true
 }
@@ -175,34 +178,34 @@ pub(super) fn is_waiting_letter(store: &Store, index: JobIndex) -> bool {
 /// The timer has fired of a job that may be a dead letter which waits for room to fan out. False if it is to be queued: it is
 /// none, or it has waited so long that people should see it.
 pub(super) fn fan_out_waiting_letter(
-    store: &mut Store,
+    local: &mut Local,
     replicator: &mut Replicator,
     index: JobIndex,
     out: &mut Effects,
 ) -> bool {
-    let job = &store.jobs[index];
-    let (waited, left) = (store.rt.now.since(job.ctime.millis()), job.expires_at().since(store.rt.now));
-    if store.jobs.extras(job).get(STAYS) != Some(FOR_NOW) {
+    let job = &local.store.jobs[index];
+    let (waited, left) = (local.store.now.since(job.ctime.millis()), job.expires_at().since(local.store.now));
+    if local.store.jobs.extras(job).get(STAYS) != Some(FOR_NOW) {
         return false;
     }
-    let topic = store.queues.name(job.queue).to_vec();
-    if store.check_room_to_fan_out(&topic, index).is_err() {
+    let topic = local.store.queues.name(job.queue).to_vec();
+    if check_room_to_fan_out(&local.store, &topic, index).is_err() {
         // The letters of a burst try at different times, so that the workers stay busy.
-        let pause = Millis(1000 + store.rt.rng.next_u64() % waited.0.clamp(1, MOST_JITTER.0));
+        let pause = Millis(1000 + local.rt.rng.next_u64() % waited.0.clamp(1, MOST_JITTER.0));
         let waits = waited < LONGEST_WAIT_FOR_ROOM && pause < left;
         if waits {
-            store.set_due(index, Due::In(pause));
-            store.announce(index, Counts::NONE);
+            local.store.set_due(index, Due::In(pause));
+            local.store.announce(index, Counts::NONE);
         }
         return waits;
     }
-    if !handoff::resume_hand_off(store, index, out) {
-        let job = &store.jobs[index];
+    if !handoff::resume_hand_off(local, index, out) {
+        let job = &local.store.jobs[index];
         let (id, extras) =
-            (successor_of(&job.id, Derivation::Move), store.jobs.extras(job).for_another_job());
-        let letter = AddJob { ttl: Some(left), ..admit::derived_job(store, index, &topic, extras) };
-        let letter = admit_successor(store, replicator, index, id, letter);
-        replicator.hand_off(store, index, letter, EndReason::Moved, out);
+            (successor_of(&job.id, Derivation::Move), local.store.jobs.extras(job).for_another_job());
+        let letter = AddJob { ttl: Some(left), ..admit::derived_job(&local.store, index, &topic, extras) };
+        let letter = admit_successor(local, replicator, index, id, letter);
+        replicator.hand_off(local, index, letter, EndReason::Moved, out);
     }
     true
 }
@@ -211,7 +214,7 @@ fn can_die(store: &Store, job: &Job) -> bool {
     let queue = store.queues.name(job.queue);
     // A letter that came by way of an older node has lost its metadata, and is known by its queue.
     let is_letter = store.jobs.extras(job).get(DEAD_LETTER).is_some()
-        || (queue.ends_with(DEAD_SUFFIX) && store.policy(job.queue).dead_queue == DeadQueue::Default);
+        || (queue.ends_with(DEAD_SUFFIX) && store.queues.policy(job.queue).dead_queue == DeadQueue::Default);
     // A redrive would deliver what its producer has never committed.
     let is_uncommitted = store.jobs.extras(job).get(PREPARED).is_some();
     !is_letter && !is_uncommitted && queue.len() <= extras::MAX_DEAD_FROM_BYTES
@@ -224,9 +227,10 @@ fn retry_for_workers(store: &Store, job: &Job) -> Span32 {
     retries.max_by_key(|retry| retry.millis()).unwrap_or(job.retry())
 }
 
-fn admit_letter(store: &mut Store, replicator: &Replicator, index: JobIndex, why: Death) -> Draft {
+fn admit_letter(local: &mut Local, replicator: &Replicator, index: JobIndex, why: Death) -> Draft {
+    let store = &local.store;
     let job = &store.jobs[index];
-    let (policy, from) = (store.policy(job.queue), store.queues.name(job.queue));
+    let (policy, from) = (store.queues.policy(job.queue), store.queues.name(job.queue));
     let to = policy.dead_queue.name_for(from);
     // The delivery that has just failed is not counted yet.
     let is_failing = match why {
@@ -234,7 +238,7 @@ fn admit_letter(store: &mut Store, replicator: &Replicator, index: JobIndex, why
         Death::Expired => job.stage() == Stage::Leased,
         Death::Exhausted | Death::NoRoom => false,
     };
-    let deliveries = store.failures_with(index, is_failing).to_string();
+    let deliveries = store.jobs.failures_with(index, is_failing).to_string();
     let added = job.ctime.millis().0.to_string();
     let mut metadata = Vec::new();
     for (name, value) in [
@@ -248,11 +252,11 @@ fn admit_letter(store: &mut Store, replicator: &Replicator, index: JobIndex, why
     let mut extras = store.jobs.extras(job).for_another_job();
     extras.set(DEAD_LETTER, &metadata);
     [DIED_IN, FIRST_TTL, STAYED].into_iter().for_each(|tag| extras.remove(tag));
-    let is_bound_in_topic = job.flags.contains(JobFlags::BOUND) && store.policy(job.queue).is_topic();
+    let is_bound_in_topic = job.flags.contains(JobFlags::BOUND) && store.queues.policy(job.queue).is_topic();
     if is_bound_in_topic || store.jobs.extras(job).get(STAYS).is_some() {
         extras.set(STAYED, b"");
     }
-    let ttl = job.expires_at().since(job.ctime.millis() + store.first_delay(index));
+    let ttl = job.expires_at().since(job.ctime.millis() + store.jobs.first_delay(index));
     // The time of creation is by another node's clock.
     if ttl.0 > policy.ttl.millis().0 + policy.ttl.millis().0 / 100 {
         extras.set(FIRST_TTL, &ttl.0.to_le_bytes());
@@ -265,16 +269,16 @@ fn admit_letter(store: &mut Store, replicator: &Replicator, index: JobIndex, why
     tracing::debug!(job = %job.id, letter = %id, reason = why.word(), "a job became a dead letter");
     let letter =
         AddJob { ttl: Some(policy.dead_ttl.millis()), ..admit::derived_job(store, index, &to, extras) };
-    admit_successor(store, replicator, index, id, letter)
+    admit_successor(local, replicator, index, id, letter)
 }
 
 fn admit_successor(
-    store: &mut Store,
+    local: &mut Local,
     replicator: &Replicator,
     index: JobIndex,
     id: JobId,
     letter: AddJob<'_>,
 ) -> Draft {
     let spec = Spec { id: Some(id), source: Some(index), ..Spec::of(letter) };
-    admit::admit(store, replicator, spec, Origin::DeadLetter).expect("dead letters obey no limit")
+    admit::admit(local, replicator, spec, Origin::DeadLetter).expect("dead letters obey no limit")
 }

@@ -15,9 +15,11 @@ use crate::engine::api::input::ClientId;
 use crate::engine::api::reply::{Refusal, Reply};
 use crate::engine::api::request::fenced::{Fenced, FencedAct};
 use crate::engine::api::request::{AddUnique, Attempt, Failure, OnceAdded};
+use crate::engine::delivery::groups::is_token_current;
+use crate::engine::local::Local;
+use crate::engine::replication::acting::is_first_of;
 use crate::engine::runtime::blocked::WaitsFor;
 use crate::engine::runtime::gather::{Gather, Gathered};
-use crate::engine::store::Store;
 use crate::engine::store::phase::Phase;
 use crate::types::extras::{self, LAST_ERROR, PROGRESS, RESULT, TOKEN, Tag};
 use crate::types::{Extras, JobId, Millis, NodeId, NodeIndex, NodeSet, Span32, UnixMillis};
@@ -97,11 +99,11 @@ impl Forwards {
         options: Options<'_>,
     ) {
         let (id, command) = (request.id, || WorkerCommand::new(Some(request.token), request.act, options));
-        if needs_holder(cx.store, &id) {
+        if needs_holder(cx.local, &id) {
             self.forward(
-                cx.store,
+                cx.local,
                 Worker::new(Caller::Client(client), id, command(), None),
-                peers(cx.store),
+                peers(cx.local),
                 cx.out,
             );
         } else if cx.has_job(&id) {
@@ -126,11 +128,11 @@ impl Forwards {
             return Some(request);
         };
         let id = *id;
-        if needs_holder(cx.store, &id) {
+        if needs_holder(cx.local, &id) {
             let command = WorkerCommand(Extras::NONE.with(COMMAND, VERIFY).with(TOKEN, token));
             let worker =
                 Worker::new(Caller::Client(client), id, command, Some(Box::new(OwnedAdd::unique(request))));
-            self.forward(cx.store, worker, peers(cx.store), cx.out);
+            self.forward(cx.local, worker, peers(cx.local), cx.out);
         } else if cx.has_job(&id) {
             return Some(request);
         } else {
@@ -148,13 +150,13 @@ impl Forwards {
         caller: Caller,
         (word, span): (&[u8], Option<Millis>),
     ) {
-        let (store, mut command) = (&*cx.store, WorkerCommand(Extras::NONE.with(COMMAND, word)));
+        let (local, mut command) = (&*cx.local, WorkerCommand(Extras::NONE.with(COMMAND, word)));
         span.iter().for_each(|span| command.0.set(SPAN, &span.0.to_le_bytes()));
         // An at-most-once job cannot be acquired.
-        let is_elsewhere =
-            !id.is_at_least_once() && store.jobs.find(&id).is_some_and(|index| !store.jobs[index].is_owned());
-        if needs_holder(store, &id) || is_elsewhere && !peers(store).is_empty() {
-            self.forward(cx.store, Worker::new(caller, id, command, None), peers(cx.store), cx.out);
+        let is_elsewhere = !id.is_at_least_once()
+            && local.store.jobs.find(&id).is_some_and(|index| !local.store.jobs[index].is_owned());
+        if needs_holder(local, &id) || is_elsewhere && !peers(local).is_empty() {
+            self.forward(cx.local, Worker::new(caller, id, command, None), peers(cx.local), cx.out);
         } else {
             commands.submit(cx, id, caller, Act::Worker(command));
         }
@@ -164,55 +166,56 @@ impl Forwards {
         std::mem::take(&mut self.verified)
     }
 
-    fn forward(&mut self, store: &mut Store, worker: Worker, asked: NodeSet, out: &mut Effects) {
+    fn forward(&mut self, local: &mut Local, worker: Worker, asked: NodeSet, out: &mut Effects) {
         let (id, command) = (worker.id, worker.command.0.clone());
-        let deadline = store.rt.now + if command.get(HOLDER).is_some() { ACQUIRING_TIMEOUT } else { TIMEOUT };
+        let deadline =
+            local.store.now + if command.get(HOLDER).is_some() { ACQUIRING_TIMEOUT } else { TIMEOUT };
         if let Caller::Client(client) = worker.caller {
-            store.rt.blocked.insert(client, WaitsFor::Nodes);
+            local.rt.blocked.insert(client, WaitsFor::Nodes);
         }
         let request = self.rounds.begin(Some(worker), asked, asked, deadline);
         if let Some(gathered) = self.rounds.reply(request, NodeIndex::MYSELF, |_| {}) {
-            return self.end_forward(store, gathered, out);
+            return self.end_forward(local, gathered, out);
         }
-        store.rt.work_by(deadline);
-        store.nodes.send_if_supported(asked, &Message::Forward { job: id, request, command }, out);
+        local.store.agenda.work_by(deadline);
+        local.nodes.send_if_supported(asked, &Message::Forward { job: id, request, command }, out);
     }
 
     /// A holder has answered, or none will.
-    fn settle(&mut self, store: &mut Store, worker: Worker, reply: Option<Reply>, out: &mut Effects) {
+    fn settle(&mut self, local: &mut Local, worker: Worker, reply: Option<Reply>, out: &mut Effects) {
         let client = match worker.caller {
             Caller::Client(client) => client,
             Caller::Key(key) => {
-                return store.emit(replacing::answer(
+                return local.store.emit(replacing::answer(
                     key,
                     worker.id,
                     &reply.unwrap_or(Reply::NoJob),
-                    store.rt.now,
+                    local.store.now,
                 ));
             }
             _ => return,
         };
-        let stale = store.why_over(Some(worker.id), Refusal::Stale);
+        let stale = local.store.tombstones.why_over(Some(worker.id), Refusal::Stale, local.store.now);
         match (worker.then, reply) {
             (None, None | Some(Reply::Refused(Refusal::Stale))) if worker.was_silent => {
-                store.rt.blocked.answer(client, Reply::Refused(Refusal::OwnerUnanswered), out)
+                local.rt.blocked.answer(client, Reply::Refused(Refusal::OwnerUnanswered), out)
             }
-            (None, reply) => store.rt.blocked.answer(client, reply.unwrap_or(stale), out),
-            (Some(_), Some(Reply::Int(0))) => store.rt.blocked.answer(client, stale, out),
+            (None, reply) => local.rt.blocked.answer(client, reply.unwrap_or(stale), out),
+            (Some(_), Some(Reply::Int(0))) => local.rt.blocked.answer(client, stale, out),
             (Some(mut then), reply) => {
                 // A request that keeps its token succeeds only as the repetition of one that has succeeded.
                 if reply.is_some() {
                     then.job_mut().extras.remove(TOKEN);
-                } else if worker.was_silent && store.jobs.find(&worker.id).is_none() {
+                } else if worker.was_silent && local.store.jobs.find(&worker.id).is_none() {
                     then.job_mut().extras.set(TOKEN, &UNVERIFIED_TOKEN.to_le_bytes());
                 }
-                self.verified.push((store.rt.blocked.remove(client).map(|_| client), *then));
+                self.verified.push((local.rt.blocked.remove(client).map(|_| client), *then));
             }
         }
     }
 
     /// No owner has run the command: asks another holder, once.
-    fn end_forward(&mut self, store: &mut Store, gathered: Gathered<Option<Worker>>, out: &mut Effects) {
+    fn end_forward(&mut self, local: &mut Local, gathered: Gathered<Option<Worker>>, out: &mut Effects) {
         let (worker, silent) = match gathered {
             Gathered::Complete(worker) => (worker, NodeSet::EMPTY),
             Gathered::Partial(worker, silent) => (worker, silent),
@@ -220,29 +223,29 @@ impl Forwards {
         let Some(mut worker) = worker else { return };
         // A member without a link may be restarting, with the job in its AOF. A node that joins does not know all members yet.
         worker.was_silent |=
-            !silent.is_empty() || !peers(store).contains_all(possible_peers(store)) || store.rt.is_joining;
+            !silent.is_empty() || !peers(local).contains_all(possible_peers(local)) || local.rt.is_joining;
         let legacy = if silent.is_empty() {
             silent
         } else {
-            peers(store).intersection(store.nodes.legacy()).without(silent)
+            peers(local).intersection(local.nodes.legacy()).without(silent)
         };
-        let asked = worker.holder.map_or(legacy, NodeSet::only).intersection(peers(store));
+        let asked = worker.holder.map_or(legacy, NodeSet::only).intersection(peers(local));
         if asked.is_empty()
             || worker.command.0.get(HOLDER).is_some()
-            || matches!(worker.caller, Caller::Client(client) if store.rt.blocked.waits_for(client).is_none())
+            || matches!(worker.caller, Caller::Client(client) if local.rt.blocked.waits_for(client).is_none())
         {
-            return self.settle(store, worker, None, out);
+            return self.settle(local, worker, None, out);
         }
-        let ids: Vec<u8> = silent.iter().flat_map(|node| *store.nodes.id(node).bytes()).collect();
+        let ids: Vec<u8> = silent.iter().flat_map(|node| *local.nodes.id(node).bytes()).collect();
         worker.command.0.set(SILENT, &ids);
         worker.command.0.set(HOLDER, b"");
-        self.forward(store, worker, asked, out);
+        self.forward(local, worker, asked, out);
     }
 
     /// A node has run a forwarded command, or has nothing to do with it.
     pub(crate) fn forwarded_message(
         &mut self,
-        store: &mut Store,
+        local: &mut Local,
         sender: NodeIndex,
         request: u64,
         result: &Extras<'_>,
@@ -258,16 +261,16 @@ impl Forwards {
             answered = worker.take_if(|_| reply.is_some());
         });
         if let Some(worker) = answered {
-            self.settle(store, worker, reply, out);
+            self.settle(local, worker, reply, out);
         }
         if let Some(gathered) = gathered {
-            self.end_forward(store, gathered, out);
+            self.end_forward(local, gathered, out);
         }
     }
 
-    pub(super) fn time_out_forwards(&mut self, store: &mut Store, out: &mut Effects) {
-        while let Some(gathered) = self.rounds.pop_overdue(store.rt.now) {
-            self.end_forward(store, gathered, out);
+    pub(super) fn time_out_forwards(&mut self, local: &mut Local, out: &mut Effects) {
+        while let Some(gathered) = self.rounds.pop_overdue(local.store.now) {
+            self.end_forward(local, gathered, out);
         }
     }
 }
@@ -280,21 +283,21 @@ fn run(
     act: FencedAct<'_>,
     (progress, attempt): Options<'_>,
 ) -> Reply {
-    let Context { store, replicator, out, .. } = cx;
+    let Context { local, replicator, out, .. } = cx;
     let renews = matches!(act, FencedAct::Working { .. });
-    let job = store.jobs.find(&id).filter(|job| store.jobs[*job].phase != Phase::Ended);
-    if token.is_some_and(|token| !job.is_some_and(|job| store.is_token_current(job, token, renews))) {
-        return store.why_over(Some(id), Refusal::Stale);
+    let job = local.store.jobs.find_live(&id);
+    if token.is_some_and(|token| !job.is_some_and(|job| is_token_current(&local.store, job, token, renews))) {
+        return local.store.tombstones.why_over(Some(id), Refusal::Stale, local.store.now);
     }
     match act {
         FencedAct::Ack { result } => {
-            store.hold_replies_to_ends();
-            Reply::Int(replicator.ack_job(store, id, result, out).into())
+            local.store.journal.hold_replies_to_ends();
+            Reply::Int(replicator.ack_job(local, id, result, out).into())
         }
         FencedAct::Nack(failure) => Reply::Int(
-            job.is_some_and(|job| retry::give_back(store, replicator, job, failure, attempt, out)).into(),
+            job.is_some_and(|job| retry::give_back(local, replicator, job, failure, attempt, out)).into(),
         ),
-        FencedAct::Working { lease } => worker::working(store, Some(id), lease, progress),
+        FencedAct::Working { lease } => worker::working(local, Some(id), lease, progress),
     }
 }
 
@@ -308,26 +311,31 @@ impl JobCommands {
         request: u64,
         command: &Extras<'_>,
     ) {
-        let store = &*cx.store;
-        let job =
-            store.jobs.find(&id).map(|index| &store.jobs[index]).filter(|job| job.phase != Phase::Ended);
-        let runs = job.is_some_and(|job| match store.nodes.legacy().contains(sender) {
+        let local = &*cx.local;
+        let job = local
+            .store
+            .jobs
+            .find(&id)
+            .map(|index| &local.store.jobs[index])
+            .filter(|job| job.phase != Phase::Ended);
+        let runs = job.is_some_and(|job| match local.nodes.legacy().contains(sender) {
             // It expects an answer from the holder that wins the comparison, too.
             true => {
                 job.is_in_flight()
-                    || store.is_first_of(
-                        job.replicas().confirmed().intersection(asked_with(store, sender, command)),
+                    || is_first_of(
+                        local,
+                        job.replicas().confirmed().intersection(asked_with(local, sender, command)),
                         id,
                     )
             }
             false => job.is_owned() || command.get(HOLDER).is_some(),
         });
         if runs {
-            let caller = Caller::Node { id: store.nodes.id(sender), request };
+            let caller = Caller::Node { id: local.nodes.id(sender), request };
             return self.submit(cx, id, caller, Act::Worker(WorkerCommand(command.to_static())));
         }
         let result = if job.is_some() { Extras::NONE.with(HOLDER, b"") } else { Extras::NONE };
-        cx.store.nodes.send_if_supported(
+        cx.local.nodes.send_if_supported(
             NodeSet::only(sender),
             &Message::Forwarded { job: id, request, result },
             cx.out,
@@ -336,14 +344,14 @@ impl JobCommands {
 }
 
 /// The other nodes that a legacy node has forwarded a command to.
-fn asked_with(store: &Store, sender: NodeIndex, command: &Extras<'_>) -> NodeSet {
+fn asked_with(local: &Local, sender: NodeIndex, command: &Extras<'_>) -> NodeSet {
     let silent = command.get(SILENT).unwrap_or_default().as_chunks().0.iter();
-    let silent = silent.filter_map(|id| store.nodes.find_member(&NodeId::from_bytes(*id)));
-    silent.chain([sender]).fold(store.nodes.responsive(), |nodes, node| nodes.without(NodeSet::only(node)))
+    let silent = silent.filter_map(|id| local.nodes.find_member(&NodeId::from_bytes(*id)));
+    silent.chain([sender]).fold(local.nodes.responsive(), |nodes, node| nodes.without(NodeSet::only(node)))
 }
 
 pub(super) fn send_result(
-    store: &mut Store,
+    local: &mut Local,
     to: &NodeId,
     job: JobId,
     request: u64,
@@ -357,22 +365,22 @@ pub(super) fn send_result(
         }
         _ => Extras::NONE,
     };
-    let to = store.nodes.find_member(to).map_or(NodeSet::EMPTY, NodeSet::only);
-    store.nodes.send_if_supported(to, &Message::Forwarded { job, request, result }, out);
+    let to = local.nodes.find_member(to).map_or(NodeSet::EMPTY, NodeSet::only);
+    local.nodes.send_if_supported(to, &Message::Forwarded { job, request, result }, out);
 }
 
-fn peers(store: &Store) -> NodeSet {
-    store.nodes.responsive().intersection(store.nodes.those_with(Features::EXTENSIONS))
+fn peers(local: &Local) -> NodeSet {
+    local.nodes.responsive().intersection(local.nodes.those_with(Features::EXTENSIONS))
 }
 
 /// The members that take forwarded commands when they can be reached.
-fn possible_peers(store: &Store) -> NodeSet {
-    store.nodes.members().intersection(store.nodes.those_maybe_with(Features::EXTENSIONS))
+fn possible_peers(local: &Local) -> NodeSet {
+    local.nodes.members().intersection(local.nodes.those_maybe_with(Features::EXTENSIONS))
 }
 
 /// Whether only another node can check a token of this job.
-fn needs_holder(store: &Store, id: &JobId) -> bool {
-    !possible_peers(store).is_empty() && !store.remembers(id)
+fn needs_holder(local: &Local, id: &JobId) -> bool {
+    !possible_peers(local).is_empty() && !local.store.remembers(id)
 }
 
 /// A worker's command as it is forwarded, or kept while its job is acquired.
@@ -418,13 +426,20 @@ impl WorkerCommand {
                 dead: word == b"dead",
             }),
             b"working" => FencedAct::Working { lease: span },
-            replacing::SUSPEND => return replacing::suspend(cx.store, &id),
-            replacing::RESUME => return replacing::resume(cx.store, &id),
-            replacing::RESCHEDULE => return replacing::reschedule(cx.store, &id, span.unwrap_or(Millis(0))),
+            replacing::SUSPEND => return replacing::suspend(&mut cx.local.store, &id),
+            replacing::RESUME => return replacing::resume(&mut cx.local.store, &id),
+            replacing::RESCHEDULE => {
+                return replacing::reschedule(&mut cx.local.store, &id, span.unwrap_or(Millis(0)));
+            }
             VERIFY => {
-                let job = cx.store.jobs.find(&id).filter(|job| cx.store.jobs[*job].phase != Phase::Ended);
+                let job = cx
+                    .local
+                    .store
+                    .jobs
+                    .find(&id)
+                    .filter(|job| cx.local.store.jobs[*job].phase != Phase::Ended);
                 let is_current =
-                    job.zip(token).map(|(job, token)| cx.store.is_token_current(job, token, false));
+                    job.zip(token).map(|(job, token)| is_token_current(&cx.local.store, job, token, false));
                 return is_current.map_or(Reply::NoJob, |is_current| Reply::Int(is_current.into()));
             }
             _ => return Reply::NoJob,

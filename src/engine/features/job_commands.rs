@@ -14,9 +14,9 @@ use crate::engine::api::input::ClientId;
 use crate::engine::api::reply::Reply;
 use crate::engine::api::request::fenced::FencedAct;
 use crate::engine::api::request::{Attempt, Failure, Request};
+use crate::engine::local::Local;
 use crate::engine::replication::Replicator;
 use crate::engine::runtime::blocked::WaitsFor;
-use crate::engine::store::Store;
 use crate::engine::store::details::job_ids;
 use crate::types::{ArgList, JobId, KeyMark, Millis, NodeId};
 
@@ -48,7 +48,7 @@ pub(super) enum Caller {
 
 /// The parts of the engine that such a command needs.
 pub(crate) struct Context<'a> {
-    pub(crate) store: &'a mut Store,
+    pub(crate) local: &'a mut Local,
     pub(crate) replicator: &'a mut Replicator,
     pub(crate) searches: &'a mut Searches,
     pub(crate) out: &'a mut Effects,
@@ -71,7 +71,11 @@ impl Context<'_> {
     /// Whether a command on this job can run now. Otherwise the job is being acquired.
     #[inline]
     pub(super) fn has_job(&mut self, id: &JobId) -> bool {
-        self.store.jobs.find(id).is_none_or(|index| self.replicator.acquire(self.store, index, self.out))
+        self.local
+            .store
+            .jobs
+            .find(id)
+            .is_none_or(|index| self.replicator.acquire(self.local, index, self.out))
     }
 }
 
@@ -88,13 +92,13 @@ impl JobCommands {
         let mut tally = Tally::default();
         for id in job_ids(ids) {
             let Some(index) =
-                cx.store.jobs.find(&id).filter(|index| !cx.store.jobs[*index].phase.is_parked())
+                cx.local.store.jobs.find(&id).filter(|index| !cx.local.store.jobs[*index].phase.is_parked())
             else {
                 continue;
             };
-            if cx.replicator.acquire(cx.store, index, cx.out) {
+            if cx.replicator.acquire(cx.local, index, cx.out) {
                 tally.count +=
-                    i64::from(retry::give_back(cx.store, cx.replicator, index, failure, attempt, cx.out));
+                    i64::from(retry::give_back(cx.local, cx.replicator, index, failure, attempt, cx.out));
             } else {
                 tally.open += 1;
                 self.park(
@@ -116,23 +120,24 @@ impl JobCommands {
         lease: Option<Millis>,
         progress: Option<&[u8]>,
     ) {
-        let is_parked =
-            |id: &JobId| cx.store.jobs.find(id).is_some_and(|index| cx.store.jobs[index].phase.is_parked());
+        let is_parked = |id: &JobId| {
+            cx.local.store.jobs.find(id).is_some_and(|index| cx.local.store.jobs[index].phase.is_parked())
+        };
         match id.filter(|id| !is_parked(id)).filter(|id| !cx.has_job(id)) {
             Some(id) => {
                 let command =
                     WorkerCommand::new(None, FencedAct::Working { lease }, (progress, Attempt::Counted));
                 self.block(cx, id, client, Act::Worker(command));
             }
-            None => cx.out.reply(client, worker::working(cx.store, id, lease, progress)),
+            None => cx.out.reply(client, worker::working(cx.local, id, lease, progress)),
         }
     }
 
     /// ENQUEUE: replies with the number of jobs that were queued or committed.
     pub(crate) fn enqueue(&mut self, cx: &mut Context<'_>, client: ClientId, ids: ArgList<'_>) {
-        commits::commit_elsewhere(cx.store, job_ids(ids), cx.out);
+        commits::commit_elsewhere(cx.local, job_ids(ids), cx.out);
         let mut tally = Tally::default();
-        for id in job_ids(ids).filter(|id| !commits::is_committed(cx.store, id)).collect::<Vec<_>>() {
+        for id in job_ids(ids).filter(|id| !commits::is_committed(&cx.local.store, id)).collect::<Vec<_>>() {
             let result = cx.has_job(&id).then(|| commits::enqueue(cx, &id, Some(client), false));
             if result.is_none() {
                 self.park(id, Caller::Counting(client), Act::Enqueue);
@@ -149,7 +154,7 @@ impl JobCommands {
         if tally.open == 0 {
             return cx.out.reply(client, Reply::Int(tally.count));
         }
-        cx.store.rt.blocked.insert(client, WaitsFor::Nodes);
+        cx.local.rt.blocked.insert(client, WaitsFor::Nodes);
         self.tallies.insert(client, tally);
     }
 
@@ -159,7 +164,7 @@ impl JobCommands {
 
     /// A client waits until its job is acquired.
     pub(super) fn block(&mut self, cx: &mut Context<'_>, id: JobId, client: ClientId, act: Act) {
-        cx.store.rt.blocked.insert(client, WaitsFor::Nodes);
+        cx.local.rt.blocked.insert(client, WaitsFor::Nodes);
         self.park(id, Caller::Client(client), act);
     }
 
@@ -186,10 +191,10 @@ impl JobCommands {
             Act::Commit => Some(Reply::Int(commits::commit(cx, &id).into())),
             Act::Worker(command) => Some(command.run(cx, id)),
             Act::Then(request) => {
-                let client = client.filter(|client| cx.store.rt.blocked.remove(*client).is_some());
+                let client = client.filter(|client| cx.local.rt.blocked.remove(*client).is_some());
                 request.run(|request| {
                     if let Request::AddUnique(job) = request {
-                        cx.searches.add_unique(cx.store, cx.replicator, client, *job, cx.out);
+                        cx.searches.add_unique(cx.local, cx.replicator, client, *job, cx.out);
                     }
                 });
                 None
@@ -200,26 +205,26 @@ impl JobCommands {
 
     pub(super) fn answer(&mut self, cx: &mut Context<'_>, job: JobId, caller: Caller, reply: Reply) {
         match caller {
-            Caller::Client(client) => cx.store.rt.blocked.answer(client, reply, cx.out),
+            Caller::Client(client) => cx.local.rt.blocked.answer(client, reply, cx.out),
             Caller::Counting(client) => {
                 let Some(tally) = self.tallies.get_mut(&client) else { return };
                 tally.count += if let Reply::Int(count) = reply { count } else { 0 };
                 tally.open -= 1;
                 if tally.open == 0 {
-                    cx.store.rt.blocked.answer(client, Reply::Int(tally.count), cx.out);
+                    cx.local.rt.blocked.answer(client, Reply::Int(tally.count), cx.out);
                     self.tallies.remove(&client);
                 }
             }
-            Caller::Node { id, request } => fencing::send_result(cx.store, &id, job, request, &reply, cx.out),
-            Caller::Key(key) => cx.store.emit(replacing::answer(key, job, &reply, cx.store.rt.now)),
+            Caller::Node { id, request } => fencing::send_result(cx.local, &id, job, request, &reply, cx.out),
+            Caller::Key(key) => cx.local.store.emit(replacing::answer(key, job, &reply, cx.local.store.now)),
             Caller::Nobody => {}
         }
     }
 
     /// All jobs are gone, and so are the searches for their keys.
-    pub(super) fn flush(&mut self, store: &mut Store, out: &mut Effects) {
+    pub(super) fn flush(&mut self, local: &mut Local, out: &mut Effects) {
         for (client, tally) in std::mem::take(&mut self.tallies) {
-            store.rt.blocked.answer(client, Reply::Int(tally.count), out);
+            local.rt.blocked.answer(client, Reply::Int(tally.count), out);
         }
     }
 }

@@ -17,9 +17,9 @@ use crate::engine::admission::owned::OwnedAdd;
 use crate::engine::api::effect::Effects;
 use crate::engine::api::input::ClientId;
 use crate::engine::api::reply::{Refusal, Reply};
+use crate::engine::local::Local;
 use crate::engine::replication::copy;
 use crate::engine::runtime::blocked::WaitsFor;
-use crate::engine::store::Store;
 use crate::engine::store::memory::meter::Reservation;
 use crate::types::{Millis, NodeId, NodeIndex, NodeSet, UnixMillis};
 
@@ -96,29 +96,29 @@ impl Joining {
     }
 
     /// This node has started, and its node table may name members.
-    pub(crate) fn node_started(&mut self, store: &mut Store) {
-        if !store.nodes.is_alone() || store.nodes.has_untried_seeds() {
-            self.begin(store, store.nodes.is_alone());
+    pub(crate) fn node_started(&mut self, local: &mut Local) {
+        if !local.nodes.is_alone() || local.nodes.has_untried_seeds() {
+            self.begin(local, local.nodes.is_alone());
         }
     }
 
     /// The process has not run for some time.
-    pub(crate) fn node_stalled(&mut self, store: &mut Store, time: Millis) {
-        if time >= LONG_STALL.min(store.rt.settings.node_timeout) && !store.nodes.is_alone() {
-            self.begin(store, self.wait.as_ref().is_some_and(|wait| wait.is_new_member));
+    pub(crate) fn node_stalled(&mut self, local: &mut Local, time: Millis) {
+        if time >= LONG_STALL.min(local.rt.settings.node_timeout) && !local.nodes.is_alone() {
+            self.begin(local, self.wait.as_ref().is_some_and(|wait| wait.is_new_member));
         }
     }
 
     /// This node was alone before the last change of its node table.
-    pub(crate) fn was_alone(&mut self, store: &mut Store) {
-        let may_join = store.nodes.known() > 1 || store.nodes.has_untried_seeds();
-        if !store.nodes.is_alone() || (may_join && !self.has_waited) {
-            self.begin(store, true);
+    pub(crate) fn was_alone(&mut self, local: &mut Local) {
+        let may_join = local.nodes.known() > 1 || local.nodes.has_untried_seeds();
+        if !local.nodes.is_alone() || (may_join && !self.has_waited) {
+            self.begin(local, true);
         }
     }
 
-    fn begin(&mut self, store: &mut Store, is_new_member: bool) {
-        let (now, none) = (store.rt.now, NodeSet::EMPTY);
+    fn begin(&mut self, local: &mut Local, is_new_member: bool) {
+        let (now, none) = (local.store.now, NodeSet::EMPTY);
         // Held requests keep their deadline.
         let earlier = self.wait.as_ref().filter(|_| !self.held.is_empty());
         let until = earlier.map_or(now + SILENCE, |wait| wait.until);
@@ -128,24 +128,24 @@ impl Joining {
             repeat_at: now + SILENCE,
             probe_at: now,
             is_new_member,
-            has_restored_jobs: !is_new_member && store.jobs.len() > 0,
+            has_restored_jobs: !is_new_member && local.store.jobs.len() > 0,
             asked: none,
             synced: none,
             reached_by_peers: 0,
         });
-        (self.has_waited, store.rt.is_joining) = (true, true);
-        store.rt.work_by(now);
+        (self.has_waited, local.rt.is_joining) = (true, true);
+        local.store.agenda.work_by(now);
     }
 
     /// Holds a request back. The time counts towards its timeout.
     #[cold]
     #[inline(never)]
-    pub(crate) fn hold(&mut self, store: &mut Store, client: ClientId, request: OwnedAdd) {
-        store.extend(&mut self.reservation, request.bytes());
-        store.rt.blocked.insert(client, WaitsFor::Nodes);
+    pub(crate) fn hold(&mut self, local: &mut Local, client: ClientId, request: OwnedAdd) {
+        local.store.memory.extend(&mut self.reservation, request.bytes());
+        local.rt.blocked.insert(client, WaitsFor::Nodes);
         self.held.push_back(Held {
             client,
-            deadline: copy::replication_deadline(store, request.timeout()),
+            deadline: copy::replication_deadline(&local.store, request.timeout()),
             request,
         });
     }
@@ -158,27 +158,27 @@ impl Joining {
     /// Probes again, or ends the wait. Returns the requests that are to run now, in their order.
     pub(crate) fn continue_joining(
         &mut self,
-        store: &mut Store,
+        local: &mut Local,
         out: &mut Effects,
     ) -> Vec<(ClientId, OwnedAdd)> {
-        let now = store.rt.now;
+        let now = local.store.now;
         let Some(wait) = self.wait.as_mut().filter(|wait| wait.probe_at.min(wait.until) <= now) else {
             return Vec::new();
         };
-        if wait.until > now && !wait.is_over(store) {
+        if wait.until > now && !wait.is_over(local) {
             wait.probe_at = now + PROBE_EVERY;
-            wait.probe(store, out);
+            wait.probe(local, out);
             self.held.retain(|held| {
                 if held.deadline <= now {
-                    store.rt.blocked.answer(held.client, Reply::Refused(Refusal::NotReplicated), out);
+                    local.rt.blocked.answer(held.client, Reply::Refused(Refusal::NotReplicated), out);
                 }
                 held.deadline > now
             });
             return Vec::new();
         }
-        (self.wait, store.rt.is_joining) = (None, false);
-        store.release(std::mem::take(&mut self.reservation));
-        let connected = self.held.drain(..).filter(|held| store.rt.blocked.remove(held.client).is_some());
+        (self.wait, local.rt.is_joining) = (None, false);
+        local.store.release(std::mem::take(&mut self.reservation));
+        let connected = self.held.drain(..).filter(|held| local.rt.blocked.remove(held.client).is_some());
         connected
             .map(|Held { client, mut request, deadline }| {
                 if !deadline.is_never() {
@@ -192,7 +192,7 @@ impl Joining {
     /// A peer has answered a probe.
     pub(crate) fn probe_answered(
         &mut self,
-        store: &mut Store,
+        local: &mut Local,
         sender: NodeIndex,
         (follows_policies, reached): (bool, u32),
         out: &mut Effects,
@@ -200,49 +200,49 @@ impl Joining {
         let Some(wait) = &mut self.wait else { return };
         wait.reached_by_peers = wait.reached_by_peers.max(reached);
         if !wait.synced.contains(sender) {
-            let latest = wait.began + store.rt.settings.node_timeout;
-            wait.until = wait.until.max(latest.min(store.rt.now + SILENCE));
+            let latest = wait.began + local.rt.settings.node_timeout;
+            wait.until = wait.until.max(latest.min(local.store.now + SILENCE));
         }
         if follows_policies && wait.asked.contains(sender) {
             wait.synced.insert(sender);
         } else if !wait.asked.contains(sender) {
             wait.asked.insert(sender);
-            ask_for_everything(store, sender, out);
+            ask_for_everything(local, sender, out);
         }
-        if wait.is_over(store) {
-            wait.probe_at = store.rt.now;
-            store.rt.work_by(store.rt.now);
+        if wait.is_over(local) {
+            wait.probe_at = local.store.now;
+            local.store.agenda.work_by(local.store.now);
         }
     }
 }
 
 impl Wait {
-    fn is_over(&self, store: &Store) -> bool {
-        let maybe_up = store.nodes.maybe_up();
+    fn is_over(&self, local: &Local) -> bool {
+        let maybe_up = local.nodes.maybe_up();
         if maybe_up.is_empty() {
-            return !store.nodes.is_meeting();
+            return !local.nodes.is_meeting();
         }
         // Older versions cannot be probed.
-        self.synced.contains_all(maybe_up.intersection(store.nodes.those_maybe_with(Features::EXTENSIONS)))
-            && (!self.is_new_member || store.nodes.reachable().len() >= self.reached_by_peers)
+        self.synced.contains_all(maybe_up.intersection(local.nodes.those_maybe_with(Features::EXTENSIONS)))
+            && (!self.is_new_member || local.nodes.reachable().len() >= self.reached_by_peers)
     }
 
-    fn probe(&mut self, store: &mut Store, out: &mut Effects) {
-        let awaited = store.nodes.linked().without(self.synced);
-        store.nodes.send_if_supported(awaited, &Message::Probe { follows_policies: false }, out);
-        if self.repeat_at <= store.rt.now {
-            self.repeat_at = store.rt.now + SILENCE;
-            awaited.intersection(self.asked).iter().for_each(|peer| ask_for_everything(store, peer, out));
+    fn probe(&mut self, local: &mut Local, out: &mut Effects) {
+        let awaited = local.nodes.linked().without(self.synced);
+        local.nodes.send_if_supported(awaited, &Message::Probe { follows_policies: false }, out);
+        if self.repeat_at <= local.store.now {
+            self.repeat_at = local.store.now + SILENCE;
+            awaited.intersection(self.asked).iter().for_each(|peer| ask_for_everything(local, peer, out));
         }
-        if self.is_new_member && store.nodes.known() <= u64::from(self.reached_by_peers) {
+        if self.is_new_member && local.nodes.known() <= u64::from(self.reached_by_peers) {
             // Each PONG names a few members.
             let peer = self.asked.iter().next().map_or(NodeSet::EMPTY, NodeSet::only);
-            store.nodes.send_all(peer, &Message::Ping { gossip: Vec::new() }, out);
+            local.nodes.send_all(peer, &Message::Ping { gossip: Vec::new() }, out);
         }
     }
 }
 
-fn ask_for_everything(store: &mut Store, peer: NodeIndex, out: &mut Effects) {
-    gossip::ask_for_policies(store, peer, out);
-    store.nodes.send_if_supported(NodeSet::only(peer), &Message::Probe { follows_policies: true }, out);
+fn ask_for_everything(local: &mut Local, peer: NodeIndex, out: &mut Effects) {
+    gossip::ask_for_policies(local, peer, out);
+    local.nodes.send_if_supported(NodeSet::only(peer), &Message::Probe { follows_policies: true }, out);
 }

@@ -4,39 +4,39 @@ use super::FeatureSet;
 use super::bulk::moving::Moves;
 use crate::engine::admission::unique::Searches;
 use crate::engine::api::effect::Effects;
+use crate::engine::local::Local;
 use crate::engine::replication::Replicator;
 use crate::engine::runtime::event::Lifecycle;
-use crate::engine::store::Store;
 use crate::types::UnixMillis;
 
 impl FeatureSet {
-    pub(crate) fn features_hear(&mut self, store: &mut Store, event: &Lifecycle, out: &mut Effects) {
+    pub(crate) fn features_hear(&mut self, local: &mut Local, event: &Lifecycle, out: &mut Effects) {
         match *event {
             Lifecycle::NodeForgotten(node) => {
-                self.questions.forget_node(node, store.rt.now);
-                self.readings.forget_node(node, store.rt.now);
-                self.bulk.forget_node(node, store.rt.now);
+                self.questions.forget_node(node, local.store.now);
+                self.readings.forget_node(node, local.store.now);
+                self.bulk.forget_node(node, local.store.now);
                 self.moves.forget_node(node);
-                self.forwards.forget_node(node, store.rt.now);
-                store.rt.work_by(store.rt.now);
+                self.forwards.forget_node(node, local.store.now);
+                local.store.agenda.work_by(local.store.now);
             }
             Lifecycle::PolicyChanged => {
-                self.subscriptions.subscriptions_have_changed(store);
-                self.resumption.look_for_suspended_jobs(store);
+                self.subscriptions.subscriptions_have_changed(&mut local.store);
+                self.resumption.look_for_suspended_jobs(&mut local.store);
             }
             Lifecycle::Restored => {
-                self.schedules.load_schedules(store);
-                self.subscriptions.subscriptions_have_changed(store);
-                self.missed_bindings.look_for_missed_bindings(store);
+                self.schedules.load_schedules(&mut local.store);
+                self.subscriptions.subscriptions_have_changed(&mut local.store);
+                self.missed_bindings.look_for_missed_bindings(&mut local.store);
             }
             Lifecycle::Flushed => {
                 self.moves = Moves::default();
-                self.commands.flush(store, out);
+                self.commands.flush(local, out);
                 self.replays.clear();
-                self.end_waits.forget_subscriptions(store);
+                self.end_waits.forget_subscriptions(&mut local.store);
                 self.joining.jobs_were_flushed();
                 self.bulk.jobs_were_flushed();
-                self.schedules.load_schedules(store);
+                self.schedules.load_schedules(&mut local.store);
             }
             Lifecycle::Leaving(true) => self.moves.stop_for_drain(),
             Lifecycle::NodeBack(_)
@@ -50,14 +50,14 @@ impl FeatureSet {
     }
 
     /// When a feature has background work next.
-    pub(crate) fn next_feature_work(&self, store: &Store) -> Option<UnixMillis> {
+    pub(crate) fn next_feature_work(&self, local: &Local) -> Option<UnixMillis> {
         let scans = (self.purges.has_work() || self.resumption.has_work() || self.transfers.has_work())
-            .then_some(store.rt.now);
+            .then_some(local.store.now);
         // Moves and replays add jobs, which the start barrier holds back.
         let adding = [self.moves.next_deadline(), self.replays.next_deadline()];
         let times = [
             scans,
-            adding.into_iter().flatten().min().filter(|_| !store.rt.is_joining),
+            adding.into_iter().flatten().min().filter(|_| !local.rt.is_joining),
             self.missed_bindings.next_deadline(),
             self.end_waits.next_deadline(),
             self.schedules.next_deadline(),
@@ -70,39 +70,39 @@ impl FeatureSet {
             self.bulk.next_deadline(),
             self.subscriptions.next_deadline(),
         ];
-        times.into_iter().flatten().min().map(|at| at.max(store.rt.now))
+        times.into_iter().flatten().min().map(|at| at.max(local.store.now))
     }
 
     pub(crate) fn do_feature_work(
         &mut self,
-        store: &mut Store,
+        local: &mut Local,
         replicator: &mut Replicator,
         searches: &mut Searches,
         out: &mut Effects,
     ) {
-        self.purges.go_on_purging(store, replicator, out);
-        self.resumption.resume_suspended_jobs(store);
-        self.missed_bindings.hand_off_missed_jobs(store, replicator, out);
-        self.end_waits.poll_for_due_ends(store, out);
-        self.schedules.run_schedules(store, replicator, searches, out);
-        self.moves.continue_moves(store, replicator, out);
-        self.shipments.go_on_shipping(store, out);
-        if !store.rt.is_joining {
-            self.replays.continue_replays(store, replicator, searches, &mut self.readings, out);
+        self.purges.go_on_purging(local, replicator, out);
+        self.resumption.resume_suspended_jobs(&mut local.store);
+        self.missed_bindings.hand_off_missed_jobs(local, replicator, out);
+        self.end_waits.poll_for_due_ends(local, out);
+        self.schedules.run_schedules(local, replicator, searches, out);
+        self.moves.continue_moves(local, replicator, out);
+        self.shipments.go_on_shipping(local, out);
+        if !local.rt.is_joining {
+            self.replays.continue_replays(local, replicator, searches, &mut self.readings, out);
         }
-        for page in self.readings.continue_readings(store, out) {
-            self.replays.replay_page(store, replicator, searches, page, out);
+        for page in self.readings.continue_readings(local, out) {
+            self.replays.replay_page(local, replicator, searches, page, out);
         }
-        self.questions.continue_questions(store, out);
-        self.forwards.time_out_forwards(store, out);
-        for (client, request) in self.joining.continue_joining(store, out) {
-            request.run(|request| self.add(store, replicator, searches, client, request, out));
+        self.questions.continue_questions(local, out);
+        self.forwards.time_out_forwards(local, out);
+        for (client, request) in self.joining.continue_joining(local, out) {
+            request.run(|request| self.add(local, replicator, searches, client, request, out));
         }
-        self.transfers.continue_transfers(store, out);
-        self.catch_ups.continue_catch_ups(store, &self.transfers, out);
-        self.continue_chains(store, replicator, searches, out);
-        self.bulk.continue_bulk(store, replicator, out);
-        self.bulk.start_waiting_bulk(store, replicator, out);
-        self.subscriptions.look_at_subscriptions(store, replicator, &mut self.bulk, out);
+        self.transfers.continue_transfers(local, out);
+        self.catch_ups.continue_catch_ups(local, &self.transfers, out);
+        self.continue_chains(local, replicator, searches, out);
+        self.bulk.continue_bulk(local, replicator, out);
+        self.bulk.start_waiting_bulk(local, replicator, out);
+        self.subscriptions.look_at_subscriptions(local, replicator, &mut self.bulk, out);
     }
 }

@@ -8,6 +8,7 @@ use super::dead_letter::{self, Death};
 use crate::engine::api::effect::Effects;
 use crate::engine::api::policy::PolicyField;
 use crate::engine::api::policy::values::Overflow;
+use crate::engine::local::Local;
 use crate::engine::replication::Replicator;
 use crate::engine::runtime::handles::{JobIndex, QueueId};
 use crate::engine::store::Store;
@@ -19,31 +20,32 @@ const MOST_AT_ONCE: usize = 1000;
 
 /// Ends jobs until the others have room.
 #[inline]
-pub(crate) fn make_room(store: &mut Store, replicator: &mut Replicator, name: QueueId, out: &mut Effects) {
-    if store.queues.queue(name).is_some_and(|queue| queue.has_excess()) {
-        end_excess(store, replicator, name, out);
+pub(crate) fn make_room(local: &mut Local, replicator: &mut Replicator, name: QueueId, out: &mut Effects) {
+    if local.store.queues.queue(name).is_some_and(|queue| queue.has_excess()) {
+        end_excess(local, replicator, name, out);
     }
 }
 
 #[cold]
-fn end_excess(store: &mut Store, replicator: &mut Replicator, name: QueueId, out: &mut Effects) {
+fn end_excess(local: &mut Local, replicator: &mut Replicator, name: QueueId, out: &mut Effects) {
+    let store = &mut local.store;
     store.update_policy_now(name);
     let misfits = store.queues.queue_mut(name).map_or(Vec::new(), |queue| queue.take_misfits(&store.jobs));
     let mut misfits = misfits.into_iter().map(|index| store.jobs[index].id).collect::<Vec<_>>().into_iter();
     for _ in 0..MOST_AT_ONCE + misfits.len() {
-        let queue = store.queues.queue(name);
-        let Some((next, overflow)) = queue.and_then(|queue| queue.excess(&store.jobs)) else { return };
-        let index = misfits.find_map(|id| store.jobs.find(&id)).unwrap_or(next);
-        if is_spared(store, index) {
-            return store.queues.open(name, store.rt.now).tolerate_excess();
+        let queue = local.store.queues.queue(name);
+        let Some((next, overflow)) = queue.and_then(|queue| queue.excess(&local.store.jobs)) else { return };
+        let index = misfits.find_map(|id| local.store.jobs.find(&id)).unwrap_or(next);
+        if is_spared(&local.store, index) {
+            return local.store.queues.open(name, local.store.now).tolerate_excess();
         }
         if overflow == Overflow::Dead
-            && dead_letter::dead_letter(store, replicator, index, Death::NoRoom, out)
+            && dead_letter::dead_letter(local, replicator, index, Death::NoRoom, out)
         {
             continue;
         }
-        let id = store.jobs[index].id;
-        replicator.end_by_id(store, id, EndReason::Dropped, out);
+        let id = local.store.jobs[index].id;
+        replicator.end_by_id(local, id, EndReason::Dropped, out);
     }
 }
 

@@ -12,14 +12,15 @@ use super::topics::fan_out;
 use crate::bus::Counts;
 use crate::engine::admission::add;
 use crate::engine::admission::admit::{self, Spec};
+use crate::engine::admission::costs::check_room_to_fan_out;
 use crate::engine::admission::origin::Origin;
 use crate::engine::admission::unique::resolve;
 use crate::engine::api::effect::{Effects, Hold};
 use crate::engine::api::request::AddJob;
+use crate::engine::local::Local;
 use crate::engine::replication::pending::Then;
 use crate::engine::replication::{Replicator, cancel};
 use crate::engine::runtime::handles::JobIndex;
-use crate::engine::store::Store;
 use crate::engine::store::derived::{CHECK_SUFFIX, CHECKED_JOB};
 use crate::engine::store::job::JobFlags;
 use crate::engine::store::journal::Change;
@@ -68,87 +69,87 @@ fn last_due(created: UnixMillis, first: Millis, now: UnixMillis) -> (Option<Ques
 
 /// Commits a prepared job, as far as this node knows its key. False if it does not exist yet.
 pub(super) fn commit_prepared(
-    store: &mut Store,
+    local: &mut Local,
     replicator: &mut Replicator,
     index: JobIndex,
     out: &mut Effects,
 ) -> bool {
-    if store.jobs[index].phase == Phase::Replicating || !store.jobs[index].is_owned() {
+    if local.store.jobs[index].phase == Phase::Replicating || !local.store.jobs[index].is_owned() {
         return false;
     }
-    store.hold_replies(Hold::Policy);
-    if !resolve::claim_key_here(store, replicator, index, out) {
+    local.store.journal.hold_replies(Hold::Policy);
+    if !resolve::claim_key_here(local, replicator, index, out) {
         // Another job has got its key meanwhile, and stands for it.
-        replicator.end_known(store, index, EndReason::Dropped, out);
+        replicator.end_known(local, index, EndReason::Dropped, out);
         return true;
     }
-    store.commit(index);
-    let job = &store.jobs[index];
-    let delay = Millis(store.jobs.extras(job).number(FIRST_DELAY).unwrap_or(0));
-    let left = Millis(delay.0.saturating_sub(store.rt.now.since(job.ctime.millis()).0));
+    local.store.commit(index);
+    let job = &local.store.jobs[index];
+    let delay = Millis(local.store.jobs.extras(job).number(FIRST_DELAY).unwrap_or(0));
+    let left = Millis(delay.0.saturating_sub(local.store.now.since(job.ctime.millis()).0));
     if left > Millis(0) {
         // The other holders learn by this that it is prepared no more.
-        store.jobs[index].flags.remove(JobFlags::ANNOUNCED);
-        store.set_due(index, Due::In(left));
-        store.announce(index, Counts::NONE);
-    } else if !(fan_out::has_missed_binding(store, job)
-        && fan_out::enter_topic_again(store, replicator, index, out))
+        local.store.jobs.marks(index).flags_mut().remove(JobFlags::ANNOUNCED);
+        local.store.set_due(index, Due::In(left));
+        local.store.announce(index, Counts::NONE);
+    } else if !(fan_out::has_missed_binding(&local.store, job)
+        && fan_out::enter_topic_again(local, replicator, index, out))
     {
         // So the queueing is announced.
-        store.jobs[index].flags.insert(JobFlags::ANNOUNCED);
-        store.queue(index, Cause::First);
+        local.store.jobs.marks(index).flags_mut().insert(JobFlags::ANNOUNCED);
+        local.store.queue(index, Cause::First);
     }
     true
 }
 
 /// The timer of a prepared job has fired, or the job is new: asks about it if it is time to, and sets the timer again.
 pub(crate) fn check_on_prepared(
-    store: &mut Store,
+    local: &mut Local,
     replicator: &mut Replicator,
     index: JobIndex,
     out: &mut Effects,
 ) {
-    let job = &store.jobs[index];
-    let Some(first) = store.jobs.extras(job).number(PREPARED).map(Millis) else { return };
-    let (question, next_at) = last_due(job.ctime.millis(), first, store.rt.now);
+    let job = &local.store.jobs[index];
+    let Some(first) = local.store.jobs.extras(job).number(PREPARED).map(Millis) else { return };
+    let (question, next_at) = last_due(job.ctime.millis(), first, local.store.now);
     // Nobody could answer the questions that were due while this node was down, or that its clock has skipped.
     let asked = u32::from(job.additional_deliveries());
     // A timer that a former owner set can fire early by this node's clock, when the question before is still the last one due.
     let question =
-        question.filter(|question| question.number >= asked || next_at > store.rt.now + Millis(1000));
+        question.filter(|question| question.number >= asked || next_at > local.store.now + Millis(1000));
     if question.is_some_and(|question| question.number.min(asked) >= MOST_QUESTIONS) {
-        replicator.end_known(store, index, EndReason::Unanswered, out);
+        replicator.end_known(local, index, EndReason::Unanswered, out);
         return;
     }
-    let checks = [store.queues.name(job.queue), CHECK_SUFFIX].concat();
-    if question.is_some() && store.check_room_to_fan_out(&checks, index).is_err() {
-        return store.set_due(index, Due::In(next_at.since(store.rt.now).min(Millis(1000))));
+    let checks = [local.store.queues.name(job.queue), CHECK_SUFFIX].concat();
+    if question.is_some() && check_room_to_fan_out(&local.store, &checks, index).is_err() {
+        return local.store.set_due(index, Due::In(next_at.since(local.store.now).min(Millis(1000))));
     }
-    store.set_due(index, Due::In(next_at.since(store.rt.now)));
-    store.mark_changed(index, Change::Standing);
+    local.store.set_due(index, Due::In(next_at.since(local.store.now)));
+    local.store.journal.mark_changed(index, Change::Standing);
     if let Some(question) = question {
-        let mut job = store.jobs.edit(index);
+        let mut job = local.store.jobs.marks(index);
         job.set_counters(job.nacks(), job.additional_deliveries().saturating_add(1));
-        store.announce(index, Counts::NONE);
-        add_status_check(store, replicator, index, question, out);
+        local.store.announce(index, Counts::NONE);
+        add_status_check(local, replicator, index, question, out);
     }
 }
 
 fn add_status_check(
-    store: &mut Store,
+    local: &mut Local,
     replicator: &mut Replicator,
     index: JobIndex,
     question: Question,
     out: &mut Effects,
 ) {
-    let job = &store.jobs[index];
-    let queue = [store.queues.name(job.queue), CHECK_SUFFIX].concat();
+    let job = &local.store.jobs[index];
+    let queue = [local.store.queues.name(job.queue), CHECK_SUFFIX].concat();
     let id = status_check_id(&job.id, &queue, question.number);
-    if store.remembers(&id) {
+    if local.store.remembers(&id) {
         return;
     }
     let mut extras = Extras::NONE;
-    if let Some(attributes) = store.jobs.extras(job).get(ATTRIBUTES) {
+    if let Some(attributes) = local.store.jobs.extras(job).get(ATTRIBUTES) {
         extras.set(ATTRIBUTES, attributes);
     }
     let about = job.id.text();
@@ -157,10 +158,10 @@ fn add_status_check(
         extras.remove(ATTRIBUTES);
         set_attribute(&mut extras, CHECKED_JOB, &about);
     }
-    let ttl = question.next_at.since(store.rt.now).max(Millis(1000));
-    let check = AddJob { ttl: Some(ttl), ..admit::derived_job(store, index, &queue, extras) };
+    let ttl = question.next_at.since(local.store.now).max(Millis(1000));
+    let check = AddJob { ttl: Some(ttl), ..admit::derived_job(&local.store, index, &queue, extras) };
     add::add(
-        store,
+        local,
         replicator,
         Spec { id: Some(id), source: Some(index), ..Spec::of(check) },
         Origin::StatusCheck,
@@ -171,7 +172,7 @@ fn add_status_check(
 
 /// A prepared job is committed or has ended: withdraws its status checks. One that a worker has is not retried.
 pub(crate) fn withdraw_status_checks(
-    store: &mut Store,
+    local: &mut Local,
     replicator: &mut Replicator,
     job: &JobId,
     queue: &[u8],
@@ -179,23 +180,24 @@ pub(crate) fn withdraw_status_checks(
     out: &mut Effects,
 ) {
     let queue = [queue, CHECK_SUFFIX].concat();
-    let due = last_due(created, first, store.rt.now).0.map(|question| question.number);
+    let due = last_due(created, first, local.store.now).0.map(|question| question.number);
     // A drain can have given the check to other nodes than the job.
-    let elsewhere = due.map(|number| status_check_id(job, &queue, number)).filter(|id| !store.remembers(id));
-    if let Some(check) = elsewhere.filter(|_| was_owner && !store.nodes.is_alone()) {
-        replicator.cancel(store, &[check], out);
+    let elsewhere =
+        due.map(|number| status_check_id(job, &queue, number)).filter(|id| !local.store.remembers(id));
+    if let Some(check) = elsewhere.filter(|_| was_owner && !local.nodes.is_alone()) {
+        replicator.cancel(local, &[check], out);
     }
     let due = due.unwrap_or(0);
     // The clocks of the holders differ, and a check lives a little beyond the next one.
     for number in due.saturating_sub(1)..=due.saturating_add(1) {
-        let Some(check) = store.jobs.find(&status_check_id(job, &queue, number)) else { continue };
-        match store.jobs[check].phase {
-            Phase::Replicating => replicator.abandon(store, check, out),
+        let Some(check) = local.store.jobs.find(&status_check_id(job, &queue, number)) else { continue };
+        match local.store.jobs[check].phase {
+            Phase::Replicating => replicator.abandon(local, check, out),
             Phase::Ended => {}
-            _ if store.jobs[check].stage() == Stage::Leased => {
-                cancel::forbid_retry(store, store.jobs[check].id, out)
+            _ if local.store.jobs[check].stage() == Stage::Leased => {
+                cancel::forbid_retry(local, local.store.jobs[check].id, out)
             }
-            _ => _ = replicator.end_known(store, check, EndReason::Cancelled, out),
+            _ => _ = replicator.end_known(local, check, EndReason::Cancelled, out),
         }
     }
 }

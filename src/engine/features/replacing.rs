@@ -33,7 +33,7 @@ impl FeatureSet {
     }
 
     pub(crate) fn resume_suspended(&mut self, cx: &mut Context<'_>, job: JobId, how: Suspension) {
-        let now = cx.store.rt.now;
+        let now = cx.local.store.now;
         let command = match how {
             Suspension::Dequeued => (RESUME, None),
             Suspension::Postponed { due, until } if now < until => (RESCHEDULE, Some(due.since(now))),
@@ -47,13 +47,13 @@ impl FeatureSet {
 pub(super) fn suspend(store: &mut Store, id: &JobId) -> Reply {
     let Some(index) = store.jobs.find(id) else { return Reply::NoJob };
     let job = &store.jobs[index];
-    let (left, phase, is_owned) = (job.requeue_at().since(store.rt.now), job.phase, job.is_owned());
+    let (left, phase, is_owned) = (job.requeue_at().since(store.now), job.phase, job.is_owned());
     Reply::Int(match phase {
         Phase::Leased | Phase::HandingOff => RUNNING,
         Phase::Queued if is_owned => {
             store.take_out_of_queue(index);
             // Its return to the queue is no further attempt.
-            store.jobs[index].flags.remove(JobFlags::ANNOUNCED);
+            store.jobs.marks(index).flags_mut().remove(JobFlags::ANNOUNCED);
             store.set_due(index, Due::In(SUSPENSION));
             DEQUEUED
         }
@@ -70,7 +70,7 @@ pub(super) fn resume(store: &mut Store, id: &JobId) -> Reply {
 
 /// Gives a job that `suspend` has postponed its own due time back.
 pub(super) fn reschedule(store: &mut Store, id: &JobId, left: Millis) -> Reply {
-    let is_postponed = |index: &JobIndex| store.jobs[*index].requeue_at() <= store.rt.now + SUSPENSION;
+    let is_postponed = |index: &JobIndex| store.jobs[*index].requeue_at() <= store.now + SUSPENSION;
     let index = store.jobs.find(id).filter(is_postponed);
     Reply::Int(index.is_some_and(|index| set_timer(store, index, left)).into())
 }

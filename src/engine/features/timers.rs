@@ -5,6 +5,8 @@ use super::{dead_letter, retry};
 use crate::engine::api::effect::Effects;
 use crate::engine::api::reply::Refusal;
 use crate::engine::api::request::states::JobState;
+use crate::engine::local::Local;
+use crate::engine::replication::acting::is_counted_here;
 use crate::engine::replication::ends::collect;
 use crate::engine::replication::{Replicator, handoff, ownership};
 use crate::engine::runtime::handles::JobIndex;
@@ -37,9 +39,9 @@ impl Resumption {
 impl Resumption {
     /// A pause may have ended, or a failure of the disk.
     pub(crate) fn look_for_suspended_jobs(&mut self, store: &mut Store) {
-        if store.count_in(Phase::Suspended) > 0 {
+        if store.jobs.count_in(Phase::Suspended) > 0 {
             self.scan = JobScan::START;
-            store.rt.work_by(store.rt.now);
+            store.agenda.work_by(store.now);
             self.resume_suspended_jobs(store);
         }
     }
@@ -48,11 +50,16 @@ impl Resumption {
         if !self.has_work() {
             return;
         }
-        let (slots, mut scan) = (store.scan_slots.take(), self.scan);
+        let (slots, mut scan) = (store.agenda.scan_slots.take(), self.scan);
         let mut found = Vec::new();
         scan.visit(&store.jobs, slots, |index, job| {
-            let is_held =
-                || if job.is_at_most_once() { store.disk_fails } else { store.policy(job.queue).pause.input };
+            let is_held = || {
+                if job.is_at_most_once() {
+                    store.disk.fails
+                } else {
+                    store.queues.policy(job.queue).pause.input
+                }
+            };
             if job.phase == Phase::Suspended && !is_held() {
                 found.push(index);
             }
@@ -70,86 +77,88 @@ impl Resumption {
 }
 
 /// Does what a job's time asks for.
-pub(crate) fn on_timer(store: &mut Store, replicator: &mut Replicator, index: JobIndex, out: &mut Effects) {
-    let job = &store.jobs[index];
-    if job.expires_at() <= store.rt.now {
-        return expire(store, replicator, index, out);
+pub(crate) fn on_timer(local: &mut Local, replicator: &mut Replicator, index: JobIndex, out: &mut Effects) {
+    let job = &local.store.jobs[index];
+    if job.expires_at() <= local.store.now {
+        return expire(local, replicator, index, out);
     }
     match job.state() {
-        JobState::WaitReplication => replicator.go_on_copying(store, index, out),
-        JobState::Active if store.is_purged(job) => replicator.end_purged(store, index, out),
-        JobState::Active if !job.is_owned() => replicator.on_replica_timer(store, index, out),
-        JobState::Active => on_active_timer(store, replicator, index, out),
+        JobState::WaitReplication => replicator.go_on_copying(local, index, out),
+        JobState::Active if local.store.is_purged(job) => replicator.end_purged(local, index, out),
+        JobState::Active if !job.is_owned() => replicator.on_replica_timer(local, index, out),
+        JobState::Active => on_active_timer(local, replicator, index, out),
         JobState::Queued => {}
-        JobState::Acked => collect::on_timer(store, index, out),
+        JobState::Acked => collect::on_timer(local, index, out),
     }
     // It may be gone now, and another job may have its slot.
-    if store.jobs.get(index).is_some() {
-        store.wake_in_time(index);
+    if local.store.jobs.get(index).is_some() {
+        local.store.wake_in_time(index);
     }
 }
 
 /// A job's life is over. Everybody finds out alone; only a producer that waits must be told.
-pub(crate) fn expire(store: &mut Store, replicator: &mut Replicator, index: JobIndex, out: &mut Effects) {
-    if store.jobs[index].phase == Phase::Replicating && !replicator.finish_expiring_move(store, index, out) {
-        return replicator.give_up(store, index, Refusal::GoneBeforeReplicated, out);
+pub(crate) fn expire(local: &mut Local, replicator: &mut Replicator, index: JobIndex, out: &mut Effects) {
+    if local.store.jobs[index].phase == Phase::Replicating
+        && !replicator.finish_expiring_move(local, index, out)
+    {
+        return replicator.give_up(local, index, Refusal::GoneBeforeReplicated, out);
     }
-    if store.jobs[index].phase == Phase::Ended {
-        let job = &store.jobs[index];
+    if local.store.jobs[index].phase == Phase::Ended {
+        let job = &local.store.jobs[index];
         if job.flags.contains(JobFlags::DONE) || job.end_reason() == Some(EndReason::Moved) {
-            handoff::refuse_late_letter(store, &{ store.jobs[index].id });
+            handoff::refuse_late_letter(local, &{ local.store.jobs[index].id });
         }
         // By the clocks of others, who have not been told yet, it may live on, and they may want copies here.
-        return store.bury(index);
+        return local.store.bury(index);
     }
-    let is_responsible = store.is_counted_here(index);
-    let is_dead = dead_letter::dead_letter_expired(store, replicator, index, is_responsible, out);
+    let is_responsible = is_counted_here(local, index);
+    let is_dead = dead_letter::dead_letter_expired(local, replicator, index, is_responsible, out);
     let why = if is_dead { EndReason::Dead } else { EndReason::Expired };
-    if store.jobs[index].is_shared() && store.jobs[index].is_owned() {
-        if !is_dead && handoff::is_being_moved(store, &store.jobs[index]) {
-            handoff::refuse_late_letter(store, &{ store.jobs[index].id });
+    if local.store.jobs[index].is_shared() && local.store.jobs[index].is_owned() {
+        if !is_dead && handoff::is_being_moved(&local.store, &local.store.jobs[index]) {
+            handoff::refuse_late_letter(local, &{ local.store.jobs[index].id });
         }
         // A holder whose replica lasts a moment longer must not take it over.
-        store.recently_removed.insert_with(store.jobs[index].id, Some(why), store.rt.now);
+        local.store.note_removed(local.store.jobs[index].id, Some(why));
     }
     if is_responsible {
-        store.end(index, why);
+        local.store.end(index, why);
     } else {
-        store.record_outcome(index, why);
-        store.drop_record(index);
+        local.store.record_outcome(index, why);
+        local.store.drop_record(index);
     }
 }
 
-fn on_active_timer(store: &mut Store, replicator: &mut Replicator, index: JobIndex, out: &mut Effects) {
-    let now = store.rt.now;
-    let job = &mut store.jobs[index];
+fn on_active_timer(local: &mut Local, replicator: &mut Replicator, index: JobIndex, out: &mut Effects) {
+    let now = local.store.now;
+    let mut job = local.store.jobs.marks(index);
     if job.requeue_at() > now {
         if job.set_todo(Todo::Announce, false) {
-            ownership::report(store, store.jobs[index].holders(), index);
+            ownership::report(local, local.store.jobs[index].holders(), index);
         }
         return;
     }
     let (phase, is_at_most_once, holders) = (job.phase, job.is_at_most_once(), job.holders());
     let (is_paused, is_topic) = {
-        let policy = store.policy(store.jobs[index].queue);
+        let policy = local.store.policy_of(index);
         (policy.pause.input && !is_at_most_once, policy.is_topic())
     };
     let cause = match phase {
-        Phase::Leased if !is_at_most_once => return retry::lease_ran_out(store, replicator, index, out),
-        Phase::BackingOff | Phase::HandingOff if handoff::follow_successor(store, index, out) => return,
-        Phase::BackingOff | Phase::HandingOff if dead_letter::resume_dying(store, replicator, index, out) => {
+        Phase::Leased if !is_at_most_once => return retry::lease_ran_out(local, replicator, index, out),
+        Phase::BackingOff | Phase::HandingOff if handoff::follow_successor(local, index, out) => return,
+        Phase::BackingOff | Phase::HandingOff if dead_letter::resume_dying(local, replicator, index, out) => {
             return;
         }
-        Phase::BackingOff if retry::give_up_if_exhausted(store, replicator, index, out) => return,
+        Phase::BackingOff if retry::give_up_if_exhausted(local, replicator, index, out) => return,
         Phase::BackingOff | Phase::HandingOff | Phase::Suspended => Cause::Released,
         // A legacy holder may have gone on with the job, and objects only when it is asked.
-        Phase::Standby if !is_at_most_once && !holders.intersection(store.nodes.legacy()).is_empty() => {
-            store.doubt_ownership(index, Stage::Dequeued, now);
-            return replicator.watch(store, index);
+        Phase::Standby if !is_at_most_once && !holders.intersection(local.nodes.legacy()).is_empty() => {
+            local.store.doubt_ownership(index, Stage::Dequeued, now);
+            return replicator.watch(local, index);
         }
         // DEQUEUE has taken it out, so the end of the pause does not put it back. A dead letter may never have been queued.
-        Phase::Standby if is_paused && store.jobs.extras_at(index).get(DEAD_LETTER).is_none() => {
-            return store.set_due(index, Due::Dequeued(Some(store.jobs[index].retry().millis())));
+        Phase::Standby if is_paused && local.store.jobs.extras_at(index).get(DEAD_LETTER).is_none() => {
+            return local.store.set_due(index, Due::Dequeued(Some(local.store.jobs[index].retry().millis())));
         }
         Phase::Standby | Phase::Delayed | Phase::Leased | Phase::Prepared | Phase::AwaitingFanOut => {
             Cause::Timer
@@ -157,26 +166,26 @@ fn on_active_timer(store: &mut Store, replicator: &mut Replicator, index: JobInd
         Phase::Replicating | Phase::Queued | Phase::Ended => unreachable!("the job is active"),
     };
     if is_paused && phase.precedes_queueing() {
-        return store.suspend(index, cause);
+        return local.store.suspend(index, cause);
     }
     // After a restart or a takeover, a letter that a pause had suspended is backing off, and one that another holder made stands by.
     if is_topic
         && (phase == Phase::Delayed
             || matches!(phase, Phase::BackingOff | Phase::Standby)
-                && dead_letter::is_waiting_letter(store, index))
-        && dead_letter::fan_out_waiting_letter(store, replicator, index, out)
+                && dead_letter::is_waiting_letter(&local.store, index))
+        && dead_letter::fan_out_waiting_letter(local, replicator, index, out)
     {
         return;
     }
     if is_topic
         && phase.precedes_queueing()
-        && fan_out::has_missed_binding(store, &store.jobs[index])
-        && fan_out::enter_topic_again(store, replicator, index, out)
+        && fan_out::has_missed_binding(&local.store, &local.store.jobs[index])
+        && fan_out::enter_topic_again(local, replicator, index, out)
     {
         return;
     }
     // A parked job gets its next time from its feature. One that was delivered once must not be looked at for ever.
-    if !store.queue(index, cause) || phase.is_parked() {
-        store.set_due(index, Due::Never);
+    if !local.store.queue(index, cause) || phase.is_parked() {
+        local.store.set_due(index, Due::Never);
     }
 }

@@ -5,12 +5,12 @@ use crate::engine::api::policy::PolicyField;
 use crate::engine::api::policy::values::Overflow;
 use crate::engine::api::request::topics::{ReplayJobs, TopicRequest};
 use crate::engine::api::request::{MoveJobs, QConf, Request};
-use crate::engine::store::Store;
+use crate::engine::local::Local;
 use crate::types::Filter;
 use crate::types::value::Value as _;
 
 /// Whether some member is too old for a request about a whole queue.
-pub(crate) fn is_too_new(store: &Store, request: &Request<'_>) -> bool {
+pub(crate) fn is_too_new(local: &Local, request: &Request<'_>) -> bool {
     let is_new = match request {
         Request::PauseFor { .. } => true,
         Request::QConf(QConf::Set { values, .. }) => values.iter().any(|(field, value)| {
@@ -18,7 +18,7 @@ pub(crate) fn is_too_new(store: &Store, request: &Request<'_>) -> bool {
         }),
         _ => filter_of(request).is_some_and(Filter::is_extended),
     };
-    is_new && store.nodes.has_member_without(Features::QUEUE_CONTROLS)
+    is_new && local.nodes.has_member_without(Features::QUEUE_CONTROLS)
 }
 
 /// The filter that other nodes will have to read.

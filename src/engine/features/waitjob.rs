@@ -11,6 +11,7 @@ use crate::engine::api::effect::Effects;
 use crate::engine::api::input::ClientId;
 use crate::engine::api::reply::{JobEnd, Refusal, Reply};
 use crate::engine::api::request::{Sight, WaitJob};
+use crate::engine::local::Local;
 use crate::engine::replication::outcome;
 use crate::engine::runtime::blocked::WaitsFor;
 use crate::engine::store::Store;
@@ -82,8 +83,8 @@ impl Wait {
             results.entry(id).or_default().clients += 1;
         }
         let kept = results.get_mut(&id).expect("every ended job has an entry");
-        store.shrink(&mut kept.reservation, kept.outcome.bytes().len());
-        store.extend(&mut kept.reservation, outcome.bytes().len());
+        store.memory.shrink(&mut kept.reservation, kept.outcome.bytes().len());
+        store.memory.extend(&mut kept.reservation, outcome.bytes().len());
         kept.outcome = outcome;
     }
 }
@@ -122,25 +123,25 @@ impl EndWaits {
     /// WAITJOB: answers when all jobs have ended, or any, or the time is over.
     pub(crate) fn wait_job(
         &mut self,
-        store: &mut Store,
+        local: &mut Local,
         client: ClientId,
         request: &WaitJob<'_>,
         Sight { hidden, payer }: &Sight,
         out: &mut Effects,
     ) {
-        let reservation = match store.reserve(claim_for(store, request, payer.as_deref())) {
+        let reservation = match local.store.reserve(claim_for(&local.store, request, payer.as_deref())) {
             Ok(reservation) => reservation,
             Err(refusal) => return out.reply(client, Reply::Refused(refusal)),
         };
         let ids: Vec<JobId> = request.ids.iter().filter_map(|text| JobId::parse(text).ok()).collect();
-        let deadline = request.timeout.map_or(UnixMillis::NEVER, |timeout| store.rt.now + timeout);
-        store.rt.blocked.insert_until(client, WaitsFor::Outcomes, deadline);
-        store.rt.work_by(deadline);
+        let deadline = request.timeout.map_or(UnixMillis::NEVER, |timeout| local.store.now + timeout);
+        local.rt.blocked.insert_until(client, WaitsFor::Outcomes, deadline);
+        local.store.agenda.work_by(deadline);
         for id in ids.iter().filter(|id| !hidden.contains(id)) {
-            store.outcomes.watch(*id, client);
+            local.store.outcomes.watch(*id, client);
         }
         let answers = |id| Answers { is_hidden: hidden.contains(id), ..Answers::default() };
-        let (open, now) = (ids.iter().map(|id| (*id, answers(id))).collect(), store.rt.now);
+        let (open, now) = (ids.iter().map(|id| (*id, answers(id))).collect(), local.store.now);
         let wait = Wait {
             ids,
             open,
@@ -157,14 +158,14 @@ impl EndWaits {
         };
         self.by_client.insert(client, wait);
         // A lone node can answer at once if all jobs have ended, and needs no message for that.
-        let most = if store.nodes.is_alone() { usize::MAX } else { JOBS_PER_STEP };
-        self.poll_for_ends(store, client, most, out);
+        let most = if local.nodes.is_alone() { usize::MAX } else { JOBS_PER_STEP };
+        self.poll_for_ends(local, client, most, out);
     }
 
     /// Looks at the next open jobs of a client, and asks the other nodes about those that are not known here. Returns how many.
     fn poll_for_ends(
         &mut self,
-        store: &mut Store,
+        local: &mut Local,
         client: ClientId,
         most: usize,
         out: &mut Effects,
@@ -172,62 +173,63 @@ impl EndWaits {
         let Some(wait) = self.by_client.get_mut(&client) else { return 0 };
         self.polls.remove(&(wait.poll_at, client));
         if wait.polled_to.is_none() {
-            (wait.polled_at, wait.asked) = (store.rt.now, 0);
+            (wait.polled_at, wait.asked) = (local.store.now, 0);
         }
         let asks_holders = wait.polled_at >= wait.asks_holders_at;
         let rest = (wait.polled_to.map_or(Bound::Unbounded, Bound::Excluded), Bound::Unbounded);
         let (mut polled, mut ended, mut closed) = (0, Vec::new(), Vec::new());
         for (id, answers) in wait.open.range_mut(rest).take(most) {
             (polled, wait.polled_to) = (polled + 1, Some(*id));
-            let end = if answers.is_hidden { JobEnd::Unknown } else { end_of(store, *id) };
+            let end = if answers.is_hidden { JobEnd::Unknown } else { end_of(&local.store, *id) };
             match end {
                 JobEnd::Open => {}
                 JobEnd::Ended(_) => ended.push(*id),
-                JobEnd::Unknown if store.nodes.is_alone() || answers.unanswered >= MOST_UNANSWERED => {
+                JobEnd::Unknown if local.nodes.is_alone() || answers.unanswered >= MOST_UNANSWERED => {
                     closed.push(*id)
                 }
                 JobEnd::Unknown if answers.is_held && !asks_holders => {}
                 JobEnd::Unknown => {
                     let unanswered =
-                        if may_be_held_out_of_reach(store, id) { 0 } else { answers.unanswered + 1 };
+                        if may_be_held_out_of_reach(local, id) { 0 } else { answers.unanswered + 1 };
                     *answers = Answers { unanswered, is_held: false, ..*answers };
                     if !answers.is_hidden {
                         wait.asked += 1;
-                        outcome::ask_for_end(store, *id, out);
+                        outcome::ask_for_end(local, *id, out);
                     }
                 }
             }
         }
-        ended.into_iter().for_each(|id| wait.note_end(store, &mut self.results, id));
+        ended.into_iter().for_each(|id| wait.note_end(&mut local.store, &mut self.results, id));
         closed.iter().for_each(|id| _ = wait.open.remove(id));
         if polled < most {
-            (wait.poll_at, wait.polled_to) = (store.rt.now + POLLS.delay(wait.polls), None);
+            (wait.poll_at, wait.polled_to) = (local.store.now + POLLS.delay(wait.polls), None);
             wait.polls = wait.polls.saturating_add(1);
             if asks_holders {
-                wait.asks_holders_at = store.rt.now + Millis(PAUSE_PER_JOB.0 * wait.asked).min(LONGEST_PAUSE);
+                wait.asks_holders_at =
+                    local.store.now + Millis(PAUSE_PER_JOB.0 * wait.asked).min(LONGEST_PAUSE);
             }
         } else {
             // The pause lets the answers in.
-            wait.poll_at = store.rt.now + Millis(1);
+            wait.poll_at = local.store.now + Millis(1);
         }
-        store.rt.work_by(wait.poll_at);
+        local.store.agenda.work_by(wait.poll_at);
         self.polls.insert((wait.poll_at, client));
         if wait.is_over(out) {
-            self.answer_wait(store, client, out);
+            self.answer_wait(local, client, out);
         }
         polled
     }
 
     /// ASKEND: another node has clients that wait for the end of a job.
-    pub(crate) fn ask_end(&mut self, store: &mut Store, sender: NodeIndex, id: JobId, out: &mut Effects) {
-        outcome::ask_end(store, sender, id, out);
-        if matches!(end_of(store, id), JobEnd::Open) {
-            let (nodes, until) = (self.unsubscribe(store, id), store.rt.now + SUBSCRIPTION);
+    pub(crate) fn ask_end(&mut self, local: &mut Local, sender: NodeIndex, id: JobId, out: &mut Effects) {
+        outcome::ask_end(local, sender, id, out);
+        if matches!(end_of(&local.store, id), JobEnd::Open) {
+            let (nodes, until) = (self.unsubscribe(&mut local.store, id), local.store.now + SUBSCRIPTION);
             self.subscriptions.insert(id, (nodes.union(NodeSet::only(sender)), until));
             self.expiries.insert((until, id));
-            store.outcomes.watch(id, ClientId::NOBODY);
-            store.extend(&mut self.for_subscriptions, JOB_BYTES);
-            store.rt.work_by(until);
+            local.store.outcomes.watch(id, ClientId::NOBODY);
+            local.store.memory.extend(&mut self.for_subscriptions, JOB_BYTES);
+            local.store.agenda.work_by(until);
         }
     }
 
@@ -236,7 +238,7 @@ impl EndWaits {
         let Some((nodes, until)) = self.subscriptions.remove(&id) else { return NodeSet::EMPTY };
         self.expiries.remove(&(until, id));
         store.outcomes.unwatch(id, ClientId::NOBODY);
-        store.shrink(&mut self.for_subscriptions, JOB_BYTES);
+        store.memory.shrink(&mut self.for_subscriptions, JOB_BYTES);
         nodes
     }
 
@@ -250,16 +252,16 @@ impl EndWaits {
     }
 
     /// A job that clients wait for has its outcome.
-    pub(crate) fn job_has_ended(&mut self, store: &mut Store, id: JobId, out: &mut Effects) {
-        let JobEnd::Ended(_) = end_of(store, id) else { return };
-        for node in self.unsubscribe(store, id).intersection(store.nodes.members()).iter() {
-            outcome::ask_end(store, node, id, out);
+    pub(crate) fn job_has_ended(&mut self, local: &mut Local, id: JobId, out: &mut Effects) {
+        let JobEnd::Ended(_) = end_of(&local.store, id) else { return };
+        for node in self.unsubscribe(&mut local.store, id).intersection(local.nodes.members()).iter() {
+            outcome::ask_end(local, node, id, out);
         }
-        for client in store.outcomes.watchers_of(id).collect::<Vec<_>>() {
+        for client in local.store.outcomes.watchers_of(id).collect::<Vec<_>>() {
             let Some(wait) = self.by_client.get_mut(&client) else { continue };
-            wait.note_end(store, &mut self.results, id);
+            wait.note_end(&mut local.store, &mut self.results, id);
             if wait.is_over(out) {
-                self.answer_wait(store, client, out);
+                self.answer_wait(local, client, out);
             }
         }
     }
@@ -274,12 +276,12 @@ impl EndWaits {
     }
 
     /// Replies with what is known of the client's jobs.
-    pub(crate) fn answer_wait(&mut self, store: &mut Store, client: ClientId, out: &mut Effects) {
+    pub(crate) fn answer_wait(&mut self, local: &mut Local, client: ClientId, out: &mut Effects) {
         let Some(wait) = self.by_client.get_mut(&client) else { return };
         // Jobs that have ended in this step may not have been reported yet.
         let visible = wait.open.iter().filter(|(_, answers)| !answers.is_hidden);
         for id in visible.map(|(id, _)| *id).collect::<Vec<_>>() {
-            wait.note_end(store, &mut self.results, id);
+            wait.note_end(&mut local.store, &mut self.results, id);
         }
         let outcome = |id: &JobId| wait.ended.contains(id).then(|| &self.results[id].outcome);
         let end = |id: &JobId| match outcome(id) {
@@ -295,39 +297,41 @@ impl EndWaits {
             false => Reply::Refused(Refusal::ReplyTooLarge),
         };
         out.reply(client, reply);
-        self.drop_wait(store, client);
+        self.drop_wait(local, client);
     }
 
     /// The client is answered, or has disconnected.
-    pub(crate) fn drop_wait(&mut self, store: &mut Store, client: ClientId) {
+    pub(crate) fn drop_wait(&mut self, local: &mut Local, client: ClientId) {
         let Some(wait) = self.by_client.remove(&client) else { return };
         self.polls.remove(&(wait.poll_at, client));
-        store.rt.blocked.remove(client);
-        store.release(wait.reservation);
+        local.rt.blocked.remove(client);
+        local.store.release(wait.reservation);
         for id in &wait.ids {
-            store.outcomes.unwatch(*id, client);
+            local.store.outcomes.unwatch(*id, client);
         }
         for id in &wait.ended {
             let untold = self.results.get_mut(id).expect("every ended job has an entry");
             untold.clients -= 1;
             if untold.clients == 0 {
-                store.release(std::mem::take(&mut untold.reservation));
+                local.store.release(std::mem::take(&mut untold.reservation));
                 self.results.remove(id);
             }
         }
     }
 
     /// Polls for the clients whose time has come, and drops old subscriptions.
-    pub(super) fn poll_for_due_ends(&mut self, store: &mut Store, out: &mut Effects) {
+    pub(super) fn poll_for_due_ends(&mut self, local: &mut Local, out: &mut Effects) {
         for _ in 0..JOBS_PER_STEP {
-            let Some(&(_, id)) = self.expiries.first().filter(|(at, _)| *at <= store.rt.now) else { break };
-            self.unsubscribe(store, id);
+            let Some(&(_, id)) = self.expiries.first().filter(|(at, _)| *at <= local.store.now) else {
+                break;
+            };
+            self.unsubscribe(&mut local.store, id);
         }
         let mut polled = 0;
         while polled < JOBS_PER_STEP
-            && let Some(&(_, client)) = self.polls.first().filter(|(at, _)| *at <= store.rt.now)
+            && let Some(&(_, client)) = self.polls.first().filter(|(at, _)| *at <= local.store.now)
         {
-            polled += self.poll_for_ends(store, client, JOBS_PER_STEP, out).max(1);
+            polled += self.poll_for_ends(local, client, JOBS_PER_STEP, out).max(1);
         }
     }
 }
@@ -347,9 +351,9 @@ fn claim_for(store: &Store, request: &WaitJob<'_>, payer: Option<&[u8]>) -> Clai
 }
 
 /// Whether a node that may hold the job cannot be asked: one that has not failed yet, or the one that added the job.
-fn may_be_held_out_of_reach(store: &Store, id: &JobId) -> bool {
-    let away = store.nodes.members().without(store.nodes.acquainted()).union(store.nodes.unresponsive());
-    away.iter().any(|node| store.nodes.alive().contains(node) || id.is_from(&store.nodes.id(node)))
+fn may_be_held_out_of_reach(local: &Local, id: &JobId) -> bool {
+    let away = local.nodes.members().without(local.nodes.acquainted()).union(local.nodes.unresponsive());
+    away.iter().any(|node| local.nodes.alive().contains(node) || id.is_from(&local.nodes.id(node)))
 }
 
 /// The outcome of a job without its retained body, which WAITJOB does not return.
@@ -364,5 +368,5 @@ fn end_of(store: &Store, id: JobId) -> JobEnd {
         return JobEnd::Ended(outcome.extras.clone());
     }
     let Some(index) = store.jobs.find(&id) else { return JobEnd::Unknown };
-    store.ended_unseen(index).map_or(JobEnd::Open, JobEnd::Ended)
+    store.jobs.ended_unseen(index).map_or(JobEnd::Open, JobEnd::Ended)
 }

@@ -2,6 +2,8 @@
 
 use crate::bus::Counts;
 use crate::engine::api::reply::{Refusal, Reply};
+use crate::engine::features::retry::begin_counting_deliveries;
+use crate::engine::local::Local;
 use crate::engine::store::Store;
 use crate::engine::store::details::job_ids;
 use crate::engine::store::job::Job;
@@ -15,7 +17,7 @@ pub(crate) fn dequeue_jobs(store: &mut Store, ids: ArgList<'_>) -> Reply {
     let mut count = 0;
     for id in job_ids(ids) {
         let Some(index) = store.jobs.find(&id) else { continue };
-        let left = time_to_requeue(&store.jobs[index], store.rt.now);
+        let left = time_to_requeue(&store.jobs[index], store.now);
         if store.take_out_of_queue(index) {
             store.set_due(index, Due::Dequeued(left));
             store.announce(index, Counts::NONE);
@@ -27,41 +29,45 @@ pub(crate) fn dequeue_jobs(store: &mut Store, ids: ArgList<'_>) -> Reply {
 
 /// WORKING: the worker asks for more time, and may report its progress.
 pub(crate) fn working(
-    store: &mut Store,
+    local: &mut Local,
     id: Option<JobId>,
     lease: Option<Millis>,
     progress: Option<&[u8]>,
 ) -> Reply {
-    let Some(index) = id.and_then(|id| store.jobs.find(&id)) else {
-        return store.why_over(id, Refusal::UnknownJob);
+    let Some(index) = id.and_then(|id| local.store.jobs.find(&id)) else {
+        return local.store.tombstones.why_over(id, Refusal::UnknownJob, local.store.now);
     };
-    let job = &store.jobs[index];
+    let job = &local.store.jobs[index];
     if job.phase == Phase::Ended {
-        return store.why_over(id, Refusal::Acked);
+        return local.store.tombstones.why_over(id, Refusal::Acked, local.store.now);
     }
-    match store.policy(job.queue).working_limit {
+    match local.store.queues.policy(job.queue).working_limit {
         None if lease.is_none()
-            && is_half_over(job, store.first_delay(index), store.nodes.me(), store.rt.now) =>
+            && is_half_over(job, local.store.jobs.first_delay(index), local.nodes.me(), local.store.now) =>
         {
             return Reply::Refused(Refusal::TooLate);
         }
-        Some(limit) if store.rt.now.since(job.ctime.millis() + store.first_delay(index)) > limit.millis() => {
+        Some(limit)
+            if local.store.now.since(job.ctime.millis() + local.store.jobs.first_delay(index))
+                > limit.millis() =>
+        {
             return Reply::Refused(Refusal::OlderThanWorkingLimit);
         }
         _ => {}
     }
     let seconds = lease.unwrap_or(job.retry().millis()).secs_ceil() as i64;
     // No worker can have a prepared job, and legacy holders would take WORKING for its commit.
-    if job.phase != Phase::Replicating && job.is_owned() && !store.stands_apart(index) {
-        if job.phase != Phase::Leased && store.failures(index) > 0 {
+    if job.phase != Phase::Replicating && job.is_owned() && !local.store.jobs.stands_apart(index) {
+        if job.phase != Phase::Leased && local.store.jobs.failures(index) > 0 {
             // The same delivery may fail a second time.
-            store.begin_counting_deliveries(index, store.failures(index));
+            let failures = local.store.jobs.failures(index);
+            begin_counting_deliveries(&mut local.store, index, failures);
         }
-        store.take_out_of_queue(index);
-        store.set_due(index, Due::Renewed(lease));
-        store.mark_changed(index, Change::Standing);
-        progress.iter().for_each(|text| store.set_progress(index, text));
-        store.announce(index, Counts::NONE);
+        local.store.take_out_of_queue(index);
+        local.store.set_due(index, Due::Renewed(lease));
+        local.store.journal.mark_changed(index, Change::Standing);
+        progress.iter().for_each(|text| local.store.set_progress(index, text));
+        local.store.announce(index, Counts::NONE);
     }
     Reply::Int(seconds)
 }

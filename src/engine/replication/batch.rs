@@ -10,6 +10,7 @@
 use std::collections::BTreeMap;
 
 use super::copy::{self, Confirm};
+use super::images::{image_of, takers_of};
 use super::pending::{Then, Waiting};
 use super::{Replicator, batch_parts, placement, replica};
 use crate::bus::Sibling;
@@ -18,9 +19,9 @@ use crate::engine::api::effect::{Effects, Hold, Outgoing};
 use crate::engine::api::input::ClientId;
 use crate::engine::api::reply::{Refusal, Reply};
 use crate::engine::api::request::Replication;
+use crate::engine::local::Local;
 use crate::engine::runtime::blocked::WaitsFor;
 use crate::engine::runtime::handles::JobIndex;
-use crate::engine::store::Store;
 use crate::engine::store::job::JobFlags;
 use crate::engine::store::lifecycle::create::Draft;
 use crate::engine::store::lifecycle::due::Due;
@@ -59,7 +60,7 @@ impl Batches {
 impl Replicator {
     pub(crate) fn wait_for_batch(
         &mut self,
-        store: &mut Store,
+        local: &mut Local,
         client: ClientId,
         jobs: Vec<JobIndex>,
         draft: &Draft,
@@ -68,28 +69,28 @@ impl Replicator {
     ) {
         self.batches.last += 1;
         let number = self.batches.last;
-        store.rt.blocked.insert(client, WaitsFor::Batch(number));
+        local.rt.blocked.insert(client, WaitsFor::Batch(number));
         let (then, replication) = (Then::Batch(number), draft.replication);
-        let waiting = copy::wait_terms(store, then, draft);
+        let waiting = copy::wait_terms(&local.store, then, draft);
         for index in &jobs {
             if replication == Replication::OnDisk {
-                store.jobs[*index].flags.insert(JobFlags::ON_DISK);
+                local.store.jobs.marks(*index).flags_mut().insert(JobFlags::ON_DISK);
             }
-            store.await_copies(*index);
-            self.pending.insert(*index, &store.jobs[*index], waiting);
-            store.set_due(*index, Due::Never);
+            local.store.await_copies(*index);
+            self.pending.insert(*index, &local.store.jobs[*index], waiting);
+            local.store.set_due(*index, Due::Never);
         }
-        let ids = jobs.iter().map(|index| store.jobs[*index].id).collect();
+        let ids = jobs.iter().map(|index| local.store.jobs[*index].id).collect();
         self.batches.by_number.insert(number, Batch { client, jobs: jobs.clone(), ids, ready: 0, waiting });
         // Jobs of a group differ in their places, for which the common message has no room.
-        if replication == Replication::Sync && bytes <= TOGETHER && !store.lacks_place(jobs[0]) {
-            send_together(store, &jobs, out);
-            copy::plan_next_try(store, jobs[0], waiting);
-            return self.look_at_batch(store, number, out);
+        if replication == Replication::Sync && bytes <= TOGETHER && !local.store.jobs.lacks_place(jobs[0]) {
+            send_together(local, &jobs, out);
+            copy::plan_next_try(local, jobs[0], waiting);
+            return self.look_at_batch(local, number, out);
         }
-        batch_parts::mark(store, &jobs);
+        batch_parts::mark(local, &jobs);
         for index in jobs {
-            self.wait_for_copies(store, index, waiting, replication, out);
+            self.wait_for_copies(local, index, waiting, replication, out);
             // If no other node can be asked, the first job settles the whole batch.
             if !self.batches.by_number.contains_key(&number) {
                 break;
@@ -98,12 +99,12 @@ impl Replicator {
     }
 
     /// One of the jobs needs another try: so may the others.
-    pub(super) fn hurry_batch(&mut self, store: &mut Store, number: u64) {
+    pub(super) fn hurry_batch(&mut self, local: &mut Local, number: u64) {
         let Some(batch) = self.batches.by_number.get(&number) else { return };
-        batch_parts::mark(store, &batch.jobs);
+        batch_parts::mark(local, &batch.jobs);
         for index in batch.jobs.clone() {
-            if store.jobs[index].requeue_at().is_never() {
-                store.set_due(index, Due::Attempt(store.rt.now));
+            if local.store.jobs[index].requeue_at().is_never() {
+                local.store.set_due(index, Due::Attempt(local.store.now));
             }
         }
     }
@@ -111,74 +112,75 @@ impl Replicator {
     /// One of the jobs has its copies. It waits for the others.
     pub(super) fn part_has_copies(
         &mut self,
-        store: &mut Store,
+        local: &mut Local,
         number: u64,
         index: JobIndex,
         out: &mut Effects,
     ) {
         let waiting = self.batches.by_number[&number].waiting;
-        self.pending.insert(index, &store.jobs[index], waiting);
-        store.set_due(index, Due::Attempt(store.rt.now + LOOK_AGAIN));
-        self.look_at_batch(store, number, out);
+        self.pending.insert(index, &local.store.jobs[index], waiting);
+        local.store.set_due(index, Due::Attempt(local.store.now + LOOK_AGAIN));
+        self.look_at_batch(local, number, out);
     }
 
     /// If all jobs have their copies, they exist from now on.
-    fn look_at_batch(&mut self, store: &mut Store, number: u64, out: &mut Effects) {
+    fn look_at_batch(&mut self, local: &mut Local, number: u64, out: &mut Effects) {
         let Some(batch) = self.batches.by_number.get(&number) else { return };
-        let is_late = batch.waiting.deadline <= store.rt.now;
+        let is_late = batch.waiting.deadline <= local.store.now;
         let is_ready = |index: &JobIndex| {
             let is_enough =
-                is_late && store.jobs[*index].replicas().confirmed().len() >= batch.waiting.fewest;
-            (is_enough || self.has_copies(store, *index)) && !store.lacks_place(*index)
+                is_late && local.store.jobs[*index].replicas().confirmed().len() >= batch.waiting.fewest;
+            (is_enough || self.has_copies(local, *index)) && !local.store.jobs.lacks_place(*index)
         };
         let ready =
             batch.ready + batch.jobs[batch.ready..].iter().take_while(|index| is_ready(index)).count();
         if ready == batch.jobs.len() {
-            self.batch_exists(store, number, out);
+            self.batch_exists(local, number, out);
         } else if let Some(batch) = self.batches.by_number.get_mut(&number) {
             batch.ready = ready;
         }
     }
 
-    fn batch_exists(&mut self, store: &mut Store, number: u64, out: &mut Effects) {
+    fn batch_exists(&mut self, local: &mut Local, number: u64, out: &mut Effects) {
         let Some(Batch { client, jobs, ids, .. }) = self.batches.by_number.remove(&number) else { return };
-        if copy::replication_of(store, jobs[0]) == Replication::OnDisk {
-            store.hold_replies(Hold::Disk);
+        if copy::replication_of(&local.store, jobs[0]) == Replication::OnDisk {
+            local.store.journal.hold_replies(Hold::Disk);
         }
         for index in jobs {
-            batch_parts::unmark(store, index);
-            self.end_waiting(store, index);
-            self.set_free(store, index, out);
+            batch_parts::unmark(&mut local.store, index);
+            self.end_waiting(local, index);
+            self.set_free(local, index, out);
         }
-        store.rt.blocked.answer(client, Reply::JobIds(ids), out);
+        local.rt.blocked.answer(client, Reply::JobIds(ids), out);
     }
 
     /// Somebody has worked on a job whose copies are not confirmed here: it exists, and so do those that were added with it.
-    pub(super) fn exists_already(&mut self, store: &mut Store, index: JobIndex, out: &mut Effects) {
+    pub(super) fn exists_already(&mut self, local: &mut Local, index: JobIndex, out: &mut Effects) {
         match self.pending.batch_of(index) {
-            Some(number) => self.batch_exists(store, number, out),
-            None => self.replicated(store, index, out),
+            Some(number) => self.batch_exists(local, number, out),
+            None => self.replicated(local, index, out),
         }
     }
 
     /// One of the jobs will not come into being: none will.
-    pub(super) fn refuse_batch(&mut self, store: &mut Store, number: u64, why: Refusal, out: &mut Effects) {
+    pub(super) fn refuse_batch(&mut self, local: &mut Local, number: u64, why: Refusal, out: &mut Effects) {
         // Otherwise a client has deleted one of them, or they expire: no holder is to keep any.
         if why == Refusal::NotReplicated {
-            self.withdraw_batch(store, number, out);
+            self.withdraw_batch(local, number, out);
         }
-        if let Some(client) = self.abandon_batch(store, number, out) {
-            store.rt.blocked.answer(client, Reply::Refused(why), out);
+        if let Some(client) = self.abandon_batch(local, number, out) {
+            local.rt.blocked.answer(client, Reply::Refused(why), out);
         }
     }
 
     /// Asks the other holders to drop all jobs or none. The caller then abandons the batch.
-    pub(super) fn withdraw_batch(&mut self, store: &mut Store, number: u64, out: &mut Effects) {
+    pub(super) fn withdraw_batch(&mut self, local: &mut Local, number: u64, out: &mut Effects) {
         let Some(batch) = self.batches.by_number.get(&number) else { return };
-        if !batch_parts::all_keep_batches_whole(store) {
+        if !batch_parts::all_keep_batches_whole(local) {
             return;
         }
         let mut holders = NodeSet::EMPTY;
+        let store = &mut local.store;
         for id in &batch.ids {
             let Some(index) =
                 store.jobs.find(id).filter(|index| store.jobs[*index].phase == Phase::Replicating)
@@ -188,15 +190,15 @@ impl Replicator {
             let others = store.jobs[index].holders().without(NodeSet::only(NodeIndex::MYSELF));
             holders = holders.union(others);
             // So no DELJOB is sent, and no tombstone stays.
-            store.remove_holders(index, others);
+            store.jobs.remove_holders(index, others);
         }
-        self.batch_parts.withdraw(store, &batch.ids, holders, out);
+        self.batch_parts.withdraw(local, &batch.ids, holders, out);
     }
 
     /// Gives the jobs up, and says who waited for them.
     pub(super) fn abandon_batch(
         &mut self,
-        store: &mut Store,
+        local: &mut Local,
         number: u64,
         out: &mut Effects,
     ) -> Option<ClientId> {
@@ -204,7 +206,7 @@ impl Replicator {
         for index in jobs {
             // The one that brought the others down is seen to by whoever gave it up.
             if self.pending.is_waited_for(index) {
-                self.abandon(store, index, out);
+                self.abandon(local, index, out);
             }
         }
         Some(client)
@@ -213,91 +215,91 @@ impl Replicator {
     /// GOTJOBS: a node keeps copies of these jobs, which it got together.
     pub(crate) fn got_jobs(
         &mut self,
-        store: &mut Store,
+        local: &mut Local,
         sender: NodeIndex,
         jobs: &[JobId],
         out: &mut Effects,
     ) {
-        let first = jobs.first().and_then(|id| store.jobs.find(id));
+        let first = jobs.first().and_then(|id| local.store.jobs.find(id));
         if first.is_none() {
-            self.batch_parts.withdraw_again(store, sender, jobs, out);
+            self.batch_parts.withdraw_again(local, sender, jobs, out);
         }
         let batch = first.and_then(|index| self.pending.batch_of(index));
         let whole = batch.and_then(|number| {
             let batch = self.batches.by_number.get(&number)?;
             (batch.jobs.len() == jobs.len()).then(|| (number, batch.jobs.clone()))
         });
-        let Some((number, members)) = whole.filter(|(_, members)| !store.jobs[members[0]].waits_for_disks())
+        let Some((number, members)) =
+            whole.filter(|(_, members)| !local.store.jobs[members[0]].waits_for_disks())
         else {
-            return jobs.iter().for_each(|id| self.got_job(store, sender, *id, out));
+            return jobs.iter().for_each(|id| self.got_job(local, sender, *id, out));
         };
         for index in members {
-            store.confirm_replicas(index, NodeSet::only(sender));
+            local.store.confirm_replicas(index, NodeSet::only(sender));
         }
-        self.look_at_batch(store, number, out);
+        self.look_at_batch(local, number, out);
     }
 
     /// REPLJOBS: another node wants copies of jobs that were added together.
     pub(crate) fn repl_jobs(
         &mut self,
-        store: &mut Store,
+        local: &mut Local,
         sender: NodeIndex,
         first: &JobImage<'_>,
         others: &[Sibling<'_>],
         out: &mut Effects,
     ) {
-        let name = store.queues.find(&first.queue);
-        if !replica::takes_copies(store, first, name) {
+        let name = local.store.queues.find(&first.queue);
+        if !replica::takes_copies(local, first, name) {
             return;
         }
-        let purged = store.is_image_purged(first, name);
-        let name = store.queues.intern(&first.queue);
+        let purged = local.store.queues.is_image_purged(first, name);
+        let name = local.store.queues.intern(&first.queue);
         // The name must go again if none of the jobs is kept.
-        store.queues.retain(name);
-        let holders = store.rows_of(&first.nodes);
+        local.store.queues.retain(name);
+        let holders = local.rows_of(&first.nodes);
         let mut kept = Vec::with_capacity(others.len() + 1);
         let first_body = Sibling { id: first.id, ctime: first.ctime, body: first.body.clone() };
         for job in std::iter::once(&first_body).chain(others) {
-            let is_new =
-                store.jobs.find(&job.id).is_none() && !store.recently_removed.contains(&job.id, store.rt.now);
+            let is_new = local.store.jobs.find(&job.id).is_none() && !local.store.was_removed(&job.id);
             if is_new && !purged {
-                self.keep_copy(store, sender, job.image(first), Some(name), holders);
+                self.keep_copy(local, sender, job.image(first), Some(name), holders);
                 kept.push(job.id);
             } else {
-                self.repl_job(store, sender, job.image(first), Confirm::Kept, out);
+                self.repl_job(local, sender, job.image(first), Confirm::Kept, out);
             }
         }
-        store.queues.release(name);
+        local.store.queues.release(name);
         if !kept.is_empty() {
-            store.hold_replies(Hold::Policy);
-            store.nodes.send(sender, Outgoing::Other(Box::new(Message::GotJobs { jobs: kept })), out);
+            local.store.journal.hold_replies(Hold::Policy);
+            local.nodes.send(sender, Outgoing::Other(Box::new(Message::GotJobs { jobs: kept })), out);
         }
     }
 }
 
 /// Asks other nodes for copies of new jobs, each node for copies of all.
-fn send_together(store: &mut Store, jobs: &[JobIndex], out: &mut Effects) {
+fn send_together(local: &mut Local, jobs: &[JobIndex], out: &mut Effects) {
     let (first, others) = jobs.split_first().expect("a batch has a job");
-    let job = &store.jobs[*first];
+    let job = &local.store.jobs[*first];
     let wanted = u32::from(job.replicate()).saturating_sub(job.holders().len());
-    let candidates = placement::candidates(store, Replication::Sync);
-    let chosen = match placement::needs_able_holders(store, *first) {
-        true => placement::choose_holders(store, *first, candidates, wanted),
-        false => placement::choose(store, candidates, wanted),
+    let candidates = placement::candidates(local, Replication::Sync);
+    let chosen = match placement::needs_able_holders(&local.store, *first) {
+        true => placement::choose_holders(local, *first, candidates, wanted),
+        false => placement::choose(local, candidates, wanted),
     };
     for index in jobs {
-        store.add_holders(*index, chosen);
+        local.store.add_holders(*index, chosen);
     }
-    let receivers = chosen.intersection(store.takers_of(*first));
+    let receivers = chosen.intersection(takers_of(local, *first));
     if receivers.is_empty() {
         return;
     }
-    let image = store.image_of(*first, copy::delay_for_copies(store, *first), false, out);
+    let image = image_of(local, *first, copy::delay_for_copies(&local.store, *first), false, out);
     let siblings = out.add_siblings(others.iter().map(|index| {
-        let job = &store.jobs[*index];
+        let job = &local.store.jobs[*index];
         (job.id, job.ctime, job.body())
     }));
     for node in receivers.iter() {
-        store.nodes.send(node, Outgoing::ReplJobs { image, siblings }, out);
+        local.nodes.send(node, Outgoing::ReplJobs { image, siblings }, out);
     }
 }

@@ -12,6 +12,7 @@ use super::copy::Confirm;
 use crate::bus::Features;
 use crate::bus::internal::Message;
 use crate::engine::api::effect::{Effects, Hold, Outgoing};
+use crate::engine::local::Local;
 use crate::engine::runtime::handles::JobIndex;
 use crate::engine::store::Store;
 use crate::engine::store::job::JobFlags;
@@ -53,7 +54,7 @@ impl BatchParts {
     }
 
     pub(super) fn expire(&mut self, store: &mut Store) {
-        let now = store.rt.now;
+        let now = store.now;
         for (_, parts) in self.incomplete.extract_if(.., |_, parts| parts.until <= now) {
             store.release(parts.reservation);
         }
@@ -63,26 +64,26 @@ impl BatchParts {
     /// Asks the holders to drop a batch.
     pub(super) fn withdraw(
         &mut self,
-        store: &mut Store,
+        local: &mut Local,
         jobs: &[JobId],
         holders: NodeSet,
         out: &mut Effects,
     ) {
         let [first, others @ ..] = jobs else { return };
         let message = Message::Withdrawn { job: *first, others: others.to_vec() };
-        store.nodes.send_if_supported(holders, &message, out);
+        local.nodes.send_if_supported(holders, &message, out);
         if self.withdrawn.len() == MOST_WITHDRAWALS {
             self.withdrawn.pop_front();
         }
-        let until = store.rt.now + KEPT_FOR;
+        let until = local.store.now + KEPT_FOR;
         self.withdrawn.push_back(Withdrawal { message, holders, until });
-        store.rt.work_by(until);
+        local.store.agenda.work_by(until);
     }
 
     /// A node has confirmed these jobs. If they are withdrawn, they reached it after the withdrawal, on an older link.
     pub(super) fn withdraw_again(
         &self,
-        store: &mut Store,
+        local: &mut Local,
         node: NodeIndex,
         jobs: &[JobId],
         out: &mut Effects,
@@ -90,37 +91,38 @@ impl BatchParts {
         let is_same =
             |message: &&Message<'_>| matches!(message, Message::Withdrawn { job, .. } if jobs.contains(job));
         if let Some(message) = self.withdrawn.iter().map(|withdrawal| &withdrawal.message).find(is_same) {
-            store.nodes.send_if_supported(NodeSet::only(node), message, out);
+            local.nodes.send_if_supported(NodeSet::only(node), message, out);
         }
     }
 
     /// A node answers on a new link, and may have missed withdrawals.
-    pub(super) fn repeat_withdrawals(&self, store: &mut Store, node: NodeIndex, out: &mut Effects) {
-        let to = NodeSet::only(node).intersection(store.nodes.those_with(Features::EXTENSIONS));
+    pub(super) fn repeat_withdrawals(&self, local: &mut Local, node: NodeIndex, out: &mut Effects) {
+        let to = NodeSet::only(node).intersection(local.nodes.those_with(Features::EXTENSIONS));
         for withdrawal in &self.withdrawn {
-            store.nodes.send_all(withdrawal.holders.intersection(to), &withdrawal.message, out);
+            local.nodes.send_all(withdrawal.holders.intersection(to), &withdrawal.message, out);
         }
     }
 }
 
 /// Makes the jobs of a batch name it, before they travel one by one. Older versions would keep the mark without its meaning.
-pub(super) fn mark(store: &mut Store, jobs: &[JobIndex]) {
-    if part_of(store.jobs.extras(&store.jobs[jobs[0]])).is_none() && all_keep_batches_whole(store) {
-        let value = [&store.jobs[jobs[0]].id.bytes()[..], &(jobs.len() as u32).to_le_bytes()].concat();
-        jobs.iter().for_each(|index| store.jobs.set_extra(*index, PART_OF, &value));
+pub(super) fn mark(local: &mut Local, jobs: &[JobIndex]) {
+    if part_of(local.store.jobs.extras(&local.store.jobs[jobs[0]])).is_none() && all_keep_batches_whole(local)
+    {
+        let value = [&local.store.jobs[jobs[0]].id.bytes()[..], &(jobs.len() as u32).to_le_bytes()].concat();
+        jobs.iter().for_each(|index| local.store.jobs.set_extra(*index, PART_OF, &value));
     }
 }
 
 pub(super) fn unmark(store: &mut Store, index: JobIndex) {
-    if part_of(store.jobs.extras(&store.jobs[index])).is_some() {
-        let mut extras = store.jobs.extras(&store.jobs[index]).clone();
+    if part_of(store.jobs.extras_at(index)).is_some() {
+        let mut extras = store.jobs.extras_at(index).clone();
         extras.remove(PART_OF);
         store.jobs.set_extras(index, extras);
     }
 }
 
-pub(super) fn all_keep_batches_whole(store: &Store) -> bool {
-    store.nodes.those_known_without(Features::EXTENSIONS).is_empty()
+pub(super) fn all_keep_batches_whole(local: &Local) -> bool {
+    local.nodes.those_known_without(Features::EXTENSIONS).is_empty()
 }
 
 /// The first job of the batch that these extras name, and its size.
@@ -133,7 +135,7 @@ pub(super) fn part_of(extras: &Extras<'_>) -> Option<(JobId, usize)> {
 /// The nodes that the first job of this job's batch has chosen, unless it is that job or belongs to no batch.
 #[inline]
 pub(super) fn holders_of_first(store: &Store, index: JobIndex) -> Option<NodeSet> {
-    let (first, _) = part_of(store.jobs.extras(&store.jobs[index]))?;
+    let (first, _) = part_of(store.jobs.extras_at(index))?;
     store.jobs.find(&first).filter(|first| *first != index).map(|first| store.jobs[first].holders())
 }
 
@@ -143,7 +145,7 @@ impl Replicator {
     #[inline(never)]
     pub(super) fn take_part(
         &mut self,
-        store: &mut Store,
+        local: &mut Local,
         sender: NodeIndex,
         image: &JobImage<'_>,
         confirm: Confirm,
@@ -152,28 +154,28 @@ impl Replicator {
         let Some((first, len)) = part_of(&image.extras) else { return };
         let mut image = image.to_static();
         image.extras.remove(PART_OF);
-        let (bytes, until) = (size_of::<JobImage<'_>>() + image.body.len(), store.rt.now + KEPT_FOR);
+        let (bytes, until) = (size_of::<JobImage<'_>>() + image.body.len(), local.store.now + KEPT_FOR);
         let parts = self.batch_parts.incomplete.entry(first).or_default();
         parts.until = until;
-        store.rt.work_by(until);
+        local.store.agenda.work_by(until);
         if parts.images.insert(image.id, image).is_none() {
-            store.extend(&mut parts.reservation, bytes);
+            local.store.memory.extend(&mut parts.reservation, bytes);
         }
         if parts.images.len() < len {
             return;
         }
         let parts = self.batch_parts.incomplete.remove(&first).expect("it was just found");
-        store.release(parts.reservation);
+        local.store.release(parts.reservation);
         let mut images: Vec<JobImage<'_>> = parts.images.into_values().collect();
         images.sort_by_key(|image| image.ctime);
         let jobs = images.iter().map(|image| image.id).collect();
         for image in images {
-            let name = store.queues.find(&image.queue);
-            self.take_replica(store, sender, image, name, Confirm::No, out);
+            let name = local.store.queues.find(&image.queue);
+            self.take_replica(local, sender, image, name, Confirm::No, out);
         }
-        store.hold_replies(if confirm == Confirm::OnDisk { Hold::Disk } else { Hold::Policy });
+        local.store.journal.hold_replies(if confirm == Confirm::OnDisk { Hold::Disk } else { Hold::Policy });
         if confirm != Confirm::No {
-            store.nodes.send(sender, Outgoing::Other(Box::new(Message::GotJobs { jobs })), out);
+            local.nodes.send(sender, Outgoing::Other(Box::new(Message::GotJobs { jobs })), out);
         }
     }
 

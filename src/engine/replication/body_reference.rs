@@ -7,8 +7,8 @@ use super::copy;
 use crate::bus::Features;
 use crate::bus::internal::Message;
 use crate::engine::api::effect::Effects;
+use crate::engine::local::Local;
 use crate::engine::runtime::handles::JobIndex;
-use crate::engine::store::Store;
 use crate::engine::store::memory::bodies::SHARED_FROM;
 use crate::engine::store::phase::Phase;
 use crate::types::extras::{KEY, PART_OF};
@@ -16,16 +16,16 @@ use crate::types::{JobId, JobImage, NodeIndex, NodeSet};
 
 /// The job that a replica for this node can name in place of its body. `has_replica`: the node has confirmed one.
 pub(super) fn choose(
-    store: &mut Store,
+    local: &mut Local,
     index: JobIndex,
     node: NodeIndex,
     has_replica: bool,
 ) -> Option<JobId> {
-    let (job, extras) = (&store.jobs[index], store.jobs.extras_at(index));
+    let (job, extras) = (&local.store.jobs[index], local.store.jobs.extras_at(index));
     let is_worth_it = job.body().len() >= SHARED_FROM || job.body().spilled().is_some();
     if !is_worth_it
         || extras.get(PART_OF).is_some()
-        || !store.nodes.those_with(Features::BODY_REFERENCES).contains(node)
+        || !local.nodes.those_with(Features::BODY_REFERENCES).contains(node)
     {
         return None;
     }
@@ -34,33 +34,33 @@ pub(super) fn choose(
     }
     // The ID of a job with a key does not determine its body.
     let may_share = job.id.may_be_derived() && extras.get(KEY).is_none();
-    may_share.then(|| store.rt.sent_bodies.carrier(job.body(), node, job.id))?
+    may_share.then(|| local.rt.sent_bodies.carrier(job.body(), node, job.id))?
 }
 
 /// Whether a replica of a job that is new here names a body that is not here. If so, its sender is told.
 #[inline]
 pub(super) fn is_unresolved(
-    store: &mut Store,
+    local: &mut Local,
     sender: NodeIndex,
     image: &JobImage<'_>,
     out: &mut Effects,
 ) -> bool {
     let Some(named) = image.extras.body_reference() else { return false };
-    let is_missing = store.referenced_body(named).is_none();
+    let is_missing = local.store.referenced_body(named).is_none();
     if is_missing {
         let message = Message::NeedBody { job: image.id, lacking: Some(named.job) };
-        store.nodes.send_if_supported(NodeSet::only(sender), &message, out);
+        local.nodes.send_if_supported(NodeSet::only(sender), &message, out);
     }
     is_missing
 }
 
 /// NEEDBODY from a node that has neither the job, nor the one that its replica has named.
-pub(crate) fn send_again(store: &mut Store, node: NodeIndex, id: JobId, lacking: JobId, out: &mut Effects) {
-    let Some(index) = store.jobs.find(&id) else { return };
-    let job = &store.jobs[index];
+pub(crate) fn send_again(local: &mut Local, node: NodeIndex, id: JobId, lacking: JobId, out: &mut Effects) {
+    let Some(index) = local.store.jobs.find(&id) else { return };
+    let job = &local.store.jobs[index];
     if job.phase != Phase::Ended && !job.is_stub() && job.holders().contains(node) {
-        store.rt.sent_bodies.forget(job.body(), node, lacking);
-        store.doubt(index, NodeSet::only(node));
-        copy::send_copy_again(store, index, node, out);
+        local.rt.sent_bodies.forget(job.body(), node, lacking);
+        local.store.jobs.doubt(index, NodeSet::only(node));
+        copy::send_copy_again(local, index, node, out);
     }
 }

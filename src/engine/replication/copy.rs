@@ -5,6 +5,7 @@
 //! when more is done about it: there is one clock per job.
 
 use super::ends::collect;
+use super::images::{image_naming, image_of, needs_report, takers_of};
 use super::ownership::{self, transfer};
 use super::pending::{Then, Waiting};
 use super::placement::{self, DISKS};
@@ -14,6 +15,7 @@ use crate::engine::api::effect::{Effects, Hold, Outgoing};
 use crate::engine::api::reply::Refusal;
 use crate::engine::api::request::Replication;
 use crate::engine::api::request::states::JobState;
+use crate::engine::local::Local;
 use crate::engine::runtime::blocked::WaitsFor;
 use crate::engine::runtime::event::Event;
 use crate::engine::runtime::handles::JobIndex;
@@ -66,23 +68,24 @@ impl Replicator {
     /// The client waits until the job, which is new in the table, has its copies: `fewest` if there are no nodes for more.
     pub(super) fn wait_for_copies(
         &mut self,
-        store: &mut Store,
+        local: &mut Local,
         index: JobIndex,
         waiting: Waiting,
         replication: Replication,
         out: &mut Effects,
     ) {
         if replication == Replication::OnDisk {
-            store.jobs[index].flags.insert(JobFlags::ON_DISK);
+            local.store.jobs.marks(index).flags_mut().insert(JobFlags::ON_DISK);
         }
-        self.begin_copying(store, index, waiting, out);
+        self.begin_copying(local, index, waiting, out);
     }
 
     /// Finds other nodes for a job that was added without waiting to a node that keeps no copies. The job stays here
     /// until they have confirmed, and for good if nobody takes it: its producer has the ID already.
-    pub(super) fn place_elsewhere(&mut self, store: &mut Store, index: JobIndex, out: &mut Effects) {
-        let possible = if store.nodes.is_leaving() { store.nodes.members().len().max(1) } else { u32::MAX };
-        let (deadline, fewest) = (store.rt.now + PLACING, possible.min(store.jobs[index].replicate().into()));
+    pub(super) fn place_elsewhere(&mut self, local: &mut Local, index: JobIndex, out: &mut Effects) {
+        let possible = if local.nodes.is_leaving() { local.nodes.members().len().max(1) } else { u32::MAX };
+        let (deadline, fewest) =
+            (local.store.now + PLACING, possible.min(local.store.jobs[index].replicate().into()));
         let waiting = Waiting {
             then: Then::Nothing,
             deadline,
@@ -91,59 +94,59 @@ impl Replicator {
             full: NodeSet::EMPTY,
             reserves_room: true,
         };
-        self.begin_copying(store, index, waiting, out);
+        self.begin_copying(local, index, waiting, out);
     }
 
     pub(super) fn begin_copying(
         &mut self,
-        store: &mut Store,
+        local: &mut Local,
         index: JobIndex,
         waiting: Waiting,
         out: &mut Effects,
     ) {
-        store.await_copies(index);
-        self.pending.insert(index, &store.jobs[index], waiting);
+        local.store.await_copies(index);
+        self.pending.insert(index, &local.store.jobs[index], waiting);
         if let Then::Reply(client) = waiting.then {
-            store.rt.blocked.insert(client, WaitsFor::Replicas(index));
+            local.rt.blocked.insert(client, WaitsFor::Replicas(index));
         }
-        if store.lacks_place(index) {
-            return self.wait_for_place(store, index, waiting);
+        if local.store.jobs.lacks_place(index) {
+            return self.wait_for_place(local, index, waiting);
         }
-        let job = &store.jobs[index];
+        let job = &local.store.jobs[index];
         let wanted = u32::from(job.replicate()).saturating_sub(job.holders().len());
         // The holders of the job from which this one follows are the first to be asked.
         let resend = if job.is_shared() { Resend::Unconfirmed } else { Resend::No };
-        if resend == Resend::No && !placement::needs_able_holders(store, index) {
-            self.offer_by_copy(store, index);
+        if resend == Resend::No && !placement::needs_able_holders(&local.store, index) {
+            self.offer_by_copy(local, index);
         }
-        send_copies(store, index, wanted, resend, NodeSet::EMPTY, out);
-        if self.has_copies(store, index) {
-            self.replicated(store, index, out);
+        send_copies(local, index, wanted, resend, NodeSet::EMPTY, out);
+        if self.has_copies(local, index) {
+            self.replicated(local, index, out);
         } else {
-            plan_next_try(store, index, waiting);
+            plan_next_try(local, index, waiting);
         }
     }
 
     /// The job waits for copies no longer: who is to hear of it.
-    pub(super) fn end_waiting(&mut self, store: &mut Store, index: JobIndex) -> Then {
-        offers::settle_offer(store, index);
-        let then = self.pending.remove(index, &store.jobs[index]);
+    pub(super) fn end_waiting(&mut self, local: &mut Local, index: JobIndex) -> Then {
+        offers::settle_offer(&mut local.store, index);
+        let then = self.pending.remove(index, &local.store.jobs[index]);
         if let Then::Reply(client) = then {
-            store.rt.blocked.remove(client);
+            local.rt.blocked.remove(client);
         }
         then
     }
 
     /// Whether a job that waits for copies has as many as its producer asked for, or all that can be made now, if that
     /// is enough for the producer.
-    pub(super) fn has_copies(&self, store: &Store, index: JobIndex) -> bool {
-        let job = &store.jobs[index];
+    pub(super) fn has_copies(&self, local: &Local, index: JobIndex) -> bool {
+        let job = &local.store.jobs[index];
         let copies = job.replicas().confirmed().len();
         if copies >= u32::from(job.replicate()) {
             return true;
         }
-        let silent =
-            placement::candidates(store, replication_of(store, index)).without(job.replicas().confirmed());
+        let silent = placement::candidates(local, replication_of(&local.store, index))
+            .without(job.replicas().confirmed());
         // In the usual way others are about to confirm, and the producer's wishes need not be looked up.
         if !silent.is_empty() && job.flags.tries() <= 1 {
             return false;
@@ -152,162 +155,166 @@ impl Replicator {
         // A node that keeps no copy of a successor cannot make up for it later, so it waits for nodes that restart.
         let is_last_chance = waiting.settles_at.is_never() && !job.holders().contains(NodeIndex::MYSELF);
         let silent =
-            if is_last_chance { store.nodes.reachable().without(job.replicas().confirmed()) } else { silent };
-        copies >= waiting.fewest && (waiting.full.contains_all(silent) || waiting.settles_at <= store.rt.now)
+            if is_last_chance { local.nodes.reachable().without(job.replicas().confirmed()) } else { silent };
+        copies >= waiting.fewest
+            && (waiting.full.contains_all(silent) || waiting.settles_at <= local.store.now)
     }
 
     /// A node has no room for a job that waits for copies. Only a job that may settle for fewer does without it.
     pub(super) fn copy_refused(
         &mut self,
-        store: &mut Store,
+        local: &mut Local,
         sender: NodeIndex,
         index: JobIndex,
         out: &mut Effects,
     ) {
         let waiting = self.pending.of(index);
-        if waiting.settles_at.is_never() || store.lacks_place(index) {
+        if waiting.settles_at.is_never() || local.store.jobs.lacks_place(index) {
             return;
         }
         let full = waiting.full.union(NodeSet::only(sender));
-        self.pending.insert(index, &store.jobs[index], Waiting { full, ..waiting });
-        let flags = &mut store.jobs[index].flags;
-        flags.set_tries(flags.tries().max(2));
-        if self.has_copies(store, index) {
-            self.replicated(store, index, out);
+        self.pending.insert(index, &local.store.jobs[index], Waiting { full, ..waiting });
+        let mut job = local.store.jobs.marks(index);
+        let tries = job.flags.tries().max(2);
+        job.flags_mut().set_tries(tries);
+        if self.has_copies(local, index) {
+            self.replicated(local, index, out);
         }
     }
 
     /// A node can be talked to again: jobs that wait for copies may get them there.
     pub(super) fn hurry_copies(&mut self, store: &mut Store) {
         for index in self.pending.jobs() {
-            let job = &mut store.jobs[index];
-            job.flags.set_tries(1);
-            store.set_due(index, Due::Attempt(store.rt.now));
+            let mut job = store.jobs.marks(index);
+            job.flags_mut().set_tries(1);
+            store.set_due(index, Due::Attempt(store.now));
         }
     }
 
     /// Copies for a job whose producer does not wait.
-    pub(super) fn copy_in_background(&mut self, store: &mut Store, index: JobIndex, out: &mut Effects) {
-        let wanted =
-            u32::from(store.jobs[index].replicate()).saturating_sub(store.jobs[index].holders().len());
-        send_copies(store, index, wanted, Resend::No, NodeSet::EMPTY, out);
-        self.verify_copies_later(store, index);
+    pub(super) fn copy_in_background(&mut self, local: &mut Local, index: JobIndex, out: &mut Effects) {
+        let wanted = u32::from(local.store.jobs[index].replicate())
+            .saturating_sub(local.store.jobs[index].holders().len());
+        send_copies(local, index, wanted, Resend::No, NodeSet::EMPTY, out);
+        self.verify_copies_later(local, index);
     }
 
     /// The time of a job whose client waits has come: more nodes, or the end.
-    pub(crate) fn go_on_copying(&mut self, store: &mut Store, index: JobIndex, out: &mut Effects) {
-        if store.jobs[index].requeue_at() > store.rt.now {
+    pub(crate) fn go_on_copying(&mut self, local: &mut Local, index: JobIndex, out: &mut Effects) {
+        if local.store.jobs[index].requeue_at() > local.store.now {
             return;
         }
         let waiting = self.pending.of(index);
-        if store.lacks_place(index) {
-            return self.go_on_waiting_for_place(store, index, waiting, out);
+        if local.store.jobs.lacks_place(index) {
+            return self.go_on_waiting_for_place(local, index, waiting, out);
         }
         if let Then::Batch(batch) = waiting.then {
-            self.hurry_batch(store, batch);
+            self.hurry_batch(local, batch);
         }
-        keep_after_all(store, index, waiting);
-        let is_late = waiting.deadline <= store.rt.now;
-        let is_enough =
-            waiting.then == Then::Nothing || store.jobs[index].replicas().confirmed().len() >= waiting.fewest;
-        if is_late && is_enough || self.has_copies(store, index) {
-            return self.replicated(store, index, out);
+        keep_after_all(local, index, waiting);
+        let is_late = waiting.deadline <= local.store.now;
+        let is_enough = waiting.then == Then::Nothing
+            || local.store.jobs[index].replicas().confirmed().len() >= waiting.fewest;
+        if is_late && is_enough || self.has_copies(local, index) {
+            return self.replicated(local, index, out);
         }
         if is_late && let Then::HasKey(key) = waiting.then {
-            store.emit(Event::KeyedJobLate { key, job: store.jobs[index].id });
-            return self.replicated(store, index, out);
+            local.store.emit(Event::KeyedJobLate { key, job: local.store.jobs[index].id });
+            return self.replicated(local, index, out);
         }
         if is_late {
-            return self.give_up(store, index, Refusal::NotReplicated, out);
+            return self.give_up(local, index, Refusal::NotReplicated, out);
         }
-        let missing =
-            u32::from(store.jobs[index].replicate()).saturating_sub(store.jobs[index].holders().len());
-        self.note_silence(store, index);
-        send_copies(store, index, missing.max(1), Resend::Unconfirmed, NodeSet::EMPTY, out);
-        plan_next_try(store, index, waiting);
+        let missing = u32::from(local.store.jobs[index].replicate())
+            .saturating_sub(local.store.jobs[index].holders().len());
+        self.note_silence(&mut local.store, index);
+        send_copies(local, index, missing.max(1), Resend::Unconfirmed, NodeSet::EMPTY, out);
+        plan_next_try(local, index, waiting);
     }
 
     /// The job will not come into being: its client is told, and those who may have a copy.
-    pub(crate) fn give_up(&mut self, store: &mut Store, index: JobIndex, why: Refusal, out: &mut Effects) {
-        let then = self.end_waiting(store, index);
-        self.not_created(store, then, why, out);
-        collect::delete_everywhere(store, index, out);
+    pub(crate) fn give_up(&mut self, local: &mut Local, index: JobIndex, why: Refusal, out: &mut Effects) {
+        let then = self.end_waiting(local, index);
+        self.not_created(local, then, why, out);
+        collect::delete_everywhere(local, index, out);
     }
 
     /// The client that waits for copies has gone: nobody learns the job's ID.
-    pub(crate) fn abandon(&mut self, store: &mut Store, index: JobIndex, out: &mut Effects) {
-        self.end_waiting(store, index);
-        collect::delete_everywhere(store, index, out);
+    pub(crate) fn abandon(&mut self, local: &mut Local, index: JobIndex, out: &mut Effects) {
+        self.end_waiting(local, index);
+        collect::delete_everywhere(local, index, out);
     }
 
     /// GOTJOB: a node keeps a copy.
-    pub(crate) fn got_job(&mut self, store: &mut Store, sender: NodeIndex, id: JobId, out: &mut Effects) {
-        let Some(index) = store.jobs.find(&id) else { return answer_late_holder(store, sender, id, out) };
-        let job = &store.jobs[index];
+    pub(crate) fn got_job(&mut self, local: &mut Local, sender: NodeIndex, id: JobId, out: &mut Effects) {
+        let Some(index) = local.store.jobs.find(&id) else {
+            return answer_late_holder(local, sender, id, out);
+        };
+        let job = &local.store.jobs[index];
         let phase = job.phase;
         if phase == Phase::Ended {
-            return collect::tell_of_end(store, sender, index, out);
+            return collect::tell_of_end(local, sender, index, out);
         }
-        if job.waits_for_disks() && !store.nodes.those_with(DISKS).contains(sender) {
-            return store.add_holders(index, NodeSet::only(sender));
+        if job.waits_for_disks() && !local.nodes.those_with(DISKS).contains(sender) {
+            return local.store.add_holders(index, NodeSet::only(sender));
         }
-        store.confirm_replicas(index, NodeSet::only(sender));
+        local.store.confirm_replicas(index, NodeSet::only(sender));
         if phase == Phase::Replicating {
-            if self.has_copies(store, index) {
-                self.replicated(store, index, out);
+            if self.has_copies(local, index) {
+                self.replicated(local, index, out);
             }
-        } else if transfer::awaits_reservation(store, index) {
-            transfer::hand_over(store, index, sender, out);
-        } else if store.nodes.is_leaving() {
-            self.copied_elsewhere(store, index, out);
+        } else if transfer::awaits_reservation(&local.store, index) {
+            transfer::hand_over(local, index, sender, out);
+        } else if local.nodes.is_leaving() {
+            self.copied_elsewhere(local, index, out);
         }
     }
 
     /// There are as many copies as were asked for: the job exists from now on. It may be gone afterwards, if this
     /// node keeps none.
-    pub(crate) fn replicated(&mut self, store: &mut Store, index: JobIndex, out: &mut Effects) {
-        if replication_of(store, index) == Replication::OnDisk {
-            if !store.has_file() {
-                return self.give_up(store, index, Refusal::NoFile, out);
+    pub(crate) fn replicated(&mut self, local: &mut Local, index: JobIndex, out: &mut Effects) {
+        if replication_of(&local.store, index) == Replication::OnDisk {
+            if !local.store.journal.has_file() {
+                return self.give_up(local, index, Refusal::NoFile, out);
             }
-            store.hold_replies(Hold::Disk);
+            local.store.journal.hold_replies(Hold::Disk);
         }
-        let then = self.end_waiting(store, index);
+        let then = self.end_waiting(local, index);
         if let Then::Batch(batch) = then {
-            return self.part_has_copies(store, batch, index, out);
+            return self.part_has_copies(local, batch, index, out);
         }
-        let id = store.jobs[index].id;
-        self.set_free(store, index, out);
-        create::created(store, then, id, out);
+        let id = local.store.jobs[index].id;
+        self.set_free(local, index, out);
+        create::created(local, then, id, out);
     }
 
     /// The job can be delivered: here, or, if this node keeps no copy, elsewhere.
     #[inline]
-    pub(super) fn set_free(&mut self, store: &mut Store, index: JobIndex, out: &mut Effects) {
-        let keeps = store.jobs[index].holders().contains(NodeIndex::MYSELF);
+    pub(super) fn set_free(&mut self, local: &mut Local, index: JobIndex, out: &mut Effects) {
+        let keeps = local.store.jobs[index].holders().contains(NodeIndex::MYSELF);
         // If nobody can take it, it is better here than nowhere.
-        if keeps || !self.hand_on_new(store, index, out) {
-            self.come_into_being(store, index);
+        if keeps || !self.hand_on_new(local, index, out) {
+            self.come_into_being(local, index);
         }
     }
 
     /// HOLDERS: these nodes may hold the job too. No nodes: the sender does not know the job.
     pub(crate) fn holders_message(
         &mut self,
-        store: &mut Store,
+        local: &mut Local,
         sender: NodeIndex,
         id: JobId,
         nodes: &[NodeId],
         out: &mut Effects,
     ) {
-        match store.jobs.find(&id) {
-            Some(index) if nodes.is_empty() && self.owner_has_deleted(store, sender, index) => {}
-            _ if nodes.is_empty() => self.lack_message(store, sender, id, out),
+        match local.store.jobs.find(&id) {
+            Some(index) if nodes.is_empty() && self.owner_has_deleted(local, sender, index) => {}
+            _ if nodes.is_empty() => self.lack_message(local, sender, id, out),
             Some(index) => {
-                learn_holders(store, index, nodes, out);
-                repair::check_replicas(store, index);
+                learn_holders(local, index, nodes, out);
+                repair::check_replicas(local, index);
             }
-            None => ownership::disown(store, sender, id, out),
+            None => ownership::disown(local, sender, id, out),
         }
     }
 }
@@ -315,87 +322,89 @@ impl Replicator {
 /// A replica has arrived after this node gave the job away, or restarted without it. Its holder must not rely on this node, and
 /// does not know who got the job since.
 #[cold]
-fn answer_late_holder(store: &mut Store, holder: NodeIndex, id: JobId, out: &mut Effects) {
-    if !store.nodes.current().contains(holder) || !id.is_at_least_once() || store.is_over(&id) {
-        return collect::answer_for_the_gone(store, holder, id, out);
+fn answer_late_holder(local: &mut Local, holder: NodeIndex, id: JobId, out: &mut Effects) {
+    if !local.nodes.current().contains(holder) || !id.is_at_least_once() || local.store.is_over(&id) {
+        return collect::answer_for_the_gone(local, holder, id, out);
     }
-    let members = store.nodes.members().union(NodeSet::only(NodeIndex::MYSELF));
-    let nodes: Vec<NodeId> = members.iter().map(|node| store.nodes.id(node)).collect();
-    store.nodes.send(
+    let members = local.nodes.members().union(NodeSet::only(NodeIndex::MYSELF));
+    let nodes: Vec<NodeId> = members.iter().map(|node| local.nodes.id(node)).collect();
+    local.nodes.send(
         holder,
         Outgoing::Other(Box::new(Message::Holders { job: id, nodes: nodes.into() })),
         out,
     );
-    ownership::disown(store, holder, id, out);
+    ownership::disown(local, holder, id, out);
 }
 
 /// What is known of a job made from this draft while it waits for its replicas.
 #[inline(always)]
 pub(super) fn wait_terms(store: &Store, then: Then, draft: &Draft) -> Waiting {
     // A reachable holder gives up the source for its successor, so the successor must not do without that copy.
-    let settles_at = if matches!(then, Then::End(..)) { UnixMillis::NEVER } else { store.rt.now + SETTLING };
+    let settles_at = if matches!(then, Then::End(..)) { UnixMillis::NEVER } else { store.now + SETTLING };
     let (deadline, fewest) = (replication_deadline(store, draft.timeout), u32::from(draft.replicate_min));
     Waiting { then, deadline, fewest, settles_at, full: NodeSet::EMPTY, reserves_room: draft.reserves_room }
 }
 
 /// When a producer with this timeout gets NOREPL; never for 0.
 pub(crate) fn replication_deadline(store: &Store, timeout: Millis) -> UnixMillis {
-    if timeout == Millis(0) { UnixMillis::NEVER } else { store.rt.now + timeout.max(SHORTEST_TIMEOUT) }
+    if timeout == Millis(0) { UnixMillis::NEVER } else { store.now + timeout.max(SHORTEST_TIMEOUT) }
 }
 
 /// Copies that are missing, of a job that exists.
 ///
 /// Acknowledgements of RC1 compare how many holders there are and not who they are. New holders must therefore make
 /// themselves known to those that speak only its dialect, which one that speaks only that itself does not do.
-pub(super) fn copy_to_more(store: &mut Store, index: JobIndex, missing: u32, out: &mut Effects) {
-    send_copies(store, index, missing, resend_of_existing(store, index), NodeSet::EMPTY, out);
+pub(super) fn copy_to_more(local: &mut Local, index: JobIndex, missing: u32, out: &mut Effects) {
+    send_copies(local, index, missing, resend_of_existing(local, index), NodeSet::EMPTY, out);
 }
 
 /// The same, and all other holders must confirm their copies again.
-pub(super) fn verify_and_copy_to_more(store: &mut Store, index: JobIndex, missing: u32, out: &mut Effects) {
-    let doubted = store.reset_confirmations(index);
-    send_copies(store, index, missing, resend_of_existing(store, index), doubted, out);
+pub(super) fn verify_and_copy_to_more(local: &mut Local, index: JobIndex, missing: u32, out: &mut Effects) {
+    let doubted = local.store.jobs.reset_confirmations(index);
+    send_copies(local, index, missing, resend_of_existing(local, index), doubted, out);
 }
 
-fn resend_of_existing(store: &Store, index: JobIndex) -> Resend {
-    if legacy::rc1_holders(store, index).is_empty() { Resend::Unconfirmed } else { Resend::ToExtended }
+fn resend_of_existing(local: &Local, index: JobIndex) -> Resend {
+    if legacy::rc1_holders(local, index).is_empty() { Resend::Unconfirmed } else { Resend::ToExtended }
 }
 
 /// A holder could not use its copy.
-pub(super) fn send_copy_again(store: &mut Store, index: JobIndex, node: NodeIndex, out: &mut Effects) {
+pub(super) fn send_copy_again(local: &mut Local, index: JobIndex, node: NodeIndex, out: &mut Effects) {
     let round = Round { is_first: false, has_late_holder: false, doubted: NodeSet::EMPTY };
-    send_to(store, index, NodeSet::only(node), round, out);
+    send_to(local, index, NodeSet::only(node), round, out);
 }
 
 /// Asks so many more nodes to keep a copy, as far as there are any, and tells all holders about them. `doubted` are as in
 /// [`Round`].
 fn send_copies(
-    store: &mut Store,
+    local: &mut Local,
     index: JobIndex,
     wanted: u32,
     resend: Resend,
     doubted: NodeSet,
     out: &mut Effects,
 ) {
-    let replication = replication_of(store, index);
-    let candidates = placement::candidates(store, replication);
+    let replication = replication_of(&local.store, index);
+    let candidates = placement::candidates(local, replication);
     let candidates = match resend {
-        Resend::ToExtended => candidates.intersection(store.nodes.extended()),
+        Resend::ToExtended => candidates.intersection(local.nodes.extended()),
         Resend::Unconfirmed | Resend::No => candidates,
     };
-    let free = candidates.without(store.jobs[index].holders());
-    let offered_to = offers::told_by_copy(store, index).intersection(free);
+    let free = candidates.without(local.store.jobs[index].holders());
+    let offered_to = offers::told_by_copy(local, index).intersection(free);
     let chosen = match offered_to.is_empty() || wanted == 0 {
-        _ if let Some(holders) = batch_parts::holders_of_first(store, index) => holders.intersection(free),
-        true if placement::needs_able_holders(store, index) => {
-            placement::choose_holders(store, index, free, wanted)
+        _ if let Some(holders) = batch_parts::holders_of_first(&local.store, index) => {
+            holders.intersection(free)
         }
-        true if resend != Resend::No => placement::choose_like_this_node(store, free, wanted),
-        true => placement::choose(store, free, wanted),
-        false => offered_to.union(placement::choose(store, free.without(offered_to), wanted - 1)),
+        true if placement::needs_able_holders(&local.store, index) => {
+            placement::choose_holders(local, index, free, wanted)
+        }
+        true if resend != Resend::No => placement::choose_like_this_node(local, free, wanted),
+        true => placement::choose(local, free, wanted),
+        false => offered_to.union(placement::choose(local, free.without(offered_to), wanted - 1)),
     };
-    store.add_holders(index, chosen);
-    let job = &store.jobs[index];
+    local.store.add_holders(index, chosen);
+    let job = &local.store.jobs[index];
     let silent = job.holders().without(job.replicas().confirmed());
     let receivers = match (chosen.is_empty(), resend) {
         (false, _) => job.holders(),
@@ -406,9 +415,9 @@ fn send_copies(
     // A job that waits for its first copies has nothing to lose yet.
     let has_late_holder = !chosen.is_empty() && !is_first && job.phase != Phase::Replicating;
     if has_late_holder {
-        store.hold_replies(Hold::Policy);
+        local.store.journal.hold_replies(Hold::Policy);
     }
-    send_to(store, index, receivers, Round { is_first, has_late_holder, doubted }, out);
+    send_to(local, index, receivers, Round { is_first, has_late_holder, doubted }, out);
 }
 
 /// One sending of a job's copies.
@@ -423,42 +432,43 @@ struct Round {
 }
 
 #[inline(always)]
-fn send_to(store: &mut Store, index: JobIndex, receivers: NodeSet, round: Round, out: &mut Effects) {
-    let (replication, late_holder) = (replication_of(store, index), round.has_late_holder);
-    let (confirmed, delay) = (store.jobs[index].replicas().confirmed(), delay_for_copies(store, index));
-    let moves_from_disk = !round.is_first && store.nodes.is_leaving() && store.has_file();
-    let disks = if moves_from_disk { store.nodes.those_with(DISKS) } else { NodeSet::EMPTY };
-    let receivers = receivers.intersection(store.takers_of(index));
-    let informed = if store.needs_report(index) {
-        receivers.intersection(store.nodes.current())
+fn send_to(local: &mut Local, index: JobIndex, receivers: NodeSet, round: Round, out: &mut Effects) {
+    let (replication, late_holder) = (replication_of(&local.store, index), round.has_late_holder);
+    let (confirmed, delay) =
+        (local.store.jobs[index].replicas().confirmed(), delay_for_copies(&local.store, index));
+    let moves_from_disk = !round.is_first && local.nodes.is_leaving() && local.store.journal.has_file();
+    let disks = if moves_from_disk { local.nodes.those_with(DISKS) } else { NodeSet::EMPTY };
+    let receivers = receivers.intersection(takers_of(local, index));
+    let informed = if needs_report(local, index) {
+        receivers.intersection(local.nodes.current())
     } else {
         NodeSet::EMPTY
     };
-    let may_refer = !round.is_first || store.jobs[index].id.may_be_derived();
+    let may_refer = !round.is_first || local.store.jobs[index].id.may_be_derived();
     for (receivers, with_report) in [(informed, true), (receivers.without(informed), false)] {
         let mut whole = None;
         for node in receivers.iter() {
             let no_reply = confirmed.contains(node);
             let is_for_disk = match replication {
                 _ if no_reply => false,
-                Replication::OnDisk if placement::candidates(store, replication).contains(node) => true,
+                Replication::OnDisk if placement::candidates(local, replication).contains(node) => true,
                 // It has turned its file off meanwhile: its confirmation would prove nothing.
                 Replication::OnDisk => continue,
                 // The copy on the disk of this node goes, and its producer may have been promised one on a disk.
                 _ => disks.contains(node),
             };
             let has_replica = no_reply || round.doubted.contains(node);
-            let named = may_refer.then(|| body_reference::choose(store, index, node, has_replica)).flatten();
+            let named = may_refer.then(|| body_reference::choose(local, index, node, has_replica)).flatten();
             let image = match named {
-                Some(_) => store.image_naming(index, delay, with_report, named, out),
-                None => *whole.get_or_insert_with(|| store.image_of(index, delay, with_report, out)),
+                Some(_) => image_naming(local, index, delay, with_report, named, out),
+                None => *whole.get_or_insert_with(|| image_of(local, index, delay, with_report, out)),
             };
             let message = if is_for_disk {
                 Outgoing::SyncJob { image, late_holder }
             } else {
                 Outgoing::ReplJob { image, no_reply, late_holder }
             };
-            store.nodes.send(node, message, out);
+            local.nodes.send(node, message, out);
         }
     }
 }
@@ -484,63 +494,63 @@ pub(super) fn delay_for_copies(store: &Store, index: JobIndex) -> Span32 {
     }
     let is_first = matches!(job.stage(), Stage::Delayed | Stage::Prepared);
     let beyond = if is_first { Millis(0) } else { job.patience() };
-    Span32::new(Millis(job.requeue_at().since(store.rt.now).0.saturating_sub(beyond.0)))
+    Span32::new(Millis(job.requeue_at().since(store.now).0.saturating_sub(beyond.0)))
 }
 
-pub(super) fn plan_next_try(store: &mut Store, index: JobIndex, waiting: Waiting) {
-    let candidates = placement::candidates(store, replication_of(store, index));
-    let job = &mut store.jobs[index];
+pub(super) fn plan_next_try(local: &mut Local, index: JobIndex, waiting: Waiting) {
+    let candidates = placement::candidates(local, replication_of(&local.store, index));
+    let mut job = local.store.jobs.marks(index);
     let tries = job.flags.tries();
-    job.flags.set_tries(tries + 1);
+    job.flags_mut().set_tries(tries + 1);
     let candidates = candidates.without(job.holders());
     let pause =
         if candidates.is_empty() { ExpBackoff::new(NEXT_TRY, SLOWEST_TRY).delay(tries) } else { NEXT_TRY };
-    let settles_at = Some(waiting.settles_at).filter(|at| *at > store.rt.now);
-    let at = (store.rt.now + pause).min(waiting.deadline).min(settles_at.unwrap_or(waiting.deadline));
-    store.set_due(index, Due::Attempt(at));
+    let settles_at = Some(waiting.settles_at).filter(|at| *at > local.store.now);
+    let at = (local.store.now + pause).min(waiting.deadline).min(settles_at.unwrap_or(waiting.deadline));
+    local.store.set_due(index, Due::Attempt(at));
 }
 
 /// Only jobs that follow from others, as dead letters do, wait for their copies without a deadline and without a client.
 /// A node that was leaving, or short of memory, when it made such a job keeps no copy. It keeps one after all when that is
 /// over, or if there is no other node: else the job would wait for ever.
-fn keep_after_all(store: &mut Store, index: JobIndex, waiting: Waiting) {
-    let job = &store.jobs[index];
+fn keep_after_all(local: &mut Local, index: JobIndex, waiting: Waiting) {
+    let job = &local.store.jobs[index];
     let may_wait_for_ever = waiting.deadline.is_never() && !matches!(waiting.then, Then::Reply(_));
     if !may_wait_for_ever || job.holders().contains(NodeIndex::MYSELF) {
         return;
     }
-    if store.nodes.reachable().is_empty() || !create::keeps_no_copies(store, u16::from(job.replicate())) {
-        store.confirm_replicas(index, NodeSet::only(NodeIndex::MYSELF));
+    if local.nodes.reachable().is_empty() || !create::keeps_no_copies(local, u16::from(job.replicate())) {
+        local.store.confirm_replicas(index, NodeSet::only(NodeIndex::MYSELF));
     }
 }
 
 /// Drops a replica of a job that lives on elsewhere. The other holders must not count on it, nor take this node for the owner.
-pub(super) fn give_up_replica(store: &mut Store, index: JobIndex, out: &mut Effects) {
-    let (id, holders) = (store.jobs[index].id, store.jobs[index].holders());
-    store.drop_record(index);
-    for node in holders.intersection(store.nodes.extended()).iter() {
-        ownership::disown(store, node, id, out);
+pub(super) fn give_up_replica(local: &mut Local, index: JobIndex, out: &mut Effects) {
+    let (id, holders) = (local.store.jobs[index].id, local.store.jobs[index].holders());
+    local.store.drop_record(index);
+    for node in holders.intersection(local.nodes.extended()).iter() {
+        ownership::disown(local, node, id, out);
     }
 }
 
 /// A job that is known here may be held by these nodes too.
-pub(crate) fn learn_holders(store: &mut Store, index: JobIndex, nodes: &[NodeId], out: &mut Effects) {
-    let news = store.rows_of(nodes).without(store.jobs[index].holders());
+pub(crate) fn learn_holders(local: &mut Local, index: JobIndex, nodes: &[NodeId], out: &mut Effects) {
+    let news = local.rows_of(nodes).without(local.store.jobs[index].holders());
     if news.is_empty() {
         return;
     }
-    match store.jobs[index].state() {
+    match local.store.jobs[index].state() {
         // A replica counts for the owner only on its holder's word.
-        JobState::WaitReplication => store.add_holders(index, news),
-        JobState::Active | JobState::Queued if store.jobs[index].is_owned() => {
-            store.add_holders(index, news);
-            store.confirm_replicas(index, news.intersection(store.nodes.legacy()));
+        JobState::WaitReplication => local.store.add_holders(index, news),
+        JobState::Active | JobState::Queued if local.store.jobs[index].is_owned() => {
+            local.store.add_holders(index, news);
+            local.store.confirm_replicas(index, news.intersection(local.nodes.legacy()));
         }
-        JobState::Active | JobState::Queued => store.confirm_replicas(index, news),
+        JobState::Active | JobState::Queued => local.store.confirm_replicas(index, news),
         // They have not confirmed the acknowledgement.
         JobState::Acked => {
-            store.add_holders(index, news.union(NodeSet::only(NodeIndex::MYSELF)));
-            collect::ask(store, index, news, out);
+            local.store.add_holders(index, news.union(NodeSet::only(NodeIndex::MYSELF)));
+            collect::ask(local, index, news, out);
         }
     }
 }

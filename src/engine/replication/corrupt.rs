@@ -4,7 +4,7 @@ use super::pending::Then;
 use super::{Replicator, ownership};
 use crate::engine::api::effect::{Effect, Effects};
 use crate::engine::api::reply::Refusal;
-use crate::engine::store::Store;
+use crate::engine::local::Local;
 use crate::engine::store::phase::Phase;
 use crate::types::{JobId, NodeIndex, NodeSet, SpilledBody};
 
@@ -12,43 +12,44 @@ impl Replicator {
     /// A spilled body is corrupt: drops the job or the retained job that it belongs to.
     pub(crate) fn drop_corrupt_body(
         &mut self,
-        store: &mut Store,
+        local: &mut Local,
         id: JobId,
         at: SpilledBody,
         out: &mut Effects,
     ) {
-        let was_retained = store.drop_retained_body(id, at);
+        let was_retained = local.store.drop_retained_body(id, at);
         if was_retained {
             tracing::error!(job = %id, segment = at.segment, "a spilled body is corrupt; this node retains the job no more");
         }
-        if self.drop_corrupt(store, id, at, out) || was_retained {
+        if self.drop_corrupt(local, id, at, out) || was_retained {
             out.push(Effect::CorruptBodyDropped);
         }
     }
 
     /// Drops a job if its body is still at this place. It is not acknowledged and leaves no tombstone, since it is not over.
-    fn drop_corrupt(&mut self, store: &mut Store, id: JobId, at: SpilledBody, out: &mut Effects) -> bool {
-        let index = store.jobs.find(&id).filter(|index| store.jobs[*index].body().spilled() == Some(at));
-        let Some(index) = index.filter(|index| store.jobs[*index].phase != Phase::Ended) else {
+    fn drop_corrupt(&mut self, local: &mut Local, id: JobId, at: SpilledBody, out: &mut Effects) -> bool {
+        let index =
+            local.store.jobs.find(&id).filter(|index| local.store.jobs[*index].body().spilled() == Some(at));
+        let Some(index) = index.filter(|index| local.store.jobs[*index].phase != Phase::Ended) else {
             return false;
         };
-        let others = store.jobs[index].holders().without(NodeSet::only(NodeIndex::MYSELF));
+        let others = local.store.jobs[index].holders().without(NodeSet::only(NodeIndex::MYSELF));
         tracing::error!(
             job = %id,
             segment = at.segment,
             other_holders = others.len(),
             "a spilled body is corrupt; this node drops its replica"
         );
-        let then = match store.jobs[index].phase {
-            Phase::Replicating => self.end_waiting(store, index),
+        let then = match local.store.jobs[index].phase {
+            Phase::Replicating => self.end_waiting(local, index),
             _ => Then::Nothing,
         };
-        store.drop_record(index);
-        self.not_created(store, then, Refusal::GoneBeforeReplicated, out);
-        others.iter().for_each(|node| ownership::disown(store, node, id, out));
+        local.store.drop_record(index);
+        self.not_created(local, then, Refusal::GoneBeforeReplicated, out);
+        others.iter().for_each(|node| ownership::disown(local, node, id, out));
         if let Then::End(source, _) = then {
             // It would be handed off again with the same body.
-            self.drop_corrupt(store, source, at, out);
+            self.drop_corrupt(local, source, at, out);
         }
         true
     }

@@ -13,6 +13,7 @@
 use std::collections::VecDeque;
 
 use super::ends::collect;
+use super::images::report_of;
 use super::ownership::transfer;
 use super::{Replicator, copy, legacy, placement};
 use crate::bus::Notice;
@@ -20,6 +21,7 @@ use crate::bus::internal::{Bid, Message};
 use crate::engine::api::effect::{Effects, Outgoing};
 use crate::engine::api::request::Replication;
 use crate::engine::api::request::states::JobState;
+use crate::engine::local::Local;
 use crate::engine::runtime::handles::JobIndex;
 use crate::engine::store::Store;
 use crate::engine::store::job_scan::JobScan;
@@ -31,7 +33,7 @@ const WINDOW_JOBS: usize = 1000;
 
 /// Most bytes of their bodies, or of outcomes: the transfer window, up to what links carry in a few milliseconds.
 pub(super) fn window_bytes(store: &Store) -> usize {
-    store.transfer_window().clamp(256 << 10, 8 << 20) as usize
+    store.memory.transfer_window().clamp(256 << 10, 8 << 20) as usize
 }
 
 /// The pause after each piece of a pass, and after a whole pass.
@@ -107,7 +109,7 @@ impl Drain {
 impl Replicator {
     /// This node leaves from now on, or has left when it was stopped.
     pub(super) fn begin_drain(&mut self, store: &mut Store) {
-        let (now, starts_at) = (store.rt.now, store.rt.now + NOTICE);
+        let (now, starts_at) = (store.now, store.now + NOTICE);
         self.drain = Drain {
             at: Some(now),
             starts_at,
@@ -117,27 +119,27 @@ impl Replicator {
             ..Drain::default()
         };
         self.begin_outcome_transfer(store);
-        store.rt.work_by(now);
+        store.agenda.work_by(now);
     }
 
     /// Gives away some jobs, if it is time to.
-    pub(super) fn continue_drain(&mut self, store: &mut Store, out: &mut Effects) {
-        let now = store.rt.now;
+    pub(super) fn continue_drain(&mut self, local: &mut Local, out: &mut Effects) {
+        let now = local.store.now;
         if self.drain.at.is_none_or(|at| at > now) {
             return;
         }
-        if !store.nodes.is_leaving() {
+        if !local.nodes.is_leaving() {
             self.drain.stop();
             return;
         }
         let mut under_way = std::mem::take(&mut self.drain.under_way);
-        under_way.retain(|job| now.since(job.since) < PATIENCE && store.jobs.find(&job.job).is_some());
+        under_way.retain(|job| now.since(job.since) < PATIENCE && local.store.jobs.find(&job.job).is_some());
         self.drain.under_way = under_way;
         if now >= self.drain.starts_at {
-            self.hand_over_outcomes(store, out);
+            self.hand_over_outcomes(local, out);
         }
         let pause = if self.drain.scan.is_running() {
-            self.drain_some(store, out);
+            self.drain_some(local, out);
             TICK
         } else if !self.drain.under_way.is_empty() {
             // Another pass would find the same jobs again.
@@ -161,63 +163,63 @@ impl Replicator {
         }
     }
 
-    fn drain_some(&mut self, store: &mut Store, out: &mut Effects) {
-        let (jobs, bytes) = self.drain.room(store);
+    fn drain_some(&mut self, local: &mut Local, out: &mut Effects) {
+        let (jobs, bytes) = self.drain.room(&local.store);
         if jobs == 0 || bytes == 0 {
             return;
         }
         let (mut found, mut found_bytes) = (Vec::new(), 0);
-        let slots = store.scan_slots.take();
-        self.drain.scan.visit(&store.jobs, slots, |index, job| {
+        let slots = local.store.agenda.scan_slots.take();
+        self.drain.scan.visit(&local.store.jobs, slots, |index, job| {
             found.push(index);
             found_bytes += job.body().len();
             found.len() < jobs && found_bytes < bytes
         });
 
         for index in found {
-            self.drain_job(store, index, out);
+            self.drain_job(local, index, out);
         }
     }
 
-    fn drain_job(&mut self, store: &mut Store, index: JobIndex, out: &mut Effects) {
-        let job = &store.jobs[index];
-        let able = job.replicas().confirmed().intersection(takers(store)).intersection(store.nodes.current());
+    fn drain_job(&mut self, local: &mut Local, index: JobIndex, out: &mut Effects) {
+        let job = &local.store.jobs[index];
+        let able = job.replicas().confirmed().intersection(takers(local)).intersection(local.nodes.current());
         if job.phase == Phase::Queued && !job.is_at_most_once() && !able.is_empty() {
-            transfer::hand_to_any(store, index, out);
+            transfer::hand_to_any(local, index, out);
         }
-        let job = &store.jobs[index];
+        let job = &local.store.jobs[index];
         match job.phase {
-            _ if store.rt.now < self.drain.starts_at => {}
+            _ if local.store.now < self.drain.starts_at => {}
             // The next pass finds it with its replicas, or ended by its successor.
             Phase::Replicating | Phase::HandingOff => {}
             // It goes when all holders have heard of its end. Who is away would deliver the job again.
             Phase::Ended => {}
             _ if job.is_at_most_once() && !job.is_owned() => {
-                match job.owner().filter(|owner| store.nodes.alive().contains(*owner)) {
+                match job.owner().filter(|owner| local.nodes.alive().contains(*owner)) {
                     Some(_) if job.is_stub() => {}
-                    _ if !job.is_stub() && !self.drain.has_waited_for_terms(store.rt.now) => {}
+                    _ if !job.is_stub() && !self.drain.has_waited_for_terms(local.store.now) => {}
                     // Its term may still be on its way. A bid is answered behind that.
-                    Some(owner) if store.nodes.current().contains(owner) => {
-                        let bid = Bid { number: 0, is_for_command: false, report: store.report_of(index) };
-                        store.rt.outbox.bid(owner, bid);
+                    Some(owner) if local.nodes.current().contains(owner) => {
+                        let bid = Bid { number: 0, is_for_command: false, report: report_of(local, index) };
+                        local.rt.outbox.bid(owner, bid);
                     }
-                    _ => store.drop_record(index),
+                    _ => local.store.drop_record(index),
                 }
             }
             // It is never delivered again, and many workers do not acknowledge such jobs. But it may hold a key or a permit.
             Phase::Leased
                 if job.is_at_most_once()
-                    && (!job.has_extras() && store.policy(job.queue).in_flight == 0
-                        || !store.nodes.legacy().is_empty()) =>
+                    && (!job.has_extras() && local.store.queues.policy(job.queue).in_flight == 0
+                        || !local.nodes.legacy().is_empty()) =>
             {
-                if !takers(store).is_empty() {
-                    collect::delete_everywhere(store, index, out)
+                if !takers(local).is_empty() {
+                    collect::delete_everywhere(local, index, out)
                 }
             }
-            Phase::Leased if job.is_at_most_once() => self.copy_elsewhere(store, index, out),
-            Phase::Leased if has_copies_elsewhere(store, index) => {}
+            Phase::Leased if job.is_at_most_once() => self.copy_elsewhere(local, index, out),
+            Phase::Leased if has_copies_elsewhere(local, index) => {}
             // The job could not leave before the file says so, and this node must not seem empty meanwhile.
-            _ if store.disk_fails && job.is_at_most_once() => {}
+            _ if local.store.disk.fails && job.is_at_most_once() => {}
             Phase::Leased
             | Phase::Queued
             | Phase::Standby
@@ -225,68 +227,70 @@ impl Replicator {
             | Phase::BackingOff
             | Phase::Suspended
             | Phase::Prepared
-            | Phase::AwaitingFanOut => self.copy_elsewhere(store, index, out),
+            | Phase::AwaitingFanOut => self.copy_elsewhere(local, index, out),
         }
     }
 
     /// Has all other holders confirm their copies, and asks more nodes if they are too few. Only the node that made a
     /// copy knows whether it was confirmed then, and a holder may have left since: what this node believes is not enough.
-    fn copy_elsewhere(&mut self, store: &mut Store, index: JobIndex, out: &mut Effects) {
-        let possible = possible_holders(store, index);
-        let stays = copies_needed(store, index) > possible.len();
-        if possible.is_empty() || stays && store.jobs[index].replicas().confirmed().contains_all(possible) {
+    fn copy_elsewhere(&mut self, local: &mut Local, index: JobIndex, out: &mut Effects) {
+        let possible = possible_holders(local, index);
+        let stays = copies_needed(local, index) > possible.len();
+        if possible.is_empty()
+            || stays && local.store.jobs[index].replicas().confirmed().contains_all(possible)
+        {
             return;
         }
-        let takers = takers(store);
-        let holders = store.jobs[index].holders().intersection(takers).len();
-        let missing = copies_needed(store, index).saturating_sub(holders);
-        copy::verify_and_copy_to_more(store, index, missing, out);
-        self.note_under_way(store, index);
+        let takers = takers(local);
+        let holders = local.store.jobs[index].holders().intersection(takers).len();
+        let missing = copies_needed(local, index).saturating_sub(holders);
+        copy::verify_and_copy_to_more(local, index, missing, out);
+        self.note_under_way(&mut local.store, index);
     }
 
     fn note_under_way(&mut self, store: &mut Store, index: JobIndex) {
         let job = &store.jobs[index];
-        let under_way = UnderWay { job: job.id, bytes: job.body().len(), since: store.rt.now };
+        let under_way = UnderWay { job: job.id, bytes: job.body().len(), since: store.now };
         self.drain.under_way.push_back(under_way);
     }
 
     /// A node has confirmed its copy of a job that this leaving node holds.
-    pub(super) fn copied_elsewhere(&mut self, store: &mut Store, index: JobIndex, out: &mut Effects) {
-        let state = store.jobs[index].state();
+    pub(super) fn copied_elsewhere(&mut self, local: &mut Local, index: JobIndex, out: &mut Effects) {
+        let state = local.store.jobs[index].state();
         // Before the others know that this node leaves, they may count on it.
-        if self.drain.starts_at > store.rt.now {
+        if self.drain.starts_at > local.store.now {
             return;
         }
-        if matches!(state, JobState::Active | JobState::Queued) && has_copies_elsewhere(store, index) {
-            self.hand_over(store, index, out);
+        if matches!(state, JobState::Active | JobState::Queued) && has_copies_elsewhere(local, index) {
+            self.hand_over(local, index, out);
         }
     }
 
     /// Enough others hold the job: one of them does what this node would have done next.
-    fn hand_over(&mut self, store: &mut Store, index: JobIndex, out: &mut Effects) {
-        let job = &store.jobs[index];
+    fn hand_over(&mut self, local: &mut Local, index: JobIndex, out: &mut Effects) {
+        let job = &local.store.jobs[index];
         let (holders, created, is_at_most_once) = (job.holders(), job.ctime.millis(), job.is_at_most_once());
         let is_handed_over = match job.phase {
             _ if !job.is_owned() => job.owner() != Some(NodeIndex::MYSELF) && !is_at_most_once,
             Phase::HandingOff => false,
             Phase::Leased if !is_at_most_once => false,
-            _ => transfer::hand_to_any(store, index, out),
+            _ => transfer::hand_to_any(local, index, out),
         };
         if is_handed_over {
             let Given { to, youngest } = self.drain.given;
             self.drain.given = Given { to: to.union(holders), youngest: youngest.max(created) };
             if !is_at_most_once {
-                copy::give_up_replica(store, index, out);
+                copy::give_up_replica(local, index, out);
             }
         }
     }
 
     /// A job has come that this node may have given away before. The sender may not know who took the job then, so all takers
     /// count as possible holders, and hear of the acknowledgement.
-    pub(crate) fn recall_takers(&mut self, store: &mut Store, index: JobIndex) {
-        let (given, job) = (self.drain.given, &store.jobs[index]);
+    pub(crate) fn recall_takers(&mut self, local: &mut Local, index: JobIndex) {
+        let (given, job) = (self.drain.given, &local.store.jobs[index]);
         if !given.to.is_empty() && job.ctime.millis() <= given.youngest && !job.is_at_most_once() {
-            store.add_holders(index, given.to.intersection(store.nodes.members()));
+            local.store.add_holders(index, given.to.intersection(local.nodes.members()));
         }
     }
 
@@ -307,55 +311,55 @@ impl Replicator {
     /// everybody.
     pub(super) fn name_possible_takers(
         &mut self,
-        store: &mut Store,
+        local: &mut Local,
         holder: NodeIndex,
         id: JobId,
         out: &mut Effects,
     ) {
-        let may_have_left = store.nodes.is_leaving() || !self.drain.given.to.is_empty();
-        if may_have_left && store.nodes.extended().contains(holder) {
+        let may_have_left = local.nodes.is_leaving() || !self.drain.given.to.is_empty();
+        if may_have_left && local.nodes.extended().contains(holder) {
             // The node that took the job may be out of reach by now.
-            let earlier = self.drain.given.to.intersection(store.nodes.members());
-            let takers = takers(store).union(earlier).without(NodeSet::only(holder));
-            let nodes = takers.iter().map(|node| store.nodes.id(node)).collect::<Vec<_>>().into();
-            store.nodes.send(holder, Outgoing::Other(Box::new(Message::Holders { job: id, nodes })), out);
+            let earlier = self.drain.given.to.intersection(local.nodes.members());
+            let takers = takers(local).union(earlier).without(NodeSet::only(holder));
+            let nodes = takers.iter().map(|node| local.nodes.id(node)).collect::<Vec<_>>().into();
+            local.nodes.send(holder, Outgoing::Other(Box::new(Message::Holders { job: id, nodes })), out);
         }
     }
 }
 
 /// The nodes that jobs can be given to.
-pub(super) fn takers(store: &Store) -> NodeSet {
-    placement::candidates(store, Replication::Sync)
+pub(super) fn takers(local: &Local) -> NodeSet {
+    placement::candidates(local, Replication::Sync)
 }
 
 /// The others that hold a copy, or can be asked for one.
-fn possible_holders(store: &Store, index: JobIndex) -> NodeSet {
-    let able = takers(store);
+fn possible_holders(local: &Local, index: JobIndex) -> NodeSet {
+    let able = takers(local);
     // See `copy_to_more`.
-    let news = if legacy::rc1_holders(store, index).is_empty() {
+    let news = if legacy::rc1_holders(local, index).is_empty() {
         able
     } else {
-        able.intersection(store.nodes.extended())
+        able.intersection(local.nodes.extended())
     };
-    able.intersection(store.jobs[index].holders()).union(news)
+    able.intersection(local.store.jobs[index].holders()).union(news)
 }
 
 /// How many copies there must be elsewhere before this node removes its own.
-fn copies_needed(store: &Store, index: JobIndex) -> u32 {
-    let job = &store.jobs[index];
+fn copies_needed(local: &Local, index: JobIndex) -> u32 {
+    let job = &local.store.jobs[index];
     let wanted = u32::from(job.replicate()).max(1);
-    if !job.holders().intersection(store.nodes.those_of_rc1()).is_empty() {
+    if !job.holders().intersection(local.nodes.those_of_rc1()).is_empty() {
         return wanted;
     }
     // A node that restarts, or that only a minority cannot reach, takes jobs again soon. One that has failed counts no longer.
-    let expected_back = store.nodes.without_leaving(store.nodes.alive().intersection(store.nodes.members()));
-    wanted.min(possible_holders(store, index).union(expected_back).len()).max(1)
+    let expected_back = local.nodes.without_leaving(local.nodes.alive().intersection(local.nodes.members()));
+    wanted.min(possible_holders(local, index).union(expected_back).len()).max(1)
 }
 
-fn copies_elsewhere(store: &Store, index: JobIndex) -> u32 {
-    store.jobs[index].replicas().confirmed().intersection(takers(store)).len()
+fn copies_elsewhere(local: &Local, index: JobIndex) -> u32 {
+    local.store.jobs[index].replicas().confirmed().intersection(takers(local)).len()
 }
 
-fn has_copies_elsewhere(store: &Store, index: JobIndex) -> bool {
-    copies_elsewhere(store, index) >= copies_needed(store, index)
+fn has_copies_elsewhere(local: &Local, index: JobIndex) -> bool {
+    copies_elsewhere(local, index) >= copies_needed(local, index)
 }

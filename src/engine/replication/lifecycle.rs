@@ -7,47 +7,48 @@ use super::repair::Repairs;
 use super::resync::Resync;
 use super::sequence::Places;
 use crate::engine::api::effect::Effects;
+use crate::engine::cluster::references::NodeReferences;
+use crate::engine::local::Local;
 use crate::engine::runtime::blocked::WaitsFor;
 use crate::engine::runtime::event::Lifecycle;
 use crate::engine::runtime::handles::QueueId;
 use crate::engine::store::Store;
-use crate::engine::store::holders::NodeReferences;
 use crate::engine::store::phase::Phase;
 use crate::engine::store::tenants::Usage;
 use crate::types::{NodeIndex, UnixMillis};
 
 impl Replicator {
-    pub(crate) fn replication_hears(&mut self, store: &mut Store, event: &Lifecycle, out: &mut Effects) {
+    pub(crate) fn replication_hears(&mut self, local: &mut Local, event: &Lifecycle, out: &mut Effects) {
         match *event {
-            Lifecycle::NodeBack(node) => self.peer_is_back(store, node),
+            Lifecycle::NodeBack(node) => self.peer_is_back(&mut local.store, node),
             Lifecycle::NodeAnswers(node) => {
-                self.batch_parts.repeat_withdrawals(store, node, out);
-                self.body_requests.send_unsent(store, node, out);
-                self.repeat_bids(store, node, out);
-                self.link_can_be_used(store, node, out);
+                self.batch_parts.repeat_withdrawals(local, node, out);
+                self.body_requests.send_unsent(local, node, out);
+                self.repeat_bids(local, node, out);
+                self.link_can_be_used(local, node, out);
             }
-            Lifecycle::NodeMeetsAgain(node) => self.member_meets_again(store, node),
+            Lifecycle::NodeMeetsAgain(node) => self.member_meets_again(&mut local.store, node),
             Lifecycle::NodeFailed(node) => {
-                self.takeovers.look_now(store);
-                self.peer_has_failed(store, node);
+                self.takeovers.look_now(&mut local.store);
+                self.peer_has_failed(&mut local.store, node);
             }
             Lifecycle::NodeForgotten(node) => {
                 self.drain.forget_node(node);
                 self.bids.forget_node(node);
-                self.numbering.reset(store);
+                self.numbering.reset(&mut local.store);
                 self.recovery.forget_node(node);
-                self.takeovers.forget_node(store, node);
-                self.peer_is_forgotten(store, node);
+                self.takeovers.forget_node(&mut local.store, node);
+                self.peer_is_forgotten(&mut local.store, node);
                 // Its row may be given to another node, so the offers begin anew.
-                if store.nodes.is_leaving() {
-                    self.begin_outcome_transfer(store);
+                if local.nodes.is_leaving() {
+                    self.begin_outcome_transfer(&mut local.store);
                 }
             }
-            Lifecycle::Leaving(true) => self.begin_drain(store),
+            Lifecycle::Leaving(true) => self.begin_drain(&mut local.store),
             Lifecycle::Restored => {
-                self.takeovers.restored(store);
-                if store.nodes.is_leaving() {
-                    self.begin_drain(store);
+                self.takeovers.restored(&mut local.store);
+                if local.nodes.is_leaving() {
+                    self.begin_drain(&mut local.store);
                 }
             }
             Lifecycle::Leaving(false) => {
@@ -58,10 +59,10 @@ impl Replicator {
                 self.pending.clear();
                 self.batches.clear();
                 self.batch_parts = BatchParts::default();
-                self.bids.clear(store);
+                self.bids.clear(&mut local.store);
                 self.takeovers.clear();
                 self.repairs = Repairs::default();
-                self.numbering.reset(store);
+                self.numbering.reset(&mut local.store);
                 self.places = Places::default();
             }
             Lifecycle::CatchingUp(_) | Lifecycle::CoordinatorsChanged | Lifecycle::PolicyChanged => {}
@@ -69,9 +70,9 @@ impl Replicator {
     }
 
     /// STOPPING.
-    pub(crate) fn stopping_message(&mut self, store: &mut Store, sender: NodeIndex) {
-        store.nodes.stopping_message(sender, store.rt.now);
-        self.takeovers.look_now(store);
+    pub(crate) fn stopping_message(&mut self, local: &mut Local, sender: NodeIndex) {
+        local.nodes.stopping_message(sender, local.store.now);
+        self.takeovers.look_now(&mut local.store);
     }
 
     pub(crate) fn set_fast_takeover(&mut self, store: &mut Store, is_fast: bool) {
@@ -81,18 +82,18 @@ impl Replicator {
     }
 
     /// CLUSTER RESET has freed the rows of all other nodes.
-    pub(crate) fn reset_repair(&mut self, store: &mut Store) {
+    pub(crate) fn reset_repair(&mut self, local: &mut Local) {
         self.resync = Resync::default();
-        store.references = NodeReferences::default();
+        local.nodes.references = NodeReferences::default();
     }
 
     /// When replication has background work next.
-    pub(crate) fn next_replication_work(&self, store: &Store) -> Option<UnixMillis> {
-        let has_jobs = store.jobs.len() + self.outcomes_to_hand_over(store) > 0;
+    pub(crate) fn next_replication_work(&self, local: &Local) -> Option<UnixMillis> {
+        let has_jobs = local.store.jobs.len() + self.outcomes_to_hand_over(local) > 0;
         let times = [
             self.resync.next_deadline(),
             self.repairs.next_deadline(),
-            store.references.next_check(),
+            local.nodes.references.next_check(),
             self.drain.next_deadline(has_jobs),
             self.places.next_deadline(),
             self.bids.next_deadline(),
@@ -103,24 +104,24 @@ impl Replicator {
         times.into_iter().flatten().min()
     }
 
-    pub(crate) fn do_replication_work(&mut self, store: &mut Store, out: &mut Effects) {
-        self.numbering.go_on(store, out);
-        self.time_out_bids(store, out);
-        self.continue_takeovers(store, out);
-        self.continue_resync(store, out);
-        self.continue_repairs(store, out);
-        self.continue_drain(store, out);
-        self.ask_for_clocks(store, out);
-        self.batch_parts.expire(store);
+    pub(crate) fn do_replication_work(&mut self, local: &mut Local, out: &mut Effects) {
+        self.numbering.go_on(local, out);
+        self.time_out_bids(local, out);
+        self.continue_takeovers(local, out);
+        self.continue_resync(local, out);
+        self.continue_repairs(local, out);
+        self.continue_drain(local, out);
+        self.ask_for_clocks(local, out);
+        self.batch_parts.expire(&mut local.store);
     }
 
     /// The producer of a job that waits for its replicas has disconnected.
-    pub(crate) fn producer_gone(&mut self, store: &mut Store, what: WaitsFor, out: &mut Effects) {
+    pub(crate) fn producer_gone(&mut self, local: &mut Local, what: WaitsFor, out: &mut Effects) {
         match what {
-            WaitsFor::Replicas(job) => self.abandon(store, job, out),
+            WaitsFor::Replicas(job) => self.abandon(local, job, out),
             WaitsFor::Batch(batch) => {
-                self.withdraw_batch(store, batch, out);
-                self.abandon_batch(store, batch, out);
+                self.withdraw_batch(local, batch, out);
+                self.abandon_batch(local, batch, out);
             }
             _ => {}
         }

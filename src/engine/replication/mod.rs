@@ -2,6 +2,7 @@
 //!
 //! Most of the protocol needs no state beyond the job's record, and consists of functions over the store.
 
+pub(crate) mod acting;
 pub(crate) mod batch;
 pub(crate) mod batch_parts;
 pub(crate) mod body_reference;
@@ -12,6 +13,7 @@ pub(crate) mod create;
 pub(crate) mod drain;
 pub(crate) mod ends;
 pub(crate) mod handoff;
+pub(crate) mod images;
 mod inbox;
 pub(crate) mod legacy;
 pub(crate) mod lifecycle;

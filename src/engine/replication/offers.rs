@@ -2,6 +2,7 @@
 
 use super::Replicator;
 use crate::engine::api::request::PauseState;
+use crate::engine::local::Local;
 use crate::engine::runtime::event::Event;
 use crate::engine::runtime::handles::JobIndex;
 use crate::engine::store::Store;
@@ -14,9 +15,9 @@ const SHYNESS: Millis = Millis(10_000);
 impl Replicator {
     /// A new job waits for its copies. If nobody here waits for it, one of them goes to the coordinator of its queue,
     /// which then knows about the job without a further message.
-    pub(super) fn offer_by_copy(&mut self, store: &mut Store, index: JobIndex) {
-        let (now, job) = (store.rt.now, &store.jobs[index]);
-        if !store.can_poll()
+    pub(super) fn offer_by_copy(&mut self, local: &mut Local, index: JobIndex) {
+        let (now, job) = (local.store.now, &local.store.jobs[index]);
+        if !local.coordinators.can_poll(&local.nodes)
             || self.offers_paused_until > now
             || job.is_at_most_once()
             || !job.delay().is_zero()
@@ -25,16 +26,16 @@ impl Replicator {
             return;
         }
         let name = job.queue;
-        let place = store.coordinator(name);
-        let queue = store.queues.open(name, now);
+        let place = local.coordinator(name);
+        let queue = local.store.queues.open(name, now);
         let waiting = queue.len() as u32;
-        if place != Some(store.nodes.me())
+        if place != Some(local.nodes.me())
             && queue.line.is_empty()
-            && queue.policy.pause == PauseState::NONE
+            && queue.policy().pause == PauseState::NONE
             && queue.traffic_mut(now).demand.promise(waiting, now)
         {
             queue.traffic_mut(now).demand.told = place;
-            store.jobs[index].flags.insert(JobFlags::OFFERED);
+            local.store.jobs.marks(index).flags_mut().insert(JobFlags::OFFERED);
         }
     }
 
@@ -42,41 +43,41 @@ impl Replicator {
     /// its queues.
     pub(crate) fn note_silence(&mut self, store: &mut Store, index: JobIndex) {
         if store.jobs[index].flags.contains(JobFlags::OFFERED) {
-            self.offers_paused_until = store.rt.now + SHYNESS;
+            self.offers_paused_until = store.now + SHYNESS;
         }
     }
 }
 
 /// The node that learns by its copy that the job waits for a worker.
-pub(super) fn told_by_copy(store: &Store, index: JobIndex) -> NodeSet {
-    let job = &store.jobs[index];
+pub(super) fn told_by_copy(local: &Local, index: JobIndex) -> NodeSet {
+    let job = &local.store.jobs[index];
     if !job.flags.contains(JobFlags::OFFERED) {
         return NodeSet::EMPTY;
     }
-    let place = store.coordinator(job.queue).and_then(|id| store.nodes.find_member(&id));
+    let place = local.coordinator(job.queue).and_then(|id| local.nodes.find_member(&id));
     place.map_or(NodeSet::EMPTY, NodeSet::only)
 }
 
 /// The job has its copies, or will never have them.
 pub(super) fn settle_offer(store: &mut Store, index: JobIndex) {
-    let job = &mut store.jobs[index];
+    let mut job = store.jobs.marks(index);
     if job.flags.contains(JobFlags::OFFERED) {
-        job.flags.remove(JobFlags::OFFERED);
+        job.flags_mut().remove(JobFlags::OFFERED);
         let name = job.queue;
-        let now = store.rt.now;
+        let now = store.now;
         store.queues.open(name, now).traffic_mut(now).demand.settle_promise();
-        store.ready.push(name);
+        store.agenda.ready.push(name);
     }
 }
 
 /// A copy has come that says that nobody waits for the job where it was added.
-pub(super) fn copy_is_offer(store: &mut Store, sender: NodeIndex, index: JobIndex) {
-    let (me, job) = (store.nodes.me(), &mut store.jobs[index]);
-    job.flags.remove(JobFlags::OFFERED);
+pub(super) fn copy_is_offer(local: &mut Local, sender: NodeIndex, index: JobIndex) {
+    let (me, mut job) = (local.nodes.me(), local.store.jobs.marks(index));
+    job.flags_mut().remove(JobFlags::OFFERED);
     let name = job.queue;
-    if store.coordinator(name) == Some(me) {
-        let (now, sender) = (store.rt.now, store.nodes.id(sender));
-        store.queues.open(name, now).traffic_mut(now).demand.directory.offer_more(sender, now);
-        store.emit(Event::Offered(name));
+    if local.coordinator(name) == Some(me) {
+        let (now, sender) = (local.store.now, local.nodes.id(sender));
+        local.store.queues.open(name, now).traffic_mut(now).demand.directory.offer_more(sender, now);
+        local.store.emit(Event::Offered(name));
     }
 }

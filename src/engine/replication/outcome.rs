@@ -3,8 +3,10 @@
 use crate::bus::Features;
 use crate::bus::internal::Message;
 use crate::engine::api::effect::{Effects, Outgoing};
+use crate::engine::local::Local;
 use crate::engine::runtime::event::Event;
 use crate::engine::store::Store;
+use crate::engine::store::job::Job;
 use crate::engine::store::outcomes::SHORT_KEEP;
 use crate::engine::store::phase::Phase;
 use crate::types::extras::{ENDED, KEPT, SPILLED};
@@ -14,16 +16,16 @@ use crate::types::{EndReason, Extras, JobId, Millis, NodeIndex, NodeSet};
 const TELLS_OUTCOMES: Features = Features::BATCH.and(Features::SKIPS);
 
 /// Tells some nodes how a job ended, if that is known. Nodes of older versions are not told: they keep no outcomes.
-pub(super) fn tell_outcome(store: &mut Store, nodes: NodeSet, id: JobId, out: &mut Effects) {
-    let Some(outcome) = store.outcomes.get(&id) else { return };
-    let (left, mut extras) = (outcome.until.since(store.rt.now), outcome.extras.clone());
+pub(super) fn tell_outcome(local: &mut Local, nodes: NodeSet, id: JobId, out: &mut Effects) {
+    let Some(outcome) = local.store.outcomes.get(&id) else { return };
+    let (left, mut extras) = (outcome.until.since(local.store.now), outcome.extras.clone());
     if extras.get(KEPT).is_some() {
         // Who holds the job has its body.
         extras.remove(KEPT);
         extras.remove(SPILLED);
     }
-    let nodes = nodes.intersection(store.nodes.those_with(TELLS_OUTCOMES));
-    store.nodes.send_all(nodes, &Message::Trace { job: id, left, extras }, out);
+    let nodes = nodes.intersection(local.nodes.those_with(TELLS_OUTCOMES));
+    local.nodes.send_all(nodes, &Message::Trace { job: id, left, extras }, out);
 }
 
 /// TRACE: how a job ended. Without reason and time: the job is known, and not over.
@@ -35,38 +37,48 @@ pub(crate) fn outcome_message(store: &mut Store, id: JobId, left: Millis, extras
     let keep = match store.jobs.find(&id) {
         Some(index) => {
             // The sender may know no more of the job than its ID.
-            store.note_key(index, &mut extras);
+            store.jobs.note_key(index, &mut extras, store.now);
             store.note_queue(index, &mut extras);
             let why = extras.get(ENDED).and_then(EndReason::of_word);
             // The record of a job that is over has no body any more.
             if let Some(why) = why.filter(|_| store.jobs[index].phase != Phase::Ended) {
                 store.note_kept(index, why, &mut extras);
             }
-            store.keep_of(index).unwrap_or(left)
+            store.jobs.keep_of(index, store.now).unwrap_or(left)
         }
         None if store.outcomes.is_watched(id) => {
-            return store.keep_admitted_outcome(id, store.rt.now + left.min(SHORT_KEEP), extras);
+            return store.keep_admitted_outcome(id, store.now + left.min(SHORT_KEEP), extras);
         }
         // A late acknowledgement brings its result.
         None if store.outcomes.get(&id).is_some() => Millis(0),
         None => return,
     };
-    store.keep_outcome(id, store.rt.now + keep, extras);
+    store.keep_outcome(id, store.now + keep, extras);
 }
 
 /// ASKEND: another node has clients that wait for the end of a job.
-pub(crate) fn ask_end(store: &mut Store, sender: NodeIndex, id: JobId, out: &mut Effects) {
-    if store.outcomes.get(&id).is_some() {
-        return tell_outcome(store, NodeSet::only(sender), id, out);
+pub(crate) fn ask_end(local: &mut Local, sender: NodeIndex, id: JobId, out: &mut Effects) {
+    if local.store.outcomes.get(&id).is_some() {
+        return tell_outcome(local, NodeSet::only(sender), id, out);
     }
-    let Some(index) = store.jobs.find(&id) else { return };
-    let extras = store.ended_unseen(index).unwrap_or(Extras::NONE);
+    let Some(index) = local.store.jobs.find(&id) else { return };
+    let extras = local.store.jobs.ended_unseen(index).unwrap_or(Extras::NONE);
     let message = Message::Trace { job: id, left: SHORT_KEEP, extras };
-    store.nodes.send(sender, Outgoing::Other(Box::new(message)), out);
+    local.nodes.send(sender, Outgoing::Other(Box::new(message)), out);
 }
 
 /// Asks all other nodes how a job ended, or whether it is known at all.
-pub(crate) fn ask_for_end(store: &mut Store, id: JobId, out: &mut Effects) {
-    let nodes = store.nodes.members().intersection(store.nodes.those_with(TELLS_OUTCOMES));
-    store.nodes.send_all(nodes, &Message::AskEnd { job: id }, out);
+pub(crate) fn ask_for_end(local: &mut Local, id: JobId, out: &mut Effects) {
+    let nodes = local.nodes.members().intersection(local.nodes.those_with(TELLS_OUTCOMES));
+    local.nodes.send_all(nodes, &Message::AskEnd { job: id }, out);
+}
+
+/// Why a job has ended, if this node knows that it has.
+pub(super) fn known_end(store: &Store, id: &JobId) -> Option<EndReason> {
+    let ended = store.jobs.by_id(id).filter(|job| job.phase == Phase::Ended);
+    let recorded = || EndReason::of_word(store.outcomes.get(id)?.extras.get(ENDED)?);
+    ended
+        .and_then(Job::end_reason)
+        .or_else(recorded)
+        .or_else(|| store.tombstones.removed.reason(id, store.now))
 }

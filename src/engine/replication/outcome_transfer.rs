@@ -11,9 +11,12 @@ use crate::bus::internal::Message;
 use crate::engine::api::effect::{Effects, Hold};
 use crate::engine::api::spill::Purpose;
 use crate::engine::cluster::placement::PlaceName;
+use crate::engine::local::Local;
+use crate::engine::runtime::event::Event;
 use crate::engine::store::Store;
 use crate::engine::store::memory::MemoryLevel;
 use crate::engine::store::spill::reads::BodyReads;
+use crate::types::extras::{PLACE, SPILLED, TOKEN};
 use crate::types::{Extras, JobId, Millis, NodeIndex, NodeSet, UnixMillis};
 
 /// Most outcomes that wait for a confirmation at a time.
@@ -49,34 +52,35 @@ impl Replicator {
     }
 
     /// How many outcomes a leaving node still has to hand over. None if no member could ever take them.
-    pub(crate) fn outcomes_to_hand_over(&self, store: &Store) -> usize {
-        if !store.nodes.is_leaving() || store.nodes.those_maybe_with(Features::EXTENSIONS).is_empty() {
+    pub(crate) fn outcomes_to_hand_over(&self, local: &Local) -> usize {
+        if !local.nodes.is_leaving() || local.nodes.those_maybe_with(Features::EXTENSIONS).is_empty() {
             return 0;
         }
         let transfer = &self.outcome_transfer;
-        transfer.offers.len() + transfer.cursor.map_or(0, |_| transfer.ahead.max(1).min(store.outcomes.len()))
+        transfer.offers.len()
+            + transfer.cursor.map_or(0, |_| transfer.ahead.max(1).min(local.store.outcomes.len()))
     }
 
     /// This node has recorded an outcome while it is leaving.
     pub(crate) fn offer_outcome(&mut self, store: &mut Store, id: JobId) {
         self.outcome_transfer.offers.insert(id, Offer::default());
-        store.rt.work_by(store.rt.now);
+        store.agenda.work_by(store.now);
     }
 
     /// Offers the next outcomes, and repeats offers that were not answered.
-    pub(super) fn hand_over_outcomes(&mut self, store: &mut Store, out: &mut Effects) {
-        let takers = drain::takers(store).intersection(store.nodes.those_with(Features::EXTENSIONS));
+    pub(super) fn hand_over_outcomes(&mut self, local: &mut Local, out: &mut Effects) {
+        let takers = drain::takers(local).intersection(local.nodes.those_with(Features::EXTENSIONS));
         if takers.is_empty() {
             return;
         }
-        self.fill_outcome_window(store);
+        self.fill_outcome_window(&mut local.store);
         let mut offers = std::mem::take(&mut self.outcome_transfer.offers);
         offers.retain(|id, offer| {
-            if store.outcomes.get(id).is_none() {
+            if local.store.outcomes.get(id).is_none() {
                 return false;
             }
             match offer.asked {
-                Some((_, at)) if store.rt.now.since(at) < TIMEOUT => return true,
+                Some((_, at)) if local.store.now.since(at) < TIMEOUT => return true,
                 Some((node, _)) => offer.silent.insert(node),
                 None => {}
             }
@@ -85,12 +89,12 @@ impl Replicator {
                 offer.silent = NodeSet::EMPTY;
             }
             let Some(node) =
-                store.nodes.home_of(PlaceName::of_queue(id.bytes()), lacking.without(offer.silent))
+                local.nodes.home_of(PlaceName::of_queue(id.bytes()), lacking.without(offer.silent))
             else {
                 return false;
             };
-            offer.asked = Some((node, store.rt.now));
-            send_outcome(store, *id, node, &BodyReads::default(), out);
+            offer.asked = Some((node, local.store.now));
+            send_outcome(local, *id, node, &BodyReads::default(), out);
             true
         });
         self.outcome_transfer.offers = offers;
@@ -126,33 +130,59 @@ impl Replicator {
 
 /// Offers an outcome with its retained body. If that cannot be read, the offer times out and is repeated.
 pub(crate) fn send_outcome(
-    store: &mut Store,
+    local: &mut Local,
     id: JobId,
     node: NodeIndex,
     reads: &BodyReads,
     out: &mut Effects,
 ) {
-    let Some(outcome) = store.outcomes.get(&id) else { return };
-    let (left, extras) = (outcome.until.since(store.rt.now), reads.outcome(id, &outcome.extras).to_static());
-    if !reads.fetch_missing(|| Purpose::Outcome { id, to: store.nodes.id(node) }, out) && !reads.has_failed()
+    let Some(outcome) = local.store.outcomes.get(&id) else { return };
+    let (left, extras) =
+        (outcome.until.since(local.store.now), reads.outcome(id, &outcome.extras).to_static());
+    if !reads.fetch_missing(|| Purpose::Outcome { id, to: local.nodes.id(node) }, out) && !reads.has_failed()
     {
-        store.nodes.send_if_supported(NodeSet::only(node), &Message::Outcome { job: id, left, extras }, out);
+        local.nodes.send_if_supported(NodeSet::only(node), &Message::Outcome { job: id, left, extras }, out);
     }
 }
 
 /// Another node wants an outcome to be kept here. Silence makes it ask somebody else.
 pub(crate) fn outcome_offered(
-    store: &mut Store,
+    local: &mut Local,
     sender: NodeIndex,
     id: JobId,
     left: Millis,
     extras: &Extras<'_>,
     out: &mut Effects,
 ) {
-    if store.nodes.is_leaving() || store.disk_fails || store.memory_level() >= MemoryLevel::High {
+    if local.nodes.is_leaving() || local.store.disk.fails || local.store.memory_level() >= MemoryLevel::High {
         return;
     }
-    let is_new = store.adopt_outcome(id, store.rt.now + left, extras);
-    store.hold_replies(Hold::Policy);
-    store.nodes.send_if_supported(NodeSet::only(sender), &Message::OutcomeStored { job: id, is_new }, out);
+    let is_new = adopt_outcome(local, id, local.store.now + left, extras);
+    local.store.journal.hold_replies(Hold::Policy);
+    local.nodes.send_if_supported(NodeSet::only(sender), &Message::OutcomeStored { job: id, is_new }, out);
+}
+
+/// Takes over an outcome from another node. False if this node knew all of it.
+fn adopt_outcome(local: &mut Local, id: JobId, until: UnixMillis, extras: &Extras<'_>) -> bool {
+    let (mut merged, known_until) = match local.store.outcomes.get(&id) {
+        Some(known) => (known.extras.clone(), known.until),
+        None => (Extras::NONE, UnixMillis(0)),
+    };
+    let mut is_new = false;
+    for (tag, value) in extras.iter().filter(|(tag, _)| *tag != SPILLED) {
+        // The records of groups and rates hold numbers that only grow.
+        let is_higher = [PLACE, TOKEN].contains(&tag) && extras.number(tag) > merged.number(tag);
+        if is_higher || merged.get(tag).is_none() {
+            merged.set(tag, value);
+            is_new = true;
+        }
+    }
+    if is_new {
+        local.store.put_outcome(id, until.max(known_until), merged);
+        local.store.purge_adopted_outcome(id);
+        if local.store.outcomes.is_watched(id) {
+            local.store.emit(Event::JobEnded(id));
+        }
+    }
+    is_new
 }

@@ -12,7 +12,7 @@ use super::Replicator;
 use crate::bus::Features;
 use crate::bus::internal::Message;
 use crate::engine::api::effect::{Effects, Outgoing};
-use crate::engine::store::Store;
+use crate::engine::local::Local;
 use crate::types::{Millis, NodeIndex, NodeSet, UnixMillis};
 
 /// How long after a start a node asks the others. By then each of them has most likely had a link to it.
@@ -35,35 +35,35 @@ impl Recovery {
 
 impl Replicator {
     /// The file lacked records.
-    pub(crate) fn records_were_lost(&mut self, store: &mut Store, out: &mut Effects) {
-        self.recovery.ask_until = Some(store.rt.now + ASKING);
-        for node in store.nodes.linked().iter() {
-            self.ask_about_losses(store, node, out);
+    pub(crate) fn records_were_lost(&mut self, local: &mut Local, out: &mut Effects) {
+        self.recovery.ask_until = Some(local.store.now + ASKING);
+        for node in local.nodes.linked().iter() {
+            self.ask_about_losses(local, node, out);
         }
     }
 
     /// A link to a node has been answered for the first time: asks it, and tells it what it has asked.
-    pub(super) fn link_can_be_used(&mut self, store: &mut Store, node: NodeIndex, out: &mut Effects) {
+    pub(super) fn link_can_be_used(&mut self, local: &mut Local, node: NodeIndex, out: &mut Effects) {
         if self.recovery.asked.contains(node) {
             self.recovery.asked.remove(node);
-            self.peer_has_lost(store, node);
+            self.peer_has_lost(&mut local.store, node);
         }
-        self.ask_about_losses(store, node, out);
+        self.ask_about_losses(local, node, out);
     }
 
     /// Asks one node, if there is something to ask and the node knows the question.
-    fn ask_about_losses(&mut self, store: &mut Store, node: NodeIndex, out: &mut Effects) {
-        let asks = store.references.take_unanswered(node)
-            || self.recovery.ask_until.is_some_and(|until| store.rt.now < until);
-        if asks && store.nodes.those_with(Features::LOSSES).contains(node) {
-            store.nodes.send(node, Outgoing::Other(Box::new(Message::LostJobs)), out);
+    fn ask_about_losses(&mut self, local: &mut Local, node: NodeIndex, out: &mut Effects) {
+        let asks = local.nodes.references.take_unanswered(node)
+            || self.recovery.ask_until.is_some_and(|until| local.store.now < until);
+        if asks && local.nodes.those_with(Features::LOSSES).contains(node) {
+            local.nodes.send(node, Outgoing::Other(Box::new(Message::LostJobs)), out);
         }
     }
 
     /// LOSTJOBS: a node has lost records, or what it has said about some.
-    pub(crate) fn lost_jobs(&mut self, store: &mut Store, sender: NodeIndex) {
-        tracing::info!(node = %store.nodes.id(sender), "a node has lost records or messages, and is told of its jobs");
+    pub(crate) fn lost_jobs(&mut self, local: &mut Local, sender: NodeIndex) {
+        tracing::info!(node = %local.nodes.id(sender), "a node has lost records or messages, and is told of its jobs");
         self.recovery.asked.insert(sender);
-        self.peer_has_lost(store, sender);
+        self.peer_has_lost(&mut local.store, sender);
     }
 }

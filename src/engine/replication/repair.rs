@@ -5,8 +5,10 @@
 use std::cmp::Reverse;
 use std::collections::BinaryHeap;
 
+use super::acting::is_first_of;
 use super::{Replicator, copy};
 use crate::engine::api::effect::Effects;
+use crate::engine::local::Local;
 use crate::engine::runtime::event::Event;
 use crate::engine::runtime::handles::JobIndex;
 use crate::engine::store::Store;
@@ -56,17 +58,21 @@ impl Repairs {
     }
 
     /// Whether the replicas on their way fill the transfer window. They are in memory until a link has sent them.
-    fn is_window_full(&mut self, store: &Store) -> bool {
-        if self.unconfirmed_bytes <= store.transfer_window() {
+    fn is_window_full(&mut self, local: &Local) -> bool {
+        if self.unconfirmed_bytes <= local.store.memory.transfer_window() {
             return false;
         }
         self.unconfirmed.retain(|sent| {
-            store.rt.now.since(sent.at) < CONFIRMED_WITHIN
-                && store.jobs.find(&sent.id).is_some_and(|index| needs_repair(store, &store.jobs[index]))
+            local.store.now.since(sent.at) < CONFIRMED_WITHIN
+                && local
+                    .store
+                    .jobs
+                    .find(&sent.id)
+                    .is_some_and(|index| needs_repair(local, &local.store.jobs[index]))
         });
         self.unconfirmed_bytes = self.unconfirmed.iter().map(|sent| sent.bytes).sum();
         // With half of the window free, the list is not searched again for each job.
-        self.unconfirmed_bytes > store.transfer_window() / 2
+        self.unconfirmed_bytes > local.store.memory.transfer_window() / 2
     }
 
     fn note_sent(&mut self, store: &Store, index: JobIndex) {
@@ -75,78 +81,82 @@ impl Repairs {
             job.body().len() + store.jobs.extras(job).bytes().len() + store.queues.name(job.queue).len();
         if len >= LARGE_BODY {
             let bytes = len as u64 * u64::from(job.holders().len().saturating_sub(1));
-            self.unconfirmed.push(Sent { id: job.id, bytes, at: store.rt.now });
+            self.unconfirmed.push(Sent { id: job.id, bytes, at: store.now });
             self.unconfirmed_bytes += bytes;
         }
     }
 
-    fn list(&mut self, store: &mut Store, index: JobIndex, delay: Millis) {
-        store.jobs[index].set_todo(Todo::Repair, true);
-        self.due.push(Reverse((store.rt.now + delay, index)));
-        store.rt.work_by(store.rt.now + delay);
+    fn list(&mut self, local: &mut Local, index: JobIndex, delay: Millis) {
+        local.store.jobs.marks(index).set_todo(Todo::Repair, true);
+        self.due.push(Reverse((local.store.now + delay, index)));
+        local.store.agenda.work_by(local.store.now + delay);
     }
 }
 
 /// How many live replicas a job lacks, if this node has to make them and some node could take one.
-fn missing(store: &Store, job: &Job) -> Option<u32> {
+fn missing(local: &Local, job: &Job) -> Option<u32> {
     if matches!(job.phase, Phase::Ended | Phase::Replicating) || job.is_at_most_once() {
         return None;
     }
-    let live = job.replicas().confirmed().intersection(store.nodes.alive());
+    let live = job.replicas().confirmed().intersection(local.nodes.alive());
     let missing = u32::from(job.replicate()).checked_sub(live.len()).filter(|missing| *missing > 0)?;
     // Legacy nodes leave it to the holder that wins the comparison.
-    let is_responsible = job.is_owned() || !job.has_announcing_owner() && store.is_first_of(live, job.id);
-    let is_possible =
-        !live.contains_all(store.nodes.reachable()) && job.expires_at().since(store.rt.now) > WORTH_COPYING;
+    let is_responsible = job.is_owned() || !job.has_announcing_owner() && is_first_of(local, live, job.id);
+    let is_possible = !live.contains_all(local.nodes.reachable())
+        && job.expires_at().since(local.store.now) > WORTH_COPYING;
     (is_responsible && is_possible).then_some(missing)
 }
 
 /// The holders or the owner of a job have changed: lists it if need be.
 #[inline]
-pub(crate) fn check_replicas(store: &mut Store, index: JobIndex) {
-    if missing(store, &store.jobs[index]).is_some() {
-        store.emit(Event::ReplicasWanted(store.jobs[index].id));
+pub(crate) fn check_replicas(local: &mut Local, index: JobIndex) {
+    if missing(local, &local.store.jobs[index]).is_some() {
+        local.store.emit(Event::ReplicasWanted(local.store.jobs[index].id));
     }
 }
 
-pub(super) fn needs_repair(store: &Store, job: &Job) -> bool {
-    missing(store, job).is_some()
+pub(super) fn needs_repair(local: &Local, job: &Job) -> bool {
+    missing(local, job).is_some()
 }
 
 impl Replicator {
     /// Something has changed, so a job that is listed already need not wait out its backoff.
-    pub(crate) fn repair_soon(&mut self, store: &mut Store, id: &JobId) {
-        let Some(index) = store.jobs.find(id).filter(|index| needs_repair(store, &store.jobs[*index])) else {
+    pub(crate) fn repair_soon(&mut self, local: &mut Local, id: &JobId) {
+        let Some(index) =
+            local.store.jobs.find(id).filter(|index| needs_repair(local, &local.store.jobs[*index]))
+        else {
             return;
         };
-        let job = &mut store.jobs[index];
+        let mut job = local.store.jobs.marks(index);
         if !job.set_todo(Todo::Repair, true) || job.flags.tries() > 0 {
-            job.flags.set_tries(0);
-            self.repairs.list(store, index, SOON);
+            job.flags_mut().set_tries(0);
+            self.repairs.list(local, index, SOON);
         }
     }
 
     /// Looks later whether the copies of a new job exist, for which its producer did not wait.
-    pub(crate) fn verify_copies_later(&mut self, store: &mut Store, index: JobIndex) {
+    pub(crate) fn verify_copies_later(&mut self, local: &mut Local, index: JobIndex) {
         // Those that were asked have had their chance by then.
-        store.jobs[index].flags.set_tries(1);
-        self.repairs.list(store, index, VERIFY_AFTER);
+        local.store.jobs.marks(index).flags_mut().set_tries(1);
+        self.repairs.list(local, index, VERIFY_AFTER);
     }
 
-    pub(super) fn continue_repairs(&mut self, store: &mut Store, out: &mut Effects) {
-        let (now, mut copied) = (store.rt.now, 0);
+    pub(super) fn continue_repairs(&mut self, local: &mut Local, out: &mut Effects) {
+        let (now, mut copied) = (local.store.now, 0);
         for _ in 0..LOOKS_AT_ONCE {
             if self.repairs.next_deadline().is_none_or(|at| at > now) {
                 break;
             }
-            if copied == BURST || store.spiller.are_reads_behind || self.repairs.is_window_full(store) {
+            if copied == BURST || local.spiller.are_reads_behind || self.repairs.is_window_full(local) {
                 self.repairs.rests_until = now + REST;
                 break;
             }
             let Reverse((_, index)) = self.repairs.due.pop().expect("it is due");
             // Another job may have the slot by now.
-            if store.jobs.get(index).is_some() && store.jobs[index].set_todo(Todo::Repair, false) {
-                copied += usize::from(self.repair(store, index, out));
+            if local.store.jobs.get(index).is_some()
+                && local.store.jobs.marks(index).set_todo(Todo::Repair, false)
+            {
+                copied += usize::from(self.repair(local, index, out));
             }
         }
         if self.repairs.due.is_empty() {
@@ -155,22 +165,22 @@ impl Replicator {
     }
 
     /// True if replicas were sent.
-    fn repair(&mut self, store: &mut Store, index: JobIndex, out: &mut Effects) -> bool {
-        let (job, now) = (&store.jobs[index], store.rt.now);
-        let Some(missing) = missing(store, job) else { return false };
+    fn repair(&mut self, local: &mut Local, index: JobIndex, out: &mut Effects) -> bool {
+        let (job, now) = (&local.store.jobs[index], local.store.now);
+        let Some(missing) = missing(local, job) else { return false };
         let tries = job.flags.tries();
         if tries == 1 && job.is_leased(now) && now.since(job.ctime.millis()).0 < 2 * VERIFY_AFTER.0 {
             // It will probably be acknowledged before copies are worth their bytes.
-            self.repairs.list(store, index, VERIFY_AFTER);
+            self.repairs.list(local, index, VERIFY_AFTER);
             return false;
         }
         // The holders without a replica are asked first, so that a job gains no more holders than it needs.
-        let lacking = job.holders().without(job.replicas().confirmed()).intersection(store.nodes.reachable());
+        let lacking = job.holders().without(job.replicas().confirmed()).intersection(local.nodes.reachable());
         let others = if tries == 0 { missing.saturating_sub(lacking.len()) } else { missing };
-        store.jobs[index].flags.set_tries(tries + 1);
-        copy::copy_to_more(store, index, others, out);
-        self.repairs.note_sent(store, index);
-        self.repairs.list(store, index, RETRY.delay(tries));
+        local.store.jobs.marks(index).flags_mut().set_tries(tries + 1);
+        copy::copy_to_more(local, index, others, out);
+        self.repairs.note_sent(&local.store, index);
+        self.repairs.list(local, index, RETRY.delay(tries));
         true
     }
 }

@@ -2,11 +2,13 @@
 
 use super::copy::{self, Confirm};
 use super::ends::collect;
+use super::images::report_of;
 use super::{Replicator, batch_parts, body_reference, cancel, legacy, offers};
 use crate::bus::Notice;
 use crate::bus::internal::{JobReport, Message};
 use crate::engine::api::effect::{Effects, Hold};
 use crate::engine::api::request::states::JobState;
+use crate::engine::local::Local;
 use crate::engine::replication::send;
 use crate::engine::runtime::handles::{JobIndex, QueueId};
 use crate::engine::store::Store;
@@ -21,25 +23,25 @@ impl Replicator {
     /// REPLJOB and SYNCJOB: another node wants a copy to be kept here.
     pub(crate) fn repl_job(
         &mut self,
-        store: &mut Store,
+        local: &mut Local,
         sender: NodeIndex,
         image: JobImage<'_>,
         confirm: Confirm,
         out: &mut Effects,
     ) {
-        self.take_requested_body(store, &image);
+        self.take_requested_body(&mut local.store, &image);
         // Without a confirmation, the other node asks somebody else.
-        let name = store.queues.find(&image.queue);
-        let is_taken = takes_copies(store, &image, name)
-            || is_requested(store, sender, &image)
-            || needs_no_room(store, &image);
-        if !is_taken || (confirm == Confirm::OnDisk && !store.has_file()) {
-            return spare_producer(store, sender, &image);
+        let name = local.store.queues.find(&image.queue);
+        let is_taken = takes_copies(local, &image, name)
+            || is_requested(local, sender, &image)
+            || needs_no_room(local, &image);
+        if !is_taken || (confirm == Confirm::OnDisk && !local.store.journal.has_file()) {
+            return spare_producer(local, sender, &image);
         }
         if batch_parts::part_of(&image.extras).is_some() {
-            self.take_part(store, sender, &image, confirm, out);
+            self.take_part(local, sender, &image, confirm, out);
         } else {
-            self.take_replica(store, sender, image, name, confirm, out);
+            self.take_replica(local, sender, image, name, confirm, out);
         }
     }
 
@@ -47,44 +49,44 @@ impl Replicator {
     #[inline]
     pub(super) fn take_replica(
         &mut self,
-        store: &mut Store,
+        local: &mut Local,
         sender: NodeIndex,
         image: JobImage<'_>,
         name: Option<QueueId>,
         confirm: Confirm,
         out: &mut Effects,
     ) {
-        let (id, is_offer) = (image.id, store.can_offer(sender, image.flags));
-        if store.is_image_purged(&image, name) {
-            return cancel::refuse_purged(store, sender, id, out);
+        let (id, is_offer) = (image.id, local.coordinators.can_offer(sender, image.flags));
+        if local.store.queues.is_image_purged(&image, name) {
+            return cancel::refuse_purged(local, sender, id, out);
         }
-        let known = store.jobs.find(&id);
+        let known = local.store.jobs.find(&id);
         match known {
-            Some(index) => self.merge_image(store, sender, index, &image, out),
-            None if store.recently_removed.contains(&id, store.rt.now) => {
-                return collect::answer_for_the_gone(store, sender, id, out);
+            Some(index) => self.merge_image(local, sender, index, &image, out),
+            None if local.store.was_removed(&id) => {
+                return collect::answer_for_the_gone(local, sender, id, out);
             }
-            None if body_reference::is_unresolved(store, sender, &image, out) => return,
+            None if body_reference::is_unresolved(local, sender, &image, out) => return,
             None => {
-                let others = store.rows_of(&image.nodes);
-                let index = self.keep_copy(store, sender, image, name, others);
-                self.recall_takers(store, index);
-                if !id.is_from(&store.nodes.id(sender)) || store.jobs[index].owner() != Some(sender) {
-                    introduce_myself(store, sender, index, out);
+                let others = local.rows_of(&image.nodes);
+                let index = self.keep_copy(local, sender, image, name, others);
+                self.recall_takers(local, index);
+                if !id.is_from(&local.nodes.id(sender)) || local.store.jobs[index].owner() != Some(sender) {
+                    introduce_myself(local, sender, index, out);
                 } else if is_offer {
-                    offers::copy_is_offer(store, sender, index);
+                    offers::copy_is_offer(local, sender, index);
                 }
             }
         }
         // A copy that was here before may not be safe yet.
-        store.hold_replies(if confirm == Confirm::OnDisk { Hold::Disk } else { Hold::Policy });
+        local.store.journal.hold_replies(if confirm == Confirm::OnDisk { Hold::Disk } else { Hold::Policy });
         if confirm != Confirm::No {
-            send::tell(store, sender, id, Notice::GotJob, out);
+            send::tell(local, sender, id, Notice::GotJob, out);
         }
-        if let Some(index) = known.and_then(|_| store.jobs.find(&id))
-            && store.jobs[index].phase == Phase::Ended
+        if let Some(index) = known.and_then(|_| local.store.jobs.find(&id))
+            && local.store.jobs[index].phase == Phase::Ended
         {
-            collect::tell_of_end(store, sender, index, out);
+            collect::tell_of_end(local, sender, index, out);
         }
     }
 
@@ -92,19 +94,19 @@ impl Replicator {
     #[inline]
     pub(super) fn keep_copy(
         &mut self,
-        store: &mut Store,
+        local: &mut Local,
         sender: NodeIndex,
         image: JobImage<'_>,
         name: Option<QueueId>,
         others: NodeSet,
     ) -> JobIndex {
-        let report = report_in(store, &image);
-        let index = store.take_copy_of(image, name, others, sender);
-        let is_current = report.is_some() || store.nodes.current().contains(sender);
-        store.begin_as_replica(index, Some(sender), is_current);
+        let report = report_in(&local.store, &image);
+        let index = local.store.take_copy_of(image, name, others, sender);
+        let is_current = report.is_some() || local.nodes.current().contains(sender);
+        local.store.begin_as_replica(index, Some(sender), is_current);
         match report {
-            None => self.watch(store, index),
-            Some(report) => self.begin_with_report(store, sender, index, &report),
+            None => self.watch(local, index),
+            Some(report) => self.begin_with_report(local, sender, index, &report),
         }
         index
     }
@@ -112,84 +114,84 @@ impl Replicator {
     #[inline(never)]
     fn begin_with_report(
         &mut self,
-        store: &mut Store,
+        local: &mut Local,
         sender: NodeIndex,
         index: JobIndex,
         report: &JobReport,
     ) {
         let record = &report.record;
-        if store.disowned.contains(&report.job, store.rt.now) {
-            store.contest(index);
+        if local.store.tombstones.disowned.contains(&report.job, local.store.now) {
+            local.store.jobs.contest(index);
         }
         if !record.version.is_implied() {
-            self.merge_report(store, sender, index, report);
+            self.merge_report(local, sender, index, report);
             return;
         }
         if record.version.owner == Version::UNKNOWN_OWNER {
-            store.follow_legacy(index, None, record.stage, record.due);
+            local.store.follow_legacy(index, None, record.stage, record.due);
         } else {
-            store.follow(index, record);
+            local.follow(index, record);
         }
-        self.watch(store, index);
+        self.watch(local, index);
     }
 
     /// Another replica has come of a job that is here.
     #[inline(never)]
     fn merge_image(
         &mut self,
-        store: &mut Store,
+        local: &mut Local,
         sender: NodeIndex,
         index: JobIndex,
         image: &JobImage<'_>,
         out: &mut Effects,
     ) {
-        copy::learn_holders(store, index, &image.nodes, out);
-        store.merge_failures(index, &image.extras);
-        if store.jobs[index].phase == Phase::Ended || !store.nodes.current().contains(sender) {
+        copy::learn_holders(local, index, &image.nodes, out);
+        local.store.merge_failures(index, &image.extras);
+        if local.store.jobs[index].phase == Phase::Ended || !local.nodes.current().contains(sender) {
             return;
         }
-        let report = report_in(store, image).unwrap_or_else(|| {
-            let mut implied = store.report_of(index);
-            implied.record.version = Version { term: 0, owner: store.nodes.id(sender), step: 0 };
+        let report = report_in(&local.store, image).unwrap_or_else(|| {
+            let mut implied = report_of(local, index);
+            implied.record.version = Version { term: 0, owner: local.nodes.id(sender), step: 0 };
             if implied.record.stage == Stage::Dequeued {
                 implied.record.stage = Stage::Waiting;
             }
             implied
         });
-        self.merge_report(store, sender, index, &report);
+        self.merge_report(local, sender, index, &report);
     }
 
     /// YOURJOBS: a job comes from the queue of another node, with the term that its sender has issued unless that is a legacy node.
     pub(crate) fn import(
         &mut self,
-        store: &mut Store,
+        local: &mut Local,
         sender: NodeIndex,
         image: JobImage<'_>,
         out: &mut Effects,
     ) {
         let (id, name, is_legacy) =
-            (image.id, store.queues.find(&image.queue), image.extras.get(OWNERSHIP).is_none());
-        if image.expires_at <= store.rt.now {
+            (image.id, local.store.queues.find(&image.queue), image.extras.get(OWNERSHIP).is_none());
+        if image.expires_at <= local.store.now {
             return;
         }
-        if store.is_image_purged(&image, name) {
-            return cancel::refuse_purged(store, sender, id, out);
+        if local.store.queues.is_image_purged(&image, name) {
+            return cancel::refuse_purged(local, sender, id, out);
         }
-        let index = match store.jobs.find(&id) {
-            None if store.recently_removed.contains(&id, store.rt.now) => {
-                return collect::answer_for_the_gone(store, sender, id, out);
+        let index = match local.store.jobs.find(&id) {
+            None if local.store.was_removed(&id) => {
+                return collect::answer_for_the_gone(local, sender, id, out);
             }
             None => {
-                let others = store.rows_of(&image.nodes).union(NodeSet::only(sender));
-                let index = self.keep_copy(store, sender, image, name, others);
-                self.recall_takers(store, index);
+                let others = local.rows_of(&image.nodes).union(NodeSet::only(sender));
+                let index = self.keep_copy(local, sender, image, name, others);
+                self.recall_takers(local, index);
                 index
             }
             Some(index) => {
-                self.merge_image(store, sender, index, &image, out);
-                let job = &store.jobs[index];
+                self.merge_image(local, sender, index, &image, out);
+                let job = &local.store.jobs[index];
                 if job.phase == Phase::Ended {
-                    return collect::tell_of_end(store, sender, index, out);
+                    return collect::tell_of_end(local, sender, index, out);
                 }
                 if image.nacks < job.nacks() && job.is_held() {
                     // A late NACK has asked for a pause while this message waited for the sender's disk.
@@ -198,15 +200,15 @@ impl Replicator {
                 index
             }
         };
-        if (!is_legacy || self.import_from_legacy(store, sender, index, out))
-            && !store.jobs[index].is_at_most_once()
+        if (!is_legacy || self.import_from_legacy(local, sender, index, out))
+            && !local.store.jobs[index].is_at_most_once()
         {
             // Only RC1 has not noted this holder when it sent the job.
-            legacy::make_myself_known(store, index, store.jobs[index].holders(), out);
-            let others = store.jobs[index].holders().without(NodeSet::only(sender));
-            store.nodes.send_if_supported(
+            legacy::make_myself_known(local, index, local.store.jobs[index].holders(), out);
+            let others = local.store.jobs[index].holders().without(NodeSet::only(sender));
+            local.nodes.send_if_supported(
                 others,
-                &Message::Holders { job: id, nodes: vec![store.nodes.me()].into() },
+                &Message::Holders { job: id, nodes: vec![local.nodes.me()].into() },
                 out,
             );
         }
@@ -215,69 +217,76 @@ impl Replicator {
 
 #[inline]
 fn report_in(store: &Store, image: &JobImage<'_>) -> Option<JobReport> {
-    JobReport::from_bytes(image.extras.get(OWNERSHIP)?, store.rt.now).filter(|report| report.job == image.id)
+    JobReport::from_bytes(image.extras.get(OWNERSHIP)?, store.now).filter(|report| report.job == image.id)
 }
 
 /// The creator of a job tells all holders whom it chose. A node that makes copies later may not reach all, or be no owner.
-fn introduce_myself(store: &mut Store, sender: NodeIndex, index: JobIndex, out: &mut Effects) {
-    let job = &store.jobs[index];
+fn introduce_myself(local: &mut Local, sender: NodeIndex, index: JobIndex, out: &mut Effects) {
+    let job = &local.store.jobs[index];
     let (id, others) = (job.id, job.holders().without(NodeSet::only(sender)));
     let owner = job.owner().map_or(NodeSet::EMPTY, NodeSet::only).intersection(others);
-    legacy::make_myself_known(store, index, others, out);
+    legacy::make_myself_known(local, index, others, out);
     if id.is_at_least_once() {
-        send::tell_all(store, owner.intersection(store.nodes.current()), id, Notice::GotJob, out);
+        send::tell_all(local, owner.intersection(local.nodes.current()), id, Notice::GotJob, out);
     }
 }
 
 /// Whether this is the replica of an at-most-once job that comes for the workers here. It is taken even if memory is short.
-fn is_requested(store: &Store, sender: NodeIndex, image: &JobImage<'_>) -> bool {
+fn is_requested(local: &Local, sender: NodeIndex, image: &JobImage<'_>) -> bool {
     image.retry.is_zero()
         && image.state == JobState::Active as u8
-        && !store.nodes.without_leaving(NodeSet::only(sender)).is_empty()
-        && !store.nodes.is_leaving()
-        && !store.disk_fails
-        && image.expires_at > store.rt.now
+        && !local.nodes.without_leaving(NodeSet::only(sender)).is_empty()
+        && !local.nodes.is_leaving()
+        && !local.store.disk.fails
+        && image.expires_at > local.store.now
 }
 
 /// Whether the replica is here already, and stays.
 #[cold]
-fn needs_no_room(store: &Store, image: &JobImage<'_>) -> bool {
-    !store.disk_fails
-        && !store.nodes.is_leaving()
+fn needs_no_room(local: &Local, image: &JobImage<'_>) -> bool {
+    !local.store.disk.fails
+        && !local.nodes.is_leaving()
         && image.id.is_at_least_once()
         && image.state != JobState::WaitReplication as u8
-        && store
+        && local
+            .store
             .jobs
             .find(&image.id)
-            .is_some_and(|index| matches!(store.jobs[index].phase, Phase::Standby | Phase::Queued))
+            .is_some_and(|index| matches!(local.store.jobs[index].phase, Phase::Standby | Phase::Queued))
 }
 
 /// A node without room says that it lacks a new job, whose producer would otherwise wait for it.
 #[cold]
-fn spare_producer(store: &mut Store, sender: NodeIndex, image: &JobImage<'_>) {
+fn spare_producer(local: &mut Local, sender: NodeIndex, image: &JobImage<'_>) {
     if image.state == JobState::WaitReplication as u8
-        && !store.has_room_for_replicas()
-        && store.nodes.current().contains(sender)
-        && store.jobs.find(&image.id).is_none()
+        && !has_room_for_replicas(&local.store)
+        && local.nodes.current().contains(sender)
+        && local.store.jobs.find(&image.id).is_none()
     {
-        store.rt.outbox.lack(sender, image.id);
+        local.rt.outbox.lack(sender, image.id);
     }
 }
 
 /// Whether copies of such jobs are kept here.
 #[inline]
-pub(super) fn takes_copies(store: &Store, image: &JobImage<'_>, name: Option<QueueId>) -> bool {
+pub(super) fn takes_copies(local: &Local, image: &JobImage<'_>, name: Option<QueueId>) -> bool {
     // A dead letter takes the place of its job, and so needs no more memory.
     let takes_letter = || {
         image.extras.get(DEAD_LETTER).is_some()
-            && store.memory_level() <= MemoryLevel::High
-            && !store.disk_fails
-            && store.disk.allows_successor(2 * (image.body.bytes().len() + image.extras.bytes().len()))
+            && local.store.memory_level() <= MemoryLevel::High
+            && !local.store.disk.fails
+            && local.store.disk.allows_successor(2 * (image.body.bytes().len() + image.extras.bytes().len()))
     };
     // A pause keeps new jobs out. It must not hold up repair, a drain, a dead letter or a status check.
     let is_new = || image.state == JobState::WaitReplication as u8 && !is_derived(&image.extras);
-    (store.has_room_for_replicas() || takes_letter())
-        && !store.nodes.is_leaving()
-        && image.expires_at > store.rt.now
-        && !(store.policy_by_name(name, &image.queue).pause.input && is_new())
+    (has_room_for_replicas(&local.store) || takes_letter())
+        && !local.nodes.is_leaving()
+        && image.expires_at > local.store.now
+        && !(local.store.queues.policy_by_name(name, &image.queue).pause.input && is_new())
+}
+
+/// Whether memory and disk allow for the replicas of new jobs.
+#[inline]
+pub(crate) fn has_room_for_replicas(store: &Store) -> bool {
+    store.memory_level() < MemoryLevel::High && !store.disk.fails && !store.disk.budget.is_low
 }

@@ -9,6 +9,7 @@ use super::{Replicator, legacy, ownership, repair};
 use crate::bus::Counts;
 use crate::bus::internal::Message;
 use crate::engine::api::effect::Effects;
+use crate::engine::local::Local;
 use crate::engine::runtime::event::{Event, Lifecycle};
 use crate::engine::runtime::handles::JobIndex;
 use crate::engine::store::Store;
@@ -94,8 +95,8 @@ impl Replicator {
     pub(super) fn member_meets_again(&mut self, store: &mut Store, node: NodeIndex) {
         self.resync.next.back.insert(node);
         // Before its handshake is over it would not listen.
-        let at = *self.resync.go_on_at.get_or_insert(store.rt.now + HANDSHAKE);
-        store.rt.work_by(at);
+        let at = *self.resync.go_on_at.get_or_insert(store.now + HANDSHAKE);
+        store.agenda.work_by(at);
     }
 
     /// A member was forgotten: it confirms nothing any more, and its copies do not count.
@@ -121,138 +122,139 @@ impl Replicator {
         let (nodes, from, to) = self.resync.next.doubted.unwrap_or((NodeSet::EMPTY, created, created));
         self.resync.next.doubted =
             Some((nodes.union(NodeSet::only(node)), from.min(created), to.max(created)));
-        let at = *self.resync.go_on_at.get_or_insert(store.rt.now + GATHERING);
-        store.rt.work_by(at);
+        let at = *self.resync.go_on_at.get_or_insert(store.now + GATHERING);
+        store.agenda.work_by(at);
     }
 
     fn begin_resync(&mut self, store: &mut Store) {
         if self.resync.go_on_at.is_none() {
-            self.resync.go_on_at = Some(store.rt.now);
-            store.rt.work_by(store.rt.now);
+            self.resync.go_on_at = Some(store.now);
+            store.agenda.work_by(store.now);
         }
     }
 
     /// Goes on with the pass under way, or begins the next.
-    pub(super) fn continue_resync(&mut self, store: &mut Store, out: &mut Effects) {
-        if store.references.take_due_check(store.rt.now) {
-            store.nodes.ask_about_strangers(out);
-            self.begin_resync(store);
+    pub(super) fn continue_resync(&mut self, local: &mut Local, out: &mut Effects) {
+        if local.nodes.references.take_due_check(local.store.now) {
+            local.nodes.ask_about_strangers(out);
+            self.begin_resync(&mut local.store);
         }
-        if self.resync.go_on_at.is_none_or(|at| at > store.rt.now) {
+        if self.resync.go_on_at.is_none_or(|at| at > local.store.now) {
             return;
         }
         let events = match self.resync.running {
             Some(events) => events,
-            None => self.begin_pass(store),
+            None => self.begin_pass(local),
         };
-        let rest = self.go_through_jobs(store, events, out);
+        let rest = self.go_through_jobs(local, events, out);
         let busy = self.resync.running.is_some() || self.resync.next != Events::NONE;
-        self.resync.go_on_at = busy.then(|| store.rt.now + rest);
+        self.resync.go_on_at = busy.then(|| local.store.now + rest);
     }
 
-    fn begin_pass(&mut self, store: &mut Store) -> Events {
+    fn begin_pass(&mut self, local: &mut Local) -> Events {
         let events = std::mem::take(&mut self.resync.next);
         self.resync.running = Some(events);
         self.resync.scan = JobScan::START;
-        store.references.begin_pass(events.forgotten);
+        local.nodes.references.begin_pass(events.forgotten);
         if !events.back.is_empty() {
-            store.emit(Event::Lifecycle(Lifecycle::CatchingUp(events.back)));
+            local.store.emit(Event::Lifecycle(Lifecycle::CatchingUp(events.back)));
         }
         events
     }
 
     /// Looks at some jobs. How long to rest afterwards.
-    fn go_through_jobs(&mut self, store: &mut Store, events: Events, out: &mut Effects) -> Millis {
-        let (nodes, slots, mut referred) = (events.nodes(), store.scan_slots.take(), NodeSet::EMPTY);
+    fn go_through_jobs(&mut self, local: &mut Local, events: Events, out: &mut Effects) -> Millis {
+        let (nodes, slots, mut referred) =
+            (events.nodes(), local.store.agenda.scan_slots.take(), NodeSet::EMPTY);
         let mut scan = self.resync.scan;
-        let found = scan.next(&store.jobs, slots, BURST, |job| {
+        let found = scan.next(&local.store.jobs, slots, BURST, |job| {
             let named = job.named_nodes();
             referred = referred.union(named);
             // It was taken with fewer copies than it should have, while nodes were away.
-            let lacks_copies = !events.back.is_empty() && repair::needs_repair(store, job);
+            let lacks_copies = !events.back.is_empty() && repair::needs_repair(local, job);
             !named.intersection(nodes).is_empty()
                 || lacks_copies
                 || job.is_dummy() && !nodes.is_empty()
                 || !events.doubted_holders(job).is_empty()
         });
         self.resync.scan = scan;
-        store.references.note(referred);
+        local.nodes.references.note(referred);
         for index in &found {
-            attend_to(store, *index, events, out);
+            attend_to(local, *index, events, out);
         }
         if !self.resync.scan.is_running() {
-            self.end_pass(store, events);
+            self.end_pass(local, events);
         }
         if found.len() >= BURST { REST } else { Millis(0) }
     }
 
     /// The pass has seen all jobs. Frees the rows of nodes to which no job refers any more.
-    fn end_pass(&mut self, store: &mut Store, events: Events) {
+    fn end_pass(&mut self, local: &mut Local, events: Events) {
         self.resync.running = None;
         for node in events.forgotten.iter() {
-            let gone = store.nodes.is_forgotten(node);
+            let gone = local.nodes.is_forgotten(node);
             if gone && !self.resync.next.nodes().contains(node) {
-                store.nodes.release_row(node);
+                local.nodes.release_row(node);
             }
         }
-        store.release_unused_rows();
+        local.nodes.release_unused_rows(local.store.now);
     }
 }
 
 /// Does for one job what the events ask for.
-fn attend_to(store: &mut Store, index: JobIndex, events: Events, out: &mut Effects) {
-    let (id, before) = (store.jobs[index].id, store.jobs[index].holders());
+fn attend_to(local: &mut Local, index: JobIndex, events: Events, out: &mut Effects) {
+    let (id, before) = (local.store.jobs[index].id, local.store.jobs[index].holders());
     // It may have given a replica to a node that the others could not reach.
     if !before.intersection(events.forgotten).is_empty() {
-        suspect_unknown_holders(store, index);
+        suspect_unknown_holders(local, index);
     }
-    store.remove_holders(index, events.forgotten);
-    if store.jobs[index].owner().is_some_and(|owner| events.forgotten.contains(owner)) {
-        store.forget_owner(index);
-        store.wake_by(index, store.rt.now);
+    local.store.jobs.remove_holders(index, events.forgotten);
+    if local.store.jobs[index].owner().is_some_and(|owner| events.forgotten.contains(owner)) {
+        local.store.jobs.forget_owner(index);
+        local.store.wake_by(index, local.store.now);
     }
-    let job = &store.jobs[index];
+    let job = &local.store.jobs[index];
     if job.phase == Phase::Ended {
         let (back, reason) = (job.holders().intersection(events.back), job.end_reason());
-        store.jobs[index].flags.remove(JobFlags::NUMBERED);
-        store.doubt(index, events.lost);
-        store.doubt_end(index, back);
-        if store.jobs[index].holders() != before {
+        local.store.jobs.marks(index).flags_mut().remove(JobFlags::NUMBERED);
+        local.store.jobs.doubt(index, events.lost);
+        local.store.jobs.doubt_end(index, back);
+        if local.store.jobs[index].holders() != before {
             // The forgotten node may be back before long, under whatever name, with its copy.
-            store.recently_removed.insert_with(id, reason, store.rt.now);
+            local.store.note_removed(id, reason);
         }
-        return collect::collect(store, index, out);
+        return collect::collect(local, index, out);
     }
     if job.phase == Phase::Replicating {
         // They may have lost a replica that they confirmed, and the next attempt asks them again.
-        store.doubt(index, events.back.union(events.lost));
+        local.store.jobs.doubt(index, events.back.union(events.lost));
     } else {
         let peers =
             job.named_nodes().intersection(events.back.union(events.lost)).union(events.doubted_holders(job));
-        ownership::report(store, peers, index);
-        remind_legacy(store, index, peers.intersection(store.nodes.legacy()), out);
-        repair::check_replicas(store, index);
+        ownership::report(local, peers, index);
+        remind_legacy(local, index, peers.intersection(local.nodes.legacy()), out);
+        repair::check_replicas(local, index);
     }
 }
 
 /// Legacy nodes may have queued the job meanwhile, or know it no more. One that gets the holders and has no replica says so.
-fn remind_legacy(store: &mut Store, index: JobIndex, nodes: NodeSet, out: &mut Effects) {
-    if nodes.is_empty() || store.jobs[index].is_at_most_once() {
+fn remind_legacy(local: &mut Local, index: JobIndex, nodes: NodeSet, out: &mut Effects) {
+    if nodes.is_empty() || local.store.jobs[index].is_at_most_once() {
         return;
     }
-    legacy::make_myself_known(store, index, nodes, out);
-    legacy::announce(store, nodes, index, Counts::NONE, out);
-    let job = &store.jobs[index];
+    legacy::make_myself_known(local, index, nodes, out);
+    legacy::announce(local, nodes, index, Counts::NONE, out);
+    let job = &local.store.jobs[index];
     if !matches!(job.phase, Phase::Queued | Phase::Leased) {
-        let holders: Vec<NodeId> = job.holders().iter().map(|node| store.nodes.id(node)).collect();
-        store.nodes.send_if_supported(nodes, &Message::Holders { job: job.id, nodes: holders.into() }, out);
+        let holders: Vec<NodeId> = job.holders().iter().map(|node| local.nodes.id(node)).collect();
+        local.nodes.send_if_supported(nodes, &Message::Holders { job: job.id, nodes: holders.into() }, out);
     }
 }
 
 /// A holder has lost its state, and with it the knowledge of replicas that it made. Their holders make themselves known if they
 /// can, so only the nodes that are out of reach must be counted in, to hear of the job's end.
-pub(super) fn suspect_unknown_holders(store: &mut Store, index: JobIndex) {
-    if store.jobs[index].id.is_at_least_once() {
-        store.add_holders(index, store.nodes.unresponsive());
+pub(super) fn suspect_unknown_holders(local: &mut Local, index: JobIndex) {
+    if local.store.jobs[index].id.is_at_least_once() {
+        local.store.add_holders(index, local.nodes.unresponsive());
     }
 }

@@ -12,9 +12,9 @@ use crate::bus::GroupWord;
 use crate::engine::api::effect::Effects;
 use crate::engine::api::policy::values::GroupOrder;
 use crate::engine::api::reply::Refusal;
+use crate::engine::local::Local;
 use crate::engine::runtime::event::Event;
 use crate::engine::runtime::handles::JobIndex;
-use crate::engine::store::Store;
 use crate::types::{JobId, Millis, NodeId, NodeIndex, NodeSet, UnixMillis};
 
 /// How often the node asks again while jobs wait: a question or an answer may be lost with its link.
@@ -46,93 +46,92 @@ impl Places {
 
 impl Replicator {
     /// A new job waits for its place before it waits for its copies.
-    pub(super) fn wait_for_place(&mut self, store: &mut Store, index: JobIndex, waiting: Waiting) {
-        let question = store.next_group_number();
-        let job = &store.jobs[index];
-        let order = store.policy(job.queue).group_order;
+    pub(super) fn wait_for_place(&mut self, local: &mut Local, index: JobIndex, waiting: Waiting) {
+        let question = local.store.next_group_number();
+        let job = &local.store.jobs[index];
+        let order = local.store.queues.policy(job.queue).group_order;
         let places = &mut self.places;
-        places.jobs[order as usize].push_back(Unplaced { job: job.id, question, since: store.rt.now });
-        places.ask_at = Some(store.rt.now);
-        store.rt.work_by(store.rt.now);
-        copy::plan_next_try(store, index, waiting);
+        places.jobs[order as usize].push_back(Unplaced { job: job.id, question, since: local.store.now });
+        places.ask_at = Some(local.store.now);
+        local.store.agenda.work_by(local.store.now);
+        copy::plan_next_try(local, index, waiting);
     }
 
     /// The timer of a job without a place has fired.
     pub(super) fn go_on_waiting_for_place(
         &mut self,
-        store: &mut Store,
+        local: &mut Local,
         index: JobIndex,
         mut waiting: Waiting,
         out: &mut Effects,
     ) {
-        if waiting.deadline <= store.rt.now {
+        if waiting.deadline <= local.store.now {
             let Then::HasKey(key) = waiting.then else {
-                return self.give_up(store, index, Refusal::NotReplicated, out);
+                return self.give_up(local, index, Refusal::NotReplicated, out);
             };
             // Other producers of the key may know the job's ID, so the job must come into being some time.
-            store.emit(Event::KeyedJobLate { key, job: store.jobs[index].id });
+            local.store.emit(Event::KeyedJobLate { key, job: local.store.jobs[index].id });
             waiting = Waiting { then: Then::Nothing, deadline: UnixMillis::NEVER, ..waiting };
-            self.pending.insert(index, &store.jobs[index], waiting);
+            self.pending.insert(index, &local.store.jobs[index], waiting);
         }
-        copy::plan_next_try(store, index, waiting);
+        copy::plan_next_try(local, index, waiting);
     }
 
     /// Asks the other nodes for their clocks, if it is time to.
-    pub(super) fn ask_for_clocks(&mut self, store: &mut Store, out: &mut Effects) {
-        if self.places.ask_at.is_none_or(|at| at > store.rt.now) {
+    pub(super) fn ask_for_clocks(&mut self, local: &mut Local, out: &mut Effects) {
+        if self.places.ask_at.is_none_or(|at| at > local.store.now) {
             return;
         }
-        self.place_jobs(store, out);
+        self.place_jobs(local, out);
         if self.places.jobs.iter().all(VecDeque::is_empty) {
             self.places = Places::default();
             return;
         }
-        self.places.ask_at = Some(store.rt.now + ASK_EVERY);
-        let question = store.next_group_number();
-        quorum::say_of_groups(store, quorum::voters(store), &GroupWord::AskClock { question }, out);
+        self.places.ask_at = Some(local.store.now + ASK_EVERY);
+        let question = local.store.next_group_number();
+        quorum::say_of_groups(local, quorum::voters(local), &GroupWord::AskClock { question }, out);
     }
 
     pub(crate) fn clock_was_told(
         &mut self,
-        store: &mut Store,
+        local: &mut Local,
         sender: NodeIndex,
         question: u64,
         clock: u64,
         out: &mut Effects,
     ) {
         // The answer may be meant for an earlier process of this node: later questions must differ from its question.
-        store.group_clock.hear(clock.max(question));
-        self.places.answered.insert(store.nodes.id(sender), question);
-        self.place_jobs(store, out);
+        local.store.group_clock.hear(clock.max(question));
+        self.places.answered.insert(local.nodes.id(sender), question);
+        self.place_jobs(local, out);
     }
 
     /// Gives places to the jobs for which enough nodes have answered, and has these jobs copied.
-    fn place_jobs(&mut self, store: &mut Store, out: &mut Effects) {
+    fn place_jobs(&mut self, local: &mut Local, out: &mut Effects) {
         for order in [GroupOrder::Soft, GroupOrder::Strict] {
             while let Some(&Unplaced { job, question, since }) = self.places.jobs[order as usize].front() {
-                let index = store
-                    .jobs
-                    .find(&job)
-                    .filter(|index| self.pending.is_waited_for(*index) && store.lacks_place(*index));
+                let index = local.store.jobs.find(&job).filter(|index| {
+                    self.pending.is_waited_for(*index) && local.store.jobs.lacks_place(*index)
+                });
                 if index.is_some()
-                    && !quorum::is_quorum(store, self.nodes_that_answered(store, question), since, order)
+                    && !quorum::is_quorum(local, self.nodes_that_answered(local, question), since, order)
                 {
                     break;
                 }
                 self.places.jobs[order as usize].pop_front();
                 if let Some(index) = index {
-                    store.give_place(index);
-                    store.jobs[index].flags.set_tries(0);
-                    self.begin_copying(store, index, self.pending.of(index), out);
+                    local.store.give_place(index);
+                    local.store.jobs.marks(index).flags_mut().set_tries(0);
+                    self.begin_copying(local, index, self.pending.of(index), out);
                 }
             }
         }
     }
 
-    fn nodes_that_answered(&self, store: &Store, question: u64) -> NodeSet {
+    fn nodes_that_answered(&self, local: &Local, question: u64) -> NodeSet {
         let nodes = self.places.answered.iter().filter(|(_, last)| **last >= question);
         nodes
-            .filter_map(|(id, _)| store.nodes.find_member(id))
+            .filter_map(|(id, _)| local.nodes.find_member(id))
             .map(NodeSet::only)
             .fold(NodeSet::EMPTY, NodeSet::union)
     }

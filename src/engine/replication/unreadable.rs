@@ -5,11 +5,13 @@
 
 use std::collections::BTreeMap;
 
+use super::images::image_of;
 use super::pending::Then;
 use super::{Replicator, copy};
 use crate::bus::internal::Message;
 use crate::engine::api::effect::{Effects, Outgoing};
 use crate::engine::api::spill::Purpose;
+use crate::engine::local::Local;
 use crate::engine::runtime::handles::JobIndex;
 use crate::engine::store::Store;
 use crate::engine::store::memory::MemoryLevel;
@@ -56,10 +58,10 @@ impl BodyRequests {
     }
 
     /// Sends a node the requests that have waited for its link.
-    pub(super) fn send_unsent(&mut self, store: &mut Store, node: NodeIndex, out: &mut Effects) {
+    pub(super) fn send_unsent(&mut self, local: &mut Local, node: NodeIndex, out: &mut Effects) {
         for (id, request) in self.open.iter_mut().filter(|(_, request)| request.unsent.contains(node)) {
             request.unsent.remove(node);
-            store.nodes.send_if_supported(
+            local.nodes.send_if_supported(
                 NodeSet::only(node),
                 &Message::NeedBody { job: *id, lacking: None },
                 out,
@@ -70,21 +72,22 @@ impl BodyRequests {
 
 impl Replicator {
     /// Asks the other holders for a job's body, if it is still at this place.
-    pub(crate) fn request_body(&mut self, store: &mut Store, id: JobId, at: SpilledBody, out: &mut Effects) {
+    pub(crate) fn request_body(&mut self, local: &mut Local, id: JobId, at: SpilledBody, out: &mut Effects) {
+        let store = &local.store;
         let index = store.jobs.find(&id).filter(|index| store.jobs[*index].body().spilled() == Some(at));
         let Some(index) = index else { return };
         // The other holders may not have a dead letter or a moved job yet, but its source, which has the same body.
         let source = match store.jobs[index].phase {
             Phase::Replicating if let Then::End(source, _) = self.pending.of(index).then => Some(source),
-            _ => store.spiller.sources.remove(&id),
+            _ => local.spiller.sources.remove(&id),
         };
         for id in source.into_iter().chain(has_replicas(store, index).then_some(id)) {
             let holders = store.jobs.find(&id).map_or(NodeSet::EMPTY, |index| store.jobs[index].holders());
-            let (others, now) = (holders.without(NodeSet::only(NodeIndex::MYSELF)), store.rt.now);
+            let (others, now) = (holders.without(NodeSet::only(NodeIndex::MYSELF)), store.now);
             if !others.is_empty() && self.body_requests.admit(id, at, now) {
-                let unsent = others.without(store.nodes.linked());
+                let unsent = others.without(local.nodes.linked());
                 self.body_requests.open.insert(id, Request { made: now, unsent });
-                store.nodes.send_if_supported(others, &Message::NeedBody { job: id, lacking: None }, out);
+                local.nodes.send_if_supported(others, &Message::NeedBody { job: id, lacking: None }, out);
             }
         }
     }
@@ -116,8 +119,8 @@ fn replace_body(store: &mut Store, image: &JobImage<'_>) {
 }
 
 /// The successor of an ended job is about to be sent to holders that may have only that job.
-pub(super) fn note_source(store: &mut Store, successor: JobIndex, source: JobId) {
-    let (job, sources) = (&store.jobs[successor], &mut store.spiller.sources);
+pub(super) fn note_source(local: &mut Local, successor: JobIndex, source: JobId) {
+    let (job, sources) = (&local.store.jobs[successor], &mut local.spiller.sources);
     if job.body().spilled().is_some() {
         if sources.len() >= MOST_REQUESTS {
             sources.pop_first();
@@ -133,23 +136,26 @@ fn has_replicas(store: &Store, index: JobIndex) -> bool {
 }
 
 /// Another holder cannot read the body of a job.
-pub(crate) fn body_requested(store: &mut Store, sender: NodeIndex, id: JobId, out: &mut Effects) {
-    send_body(store, id, sender, &BodyReads::default(), out);
+pub(crate) fn body_requested(local: &mut Local, sender: NodeIndex, id: JobId, out: &mut Effects) {
+    send_body(local, id, sender, &BodyReads::default(), out);
 }
 
 /// Answers a request with a replica. A spilled body is read first, because a message that cannot get its body closes the link.
-pub(crate) fn send_body(store: &mut Store, id: JobId, node: NodeIndex, reads: &BodyReads, out: &mut Effects) {
-    let Some(index) = store.jobs.find(&id).filter(|index| has_replicas(store, *index)) else { return };
-    let to = store.nodes.id(node);
-    reads.whole(&store.jobs[index]);
+pub(crate) fn send_body(local: &mut Local, id: JobId, node: NodeIndex, reads: &BodyReads, out: &mut Effects) {
+    let Some(index) = local.store.jobs.find(&id).filter(|index| has_replicas(&local.store, *index)) else {
+        return;
+    };
+    let to = local.nodes.id(node);
+    reads.whole(&local.store.jobs[index]);
     if !reads.fetch_missing(|| Purpose::Body { id, to }, out) && !reads.has_failed() {
-        copy::learn_holders(store, index, &[to], out);
-        let image = store.image_of(
+        copy::learn_holders(local, index, &[to], out);
+        let image = image_of(
+            local,
             index,
-            copy::delay_for_copies(store, index),
-            store.nodes.current().contains(node),
+            copy::delay_for_copies(&local.store, index),
+            local.nodes.current().contains(node),
             out,
         );
-        store.nodes.send(node, Outgoing::ReplJob { image, no_reply: true, late_holder: false }, out);
+        local.nodes.send(node, Outgoing::ReplJob { image, no_reply: true, late_holder: false }, out);
     }
 }

@@ -6,41 +6,41 @@ use crate::engine::api::reply::Refusal;
 use crate::engine::api::request::Request;
 use crate::engine::api::request::fenced::FencedAct;
 use crate::engine::features::qconf;
-use crate::engine::store::Store;
+use crate::engine::local::Local;
 use crate::engine::store::memory::meter::{Cost, Purpose};
 
 /// Frees memory if it is short, and tells why the request is refused, if it is.
 #[inline]
-pub(super) fn refusal_of(store: &mut Store, request: &Request<'_>) -> Option<Refusal> {
+pub(super) fn refusal_of(local: &mut Local, request: &Request<'_>) -> Option<Refusal> {
     // In a cluster, the acknowledgement of an unknown job is stored.
-    let only_frees = matches!(request, Request::AckJob { result: None, .. }) && store.nodes.is_alone();
-    if only_frees { None } else { check(store, request).err() }
+    let only_frees = matches!(request, Request::AckJob { result: None, .. }) && local.nodes.is_alone();
+    if only_frees { None } else { check(local, request).err() }
 }
 
 #[inline(never)]
-fn check(store: &mut Store, request: &Request<'_>) -> Result<(), Refusal> {
-    if store.is_short_of_memory() {
-        store.free_memory();
+fn check(local: &mut Local, request: &Request<'_>) -> Result<(), Refusal> {
+    if local.store.is_short_of_memory() {
+        local.store.free_memory();
     }
     match request {
         Request::AckJob { ids, result: Some(result) } => {
-            store.check_node(Purpose::Result, Cost::payload(ids.len() * result.len()))
+            local.store.check_node(Purpose::Result, Cost::payload(ids.len() * result.len()))
         }
         Request::Fenced(fenced, ..) => match fenced.act {
             FencedAct::Ack { result: Some(result) } => {
-                store.check_node(Purpose::Result, Cost::payload(result.len()))
+                local.store.check_node(Purpose::Result, Cost::payload(result.len()))
             }
             _ => Ok(()),
         },
         // Admission reserves the jobs. Until then the request may wait for other nodes.
         Request::AddJob(_) | Request::AddJobs(_) | Request::AddUnique(_) => {
-            store.check_node(Purpose::Wait, Cost::NONE)
+            local.store.check_node(Purpose::Wait, Cost::NONE)
         }
         Request::QConf(_)
         | Request::Pause { .. }
         | Request::PauseFor { .. }
         | Request::Topic(..)
-        | Request::Cron(_) => qconf::check_memory(store, request),
+        | Request::Cron(_) => qconf::check_memory(local, request),
         // These reserve when they block.
         Request::GetJob(_) | Request::GetByPattern(_) | Request::WaitJob(..) => Ok(()),
         // A reason or a report is dropped if it has no room.

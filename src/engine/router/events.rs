@@ -12,11 +12,11 @@ use crate::engine::features::query::dashboard;
 use crate::engine::features::topics::fan_out;
 use crate::engine::features::{FeatureSet, overflow, prepared};
 use crate::engine::internal::Engine;
+use crate::engine::local::Local;
 use crate::engine::replication::send;
 use crate::engine::replication::{Replicator, outcome_transfer, ownership, unreadable};
 use crate::engine::runtime::blocked::WaitsFor;
 use crate::engine::runtime::event::{Event, Lifecycle};
-use crate::engine::store::Store;
 use crate::engine::store::phase::Phase;
 use crate::engine::store::spill::reads::BodyReads;
 use crate::types::{JobId, NodeId, NodeIndex, ReadFailure};
@@ -25,10 +25,10 @@ impl Engine {
     /// Does what a step has left to its end. Most steps leave nothing.
     #[inline]
     pub(crate) fn settle(&mut self, out: &mut Effects) {
-        if !self.store.ready.is_empty()
-            || !self.store.rt.events.is_empty()
-            || !self.store.rt.outbox.is_empty()
-            || self.store.jobs.groups().has_changed()
+        if !self.local.store.agenda.ready.is_empty()
+            || !self.local.store.agenda.events.is_empty()
+            || !self.local.rt.outbox.is_empty()
+            || self.local.store.jobs.groups().has_changed()
             || self.delivery.has_own_words()
             || self.searches.has_news()
         {
@@ -41,25 +41,25 @@ impl Engine {
     fn settle_all(&mut self, out: &mut Effects) {
         loop {
             self.deliver_events(out);
-            send::flush_outbox(&mut self.store, out);
-            self.delivery.follow_groups(&mut self.store, out);
+            send::flush_outbox(&mut self.local, out);
+            self.delivery.follow_groups(&mut self.local, out);
             let mut served = 0;
-            while let Some(name) = self.store.ready.get(served).copied() {
+            while let Some(name) = self.local.store.agenda.ready.get(served).copied() {
                 served += 1;
                 // Handing out several jobs of a queue names it as often.
-                if self.store.ready.get(served) != Some(&name) {
-                    self.delivery.serve_line(&mut self.store, name, out);
-                    overflow::make_room(&mut self.store, &mut self.replicator, name, out);
-                    self.delivery.see_to_limits(&mut self.store, name, out);
-                    self.delivery.balance(&mut self.store, name, out);
+                if self.local.store.agenda.ready.get(served) != Some(&name) {
+                    self.delivery.serve_line(&mut self.local, name, out);
+                    overflow::make_room(&mut self.local, &mut self.replicator, name, out);
+                    self.delivery.see_to_limits(&mut self.local, name, out);
+                    self.delivery.balance(&mut self.local, name, out);
                 }
             }
-            self.store.ready.clear();
-            if self.store.rt.events.is_empty()
-                && self.store.rt.outbox.is_empty()
-                && !self.store.jobs.groups().has_changed()
-                && !self.delivery.hear_myself(&mut self.store, out)
-                && !self.searches.go_on_searching(&mut self.store, &mut self.replicator, out)
+            self.local.store.agenda.ready.clear();
+            if self.local.store.agenda.events.is_empty()
+                && self.local.rt.outbox.is_empty()
+                && !self.local.store.jobs.groups().has_changed()
+                && !self.delivery.hear_myself(&mut self.local, out)
+                && !self.searches.go_on_searching(&mut self.local, &mut self.replicator, out)
             {
                 return;
             }
@@ -68,7 +68,7 @@ impl Engine {
 
     #[inline]
     pub(crate) fn deliver_events(&mut self, out: &mut Effects) {
-        while let Some(event) = self.store.rt.events.pop_front() {
+        while let Some(event) = self.local.store.agenda.events.pop_front() {
             self.deliver_event(event, out);
         }
     }
@@ -77,10 +77,10 @@ impl Engine {
     fn deliver_event(&mut self, event: Event, out: &mut Effects) {
         match event {
             Event::Lifecycle(event) => self.broadcast(&event, out),
-            Event::ParkedJobDue(job) => parked_job_due(&mut self.store, &mut self.replicator, &job, out),
+            Event::ParkedJobDue(job) => parked_job_due(&mut self.local, &mut self.replicator, &job, out),
             Event::PreparedJobResolved { job, queue, created, first, was_owner } => {
                 prepared::withdraw_status_checks(
-                    &mut self.store,
+                    &mut self.local,
                     &mut self.replicator,
                     &job,
                     &queue,
@@ -88,88 +88,92 @@ impl Engine {
                     out,
                 )
             }
-            Event::OutcomeRecorded(job) => self.replicator.offer_outcome(&mut self.store, job),
-            Event::RecordChanged { job, counts } => ownership::announce(&mut self.store, &job, counts, out),
-            Event::BecameReplica(job) => self.replicator.became_replica(&mut self.store, &job),
-            Event::ReplicasWanted(job) => self.replicator.repair_soon(&mut self.store, &job),
+            Event::OutcomeRecorded(job) => self.replicator.offer_outcome(&mut self.local.store, job),
+            Event::RecordChanged { job, counts } => ownership::announce(&mut self.local, &job, counts, out),
+            Event::BecameReplica(job) => self.replicator.became_replica(&mut self.local, &job),
+            Event::ReplicasWanted(job) => self.replicator.repair_soon(&mut self.local, &job),
             Event::JobArrived { queue, created, from } => {
-                self.delivery.job_arrived(&mut self.store, queue, created, from)
+                self.delivery.job_arrived(&mut self.local.store, queue, created, from)
             }
-            Event::ManyDeletions => self.features.deletions.collect(&mut self.store, out),
-            Event::TransferVoid(job) => self.delivery.seek_again(&mut self.store, &job, out),
+            Event::ManyDeletions => self.features.deletions.collect(&mut self.local, out),
+            Event::TransferVoid(job) => self.delivery.seek_again(&mut self.local, &job, out),
             Event::Acquired(_)
             | Event::KeyClaimed { .. }
             | Event::SuspendForKey { .. }
             | Event::ResumeSuspended(..) => {
-                let Engine { store, replicator, searches, features, .. } = self;
-                command_event(features, &mut Context { store, replicator, searches, out }, event)
+                let Engine { local, replicator, searches, features, .. } = self;
+                command_event(features, &mut Context { local, replicator, searches, out }, event)
             }
             Event::SuspendedForKey { key, job, result } => {
-                self.searches.suspended(&mut self.store, &mut self.replicator, (key, job), result, out)
+                self.searches.suspended(&mut self.local, &mut self.replicator, (key, job), result, out)
             }
             Event::FanOutUnconfirmed { node, created } => {
-                self.replicator.check_fan_out(&mut self.store, node, created)
+                self.replicator.check_fan_out(&mut self.local.store, node, created)
             }
             Event::ImportedIntoTopic(job) => {
-                fan_out::check_import(&mut self.store, &mut self.replicator, &job, out)
+                fan_out::check_import(&mut self.local, &mut self.replicator, &job, out)
             }
-            Event::BindingLearned => self.features.missed_bindings.look_for_missed_bindings(&mut self.store),
+            Event::BindingLearned => {
+                self.features.missed_bindings.look_for_missed_bindings(&mut self.local.store)
+            }
             Event::KeyedJobCreated { key, job } => {
-                self.searches.key_has_job(&mut self.store, &mut self.replicator, key, job, out)
+                self.searches.key_has_job(&mut self.local, &mut self.replicator, key, job, out)
             }
-            Event::KeyedJobRefused { key, why } => self.searches.key_refused(&mut self.store, key, why, out),
+            Event::KeyedJobRefused { key, why } => self.searches.key_refused(&mut self.local, key, why, out),
             Event::KeyedJobLate { key, job } => {
-                self.searches.key_has_late_job(&mut self.store, &mut self.replicator, key, job, out)
+                self.searches.key_has_late_job(&mut self.local, &mut self.replicator, key, job, out)
             }
             Event::UniqueJobSettled { origin, result } => {
-                let Engine { store, replicator, searches, features, .. } = self;
-                features.unique_job_settled(store, replicator, searches, (origin, result), out)
+                let Engine { local, replicator, searches, features, .. } = self;
+                features.unique_job_settled(local, replicator, searches, (origin, result), out)
             }
-            Event::Offered(queue) => self.delivery.bring_together(&mut self.store, queue, out),
-            Event::JobEnded(job) => self.features.end_waits.job_has_ended(&mut self.store, job, out),
-            Event::JobIsOpen(job) => self.features.end_waits.job_is_open(&mut self.store, job),
+            Event::Offered(queue) => self.delivery.bring_together(&mut self.local, queue, out),
+            Event::JobEnded(job) => self.features.end_waits.job_has_ended(&mut self.local, job, out),
+            Event::JobIsOpen(job) => self.features.end_waits.job_is_open(&mut self.local.store, job),
             Event::Purged(name) => {
-                self.features.purges.queues_were_purged(&mut self.store, &mut self.replicator, &name, out)
+                self.features.purges.queues_were_purged(&mut self.local, &mut self.replicator, &name, out)
             }
             Event::QueuePurged(queue) => {
-                self.features.purges.queue_was_purged(&mut self.store, &mut self.replicator, queue, out)
+                self.features.purges.queue_was_purged(&mut self.local, &mut self.replicator, queue, out)
             }
             Event::PurgedJobSkipped(job) => {
-                purge::end_skipped(&mut self.store, &mut self.replicator, job, out)
+                purge::end_skipped(&mut self.local, &mut self.replicator, job, out)
             }
             Event::KeyedJobTakenOver(job) => {
-                self.features.schedules.job_taken_over(&mut self.store, job, out)
+                self.features.schedules.job_taken_over(&mut self.local, job, out)
             }
-            Event::ScheduleChanged(name) => self.features.schedules.schedule_changed(&mut self.store, &name),
+            Event::ScheduleChanged(name) => {
+                self.features.schedules.schedule_changed(&mut self.local.store, &name)
+            }
         }
     }
 
     /// Tells every owner, from the bottom up.
     pub(crate) fn broadcast(&mut self, event: &Lifecycle, out: &mut Effects) {
-        self.replicator.replication_hears(&mut self.store, event, out);
-        self.delivery.delivery_hears(&mut self.store, event, out);
+        self.replicator.replication_hears(&mut self.local, event, out);
+        self.delivery.delivery_hears(&mut self.local, event, out);
         self.searches.admission_hears(event);
-        self.features.features_hear(&mut self.store, event, out);
+        self.features.features_hear(&mut self.local, event, out);
     }
 
     /// A client has disconnected: the owner that it waits for forgets it.
     pub(crate) fn client_gone(&mut self, client: ClientId, out: &mut Effects) {
-        match self.store.rt.blocked.remove(client) {
-            Some(WaitsFor::Job(slot)) => self.delivery.drop_waiter(&mut self.store, slot),
+        match self.local.rt.blocked.remove(client) {
+            Some(WaitsFor::Job(slot)) => self.delivery.drop_waiter(&mut self.local, slot),
             Some(what @ (WaitsFor::Replicas(_) | WaitsFor::Batch(_))) => {
-                self.replicator.producer_gone(&mut self.store, what, out)
+                self.replicator.producer_gone(&mut self.local, what, out)
             }
-            Some(WaitsFor::Outcomes) => self.features.end_waits.drop_wait(&mut self.store, client),
+            Some(WaitsFor::Outcomes) => self.features.end_waits.drop_wait(&mut self.local, client),
             Some(WaitsFor::Key | WaitsFor::Nodes) | None => {}
         }
     }
 
     /// Tells the owners of the clients whose deadlines have passed.
     pub(crate) fn time_out_clients(&mut self, out: &mut Effects) {
-        while let Some((client, what)) = self.store.rt.blocked.pop_overdue(self.store.rt.now) {
+        while let Some((client, what)) = self.local.rt.blocked.pop_overdue(self.local.store.now) {
             match what {
-                WaitsFor::Job(slot) => self.delivery.time_out_waiter(&mut self.store, slot, out),
-                WaitsFor::Outcomes => self.features.end_waits.answer_wait(&mut self.store, client, out),
+                WaitsFor::Job(slot) => self.delivery.time_out_waiter(&mut self.local, slot, out),
+                WaitsFor::Outcomes => self.features.end_waits.answer_wait(&mut self.local, client, out),
                 WaitsFor::Replicas(_) | WaitsFor::Batch(_) | WaitsFor::Key | WaitsFor::Nodes => {
                     unreachable!("their owners set no deadline")
                 }
@@ -179,93 +183,96 @@ impl Engine {
 
     /// Forgets all jobs, queues and policies. Clients that wait for any of them are answered.
     pub(crate) fn flush(&mut self, out: &mut Effects) {
-        for (client, what) in self.store.rt.blocked.all() {
+        for (client, what) in self.local.rt.blocked.all() {
             match what {
-                WaitsFor::Job(_) => self.store.rt.blocked.answer(client, Reply::NoJob, out),
+                WaitsFor::Job(_) => self.local.rt.blocked.answer(client, Reply::NoJob, out),
                 WaitsFor::Replicas(_) | WaitsFor::Batch(_) | WaitsFor::Key => {
-                    self.store.rt.blocked.answer(client, Reply::Refused(Refusal::GoneBeforeReplicated), out)
+                    self.local.rt.blocked.answer(client, Reply::Refused(Refusal::GoneBeforeReplicated), out)
                 }
-                WaitsFor::Outcomes => self.features.end_waits.answer_wait(&mut self.store, client, out),
+                WaitsFor::Outcomes => self.features.end_waits.answer_wait(&mut self.local, client, out),
                 WaitsFor::Nodes => {}
             }
         }
-        self.store.flush_jobs();
-        self.store.forget_policies();
-        self.store.flushed();
+        self.local.rt.outbox = Default::default();
+        self.local.store.flush_jobs();
+        self.local.policies.forget(&mut self.local.store);
+        self.local.store.journal.flushed();
         self.broadcast(&Lifecycle::Flushed, out);
     }
 
     pub(super) fn spill_input(&mut self, input: SpillInput<'_>, out: &mut Effects) {
-        let Engine { store, replicator, .. } = self;
+        let Engine { local, replicator, .. } = self;
         match input {
             SpillInput::Work => {
-                store.begin_probes(out);
-                let done = store.spill_some();
+                local.store.spill.suspects.begin_probes(&local.store.jobs, out);
+                let done = local.spiller.spill_some(&mut local.store);
                 done.corrupt
                     .into_iter()
-                    .for_each(|(id, at)| replicator.drop_corrupt_body(store, id, at, out));
+                    .for_each(|(id, at)| replicator.drop_corrupt_body(local, id, at, out));
                 done.to_write.into_iter().for_each(|segment| out.push(Effect::WriteSegment(segment)));
             }
             SpillInput::Written { number, result } => {
-                let now = store.rt.now;
+                let now = local.store.now;
                 self.segments_mut().set_written(now, number, result);
             }
             SpillInput::ReadFailed(body) if body.failure() == Some(ReadFailure::Corrupt) => {
-                replicator.drop_corrupt_body(store, body.job(), body.at(), out);
+                replicator.drop_corrupt_body(local, body.job(), body.at(), out);
             }
             SpillInput::ReadFailed(body) => {
-                store.note_unreadable(body.at());
-                replicator.request_body(store, body.job(), body.at(), out);
+                local.store.spill.suspects.note_unreadable(&local.store.memory.segments, body.at());
+                replicator.request_body(local, body.job(), body.at(), out);
             }
-            SpillInput::Postpone(job) => store.postpone_unread(job),
-            SpillInput::RenewLeases(jobs) => jobs.iter().for_each(|job| store.renew_unsent(job)),
+            SpillInput::Postpone(job) => local.store.postpone_unread(job),
+            SpillInput::RenewLeases(jobs) => jobs.iter().for_each(|job| local.store.renew_unsent(job)),
             SpillInput::Resume(fetch) => self.resume(*fetch, out),
         }
     }
 
     /// Goes on with what needed the bodies of a fetch.
     fn resume(&mut self, fetch: Fetch, out: &mut Effects) {
-        let Engine { store, replicator, searches, features, .. } = self;
+        let Engine { local, replicator, searches, features, .. } = self;
         let reads = BodyReads::of(&fetch.bodies);
         let find = |id: &NodeId| {
-            if *id == store.nodes.me() { Some(NodeIndex::MYSELF) } else { store.nodes.find_member(id) }
+            if *id == local.nodes.me() { Some(NodeIndex::MYSELF) } else { local.nodes.find_member(id) }
         };
         match fetch.purpose {
             Purpose::Page { asked_by, question, cursor, search } => {
                 let Some(node) = find(&asked_by) else { return };
-                dashboard::answer_page(store, node, (question, cursor, search.as_ref()), &reads, out);
+                dashboard::answer_page(local, node, (question, cursor, search.as_ref()), &reads, out);
             }
             Purpose::Retained { asked_by, question, range } => match find(&asked_by) {
                 Some(NodeIndex::MYSELF) => {
-                    if let Some(page) = features.readings.answer_myself(store, question, range, &reads, out) {
-                        features.replays.replay_page(store, replicator, searches, page, out);
+                    if let Some(page) = features.readings.answer_myself(local, question, range, &reads, out) {
+                        features.replays.replay_page(local, replicator, searches, page, out);
                     }
                 }
-                Some(node) => read::answer_node(store, node, question, range, &reads, out),
+                Some(node) => read::answer_node(local, node, question, range, &reads, out),
                 None => {}
             },
             Purpose::Bulk { asked_by, request } => {
-                features.bulk.resume_bulk(store, replicator, (asked_by, request), &reads, out);
+                features.bulk.resume_bulk(local, replicator, (asked_by, request), &reads, out);
             }
-            Purpose::Probe => store.finish_probes(&fetch.bodies),
-            Purpose::Filters => store.bodies_for_filters_came(fetch.bodies),
+            Purpose::Probe => local.store.spill.suspects.finish_probes(&fetch.bodies),
+            Purpose::Filters => local.store.bodies_for_filters_came(fetch.bodies),
             Purpose::Body { id, to } => {
                 let Some(node) = find(&to) else { return };
-                unreadable::send_body(store, id, node, &reads, out);
+                unreadable::send_body(local, id, node, &reads, out);
             }
             Purpose::Outcome { id, to } => {
                 let Some(node) = find(&to) else { return };
-                outcome_transfer::send_outcome(store, id, node, &reads, out);
+                outcome_transfer::send_outcome(local, id, node, &reads, out);
             }
         }
     }
 }
 
-fn parked_job_due(store: &mut Store, replicator: &mut Replicator, job: &JobId, out: &mut Effects) {
-    let Some(index) = store.jobs.find(job).filter(|index| store.jobs[*index].is_owned()) else { return };
-    match store.jobs[index].phase {
-        Phase::Prepared => prepared::check_on_prepared(store, replicator, index, out),
-        Phase::AwaitingFanOut => fan_out::fan_out(store, replicator, index, out),
+fn parked_job_due(local: &mut Local, replicator: &mut Replicator, job: &JobId, out: &mut Effects) {
+    let Some(index) = local.store.jobs.find(job).filter(|index| local.store.jobs[*index].is_owned()) else {
+        return;
+    };
+    match local.store.jobs[index].phase {
+        Phase::Prepared => prepared::check_on_prepared(local, replicator, index, out),
+        Phase::AwaitingFanOut => fan_out::fan_out(local, replicator, index, out),
         _ => {}
     }
 }

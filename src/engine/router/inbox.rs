@@ -23,40 +23,40 @@ use crate::types::{EndReason, Filter, FilterError, JobId, NodeId, NodeIndex};
 impl Engine {
     /// Takes in one message. What strangers say is ignored, but for the messages by which they become members.
     pub(crate) fn message(&mut self, via: Via, header: &Header, message: Message<'_>, out: &mut Effects) {
-        self.store.nodes.received();
+        self.local.nodes.received();
         if let Message::Ping { .. } | Message::Pong { .. } | Message::Meet { .. } = message {
             return self.heartbeat_message(via, header, &message, out);
         }
-        let Some(sender) = self.store.nodes.sender(&header.sender) else { return };
+        let Some(sender) = self.local.nodes.sender(&header.sender) else { return };
         match message {
             Message::Ping { .. } | Message::Pong { .. } | Message::Meet { .. } => {}
             Message::Fail { node } => {
                 self.in_cluster(out, |nodes, turn| nodes.fail_message(sender, node, turn))
             }
             Message::ReplJob { job, no_reply: false } => {
-                self.replicator.repl_job(&mut self.store, sender, job, Confirm::Kept, out)
+                self.replicator.repl_job(&mut self.local, sender, job, Confirm::Kept, out)
             }
             Message::ReplJob { job, no_reply: true } => {
-                self.replicator.repl_job(&mut self.store, sender, job, Confirm::No, out)
+                self.replicator.repl_job(&mut self.local, sender, job, Confirm::No, out)
             }
             Message::ReplJobs { first, others } => {
-                self.replicator.repl_jobs(&mut self.store, sender, &first, &others, out)
+                self.replicator.repl_jobs(&mut self.local, sender, &first, &others, out)
             }
-            Message::GotJobs { jobs } => self.replicator.got_jobs(&mut self.store, sender, &jobs, out),
+            Message::GotJobs { jobs } => self.replicator.got_jobs(&mut self.local, sender, &jobs, out),
             Message::SyncJob { job } => {
-                self.replicator.repl_job(&mut self.store, sender, job, Confirm::OnDisk, out)
+                self.replicator.repl_job(&mut self.local, sender, job, Confirm::OnDisk, out)
             }
-            Message::LostJobs => self.replicator.lost_jobs(&mut self.store, sender),
+            Message::LostJobs => self.replicator.lost_jobs(&mut self.local, sender),
             Message::Trace { job, left, extras } => {
-                outcome::outcome_message(&mut self.store, job, left, &extras)
+                outcome::outcome_message(&mut self.local.store, job, left, &extras)
             }
-            Message::AskEnd { job } => self.features.end_waits.ask_end(&mut self.store, sender, job, out),
+            Message::AskEnd { job } => self.features.end_waits.ask_end(&mut self.local, sender, job, out),
             Message::AskKey { key, question, job, adds } => {
-                self.searches.ask_key(&mut self.store, sender, key, question, (job, adds), out);
+                self.searches.ask_key(&mut self.local, sender, key, question, (job, adds), out);
             }
             Message::KeyIs { key, question, answer, job } => {
                 self.searches.key_is(
-                    &mut self.store,
+                    &mut self.local,
                     &mut self.replicator,
                     sender,
                     key,
@@ -67,11 +67,11 @@ impl Engine {
             }
             Message::Notice { job, notice } => self.notice(sender, job, notice, out),
             Message::End { job, end } => {
-                let Engine { store, replicator, .. } = self;
+                let Engine { local, replicator, .. } = self;
                 if end.reason == Some(EndReason::Distributed) && end.digest != 0 {
-                    return fan_out::take_end(store, replicator, sender, job, end, out);
+                    return fan_out::take_end(local, replicator, sender, job, end, out);
                 }
-                replicator.end_message(store, sender, job, end, out)
+                replicator.end_message(local, sender, job, end, out)
             }
             Message::AskNames { .. }
             | Message::Names { .. }
@@ -79,8 +79,8 @@ impl Engine {
             | Message::Group { .. }
             | Message::Match { .. } => self.delivery_message(sender, message, out),
             _ => {
-                if let Some(message) = self.replicator.message(&mut self.store, sender, message, out)
-                    && let Some(message) = self.delivery.legacy_message(&mut self.store, sender, message, out)
+                if let Some(message) = self.replicator.message(&mut self.local, sender, message, out)
+                    && let Some(message) = self.delivery.legacy_message(&mut self.local, sender, message, out)
                 {
                     self.feature_message(sender, message, out)
                 }
@@ -98,20 +98,22 @@ impl Engine {
         };
         self.in_cluster(out, |nodes, turn| nodes.heartbeat(via, header, heartbeat, gossip, turn));
         if let Message::Pong { .. } = message
-            && let Some(sender) = self.store.nodes.sender(&header.sender)
+            && let Some(sender) = self.local.nodes.sender(&header.sender)
         {
-            gossip::compare_policies(&mut self.store, sender, out);
+            gossip::compare_policies(&mut self.local, sender, out);
         }
     }
 
     /// Takes in consecutive notices of one frame, with the effects of as many steps.
     #[inline(never)]
     pub(super) fn notices(&mut self, sender: &NodeId, notices: &[(JobId, Notice)], out: &mut Effects) {
-        notices.iter().for_each(|_| self.store.nodes.received());
-        let Some(sender) = self.store.nodes.sender(sender) else { return };
+        notices.iter().for_each(|_| self.local.nodes.received());
+        let Some(sender) = self.local.nodes.sender(sender) else { return };
         // In a loop of their own, the cache misses of the lookups overlap.
         for (job, _) in notices {
-            std::hint::black_box(self.store.jobs.find(job).map(|index| self.store.jobs[index].queue));
+            std::hint::black_box(
+                self.local.store.jobs.find(job).map(|index| self.local.store.jobs[index].queue),
+            );
         }
         let mut rest = notices;
         while let Some((&(job, notice), others)) = rest.split_first() {
@@ -120,25 +122,25 @@ impl Engine {
             // The end of the step does this for the last one.
             if !rest.is_empty() {
                 self.settle(out);
-                self.store.remember(out);
+                self.local.store.write_journal(&self.local.nodes, out);
             }
         }
     }
 
     fn notice(&mut self, sender: NodeIndex, job: JobId, notice: Notice, out: &mut Effects) {
         match notice {
-            Notice::GotJob => self.replicator.got_job(&mut self.store, sender, job, out),
-            Notice::GotAck { known } => collect::got_ack(&mut self.store, sender, job, known, out),
-            Notice::DelJob => self.replicator.del_job_message(&mut self.store, sender, job, out),
+            Notice::GotJob => self.replicator.got_job(&mut self.local, sender, job, out),
+            Notice::GotAck { known } => collect::got_ack(&mut self.local, sender, job, known, out),
+            Notice::DelJob => self.replicator.del_job_message(&mut self.local, sender, job, out),
             _ => {
                 if let Notice::SetAck { nodes_known, done: true, .. } = notice
-                    && legacy::reason_of(&self.store, &job, nodes_known > 0, true)
+                    && legacy::reason_of(&self.local.store, &job, nodes_known > 0, true)
                         == Some(EndReason::Distributed)
                 {
-                    let now = self.store.rt.now;
-                    fan_out::replicate_fan_out(&mut self.store, &mut self.replicator, sender, &job, now);
+                    let now = self.local.store.now;
+                    fan_out::replicate_fan_out(&mut self.local, &mut self.replicator, sender, &job, now);
                 }
-                self.replicator.legacy_message(&mut self.store, sender, Message::Notice { job, notice }, out);
+                self.replicator.legacy_message(&mut self.local, sender, Message::Notice { job, notice }, out);
             }
         }
     }
@@ -150,15 +152,15 @@ impl Engine {
                 // A filter that only a later version can read lets nothing pass.
                 if let Ok(filter) = read_filter(&filter) {
                     let request = ReadKept { queue: &queue, from, to, count, filter };
-                    read::ask_kept(&mut self.store, sender, question, &request, out);
+                    read::ask_kept(&mut self.local, sender, question, &request, out);
                 }
             }
             Message::Kept { question, whole, jobs } => {
                 if let Some(page) =
-                    self.features.readings.kept_message(&mut self.store, sender, question, whole, jobs, out)
+                    self.features.readings.kept_message(&mut self.local, sender, question, whole, jobs, out)
                 {
                     self.features.replays.replay_page(
-                        &mut self.store,
+                        &mut self.local,
                         &mut self.replicator,
                         &mut self.searches,
                         page,
@@ -167,15 +169,15 @@ impl Engine {
                 }
             }
             Message::PolicyDigests { digests } => {
-                gossip::policy_digests(&mut self.store, &mut self.features.transfers, sender, &digests, out)
+                gossip::policy_digests(&mut self.local, &mut self.features.transfers, sender, &digests, out)
             }
             Message::Policies { rows } => {
-                gossip::policies_message(&mut self.store, &self.features.deletions, &rows)
+                gossip::policies_message(&mut self.local, &self.features.deletions, &rows)
             }
             Message::Order { number, ends, search } => {
                 let order = if ends { Order::End } else { Order::Queue };
                 self.features.bulk.bulk_message(
-                    &mut self.store,
+                    &mut self.local,
                     &mut self.replicator,
                     sender,
                     number,
@@ -185,10 +187,10 @@ impl Engine {
                 );
             }
             Message::OrderDone { number, jobs } => {
-                self.features.bulk.count_message(&mut self.store, sender, number, jobs, out)
+                self.features.bulk.count_message(&mut self.local, sender, number, jobs, out)
             }
             Message::NeedMatches { queue, filter } => {
-                self.features.shipments.need_matches(&mut self.store, sender, &queue, &filter)
+                self.features.shipments.need_matches(&mut self.local, sender, &queue, &filter)
             }
             _ => self.coordination_message(sender, message, out),
         }
@@ -196,52 +198,54 @@ impl Engine {
 
     /// Messages by which the holders of jobs, and nodes that join, keep each other informed.
     fn coordination_message(&mut self, sender: NodeIndex, message: Message<'_>, out: &mut Effects) {
-        let Engine { store, replicator, delivery, searches, features } = self;
+        let Engine { local, replicator, delivery, searches, features } = self;
         match message {
             Message::Commit { jobs } => {
-                features.commands.commit_message(&mut Context { store, replicator, searches, out }, &jobs)
+                features.commands.commit_message(&mut Context { local, replicator, searches, out }, &jobs)
             }
-            Message::NeedBody { job, lacking: None } => unreadable::body_requested(store, sender, job, out),
+            Message::NeedBody { job, lacking: None } => unreadable::body_requested(local, sender, job, out),
             Message::NeedBody { job, lacking: Some(other) } => {
-                body_reference::send_again(store, sender, job, other, out)
+                body_reference::send_again(local, sender, job, other, out)
             }
             Message::AskForgotten { node } => {
-                store.nodes.ask_forgotten_message(sender, node, store.rt.now, out)
+                local.nodes.ask_forgotten_message(sender, node, local.store.now, out)
             }
             Message::Forgotten { node } => {
                 self.in_cluster(out, |nodes, turn| nodes.forget_stranger(node, turn))
             }
             Message::Outcome { job, left, extras } => {
-                outcome_transfer::outcome_offered(store, sender, job, left, &extras, out)
+                outcome_transfer::outcome_offered(local, sender, job, left, &extras, out)
             }
             Message::OutcomeStored { job, is_new } => replicator.outcome_stored(sender, job, is_new),
             Message::Forward { job, request, command } => features.commands.forward_message(
-                &mut Context { store, replicator, searches, out },
+                &mut Context { local, replicator, searches, out },
                 sender,
                 job,
                 request,
                 &command,
             ),
             Message::Forwarded { request, result, .. } => {
-                features.forwards.forwarded_message(store, sender, request, &result, out);
-                features.continue_chains(store, replicator, searches, out);
+                features.forwards.forwarded_message(local, sender, request, &result, out);
+                features.continue_chains(local, replicator, searches, out);
             }
             Message::Probe { follows_policies } => {
-                features.catch_ups.probed(store, sender, follows_policies, out)
+                features.catch_ups.probed(local, sender, follows_policies, out)
             }
             Message::ProbeReply { follows_policies, reached } => {
-                features.joining.probe_answered(store, sender, (follows_policies, reached), out)
+                features.joining.probe_answered(local, sender, (follows_policies, reached), out)
             }
             Message::Shipped { queue, is_partial } => {
-                features.moves.shipment_ended(store, sender, &queue, is_partial)
+                features.moves.shipment_ended(&mut local.store, sender, &queue, is_partial)
             }
             Message::OrderIncomplete { request, cause } => features.bulk.incomplete_message(request, cause),
-            Message::Withdrawn { job, others } => replicator.batch_withdrawn(store, job, &others),
+            Message::Withdrawn { job, others } => replicator.batch_withdrawn(&mut local.store, job, &others),
             Message::DeletionsStored { until, digest } => {
-                features.deletions.confirmed_by(store, sender, (until, digest), out)
+                features.deletions.confirmed_by(local, sender, (until, digest), out)
             }
-            Message::PermitsExhausted { queue } => delivery.permits_exhausted(store, &queue, out),
-            Message::PermitUnused { queue } => limits::permit_unused(store, store.nodes.id(sender), &queue),
+            Message::PermitsExhausted { queue } => delivery.permits_exhausted(local, &queue, out),
+            Message::PermitUnused { queue } => {
+                limits::permit_unused(&mut local.store, local.nodes.id(sender), &queue)
+            }
             _ => self.query_message(sender, message, out),
         }
     }
@@ -250,23 +254,23 @@ impl Engine {
     pub(crate) fn delivery_message(&mut self, sender: NodeIndex, message: Message<'_>, out: &mut Effects) {
         match message {
             Message::NeedJobs { .. } | Message::Match { .. } if self.features.joining.holds_jobs() => {
-                self.features.joining.defer(self.store.nodes.id(sender), &message)
+                self.features.joining.defer(self.local.nodes.id(sender), &message)
             }
-            Message::AskNames { prefix } => self.delivery.ask_names(&mut self.store, sender, &prefix, out),
+            Message::AskNames { prefix } => self.delivery.ask_names(&mut self.local, sender, &prefix, out),
             Message::Names { prefix, names } => {
-                self.delivery.names_message(&mut self.store, sender, &prefix, names, out)
+                self.delivery.names_message(&mut self.local, sender, &prefix, names, out)
             }
             Message::NeedJobs { queue, count } => {
-                self.delivery.need_jobs(&mut self.store, sender, &queue, count, out)
+                self.delivery.need_jobs(&mut self.local, sender, &queue, count, out)
             }
             Message::Group(word) => {
-                self.delivery.group_message(&mut self.store, &mut self.replicator, sender, *word, out)
+                self.delivery.group_message(&mut self.local, &mut self.replicator, sender, *word, out)
             }
             Message::Match { queue, word: Matching::InUse } => {
-                self.features.subscriptions.subscription_is_in_use(&mut self.store, &queue)
+                self.features.subscriptions.subscription_is_in_use(&mut self.local.store, &queue)
             }
             Message::Match { queue, word } => {
-                self.delivery.match_message(&mut self.store, sender, &queue, word, out)
+                self.delivery.match_message(&mut self.local, sender, &queue, word, out)
             }
             _ => unreachable!("the caller has handled the others"),
         }
@@ -277,7 +281,7 @@ impl Engine {
         match message {
             Message::AskFigures { question, queue, after, count } => {
                 self.features.questions.ask_figures(
-                    &mut self.store,
+                    &mut self.local,
                     sender,
                     question,
                     queue.as_deref(),
@@ -287,7 +291,7 @@ impl Engine {
             }
             Message::Figures { question, whole, queues } => {
                 self.features.questions.figures_message(
-                    &mut self.store,
+                    &mut self.local,
                     sender,
                     question,
                     whole,
@@ -297,7 +301,7 @@ impl Engine {
             }
             Message::AskPiece { question, cursor, search } => {
                 dashboard::ask_piece_message(
-                    &mut self.store,
+                    &mut self.local,
                     sender,
                     question,
                     cursor,

@@ -10,9 +10,8 @@ use crate::engine::api::reply::{ClusterInfo, Refusal, Reply};
 use crate::engine::api::request::ClusterRequest;
 use crate::engine::cluster::{self, Cluster, Turn};
 use crate::engine::internal::Engine;
-use crate::engine::runtime::Runtime;
+use crate::engine::replication::replica::has_room_for_replicas;
 use crate::engine::runtime::event::Lifecycle;
-use crate::engine::store::Store;
 use crate::types::{NodeId, UnixMillis};
 
 impl Engine {
@@ -22,15 +21,13 @@ impl Engine {
         out: &mut Effects,
         act: impl FnOnce(&mut Cluster, &mut Turn<'_>) -> T,
     ) -> T {
-        let was_alone = self.store.nodes.is_alone();
-        let Store { rt: Runtime { now, settings, rng: chance, .. }, nodes, .. } = &mut self.store;
-        let result = act(nodes, &mut Turn { now: *now, settings, chance, out });
-        self.store.note_able_nodes();
+        let was_alone = self.local.nodes.is_alone();
+        let result = self.local.in_cluster(out, act);
         if was_alone {
-            self.features.joining.was_alone(&mut self.store);
+            self.features.joining.was_alone(&mut self.local);
         }
         self.deliver_events(out);
-        for event in self.store.nodes.take_events() {
+        for event in self.local.nodes.take_events() {
             let event = match event {
                 cluster::Event::Back(node) => Lifecycle::NodeBack(node),
                 cluster::Event::Answers(node) => Lifecycle::NodeAnswers(node),
@@ -40,13 +37,13 @@ impl Engine {
             };
             self.broadcast(&event, out);
         }
-        self.store.rt.work_by(self.store.nodes.next_deadline().unwrap_or(UnixMillis::NEVER));
+        self.local.store.agenda.work_by(self.local.nodes.next_deadline().unwrap_or(UnixMillis::NEVER));
         result
     }
 
     /// Lets the cluster half do what is due.
     pub(crate) fn tick_nodes(&mut self, out: &mut Effects) {
-        if self.store.nodes.next_deadline().is_some_and(|at| at <= self.store.rt.now) {
+        if self.local.nodes.next_deadline().is_some_and(|at| at <= self.local.store.now) {
             self.in_cluster(out, |nodes, turn| nodes.tick(turn));
         }
     }
@@ -55,14 +52,16 @@ impl Engine {
     pub(crate) fn cluster(&mut self, client: ClientId, request: ClusterRequest, out: &mut Effects) {
         let done = |result: Result<(), Refusal>| result.map_or_else(Reply::Refused, |()| Reply::Ok);
         let reply = match request {
-            ClusterRequest::Nodes => Reply::Nodes(Box::new(self.store.nodes_shown())),
+            ClusterRequest::Nodes => {
+                Reply::Nodes(Box::new(self.local.nodes.nodes_shown(&self.local.rt.settings)))
+            }
             ClusterRequest::Meet { ip, port, bus_port } => {
                 done(self.in_cluster(out, |nodes, turn| nodes.meet(ip, port, bus_port, turn)))
             }
-            ClusterRequest::MyId => Reply::NodeId(self.store.nodes.me()),
+            ClusterRequest::MyId => Reply::NodeId(self.local.nodes.me()),
             ClusterRequest::Info => Reply::ClusterInfo(Box::new(self.cluster_info())),
             ClusterRequest::SaveConfig => {
-                self.store.nodes.must_be_saved();
+                self.local.nodes.must_be_saved();
                 Reply::Ok
             }
             ClusterRequest::Forget { id } => done(self.in_cluster(out, |nodes, turn| nodes.forget(id, turn))),
@@ -70,7 +69,7 @@ impl Engine {
                 self.reset(hard, out);
                 Reply::Ok
             }
-            ClusterRequest::IsLeaving => Reply::Leaving(self.store.nodes.is_leaving()),
+            ClusterRequest::IsLeaving => Reply::Leaving(self.local.nodes.is_leaving()),
             ClusterRequest::SetLeaving(leaving) => {
                 self.in_cluster(out, |nodes, turn| nodes.set_leaving(leaving, turn));
                 if leaving {
@@ -84,7 +83,7 @@ impl Engine {
             }
         };
         // Nobody is told OK about a change that a restart would forget, so the table goes to disk first.
-        self.store.save_changed_nodes(out);
+        self.local.save_changed_nodes(out);
         out.reply(client, reply);
     }
 
@@ -93,18 +92,18 @@ impl Engine {
         self.flush(out);
         let me = hard.then(|| {
             let mut bytes = [0; 20];
-            self.store.rt.ids.fill_bytes(&mut bytes);
+            self.local.rt.ids.fill_bytes(&mut bytes);
             NodeId::from_bytes(bytes)
         });
         self.in_cluster(out, |nodes, turn| nodes.reset(me, turn));
-        self.replicator.reset_repair(&mut self.store);
+        self.replicator.reset_repair(&mut self.local);
     }
 
     /// What the driver writes into the header of every frame that it sends.
     pub fn header(&self) -> Header {
-        let features = if self.store.has_file() { Features::ALL } else { Features::OURS };
-        let state = if self.store.has_room_for_replicas() { Features::NONE } else { Features::FULL };
-        self.store.nodes.header(&self.store.rt.settings, features.and(state))
+        let features = if self.local.store.journal.has_file() { Features::ALL } else { Features::OURS };
+        let state = if has_room_for_replicas(&self.local.store) { Features::NONE } else { Features::FULL };
+        self.local.nodes.header(&self.local.rt.settings, features.and(state))
     }
 
     /// What CLUSTER INFO tells.
@@ -114,19 +113,19 @@ impl Engine {
             matching_sent: moves.messages,
             jobs_came: moves.came,
             jobs_went: moves.went,
-            ..self.store.nodes.info()
+            ..self.local.nodes.info()
         }
     }
 
     /// Whether the node has just started or joined, and does not know yet what it has missed. The driver serves no client meanwhile.
     #[inline]
     pub fn is_starting(&self) -> bool {
-        self.store.rt.is_joining
+        self.local.rt.is_joining
     }
 
     /// How many seeds a new node has yet to meet, as long as that leaves it with too few nodes for the default number of replicas.
     pub(crate) fn unmet_seeds(&self) -> u16 {
-        let nodes = &self.store.nodes;
+        let nodes = &self.local.nodes;
         if u64::from(nodes.default_replicate()) > nodes.size() { nodes.unmet_seeds() } else { 0 }
     }
 }

@@ -21,16 +21,16 @@ use crate::engine::features::job_commands::Context;
 use crate::engine::features::qconf::publish;
 use crate::engine::features::query::{dashboard, inspect, scan};
 use crate::engine::features::{FeatureSet, qconf, timers, topics, versions, worker};
+use crate::engine::local::Local;
 use crate::engine::replication::{Replicator, ownership};
 use crate::engine::runtime::Runtime;
-use crate::engine::store::Store;
 use crate::engine::store::phase::Phase;
 use crate::engine::store::restore::Requeueing;
 use crate::types::{NodeId, UnixMillis};
 
 /// One node's jobs, queues and knowledge of the cluster.
 pub struct Engine {
-    pub(super) store: Store,
+    pub(super) local: Local,
     pub(super) replicator: Replicator,
     pub(super) delivery: Delivery,
     pub(super) searches: Searches,
@@ -45,16 +45,16 @@ const EVENTS_PER_ADVANCE: usize = 32;
 impl Engine {
     /// An engine without jobs. `nodes` is what the node table of the last run says, or [`NodesConf::alone`].
     pub fn new(settings: EngineSettings, nodes: &NodesConf, seed: Seed, now: UnixMillis) -> Engine {
-        let (rt, table_seed) = Runtime::new(settings, seed.0, now);
+        let (rt, table_seed) = Runtime::new(settings, seed.0);
         let mut engine = Engine {
-            store: Store::new(rt, nodes, table_seed),
+            local: Local::new(rt, nodes, table_seed, now),
             replicator: Replicator::default(),
             delivery: Delivery::default(),
             searches: Searches::default(),
             features: FeatureSet::default(),
         };
         engine.deliver_events(&mut Effects::new());
-        engine.features.joining.node_started(&mut engine.store);
+        engine.features.joining.node_started(&mut engine.local);
         engine.plan_work();
         engine
     }
@@ -65,21 +65,21 @@ impl Engine {
         match input {
             // What is asked for with every job has a short way. GETJOB and ADDJOB ask the meter themselves.
             Input::Request { client, request: Request::GetJob(request) } => {
-                self.delivery.get_job(&mut self.store, client, &request, out);
+                self.delivery.get_job(&mut self.local, client, &request, out);
             }
 
             Input::Request { client, request: Request::AddJob(request) }
                 if !self.features.joining.is_waiting() =>
             {
-                add::add_job(&mut self.store, &mut self.replicator, client, request, out);
+                add::add_job(&mut self.local, &mut self.replicator, client, request, out);
             }
             Input::Request { client, ref request }
-                if let Some(refusal) = claims::refusal_of(&mut self.store, request) =>
+                if let Some(refusal) = claims::refusal_of(&mut self.local, request) =>
             {
                 out.reply(client, Reply::Refused(refusal));
             }
             Input::Request { client, request: Request::AckJob { ids, result } } => {
-                let reply = self.replicator.ack_jobs(&mut self.store, ids, result, out);
+                let reply = self.replicator.ack_jobs(&mut self.local, ids, result, out);
                 out.reply(client, reply);
             }
             Input::Notices { sender, notices } => self.notices(sender, notices, out),
@@ -90,99 +90,103 @@ impl Engine {
 
     #[inline(always)]
     fn begin_step(&mut self, now: UnixMillis) {
-        self.store.rt.now = self.store.rt.now.max(now);
+        self.local.store.now = self.local.store.now.max(now);
     }
 
     /// Delivers the step's events, and has what it changed stored.
     #[inline(always)]
     fn end_step(&mut self, out: &mut Effects) {
         self.settle(out);
-        self.store.save_changed_nodes(out);
-        self.store.remember(out);
+        self.local.save_changed_nodes(out);
+        self.local.store.write_journal(&self.local.nodes, out);
     }
 
     /// Does what is due; bounded per call. If more is due, [`Engine::next_deadline`] says so.
     pub fn advance(&mut self, now: UnixMillis, out: &mut Effects) {
         self.begin_step(now);
-        let (began, earlier) = (self.store.rt.effort, out.iter().len());
+        let (began, earlier) = (self.local.store.agenda.effort, out.iter().len());
         let timers = if self.features.joining.holds_jobs() { 0 } else { TIMERS_PER_ADVANCE };
         for _ in 0..timers {
-            let Some(job) = self.store.wheel.pop_due(&mut self.store.jobs, self.store.rt.now) else { break };
-            timers::on_timer(&mut self.store, &mut self.replicator, job, out);
-            if self.store.rt.events.len() >= EVENTS_PER_ADVANCE || self.store.rt.effort.is_spent_since(began)
+            let Some(job) = self.local.store.wheel.pop_due(&mut self.local.store.jobs, self.local.store.now)
+            else {
+                break;
+            };
+            timers::on_timer(&mut self.local, &mut self.replicator, job, out);
+            if self.local.store.agenda.events.len() >= EVENTS_PER_ADVANCE
+                || self.local.store.agenda.effort.is_spent_since(began)
             {
                 break;
             }
         }
-        if self.store.rt.work_at <= self.store.rt.now {
+        if self.local.store.agenda.work_at <= self.local.store.now {
             self.work_in_background(out);
         }
         // A queue that waits to be served must not be retired.
         self.settle(out);
-        self.store.retire_idle_queues();
-        self.store.defer_second_save(&out.iter().as_slice()[earlier..]);
+        self.local.store.retire_idle_queues();
+        self.local.policies.defer_second_save(&mut self.local.store, &out.iter().as_slice()[earlier..]);
         self.end_step(out);
     }
 
     /// When [`Engine::advance`] must be called at the latest; exact or early, never late.
     pub fn next_deadline(&self) -> Option<UnixMillis> {
-        let work = (!self.store.rt.work_at.is_never()).then_some(self.store.rt.work_at);
-        let timer = self.store.wheel.next_deadline().filter(|_| !self.features.joining.holds_jobs());
-        [timer, work, self.store.next_idle_check()].into_iter().flatten().min()
+        let work = (!self.local.store.agenda.work_at.is_never()).then_some(self.local.store.agenda.work_at);
+        let timer = self.local.store.wheel.next_deadline().filter(|_| !self.features.joining.holds_jobs());
+        [timer, work, self.local.store.next_idle_check()].into_iter().flatten().min()
     }
 
     /// How many jobs this node knows, in any state. A leaving node also counts the outcomes that it has yet
     /// to hand over, and its running replays, so it can be stopped at zero.
     pub fn job_count(&self) -> usize {
-        self.store.jobs.len()
-            + self.replicator.outcomes_to_hand_over(&self.store)
-            + self.features.replays.holding_up_drain(&self.store)
+        self.local.store.jobs.len()
+            + self.replicator.outcomes_to_hand_over(&self.local)
+            + self.features.replays.holding_up_drain(&self.local)
     }
 
     /// How many of them are in each state, in the order of [`JobState::ALL`](crate::engine::JobState::ALL).
     pub fn job_counts(&self) -> [u64; 4] {
         let mut counts = [0; 4];
         for phase in Phase::ALL {
-            counts[phase.state() as usize] += self.store.count_in(phase);
+            counts[phase.state() as usize] += self.local.store.jobs.count_in(phase);
         }
         counts
     }
 
     /// How many queues exist, empty ones included.
     pub fn queue_count(&self) -> usize {
-        self.store.queues.len()
+        self.local.store.queues.len()
     }
 
     /// How many clients wait for a job, or for copies of theirs.
     pub fn blocked_count(&self) -> usize {
-        self.store.rt.blocked.len()
+        self.local.rt.blocked.len()
     }
 
     /// Whether this client waits for an answer.
     pub fn is_blocked(&self, client: ClientId) -> bool {
-        self.store.rt.blocked.waits_for(client).is_some()
+        self.local.rt.blocked.waits_for(client).is_some()
     }
 
     /// Whether no other node is a member.
     pub fn is_alone(&self) -> bool {
-        self.store.nodes.is_alone()
+        self.local.nodes.is_alone()
     }
 
     /// Whether other members are missing, or there are none: it is of use to look for them where `cluster-seeds` says.
     pub fn looks_for_nodes(&self) -> bool {
-        self.store.nodes.is_alone() || self.store.nodes.misses_members() || self.unmet_seeds() > 0
+        self.local.nodes.is_alone() || self.local.nodes.misses_members() || self.unmet_seeds() > 0
     }
 
     /// This node's identity.
     pub fn me(&self) -> NodeId {
-        self.store.nodes.me()
+        self.local.nodes.me()
     }
 
     /// All records were taken in: queues what is to be queued, and sets the timers. Returns how many jobs were queued.
     pub fn finish_restore(&mut self, now: UnixMillis, requeueing: Requeueing) -> u64 {
-        let queued = self.store.requeue_restored(now, requeueing);
+        let queued = self.local.finish_restore(now, requeueing);
         // Loading takes time.
-        self.features.joining.node_started(&mut self.store);
+        self.features.joining.node_started(&mut self.local);
         // Nobody is connected yet, so there are no effects.
         self.deliver_events(&mut Effects::new());
         queued
@@ -192,7 +196,7 @@ impl Engine {
         match input {
             Input::Request { client, request } => self.request(client, request, out),
             Input::ClientGone { client } => self.client_gone(client, out),
-            Input::NotReached { jobs } => jobs.iter().for_each(|job| self.store.take_back(job)),
+            Input::NotReached { jobs } => jobs.iter().for_each(|job| self.local.store.take_back(job)),
             Input::LinkUp { link } => self.in_cluster(out, |nodes, turn| nodes.link_opened(link, turn)),
             Input::LinkDown { link } => self.in_cluster(out, |nodes, turn| nodes.link_closed(link, turn)),
             Input::LinkRefused { link } => self.in_cluster(out, |nodes, turn| nodes.link_refused(link, turn)),
@@ -203,36 +207,39 @@ impl Engine {
                 self.in_cluster(out, |nodes, turn| nodes.meet_seeds(seeds, turn))
             }
             Input::Control(Control::UnresolvedSeeds(unresolved)) => {
-                self.store.nodes.set_unresolved_seeds(unresolved);
+                self.local.nodes.set_unresolved_seeds(unresolved);
                 if self.is_alone() {
-                    self.features.joining.was_alone(&mut self.store);
+                    self.features.joining.was_alone(&mut self.local);
                 }
             }
             Input::Control(Control::Shutdown) => {
-                self.store.store_policies(out);
-                ownership::announce_stop(&mut self.store, out)
+                self.local.store_policies(out);
+                ownership::announce_stop(&mut self.local, out)
             }
             Input::Control(Control::Stalled(time)) => {
-                self.features.joining.node_stalled(&mut self.store, time)
+                self.features.joining.node_stalled(&mut self.local, time)
             }
             Input::Control(Control::FastTakeover(is_fast)) => {
-                self.replicator.set_fast_takeover(&mut self.store, is_fast)
+                self.replicator.set_fast_takeover(&mut self.local.store, is_fast)
             }
             Input::Control(Control::Settings(settings)) => {
-                self.store.rt.settings = settings;
-                self.store.relieve_memory();
+                self.local.store.memory.set_limit(&settings);
+                self.local.rt.settings = settings;
+                self.local.store.relieve_memory();
             }
-            Input::Control(Control::ShellMemory(bytes)) => self.store.memory.shell = bytes,
-            Input::Control(Control::Persist(persistence)) => self.store.set_persistent(persistence),
-            Input::Control(Control::Users(change)) => publish::change_users(&mut self.store, *change, out),
-            Input::Control(Control::UsersInFile(users)) => self.store.note_users_in_file(users),
-            Input::Control(Control::BusClosed(is_closed)) => self.store.users.are_shared = is_closed,
-            Input::Control(Control::RecordsLost) => self.replicator.records_were_lost(&mut self.store, out),
+            Input::Control(Control::ShellMemory(bytes)) => self.local.store.memory.shell = bytes,
+            Input::Control(Control::Persist(persistence)) => {
+                self.local.store.journal.set_persistent(&self.local.store.jobs, persistence)
+            }
+            Input::Control(Control::Users(change)) => publish::change_users(&mut self.local, *change, out),
+            Input::Control(Control::UsersInFile(users)) => self.local.policies.note_users_in_file(users),
+            Input::Control(Control::BusClosed(is_closed)) => self.local.policies.users.are_shared = is_closed,
+            Input::Control(Control::RecordsLost) => self.replicator.records_were_lost(&mut self.local, out),
             Input::Control(Control::DiskFailing(fails)) => {
-                self.store.disk_fails = fails;
-                self.features.resumption.look_for_suspended_jobs(&mut self.store);
+                self.local.store.disk.fails = fails;
+                self.features.resumption.look_for_suspended_jobs(&mut self.local.store);
             }
-            Input::Control(Control::WallClock { ahead }) => self.store.journal.set_wall_clock(ahead),
+            Input::Control(Control::WallClock { ahead }) => self.local.store.journal.set_wall_clock(ahead),
         }
     }
 
@@ -240,33 +247,33 @@ impl Engine {
         let reply = match request {
             Request::GetJob(_) | Request::AckJob { .. } => unreachable!("a step sees to them itself"),
             Request::AddJob(_) | Request::AddJobs(_) | Request::AddUnique(_) => {
-                let Engine { store, replicator, searches, features, .. } = self;
-                return features.add(store, replicator, searches, client, request, out);
+                let Engine { local, replicator, searches, features, .. } = self;
+                return features.add(local, replicator, searches, client, request, out);
             }
-            Request::Key(request) => return self.searches.ask_about_key(&mut self.store, client, &request),
+            Request::Key(request) => return self.searches.ask_about_key(&mut self.local, client, &request),
             Request::WaitJob(request, sight) => {
-                return self.features.end_waits.wait_job(&mut self.store, client, &request, &sight, out);
+                return self.features.end_waits.wait_job(&mut self.local, client, &request, &sight, out);
             }
-            Request::FastAck { ids } => self.replicator.fast_ack_jobs(&mut self.store, ids, out),
-            Request::DelJob { ids } => self.replicator.delete_jobs(&mut self.store, ids, out),
+            Request::FastAck { ids } => self.replicator.fast_ack_jobs(&mut self.local, ids, out),
+            Request::DelJob { ids } => self.replicator.delete_jobs(&mut self.local, ids, out),
             Request::Enqueue { .. }
             | Request::Nack { .. }
             | Request::Fenced(..)
             | Request::Working { .. } => {
-                let Engine { store, replicator, searches, features, .. } = self;
+                let Engine { local, replicator, searches, features, .. } = self;
                 return features.job_command(
-                    &mut Context { store, replicator, searches, out },
+                    &mut Context { local, replicator, searches, out },
                     client,
                     request,
                 );
             }
-            Request::Dequeue { ids } => worker::dequeue_jobs(&mut self.store, ids),
+            Request::Dequeue { ids } => worker::dequeue_jobs(&mut self.local.store, ids),
             Request::GetByPattern(request) => {
-                return self.delivery.get_by_pattern(&mut self.store, client, &request, out);
+                return self.delivery.get_by_pattern(&mut self.local, client, &request, out);
             }
-            Request::Cancel { ids } => self.replicator.cancel_jobs(&mut self.store, ids, out),
+            Request::Cancel { ids } => self.replicator.cancel_jobs(&mut self.local, ids, out),
             Request::Hello => {
-                Reply::Hello { me: self.me(), nodes: self.store.nodes.hello(&self.store.rt.settings) }
+                Reply::Hello { me: self.me(), nodes: self.local.nodes.hello(&self.local.rt.settings) }
             }
             Request::Cluster(request) => return self.cluster(client, request, out),
             Request::FlushAll => {
@@ -292,7 +299,7 @@ impl Engine {
             | Request::QScan { .. }
             | Request::JScan { .. } => {
                 let reply = self.query(request, out);
-                self.store.show_bodies(&reply, out);
+                self.local.store.jobs.show_bodies(&reply, out);
                 reply
             }
         };
@@ -302,10 +309,10 @@ impl Engine {
     /// Requests about whole queues, their policies and schedules.
     fn queue_request(&mut self, client: ClientId, request: Request<'_>, out: &mut Effects) {
         let reply = match request {
-            _ if versions::is_too_new(&self.store, &request) => Reply::Refused(Refusal::MemberTooOld),
+            _ if versions::is_too_new(&self.local, &request) => Reply::Refused(Refusal::MemberTooOld),
             Request::Cron(request) => {
                 return self.features.schedules.cron(
-                    &mut self.store,
+                    &mut self.local,
                     &mut self.replicator,
                     &mut self.searches,
                     client,
@@ -314,21 +321,21 @@ impl Engine {
                 );
             }
             Request::Pause { queue, change, broadcast } => {
-                qconf::pause(&mut self.store, queue, change, broadcast, out)
+                qconf::pause(&mut self.local, queue, change, broadcast, out)
             }
             Request::PauseFor { queue, state, span } => {
-                qconf::pause_for(&mut self.store, queue, state, span, out)
+                qconf::pause_for(&mut self.local, queue, state, span, out)
             }
-            Request::QConf(request) => qconf::qconf(&mut self.store, request, out),
+            Request::QConf(request) => qconf::qconf(&mut self.local, request, out),
             Request::Global(request) => {
-                return self.features.questions.ask_all_nodes(&mut self.store, client, request, out);
+                return self.features.questions.ask_all_nodes(&mut self.local, client, request, out);
             }
             Request::ReadKept(request) => {
-                return self.features.readings.read_kept(&mut self.store, client, &request, out);
+                return self.features.readings.read_kept(&mut self.local, client, &request, out);
             }
             Request::Replay { queue, what, restriction } => {
                 return self.features.replays.replay(
-                    &mut self.store,
+                    &mut self.local,
                     &mut self.replicator,
                     &mut self.searches,
                     &mut self.features.readings,
@@ -337,20 +344,20 @@ impl Engine {
                     out,
                 );
             }
-            Request::Topic(request, binder) => topics::topic(&mut self.store, request, binder, out),
-            Request::AskPiece(asked) => return dashboard::ask_piece(&mut self.store, &asked, out),
+            Request::Topic(request, binder) => topics::topic(&mut self.local, request, binder, out),
+            Request::AskPiece(asked) => return dashboard::ask_piece(&mut self.local, &asked, out),
             Request::Order { order, search, restriction } => {
                 let call = BulkCall { client: Some(client), order, search: *search };
                 let user = restriction.map(|restriction| restriction.user);
-                return self.features.bulk.begin_bulk(&mut self.store, &mut self.replicator, call, user, out);
+                return self.features.bulk.begin_bulk(&mut self.local, &mut self.replicator, call, user, out);
             }
             Request::Move { from, what, restriction } => {
-                let Engine { store, replicator, features, .. } = self;
-                features.moves.move_jobs(store, replicator, from, &what, restriction, out)
+                let Engine { local, replicator, features, .. } = self;
+                features.moves.move_jobs(local, replicator, from, &what, restriction, out)
             }
             Request::QPurge { queue, filter } => {
-                let reply = purge::purge(&mut self.store, queue, filter.as_deref(), out);
-                return self.features.purges.reply_when_purged(&mut self.store, client, filter, reply, out);
+                let reply = purge::purge(&mut self.local, queue, filter.as_deref(), out);
+                return self.features.purges.reply_when_purged(&mut self.local, client, filter, reply, out);
             }
             _ => unreachable!("the caller has handled the others"),
         };
@@ -362,14 +369,14 @@ impl Engine {
         match request {
             Request::Show { id, worker, history } => {
                 let shown =
-                    if history { inspect::show_with_history(&self.store, id) } else { self.store.show(id) };
+                    if history { inspect::show_with_history(&self.local, id) } else { self.local.show(id) };
                 if worker { inspect::with_worker(shown) } else { shown }
             }
-            Request::QLen { queue } => inspect::queue_len(&self.store, queue),
-            Request::QPeek { queue, count } => inspect::peek(&self.store, queue, count, out),
-            Request::QStat { queue } => inspect::queue_stat(&self.store, queue),
-            Request::QScan(request) => scan::scan_queues(&self.store, &request, out),
-            Request::JScan(request) => scan::scan_jobs(&mut self.store, &request, out),
+            Request::QLen { queue } => inspect::queue_len(&self.local.store, queue),
+            Request::QPeek { queue, count } => inspect::peek(&self.local.store, queue, count, out),
+            Request::QStat { queue } => inspect::queue_stat(&self.local, queue),
+            Request::QScan(request) => scan::scan_queues(&self.local.store, &request, out),
+            Request::JScan(request) => scan::scan_jobs(&mut self.local, &request, out),
             _ => unreachable!("the caller has handled the others"),
         }
     }

@@ -14,9 +14,8 @@ impl Store {
         self.jobs.audit()?;
         self.outcomes.audit()?;
         self.wheel.audit(&self.jobs)?;
-        self.nodes.audit()?;
-        self.audit_segments()?;
-        self.audit_tenants()?;
+        self.memory.segments.audit(self.spilled_bodies())?;
+        self.tenants.audit(&self.jobs, &self.queues, &self.outcomes)?;
         let mut jobs_of: BTreeMap<u32, (u32, u32)> = BTreeMap::new();
         let mut queued_of: BTreeMap<u32, usize> = BTreeMap::new();
         let mut in_phase = [0; Phase::ALL.len()];
@@ -33,8 +32,8 @@ impl Store {
             self.audit_job(index)?;
         }
         self.memory.audit(self.jobs.iter().map(|(_, job)| job))?;
-        if in_phase != self.in_phase {
-            return Err(format!("jobs by state: {:?} counted, {in_phase:?} exist", self.in_phase));
+        if in_phase != self.jobs.in_phase {
+            return Err(format!("jobs by state: {:?} counted, {in_phase:?} exist", self.jobs.in_phase));
         }
         for member in self.jobs.groups().placeholders() {
             jobs_of.entry(member.group.queue.0).or_default().0 += 1;
@@ -56,11 +55,8 @@ impl Store {
         let job = &self.jobs[index];
         let must_wake = next_awake(job);
         // What should have been done already is done at once.
-        if job.awake_at() > must_wake.max(self.rt.now) {
+        if job.awake_at() > must_wake.max(self.now) {
             return Err(format!("job {} wakes at {:?}, not by {must_wake:?}", job.id, job.awake_at()));
-        }
-        if let Some(node) = job.named_nodes().iter().find(|node| !self.nodes.has_row(*node)) {
-            return Err(format!("job {} names {node:?}, whose row is free", job.id));
         }
         let waits = job.phase == Phase::Replicating;
         let is_at_rest = matches!(job.phase, Phase::Standby | Phase::Ended) || job.phase.is_parked();

@@ -8,6 +8,7 @@ use std::collections::BTreeMap;
 use std::ops::Bound;
 
 use super::Store;
+use super::queue_table::QueueTable;
 use crate::engine::runtime::handles::QueueId;
 use crate::types::{Ctime, Millis, UnixMillis};
 
@@ -15,7 +16,7 @@ use crate::types::{Ctime, Millis, UnixMillis};
 const MAX_LEAD: Millis = Millis(100);
 
 #[derive(Debug, Default)]
-pub(super) struct CreationClock {
+pub(crate) struct CreationClock {
     /// The last time of the shared clock.
     last: Ctime,
     /// No queue's own time is later than this.
@@ -30,55 +31,27 @@ fn first_after(purged_until: UnixMillis) -> Ctime {
     Ctime::at(purged_until + Millis(1))
 }
 
-impl Store {
-    /// The creation time of a new job in this queue.
-    #[inline(always)]
-    pub(crate) fn new_ctime(&mut self, queue: QueueId) -> Ctime {
-        let ctime = Ctime::at(self.rt.now).max(Ctime(self.creation.last.0 + 1));
-        self.creation.last = ctime;
-        if ctime > self.creation.horizon { ctime } else { self.date_in_queue(queue) }
-    }
-
+impl CreationClock {
     #[cold]
     #[inline(never)]
-    fn date_in_queue(&mut self, queue: QueueId) -> Ctime {
-        let earliest = self.own_time(self.queues.name(queue));
+    fn date_in_queue(&mut self, queues: &QueueTable, queue: QueueId) -> Ctime {
+        let earliest = self.own_time(queues, queues.name(queue));
         self.date_from(earliest, 1)
     }
 
-    /// The first of `count` consecutive creation times for jobs that must also outlive the purge of another queue, if the
-    /// shared clock is too early for that.
-    pub(crate) fn ctime_after_purge(
-        &mut self,
-        queue: QueueId,
-        until: UnixMillis,
-        count: u64,
-    ) -> Option<Ctime> {
-        let earliest = first_after(until);
-        (earliest > Ctime::at(self.rt.now).max(Ctime(self.creation.last.0 + 1)))
-            .then(|| self.date_from(earliest.max(self.own_time(self.queues.name(queue))), count))
-    }
-
     fn date_from(&mut self, earliest: Ctime, count: u64) -> Ctime {
-        let clock = &mut self.creation;
-        let ctime = Ctime(earliest.0 + clock.dated_ahead);
-        if ctime < clock.last {
-            return clock.last;
+        let ctime = Ctime(earliest.0 + self.dated_ahead);
+        if ctime < self.last {
+            return self.last;
         }
-        clock.dated_ahead += count;
-        clock.horizon = clock.horizon.max(Ctime(ctime.0 + count));
+        self.dated_ahead += count;
+        self.horizon = self.horizon.max(Ctime(ctime.0 + count));
         ctime
     }
 
-    /// Whether the jobs of a queue are dated ahead of the shared clock.
-    pub(crate) fn is_dated_ahead(&self, queue: QueueId) -> bool {
-        self.creation.horizon > self.creation.last
-            && self.own_time(self.queues.name(queue)) > self.creation.last
-    }
-
     /// The earliest time for a new job in any of the queues that a name stands for.
-    fn own_time(&self, name: &[u8]) -> Ctime {
-        let (restored, policies) = (&self.creation.restored, &self.queues.policies);
+    fn own_time(&self, queues: &QueueTable, name: &[u8]) -> Ctime {
+        let (restored, policies) = (&self.restored, &queues.policies);
         let (purged_until, restored) = match name.strip_suffix(b"*") {
             Some(prefix) => {
                 let from = restored.range::<[u8], _>((Bound::Included(prefix), Bound::Unbounded));
@@ -92,47 +65,75 @@ impl Store {
     }
 
     /// Some queue is purged until this time.
-    pub(super) fn date_jobs_after(&mut self, purged_until: UnixMillis) {
-        let clock = &mut self.creation;
-        if purged_until <= self.rt.now + MAX_LEAD {
-            clock.last = clock.last.max(Ctime(first_after(purged_until).0 - 1));
+    pub(super) fn date_jobs_after(&mut self, purged_until: UnixMillis, now: UnixMillis) {
+        if purged_until <= now + MAX_LEAD {
+            self.last = self.last.max(Ctime(first_after(purged_until).0 - 1));
             return;
         }
-        if clock.horizon < clock.last {
-            clock.dated_ahead = 0;
-            clock.restored.clear();
+        if self.horizon < self.last {
+            self.dated_ahead = 0;
+            self.restored.clear();
         }
-        clock.horizon = clock.horizon.max(Ctime(first_after(purged_until).0 + clock.dated_ahead));
+        self.horizon = self.horizon.max(Ctime(first_after(purged_until).0 + self.dated_ahead));
     }
 
     /// The creation time of a job from the append-only file. Later jobs of its queue come after it, even if the wall clock was
     /// set back.
-    pub(super) fn restore_ctime(&mut self, queue: &[u8], ctime: Ctime) -> Ctime {
-        let clock = &mut self.creation;
-        if ctime.millis() <= self.rt.now + MAX_LEAD {
-            clock.last = clock.last.max(ctime);
+    pub(super) fn restore_ctime(&mut self, queue: &[u8], ctime: Ctime, now: UnixMillis) -> Ctime {
+        if ctime.millis() <= now + MAX_LEAD {
+            self.last = self.last.max(ctime);
             return ctime;
         }
         // Earlier releases dated jobs at the end of the range after a purge with such a time, which no longer counts.
         let ctime = match ctime.millis() < UnixMillis::LIMIT {
             true => ctime,
-            false => Ctime(Ctime::at(self.rt.now).0 + ctime.0 % 1_000_000),
+            false => Ctime(Ctime::at(now).0 + ctime.0 % 1_000_000),
         };
-        let earliest = clock.restored.entry(queue.into()).or_default();
+        let earliest = self.restored.entry(queue.into()).or_default();
         *earliest = Ctime(ctime.0 + 1).max(*earliest);
-        clock.horizon = clock.horizon.max(Ctime(earliest.0 + clock.dated_ahead));
+        self.horizon = self.horizon.max(Ctime(earliest.0 + self.dated_ahead));
         ctime
+    }
+
+    /// Whether the jobs of a queue are dated ahead of the shared clock.
+    pub(crate) fn is_dated_ahead(&self, queues: &QueueTable, queue: QueueId) -> bool {
+        self.horizon > self.last && self.own_time(queues, queues.name(queue)) > self.last
+    }
+}
+
+impl Store {
+    /// The creation time of a new job in this queue.
+    #[inline(always)]
+    pub(crate) fn new_ctime(&mut self, queue: QueueId) -> Ctime {
+        let ctime = Ctime::at(self.now).max(Ctime(self.creation.last.0 + 1));
+        self.creation.last = ctime;
+        if ctime > self.creation.horizon { ctime } else { self.creation.date_in_queue(&self.queues, queue) }
+    }
+
+    /// The first of `count` consecutive creation times for jobs that must also outlive the purge of another queue, if the
+    /// shared clock is too early for that.
+    pub(crate) fn ctime_after_purge(
+        &mut self,
+        queue: QueueId,
+        until: UnixMillis,
+        count: u64,
+    ) -> Option<Ctime> {
+        let earliest = first_after(until);
+        (earliest > Ctime::at(self.now).max(Ctime(self.creation.last.0 + 1))).then(|| {
+            self.creation
+                .date_from(earliest.max(self.creation.own_time(&self.queues, self.queues.name(queue))), count)
+        })
     }
 
     /// The latest creation time that a job can have which exists now in the queues that a name stands for. Jobs that this node
     /// creates there from now on are younger.
     pub(crate) fn close_generation(&mut self, name: &[u8]) -> Ctime {
-        self.date_jobs_after(self.rt.now.max(self.creation.last.millis()));
+        self.creation.date_jobs_after(self.now.max(self.creation.last.millis()), self.now);
         let clock = &self.creation;
         if clock.horizon <= clock.last {
             return clock.last;
         }
-        let latest = Ctime(self.own_time(name).0 + clock.dated_ahead).max(clock.last);
+        let latest = Ctime(self.creation.own_time(&self.queues, name).0 + clock.dated_ahead).max(clock.last);
         self.creation.dated_ahead += 1;
         self.creation.horizon = self.creation.horizon.max(Ctime(latest.0 + 1));
         latest

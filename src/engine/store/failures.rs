@@ -7,12 +7,13 @@
 //! run out again. So where deliveries are limited, they are counted from the first failure on, and cap the failures.
 
 use super::Store;
+use super::job_table::JobTable;
 use super::journal::Change;
 use super::memory::meter::{Cost, Purpose};
 use super::phase::Phase;
 use crate::bus::Counts;
 use crate::engine::runtime::handles::JobIndex;
-use crate::types::attempts::{self, FailedAttempt, FailureCause};
+use crate::types::attempts::{self};
 use crate::types::extras::{self, DELIVERIES, HISTORY, LAST_ERROR, MORE_ATTEMPTS, TIMEOUTS, Tag};
 use crate::types::{Extras, JobId};
 
@@ -21,7 +22,7 @@ pub(super) const FAILURE_TAGS: [Tag; 5] = [TIMEOUTS, DELIVERIES, MORE_ATTEMPTS, 
 /// From this length on, a body is not logged again with each failure. Shorter ones are, since 0.4.0 reads only that form.
 const LARGE_BODY: usize = 4096;
 
-impl Store {
+impl JobTable {
     /// How often the job was delivered in vain, as far as this node knows.
     pub(crate) fn failures(&self, index: JobIndex) -> u32 {
         self.failures_with(index, false)
@@ -29,8 +30,8 @@ impl Store {
 
     /// The same, with a failure that has just happened and is not recorded yet.
     pub(crate) fn failures_with(&self, index: JobIndex, is_failing: bool) -> u32 {
-        let job = &self.jobs[index];
-        let extras = self.jobs.extras(job);
+        let job = &self[index];
+        let extras = self.extras(job);
         let timeouts = extras.number(TIMEOUTS).unwrap_or(0);
         let reports = timeouts.saturating_add(u64::from(job.nacks()) + u64::from(is_failing));
         u32::try_from(reports.min(extras.number(DELIVERIES).unwrap_or(u64::MAX))).unwrap_or(u32::MAX)
@@ -38,10 +39,12 @@ impl Store {
 
     /// How many attempts came before the current one, or before the next if the job waits.
     pub(crate) fn earlier_attempts(&self, index: JobIndex) -> u64 {
-        let (job, more) = (&self.jobs[index], self.jobs.extras_at(index).number(MORE_ATTEMPTS));
+        let (job, more) = (&self[index], self.extras_at(index).number(MORE_ATTEMPTS));
         more.unwrap_or(0).saturating_add(u64::from(job.nacks()) + u64::from(job.additional_deliveries()))
     }
+}
 
+impl Store {
     /// An attempt is over, so the next one has a higher token.
     #[inline(never)]
     pub(crate) fn count_attempt(&mut self, index: JobIndex, counts: Counts) {
@@ -56,13 +59,6 @@ impl Store {
         self.record_failure(index, MORE_ATTEMPTS, &more.to_le_bytes());
     }
 
-    /// The job has failed under a delivery limit: its deliveries are counted from now on.
-    pub(crate) fn begin_counting_deliveries(&mut self, index: JobIndex, so_far: u32) {
-        if self.jobs.extras(&self.jobs[index]).get(DELIVERIES).is_none() {
-            self.record_failure(index, DELIVERIES, &u64::from(so_far).to_le_bytes());
-        }
-    }
-
     /// A worker gets a job that has extras. True if its deliveries are counted.
     #[inline(never)]
     pub(super) fn count_delivery(&mut self, index: JobIndex) -> bool {
@@ -74,34 +70,9 @@ impl Store {
 
     /// The job has not reached its worker after all.
     pub(super) fn uncount_delivery(&mut self, index: JobIndex) {
-        if let Some(counted) = self.jobs.extras(&self.jobs[index]).number(DELIVERIES) {
+        if let Some(counted) = self.jobs.extras_at(index).number(DELIVERIES) {
             self.record_failure(index, DELIVERIES, &counted.saturating_sub(1).to_le_bytes());
         }
-    }
-
-    /// The lease of a worker of this node has run out.
-    pub(crate) fn record_timeout(&mut self, index: JobIndex) {
-        let timeouts = self.jobs.extras(&self.jobs[index]).number(TIMEOUTS).unwrap_or(0).saturating_add(1);
-        self.record_failure(index, TIMEOUTS, &timeouts.to_le_bytes());
-    }
-
-    /// A worker says why it could not do the job.
-    pub(crate) fn record_error(&mut self, index: JobIndex, error: &[u8]) {
-        self.record_failure(index, LAST_ERROR, &error[..error.len().min(extras::MAX_ERROR_BYTES)]);
-    }
-
-    /// Adds the current attempt to the job's history. Call it before the job's counters change.
-    pub(crate) fn record_attempt(&mut self, index: JobIndex, cause: FailureCause, reason: &[u8]) {
-        let job = &self.jobs[index];
-        let history = self.jobs.extras_at(index).get(HISTORY);
-        // These jobs accept a NACK again without another delivery.
-        if job.phase == Phase::HandingOff || (job.is_at_most_once() && history.is_some()) {
-            return;
-        }
-        let attempt = u32::try_from(self.earlier_attempts(index) + 1).unwrap_or(u32::MAX);
-        let failure = FailedAttempt { attempt, at: self.rt.now, cause, reason };
-        let history = attempts::appended(history.unwrap_or_default(), failure);
-        self.record_failure(index, HISTORY, &history);
     }
 
     fn merge_history(&mut self, index: JobIndex, other: &[u8]) {
@@ -115,7 +86,7 @@ impl Store {
     }
 
     /// A text for which there is no room is dropped.
-    fn record_failure(&mut self, index: JobIndex, tag: Tag, value: &[u8]) {
+    pub(crate) fn record_failure(&mut self, index: JobIndex, tag: Tag, value: &[u8]) {
         let unlogged = self.jobs[index].body().bytes().map_or(0, <[u8]>::len);
         let (change, unlogged) =
             if unlogged >= LARGE_BODY { (Change::Failures, unlogged) } else { (Change::New, 0) };
@@ -125,12 +96,12 @@ impl Store {
             return;
         }
         self.change_extras(index, |jobs| jobs.set_extra(index, tag, value));
-        self.mark_changed(index, if is_logged { change } else { Change::Standing });
+        self.journal.mark_changed(index, if is_logged { change } else { Change::Standing });
     }
 
     /// Takes in the AOF record of a job's failures.
     pub(super) fn restore_failures(&mut self, id: &JobId, logged: &Extras<'_>) {
-        let Some(index) = self.jobs.find(id).filter(|index| self.jobs[*index].phase != Phase::Ended) else {
+        let Some(index) = self.jobs.find_live(id) else {
             return;
         };
         for (tag, value) in logged.iter().filter(|(tag, _)| FAILURE_TAGS.contains(tag)) {
@@ -141,7 +112,8 @@ impl Store {
     /// Whether a job may get this text in place of the one that it has under the tag.
     pub(crate) fn has_room_for_note(&self, index: JobIndex, tag: Tag, text: &[u8]) -> bool {
         let more = text.len().saturating_sub(self.jobs.extras_at(index).get(tag).map_or(0, <[u8]>::len));
-        let policy = || self.policy_by_name(None, self.queue_name_of(&self.jobs[index]).unwrap_or_default());
+        let policy =
+            || self.queues.policy_by_name(None, self.queues.name_of(&self.jobs[index]).unwrap_or_default());
         more == 0 || self.check_room(Purpose::Note, &policy(), Cost::records(more)).is_ok()
     }
 
@@ -164,7 +136,7 @@ impl Store {
             self.merge_history(index, history);
         }
         for tag in [TIMEOUTS, DELIVERIES, MORE_ATTEMPTS, LAST_ERROR] {
-            let own = self.jobs.extras(&self.jobs[index]);
+            let own = self.jobs.extras_at(index);
             let is_news =
                 if tag != LAST_ERROR { other.number(tag) > own.number(tag) } else { own.get(tag).is_none() };
             if let Some(value) =

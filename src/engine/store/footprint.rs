@@ -37,7 +37,7 @@ impl Store {
         let slots = self.jobs.slot_count() as u64;
         for cursor in (0..slots).step_by(slots.div_ceil(SAMPLES).max(1) as usize) {
             self.jobs.scan(cursor, SLOTS_PER_SAMPLE, |_, job| {
-                let one = self.footprint_without_body(job);
+                let one = footprint_without_body(self, job);
                 sum = Footprint { base: sum.base + one.base, to_drain: sum.to_drain + one.to_drain };
                 sampled += 1;
                 false
@@ -60,22 +60,10 @@ impl Store {
         }
     }
 
-    fn footprint_without_body(&self, job: &Job) -> Footprint {
-        let holders = job.holders().len() as u64 * HOLDER_BYTES;
-        let owner = if job.is_shared() { OWNER_RECORD_BYTES } else { 0 };
-        let base = RECORD_BYTES + holders + owner + self.queue_name_of(job).map_or(0, <[u8]>::len) as u64;
-        let end = END_BYTES + if job.is_shared() { 3 * owner + 2 * holders } else { 0 };
-        let targets = self.jobs.extras(job).get(TARGETS).filter(|_| job.phase != Phase::Ended);
-        let copies = targets.map_or(0, |targets| Pairs::new(targets).count()) as u64;
-        // Each bound queue's job is in the log, and then in a base.
-        let copy = 2 * (base + job.body().bytes().map_or(0, <[u8]>::len) as u64) + end;
-        Footprint { base, to_drain: end + copies * copy }
-    }
-
     /// About what a record of the whole job takes.
     pub(crate) fn record_len(&self, index: JobIndex) -> usize {
         let job = &self.jobs[index];
-        let fixed = self.footprint_without_body(job).base as usize;
+        let fixed = footprint_without_body(self, job).base as usize;
         fixed + job.body().bytes().map_or(0, <[u8]>::len) + self.jobs.extras(job).bytes().len()
     }
 
@@ -83,9 +71,16 @@ impl Store {
         self.memory.repeated_body_bytes() >= SHARING_FROM
             || self.queues.policies.bound_queues().nth(SHARING_FROM_BINDINGS - 1).is_some()
     }
+}
 
-    /// Whether most memory holds something else than bodies, so that spilling cannot help.
-    pub(crate) fn is_memory_mostly_records(&self) -> bool {
-        (self.memory.resident_body_bytes(self.jobs.len()) as u64) < self.used_memory() / 2
-    }
+fn footprint_without_body(store: &Store, job: &Job) -> Footprint {
+    let holders = job.holders().len() as u64 * HOLDER_BYTES;
+    let owner = if job.is_shared() { OWNER_RECORD_BYTES } else { 0 };
+    let base = RECORD_BYTES + holders + owner + store.queues.name_of(job).map_or(0, <[u8]>::len) as u64;
+    let end = END_BYTES + if job.is_shared() { 3 * owner + 2 * holders } else { 0 };
+    let targets = store.jobs.extras(job).get(TARGETS).filter(|_| job.phase != Phase::Ended);
+    let copies = targets.map_or(0, |targets| Pairs::new(targets).count()) as u64;
+    // Each bound queue's job is in the log, and then in a base.
+    let copy = 2 * (base + job.body().bytes().map_or(0, <[u8]>::len) as u64) + end;
+    Footprint { base, to_drain: end + copies * copy }
 }

@@ -238,7 +238,7 @@ impl JobFlags {
     pub(crate) const MAX_TRIES: u8 = 15;
 
     /// What came in a message.
-    pub(super) fn from_wire(bits: u8) -> JobFlags {
+    pub(crate) fn from_wire(bits: u8) -> JobFlags {
         JobFlags(u16::from(bits & !JobFlags::WARNS_ON_WIRE))
     }
 
@@ -249,7 +249,7 @@ impl JobFlags {
     }
 
     /// What goes into a message: never that this node delivered the job.
-    pub(super) fn to_wire(self) -> u8 {
+    pub(crate) fn to_wire(self) -> u8 {
         self.0 as u8 & !(JobFlags::DELIVERED.0 as u8)
     }
 

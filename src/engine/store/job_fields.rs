@@ -10,7 +10,7 @@ use std::ops::{Deref, DerefMut};
 
 use super::job::{Job, JobFlags, Links};
 use super::job_content::{Content, Inline};
-use super::lifecycle::ownership::{OwnerBits, owner_code};
+use super::lifecycle::ownership::{OwnerBits, Todo, owner_code};
 use super::phase::Phase;
 use super::profile::{Fields, Profile, Profiles, SharedProfile};
 use super::replica_set::ReplicaSet;
@@ -244,7 +244,7 @@ impl Job {
 
     /// The step within the owner's term. Of a job that has ended: the code of the reason.
     #[inline(always)]
-    pub(super) fn step(&self) -> u16 {
+    pub(crate) fn step(&self) -> u16 {
         self.profile.step | u16::from(self.content.inline().low_bits >> STEP_SHIFT)
     }
 }
@@ -356,6 +356,34 @@ impl DerefMut for JobMut<'_> {
     #[inline(always)]
     fn deref_mut(&mut self) -> &mut Job {
         self.job
+    }
+}
+
+/// A job as higher layers may change it: its flags, its counters and what is to be done about it.
+pub(crate) struct Marks<'a>(pub(super) JobMut<'a>);
+
+impl Marks<'_> {
+    #[inline(always)]
+    pub(crate) fn flags_mut(&mut self) -> &mut JobFlags {
+        &mut self.0.flags
+    }
+
+    #[inline(always)]
+    pub(crate) fn set_todo(&mut self, todo: Todo, is_set: bool) -> bool {
+        self.0.set_todo(todo, is_set)
+    }
+
+    pub(crate) fn set_counters(&mut self, nacks: u16, additional_deliveries: u16) {
+        self.0.set_counters(nacks, additional_deliveries);
+    }
+}
+
+impl Deref for Marks<'_> {
+    type Target = Job;
+
+    #[inline(always)]
+    fn deref(&self) -> &Job {
+        &self.0
     }
 }
 

@@ -21,7 +21,8 @@ use std::ops;
 use foldhash::fast::FixedState;
 
 use super::job::Job;
-use super::job_fields::{JobMut, NewJob};
+use super::job_fields::{JobMut, Marks, NewJob};
+use super::phase::Phase;
 use super::profile::Profiles;
 use crate::engine::runtime::handles::JobIndex;
 use crate::types::extras::Tag;
@@ -48,6 +49,8 @@ pub(crate) struct JobTable {
     code: SlotCode,
     extras: ExtrasTable,
     profiles: Profiles,
+    /// How many jobs are in each phase. `lifecycle/` keeps it.
+    pub(super) in_phase: [u64; Phase::ALL.len()],
     /// Jobs removed since the allocator was last made to tidy up.
     removed: usize,
 }
@@ -72,6 +75,7 @@ impl JobTable {
             code,
             extras: ExtrasTable::new(FixedState::with_seed(seed)),
             profiles: Profiles::new(seed),
+            in_phase: [0; Phase::ALL.len()],
             removed: 0,
         }
     }
@@ -107,7 +111,7 @@ impl JobTable {
 
     /// A job, for changes that may need another profile.
     #[inline(always)]
-    pub(crate) fn edit(&mut self, job: JobIndex) -> JobMut<'_> {
+    pub(super) fn edit(&mut self, job: JobIndex) -> JobMut<'_> {
         JobMut { job: self.slab.get_mut(job.0).unwrap_or_else(|| no_job(job)), profiles: &mut self.profiles }
     }
 
@@ -118,7 +122,7 @@ impl JobTable {
     }
 
     /// Adds a job that came into being elsewhere or earlier, whose ID must be new, and which must be in no queue and not in the wheel.
-    pub(crate) fn insert(&mut self, job: Job) -> JobIndex {
+    pub(super) fn insert(&mut self, job: Job) -> JobIndex {
         assert!(!job.has_timer(), "{} comes with a timer", job.id);
         assert_eq!(job.ticket, Job::NO_TICKET, "{} comes with a place in a queue", job.id);
         let named = self.code.slot(&job.id);
@@ -180,7 +184,7 @@ impl JobTable {
     }
 
     /// Takes a job out. It must have left its queue and the wheel: both refer to jobs by their slot.
-    pub(crate) fn remove(&mut self, job: JobIndex) -> Job {
+    pub(super) fn remove(&mut self, job: JobIndex) -> Job {
         let record = &self[job];
         assert!(!record.has_timer(), "{} leaves a timer behind", record.id);
         assert_eq!(record.ticket, Job::NO_TICKET, "{} leaves a queue entry behind", record.id);
@@ -344,11 +348,12 @@ impl JobTable {
     }
 
     /// Forgets all jobs. Queues and the wheel must be cleared too.
-    pub(crate) fn clear(&mut self) {
+    pub(super) fn clear(&mut self) {
         self.slab = Slab::new();
         self.index.clear();
         self.extras.clear();
         self.profiles.clear();
+        self.in_phase = [0; Phase::ALL.len()];
     }
 
     /// One more than the highest slot that may be in use; for picking slots at random.
@@ -375,6 +380,33 @@ impl JobTable {
             None => Ok(()),
         }
     }
+
+    #[inline]
+    pub(crate) fn by_id(&self, id: &JobId) -> Option<&Job> {
+        self.find(id).map(|index| &self[index])
+    }
+
+    /// A job that has not ended.
+    #[inline]
+    pub(crate) fn find_live(&self, id: &JobId) -> Option<JobIndex> {
+        self.find(id).filter(|index| self[*index].phase != Phase::Ended)
+    }
+
+    #[inline]
+    pub(crate) fn find_ended(&self, id: &JobId) -> Option<JobIndex> {
+        self.find(id).filter(|index| self[*index].phase == Phase::Ended)
+    }
+
+    #[inline]
+    pub(super) fn job_mut(&mut self, job: JobIndex) -> &mut Job {
+        self.slab.get_mut(job.0).unwrap_or_else(|| no_job(job))
+    }
+
+    /// A job, for the few changes that higher layers may make.
+    #[inline(always)]
+    pub(crate) fn marks(&mut self, job: JobIndex) -> Marks<'_> {
+        Marks(self.edit(job))
+    }
 }
 
 /// Panics when the slot is empty: the engine keeps no index beyond the life of a job.
@@ -383,15 +415,6 @@ impl ops::Index<JobIndex> for JobTable {
 
     fn index(&self, job: JobIndex) -> &Job {
         match self.slab.get(job.0) {
-            Some(record) => record,
-            None => no_job(job),
-        }
-    }
-}
-
-impl ops::IndexMut<JobIndex> for JobTable {
-    fn index_mut(&mut self, job: JobIndex) -> &mut Job {
-        match self.slab.get_mut(job.0) {
             Some(record) => record,
             None => no_job(job),
         }
@@ -434,7 +457,7 @@ mod tests {
         let mut jobs = JobTable::new(1);
         let job = jobs.insert(sample(1, 1));
         jobs.remove(job);
-        jobs[job].ticket += 1;
+        jobs.job_mut(job).ticket += 1;
     }
 
     proptest! {

@@ -13,6 +13,9 @@ use std::sync::Arc;
 use super::Store;
 use super::failures::FAILURE_TAGS;
 use super::job::Job;
+use super::job_table::JobTable;
+use super::membership::NodeRows;
+use super::memory::Memory;
 use super::phase::Phase;
 use crate::aof::{Acked, Entry, JobRecord, Record, Standing};
 use crate::engine::api::body::BodyView;
@@ -20,7 +23,7 @@ use crate::engine::api::effect::{Appended, Effects, Hold};
 use crate::engine::api::input::Persistence;
 use crate::engine::runtime::handles::{JobIndex, QueueId};
 use crate::types::extras::{PROGRESS, SPILLED};
-use crate::types::{BodyArg, Extras, JobId, JobImage, NodeId, NodeSet, UnixMillis};
+use crate::types::{BodyArg, Extras, JobId, JobImage, NodeId, UnixMillis};
 
 /// Whether records are written, and what the step at hand has changed so far.
 #[derive(Debug, Default)]
@@ -47,6 +50,90 @@ impl Journal {
             return at;
         }
         UnixMillis(at.0.saturating_add_signed(self.wall_ahead))
+    }
+
+    /// Whether this node can promise that something will be on its disk.
+    pub(crate) fn has_file(&self) -> bool {
+        self.lasting
+    }
+
+    /// Makes the replies of the step at hand wait for all records so far. A reply may confirm something that an earlier step
+    /// did, and whose record is not safe yet.
+    #[inline]
+    pub(crate) fn hold_replies(&mut self, hold: Hold) {
+        if self.on {
+            self.log.hold(hold);
+        }
+    }
+
+    /// The same for replies that only confirm that jobs have ended. They need not wait for a disk that fails.
+    #[inline]
+    pub(crate) fn hold_replies_to_ends(&mut self) {
+        if self.on {
+            self.log.hold_for_ends();
+        }
+    }
+
+    /// Notes that a job has changed.
+    #[inline]
+    pub(crate) fn mark_changed(&mut self, index: JobIndex, change: Change) {
+        if !self.on {
+            return;
+        }
+        match self.changed.last_mut() {
+            Some((last, noted)) if *last == index => *noted = change.max(*noted),
+            _ => self.changed.push((index, change)),
+        }
+    }
+
+    /// Adds a record that tells how a job ended.
+    pub(super) fn log_outcome(&mut self, id: JobId, until: UnixMillis, extras: &Extras<'_>) {
+        if self.on {
+            self.log.add(&Record::Trace { id, until, extras: extras.borrowed() }, Hold::Policy);
+        }
+    }
+
+    /// Adds a record that an outcome was removed before its time: one that has expired replaces it.
+    pub(super) fn log_outcome_removal(&mut self, id: JobId) {
+        if self.on {
+            self.log.add(&Record::Trace { id, until: UnixMillis(0), extras: Extras::NONE }, Hold::No);
+        }
+    }
+
+    /// Adds a record that this node has removed everything.
+    pub(crate) fn flushed(&mut self) {
+        self.changed.clear();
+        if self.on {
+            self.log.add(&Record::Flushed, Hold::Policy);
+        }
+    }
+
+    /// Turns records on or off. They are off at first.
+    pub(crate) fn set_persistent(&mut self, jobs: &JobTable, persistence: Persistence) {
+        let on = persistence != Persistence::Off;
+        let (lasting, wall_ahead) = (persistence == Persistence::On, self.wall_ahead);
+        *self = Journal { on, lasting, wall_ahead, ..Journal::default() };
+        if on {
+            self.log.add(&Record::Slots { key: jobs.key() }, Hold::No);
+        }
+    }
+
+    /// Adds a record that this node has removed a job.
+    #[inline]
+    pub(super) fn log_removal(&mut self, jobs: &JobTable, index: JobIndex, now: UnixMillis) {
+        let job = &jobs[index];
+        // Also of an expired job: by the next start its queue may want dead letters of such jobs.
+        let would_return = || job.expires_at() > now || job.queue != QueueId::NONE;
+        if self.on && job.phase != Phase::Replicating && would_return() {
+            self.log.add(&Record::Forgotten { id: job.id }, Hold::Policy);
+        }
+    }
+
+    /// Whether one step cannot log so many bytes: its records stay in memory until they are written.
+    pub(crate) fn exceeds_limit(&self, memory: &Memory, bytes: usize) -> bool {
+        const MIN_LIMIT: u64 = 256 << 20;
+        let max = memory.limit;
+        self.on && max > 0 && bytes as u64 > max.max(MIN_LIMIT)
     }
 }
 
@@ -83,106 +170,22 @@ pub enum Walk {
 }
 
 impl Store {
-    /// Turns records on or off. They are off at first.
-    pub(crate) fn set_persistent(&mut self, persistence: Persistence) {
-        let on = persistence != Persistence::Off;
-        let (lasting, wall_ahead) = (persistence == Persistence::On, self.journal.wall_ahead);
-        self.journal = Journal { on, lasting, wall_ahead, ..Journal::default() };
-        if on {
-            self.journal.log.add(&Record::Slots { key: self.jobs.key() }, Hold::No);
-        }
-    }
-
-    /// Whether this node can promise that something will be on its disk.
-    pub(crate) fn has_file(&self) -> bool {
-        self.journal.lasting
-    }
-
-    /// Whether one step cannot log so many bytes: its records stay in memory until they are written.
-    pub(crate) fn exceeds_log_limit(&self, bytes: usize) -> bool {
-        const MIN_LIMIT: u64 = 256 << 20;
-        let max = self.rt.settings.maxmemory;
-        self.journal.on && max > 0 && bytes as u64 > max.max(MIN_LIMIT)
-    }
-
-    /// Makes the replies of the step at hand wait for all records so far. A reply may confirm something that an earlier step
-    /// did, and whose record is not safe yet.
-    #[inline]
-    pub(crate) fn hold_replies(&mut self, hold: Hold) {
-        if self.journal.on {
-            self.journal.log.hold(hold);
-        }
-    }
-
-    /// The same for replies that only confirm that jobs have ended. They need not wait for a disk that fails.
-    #[inline]
-    pub(crate) fn hold_replies_to_ends(&mut self) {
-        if self.journal.on {
-            self.journal.log.hold_for_ends();
-        }
-    }
-
-    /// Notes that a job has changed.
-    #[inline]
-    pub(crate) fn mark_changed(&mut self, index: JobIndex, change: Change) {
-        if !self.journal.on {
-            return;
-        }
-        match self.journal.changed.last_mut() {
-            Some((last, noted)) if *last == index => *noted = change.max(*noted),
-            _ => self.journal.changed.push((index, change)),
-        }
-    }
-
-    /// Adds a record that this node has removed a job.
-    #[inline]
-    pub(super) fn log_removal(&mut self, index: JobIndex) {
-        let job = &self.jobs[index];
-        // Also of an expired job: by the next start its queue may want dead letters of such jobs.
-        let would_return = || job.expires_at() > self.rt.now || job.queue != QueueId::NONE;
-        if self.journal.on && job.phase != Phase::Replicating && would_return() {
-            self.journal.log.add(&Record::Forgotten { id: job.id }, Hold::Policy);
-        }
-    }
-
-    /// Adds a record that this node has removed everything.
-    pub(crate) fn flushed(&mut self) {
-        self.journal.changed.clear();
-        if self.journal.on {
-            self.journal.log.add(&Record::Flushed, Hold::Policy);
-        }
-    }
-
-    /// Adds a record that tells how a job ended.
-    pub(super) fn log_outcome(&mut self, id: JobId, until: UnixMillis, extras: &Extras<'_>) {
-        if self.journal.on {
-            self.journal.log.add(&Record::Trace { id, until, extras: extras.borrowed() }, Hold::Policy);
-        }
-    }
-
-    /// Adds a record that an outcome was removed before its time: one that has expired replaces it.
-    pub(super) fn log_outcome_removal(&mut self, id: JobId) {
-        if self.journal.on {
-            self.journal.log.add(&Record::Trace { id, until: UnixMillis(0), extras: Extras::NONE }, Hold::No);
-        }
-    }
-
     /// Adds a record for each job that the step has changed.
     #[inline]
-    pub(crate) fn remember(&mut self, out: &mut Effects) {
+    pub(crate) fn write_journal(&mut self, rows: &impl NodeRows, out: &mut Effects) {
         if self.journal.on {
-            self.append_changes(out);
+            self.append_changes(rows, out);
         }
     }
 
     #[inline(never)]
-    fn append_changes(&mut self, out: &mut Effects) {
+    fn append_changes(&mut self, rows: &impl NodeRows, out: &mut Effects) {
         let mut changed = std::mem::take(&mut self.journal.changed);
         let is_logged = |index| self.jobs.get(index).is_some_and(|job| job.phase != Phase::Replicating);
         let mut new = changed.iter().filter(|(index, change)| *change == Change::New && is_logged(*index));
         let group = (changed.len() > 1 && new.nth(1).is_some()).then(|| self.journal.log.begin_group());
         for (index, change) in changed.drain(..) {
-            self.remember_job(index, change);
+            self.remember_job(rows, index, change);
         }
         if let Some(start) = group {
             self.journal.log.end_group(start);
@@ -191,7 +194,7 @@ impl Store {
         out.append(&mut self.journal.log);
     }
 
-    fn remember_job(&mut self, index: JobIndex, change: Change) {
+    fn remember_job(&mut self, rows: &impl NodeRows, index: JobIndex, change: Change) {
         let mut nodes = std::mem::take(&mut self.journal.nodes);
         let mut log = std::mem::take(&mut self.journal.log);
         if change == Change::New {
@@ -204,7 +207,7 @@ impl Store {
             if known {
                 if change >= Change::Holders {
                     nodes.clear();
-                    nodes.extend(self.ids_of(job.holders()));
+                    nodes.extend(job.holders().iter().map(|node| rows.id_of(node)));
                     let holders = Cow::Borrowed(&nodes[..]);
                     log.add(&Record::Holders { id: job.id, holders }, Hold::No);
                 }
@@ -215,7 +218,7 @@ impl Store {
                     log.add(&failures_record(job.id, self.jobs.extras(job)), Hold::Policy);
                 }
             } else {
-                self.with_record(job, &mut nodes, |mut record| match (&mut record, job.body()) {
+                self.with_record(rows, job, &mut nodes, |mut record| match (&mut record, job.body()) {
                     (Record::Job(JobRecord { image, .. }), BodyView::Shared(body)) => {
                         image.body = BodyArg::Borrowed(b"");
                         log.add(&record, Hold::Policy);
@@ -225,7 +228,7 @@ impl Store {
                 });
             }
             if (change != Change::Standing || !known) && (job.is_shared() || job.is_dummy()) {
-                self.owner_record(job, known).iter().for_each(|record| log.add_owner(record, Hold::No));
+                self.owner_record(rows, job, known).iter().for_each(|record| log.add_owner(record, Hold::No));
             }
         }
         self.journal.log = log;
@@ -233,12 +236,18 @@ impl Store {
     }
 
     /// Shows the complete record of a job.
-    fn with_record<T>(&self, job: &Job, nodes: &mut Vec<NodeId>, show: impl FnOnce(Record<'_>) -> T) -> T {
+    fn with_record<T>(
+        &self,
+        rows: &impl NodeRows,
+        job: &Job,
+        nodes: &mut Vec<NodeId>,
+        show: impl FnOnce(Record<'_>) -> T,
+    ) -> T {
         nodes.clear();
-        nodes.extend(self.ids_of(job.holders()));
+        nodes.extend(job.holders().iter().map(|node| rows.id_of(node)));
         if job.phase == Phase::Ended {
             let holders = nodes.len();
-            nodes.extend(self.ids_of(job.replicas().acknowledged()));
+            nodes.extend(job.replicas().acknowledged().iter().map(|node| rows.id_of(node)));
             let (holders, confirmed) = nodes.split_at(holders);
             return show(Record::Acked(Acked {
                 id: job.id,
@@ -263,7 +272,7 @@ impl Store {
             retry: job.retry(),
             nacks: job.nacks(),
             additional_deliveries: job.additional_deliveries(),
-            queue: Cow::Borrowed(self.queue_name_of(job).unwrap_or_default()),
+            queue: Cow::Borrowed(self.queues.name_of(job).unwrap_or_default()),
             body: BodyArg::Borrowed(body),
             nodes: Cow::Borrowed(&nodes[..]),
             extras,
@@ -271,28 +280,29 @@ impl Store {
         show(Record::Job(JobRecord { image, requeue_at: self.journal.wall_time(job.requeue_at()) }))
     }
 
-    /// The identities of a set of nodes.
-    fn ids_of(&self, nodes: NodeSet) -> impl Iterator<Item = NodeId> + '_ {
-        nodes.iter().map(|node| self.nodes.id(node))
-    }
-
     /// Shows a record for each job and each outcome, in pieces: one call looks at about `slots` slots, and returns where the next
     /// call goes on. A call also stops after 256 KiB of bodies.
-    pub(crate) fn walk(&self, walk: Walk, slots: usize, mut show: impl FnMut(&Entry<'_>)) -> Walk {
+    pub(crate) fn walk(
+        &self,
+        rows: &impl NodeRows,
+        walk: Walk,
+        slots: usize,
+        mut show: impl FnMut(&Entry<'_>),
+    ) -> Walk {
         match walk {
             Walk::Start => {
                 show(&Entry::Record(Record::Slots { key: self.jobs.key() }));
                 // Later slots hold only jobs that the log has. Following a growing backlog would write each of them twice.
                 let end = u32::try_from(self.jobs.slot_count()).unwrap_or(0);
-                self.walk(Walk::Jobs(u64::from(end) << 32), slots, show)
+                self.walk(rows, Walk::Jobs(u64::from(end) << 32), slots, show)
             }
             Walk::Jobs(cursor) => {
                 let (mut nodes, mut shown, end) = (Vec::new(), 0, cursor >> 32);
                 let next = self.jobs.scan(u64::from(cursor as u32), slots, |_, job| {
                     if job.phase != Phase::Replicating {
-                        self.with_record(job, &mut nodes, |record| show(&Entry::Record(record)));
+                        self.with_record(rows, job, &mut nodes, |record| show(&Entry::Record(record)));
                         if job.is_shared() || job.is_dummy() {
-                            self.owner_record(job, false)
+                            self.owner_record(rows, job, false)
                                 .into_iter()
                                 .for_each(|owner| show(&Entry::Owner(owner)));
                         }

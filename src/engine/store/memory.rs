@@ -6,7 +6,7 @@
 
 pub(crate) mod bodies;
 pub(crate) mod meter;
-mod reservations;
+pub(crate) mod reservations;
 
 use super::Store;
 use super::heap::SharedBlocks;
@@ -15,7 +15,7 @@ use super::phase::Phase;
 use super::queue_table::IDLE_TIME;
 use super::spill::segments::Segments;
 use crate::engine::api::body::BodyView;
-use crate::engine::api::settings::EvictionPolicy;
+use crate::engine::api::settings::{EngineSettings, EvictionPolicy};
 use crate::engine::runtime::handles::JobIndex;
 use crate::types::{EndReason, MemoryParts, Millis, UnixMillis};
 use bodies::SeenBodies;
@@ -53,6 +53,10 @@ impl MemoryUse {
 
 #[derive(Debug, Default)]
 pub(crate) struct Memory {
+    /// `maxmemory`; 0 is no limit.
+    pub(crate) limit: u64,
+    /// Whether `maxmemory-policy` lets anything be evicted.
+    pub(super) evicts: bool,
     /// Records, and the bodies that belong to one job.
     jobs: usize,
     shared_bodies: SharedBlocks,
@@ -73,8 +77,15 @@ pub(crate) struct Memory {
 }
 
 impl Memory {
-    pub(super) fn new(seed: u64) -> Memory {
-        Memory { seen_bodies: SeenBodies::new(seed), ..Memory::default() }
+    pub(super) fn new(seed: u64, settings: &EngineSettings) -> Memory {
+        let mut memory = Memory { seen_bodies: SeenBodies::new(seed), ..Memory::default() };
+        memory.set_limit(settings);
+        memory
+    }
+
+    pub(crate) fn set_limit(&mut self, settings: &EngineSettings) {
+        self.limit = settings.maxmemory;
+        self.evicts = settings.maxmemory_policy != EvictionPolicy::NoEviction;
     }
 
     #[inline]
@@ -104,7 +115,7 @@ impl Memory {
     }
 
     /// Bytes of the bodies in memory, if there are so many jobs.
-    pub(super) fn resident_body_bytes(&self, jobs: usize) -> usize {
+    pub(crate) fn resident_body_bytes(&self, jobs: usize) -> usize {
         self.jobs.saturating_sub(jobs * Job::FIXED_BYTES) + self.shared_bodies.bytes()
     }
 
@@ -130,6 +141,11 @@ impl Memory {
         }
         Ok(())
     }
+
+    /// What workers may use above `maxmemory` while they drain a full node. The sum is the hard limit.
+    pub(super) fn headroom(&self) -> u64 {
+        (self.limit / 10).max(LEAST_HEADROOM)
+    }
 }
 
 /// The least headroom above `maxmemory`.
@@ -151,7 +167,7 @@ impl Store {
     #[inline]
     pub(crate) fn memory_use(&self) -> MemoryUse {
         let jobs =
-            self.job_bytes() + self.jobs.extras_bytes() + self.outcomes.bytes() + self.tombstone_bytes();
+            self.job_bytes() + self.jobs.extras_bytes() + self.outcomes.bytes() + self.tombstones.bytes();
         MemoryUse {
             jobs: jobs as u64,
             queues: (self.queues.bytes() + self.queues.policies.heap_bytes()) as u64,
@@ -162,7 +178,7 @@ impl Store {
 
     /// Their sum.
     #[inline(always)]
-    pub(super) fn used_memory(&self) -> u64 {
+    pub(crate) fn used_memory(&self) -> u64 {
         self.memory_with(self.queues.bytes())
     }
 
@@ -174,7 +190,7 @@ impl Store {
             self.job_bytes(),
             self.jobs.extras_bytes(),
             self.outcomes.bytes(),
-            self.tombstone_bytes(),
+            self.tombstones.bytes(),
             queue_bytes,
             self.queues.policies.heap_bytes(),
             self.memory.waiters,
@@ -192,7 +208,7 @@ impl Store {
             outcomes: (self.outcomes.bytes() - results - retained) as u64,
             results: results as u64,
             retained: retained as u64,
-            tombstones: self.tombstone_bytes() as u64,
+            tombstones: self.tombstones.bytes() as u64,
             queues: self.queues.bytes() as u64,
             policies: self.queues.policies.heap_bytes() as u64,
             blocked_clients: self.memory.waiters as u64,
@@ -205,12 +221,12 @@ impl Store {
     /// no use to bodies. So free slots count too, where they exceed an eighth of the limit.
     #[inline]
     fn job_bytes(&self) -> usize {
-        let (max, free) = (self.rt.settings.maxmemory, self.jobs.free_slot_bytes());
+        let (max, free) = (self.memory.limit, self.jobs.free_slot_bytes());
         let counted = match free as u64 > LEAST_HEADROOM && max > 0 {
             true => free.saturating_sub((max / 8).max(LEAST_HEADROOM) as usize),
             false => 0,
         };
-        let cached = self.spiller.for_filters.bytes();
+        let cached = self.spill.for_filters.bytes();
         unchecked_sum([
             self.memory.jobs,
             self.jobs.profile_bytes(),
@@ -220,21 +236,9 @@ impl Store {
         ])
     }
 
-    #[inline]
-    fn tombstone_bytes(&self) -> usize {
-        let all = [&self.recently_removed, &self.cancelled, &self.disowned];
-        unchecked_sum(all.map(|ids| ids.bytes()))
-    }
-
-    /// Whether memory and disk allow for the replicas of new jobs.
-    #[inline]
-    pub(crate) fn has_room_for_replicas(&self) -> bool {
-        self.memory_level() < MemoryLevel::High && !self.disk_fails && !self.disk.is_low
-    }
-
     /// How much of `maxmemory` is in use.
     pub(crate) fn memory_level(&self) -> MemoryLevel {
-        let max = self.rt.settings.maxmemory;
+        let max = self.memory.limit;
         if max == 0 {
             return MemoryLevel::Normal;
         }
@@ -249,7 +253,7 @@ impl Store {
     /// one queue's structures are smaller than the records of its jobs.
     #[inline(always)]
     pub(crate) fn is_short_of_memory(&self) -> bool {
-        let max = self.rt.settings.maxmemory;
+        let max = self.memory.limit;
         max > 0
             && self.memory_with(self.queues.settled_bytes()).saturating_add(LEAST_HEADROOM) > max / 4
             && self.is_above_limit()
@@ -260,22 +264,9 @@ impl Store {
         self.memory_level() == MemoryLevel::Critical
     }
 
-    /// What workers may use above `maxmemory` while they drain a full node. The sum is the hard limit.
-    pub(super) fn headroom(&self) -> u64 {
-        (self.rt.settings.maxmemory / 10).max(LEAST_HEADROOM)
-    }
-
-    /// Frees the tombstones that nobody is told of any more.
-    fn release_old_tombstones(&mut self) {
-        let now = self.rt.now;
-        for ids in [&mut self.recently_removed, &mut self.cancelled, &mut self.disowned] {
-            ids.release_expired(now);
-        }
-    }
-
     /// Evicts what the policy allows until memory is no longer critical or nothing more is found.
     pub(crate) fn relieve_memory(&mut self) {
-        if self.rt.settings.maxmemory_policy == EvictionPolicy::NoEviction {
+        if !self.memory.evicts {
             return;
         }
         for _ in 0..EVICT_SLOTS.min(self.jobs.slot_count()) {
@@ -289,7 +280,7 @@ impl Store {
             if let Some(job) = self.jobs.get(index).filter(|job| may_be_evicted(job)) {
                 if job.phase == Phase::Ended {
                     // For a minute or two its other holders are still told.
-                    self.recently_removed.insert_with(job.id, job.end_reason(), self.rt.now);
+                    self.note_removed(job.id, job.end_reason());
                 }
                 self.end(index, EndReason::Evicted);
             }
@@ -298,25 +289,21 @@ impl Store {
 
     /// When the next queue is to be considered. Under pressure the sweep begins at once, whatever caused it.
     pub(crate) fn next_idle_check(&self) -> Option<UnixMillis> {
-        let pressing = self.may_have_idle_queues()
+        let pressing = self.queues.next_idle_check().is_some()
             && (self.memory_level() > MemoryLevel::Normal || self.queues.ledger.has_crowded_tenants());
-        let sweep = pressing.then(|| self.memory.sweep_at.unwrap_or(self.rt.now));
+        let sweep = pressing.then(|| self.memory.sweep_at.unwrap_or(self.now));
         [self.queues.next_idle_check(), sweep].into_iter().flatten().min()
-    }
-
-    /// Every unused queue is due to be considered at some time.
-    fn may_have_idle_queues(&self) -> bool {
-        self.queues.next_idle_check().is_some()
     }
 
     /// Removes queues that nobody has used for long; sooner while the node or their tenant is short of memory.
     pub(crate) fn retire_idle_queues(&mut self) {
         for _ in 0..IDLE_QUEUES_PER_ADVANCE {
-            if !self.queues.consider_idle(self.rt.now) {
+            if !self.queues.consider_idle(self.now) {
                 break;
             }
         }
-        let level = if self.may_have_idle_queues() { self.memory_level() } else { MemoryLevel::Normal };
+        let level =
+            if self.queues.next_idle_check().is_some() { self.memory_level() } else { MemoryLevel::Normal };
         let idle = match level {
             MemoryLevel::Normal if self.queues.ledger.has_crowded_tenants() => IDLE_TIME,
             MemoryLevel::Normal => {
@@ -326,26 +313,26 @@ impl Store {
             MemoryLevel::High => IDLE_TIME_HIGH,
             MemoryLevel::Critical => IDLE_TIME_CRITICAL,
         };
-        if self.memory.sweep_at.is_some_and(|at| at > self.rt.now) {
+        if self.memory.sweep_at.is_some_and(|at| at > self.now) {
             return;
         }
-        self.release_old_tombstones();
+        self.tombstones.each(|ids| ids.release_expired(self.now));
         for _ in 0..SWEEP_QUEUES.min(self.queues.slots()) {
             self.memory.sweep = (self.memory.sweep + 1) % self.queues.slots();
             let is_crowded = self.queues.ledger.has_crowded_tenants()
                 && (self.queues.slot(self.memory.sweep))
                     .is_some_and(|(id, _)| self.queues.ledger.is_crowded(self.queues.name(id)));
             let idle = if is_crowded { IDLE_TIME_CRITICAL } else { idle };
-            self.queues.remove_if_idle(self.memory.sweep, self.rt.now, idle);
+            self.queues.remove_if_idle(self.memory.sweep, self.now, idle);
         }
-        self.memory.sweep_at = Some(self.rt.now + SWEEP_PERIOD);
+        self.memory.sweep_at = Some(self.now + SWEEP_PERIOD);
     }
 
     /// Memory is short: evicts what the policy allows. True if that was enough.
     #[cold]
     pub(crate) fn free_memory(&mut self) -> bool {
-        self.release_old_tombstones();
-        self.spiller.for_filters.keep_last_fetch();
+        self.tombstones.each(|ids| ids.release_expired(self.now));
+        self.spill.for_filters.keep_last_fetch();
         self.relieve_memory();
         !self.is_short_of_memory()
     }

@@ -13,18 +13,19 @@ use std::ops::Bound;
 
 use super::Store;
 use super::heap::{block_bytes, tree_bytes, tree_entry_bytes};
-use super::job::Job;
+use super::job_table::JobTable;
 use super::key_index::{KeyIndex, mark_of};
+use super::memory::meter::Cost;
 use super::phase::Phase;
 use super::retained::{self, KeptIndex};
 use super::tag_set::TagSet;
+use super::topic_successors::TopicSuccessors;
 use crate::engine::api::input::ClientId;
-use crate::engine::api::reply::{Refusal, Reply};
 use crate::engine::runtime::event::Event;
 use crate::engine::runtime::handles::JobIndex;
 use crate::types::extras::{
-    ENDED, ENDED_AT, ENDED_IN, KEEP, KEPT, KEY, MAX_ENDED_IN, PLACE, PREPARED, REPEATABLE, RESULT,
-    RESULT_DROPPED, SPILLED, TOKEN, WINDOW,
+    ENDED, ENDED_AT, ENDED_IN, KEEP, KEPT, KEY, MAX_ENDED_IN, PREPARED, REPEATABLE, RESULT, RESULT_DROPPED,
+    SPILLED, WINDOW,
 };
 use crate::types::{Ctime, Derivation, EndReason, Extras, JobId, KeyMark, Millis, SpilledBody, UnixMillis};
 use rows::Rows;
@@ -75,6 +76,7 @@ impl Outcome {
 /// All outcomes that this node keeps.
 #[derive(Debug, Default)]
 pub(crate) struct Outcomes {
+    pub(crate) topic_successors: TopicSuccessors,
     rows: Rows,
     /// When outcomes without a result, and those with one, are forgotten.
     ends: BTreeSet<(UnixMillis, Key)>,
@@ -282,29 +284,46 @@ impl Outcomes {
     }
 }
 
-impl Store {
-    /// Why a job has ended, if this node knows that it has.
-    pub(crate) fn known_end(&self, id: &JobId) -> Option<EndReason> {
-        let ended = self.jobs.find(id).map(|index| &self.jobs[index]).filter(|job| job.phase == Phase::Ended);
-        let recorded = || EndReason::of_word(self.outcomes.get(id)?.extras.get(ENDED)?);
-        ended
-            .and_then(Job::end_reason)
-            .or_else(recorded)
-            .or_else(|| self.recently_removed.reason(id, self.rt.now))
+impl JobTable {
+    /// What is known of a job that is over and has left no outcome; `None` if the job is not over.
+    pub(crate) fn ended_unseen(&self, index: JobIndex) -> Option<Extras<'static>> {
+        let job = Some(&self[index]).filter(|job| job.phase == Phase::Ended)?;
+        let mut extras = Extras::NONE;
+        extras.set(ENDED, job.end_reason().unwrap_or(EndReason::Acknowledged).word().as_bytes());
+        Some(extras)
     }
 
+    /// How long the job's outcome is to stay, if its producer said so.
+    pub(crate) fn keep_of(&self, index: JobIndex, now: UnixMillis) -> Option<Millis> {
+        let extras = self.extras_at(index);
+        let keep = extras.number(KEEP).max(extras.number(REPEATABLE)).map(Millis);
+        keep.max(self.window_left(index, now))
+    }
+
+    /// For how much longer the job has its key to itself, also if it ends now.
+    fn window_left(&self, index: JobIndex, now: UnixMillis) -> Option<Millis> {
+        let job = &self[index];
+        // A job that ends before its commit leaves its key free.
+        let extras = self.extras_at(index);
+        let window = Millis(extras.number(WINDOW).filter(|_| extras.get(PREPARED).is_none())?);
+        Some((job.ctime.millis() + window).since(now).min(window)).filter(|left| *left > Millis(0))
+    }
+
+    /// Notes in the job's outcome which key it has, if that stays taken.
+    pub(crate) fn note_key(&self, index: JobIndex, outcome: &mut Extras<'static>, now: UnixMillis) {
+        let extras = self.extras_at(index);
+        if let (Some(left), Some(key)) = (self.window_left(index, now), extras.get(KEY)) {
+            outcome.set(KEY, key);
+            outcome.set(WINDOW, &left.0.to_le_bytes());
+        }
+    }
+}
+
+impl Store {
     pub(super) fn revise_outcome(&mut self, id: JobId, why: EndReason) {
         if let Some(known) = self.outcomes.get(&id).filter(|known| known.is_of_job()) {
             self.put_outcome(id, known.until, known.extras.with(ENDED, why.word().as_bytes()));
         }
-    }
-
-    /// What is known of a job that is over and has left no outcome; `None` if the job is not over.
-    pub(crate) fn ended_unseen(&self, index: JobIndex) -> Option<Extras<'static>> {
-        let job = Some(&self.jobs[index]).filter(|job| job.phase == Phase::Ended)?;
-        let mut extras = Extras::NONE;
-        extras.set(ENDED, job.end_reason().unwrap_or(EndReason::Acknowledged).word().as_bytes());
-        Some(extras)
     }
 
     /// A job is over: leaves its outcome, if somebody is to see it.
@@ -330,86 +349,46 @@ impl Store {
         // An ID that derives from a key must not be used again. A tombstone would also end the replicas that DELJOB leaves.
         let is_from_key = tags.has(KEY) && id.may_be_derived();
         if is_from_key && why == EndReason::Deleted {
-            self.disowned.insert(id, self.rt.now);
+            self.tombstones.disowned.insert(id, self.now);
         } else if is_from_key {
-            self.recently_removed.insert_with(id, Some(why), self.rt.now);
+            self.tombstones.removed.insert_with(id, Some(why), self.now);
         }
         if !is_waited_for && !tags.has_any(&[KEEP, WINDOW, REPEATABLE, RESULT]) {
             return;
         }
-        let (keep, result) = (self.keep_of(index), extras.get(RESULT));
+        let (keep, result) = (self.jobs.keep_of(index, self.now), extras.get(RESULT));
         if keep.is_none() && result.is_none() && !is_waited_for {
             return;
         }
         if why == EndReason::Purged
             && !is_waited_for
-            && self.window_left(index).is_none()
+            && self.jobs.window_left(index, self.now).is_none()
             && !self.has_room_for_purged_outcomes()
         {
             return;
         }
-        let mut outcome = self.end_now(why, result);
+        let mut outcome = end_at(self.now, why, result);
         self.note_purge(index, why, &mut outcome);
-        self.note_key(index, &mut outcome);
+        self.jobs.note_key(index, &mut outcome, self.now);
         self.note_queue(index, &mut outcome);
         if keep.is_some() {
             self.note_kept(index, why, &mut outcome);
         }
-        self.keep_outcome(id, self.rt.now + keep.unwrap_or(SHORT_KEEP), outcome);
-    }
-
-    /// How long the job's outcome is to stay, if its producer said so.
-    pub(crate) fn keep_of(&self, index: JobIndex) -> Option<Millis> {
-        let extras = self.jobs.extras_at(index);
-        let keep = extras.number(KEEP).max(extras.number(REPEATABLE)).map(Millis);
-        keep.max(self.window_left(index))
-    }
-
-    /// For how much longer the job has its key to itself, also if it ends now.
-    fn window_left(&self, index: JobIndex) -> Option<Millis> {
-        let job = &self.jobs[index];
-        // A job that ends before its commit leaves its key free.
-        let extras = self.jobs.extras_at(index);
-        let window = Millis(extras.number(WINDOW).filter(|_| extras.get(PREPARED).is_none())?);
-        Some((job.ctime.millis() + window).since(self.rt.now).min(window)).filter(|left| *left > Millis(0))
-    }
-
-    /// Notes in the job's outcome which key it has, if that stays taken.
-    pub(crate) fn note_key(&self, index: JobIndex, outcome: &mut Extras<'static>) {
-        let extras = self.jobs.extras_at(index);
-        if let (Some(left), Some(key)) = (self.window_left(index), extras.get(KEY)) {
-            outcome.set(KEY, key);
-            outcome.set(WINDOW, &left.0.to_le_bytes());
-        }
+        self.keep_outcome(id, self.now + keep.unwrap_or(SHORT_KEEP), outcome);
     }
 
     /// Notes the job's queue in its outcome: permissions and the dashboard's lists depend on it.
     pub(crate) fn note_queue(&self, index: JobIndex, outcome: &mut Extras<'static>) {
-        if let Some(queue) = self.queue_name_of(&self.jobs[index])
+        if let Some(queue) = self.queues.name_of(&self.jobs[index])
             && queue.len() <= MAX_ENDED_IN
         {
             outcome.set(ENDED_IN, queue);
         }
     }
 
-    /// A client says what came out of a job that this node does not hold: its holders are told.
-    pub(crate) fn record_foreign_outcome(&mut self, id: JobId, result: &[u8]) {
-        let outcome = self.end_now(EndReason::Acknowledged, Some(result));
-        self.keep_outcome(id, self.rt.now + SHORT_KEEP, outcome);
-    }
-
-    fn end_now(&self, why: EndReason, result: Option<&[u8]>) -> Extras<'static> {
-        let mut outcome =
-            Extras::of(&[(ENDED, why.word().as_bytes()), (ENDED_AT, &self.rt.now.0.to_le_bytes())]);
-        if let Some(result) = result {
-            outcome.set(RESULT, result);
-        }
-        outcome
-    }
-
     /// Keeps an outcome, unless there is one that says as much.
     pub(crate) fn keep_outcome(&mut self, id: JobId, until: UnixMillis, mut extras: Extras<'static>) {
-        self.drop_result_beyond_quota(&mut extras);
+        self.tenants.drop_result_beyond_quota(&self.queues, &mut extras);
         self.keep_admitted_outcome(id, until, extras);
     }
 
@@ -433,7 +412,7 @@ impl Store {
         // The result is in the log, and in the next base. While the log cannot be written it takes no room there.
         if extras
             .get(RESULT)
-            .is_some_and(|result| !self.disk_fails && !self.disk.take_for_text(2 * result.len()))
+            .is_some_and(|result| !self.disk.fails && !self.disk.take_for_text(2 * result.len()))
         {
             extras.remove(RESULT);
             extras.set(RESULT_DROPPED, b"disk");
@@ -447,49 +426,24 @@ impl Store {
     /// Keeps an outcome, here and in the append-only file, in place of the one with its ID.
     pub(crate) fn put_outcome(&mut self, id: JobId, until: UnixMillis, extras: Extras<'static>) {
         self.replace_outcome(id, until, extras);
-        self.rt.work_by(until);
-        if self.nodes.is_leaving() {
+        self.agenda.work_by(until);
+        if self.membership.is_leaving {
             self.emit(Event::OutcomeRecorded(id));
         }
     }
 
     /// The same for a change that concerns no other node.
     pub(super) fn replace_outcome(&mut self, id: JobId, until: UnixMillis, extras: Extras<'static>) {
-        self.log_outcome(id, until, &extras);
+        self.journal.log_outcome(id, until, &extras);
         self.insert_outcome(id, Outcome { until, extras });
-    }
-
-    /// Takes over an outcome from another node. False if this node knew all of it.
-    pub(crate) fn adopt_outcome(&mut self, id: JobId, until: UnixMillis, extras: &Extras<'_>) -> bool {
-        let (mut merged, known_until) = match self.outcomes.get(&id) {
-            Some(known) => (known.extras.clone(), known.until),
-            None => (Extras::NONE, UnixMillis(0)),
-        };
-        let mut is_new = false;
-        for (tag, value) in extras.iter().filter(|(tag, _)| *tag != SPILLED) {
-            // The records of groups and rates hold numbers that only grow.
-            let is_higher = [PLACE, TOKEN].contains(&tag) && extras.number(tag) > merged.number(tag);
-            if is_higher || merged.get(tag).is_none() {
-                merged.set(tag, value);
-                is_new = true;
-            }
-        }
-        if is_new {
-            self.put_outcome(id, until.max(known_until), merged);
-            self.purge_adopted_outcome(id);
-            if self.outcomes.is_watched(id) {
-                self.emit(Event::JobEnded(id));
-            }
-        }
-        is_new
     }
 
     /// Takes up an outcome from the append-only file. The last record of a job counts, also if it has expired.
     pub(super) fn restore_outcome(&mut self, id: JobId, until: UnixMillis, extras: &Extras<'_>) {
         let spilled = SpilledBody::of(extras);
-        if until > self.rt.now && !spilled.is_some_and(|at| self.memory.segments.is_emptied(at)) {
+        if until > self.now && !spilled.is_some_and(|at| self.memory.segments.is_emptied(at)) {
             self.insert_outcome(id, Outcome { until, extras: extras.to_static() });
-            self.rt.work_by(until);
+            self.agenda.work_by(until);
         } else {
             spilled.into_iter().for_each(|at| self.memory.segments.skip(at));
             self.remove_outcome(&id);
@@ -498,68 +452,46 @@ impl Store {
 
     fn insert_outcome(&mut self, id: JobId, outcome: Outcome) {
         self.remove_outcome(&id);
-        self.tenants_gain_outcome(&outcome);
+        self.tenants.keep_books_of_outcome(&self.queues.policies, &outcome, Cost::gain);
         match SpilledBody::of(&outcome.extras) {
             Some(at) => self.memory.segments.retain(at),
-            None => self.note_retained_body(id, &outcome.extras),
+            None => self.spill.note_retained_body(id, &outcome.extras),
         }
         self.outcomes.insert(id, outcome);
     }
 
     fn remove_outcome(&mut self, id: &JobId) -> Option<Outcome> {
         let outcome = self.outcomes.remove(id)?;
-        self.tenants_lose_outcome(&outcome);
+        self.tenants.keep_books_of_outcome(&self.queues.policies, &outcome, Cost::lose);
         SpilledBody::of(&outcome.extras).into_iter().for_each(|at| self.memory.segments.release(at));
         Some(outcome)
     }
 
     /// Forgets the outcomes whose time is over.
-    pub(super) fn expire_outcomes(&mut self) {
+    pub(crate) fn expire_outcomes(&mut self) {
         const OUTCOMES_PER_ADVANCE: usize = 1000;
         for _ in 0..OUTCOMES_PER_ADVANCE {
-            let Some((_, id)) = self.outcomes.first_end().filter(|(until, _)| *until <= self.rt.now) else {
+            let Some((_, id)) = self.outcomes.first_end().filter(|(until, _)| *until <= self.now) else {
                 return;
             };
             // Otherwise a clock that is set back could bring the outcome back after its segment is deleted.
             if self.remove_outcome(&id).is_some_and(|outcome| outcome.extras.get(SPILLED).is_some()) {
-                self.log_outcome_removal(id);
+                self.journal.log_outcome_removal(id);
             }
         }
     }
 
     /// Whether this node knows, or remembers, a job with this ID.
     pub(crate) fn remembers(&self, id: &JobId) -> bool {
-        self.jobs.find(id).is_some()
-            || self.outcomes.get(id).is_some()
-            || self.recently_removed.contains(id, self.rt.now)
-    }
-
-    /// Whether a new job with a key must not get this ID: it is known here, or IDs that derive from it are.
-    pub(crate) fn is_id_used(&self, id: &JobId) -> bool {
-        let ids = [*id, successor_of(id, Derivation::DeadLetter), successor_of(id, Derivation::Move)];
-        // Side by side, so that their cache misses overlap.
-        ids.map(|id| self.recently_removed.contains(&id, self.rt.now)).contains(&true)
-            || ids.iter().any(|id| self.jobs.find(id).is_some() || self.outcomes.get(id).is_some())
-            || self.disowned.contains(id, self.rt.now)
+        self.jobs.find(id).is_some() || self.outcomes.get(id).is_some() || self.was_removed(id)
     }
 
     /// Whether this node has heard that the job is over. The other one hears it at this moment.
     pub(crate) fn is_over(&self, id: &JobId) -> bool {
         match self.jobs.find(id) {
             Some(index) => self.jobs[index].phase == Phase::Ended,
-            None => self.recently_removed.contains(id, self.rt.now),
+            None => self.was_removed(id),
         }
-    }
-
-    /// CANCELLED: an operator has ended these jobs.
-    pub(crate) fn jobs_were_cancelled(&mut self, ids: &[JobId]) {
-        ids.iter().for_each(|id| self.cancelled.insert(*id, self.rt.now));
-    }
-
-    /// Why WORKING is refused for a job that is over, or not known.
-    pub(crate) fn why_over(&self, id: Option<JobId>, otherwise: Refusal) -> Reply {
-        let cancelled = id.is_some_and(|id| self.cancelled.contains(&id, self.rt.now));
-        Reply::Refused(if cancelled { Refusal::Cancelled } else { otherwise })
     }
 }
 
@@ -567,4 +499,12 @@ impl Store {
 pub(crate) fn successor_of(job: &JobId, why: Derivation) -> JobId {
     // Not of the queue, which those who do the old job after all, or move it elsewhere, may not know.
     job.derive(why, b"")
+}
+
+pub(crate) fn end_at(now: UnixMillis, why: EndReason, result: Option<&[u8]>) -> Extras<'static> {
+    let mut outcome = Extras::of(&[(ENDED, why.word().as_bytes()), (ENDED_AT, &now.0.to_le_bytes())]);
+    if let Some(result) = result {
+        outcome.set(RESULT, result);
+    }
+    outcome
 }

@@ -5,22 +5,10 @@
 
 use super::Store;
 use super::memory::meter::{Cost, Purpose};
-use super::phase::Phase;
 use crate::engine::runtime::handles::JobIndex;
-use crate::types::JobId;
 use crate::types::extras::{MAX_PROGRESS, PROGRESS};
 
 impl Store {
-    /// A legacy node passes on a report. It may arrive after the next attempt has begun.
-    pub(crate) fn progress_message(&mut self, id: JobId, attempts_before: u64, text: &[u8]) {
-        let is_current = |index: &JobIndex| {
-            self.jobs[*index].phase != Phase::Ended && self.earlier_attempts(*index) <= attempts_before
-        };
-        if let Some(index) = self.jobs.find(&id).filter(is_current) {
-            self.set_progress(index, text);
-        }
-    }
-
     /// The attempt is over.
     #[inline]
     pub(crate) fn clear_progress(&mut self, index: JobIndex) {
@@ -48,7 +36,7 @@ impl Store {
     }
 
     fn has_room_for_progress(&mut self, index: JobIndex, bytes: usize) -> bool {
-        self.check_room(Purpose::Progress, &self.policy(self.jobs[index].queue), Cost::payload(bytes)).is_ok()
+        self.check_room(Purpose::Progress, &self.policy_of(index), Cost::payload(bytes)).is_ok()
             && self.disk.take_for_text(bytes)
     }
 }

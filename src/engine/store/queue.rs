@@ -52,18 +52,18 @@ pub(crate) struct Queue {
     lanes: Lanes,
     /// Holds the jobs instead, if some have a priority or a group, or the queue was told which is next.
     discipline: Option<Box<Discipline>>,
-    pub(crate) jobs_in: u64,
-    pub(crate) jobs_out: u64,
+    pub(super) jobs_in: u64,
+    pub(super) jobs_out: u64,
     /// When a job was last queued or fetched, or expired.
-    pub(crate) last_access: UnixMillis,
+    pub(super) last_access: UnixMillis,
     /// When this queue is looked at as a candidate for removal; NEVER: it is not. Only the queue table writes it.
-    pub(crate) idle_check: UnixMillis,
+    pub(super) idle_check: UnixMillis,
     /// What is known about its traffic between nodes; nothing on a lone node.
     pub(crate) traffic: Option<Box<Traffic>>,
     /// What the queue is told to do; follows the policies in the queue table, by [`Queue::set_policy`].
-    pub(crate) policy: QueuePolicy,
+    pub(super) policy: QueuePolicy,
     pub(crate) line: Line,
-    pub(crate) created: UnixMillis,
+    pub(super) created: UnixMillis,
     /// Jobs of it that were acknowledged.
     acknowledged: u64,
     /// What happens to few of them, if it has happened to any.
@@ -108,6 +108,31 @@ impl Queue {
         }
     }
 
+    pub(crate) fn policy(&self) -> &QueuePolicy {
+        &self.policy
+    }
+
+    pub(crate) fn jobs_in(&self) -> u64 {
+        self.jobs_in
+    }
+
+    pub(crate) fn jobs_out(&self) -> u64 {
+        self.jobs_out
+    }
+
+    pub(crate) fn created(&self) -> UnixMillis {
+        self.created
+    }
+
+    pub(crate) fn last_access(&self) -> UnixMillis {
+        self.last_access
+    }
+
+    /// Counts as an access, so that the queue is not idle.
+    pub(crate) fn touch(&mut self, now: UnixMillis) {
+        self.last_access = now;
+    }
+
     /// What it counts against the memory limit beyond its record, its policy and the entries of its jobs.
     #[inline]
     pub(super) fn heap_bytes(&self) -> usize {
@@ -128,7 +153,7 @@ impl Queue {
     }
 
     /// Counts the end of one of its jobs. A queue of which jobs were lost can be looked at for a while.
-    pub(crate) fn count_end(&mut self, why: EndReason, now: UnixMillis) {
+    pub(super) fn count_end(&mut self, why: EndReason, now: UnixMillis) {
         match why {
             EndReason::Acknowledged => self.acknowledged += 1,
             _ => self.seldom.get_or_insert_default().ended.count(why),
@@ -203,7 +228,7 @@ impl Queue {
     }
 
     /// The queue is told something else than before.
-    pub(crate) fn set_policy(&mut self, policy: QueuePolicy, jobs: &JobTable) {
+    pub(super) fn set_policy(&mut self, policy: QueuePolicy, jobs: &JobTable) {
         let rules = Rules::of(&policy);
         self.policy = policy;
         match &mut self.discipline {
@@ -347,7 +372,7 @@ impl Queue {
 
     /// Adds a job, which must be in no queue, at its place in the order. True if there is no room for all jobs now.
     #[inline]
-    pub(crate) fn push(&mut self, jobs: &mut JobTable, job: JobIndex, now: UnixMillis) -> bool {
+    pub(super) fn push(&mut self, jobs: &mut JobTable, job: JobIndex, now: UnixMillis) -> bool {
         self.jobs_in += 1;
         self.last_access = now;
         if self.discipline.is_some() || jobs[job].has_extras() {
@@ -389,7 +414,7 @@ impl Queue {
     }
 
     /// Takes out a job that waits here, whatever its place.
-    pub(crate) fn remove(&mut self, jobs: &mut JobTable, job: JobIndex) {
+    pub(super) fn remove(&mut self, jobs: &mut JobTable, job: JobIndex) {
         match &mut self.discipline {
             None => self.lanes.remove(jobs, job),
             Some(discipline) => discipline.remove(jobs, job),

@@ -15,6 +15,7 @@ use std::hash::{BuildHasher as _, Hasher as _};
 
 use foldhash::fast::FixedState;
 
+use super::job::Job;
 use super::job_table::JobTable;
 use super::policy::map::{PolicyMap, QueuePolicy};
 use super::policy::sweep::Sweep;
@@ -464,6 +465,11 @@ impl QueueTable {
         };
         let all = (0..self.slots()).filter_map(|slot| Some(self.slot(slot)?.0));
         all.filter(|id| self.name(*id).starts_with(prefix)).collect()
+    }
+
+    /// The name of a job's queue. A record that only stands for an acknowledgement has none.
+    pub(crate) fn name_of(&self, job: &Job) -> Option<&[u8]> {
+        (job.queue != QueueId::NONE).then(|| self.name(job.queue))
     }
 }
 

@@ -9,6 +9,7 @@ use std::hash::BuildHasher as _;
 use foldhash::fast::FixedState;
 use hashbrown::HashTable;
 
+use crate::engine::api::reply::{Refusal, Reply};
 use crate::types::{EndReason, JobId, Millis, UnixMillis};
 
 /// How long a generation takes new IDs: longer than any message is under way.
@@ -143,6 +144,42 @@ fn mark(job: &JobId) -> u64 {
     let [first, second, third] = job.words();
     let mix = |word: u64| word.wrapping_mul(0x9e37_79b9_7f4a_7c15);
     mix(mix(second ^ first.rotate_left(32)).rotate_left(32) ^ third) & !REASON
+}
+
+/// What this node remembers for a while of jobs whose records are gone.
+pub(crate) struct Tombstones {
+    pub(crate) removed: RecentlyRemoved,
+    /// Jobs that an operator has ended while workers may have had them.
+    pub(crate) cancelled: RecentlyRemoved,
+    /// Jobs that are not over, and of which this node has recently given up a replica or denied having one.
+    pub(crate) disowned: RecentlyRemoved,
+}
+
+impl Tombstones {
+    pub(super) fn new(seed: u64) -> Tombstones {
+        let (removed, disowned) = (RecentlyRemoved::new(seed), RecentlyRemoved::new(seed));
+        Tombstones { removed, cancelled: RecentlyRemoved::for_workers(seed), disowned }
+    }
+
+    #[inline]
+    pub(super) fn bytes(&self) -> usize {
+        self.removed.bytes().wrapping_add(self.cancelled.bytes()).wrapping_add(self.disowned.bytes())
+    }
+
+    pub(super) fn each(&mut self, change: impl FnMut(&mut RecentlyRemoved)) {
+        [&mut self.removed, &mut self.cancelled, &mut self.disowned].into_iter().for_each(change);
+    }
+
+    /// CANCELLED: an operator has ended these jobs.
+    pub(crate) fn cancel(&mut self, ids: &[JobId], now: UnixMillis) {
+        ids.iter().for_each(|id| self.cancelled.insert(*id, now));
+    }
+
+    /// Why WORKING is refused for a job that is over, or not known.
+    pub(crate) fn why_over(&self, id: Option<JobId>, otherwise: Refusal, now: UnixMillis) -> Reply {
+        let cancelled = id.is_some_and(|id| self.cancelled.contains(&id, now));
+        Reply::Refused(if cancelled { Refusal::Cancelled } else { otherwise })
+    }
 }
 
 #[cfg(test)]

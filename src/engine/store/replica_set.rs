@@ -4,6 +4,7 @@
 //! has ended, those that confirmed the end. The interface keeps the two apart, and new holders are noted for the log here.
 
 use super::Store;
+use super::job_table::JobTable;
 use super::journal::Change;
 use super::phase::Phase;
 use crate::engine::runtime::handles::JobIndex;
@@ -48,6 +49,57 @@ impl ReplicaSet {
     }
 }
 
+impl JobTable {
+    /// These nodes know that a job has ended.
+    #[inline]
+    pub(crate) fn confirm_end(&mut self, index: JobIndex, nodes: NodeSet) {
+        let mut job = self.edit(index);
+        debug_assert_eq!(job.phase, Phase::Ended);
+        job.set_confirmed(job.replicas().confirmed.union(nodes));
+    }
+
+    /// What these nodes have confirmed counts no more. They stay holders.
+    pub(crate) fn doubt(&mut self, index: JobIndex, nodes: NodeSet) {
+        let mut job = self.edit(index);
+        job.set_confirmed(job.replicas().confirmed.without(nodes));
+    }
+
+    /// All other nodes must confirm again. Returns those that had.
+    #[inline]
+    pub(crate) fn reset_confirmations(&mut self, index: JobIndex) -> NodeSet {
+        let myself = NodeSet::only(NodeIndex::MYSELF);
+        let mut job = self.edit(index);
+        let before = job.replicas().confirmed;
+        job.set_confirmed(myself);
+        before.without(myself)
+    }
+
+    /// Holders of an ended job are back. One that has not confirmed the end may have replicated the job to nodes that had, so
+    /// those must confirm again. Returns them.
+    pub(crate) fn doubt_end(&mut self, index: JobIndex, back: NodeSet) -> NodeSet {
+        if self[index].replicas().confirmed.contains_all(back) {
+            NodeSet::EMPTY
+        } else {
+            self.reset_confirmations(index)
+        }
+    }
+
+    /// These nodes hold the job no more. Needs no record: a restart skips forgotten nodes, and any other surplus holder only
+    /// costs a message.
+    pub(crate) fn remove_holders(&mut self, index: JobIndex, nodes: NodeSet) {
+        let mut job = self.edit(index);
+        job.set_holders(job.holders().without(nodes));
+        self.doubt(index, nodes);
+    }
+
+    /// Takes over what a record of the append-only file says.
+    pub(super) fn restore_replicas(&mut self, index: JobIndex, holders: NodeSet, confirmed: NodeSet) {
+        let mut job = self.edit(index);
+        job.set_holders(holders);
+        job.set_confirmed(confirmed);
+    }
+}
+
 impl Store {
     /// These nodes may hold a job too, and must hear of its end, also after a restart of this node.
     #[inline]
@@ -57,7 +109,7 @@ impl Store {
             job.set_holders(job.holders().union(nodes));
             // The first record of a job is written when it has its replicas.
             if job.phase != Phase::Replicating {
-                self.mark_changed(index, Change::Holders);
+                self.journal.mark_changed(index, Change::Holders);
             }
         }
     }
@@ -69,54 +121,5 @@ impl Store {
         let mut job = self.jobs.edit(index);
         debug_assert_ne!(job.phase, Phase::Ended);
         job.set_confirmed(job.replicas().confirmed.union(nodes));
-    }
-
-    /// These nodes know that a job has ended.
-    #[inline]
-    pub(crate) fn confirm_end(&mut self, index: JobIndex, nodes: NodeSet) {
-        let mut job = self.jobs.edit(index);
-        debug_assert_eq!(job.phase, Phase::Ended);
-        job.set_confirmed(job.replicas().confirmed.union(nodes));
-    }
-
-    /// What these nodes have confirmed counts no more. They stay holders.
-    pub(crate) fn doubt(&mut self, index: JobIndex, nodes: NodeSet) {
-        let mut job = self.jobs.edit(index);
-        job.set_confirmed(job.replicas().confirmed.without(nodes));
-    }
-
-    /// All other nodes must confirm again. Returns those that had.
-    #[inline]
-    pub(crate) fn reset_confirmations(&mut self, index: JobIndex) -> NodeSet {
-        let myself = NodeSet::only(NodeIndex::MYSELF);
-        let mut job = self.jobs.edit(index);
-        let before = job.replicas().confirmed;
-        job.set_confirmed(myself);
-        before.without(myself)
-    }
-
-    /// Holders of an ended job are back. One that has not confirmed the end may have replicated the job to nodes that had, so
-    /// those must confirm again. Returns them.
-    pub(crate) fn doubt_end(&mut self, index: JobIndex, back: NodeSet) -> NodeSet {
-        if self.jobs[index].replicas().confirmed.contains_all(back) {
-            NodeSet::EMPTY
-        } else {
-            self.reset_confirmations(index)
-        }
-    }
-
-    /// These nodes hold the job no more. Needs no record: a restart skips forgotten nodes, and any other surplus holder only
-    /// costs a message.
-    pub(crate) fn remove_holders(&mut self, index: JobIndex, nodes: NodeSet) {
-        let mut job = self.jobs.edit(index);
-        job.set_holders(job.holders().without(nodes));
-        self.doubt(index, nodes);
-    }
-
-    /// Takes over what a record of the append-only file says.
-    pub(super) fn restore_replicas(&mut self, index: JobIndex, holders: NodeSet, confirmed: NodeSet) {
-        let mut job = self.jobs.edit(index);
-        job.set_holders(holders);
-        job.set_confirmed(confirmed);
     }
 }

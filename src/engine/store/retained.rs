@@ -73,12 +73,12 @@ impl Store {
             || (matches!(why, EndReason::Acknowledged | EndReason::Expired)
                 && self.jobs.extras_at(index).get(PREPARED).is_none());
         let fits = |queue: &[u8]| job.body().len() <= LONGEST_BODY && queue.len() <= LONGEST_NAME;
-        let Some(queue) = self.queue_name_of(job).filter(|queue| is_kept && fits(queue)) else {
+        let Some(queue) = self.queues.name_of(job).filter(|queue| is_kept && fits(queue)) else {
             return;
         };
         let extras = self.jobs.extras_at(index);
         let key = || extras.get(KEY).and_then(|key| key.get(KEY_MARK_LEN..)).unwrap_or_default();
-        if !self.policy(job.queue).keep_body || key().starts_with(AGAIN) || self.is_purged(job) {
+        if !self.queues.policy(job.queue).keep_body || key().starts_with(AGAIN) || self.is_purged(job) {
             return;
         }
         let attributes = extras.get(ATTRIBUTES).unwrap_or_default();

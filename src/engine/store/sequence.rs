@@ -3,10 +3,10 @@
 use std::collections::BTreeSet;
 
 use super::Store;
-use crate::engine::api::policy::values::GroupOrder;
+use super::job_table::JobTable;
+use super::outcomes::Outcomes;
 use crate::engine::runtime::handles::JobIndex;
 use crate::types::extras::{GROUP, PLACE, Pairs, TARGETS, TOKEN};
-use crate::types::ownership::Stage;
 use crate::types::{JobId, UnixMillis};
 
 /// No clock gets here before the year 2255, and JavaScript reads all smaller numbers exactly. Greater numbers are mistakes.
@@ -26,19 +26,30 @@ impl LogicalClock {
     }
 }
 
-impl Store {
-    /// A number above all places and tokens that this node knows.
-    pub(crate) fn next_group_number(&mut self) -> u64 {
-        self.group_clock.hear(self.jobs.groups().last_place().max(self.rt.now.0.saturating_mul(1000)));
-        self.group_clock.0 += 1;
-        self.group_clock.get()
-    }
-
+impl JobTable {
     /// Whether the job names a group, and has no place in the group yet.
     #[inline]
     pub(crate) fn lacks_place(&self, index: JobIndex) -> bool {
-        let extras = self.jobs.extras_at(index);
+        let extras = self.extras_at(index);
         !extras.is_empty() && extras.get(GROUP).is_some() && extras.get(PLACE).is_none()
+    }
+}
+
+impl Outcomes {
+    pub(crate) fn last_turn(&self, outcome: &JobId) -> LastTurn {
+        self.get(outcome).map_or(LastTurn::default(), |outcome| {
+            let number = |tag| outcome.extras.number(tag).unwrap_or(0);
+            LastTurn { place: number(PLACE), token: number(TOKEN), until: outcome.until }
+        })
+    }
+}
+
+impl Store {
+    /// A number above all places and tokens that this node knows.
+    pub(crate) fn next_group_number(&mut self) -> u64 {
+        self.group_clock.hear(self.jobs.groups().last_place().max(self.now.0.saturating_mul(1000)));
+        self.group_clock.0 += 1;
+        self.group_clock.get()
     }
 
     /// Puts a job behind all jobs of its group that this node has heard of.
@@ -72,41 +83,6 @@ impl Store {
         for member in self.jobs.groups_mut().take_placeholders(index) {
             self.queues.release(member.group.queue);
         }
-    }
-
-    pub(crate) fn last_turn(&self, outcome: &JobId) -> LastTurn {
-        self.outcomes.get(outcome).map_or(LastTurn::default(), |outcome| {
-            let number = |tag| outcome.extras.number(tag).unwrap_or(0);
-            LastTurn { place: number(PLACE), token: number(TOKEN), until: outcome.until }
-        })
-    }
-
-    /// The highest token of a job that this node knows; 0 if it knows none.
-    pub(crate) fn last_token_of(&self, index: JobIndex) -> u64 {
-        let job = &self.jobs[index];
-        let extras = self.jobs.extras_at(index);
-        let known = extras.number(TOKEN).unwrap_or(0);
-        let policy = self.policy(job.queue);
-        let is_remembered = policy.group_order == GroupOrder::Strict && policy.group_in_flight == 1;
-        let Some(group) = extras.get(GROUP).filter(|_| is_remembered) else { return known };
-        // The job's own token does not survive a restart.
-        let last = self.last_turn(&group_record_id(self.queues.name(job.queue), group));
-        if extras.number(PLACE) == Some(last.place) { known.max(last.token) } else { known }
-    }
-
-    /// Whether a worker with this token may still act on a job that is not over: no other worker can have got the job since.
-    ///
-    /// Outside groups the token is the number of the attempt, which every holder knows from the job's counters. Versions before
-    /// 0.3 gave such jobs the token 0.
-    pub(crate) fn is_token_current(&self, index: JobIndex, token: u64, renews: bool) -> bool {
-        let job = &self.jobs[index];
-        if self.jobs.member(index).is_some() {
-            return self.last_token_of(index) <= token;
-        }
-        // While the job waits here, the worker of the attempt before is still the last one. But it has no lease to renew.
-        let is_unclaimed =
-            !renews && matches!(job.stage(), Stage::Waiting | Stage::BackingOff | Stage::HandingOff);
-        token == 0 || token.saturating_add(is_unclaimed.into()) > self.earlier_attempts(index)
     }
 }
 

@@ -23,14 +23,16 @@ use super::job_table::groups::GROUPED_JOB_BYTES;
 use super::memory::meter::{Cost, Purpose};
 use super::outcomes::{Outcome, Outcomes};
 use super::phase::Phase;
+use super::policy::map::PolicyMap;
 use super::profile::SharedProfile;
+use super::queue_table::QueueTable;
 use super::slot_map::SlotMap;
 use crate::engine::api::policy::Policy;
 use crate::engine::api::policy::values::Rate;
 use crate::engine::api::reply::Refusal;
 use crate::engine::runtime::handles::{JobIndex, QueueId};
 use crate::types::extras::{ATTRIBUTES, ENDED_IN, GROUP, MAX_ENDED_IN, PROGRESS, RESULT, RESULT_DROPPED};
-use crate::types::{Extras, JobId};
+use crate::types::{Extras, JobId, UnixMillis};
 
 /// The least limit on a tenant's records and queues, on its blocked requests, and on its settings.
 const LEAST_OVERHEAD: u64 = 1 << 20;
@@ -68,7 +70,7 @@ fn payload_bytes(extras: &Extras<'_>) -> usize {
 const RECORD_BYTES: usize = Job::FIXED_BYTES + SharedProfile::SPANS_BYTES;
 
 /// What a job with these extras takes beside its payload. Every other extra counts here, whatever its tag.
-pub(super) fn record_bytes(extras: &Extras<'_>) -> usize {
+pub(crate) fn record_bytes(extras: &Extras<'_>) -> usize {
     if extras.is_empty() {
         return RECORD_BYTES;
     }
@@ -170,6 +172,150 @@ impl Tenants {
             self.by_name.get_mut(name).map(&mut see);
         }
     }
+
+    /// The tenants that limit connections, with their limits.
+    pub(crate) fn connection_limits(&self) -> impl Iterator<Item = (&[u8], u32)> {
+        let all = self.by_name.iter().map(|(name, tenant)| (&**name, tenant.connections));
+        all.filter(|(_, most)| *most > 0)
+    }
+
+    /// A tenant's part of [`Store::check_room`]. An account refuses only what adds to it.
+    pub(crate) fn check(
+        &self,
+        queues: &QueueTable,
+        name: &[u8],
+        purpose: Purpose,
+        more: Cost,
+    ) -> Result<(), Refusal> {
+        let Some(tenant) = self.by_name.get(name) else { return Ok(()) };
+        // Neither an acknowledgement nor a NACK can be refused. The margin lets a tenant with a full backlog finish its jobs.
+        let margin = if matches!(purpose, Purpose::Result | Purpose::Note) { 2 } else { 1 };
+        let exceeds = |used: u64, more: u64, most: u64| most > 0 && used + more > most.saturating_mul(margin);
+        let (used, most) = (tenant.usage, tenant.most);
+        if (more.jobs > 0 && exceeds(used.jobs, more.jobs, most.jobs))
+            || (more.jobs + more.payload > 0 && exceeds(used.payload, more.payload, most.bytes))
+        {
+            return Err(Refusal::TenantFull);
+        }
+        let Some(limit) = tenant.overhead_limit() else { return Ok(()) };
+        let (policies, queues) = (&queues.policies, queues.ledger.bytes_of(name));
+        // Whoever has set `tenant-max-jobs` expects so many plain jobs to fit.
+        let with_records = limit.saturating_add(most.jobs * RECORD_BYTES as u64);
+        let is_exceeded = (more.records > 0
+            && exceeds(used.records + queues, more.records + more.queues, with_records))
+            || (more.queues > 0 && exceeds(queues, more.queues, limit))
+            || (more.waits > 0 && exceeds(tenant.waits, more.waits, limit))
+            || (more.settings > 0
+                && exceeds(policies.heap_bytes() as u64, more.settings, limit)
+                && exceeds(policies.heap_bytes_of(name) as u64, more.settings, limit));
+        if is_exceeded { Err(Refusal::TenantOverheadFull) } else { Ok(()) }
+    }
+
+    /// A client adds so many jobs to a queue with this policy: they count against the rates of its tenants.
+    #[cold]
+    #[inline(never)]
+    pub(crate) fn charge(&mut self, policy: &Policy, jobs: u64, now: UnixMillis) {
+        let now = now.0.saturating_mul(1_000_000);
+        self.each(policy, |tenant| {
+            tenant.busy_until = tenant.busy_until.max(now).saturating_add(tenant.rate.nanos_for(jobs));
+        });
+    }
+
+    /// A job is new on this node.
+    #[cold]
+    #[inline(never)]
+    pub(super) fn gain(&mut self, jobs: &JobTable, queues: &QueueTable, index: JobIndex) {
+        let job = &jobs[index];
+        if job.phase == Phase::Ended || job.queue == QueueId::NONE {
+            return;
+        }
+        let (policy, charge) = (queues.policy(job.queue), charge_for(jobs, index));
+        if !policy.tenants.is_empty() {
+            self.charges.insert(index, charge);
+            self.keep_books(jobs, index, &policy, charge, Cost::gain);
+        }
+    }
+
+    /// A job is about to be over, or to leave this node.
+    #[cold]
+    #[inline(never)]
+    pub(super) fn lose(&mut self, jobs: &JobTable, queues: &QueueTable, index: JobIndex) {
+        if let Some(charge) = self.charges.remove(index) {
+            self.keep_books(jobs, index, &queues.policy(jobs[index].queue), charge, Cost::lose);
+        }
+    }
+
+    fn keep_books(
+        &mut self,
+        jobs: &JobTable,
+        index: JobIndex,
+        policy: &Policy,
+        charge: u32,
+        change: fn(&mut Cost, Cost),
+    ) {
+        let cost = cost_of_job(jobs, &jobs[index], charge);
+        self.each(policy, |tenant| {
+            if tenant.scan.has_passed(index) {
+                change(&mut tenant.usage, cost);
+            }
+        });
+    }
+
+    /// Takes the result out of an outcome if its tenant uses twice its quota already.
+    pub(super) fn drop_result_beyond_quota(&self, queues: &QueueTable, outcome: &mut Extras<'static>) {
+        if !self.exist() || outcome.get(RESULT).is_none() {
+            return;
+        }
+        let Some(policy) = outcome.get(ENDED_IN).map(|queue| queues.policies.told(queue)) else {
+            return;
+        };
+        // A result that begins within the margin is stored whole, so that a small quota admits one of any size.
+        let is_full = |name| self.check(queues, name, Purpose::Result, Cost::payload(1)).is_err();
+        if policy.tenants.iter().any(|name| is_full(&**name)) {
+            outcome.remove(RESULT);
+            outcome.set(RESULT_DROPPED, b"tenant-max-bytes");
+        }
+    }
+
+    pub(super) fn keep_books_of_outcome(
+        &mut self,
+        policies: &PolicyMap,
+        outcome: &Outcome,
+        change: fn(&mut Cost, Cost),
+    ) {
+        if self.exist()
+            && let Some(queue) = outcome.queue()
+        {
+            let (policy, usage) = (policies.told(queue), Cost::payload(outcome.bytes()));
+            self.each(&policy, |tenant| change(&mut tenant.usage, usage));
+        }
+    }
+
+    /// Recounts what tenants use.
+    pub(super) fn audit(
+        &self,
+        jobs: &JobTable,
+        queues: &QueueTable,
+        outcomes: &Outcomes,
+    ) -> Result<(), String> {
+        for (name, tenant) in &self.by_name {
+            let mut usage = usage_of_outcomes(outcomes, name);
+            let counted = jobs.iter().take_while(|(index, _)| tenant.scan.has_passed(*index));
+            for (index, job) in counted.filter(|(_, job)| counts_for(queues, name, job)) {
+                let charge = self.charges.get(index).ok_or_else(|| format!("{} is not charged", job.id))?;
+                usage.gain(cost_of_job(jobs, job, *charge));
+            }
+            queues.audit_names_of(name)?;
+            if usage != tenant.usage {
+                return Err(format!(
+                    "tenant {}: {:?} counted, {usage:?} exist",
+                    name.escape_ascii(),
+                    tenant.usage
+                ));
+            }
+        }
+        Ok(())
+    }
 }
 
 impl Tenant {
@@ -202,12 +348,6 @@ fn usage_of_outcomes(outcomes: &Outcomes, tenant: &[u8]) -> Cost {
 }
 
 impl Store {
-    /// The tenants that limit connections, with their limits.
-    pub(crate) fn connection_limits(&self) -> impl Iterator<Item = (&[u8], u32)> {
-        let all = self.tenants.by_name.iter().map(|(name, tenant)| (&**name, tenant.connections));
-        all.filter(|(_, most)| *most > 0)
-    }
-
     /// The policy of a name has changed: it becomes a tenant, gets other limits, or is a tenant no more.
     pub(super) fn follow_tenant(&mut self, name: &[u8]) {
         let tenants = &mut self.tenants;
@@ -238,13 +378,13 @@ impl Store {
     }
 
     /// Does a piece of the pass of a new tenant.
-    pub(super) fn go_on_counting(&mut self) {
+    pub(crate) fn go_on_counting(&mut self) {
         let Some(name) = self.tenants.uncounted.pop_first() else { return };
         let Some((name, mut tenant)) = self.tenants.by_name.remove_entry(&name) else { return };
-        let slots = self.scan_slots.take();
+        let slots = self.agenda.scan_slots.take();
         let mut charges = std::mem::take(&mut self.tenants.charges);
         tenant.scan.visit(&self.jobs, slots, |index, job| {
-            if self.counts_for(&name, job) {
+            if counts_for(&self.queues, &name, job) {
                 let charge = charges.get(index).copied().unwrap_or_else(|| charge_for(&self.jobs, index));
                 charges.insert(index, charge);
                 tenant.usage.gain(cost_of_job(&self.jobs, job, charge));
@@ -257,39 +397,8 @@ impl Store {
         }
         self.tenants.by_name.insert(name, tenant);
         if self.tenants.are_counting() {
-            self.rt.work_by(self.rt.now);
+            self.agenda.work_by(self.now);
         }
-    }
-
-    fn counts_for(&self, tenant: &[u8], job: &Job) -> bool {
-        job.phase != Phase::Ended && self.queue_name_of(job).is_some_and(|queue| stands_for(tenant, queue))
-    }
-
-    /// A tenant's part of [`Store::check_room`]. An account refuses only what adds to it.
-    pub(crate) fn check_tenant(&self, name: &[u8], purpose: Purpose, more: Cost) -> Result<(), Refusal> {
-        let Some(tenant) = self.tenants.by_name.get(name) else { return Ok(()) };
-        // Neither an acknowledgement nor a NACK can be refused. The margin lets a tenant with a full backlog finish its jobs.
-        let margin = if matches!(purpose, Purpose::Result | Purpose::Note) { 2 } else { 1 };
-        let exceeds = |used: u64, more: u64, most: u64| most > 0 && used + more > most.saturating_mul(margin);
-        let (used, most) = (tenant.usage, tenant.most);
-        if (more.jobs > 0 && exceeds(used.jobs, more.jobs, most.jobs))
-            || (more.jobs + more.payload > 0 && exceeds(used.payload, more.payload, most.bytes))
-        {
-            return Err(Refusal::TenantFull);
-        }
-        let Some(limit) = tenant.overhead_limit() else { return Ok(()) };
-        let queues = self.queues.ledger.bytes_of(name);
-        // Whoever has set `tenant-max-jobs` expects so many plain jobs to fit.
-        let with_records = limit.saturating_add(most.jobs * RECORD_BYTES as u64);
-        let policies = &self.queues.policies;
-        let is_exceeded = (more.records > 0
-            && exceeds(used.records + queues, more.records + more.queues, with_records))
-            || (more.queues > 0 && exceeds(queues, more.queues, limit))
-            || (more.waits > 0 && exceeds(tenant.waits, more.waits, limit))
-            || (more.settings > 0
-                && exceeds(policies.heap_bytes() as u64, more.settings, limit)
-                && exceeds(policies.heap_bytes_of(name) as u64, more.settings, limit));
-        if is_exceeded { Err(Refusal::TenantOverheadFull) } else { Ok(()) }
     }
 
     /// Whether the tenants of a queue with this policy take more jobs with these extras, as far as their number, payload and rate
@@ -302,62 +411,19 @@ impl Store {
         (more, extras): (Usage, &Extras<'_>),
         source: Option<JobIndex>,
     ) -> Result<(), Refusal> {
-        let before = source.map(|source| self.policy(self.jobs[source].queue));
+        let before = source.map(|source| self.policy_of(source));
         let mut others = policy
             .tenants
             .iter()
             .filter(|name| before.as_ref().is_none_or(|before| !before.tenants.contains(name)));
-        let now = if source.is_some() { u64::MAX } else { self.rt.now.0.saturating_mul(1_000_000) };
+        let now = if source.is_some() { u64::MAX } else { self.now.0.saturating_mul(1_000_000) };
         // A job whose body fits is admitted, so the attributes of one job may exceed the quota.
         let attributes = more.jobs.saturating_sub(1) * payload_bytes(extras) as u64;
         let cost = Cost { jobs: more.jobs, payload: more.bytes + attributes, ..Cost::NONE };
         others.try_for_each(|name| {
-            self.check_tenant(name, Purpose::Jobs, cost)?;
+            self.tenants.check(&self.queues, name, Purpose::Jobs, cost)?;
             self.tenants.by_name.get(name).map_or(Ok(()), |tenant| tenant.check_rate(now))
         })
-    }
-
-    /// A client adds so many jobs to a queue with this policy: they count against the rates of its tenants.
-    #[cold]
-    #[inline(never)]
-    pub(crate) fn charge_tenants(&mut self, policy: &Policy, jobs: u64) {
-        let now = self.rt.now.0.saturating_mul(1_000_000);
-        self.tenants.each(policy, |tenant| {
-            tenant.busy_until = tenant.busy_until.max(now).saturating_add(tenant.rate.nanos_for(jobs));
-        });
-    }
-
-    /// A job is new on this node.
-    #[cold]
-    #[inline(never)]
-    pub(super) fn tenants_gain(&mut self, index: JobIndex) {
-        let job = &self.jobs[index];
-        if job.phase == Phase::Ended || job.queue == QueueId::NONE {
-            return;
-        }
-        let (policy, charge) = (self.queues.policy(job.queue), charge_for(&self.jobs, index));
-        if !policy.tenants.is_empty() {
-            self.tenants.charges.insert(index, charge);
-            self.keep_books(index, &policy, charge, Cost::gain);
-        }
-    }
-
-    /// A job is about to be over, or to leave this node.
-    #[cold]
-    #[inline(never)]
-    pub(super) fn tenants_lose(&mut self, index: JobIndex) {
-        if let Some(charge) = self.tenants.charges.remove(index) {
-            self.keep_books(index, &self.queues.policy(self.jobs[index].queue), charge, Cost::lose);
-        }
-    }
-
-    fn keep_books(&mut self, index: JobIndex, policy: &Policy, charge: u32, change: fn(&mut Cost, Cost)) {
-        let cost = cost_of_job(&self.jobs, &self.jobs[index], charge);
-        self.tenants.each(policy, |tenant| {
-            if tenant.scan.has_passed(index) {
-                change(&mut tenant.usage, cost);
-            }
-        });
     }
 
     /// Changes the extras of a stored job, and what its tenants pay for them. Every text of a client must come this way.
@@ -365,25 +431,9 @@ impl Store {
         if !self.tenants.exist() {
             return change(&mut self.jobs);
         }
-        self.tenants_lose(index);
+        self.tenants.lose(&self.jobs, &self.queues, index);
         change(&mut self.jobs);
-        self.tenants_gain(index);
-    }
-
-    /// Takes the result out of an outcome if its tenant uses twice its quota already.
-    pub(super) fn drop_result_beyond_quota(&self, outcome: &mut Extras<'static>) {
-        if !self.tenants.exist() || outcome.get(RESULT).is_none() {
-            return;
-        }
-        let Some(policy) = outcome.get(ENDED_IN).map(|queue| self.queues.policies.told(queue)) else {
-            return;
-        };
-        // A result that begins within the margin is stored whole, so that a small quota admits one of any size.
-        let is_full = |name| self.check_tenant(name, Purpose::Result, Cost::payload(1)).is_err();
-        if policy.tenants.iter().any(|name| is_full(&**name)) {
-            outcome.remove(RESULT);
-            outcome.set(RESULT_DROPPED, b"tenant-max-bytes");
-        }
+        self.tenants.gain(&self.jobs, &self.queues, index);
     }
 
     /// Names the queue in an outcome that has none, so that its tenant pays for it.
@@ -394,48 +444,11 @@ impl Store {
         else {
             return;
         };
-        self.drop_result_beyond_quota(&mut extras);
+        self.tenants.drop_result_beyond_quota(&self.queues, &mut extras);
         self.put_outcome(id, until, extras);
     }
+}
 
-    /// An outcome is about to be stored.
-    pub(super) fn tenants_gain_outcome(&mut self, outcome: &Outcome) {
-        self.keep_books_of_outcome(outcome, Cost::gain);
-    }
-
-    /// An outcome was removed.
-    pub(super) fn tenants_lose_outcome(&mut self, outcome: &Outcome) {
-        self.keep_books_of_outcome(outcome, Cost::lose);
-    }
-
-    fn keep_books_of_outcome(&mut self, outcome: &Outcome, change: fn(&mut Cost, Cost)) {
-        if self.tenants.exist()
-            && let Some(queue) = outcome.queue()
-        {
-            let (policy, usage) = (self.queues.policies.told(queue), Cost::payload(outcome.bytes()));
-            self.tenants.each(&policy, |tenant| change(&mut tenant.usage, usage));
-        }
-    }
-
-    /// Recounts what tenants use.
-    pub(super) fn audit_tenants(&self) -> Result<(), String> {
-        for (name, tenant) in &self.tenants.by_name {
-            let mut usage = usage_of_outcomes(&self.outcomes, name);
-            let counted = self.jobs.iter().take_while(|(index, _)| tenant.scan.has_passed(*index));
-            for (index, job) in counted.filter(|(_, job)| self.counts_for(name, job)) {
-                let charge =
-                    self.tenants.charges.get(index).ok_or_else(|| format!("{} is not charged", job.id))?;
-                usage.gain(cost_of_job(&self.jobs, job, *charge));
-            }
-            self.queues.audit_names_of(name)?;
-            if usage != tenant.usage {
-                return Err(format!(
-                    "tenant {}: {:?} counted, {usage:?} exist",
-                    name.escape_ascii(),
-                    tenant.usage
-                ));
-            }
-        }
-        Ok(())
-    }
+fn counts_for(queues: &QueueTable, tenant: &[u8], job: &Job) -> bool {
+    job.phase != Phase::Ended && queues.name_of(job).is_some_and(|queue| stands_for(tenant, queue))
 }

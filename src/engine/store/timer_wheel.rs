@@ -193,7 +193,7 @@ impl TimerWheel {
                 self.occupied[place / SLOTS] |= 1 << (place % SLOTS);
             }
         } else {
-            jobs[JobIndex(last)].links.next = job.0;
+            jobs.job_mut(JobIndex(last)).links.next = job.0;
         }
         let mut record = jobs.edit(job);
         record.links = Links { prev: last, next: Links::END };
@@ -204,28 +204,28 @@ impl TimerWheel {
     /// Takes the first job out of a list that is not empty. Who knows the list need not search for its ends.
     fn take_first(&mut self, jobs: &mut JobTable, place: usize) -> (JobIndex, UnixMillis) {
         let job = JobIndex(self.lists[place].first);
-        let record = &mut jobs[job];
+        let record = jobs.job_mut(job);
         let at = record.take_awake_at();
         let next = std::mem::replace(&mut record.links, Links::NONE).next;
         if next == Links::END {
             self.empty(place);
         } else {
             self.lists[place].first = next;
-            jobs[JobIndex(next)].links.prev = Links::END;
+            jobs.job_mut(JobIndex(next)).links.prev = Links::END;
         }
         self.len -= 1;
         (job, at)
     }
 
     fn unlink(&mut self, jobs: &mut JobTable, job: JobIndex) {
-        let record = &mut jobs[job];
+        let record = jobs.job_mut(job);
         let at = record.take_awake_at();
         let Links { prev, next } = std::mem::replace(&mut record.links, Links::NONE);
         if prev != Links::END {
-            jobs[JobIndex(prev)].links.next = next;
+            jobs.job_mut(JobIndex(prev)).links.next = next;
         }
         if next != Links::END {
-            jobs[JobIndex(next)].links.prev = prev;
+            jobs.job_mut(JobIndex(next)).links.prev = prev;
         }
         if prev == Links::END || next == Links::END {
             self.move_end(job, at, Links { prev, next });

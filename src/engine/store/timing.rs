@@ -3,7 +3,8 @@
 //! A queue's first deliveries in each second are all timed. Beyond those, one in [`STRIDE`] is timed and counted for all of
 //! them, so that a busy queue pays only a countdown per job.
 
-use super::Store;
+use super::job_table::JobTable;
+use super::queue_table::QueueTable;
 use super::slot_map::SlotMap;
 use crate::engine::runtime::handles::{JobIndex, QueueId};
 use crate::types::{JobDurations, Millis, UnixMillis};
@@ -25,6 +26,51 @@ impl Timing {
     /// All jobs are gone.
     pub(super) fn forget_leases(&mut self) {
         self.leases = SlotMap::default();
+    }
+
+    /// A job has left its queue for a worker.
+    #[inline(never)]
+    pub(super) fn time_delivery(
+        &mut self,
+        jobs: &JobTable,
+        queues: &mut QueueTable,
+        index: JobIndex,
+        now: UnixMillis,
+    ) {
+        let job = &jobs[index];
+        let Some(timing) = queues.queue_mut(job.queue).map(|queue| queue.timing_mut()) else { return };
+        let Some(weight) = timing.sample(now) else { return };
+        if (job.nacks(), job.additional_deliveries()) == (0, 0) {
+            timing.durations.waiting.record(now.since(job.end_of_delay(now)), weight);
+        }
+        self.leases.insert(index, (now, weight));
+    }
+
+    /// The lease of a job has ended, for whatever reason.
+    #[inline]
+    pub(super) fn time_end_of_lease(
+        &mut self,
+        queues: &mut QueueTable,
+        index: JobIndex,
+        name: QueueId,
+        now: UnixMillis,
+    ) {
+        if self.is_on && self.leases.get(index).is_some() {
+            self.record_running_time(queues, index, name, now);
+        }
+    }
+
+    /// The queue may have been retired as idle while a long job ran.
+    #[cold]
+    fn record_running_time(
+        &mut self,
+        queues: &mut QueueTable,
+        index: JobIndex,
+        name: QueueId,
+        now: UnixMillis,
+    ) {
+        let Some((since, weight)) = self.leases.remove(index) else { return };
+        queues.open(name, now).timing_mut().durations.running.record(now.since(since), weight);
     }
 }
 
@@ -50,36 +96,6 @@ impl QueueTiming {
         }
         self.skipped += 1;
         (self.skipped == STRIDE).then(|| std::mem::take(&mut self.skipped))
-    }
-}
-
-impl Store {
-    /// A job has left its queue for a worker.
-    #[inline(never)]
-    pub(super) fn time_delivery(&mut self, index: JobIndex) {
-        let (job, now) = (&self.jobs[index], self.rt.now);
-        let Some(timing) = self.queues.queue_mut(job.queue).map(|queue| queue.timing_mut()) else { return };
-        let Some(weight) = timing.sample(now) else { return };
-        if (job.nacks(), job.additional_deliveries()) == (0, 0) {
-            timing.durations.waiting.record(now.since(job.end_of_delay(now)), weight);
-        }
-        self.timing.leases.insert(index, (now, weight));
-    }
-
-    /// The lease of a job has ended, for whatever reason.
-    #[inline]
-    pub(super) fn time_end_of_lease(&mut self, index: JobIndex, name: QueueId) {
-        if self.timing.is_on && self.timing.leases.get(index).is_some() {
-            self.record_running_time(index, name);
-        }
-    }
-
-    /// The queue may have been retired as idle while a long job ran.
-    #[cold]
-    fn record_running_time(&mut self, index: JobIndex, name: QueueId) {
-        let Some((since, weight)) = self.timing.leases.remove(index) else { return };
-        let now = self.rt.now;
-        self.queues.open(name, now).timing_mut().durations.running.record(now.since(since), weight);
     }
 }
 

@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use super::Store;
+use super::job_table::JobTable;
 use super::outcomes::successor_of;
 use super::phase::Phase;
 use crate::engine::runtime::handles::JobIndex;
@@ -23,7 +23,7 @@ struct Entry {
 
 /// By the ID of the source.
 #[derive(Debug, Default)]
-pub(super) struct TopicSuccessors(BTreeMap<JobId, Entry>);
+pub(crate) struct TopicSuccessors(BTreeMap<JobId, Entry>);
 
 impl TopicSuccessors {
     #[inline]
@@ -32,29 +32,32 @@ impl TopicSuccessors {
             self.0.remove(source);
         }
     }
-}
 
-impl Store {
     /// A shared job ends, and another takes its place.
     #[cold]
-    pub(super) fn note_topic_successor(&mut self, source: JobId, why: Derivation) {
+    pub(super) fn note(&mut self, jobs: &JobTable, source: JobId, why: Derivation) {
         let successor = successor_of(&source, why);
-        let found = self.jobs.find(&successor).and_then(|index| self.jobs.extras_at(index).get(TARGETS));
+        let found = jobs.find(&successor).and_then(|index| jobs.extras_at(index).get(TARGETS));
         let Some(targets) = found else { return };
         // The jobs of one MOVE share their list.
-        let like = self.topic_successors.0.values().next().map(|entry| &entry.targets);
+        let like = self.0.values().next().map(|entry| &entry.targets);
         let targets = like.filter(|like| like[..] == *targets).cloned().unwrap_or_else(|| targets.into());
-        self.topic_successors.0.insert(source, Entry { successor, targets, served: NodeSet::EMPTY });
+        self.0.insert(source, Entry { successor, targets, served: NodeSet::EMPTY });
     }
 
     /// The open jobs into which the successor of `source` has fanned out, and those of `nodes` that are named for the first time.
-    pub(crate) fn bound_successors(&mut self, source: &JobId, nodes: NodeSet) -> (Vec<JobIndex>, NodeSet) {
-        let Some(entry) = self.topic_successors.0.get_mut(source) else { return Default::default() };
+    pub(crate) fn bound(
+        &mut self,
+        jobs: &JobTable,
+        source: &JobId,
+        nodes: NodeSet,
+    ) -> (Vec<JobIndex>, NodeSet) {
+        let Some(entry) = self.0.get_mut(source) else { return Default::default() };
         let new = nodes.without(entry.served);
         entry.served = entry.served.union(nodes);
         let ids =
             Pairs::new(&entry.targets).map(|(queue, _)| entry.successor.derive(Derivation::Topic, queue));
-        let jobs = ids.filter_map(|id| self.jobs.find(&id));
-        (jobs.filter(|index| self.jobs[*index].phase != Phase::Ended).collect(), new)
+        let found = ids.filter_map(|id| jobs.find(&id));
+        (found.filter(|index| jobs[*index].phase != Phase::Ended).collect(), new)
     }
 }

@@ -68,7 +68,7 @@ impl Node {
     }
 
     fn visits(&self) -> usize {
-        self.engine.store.queues.slots_visited.take()
+        self.engine.local.store.queues.slots_visited.take()
     }
 
     fn set(&mut self, queue: &str, values: &[(PolicyField, &str)]) -> usize {
@@ -172,7 +172,7 @@ fn a_global_scan_looks_at_each_queue_once() {
     names.sort_unstable();
     names.dedup();
     assert_eq!((seen, names.len()), (QUEUES, QUEUES));
-    assert_eq!(node.engine.store.queues.in_scan_order(0).count(), node.engine.queue_count());
+    assert_eq!(node.engine.local.store.queues.in_scan_order(0).count(), node.engine.queue_count());
 }
 
 #[test]

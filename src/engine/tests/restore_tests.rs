@@ -215,8 +215,8 @@ fn a_pause_is_as_long_after_a_restart_as_before() {
     held.image.flags = 1 << 6 | 1 | JobRecord::DELIVERED;
     held.requeue_at = NOW + Millis::from_secs(21);
     let engine = restored(vec![Record::Job(held)], Requeueing::Own);
-    let index = engine.store.jobs.find(&id(1, 5)).expect("it is held back");
-    assert_eq!(engine.store.jobs[index].requeue_at().since(NOW), Millis::from_secs(21));
+    let index = engine.local.store.jobs.find(&id(1, 5)).expect("it is held back");
+    assert_eq!(engine.local.store.jobs[index].requeue_at().since(NOW), Millis::from_secs(21));
 }
 
 #[test]
@@ -230,8 +230,9 @@ fn the_pause_of_a_job_whose_id_tells_no_life_is_neither_dropped_nor_stretched() 
         (held.image.state, held.image.flags) = (JobRecord::ACTIVE, 1 << 6 | 1 | JobRecord::DELIVERED);
         held.requeue_at = NOW + set_back + pause;
         let engine = restored(vec![Record::Job(other), Record::Job(held)], Requeueing::Own);
-        let left =
-            engine.store.jobs[engine.store.jobs.find(&id).expect("it is held back")].requeue_at().since(NOW);
+        let left = engine.local.store.jobs[engine.local.store.jobs.find(&id).expect("it is held back")]
+            .requeue_at()
+            .since(NOW);
         assert!((pause.0..=pause.0 + 180_000).contains(&left.0), "{left:?}");
     }
 }
@@ -492,7 +493,7 @@ fn jobs_that_were_added_here_are_found_by_their_ids_after_a_restart_too() {
         }
         again.finish_restore(NOW, Requeueing::Own);
         again.audit().expect("the parts agree");
-        assert_eq!((again.job_count(), again.store.jobs.indexed()), (3000, 0));
+        assert_eq!((again.job_count(), again.local.store.jobs.indexed()), (3000, 0));
     }
 }
 
@@ -561,6 +562,6 @@ fn a_wall_clock_that_was_set_by_days_takes_nothing_from_a_job_at_the_next_start(
 }
 
 fn next_jobs(engine: &Engine, queue: &[u8], count: usize) -> Vec<JobId> {
-    let (_, queue) = engine.store.queues.find_queue(queue).expect("it has jobs");
-    queue.iter(&engine.store.jobs).take(count).map(|index| engine.store.jobs[index].id).collect()
+    let (_, queue) = engine.local.store.queues.find_queue(queue).expect("it has jobs");
+    queue.iter(&engine.local.store.jobs).take(count).map(|index| engine.local.store.jobs[index].id).collect()
 }

@@ -2,14 +2,14 @@
 
 use rand::Rng as _;
 
-use super::{Known, SearchStage, Searches, find_key, show};
+use super::{Known, SearchStage, Searches, find_key, is_id_used, show};
 use crate::bus::internal::Message;
 use crate::bus::{KeyAnswer, KeyStage};
 use crate::engine::api::effect::{Effects, Outgoing};
 use crate::engine::cluster::capabilities::KEYS;
 use crate::engine::cluster::placement::PlaceName;
+use crate::engine::local::Local;
 use crate::engine::replication::Replicator;
-use crate::engine::store::Store;
 use crate::types::extras::PREPARED;
 use crate::types::{JobId, JobImage, KeyMark, Millis, NodeIndex, NodeSet};
 
@@ -30,30 +30,30 @@ impl Searches {
     /// Asks the next nodes whether they know the key. When all have answered, it is free.
     pub(super) fn ask_on(
         &mut self,
-        store: &mut Store,
+        local: &mut Local,
         replicator: &mut Replicator,
         key: KeyMark,
         out: &mut Effects,
     ) {
         let search = &self.by_key[&key];
         // A leaving node still holds jobs, and may be adding one.
-        let answering = store.nodes.members().without(store.nodes.unresponsive());
+        let answering = local.nodes.members().without(local.nodes.unresponsive());
         let others =
-            store.nodes.reachable().union(answering).intersection(store.nodes.those_maybe_with(KEYS));
+            local.nodes.reachable().union(answering).intersection(local.nodes.those_maybe_with(KEYS));
         let rest = others.without(search.asked);
-        let able = rest.intersection(store.nodes.linked()).intersection(store.nodes.holders_of_keys());
+        let able = rest.intersection(local.nodes.linked()).intersection(local.nodes.holders_of_keys());
         if able.is_empty() {
             // A node that has just been started finds the others in a moment.
             let missing = rest.without(self.unheard);
-            if !missing.is_empty() && store.rt.now.since(search.began) < ANSWER_TIME {
-                return self.plan_search(store, key, store.rt.now + LINK_CHECK);
+            if !missing.is_empty() && local.store.now.since(search.began) < ANSWER_TIME {
+                return self.plan_search(local, key, local.store.now + LINK_CHECK);
             }
             self.unheard = self.unheard.union(missing);
-            return self.key_is_free(store, replicator, key, out);
+            return self.key_is_free(local, replicator, key, out);
         }
         let place = PlaceName::within_queue(&search.queue, &search.key);
         let asked =
-            if search.asked.is_empty() { store.nodes.nearest_to(place, able, FIRST_ASKED) } else { able };
+            if search.asked.is_empty() { local.nodes.nearest_to(place, able, FIRST_ASKED) } else { able };
         let unheard = self.unheard;
         let search = self.by_key.get_mut(&key).expect("it was there a moment ago");
         search.asked = search.asked.union(asked);
@@ -62,33 +62,33 @@ impl Searches {
         let adds = search.askers.front().is_some_and(|asker| asker.wish.takes_key());
         let job = search.derived_id.unwrap_or(NO_JOB);
         let message = Message::AskKey { key, question: search.question, job, adds };
-        store.nodes.send_all(asked, &message, out);
+        local.nodes.send_all(asked, &message, out);
         if is_answered {
-            return self.ask_on(store, replicator, key, out);
+            return self.ask_on(local, replicator, key, out);
         }
-        self.plan_search(store, key, store.rt.now + ANSWER_TIME);
+        self.plan_search(local, key, local.store.now + ANSWER_TIME);
     }
 
     /// ASKKEY: another node looks for a key.
     pub(crate) fn ask_key(
         &self,
-        store: &mut Store,
+        local: &mut Local,
         sender: NodeIndex,
         key: KeyMark,
         question: u64,
         (job, adds): (JobId, bool),
         out: &mut Effects,
     ) {
-        let (answer, found) = if adds && self.goes_before(store, sender, key) {
+        let (answer, found) = if adds && self.goes_before(local, sender, key) {
             (KeyAnswer::Wait, None)
         } else {
             // A repeated THEN must hear that its job has existed, even if another one has the key now.
-            let is_used = job != NO_JOB && store.is_id_used(&job);
-            match find_key(store, key).filter(|known| !is_used || known.id == job) {
+            let is_used = job != NO_JOB && is_id_used(&local.store, &job);
+            match find_key(&local.store, key).filter(|known| !is_used || known.id == job) {
                 Some(Known { id, stage, is_prepared }) => {
                     // Only its image tells that a job is prepared.
                     let image =
-                        if adds && !is_prepared { None } else { show::image_for_show(store, id, out) };
+                        if adds && !is_prepared { None } else { show::image_for_show(local, id, out) };
                     (KeyAnswer::Known(id, stage), image)
                 }
                 None if is_used => (KeyAnswer::Used, None),
@@ -96,11 +96,11 @@ impl Searches {
             }
         };
         let message = Message::KeyIs { key, question, answer, job: found.map(Box::new) };
-        store.nodes.send(sender, Outgoing::Other(Box::new(message)), out);
+        local.nodes.send(sender, Outgoing::Other(Box::new(message)), out);
     }
 
     /// Whether this node is about to add a job with the key, and the other one has to wait.
-    fn goes_before(&self, store: &Store, other: NodeIndex, key: KeyMark) -> bool {
+    fn goes_before(&self, local: &Local, other: NodeIndex, key: KeyMark) -> bool {
         let Some(search) = self.by_key.get(&key) else { return false };
         let adds = search.askers.front().is_some_and(|asker| asker.wish.takes_key());
         match search.stage {
@@ -111,7 +111,7 @@ impl Searches {
                 let has_answered = search.asked.contains(other) && !search.silent.contains(other);
                 let both = NodeSet::only(other).union(NodeSet::only(NodeIndex::MYSELF));
                 let place = PlaceName::within_queue(&search.queue, &search.key);
-                has_answered || store.nodes.home_of(place, both) == Some(NodeIndex::MYSELF)
+                has_answered || local.nodes.home_of(place, both) == Some(NodeIndex::MYSELF)
             }
         }
     }
@@ -119,7 +119,7 @@ impl Searches {
     /// KEYIS: what another node knows of a key.
     pub(crate) fn key_is(
         &mut self,
-        store: &mut Store,
+        local: &mut Local,
         replicator: &mut Replicator,
         sender: NodeIndex,
         key: KeyMark,
@@ -141,20 +141,20 @@ impl Searches {
             KeyAnswer::Used => search.is_used = true,
             KeyAnswer::Wait => {
                 search.stage = SearchStage::GivingWay;
-                let pause = GIVE_WAY.0 + store.rt.rng.next_u64() % (2 * GIVE_WAY.0);
-                return self.plan_search(store, key, store.rt.now + Millis(pause));
+                let pause = GIVE_WAY.0 + local.rt.rng.next_u64() % (2 * GIVE_WAY.0);
+                return self.plan_search(local, key, local.store.now + Millis(pause));
             }
-            KeyAnswer::Known(id, stage) if stage == KeyStage::Over || !store.is_over(&id) => {
+            KeyAnswer::Known(id, stage) if stage == KeyStage::Over || !local.store.is_over(&id) => {
                 let is_prepared = job.is_some_and(|job| job.extras.get(PREPARED).is_some());
                 let known = Known { id, stage, is_prepared };
                 if self.settles(key, known) {
-                    return self.key_is_known(store, replicator, key, known, job, out);
+                    return self.key_is_known(local, replicator, key, known, job, out);
                 }
             }
             KeyAnswer::Known(id, _) => search.note_other_job(id),
         }
         if self.by_key[&key].silent.is_empty() {
-            self.ask_on(store, replicator, key, out);
+            self.ask_on(local, replicator, key, out);
         }
     }
 }

@@ -22,16 +22,18 @@ use crate::engine::api::effect::Effects;
 use crate::engine::api::input::ClientId;
 use crate::engine::api::reply::{Refusal, Reply};
 use crate::engine::api::request::{AddJob, AddUnique, KeyRequest, OnceAdded, Unique};
+use crate::engine::local::Local;
 use crate::engine::replication::{Replicator, copy};
 use crate::engine::runtime::blocked::WaitsFor;
 use crate::engine::runtime::event::{Lifecycle, Suspension};
 use crate::engine::runtime::handles::JobIndex;
 use crate::engine::store::Store;
 use crate::engine::store::memory::meter::Reservation;
+use crate::engine::store::outcomes::successor_of;
 use crate::engine::store::phase::Phase;
 use crate::types::extras::{KEY, PREPARED, REPEATABLE, REPLACES, TOKEN, WINDOW};
 use crate::types::ownership::Stage;
-use crate::types::{JobId, KeyMark, NodeSet, UnixMillis, limits};
+use crate::types::{Derivation, JobId, KeyMark, NodeSet, UnixMillis, limits};
 use resolve::{answer_key, check_predecessor};
 
 /// What a client wants of a key.
@@ -75,13 +77,13 @@ impl Addition {
     }
 
     /// The ID of a job that follows from another one. Unless the client chose the key, that job's ID is a part of it.
-    fn derived_id(&self, store: &Store, queue: &[u8]) -> Option<JobId> {
+    fn derived_id(&self, local: &Local, queue: &[u8]) -> Option<JobId> {
         let cause = match self.unique.once_added {
             Some(OnceAdded::ScheduleRan { .. }) => return None,
             _ if self.unique.is_cause => self.unique.key.to_vec(),
             _ => [&self.unique.key, &self.predecessor()?.text()[..]].concat(),
         };
-        Some(JobId::with_key(queue, &cause, 0, !admit::may_come_once(store, queue, &self.job)))
+        Some(JobId::with_key(queue, &cause, 0, !admit::may_come_once(local, queue, &self.job)))
     }
 
     fn is_prepared(&self) -> bool {
@@ -232,7 +234,7 @@ impl Searches {
     /// ADDJOB … DEDUP: adds a job, unless there is one with its key.
     pub(crate) fn add_unique(
         &mut self,
-        store: &mut Store,
+        local: &mut Local,
         replicator: &mut Replicator,
         client: Option<ClientId>,
         request: AddUnique<'_>,
@@ -240,17 +242,17 @@ impl Searches {
     ) {
         let AddUnique { mut job, unique } = request;
         let key = KeyMark::new(job.queue, &unique.key);
-        if let Some(id) = repeats::earlier_reply(store, key, &unique) {
-            return self.answer_known(store, replicator, client, id, &unique, out);
+        if let Some(id) = repeats::earlier_reply(&local.store, key, &unique) {
+            return self.answer_known(local, replicator, client, id, &unique, out);
         }
         let is_plain = !unique.replace && unique.once_added.is_none() && job.extras.get(PREPARED).is_none();
         let mut is_free = false;
         if is_plain && !self.by_key.contains_key(&key) {
-            match find_key(store, key) {
+            match find_key(&local.store, key) {
                 Some(known) if !known.is_prepared => {
-                    return self.answer_known(store, replicator, client, known.id, &unique, out);
+                    return self.answer_known(local, replicator, client, known.id, &unique, out);
                 }
-                known => is_free = known.is_none() && store.nodes.is_alone() && !unique.is_cause,
+                known => is_free = known.is_none() && local.nodes.is_alone() && !unique.is_cause,
             }
         }
         let token = job.extras.number(TOKEN);
@@ -266,27 +268,27 @@ impl Searches {
             job.extras.set(REPEATABLE, &limits::THEN_REPEATABLE.0.to_le_bytes());
         }
         if is_free {
-            let reply = self.add_alone(store, replicator, job, &unique, out);
+            let reply = self.add_alone(local, replicator, job, &unique, out);
             return answer_key(client, reply, out);
         }
         let queue: Box<[u8]> = job.queue.into();
-        let deadline = copy::replication_deadline(store, job.timeout);
+        let deadline = copy::replication_deadline(&local.store, job.timeout);
         let name = unique.key.clone();
         let addition = Addition { job: job.without_queue(), unique, deadline, token };
-        if let Err(why) = check_predecessor(store, &addition, false) {
+        if let Err(why) = check_predecessor(&local.store, &addition, false) {
             return answer_key(client, Reply::Refused(why), out);
         }
         let wish = Wish::Add(Box::new(addition));
-        self.search(store, key, &queue, &name, Asker::new(client, wish));
+        self.search(local, key, &queue, &name, Asker::new(client, wish));
     }
 
     /// SHOW KEY and CANCEL KEY.
-    pub(crate) fn ask_about_key(&mut self, store: &mut Store, client: ClientId, request: &KeyRequest<'_>) {
+    pub(crate) fn ask_about_key(&mut self, local: &mut Local, client: ClientId, request: &KeyRequest<'_>) {
         let (queue, name, wish) = match request {
             KeyRequest::Show { queue, key } => (queue, key, Wish::Show),
             KeyRequest::Cancel { queue, key } => (queue, key, Wish::Cancel),
         };
-        self.search(store, KeyMark::new(queue, name), queue, name, Asker::new(Some(client), wish));
+        self.search(local, KeyMark::new(queue, name), queue, name, Asker::new(Some(client), wish));
     }
 
     /// Asks the other nodes about the key of a prepared job that `client` commits. [`Event::KeyClaimed`] tells the result.
@@ -294,29 +296,29 @@ impl Searches {
     /// False if there is no key, or nobody to ask.
     ///
     /// [`Event::KeyClaimed`]: crate::engine::runtime::event::Event::KeyClaimed
-    pub(crate) fn claim_key(&mut self, store: &mut Store, index: JobIndex, client: Option<ClientId>) -> bool {
-        let job = &store.jobs[index];
-        let extras = store.jobs.extras(job);
-        let marked = extras.get(KEY).and_then(<[u8]>::split_first_chunk).filter(|_| !store.nodes.is_alone());
+    pub(crate) fn claim_key(&mut self, local: &mut Local, index: JobIndex, client: Option<ClientId>) -> bool {
+        let job = &local.store.jobs[index];
+        let extras = local.store.jobs.extras(job);
+        let marked = extras.get(KEY).and_then(<[u8]>::split_first_chunk).filter(|_| !local.nodes.is_alone());
         let Some((mark, name)) = marked else { return false };
-        let (key, name, queue) = (KeyMark(*mark), name.to_vec(), store.queues.name(job.queue).to_vec());
+        let (key, name, queue) = (KeyMark(*mark), name.to_vec(), local.store.queues.name(job.queue).to_vec());
         let (replace, is_successor) = (extras.get(REPLACES).is_some(), extras.get(REPEATABLE).is_some());
         let wish = Wish::Commit { job: job.id, replace, is_successor, client };
-        self.search(store, key, &queue, &name, Asker::new(None, wish));
+        self.search(local, key, &queue, &name, Asker::new(None, wish));
         true
     }
 
     /// Looks at a search again at this time; never, if somebody else brings it on.
-    fn plan_search(&mut self, store: &mut Store, key: KeyMark, at: UnixMillis) {
+    fn plan_search(&mut self, local: &mut Local, key: KeyMark, at: UnixMillis) {
         self.plan(key, at);
-        store.rt.work_by(at);
+        local.store.agenda.work_by(at);
     }
 
-    fn search(&mut self, store: &mut Store, key: KeyMark, queue: &[u8], name: &[u8], mut asker: Asker) {
+    fn search(&mut self, local: &mut Local, key: KeyMark, queue: &[u8], name: &[u8], mut asker: Asker) {
         let bytes = asker.bytes();
-        store.extend(&mut asker.reservation, bytes);
+        local.store.memory.extend(&mut asker.reservation, bytes);
         if let Some(client) = asker.client {
-            store.rt.blocked.insert(client, WaitsFor::Key);
+            local.rt.blocked.insert(client, WaitsFor::Key);
         }
         let search = self.by_key.entry(key).or_insert_with(|| Search {
             queue: queue.into(),
@@ -344,7 +346,7 @@ impl Searches {
     /// Begins or goes on with the searches whose turn it is. False if there were none.
     pub(crate) fn go_on_searching(
         &mut self,
-        store: &mut Store,
+        local: &mut Local,
         replicator: &mut Replicator,
         out: &mut Effects,
     ) -> bool {
@@ -352,38 +354,38 @@ impl Searches {
             return false;
         }
         for key in std::mem::take(&mut self.ready) {
-            self.begin_search(store, replicator, key, out);
+            self.begin_search(local, replicator, key, out);
         }
         true
     }
 
     /// The time of some searches has come: those who were asked are silent, or those who went first are done.
-    pub(crate) fn search_again(&mut self, store: &mut Store, replicator: &mut Replicator, out: &mut Effects) {
+    pub(crate) fn search_again(&mut self, local: &mut Local, replicator: &mut Replicator, out: &mut Effects) {
         const SEARCHES_PER_ADVANCE: usize = 1000;
         for _ in 0..SEARCHES_PER_ADVANCE {
-            let Some((_, key)) = self.times.first().copied().filter(|(at, _)| *at <= store.rt.now) else {
+            let Some((_, key)) = self.times.first().copied().filter(|(at, _)| *at <= local.store.now) else {
                 return;
             };
-            self.plan_search(store, key, UnixMillis::NEVER);
+            self.plan_search(local, key, UnixMillis::NEVER);
             let Some(search) = self.by_key.get_mut(&key) else { continue };
             if search.stage == SearchStage::Asking {
                 let silent = std::mem::take(&mut search.silent);
                 self.unheard = self.unheard.union(silent);
-                self.ask_on(store, replicator, key, out);
+                self.ask_on(local, replicator, key, out);
             } else {
-                self.begin_search(store, replicator, key, out);
+                self.begin_search(local, replicator, key, out);
             }
         }
     }
 
     fn begin_search(
         &mut self,
-        store: &mut Store,
+        local: &mut Local,
         replicator: &mut Replicator,
         key: KeyMark,
         out: &mut Effects,
     ) {
-        let known = find_key(store, key);
+        let known = find_key(&local.store, key);
         let Some(search) = self.by_key.get(&key) else { return };
         let Some(asker) = search.askers.front() else { return };
         if let SearchStage::Asking | SearchStage::Suspending | SearchStage::Creating = search.stage {
@@ -392,27 +394,27 @@ impl Searches {
         let derived_id = match &asker.wish {
             // Its time has passed while it waited for another node, or behind other requests.
             Wish::Add(addition)
-                if addition.deadline <= store.rt.now
+                if addition.deadline <= local.store.now
                     && (search.stage == SearchStage::GivingWay
-                        || known.is_none() && !store.nodes.is_alone()) =>
+                        || known.is_none() && !local.nodes.is_alone()) =>
             {
-                return self.refuse_front(store, key, Refusal::NotReplicated, out);
+                return self.refuse_front(local, key, Refusal::NotReplicated, out);
             }
-            Wish::Add(addition) => addition.derived_id(store, &search.queue),
+            Wish::Add(addition) => addition.derived_id(local, &search.queue),
             Wish::Commit { .. } | Wish::Show | Wish::Cancel => None,
         };
-        let is_used = derived_id.is_some_and(|id| store.is_id_used(&id));
+        let is_used = derived_id.is_some_and(|id| is_id_used(&local.store, &id));
         self.last_question += 1;
         let question = self.last_question;
         let search = self.by_key.get_mut(&key).expect("it was there a moment ago");
         (search.asked, search.silent) = (NodeSet::EMPTY, NodeSet::EMPTY);
         (search.derived_id, search.is_used, search.replaced) = (derived_id, is_used, None);
-        (search.question, search.stage, search.began) = (question, SearchStage::Asking, store.rt.now);
+        (search.question, search.stage, search.began) = (question, SearchStage::Asking, local.store.now);
         (search.ended, search.is_inherited, search.suspension) = (None, false, None);
         match known.filter(|known| self.settles(key, *known)) {
-            _ if is_used => self.key_is_free(store, replicator, key, out),
-            Some(known) => self.key_is_known(store, replicator, key, known, None, out),
-            None => self.ask_on(store, replicator, key, out),
+            _ if is_used => self.key_is_free(local, replicator, key, out),
+            Some(known) => self.key_is_known(local, replicator, key, known, None, out),
+            None => self.ask_on(local, replicator, key, out),
         }
     }
 
@@ -444,11 +446,20 @@ pub(super) fn find_key(store: &Store, key: KeyMark) -> Option<Known> {
     // Of two the later one takes the place of the other.
     let alive = alive.max_by_key(|(ctime, known)| (!known.is_prepared, *ctime)).map(|(_, known)| known);
     let ended = || {
-        store.outcomes.with_key(key, store.rt.now).map(|id| Known {
+        store.outcomes.with_key(key, store.now).map(|id| Known {
             id,
             stage: KeyStage::Over,
             is_prepared: false,
         })
     };
     alive.filter(|known| !known.is_prepared).or_else(ended).or(alive)
+}
+
+/// Whether a new job with a key must not get this ID: it is known here, or IDs that derive from it are.
+fn is_id_used(store: &Store, id: &JobId) -> bool {
+    let ids = [*id, successor_of(id, Derivation::DeadLetter), successor_of(id, Derivation::Move)];
+    // Side by side, so that their cache misses overlap.
+    ids.map(|id| store.was_removed(&id)).contains(&true)
+        || ids.iter().any(|id| store.jobs.find(id).is_some() || store.outcomes.get(id).is_some())
+        || store.tombstones.disowned.contains(id, store.now)
 }

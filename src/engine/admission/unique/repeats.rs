@@ -3,6 +3,7 @@
 use crate::bus::internal::Message;
 use crate::engine::api::effect::Effects;
 use crate::engine::api::request::{OnceAdded, Unique};
+use crate::engine::local::Local;
 use crate::engine::store::Store;
 use crate::types::extras::REPLACES;
 use crate::types::limits::THEN_REPEATABLE;
@@ -24,7 +25,7 @@ pub(super) fn earlier_reply(store: &Store, key: KeyMark, unique: &Unique) -> Opt
 }
 
 pub(super) fn remember_reply(
-    store: &mut Store,
+    local: &mut Local,
     key: KeyMark,
     unique: &Unique,
     job: JobId,
@@ -32,9 +33,9 @@ pub(super) fn remember_reply(
 ) {
     let Some(id) = record_id(key, unique) else { return };
     let extras = Extras::NONE.with(REPLACES, &job.text());
-    store.put_outcome(id, store.rt.now + THEN_REPEATABLE, extras.clone());
-    store.nodes.send_if_supported(
-        store.nodes.members(),
+    local.store.put_outcome(id, local.store.now + THEN_REPEATABLE, extras.clone());
+    local.nodes.send_if_supported(
+        local.nodes.members(),
         &Message::Outcome { job: id, left: THEN_REPEATABLE, extras },
         out,
     );

@@ -10,6 +10,8 @@ use crate::engine::api::input::ClientId;
 use crate::engine::api::reply::{PartialCause, Refusal, Reply};
 use crate::engine::api::request::{AddJob, OnceAdded, Unique};
 use crate::engine::cluster::capabilities::KEYS;
+use crate::engine::delivery::groups::is_token_current;
+use crate::engine::local::Local;
 use crate::engine::replication::pending::Then;
 use crate::engine::replication::{Replicator, create};
 use crate::engine::runtime::event::{Event, Suspension};
@@ -44,7 +46,7 @@ impl Searches {
     /// A job has the key: all who wait for that are answered. Whoever wants to replace it has to ask everybody first.
     pub(super) fn key_is_known(
         &mut self,
-        store: &mut Store,
+        local: &mut Local,
         replicator: &mut Replicator,
         key: KeyMark,
         known: Known,
@@ -70,36 +72,36 @@ impl Searches {
             if replaces && stage == KeyStage::Waits {
                 search.replaced = Some(id);
                 if search.stage == SearchStage::Asking && search.silent.is_empty() {
-                    self.ask_on(store, replicator, key, out);
+                    self.ask_on(local, replicator, key, out);
                 }
                 return;
             }
             let (is_last, is_own) = (matches!(asker.wish, Wish::Cancel), search.derived_id == Some(id));
-            let (client, wish) = self.pop_front(store, key);
+            let (client, wish) = self.pop_front(local, key);
             match wish {
                 Wish::Add(addition) => {
                     // A rollback must not cancel a job that was committed before, so the producer gets an ID that no job has.
                     let may_roll_back = addition.is_prepared() && !known.is_prepared && !is_own;
                     let id = if may_roll_back { id.derive(Derivation::Question, b"") } else { id };
                     if !is_own {
-                        repeats::remember_reply(store, key, &addition.unique, id, out);
+                        repeats::remember_reply(local, key, &addition.unique, id, out);
                     }
-                    self.answer_known(store, replicator, client, id, &addition.unique, out)
+                    self.answer_known(local, replicator, client, id, &addition.unique, out)
                 }
                 Wish::Commit { job, client, .. } => {
-                    store.emit(Event::KeyClaimed { job, client, holder: Some(id) })
+                    local.store.emit(Event::KeyClaimed { job, client, holder: Some(id) })
                 }
                 Wish::Show => {
                     let reply = match job {
-                        Some(image) => Reply::Job(Box::new(show::details_of_image(store, image))),
-                        None => store.show(Some(id)),
+                        Some(image) => Reply::Job(Box::new(show::details_of_image(&local.store, image))),
+                        None => local.show(Some(id)),
                     };
-                    store.show_bodies(&reply, out);
+                    local.store.jobs.show_bodies(&reply, out);
                     answer_key(client, reply, out);
                 }
                 Wish::Cancel => {
                     if stage != KeyStage::Over {
-                        replicator.cancel(store, &[id], out);
+                        replicator.cancel(local, &[id], out);
                     }
                     answer_key(client, Reply::Int(i64::from(stage != KeyStage::Over)), out);
                 }
@@ -113,30 +115,30 @@ impl Searches {
     /// No node knows the key.
     pub(super) fn key_is_free(
         &mut self,
-        store: &mut Store,
+        local: &mut Local,
         replicator: &mut Replicator,
         key: KeyMark,
         out: &mut Effects,
     ) {
-        self.plan_search(store, key, UnixMillis::NEVER);
+        self.plan_search(local, key, UnixMillis::NEVER);
         let search = &self.by_key[&key];
         if let Some(id) = search.derived_id.filter(|_| search.is_used) {
             // What was to be done because of the cause was done.
-            if let (client, Wish::Add(addition)) = self.pop_front(store, key) {
-                self.answer_known(store, replicator, client, id, &addition.unique, out);
+            if let (client, Wish::Add(addition)) = self.pop_front(local, key) {
+                self.answer_known(local, replicator, client, id, &addition.unique, out);
             }
             return;
         }
         if search.replaced.is_none()
-            && let Some(known) = find_key(store, key)
+            && let Some(known) = find_key(&local.store, key)
             && self.settles(key, known)
         {
             // It came while the others were asked.
-            return self.key_is_known(store, replicator, key, known, None, out);
+            return self.key_is_known(local, replicator, key, known, None, out);
         }
         let search = &self.by_key[&key];
         if let Some(known) = search.ended.filter(|_| !search.is_inherited) {
-            return self.key_is_known(store, replicator, key, known, None, out);
+            return self.key_is_known(local, replicator, key, known, None, out);
         }
         // Until its commit, a prepared job leaves the old one as it is.
         let replaces_now =
@@ -146,20 +148,20 @@ impl Searches {
             && search.askers.front().is_some_and(replaces_now)
         {
             self.by_key.entry(key).and_modify(|search| search.stage = SearchStage::Suspending);
-            return store.emit(Event::SuspendForKey { key, job });
+            return local.store.emit(Event::SuspendForKey { key, job });
         }
         if search.askers.front().is_some_and(|asker| matches!(asker.wish, Wish::Add(_))) {
-            return self.create_for_key(store, replicator, key, out);
+            return self.create_for_key(local, replicator, key, out);
         }
-        let may_hold_it = store.nodes.members().intersection(store.nodes.those_maybe_with(KEYS));
+        let may_hold_it = local.nodes.members().intersection(local.nodes.those_maybe_with(KEYS));
         let (silent, replaced) =
             (may_hold_it.without(search.asked.without(self.unheard)).len(), search.replaced);
-        match self.pop_front(store, key) {
+        match self.pop_front(local, key) {
             (_, Wish::Commit { job, client, .. }) => {
-                if let Some(old) = replaced.filter(|_| is_prepared(store, &job)) {
-                    replicator.cancel(store, &[old], out);
+                if let Some(old) = replaced.filter(|_| is_prepared(&local.store, &job)) {
+                    replicator.cancel(local, &[old], out);
                 }
-                store.emit(Event::KeyClaimed { job, client, holder: None });
+                local.store.emit(Event::KeyClaimed { job, client, holder: None });
             }
             (client, Wish::Show) => answer_key(client, Reply::NoSuchJob, out),
             (Some(client), _) if silent > 0 => {
@@ -173,7 +175,7 @@ impl Searches {
     /// The owner of the job that is to be replaced has answered.
     pub(crate) fn suspended(
         &mut self,
-        store: &mut Store,
+        local: &mut Local,
         replicator: &mut Replicator,
         (key, id): (KeyMark, JobId),
         result: Suspension,
@@ -186,33 +188,33 @@ impl Searches {
         if result == Suspension::Running {
             search.replaced = None;
             let known = Known { id, stage: KeyStage::Working, is_prepared: false };
-            self.key_is_known(store, replicator, key, known, None, out);
+            self.key_is_known(local, replicator, key, known, None, out);
         } else {
-            self.key_is_free(store, replicator, key, out);
+            self.key_is_free(local, replicator, key, out);
         }
     }
 
     /// Adds the job of the first asker.
     pub(super) fn create_for_key(
         &mut self,
-        store: &mut Store,
+        local: &mut Local,
         replicator: &mut Replicator,
         key: KeyMark,
         out: &mut Effects,
     ) {
-        let now = store.rt.now;
+        let now = local.store.now;
         if let Some(Asker { wish: Wish::Add(addition), .. }) = self.by_key[&key].askers.front()
-            && let Err(why) = check_predecessor(store, addition, true)
+            && let Err(why) = check_predecessor(&local.store, addition, true)
         {
-            return self.refuse_front(store, key, why, out);
+            return self.refuse_front(local, key, why, out);
         }
         // A schedule with a key of its own has none for the time, so only its record shows that another node was faster.
         // A deleted schedule has no record.
         if let Some(Asker { wish: Wish::Add(addition), .. }) = self.by_key[&key].askers.front()
             && let Some(OnceAdded::ScheduleRan { schedule, time }) = &addition.unique.once_added
-            && !store.queues.policies.schedule_awaits(schedule, *time)
+            && !local.store.queues.policies.schedule_awaits(schedule, *time)
         {
-            return drop(self.give_up_front(store, key));
+            return drop(self.give_up_front(local, key));
         }
         let search = self.by_key.get_mut(&key).expect("its caller has it");
         let Some(Asker { wish: Wish::Add(addition), .. }) = search.askers.front_mut() else { return };
@@ -239,8 +241,8 @@ impl Searches {
         let queue = search.queue.clone();
         search.stage = SearchStage::Creating;
         let id = search.derived_id;
-        if id.is_some_and(|id| store.remembers(&id)) {
-            return self.key_refused(store, key, Refusal::NotReplicated, out);
+        if id.is_some_and(|id| local.store.remembers(&id)) {
+            return self.key_refused(local, key, Refusal::NotReplicated, out);
         }
         let request = AddJob {
             queue: &queue,
@@ -255,22 +257,22 @@ impl Searches {
             at,
             extras,
         };
-        add::add(store, replicator, Spec { id, ..Spec::of(request) }, origin, Then::HasKey(key), out);
+        add::add(local, replicator, Spec { id, ..Spec::of(request) }, origin, Then::HasKey(key), out);
     }
 
     /// Adds a job whose key is free on a node without peers. It waits for nobody, and so needs no search.
     pub(super) fn add_alone(
         &mut self,
-        store: &mut Store,
+        local: &mut Local,
         replicator: &mut Replicator,
         job: AddJob<'_>,
         unique: &Unique,
         out: &mut Effects,
     ) -> Reply {
-        match admit::admit(store, replicator, Spec::of(job), Origin::Client) {
+        match admit::admit(local, replicator, Spec::of(job), Origin::Client) {
             Ok(draft) => {
-                debug_assert!(!create::needs_others(store, &draft), "admission refuses what needs a peer");
-                let id = replicator.create(store, draft, Then::Nothing, out);
+                debug_assert!(!create::needs_others(local, &draft), "admission refuses what needs a peer");
+                let id = replicator.create(local, draft, Then::Nothing, out);
                 self.totals.added += 1;
                 key_reply(unique, id, true)
             }
@@ -281,7 +283,7 @@ impl Searches {
     /// The job exists that was made for a key.
     pub(crate) fn key_has_job(
         &mut self,
-        store: &mut Store,
+        local: &mut Local,
         replicator: &mut Replicator,
         key: KeyMark,
         id: JobId,
@@ -293,30 +295,30 @@ impl Searches {
         }
         let replaced = search.replaced.take();
         self.totals.added += 1;
-        let (client, wish) = self.pop_front(store, key);
+        let (client, wish) = self.pop_front(local, key);
 
         if let Wish::Add(addition) = wish {
-            once_added(store, replicator, &addition.unique, id, out);
+            once_added(local, replicator, &addition.unique, id, out);
             answer_key(client, key_reply(&addition.unique, id, true), out);
         }
 
         if let Some(old) = replaced {
-            replicator.cancel(store, &[old], out);
+            replicator.cancel(local, &[old], out);
         }
     }
 
     /// The job for a key cannot be made, or not with as many copies as were asked for.
-    pub(crate) fn key_refused(&mut self, store: &mut Store, key: KeyMark, why: Refusal, out: &mut Effects) {
+    pub(crate) fn key_refused(&mut self, local: &mut Local, key: KeyMark, why: Refusal, out: &mut Effects) {
         let is_creating = |search: &Search| search.stage == SearchStage::Creating;
         if self.by_key.get(&key).is_some_and(is_creating) {
-            self.refuse_front(store, key, why, out);
+            self.refuse_front(local, key, why, out);
         }
     }
 
     /// A client is refused, and gets the job when it asks again. A schedule would add a second one if that had ended by then.
     pub(crate) fn key_has_late_job(
         &mut self,
-        store: &mut Store,
+        local: &mut Local,
         replicator: &mut Replicator,
         key: KeyMark,
         job: JobId,
@@ -325,62 +327,64 @@ impl Searches {
         match self.by_key.get(&key).and_then(|search| search.askers.front()).map(|asker| &asker.wish) {
             Some(Wish::Add(addition))
                 if matches!(addition.unique.once_added, Some(OnceAdded::ScheduleRan { .. }))
-                    && store
+                    && local
+                        .store
                         .jobs
                         .find(&job)
-                        .is_none_or(|index| store.jobs[index].phase != Phase::Replicating) =>
+                        .is_none_or(|index| local.store.jobs[index].phase != Phase::Replicating) =>
             {
-                self.key_has_job(store, replicator, key, job, out)
+                self.key_has_job(local, replicator, key, job, out)
             }
             _ => {
                 // The new job stays, so the one that it replaces must not.
                 let search = self.by_key.get_mut(&key).filter(|search| search.stage == SearchStage::Creating);
                 let replaced = search.and_then(|search| search.replaced.take());
-                self.key_refused(store, key, Refusal::NotReplicated, out);
-                replaced.into_iter().for_each(|old| _ = replicator.cancel(store, &[old], out));
+                self.key_refused(local, key, Refusal::NotReplicated, out);
+                replaced.into_iter().for_each(|old| _ = replicator.cancel(local, &[old], out));
             }
         }
     }
 
     /// The first who waits for a key gets no job.
-    pub(super) fn refuse_front(&mut self, store: &mut Store, key: KeyMark, why: Refusal, out: &mut Effects) {
-        let (client, wish) = self.give_up_front(store, key);
+    pub(super) fn refuse_front(&mut self, local: &mut Local, key: KeyMark, why: Refusal, out: &mut Effects) {
+        let (client, wish) = self.give_up_front(local, key);
         if let Wish::Add(addition) = wish
             && let Some(origin) = addition.unique.once_added
         {
-            store.emit(Event::UniqueJobSettled { origin, result: Err(why) });
+            local.store.emit(Event::UniqueJobSettled { origin, result: Err(why) });
         }
         answer_key(client, Reply::Refused(why), out);
     }
 
     /// Takes out the first who waits, and resumes the job that was suspended for it.
-    fn give_up_front(&mut self, store: &mut Store, key: KeyMark) -> (Option<ClientId>, Wish) {
+    fn give_up_front(&mut self, local: &mut Local, key: KeyMark) -> (Option<ClientId>, Wish) {
         let search = &self.by_key[&key];
+        let store = &mut local.store;
         if let Some((job, how)) = search.replaced.filter(|job| !store.is_over(job)).zip(search.suspension) {
             store.emit(Event::ResumeSuspended(job, how));
         }
-        self.pop_front(store, key)
+        self.pop_front(local, key)
     }
 
     /// Takes out the first who waits, whom the caller answers. The search begins anew for the next one.
-    pub(super) fn pop_front(&mut self, store: &mut Store, key: KeyMark) -> (Option<ClientId>, Wish) {
+    pub(super) fn pop_front(&mut self, local: &mut Local, key: KeyMark) -> (Option<ClientId>, Wish) {
         let search = self.by_key.get_mut(&key).expect("somebody waits for it");
         let asker = search.askers.pop_front().expect("somebody waits for it");
-        store.release(asker.reservation);
+        local.store.release(asker.reservation);
         if search.askers.is_empty() {
-            self.plan_search(store, key, UnixMillis::NEVER);
+            self.plan_search(local, key, UnixMillis::NEVER);
             self.by_key.remove(&key);
         } else {
             search.stage = SearchStage::Ready;
             self.ready.push(key);
         }
         // A job is added although its client has disconnected: the client may ask again.
-        (asker.client.filter(|client| store.rt.blocked.remove(*client).is_some()), asker.wish)
+        (asker.client.filter(|client| local.rt.blocked.remove(*client).is_some()), asker.wish)
     }
 
     pub(super) fn answer_known(
         &mut self,
-        store: &mut Store,
+        local: &mut Local,
         replicator: &mut Replicator,
         client: Option<ClientId>,
         id: JobId,
@@ -388,9 +392,9 @@ impl Searches {
         out: &mut Effects,
     ) {
         // It may not be safe yet.
-        store.hold_replies(Hold::Policy);
+        local.store.journal.hold_replies(Hold::Policy);
         self.totals.found += 1;
-        once_added(store, replicator, unique, id, out);
+        once_added(local, replicator, unique, id, out);
         answer_key(client, key_reply(unique, id, false), out);
     }
 }
@@ -406,13 +410,13 @@ pub(crate) const UNVERIFIED_TOKEN: u64 = u64::MAX;
 /// repeated after its success finds that job over; that is wrong only if the next job turns out to be new.
 pub(super) fn check_predecessor(store: &Store, addition: &Addition, is_new: bool) -> Result<(), Refusal> {
     let Some(id) = addition.predecessor() else { return Ok(()) };
-    if store.cancelled.contains(&id, store.rt.now) {
+    if store.tombstones.cancelled.contains(&id, store.now) {
         return Err(Refusal::Cancelled);
     }
-    let alive = store.jobs.find(&id).filter(|index| store.jobs[*index].phase != Phase::Ended);
+    let alive = store.jobs.find_live(&id);
     let is_stale = addition
         .token
-        .is_some_and(|token| alive.map_or(is_new, |index| !store.is_token_current(index, token, false)));
+        .is_some_and(|token| alive.map_or(is_new, |index| !is_token_current(store, index, token, false)));
     let why =
         if addition.token == Some(UNVERIFIED_TOKEN) { Refusal::OwnerUnanswered } else { Refusal::Stale };
     if is_stale { Err(why) } else { Ok(()) }
@@ -424,36 +428,37 @@ fn blocks_commit(known: Known, is_successor: bool) -> bool {
 
 /// Whether this node holds the job, and it waits for its commit.
 pub(crate) fn is_prepared(store: &Store, id: &JobId) -> bool {
-    let job = store.jobs.find(id).map(|index| &store.jobs[index]);
+    let job = store.jobs.by_id(id);
     job.is_some_and(|job| job.phase != Phase::Ended && store.jobs.extras(job).get(PREPARED).is_some())
 }
 
 /// A prepared job takes its key from the jobs of this node: it replaces the job that has it, or is not needed. False if it
 /// is not.
 pub(crate) fn claim_key_here(
-    store: &mut Store,
+    local: &mut Local,
     replicator: &mut Replicator,
     index: JobIndex,
     out: &mut Effects,
 ) -> bool {
-    let extras = store.jobs.extras(&store.jobs[index]);
+    let extras = local.store.jobs.extras_at(index);
     let Some(key) = mark_of(extras) else { return true };
-    let other = find_key(store, key).filter(|known| blocks_commit(*known, extras.get(REPEATABLE).is_some()));
+    let other =
+        find_key(&local.store, key).filter(|known| blocks_commit(*known, extras.get(REPEATABLE).is_some()));
     let Some(replaced) = extras.get(REPLACES) else { return other.is_none() };
     let replaced = match other {
         Some(Known { id, stage: KeyStage::Waits, .. }) => Some(id),
         Some(_) => return false,
-        None => JobId::parse(replaced).ok().filter(|id| !store.is_over(id)),
+        None => JobId::parse(replaced).ok().filter(|id| !local.store.is_over(id)),
     };
     if let Some(id) = replaced {
-        replicator.cancel(store, &[id], out);
+        replicator.cancel(local, &[id], out);
     }
     true
 }
 
 /// The job exists: does what was to be done then.
 pub(super) fn once_added(
-    store: &mut Store,
+    local: &mut Local,
     replicator: &mut Replicator,
     unique: &Unique,
     job: JobId,
@@ -462,10 +467,10 @@ pub(super) fn once_added(
     match &unique.once_added {
         None => {}
         Some(OnceAdded::EndJob { id, result }) => {
-            store.hold_replies(Hold::Policy);
-            replicator.ack_job(store, *id, result.as_deref(), out);
+            local.store.journal.hold_replies(Hold::Policy);
+            replicator.ack_job(local, *id, result.as_deref(), out);
         }
-        Some(origin) => store.emit(Event::UniqueJobSettled { origin: origin.clone(), result: Ok(job) }),
+        Some(origin) => local.store.emit(Event::UniqueJobSettled { origin: origin.clone(), result: Ok(job) }),
     }
 }
 

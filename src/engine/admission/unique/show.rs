@@ -3,20 +3,21 @@
 use crate::engine::api::effect::Effects;
 use crate::engine::api::reply::{JobDetails, Reply};
 use crate::engine::api::request::states::JobState;
+use crate::engine::local::Local;
 use crate::engine::store::Store;
 use crate::types::extras::ENDED;
 use crate::types::{Body, BodyArg, JobId, JobImage, Span32};
 
 /// The job, or its outcome, for a client of another node that wants to see it.
-pub(super) fn image_for_show(store: &Store, id: JobId, out: &mut Effects) -> Option<JobImage<'static>> {
-    let Reply::Job(details) = store.show(Some(id)) else { return None };
-    store.show_body(&details, out);
+pub(super) fn image_for_show(local: &Local, id: JobId, out: &mut Effects) -> Option<JobImage<'static>> {
+    let Reply::Job(details) = local.show(Some(id)) else { return None };
+    local.store.jobs.show_body(&details, out);
     Some(JobImage {
         id,
         state: details.state as u8,
         flags: 0,
         replicate: details.replicate,
-        expires_at: store.rt.now + details.ttl,
+        expires_at: local.store.now + details.ttl,
         ctime: details.ctime,
         delay: Span32::new(details.delay),
         retry: Span32::new(details.retry),
@@ -37,7 +38,7 @@ pub(super) fn details_of_image(store: &Store, image: &JobImage<'_>) -> JobDetail
         queue: (!is_over).then(|| (*image.queue).into()),
         state: JobState::ALL.get(usize::from(image.state)).copied().unwrap_or(JobState::Active),
         replicate: image.replicate,
-        ttl: image.expires_at.since(store.rt.now),
+        ttl: image.expires_at.since(store.now),
         ctime: image.ctime,
         delay: image.delay.millis(),
         retry: image.retry.millis(),

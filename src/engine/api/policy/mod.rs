@@ -1,7 +1,7 @@
 //! The table of what queues can be told: the one place where a field of their policy is declared.
 //!
 //! QCONF, the manual and [`Policy`] come from these rows. Whoever adds one reads it where it matters, from
-//! `Store::policy`, and prints the manual anew: `UPDATE_GOLDEN=1 cargo test --test docs`.
+//! `Store::policy_of`, and prints the manual anew: `UPDATE_GOLDEN=1 cargo test --test docs`.
 
 pub(crate) mod binding;
 pub(crate) mod purge;

@@ -7,7 +7,7 @@ use crate::engine::delivery::patterns::PatternWait;
 use crate::engine::runtime::handles::QueueId;
 use crate::engine::store::Store;
 use crate::engine::store::heap::block_bytes;
-use crate::engine::store::memory::meter::{Claim, Cost, Reservation};
+use crate::engine::store::memory::meter::{Claim, Cost, Purpose, Reservation};
 use crate::engine::store::queue::line::WaiterKey;
 use crate::types::UnixMillis;
 
@@ -41,7 +41,7 @@ pub(super) fn reserve_lines<'a>(
         ids[at] = store.queues.intern(name);
     }
     for id in &ids {
-        store.queues.open(*id, store.rt.now);
+        store.queues.open(*id, store.now);
     }
     Ok((ids, reservation))
 }
@@ -70,4 +70,12 @@ fn claim_for_waiter(store: &Store, queue: Option<&[u8]>, text_bytes: usize, line
     let mut claim = Claim::default();
     claim.add(store, queue, Cost::wait(WAITER_BYTES + text_bytes + lines * LINE_BYTES));
     claim
+}
+
+/// The ID of a queue that a worker names, unless the name is new and there is no room for it. A queue must follow.
+pub(crate) fn intern_if_room(store: &mut Store, name: &[u8]) -> Option<QueueId> {
+    store.queues.find(name).or_else(|| {
+        store.check_room(Purpose::Wait, &store.queues.policies.told(name), Cost::queue(name)).ok()?;
+        Some(store.queues.intern(name))
+    })
 }

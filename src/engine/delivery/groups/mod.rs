@@ -18,8 +18,14 @@ pub(crate) mod votes;
 use super::Delivery;
 use crate::bus::GroupWord;
 use crate::engine::api::effect::Effects;
+use crate::engine::api::policy::values::GroupOrder;
+use crate::engine::local::Local;
 use crate::engine::replication::{Replicator, quorum};
+use crate::engine::runtime::handles::JobIndex;
 use crate::engine::store::Store;
+use crate::engine::store::sequence::group_record_id;
+use crate::types::extras::{GROUP, PLACE, TOKEN};
+use crate::types::ownership::Stage;
 use crate::types::{NodeIndex, NodeSet, UnixMillis};
 
 /// The `in_flight` of a motion for a barrier: any earlier job holds it back, and no later one. Other jobs need no vote under
@@ -41,7 +47,7 @@ impl Grouping {
 
     pub(super) fn expect_lost_messages(&mut self, store: &mut Store) {
         self.votes.expect_lost_messages();
-        self.next_deadline().into_iter().for_each(|at| store.rt.work_by(at));
+        self.next_deadline().into_iter().for_each(|at| store.agenda.work_by(at));
     }
 }
 
@@ -49,7 +55,7 @@ impl Delivery {
     /// GROUP: another node asks or answers.
     pub(crate) fn group_message(
         &mut self,
-        store: &mut Store,
+        local: &mut Local,
         replicator: &mut Replicator,
         sender: NodeIndex,
         word: GroupWord,
@@ -57,36 +63,64 @@ impl Delivery {
     ) {
         match word {
             GroupWord::AskClock { question } => {
-                let clock = store.next_group_number();
+                let clock = local.store.next_group_number();
                 quorum::say_of_groups(
-                    store,
+                    local,
                     NodeSet::only(sender),
                     &GroupWord::Clock { question, clock },
                     out,
                 );
             }
             GroupWord::Clock { question, clock } => {
-                replicator.clock_was_told(store, sender, question, clock, out)
+                replicator.clock_was_told(local, sender, question, clock, out)
             }
             GroupWord::AskTurn(motion) => {
-                let ballot = self.vote_on(store, sender, &motion, out);
-                quorum::say_of_groups(store, NodeSet::only(sender), &GroupWord::Turn(ballot), out);
+                let ballot = self.vote_on(local, sender, &motion, out);
+                quorum::say_of_groups(local, NodeSet::only(sender), &GroupWord::Turn(ballot), out);
             }
-            GroupWord::Turn(ballot) => self.count_ballot(store, sender, ballot, out),
-            GroupWord::AskAgain { token } => self.drop_vote(store, token),
+            GroupWord::Turn(ballot) => self.count_ballot(local, sender, ballot, out),
+            GroupWord::AskAgain { token } => self.drop_vote(&mut local.store, token),
         }
     }
 
     /// Jobs of groups have come or ended in this step: other jobs may be next now.
-    pub(crate) fn follow_groups(&mut self, store: &mut Store, out: &mut Effects) {
-        while let Some(group) = store.jobs.groups_mut().pop_changed() {
-            self.tell_the_refused(store, group, out);
-            if store.jobs.groups().has_members(group)
-                && let Some(queue) = store.queues.queue_mut(group.queue)
+    pub(crate) fn follow_groups(&mut self, local: &mut Local, out: &mut Effects) {
+        while let Some(group) = local.store.jobs.groups_mut().pop_changed() {
+            self.tell_the_refused(local, group, out);
+            if local.store.jobs.groups().has_members(group)
+                && let Some(queue) = local.store.queues.queue_mut(group.queue)
             {
-                queue.follow_group(group, &store.jobs);
-                store.signal(group.queue);
+                queue.follow_group(group, &local.store.jobs);
+                local.store.signal(group.queue);
             }
         }
     }
+}
+
+/// The highest token of a job that this node knows; 0 if it knows none.
+fn last_token_of(store: &Store, index: JobIndex) -> u64 {
+    let job = &store.jobs[index];
+    let extras = store.jobs.extras_at(index);
+    let known = extras.number(TOKEN).unwrap_or(0);
+    let policy = store.queues.policy(job.queue);
+    let is_remembered = policy.group_order == GroupOrder::Strict && policy.group_in_flight == 1;
+    let Some(group) = extras.get(GROUP).filter(|_| is_remembered) else { return known };
+    // The job's own token does not survive a restart.
+    let last = store.outcomes.last_turn(&group_record_id(store.queues.name(job.queue), group));
+    if extras.number(PLACE) == Some(last.place) { known.max(last.token) } else { known }
+}
+
+/// Whether a worker with this token may still act on a job that is not over: no other worker can have got the job since.
+///
+/// Outside groups the token is the number of the attempt, which every holder knows from the job's counters. Versions before
+/// 0.3 gave such jobs the token 0.
+pub(crate) fn is_token_current(store: &Store, index: JobIndex, token: u64, renews: bool) -> bool {
+    let job = &store.jobs[index];
+    if store.jobs.member(index).is_some() {
+        return last_token_of(store, index) <= token;
+    }
+    // While the job waits here, the worker of the attempt before is still the last one. But it has no lease to renew.
+    let is_unclaimed =
+        !renews && matches!(job.stage(), Stage::Waiting | Stage::BackingOff | Stage::HandingOff);
+    token == 0 || token.saturating_add(is_unclaimed.into()) > store.jobs.earlier_attempts(index)
 }

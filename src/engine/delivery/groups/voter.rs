@@ -6,10 +6,11 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::{BARRIER_MOTION, votes};
+use super::{BARRIER_MOTION, last_token_of, votes};
 use crate::bus::{Ballot, Counts, GroupWord, Motion, Verdict};
 use crate::engine::api::effect::{Effects, Hold};
 use crate::engine::delivery::Delivery;
+use crate::engine::local::Local;
 use crate::engine::replication::{ownership, quorum};
 use crate::engine::runtime::handles::JobIndex;
 use crate::engine::store::Store;
@@ -44,42 +45,42 @@ impl Delivery {
     /// This node's answer to a node, which may be this one.
     pub(super) fn vote_on(
         &mut self,
-        store: &mut Store,
+        local: &mut Local,
         asker: NodeIndex,
         motion: &Motion,
         out: &mut Effects,
     ) -> Ballot {
-        store.group_clock.hear(motion.token);
+        local.store.group_clock.hear(motion.token);
         let mut ahead = Vec::new();
-        let verdict = if is_taken(store, asker, motion.job, out) {
+        let verdict = if is_taken(local, asker, motion.job, out) {
             Verdict::Taken
         } else {
-            ahead = self.jobs_ahead(store, asker, motion);
-            if ahead.len() < limit_of(motion) { agree(store, motion) } else { Verdict::Open }
+            ahead = self.jobs_ahead(local, asker, motion);
+            if ahead.len() < limit_of(motion) { agree(&mut local.store, motion) } else { Verdict::Open }
         };
-        Ballot { token: motion.token, clock: store.group_clock.get(), verdict, ahead }
+        Ballot { token: motion.token, clock: local.store.group_clock.get(), verdict, ahead }
     }
 
     /// The jobs that come first, as many as matter. Notes that the asking node waits for their end.
-    fn jobs_ahead(&mut self, store: &mut Store, asker: NodeIndex, motion: &Motion) -> Vec<JobId> {
-        let Some(name) = store.queues.find(&motion.queue) else { return Vec::new() };
-        let group = store.jobs.groups().group(name, &motion.group);
+    fn jobs_ahead(&mut self, local: &mut Local, asker: NodeIndex, motion: &Motion) -> Vec<JobId> {
+        let Some(name) = local.store.queues.find(&motion.queue) else { return Vec::new() };
+        let group = local.store.jobs.groups().group(name, &motion.group);
         let position = group.position(motion.place, &motion.job);
         let is_barrier = motion.in_flight == BARRIER_MOTION;
         if asker != NodeIndex::MYSELF {
-            restart_later_vote(store, position, motion, true);
+            restart_later_vote(&mut local.store, position, motion, true);
             if !is_barrier {
-                restart_later_vote(store, position, motion, false);
+                restart_later_vote(&mut local.store, position, motion, false);
             }
         }
-        let ahead = ahead_of(store, position, is_barrier).take(limit_of(motion));
-        let ahead: Vec<JobId> = ahead.map(|job| store.jobs[job].id).collect();
+        let ahead = ahead_of(&local.store, position, is_barrier).take(limit_of(motion));
+        let ahead: Vec<JobId> = ahead.map(|job| local.store.jobs[job].id).collect();
         if !ahead.is_empty() {
-            let node = store.nodes.id(asker);
+            let node = local.nodes.id(asker);
             let askers = self.grouping.refused.entry(group).or_default();
             askers.retain(|asker| (asker.node, asker.is_barrier) != (node, is_barrier));
             askers.push(Asker { node, token: motion.token, position, is_barrier, ahead: ahead.len() });
-            self.watch_leases(store, group);
+            self.watch_leases(&mut local.store, group);
         }
         ahead
     }
@@ -89,38 +90,38 @@ impl Delivery {
         let mut askers = self.grouping.refused.get(&group).into_iter().flatten();
         if askers.any(|asker| !asker.is_barrier && leased_from(store, asker.position).next().is_some()) {
             // Whole periods, so that a group has one entry.
-            let at = UnixMillis((store.rt.now.0 / RECHECK_EVERY.0 + 1) * RECHECK_EVERY.0);
+            let at = UnixMillis((store.now.0 / RECHECK_EVERY.0 + 1) * RECHECK_EVERY.0);
             self.grouping.rechecks.insert((at, group));
-            store.rt.work_by(at);
+            store.agenda.work_by(at);
         }
     }
 
-    pub(crate) fn recheck_refusals(&mut self, store: &mut Store, out: &mut Effects) {
+    pub(crate) fn recheck_refusals(&mut self, local: &mut Local, out: &mut Effects) {
         for _ in 0..RECHECKS_PER_ROUND {
-            let Some(&(at, group)) = self.grouping.rechecks.first().filter(|(at, _)| *at <= store.rt.now)
+            let Some(&(at, group)) = self.grouping.rechecks.first().filter(|(at, _)| *at <= local.store.now)
             else {
                 return;
             };
             self.grouping.rechecks.remove(&(at, group));
-            self.tell_the_refused(store, group, out);
-            self.watch_leases(store, group);
+            self.tell_the_refused(local, group, out);
+            self.watch_leases(&mut local.store, group);
         }
     }
 
     /// A group has changed: the nodes whose jobs have fewer jobs ahead than they were told shall ask again.
-    pub(super) fn tell_the_refused(&mut self, store: &mut Store, group: GroupId, out: &mut Effects) {
+    pub(super) fn tell_the_refused(&mut self, local: &mut Local, group: GroupId, out: &mut Effects) {
         let Some(askers) = self.grouping.refused.remove(&group) else { return };
         let (waiting, freed): (Vec<Asker>, _) = askers.into_iter().partition(|asker| {
-            ahead_of(store, asker.position, asker.is_barrier).nth(asker.ahead - 1).is_some()
+            ahead_of(&local.store, asker.position, asker.is_barrier).nth(asker.ahead - 1).is_some()
         });
         if !waiting.is_empty() {
             self.grouping.refused.insert(group, waiting);
         }
         for Asker { node, token, .. } in freed {
-            if node == store.nodes.me() {
-                self.drop_vote(store, token);
-            } else if let Some(node) = store.nodes.find_member(&node) {
-                quorum::say_of_groups(store, NodeSet::only(node), &GroupWord::AskAgain { token }, out);
+            if node == local.nodes.me() {
+                self.drop_vote(&mut local.store, token);
+            } else if let Some(node) = local.nodes.find_member(&node) {
+                quorum::say_of_groups(local, NodeSet::only(node), &GroupWord::AskAgain { token }, out);
             }
         }
     }
@@ -138,19 +139,20 @@ fn restart_later_vote(store: &mut Store, position: Member, motion: &Motion, of_b
         && head.member >= position
         && matches!(head.stage, Stage::Asked(_) | Stage::Granted(..))
         && (store.jobs[head.member.job].id != motion.job
-            || store.last_token_of(head.member.job) < motion.token)
+            || last_token_of(store, head.member.job) < motion.token)
     {
         votes::set_stage(store, head.member.job, Stage::Ready);
     }
 }
 
 /// Whether the job is over, or a worker of this node has it. Tells the asking node which of the two.
-fn is_taken(store: &mut Store, asker: NodeIndex, id: JobId, out: &mut Effects) -> bool {
-    let index = store.jobs.find(&id);
-    let is_taken = store.is_over(&id) || index.is_some_and(|index| store.jobs[index].is_leased(store.rt.now));
-    if is_taken && let Some(index) = ownership::live_job(store, asker, id, out) {
-        store.add_holders(index, NodeSet::only(asker));
-        store.announce(index, Counts::NONE);
+fn is_taken(local: &mut Local, asker: NodeIndex, id: JobId, out: &mut Effects) -> bool {
+    let index = local.store.jobs.find(&id);
+    let is_taken = local.store.is_over(&id)
+        || index.is_some_and(|index| local.store.jobs[index].is_leased(local.store.now));
+    if is_taken && let Some(index) = ownership::live_job(local, asker, id, out) {
+        local.store.add_holders(index, NodeSet::only(asker));
+        local.store.announce(index, Counts::NONE);
     }
     is_taken
 }
@@ -162,7 +164,7 @@ fn ahead_of(store: &Store, position: Member, is_barrier: bool) -> impl Iterator<
 }
 
 fn leased_from(store: &Store, position: Member) -> impl Iterator<Item = JobIndex> {
-    store.jobs.groups().begun_from(position).filter(|job| store.jobs[*job].is_leased(store.rt.now))
+    store.jobs.groups().begun_from(position).filter(|job| store.jobs[*job].is_leased(store.now))
 }
 
 /// Whether this node has let a later job of the same group go before this job.
@@ -177,8 +179,8 @@ pub(super) fn is_overtaken_here(store: &Store, index: JobIndex) -> bool {
 fn agree(store: &mut Store, motion: &Motion) -> Verdict {
     let index = store.jobs.find(&motion.job);
     let outcome = (motion.remember > Millis(0)).then(|| group_record_id(&motion.queue, &motion.group));
-    let last = outcome.map_or(LastTurn::default(), |outcome| store.last_turn(&outcome));
-    let of_job = index.and_then(|index| store.jobs.extras(&store.jobs[index]).number(TOKEN));
+    let last = outcome.map_or(LastTurn::default(), |outcome| store.outcomes.last_turn(&outcome));
+    let of_job = index.and_then(|index| store.jobs.extras_at(index).number(TOKEN));
     let highest = last.token.max(of_job.unwrap_or(0));
     if motion.token <= highest {
         store.group_clock.hear(highest);
@@ -191,8 +193,8 @@ fn agree(store: &mut Store, motion: &Motion) -> Verdict {
     let mut extras = Extras::NONE;
     extras.set(PLACE, &last.place.max(motion.place).to_le_bytes());
     extras.set(TOKEN, &motion.token.to_le_bytes());
-    store.put_outcome(outcome, last.until.max(store.rt.now + motion.remember), extras);
-    store.hold_replies(Hold::Policy);
+    store.put_outcome(outcome, last.until.max(store.now + motion.remember), extras);
+    store.journal.hold_replies(Hold::Policy);
     // With several jobs in flight, a job that failed comes again behind later ones.
     if motion.place < last.place && motion.in_flight == 1 { Verdict::Overtaken } else { Verdict::Open }
 }

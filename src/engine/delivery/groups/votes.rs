@@ -7,11 +7,12 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use rand::Rng as _;
 
-use super::{BARRIER_MOTION, voter};
+use super::{BARRIER_MOTION, last_token_of, voter};
 use crate::bus::{Ballot, Features, GroupWord, Motion, Verdict};
 use crate::engine::api::effect::Effects;
 use crate::engine::api::policy::values::GroupOrder;
 use crate::engine::delivery::Delivery;
+use crate::engine::local::Local;
 use crate::engine::replication::quorum::{self, QUORUM_TIMEOUT};
 use crate::engine::runtime::handles::{JobIndex, QueueId};
 use crate::engine::store::Store;
@@ -123,37 +124,38 @@ impl Delivery {
     /// Calls votes on the next grouped jobs of a queue: one for each client that waits, and `others` more.
     #[cold]
     #[inline(never)]
-    pub(crate) fn call_votes(&mut self, store: &mut Store, name: QueueId, others: u64, out: &mut Effects) {
+    pub(crate) fn call_votes(&mut self, local: &mut Local, name: QueueId, others: u64, out: &mut Effects) {
+        let store = &mut local.store;
         // Timers stand still after a pause of the process, so they have not ended the grants whose time is over.
-        while let Some(job) = store.queues.queue(name).and_then(|queue| queue.lapsed_grant(store.rt.now)) {
+        while let Some(job) = store.queues.queue(name).and_then(|queue| queue.lapsed_grant(store.now)) {
             set_stage(store, job, Stage::Ready);
         }
         let refusals = self.grouping.votes.refusals_in_a_row.get(&name).copied().unwrap_or(0);
         let others =
             others.min(AT_ONCE as u64) as usize + (refusals / REFUSALS_PER_EXTRA_VOTE).min(MOST_EXTRA_VOTES);
-        while let Some(job) = store.queues.queue(name).and_then(|queue| queue.next_to_vote_on(others)) {
-            self.begin_vote(store, job, fresh_attempt(store, 0), out);
+        while let Some(job) = local.store.queues.queue(name).and_then(|queue| queue.next_to_vote_on(others)) {
+            self.begin_vote(local, job, fresh_attempt(local, 0), out);
         }
     }
 
-    fn begin_vote(&mut self, store: &mut Store, index: JobIndex, attempt: Attempt, out: &mut Effects) {
-        store.group_clock.hear(store.last_token_of(index));
-        let token = store.next_group_number();
-        let job = &store.jobs[index];
-        let policy = store.policy(job.queue);
+    fn begin_vote(&mut self, local: &mut Local, index: JobIndex, attempt: Attempt, out: &mut Effects) {
+        local.store.group_clock.hear(last_token_of(&local.store, index));
+        let token = local.store.next_group_number();
+        let job = &local.store.jobs[index];
+        let policy = local.store.queues.policy(job.queue);
         let is_strict = policy.group_order == GroupOrder::Strict;
-        let is_barrier = store.jobs.extras_at(index).get(BARRIER).is_some();
+        let is_barrier = local.store.jobs.extras_at(index).get(BARRIER).is_some();
         if (policy.group_in_flight == 0 && !is_barrier)
-            || (store.nodes.is_alone() && !is_strict && !voter::is_overtaken_here(store, index))
+            || (local.nodes.is_alone() && !is_strict && !voter::is_overtaken_here(&local.store, index))
         {
-            store.jobs.set_extra(index, TOKEN, &token.to_le_bytes());
-            return set_stage(store, index, Stage::Granted(token, UnixMillis::NEVER));
+            local.store.jobs.set_extra(index, TOKEN, &token.to_le_bytes());
+            return set_stage(&mut local.store, index, Stage::Granted(token, UnixMillis::NEVER));
         }
         let motion = Motion {
-            queue: store.queues.name(job.queue).into(),
-            group: store.jobs.extras(job).get(GROUP).unwrap_or_default().into(),
+            queue: local.store.queues.name(job.queue).into(),
+            group: local.store.jobs.extras(job).get(GROUP).unwrap_or_default().into(),
             job: job.id,
-            place: store.jobs.member(index).expect("only members of groups are heads").place,
+            place: local.store.jobs.member(index).expect("only members of groups are heads").place,
             token,
             // In an ordered group every job is a barrier, and must also wait for a later job that a worker has.
             in_flight: if is_barrier && policy.group_in_flight != 1 {
@@ -165,42 +167,42 @@ impl Delivery {
                 (false, _) => Millis(0),
                 (true, false) => SHORT_MEMORY,
                 // A missing member may come back with an earlier job for as long as jobs live.
-                (true, true) => job.expires_at().since(store.rt.now).max(policy.ttl.millis()),
+                (true, true) => job.expires_at().since(local.store.now).max(policy.ttl.millis()),
             },
         };
         let vote = Vote {
             job: job.id,
-            asked_at: store.rt.now,
+            asked_at: local.store.now,
             attempt,
-            due: store.rt.now,
+            due: local.store.now,
             answered: NodeSet::EMPTY,
             ahead: BTreeSet::new(),
             is_overtaken: false,
             is_blocked: false,
         };
-        self.keep_vote(store, token, vote, store.rt.now + QUORUM_TIMEOUT);
-        set_stage(store, index, Stage::Asked(token));
-        let own = self.vote_on(store, NodeIndex::MYSELF, &motion, out);
-        self.count_ballot(store, NodeIndex::MYSELF, own, out);
-        if head_with(store, index).is_some_and(|head| !matches!(head.stage, Stage::Refused(_))) {
-            ask_voters(store, motion, out);
+        self.keep_vote(local, token, vote, local.store.now + QUORUM_TIMEOUT);
+        set_stage(&mut local.store, index, Stage::Asked(token));
+        let own = self.vote_on(local, NodeIndex::MYSELF, &motion, out);
+        self.count_ballot(local, NodeIndex::MYSELF, own, out);
+        if head_with(&local.store, index).is_some_and(|head| !matches!(head.stage, Stage::Refused(_))) {
+            ask_voters(local, motion, out);
         }
     }
 
     /// A node, which may be this one, has answered.
     pub(super) fn count_ballot(
         &mut self,
-        store: &mut Store,
+        local: &mut Local,
         voter: NodeIndex,
         ballot: Ballot,
         out: &mut Effects,
     ) {
         let Ballot { token, clock, verdict, ahead } = ballot;
-        store.group_clock.hear(clock);
-        let Some((mut vote, head)) = self.take_vote(store, token) else { return };
+        local.store.group_clock.hear(clock);
+        let Some((mut vote, head)) = self.take_vote(&mut local.store, token) else { return };
         if head.stage != Stage::Asked(token) {
             let due = vote.due;
-            return self.keep_vote(store, token, vote, due);
+            return self.keep_vote(local, token, vote, due);
         }
         vote.answered.insert(voter);
         vote.ahead.extend(ahead);
@@ -208,64 +210,64 @@ impl Delivery {
         let most = if head.is_barrier {
             1
         } else {
-            usize::from(store.policy(head.member.group.queue).group_in_flight)
+            usize::from(local.store.queues.policy(head.member.group.queue).group_in_flight)
         };
         let doubled = |first: u64| ExpBackoff::new(Millis(first), LONGEST_PAUSE).delay(head.refusals);
         let pause = match verdict {
             // Two nodes may want the same job: chance lets one of them go first.
-            Verdict::LowToken => Millis(1 + store.rt.rng.next_u64() % doubled(10).0),
+            Verdict::LowToken => Millis(1 + local.rt.rng.next_u64() % doubled(10).0),
             _ if verdict == Verdict::Taken || vote.ahead.len() >= most => doubled(1000),
-            _ => return self.decide(store, token, vote, head, out),
+            _ => return self.decide(local, token, vote, head, out),
         };
         vote.is_blocked = vote.ahead.len() >= most && matches!(verdict, Verdict::Open | Verdict::Overtaken);
         if vote.is_blocked {
             *self.grouping.votes.refusals_in_a_row.entry(head.member.group.queue).or_default() += 1;
         }
-        set_stage(store, head.member.job, Stage::Refused(token));
-        self.keep_vote(store, token, vote, store.rt.now + pause);
+        set_stage(&mut local.store, head.member.job, Stage::Refused(token));
+        self.keep_vote(local, token, vote, local.store.now + pause);
     }
 
     /// No node has objected so far: grants the job if enough nodes have answered.
-    fn decide(&mut self, store: &mut Store, token: u64, vote: Vote, head: Head, out: &mut Effects) {
-        let (job, order) = (head.member.job, store.policy(head.member.group.queue).group_order);
-        let (until, is_whole) = (vote.asked_at + VALID, vote.answered.contains_all(store.nodes.members()));
-        if until <= store.rt.now {
-            return set_stage(store, job, Stage::Ready);
+    fn decide(&mut self, local: &mut Local, token: u64, vote: Vote, head: Head, out: &mut Effects) {
+        let (job, order) = (head.member.job, local.store.queues.policy(head.member.group.queue).group_order);
+        let (until, is_whole) = (vote.asked_at + VALID, vote.answered.contains_all(local.nodes.members()));
+        if until <= local.store.now {
+            return set_stage(&mut local.store, job, Stage::Ready);
         }
-        if !quorum::is_quorum(store, vote.answered, vote.attempt.since, order) {
-            let due = if vote.due > store.rt.now { vote.due } else { until };
-            return self.keep_vote(store, token, vote, due);
+        if !quorum::is_quorum(local, vote.answered, vote.attempt.since, order) {
+            let due = if vote.due > local.store.now { vote.due } else { until };
+            return self.keep_vote(local, token, vote, due);
         }
         self.grouping.votes.refusals_in_a_row.remove(&head.member.group.queue);
         if order == GroupOrder::Soft {
-            set_stage(store, job, Stage::Granted(token, UnixMillis::NEVER));
+            set_stage(&mut local.store, job, Stage::Granted(token, UnixMillis::NEVER));
         } else if !is_whole && vote.is_overtaken {
             // Only a missing member can tell whether the job is done, or has just come late.
-            set_stage(store, job, Stage::Refused(token));
-            self.keep_vote(store, token, vote, until);
+            set_stage(&mut local.store, job, Stage::Refused(token));
+            self.keep_vote(local, token, vote, until);
         } else if !is_whole && !vote.attempt.is_partial {
-            self.begin_vote(store, job, Attempt { is_partial: true, ..vote.attempt }, out);
+            self.begin_vote(local, job, Attempt { is_partial: true, ..vote.attempt }, out);
         } else {
-            set_stage(store, job, Stage::Granted(token, until));
-            self.keep_vote(store, token, vote, until);
+            set_stage(&mut local.store, job, Stage::Granted(token, until));
+            self.keep_vote(local, token, vote, until);
         }
     }
 
-    pub(crate) fn look_at_due_votes(&mut self, store: &mut Store, out: &mut Effects) {
+    pub(crate) fn look_at_due_votes(&mut self, local: &mut Local, out: &mut Effects) {
         for _ in 0..AT_ONCE {
-            let Some(token) = self.grouping.votes.next_due(store.rt.now) else { return };
-            let Some((vote, head)) = self.take_vote(store, token) else { continue };
+            let Some(token) = self.grouping.votes.next_due(local.store.now) else { return };
+            let Some((vote, head)) = self.take_vote(&mut local.store, token) else { continue };
             match head.stage {
-                Stage::Asked(_) => self.decide(store, token, vote, head, out),
+                Stage::Asked(_) => self.decide(local, token, vote, head, out),
                 Stage::Granted(..) if vote.attempt.renewals < RENEWALS => {
                     self.begin_vote(
-                        store,
+                        local,
                         head.member.job,
-                        fresh_attempt(store, vote.attempt.renewals + 1),
+                        fresh_attempt(local, vote.attempt.renewals + 1),
                         out,
                     );
                 }
-                _ => set_stage(store, head.member.job, Stage::Ready),
+                _ => set_stage(&mut local.store, head.member.job, Stage::Ready),
             }
         }
     }
@@ -285,33 +287,33 @@ impl Delivery {
         counts.then_some((vote, head))
     }
 
-    fn keep_vote(&mut self, store: &mut Store, token: u64, vote: Vote, due: UnixMillis) {
+    fn keep_vote(&mut self, local: &mut Local, token: u64, vote: Vote, due: UnixMillis) {
         self.grouping.votes.timers(&vote).insert((due, token));
         self.grouping.votes.by_token.insert(token, Vote { due, ..vote });
-        store.rt.work_by(due);
+        local.store.agenda.work_by(due);
     }
 }
 
-fn ask_voters(store: &mut Store, motion: Motion, out: &mut Effects) {
-    let mut voters = quorum::voters(store);
+fn ask_voters(local: &mut Local, motion: Motion, out: &mut Effects) {
+    let mut voters = quorum::voters(local);
     if motion.in_flight == BARRIER_MOTION {
         // An older node that has joined since would name no job under this limit.
-        let older = voters.without(store.nodes.those_with(Features::QUEUE_CONTROLS));
+        let older = voters.without(local.nodes.those_with(Features::QUEUE_CONTROLS));
         quorum::say_of_groups(
-            store,
+            local,
             older,
             &GroupWord::AskTurn(Motion { in_flight: 1, ..motion.clone() }),
             out,
         );
         voters = voters.without(older);
     }
-    quorum::say_of_groups(store, voters, &GroupWord::AskTurn(motion), out);
+    quorum::say_of_groups(local, voters, &GroupWord::AskTurn(motion), out);
 }
 
-fn fresh_attempt(store: &Store, renewals: u8) -> Attempt {
+fn fresh_attempt(local: &Local, renewals: u8) -> Attempt {
     Attempt {
-        since: store.rt.now,
-        is_partial: !quorum::voters(store).contains_all(store.nodes.members()),
+        since: local.store.now,
+        is_partial: !quorum::voters(local).contains_all(local.nodes.members()),
         renewals,
     }
 }
@@ -331,6 +333,6 @@ pub(crate) fn set_stage(store: &mut Store, job: JobIndex, stage: Stage) {
     if let Stage::Granted(..) = stage {
         store.jobs.groups_mut().begin(head.member);
     }
-    store.queues.open(name, store.rt.now).set_stage(head, stage, &store.jobs);
+    store.queues.open(name, store.now).set_stage(head, stage, &store.jobs);
     store.signal(name);
 }

@@ -7,8 +7,8 @@ use crate::bus::MAX_JOBS;
 use crate::bus::internal::Message;
 use crate::engine::api::effect::Effects;
 use crate::engine::delivery::Delivery;
+use crate::engine::local::Local;
 use crate::engine::runtime::handles::QueueId;
-use crate::engine::store::Store;
 use crate::engine::store::queue::discipline::Taker;
 use crate::types::{ExpBackoff, Millis, NodeIndex, NodeSet};
 
@@ -36,26 +36,26 @@ impl Delivery {
     /// Takes in a message that only older nodes send. Returns any other.
     pub(crate) fn legacy_message<'a>(
         &mut self,
-        store: &mut Store,
+        local: &mut Local,
         sender: NodeIndex,
         message: Message<'a>,
         out: &mut Effects,
     ) -> Option<Message<'a>> {
         let Message::HaveJobs { queue } = message else { return Some(message) };
-        self.have_jobs(store, sender, &queue, out);
+        self.have_jobs(local, sender, &queue, out);
         None
     }
 
     /// Asks other nodes for jobs of a queue that exists, if it is time to.
-    pub(crate) fn need(&mut self, store: &mut Store, name: QueueId, need: Need, out: &mut Effects) {
-        if store.nodes.is_alone() || store.nodes.is_leaving() {
+    pub(crate) fn need(&mut self, local: &mut Local, name: QueueId, need: Need, out: &mut Effects) {
+        if local.nodes.is_alone() || local.nodes.is_leaving() {
             return;
         }
-        let (now, old) = (store.rt.now, store.old_members());
+        let (now, old) = (local.store.now, local.coordinators.old_members());
         if old.is_empty() {
             return;
         }
-        let Some(queue) = store.queues.queue_mut(name) else { return };
+        let Some(queue) = local.store.queues.queue_mut(name) else { return };
         if need == Need::ReachedZero
             && queue.traffic.as_ref().is_none_or(|traffic| traffic.import_rate(now) == 0)
         {
@@ -77,30 +77,31 @@ impl Delivery {
         }
         if ask_all {
             let others = if ask_providers { old.without(providers) } else { old };
-            self.ask(store, others, name, WANTED_OF_ALL, out);
+            self.ask(local, others, name, WANTED_OF_ALL, out);
         }
         if ask_providers {
-            self.ask(store, providers, name, wanted, out);
+            self.ask(local, providers, name, wanted, out);
         }
     }
 
-    fn ask(&mut self, store: &mut Store, nodes: NodeSet, name: QueueId, count: u32, out: &mut Effects) {
-        if nodes.intersection(store.nodes.linked()).is_empty() {
+    fn ask(&mut self, local: &mut Local, nodes: NodeSet, name: QueueId, count: u32, out: &mut Effects) {
+        if nodes.intersection(local.nodes.linked()).is_empty() {
             return;
         }
-        let queue = store.queues.name(name).to_vec().into();
-        self.routing.totals.messages += u64::from(nodes.intersection(store.nodes.linked()).len());
-        store.nodes.send_all(nodes, &Message::NeedJobs { queue, count }, out);
+        let queue = local.store.queues.name(name).to_vec().into();
+        self.routing.totals.messages += u64::from(nodes.intersection(local.nodes.linked()).len());
+        local.nodes.send_all(nodes, &Message::NeedJobs { queue, count }, out);
     }
 
     /// Asks old nodes on behalf of a queue's waiting clients, and sees to it that it asks again while they wait.
-    pub(crate) fn keep_asking(&mut self, store: &mut Store, name: QueueId, out: &mut Effects) {
-        if store.old_members().is_empty() {
+    pub(crate) fn keep_asking(&mut self, local: &mut Local, name: QueueId, out: &mut Effects) {
+        if local.coordinators.old_members().is_empty() {
             return;
         }
-        self.need(store, name, Need::Clients, out);
-        let now = store.rt.now;
-        let Some(traffic) = store.queues.queue_mut(name).and_then(|queue| queue.traffic.as_mut()) else {
+        self.need(local, name, Need::Clients, out);
+        let now = local.store.now;
+        let Some(traffic) = local.store.queues.queue_mut(name).and_then(|queue| queue.traffic.as_mut())
+        else {
             return;
         };
         let mut at = traffic.all.next(ALL_PAUSE);
@@ -108,39 +109,42 @@ impl Delivery {
             at = at.min(traffic.providers_asked.next(PROVIDERS_PAUSE));
         }
         // Strictly later than the pause allows.
-        self.look_by(store, name, at.max(now) + Millis(1));
+        self.look_by(&mut local.store, name, at.max(now) + Millis(1));
     }
 
     /// Asks the older ones of these nodes for the queue in a slot, if it has waiting clients.
     pub(super) fn ask_returned_legacy(
         &mut self,
-        store: &mut Store,
+        local: &mut Local,
         slot: usize,
         nodes: NodeSet,
         out: &mut Effects,
     ) {
-        let nodes = nodes.intersection(store.old_members());
-        let Some((name, queue)) = store.queues.slot(slot) else { return };
-        if !nodes.is_empty() && !store.nodes.is_leaving() && !queue.line.is_empty() {
-            self.ask(store, nodes, name, WANTED_OF_ALL, out);
-            self.keep_asking(store, name, out);
+        let nodes = nodes.intersection(local.coordinators.old_members());
+        let Some((name, queue)) = local.store.queues.slot(slot) else { return };
+        if !nodes.is_empty() && !local.nodes.is_leaving() && !queue.line.is_empty() {
+            self.ask(local, nodes, name, WANTED_OF_ALL, out);
+            self.keep_asking(local, name, out);
         }
     }
 
     /// NEEDJOBS from an older node.
     pub(super) fn serve_legacy(
         &mut self,
-        store: &mut Store,
+        local: &mut Local,
         sender: NodeIndex,
         name: &[u8],
         count: u32,
         out: &mut Effects,
     ) {
-        let now = store.rt.now;
-        let hears_offers = store.nodes.extended().intersection(store.old_members()).contains(sender);
-        let found = store.queues.find_queue(name).map(|(id, _)| id);
-        let Some(id) = found.or_else(|| hears_offers.then(|| store.queues.intern(name))) else { return };
-        let queue = store.queues.open(id, now);
+        let now = local.store.now;
+        let hears_offers =
+            local.nodes.extended().intersection(local.coordinators.old_members()).contains(sender);
+        let found = local.store.queues.find_queue(name).map(|(id, _)| id);
+        let Some(id) = found.or_else(|| hears_offers.then(|| local.store.queues.intern(name))) else {
+            return;
+        };
+        let queue = local.store.queues.open(id, now);
         let len = queue.may_go();
         // RC1 asks for clients that may be gone. What was imported is not passed on to it, or jobs would be passed around
         // among nodes that all ask.
@@ -154,13 +158,13 @@ impl Delivery {
         let count = count.clamp(1, MAX_JOBS) as usize;
         // One question must not empty the queue.
         let count = if len >= 2 * count { count } else { (len / 2).max(1) };
-        self.give_away(store, id, sender, count, out);
+        self.give_away(local, id, sender, count, out);
     }
 
     /// If jobs wait here that nobody here takes, tells nodes that have asked for some: one node for each job.
-    pub(super) fn tell_askers(&mut self, store: &mut Store, name: QueueId, out: &mut Effects) {
-        let (now, linked) = (store.rt.now, store.nodes.linked());
-        let Some(queue) = store.queues.queue_mut(name) else { return };
+    pub(super) fn tell_askers(&mut self, local: &mut Local, name: QueueId, out: &mut Effects) {
+        let (now, linked) = (local.store.now, local.nodes.linked());
+        let Some(queue) = local.store.queues.queue_mut(name) else { return };
         if !queue.has_next_for(Taker::Node) || !queue.line.is_empty() {
             return;
         }
@@ -175,24 +179,24 @@ impl Delivery {
         });
         if traffic.has_askers() {
             // Those who are told may need it no more.
-            self.look_by(store, name, now + NEXT_OFFER);
+            self.look_by(&mut local.store, name, now + NEXT_OFFER);
         }
-        let queue = store.queues.name(name).to_vec().into();
-        store.nodes.send_all(told, &Message::HaveJobs { queue }, out);
+        let queue = local.store.queues.name(name).to_vec().into();
+        local.nodes.send_all(told, &Message::HaveJobs { queue }, out);
     }
 
     /// HAVEJOBS: jobs wait at another node that was asked in vain.
-    fn have_jobs(&mut self, store: &mut Store, sender: NodeIndex, name: &[u8], out: &mut Effects) {
-        let now = store.rt.now;
-        let Some(id) = store.queues.find(name) else { return };
-        let Some(queue) = store.queues.queue_mut(id) else { return };
+    fn have_jobs(&mut self, local: &mut Local, sender: NodeIndex, name: &[u8], out: &mut Effects) {
+        let now = local.store.now;
+        let Some(id) = local.store.queues.find(name) else { return };
+        let Some(queue) = local.store.queues.queue_mut(id) else { return };
         let waiting = queue.line.len();
         let traffic = queue.traffic_mut(now);
         traffic.add_provider(sender, now);
-        if waiting > 0 && !store.nodes.is_leaving() {
+        if waiting > 0 && !local.nodes.is_leaving() {
             let wanted = traffic.wanted(1, waiting, now);
             traffic.providers_asked.asked(now);
-            self.ask(store, NodeSet::only(sender), id, wanted, out);
+            self.ask(local, NodeSet::only(sender), id, wanted, out);
         }
     }
 }

@@ -8,9 +8,10 @@
 use crate::bus::Matching;
 use crate::bus::internal::Message;
 use crate::engine::api::effect::{Effects, Outgoing};
+use crate::engine::cluster::placement::PlaceName;
 use crate::engine::delivery::Delivery;
+use crate::engine::local::Local;
 use crate::engine::runtime::handles::QueueId;
-use crate::engine::store::Store;
 use crate::engine::store::queue::Queue;
 use crate::engine::store::queue::demand::{Owed, Say, Stand};
 use crate::engine::store::queue::limiter::Limiter;
@@ -84,44 +85,44 @@ impl Routing {
 
 impl Delivery {
     /// Looks whether a queue has jobs for others, or needs some, and says so.
-    pub(crate) fn balance(&mut self, store: &mut Store, name: QueueId, out: &mut Effects) {
-        if store.nodes.is_alone() || store.nodes.is_leaving() {
+    pub(crate) fn balance(&mut self, local: &mut Local, name: QueueId, out: &mut Effects) {
+        if local.nodes.is_alone() || local.nodes.is_leaving() {
             return;
         }
-        let now = store.rt.now;
-        let Some(queue) = store.queues.queue_mut(name) else { return };
+        let now = local.store.now;
+        let Some(queue) = local.store.queues.queue_mut(name) else { return };
         if queue.traffic.as_ref().is_some_and(|traffic| traffic.has_askers()) {
-            self.tell_askers(store, name, out);
+            self.tell_askers(local, name, out);
         }
-        let Some(queue) = store.queues.queue_mut(name) else { return };
+        let Some(queue) = local.store.queues.queue_mut(name) else { return };
         let waiting = queue.line.waiting_for_long().saturating_sub(queue.open_votes());
         let mut stand = Stand { jobs: queue.may_go() as u32, waiting };
-        if queue.policy.pause.output {
+        if queue.policy().pause.output {
             stand = Stand { jobs: 0, waiting: 0 };
         }
         let demand = &mut queue.traffic_mut(now).demand;
         demand.fetch_time = self.routing.fetch_time;
         if let Some(Owed { from, node, jobs, is_poll }) = demand.next_owed(stand) {
             // It comes back here, for the next one or the rest.
-            return self.called_for_jobs(store, from, name, node, jobs, is_poll, out);
+            return self.called_for_jobs(local, from, name, node, jobs, is_poll, out);
         }
         let rank = if demand.is_repeat_due(now) { demand.repeat() } else { 0 };
         let look = loop {
             let demand =
-                &mut store.queues.queue_mut(name).expect("it was found above").traffic_mut(now).demand;
+                &mut local.store.queues.queue_mut(name).expect("it was found above").traffic_mut(now).demand;
             let (say, look) = demand.look(stand, now);
             let Some(say) = say else { break look };
-            self.tell_coordinator(store, name, say, rank, out);
+            self.tell_coordinator(local, name, say, rank, out);
         };
         if let Some(at) = look {
-            self.look_by(store, name, at);
+            self.look_by(&mut local.store, name, at);
         }
     }
 
     /// Says something to the coordinator of a queue; if that is silent or it was said before in vain, to one of the next nodes as well.
     fn tell_coordinator(
         &mut self,
-        store: &mut Store,
+        local: &mut Local,
         name: QueueId,
         say: Say,
         rank: usize,
@@ -132,12 +133,12 @@ impl Delivery {
             Say::Withdraw(jobs) => Matching::Withdraw { jobs },
             Say::Offer(jobs) => Matching::Offer { jobs },
         };
-        let (home, now) = (store.coordinator(name), store.rt.now);
-        let is_silent = home.is_some_and(|home| !store.coordinators.takes_part(&store.nodes, &home, now));
-        for place in home.into_iter().chain(store.further_place(name, rank.max(is_silent.into()))) {
-            self.say_about(store, place, name, word, out);
+        let (home, now) = (local.coordinator(name), local.store.now);
+        let is_silent = home.is_some_and(|home| !local.coordinators.takes_part(&local.nodes, &home, now));
+        for place in home.into_iter().chain(further_place(local, name, rank.max(is_silent.into()))) {
+            self.say_about(local, place, name, word, out);
         }
-        if let Some(queue) = store.queues.queue_mut(name) {
+        if let Some(queue) = local.store.queues.queue_mut(name) {
             queue.traffic_mut(now).demand.told = home;
         }
     }
@@ -145,92 +146,92 @@ impl Delivery {
     /// Says something about a queue to a node, which may be this one. False if it cannot be reached.
     pub(crate) fn say_about(
         &mut self,
-        store: &mut Store,
+        local: &mut Local,
         to: NodeId,
         name: QueueId,
         word: Matching,
         out: &mut Effects,
     ) -> bool {
-        if to == store.nodes.me() {
+        if to == local.nodes.me() {
             self.routing.own.push((name, word));
             return true;
         }
-        let Some(node) = store.nodes.find_member(&to) else { return false };
-        let queue = store.queues.name(name).to_vec().into();
+        let Some(node) = local.nodes.find_member(&to) else { return false };
+        let queue = local.store.queues.name(name).to_vec().into();
         self.routing.totals.messages += 1;
-        store.nodes.send(node, Outgoing::Other(Box::new(Message::Match { queue, word })), out)
+        local.nodes.send(node, Outgoing::Other(Box::new(Message::Match { queue, word })), out)
     }
 
     /// MATCH: another node says something about a queue.
     pub(crate) fn match_message(
         &mut self,
-        store: &mut Store,
+        local: &mut Local,
         sender: NodeIndex,
         queue: &[u8],
         word: Matching,
         out: &mut Effects,
     ) {
-        let name = store.queues.intern(queue);
-        store.queues.open(name, store.rt.now);
-        self.hear(store, store.nodes.id(sender), name, word, out);
+        let name = local.store.queues.intern(queue);
+        local.store.queues.open(name, local.store.now);
+        self.hear(local, local.nodes.id(sender), name, word, out);
     }
 
     /// Takes in what this node has said to itself. False if that was nothing.
-    pub(crate) fn hear_myself(&mut self, store: &mut Store, out: &mut Effects) -> bool {
+    pub(crate) fn hear_myself(&mut self, local: &mut Local, out: &mut Effects) -> bool {
         if self.routing.own.is_empty() {
             return false;
         }
-        let me = store.nodes.me();
+        let me = local.nodes.me();
         for (name, word) in std::mem::take(&mut self.routing.own) {
-            self.hear(store, me, name, word, out);
+            self.hear(local, me, name, word, out);
         }
         true
     }
 
-    fn hear(&mut self, store: &mut Store, from: NodeId, name: QueueId, word: Matching, out: &mut Effects) {
-        let now = store.rt.now;
-        let Some(queue) = store.queues.queue_mut(name) else { return };
-        queue.last_access = now;
+    fn hear(&mut self, local: &mut Local, from: NodeId, name: QueueId, word: Matching, out: &mut Effects) {
+        let now = local.store.now;
+        let Some(queue) = local.store.queues.queue_mut(name) else { return };
+        queue.touch(now);
         if let Matching::AskPermits { .. } | Matching::Permits { .. } = word {
-            return self.hear_of_permits(store, from, name, word, out);
+            return self.hear_of_permits(local, from, name, word, out);
         }
         let directory = &mut queue.traffic_mut(now).demand.directory;
         match word {
             Matching::Seek { jobs, in_all } => directory.seek(from, jobs, in_all, now),
             Matching::Withdraw { jobs } => directory.withdraw(from, jobs, now),
             Matching::Offer { jobs } => directory.offer(from, jobs, now),
-            Matching::Poll => return self.call_for_poll(store, from, name, out),
+            Matching::Poll => return self.call_for_poll(local, from, name, out),
             Matching::Call { node, jobs, is_poll } => {
-                return self.called_for_jobs(store, from, name, node, jobs, is_poll, out);
+                return self.called_for_jobs(local, from, name, node, jobs, is_poll, out);
             }
             Matching::Missing { node, jobs, is_poll } => {
                 directory.offer(from, 0, now);
                 if is_poll {
-                    return self.call_for_poll(store, node, name, out);
+                    return self.call_for_poll(local, node, name, out);
                 }
                 directory.seek(node, jobs, false, now);
             }
             // The router has told the subscriptions.
             Matching::InUse => return,
-            Matching::Nothing => return self.nothing_for_poll(store, name, out),
+            Matching::Nothing => return self.nothing_for_poll(local, name, out),
             Matching::AskPermits { .. } | Matching::Permits { .. } => unreachable!("they were heard above"),
         }
-        self.bring_together(store, name, out);
+        self.bring_together(local, name, out);
     }
 
     /// Calls for the jobs that workers elsewhere wait for.
-    pub(crate) fn bring_together(&mut self, store: &mut Store, name: QueueId, out: &mut Effects) {
-        let now = store.rt.now;
-        while let Some(queue) = store.queues.queue_mut(name)
+    pub(crate) fn bring_together(&mut self, local: &mut Local, name: QueueId, out: &mut Effects) {
+        let now = local.store.now;
+        while let Some(queue) = local.store.queues.queue_mut(name)
             && let Some(pair) = queue
                 .traffic_mut(now)
                 .demand
                 .directory
-                .next_pair(now, |node| store.coordinators.takes_part(&store.nodes, node, now))
+                .next_pair(now, |node| local.coordinators.takes_part(&local.nodes, node, now))
         {
             let call = Matching::Call { node: pair.seeker, jobs: pair.jobs, is_poll: false };
-            if !self.say_about(store, pair.holder, name, call, out) {
-                let queue = store.queues.queue_mut(name).expect("it was there a moment ago");
+            if !self.say_about(local, pair.holder, name, call, out) {
+                let queue = local.store.queues.queue_mut(name).expect("it was there a moment ago");
                 let directory = &mut queue.traffic_mut(now).demand.directory;
                 // It says again what it has when it can be reached.
                 directory.offer(pair.holder, 0, now);
@@ -240,26 +241,26 @@ impl Delivery {
     }
 
     /// A client at a node wants a job now or none.
-    fn call_for_poll(&mut self, store: &mut Store, node: NodeId, name: QueueId, out: &mut Effects) {
-        let now = store.rt.now;
-        while let Some(queue) = store.queues.queue_mut(name)
+    fn call_for_poll(&mut self, local: &mut Local, node: NodeId, name: QueueId, out: &mut Effects) {
+        let now = local.store.now;
+        while let Some(queue) = local.store.queues.queue_mut(name)
             && let Some(holder) = queue.traffic_mut(now).demand.directory.take_for_poll(now, |holder| {
-                *holder != node && store.coordinators.takes_part(&store.nodes, holder, now)
+                *holder != node && local.coordinators.takes_part(&local.nodes, holder, now)
             })
         {
-            if self.say_about(store, holder, name, Matching::Call { node, jobs: 1, is_poll: true }, out) {
+            if self.say_about(local, holder, name, Matching::Call { node, jobs: 1, is_poll: true }, out) {
                 return;
             }
-            let queue = store.queues.queue_mut(name).expect("it was there a moment ago");
+            let queue = local.store.queues.queue_mut(name).expect("it was there a moment ago");
             queue.traffic_mut(now).demand.directory.offer(holder, 0, now);
         }
-        self.say_about(store, node, name, Matching::Nothing, out);
+        self.say_about(local, node, name, Matching::Nothing, out);
     }
 
     /// The coordinator calls for jobs that this node has offered.
     fn called_for_jobs(
         &mut self,
-        store: &mut Store,
+        local: &mut Local,
         from: NodeId,
         name: QueueId,
         node: NodeId,
@@ -267,39 +268,40 @@ impl Delivery {
         is_poll: bool,
         out: &mut Effects,
     ) {
-        let now = store.rt.now;
-        let Some(queue) = store.queues.queue_mut(name) else { return };
+        let now = local.store.now;
+        let Some(queue) = local.store.queues.queue_mut(name) else { return };
         let len = queue.may_go() as u32;
         if len == 0 && queue.traffic_mut(now).demand.owe(Owed { from, node, jobs, is_poll }) {
             return;
         }
         // One that is just back may not have said yet that it understands all that comes with a job.
-        let is_able = store.coordinators.takes_part(&store.nodes, &node, now);
-        let receiver = store.nodes.find_member(&node).filter(|_| is_able);
+        let is_able = local.coordinators.takes_part(&local.nodes, &node, now);
+        let receiver = local.nodes.find_member(&node).filter(|_| is_able);
         let mut going = 0;
-        let demand = &mut store.queues.queue_mut(name).expect("it was found above").traffic_mut(now).demand;
+        let demand =
+            &mut local.store.queues.queue_mut(name).expect("it was found above").traffic_mut(now).demand;
         if let Some(receiver) = receiver {
             going = demand.called(jobs, len, is_poll, now);
             if going > 0 {
-                self.give_away(store, name, receiver, going as usize, out);
+                self.give_away(local, name, receiver, going as usize, out);
             }
         } else {
             // The jobs are offered again, and the other node repeats its own request.
             demand.called(jobs, 0, is_poll, now);
         }
-        if going < jobs && node != store.nodes.me() && (is_able || is_poll) {
-            self.say_about(store, from, name, Matching::Missing { node, jobs: jobs - going, is_poll }, out);
+        if going < jobs && node != local.nodes.me() && (is_able || is_poll) {
+            self.say_about(local, from, name, Matching::Missing { node, jobs: jobs - going, is_poll }, out);
         }
-        store.ready.push(name);
+        local.store.agenda.ready.push(name);
     }
 
     /// Asks for a job on behalf of a client that wants an answer at once: the queues one after the other, as in the
     /// request, so that no job travels in vain.
-    pub(crate) fn poll_next(&mut self, store: &mut Store, key: WaiterKey, out: &mut Effects) {
+    pub(crate) fn poll_next(&mut self, local: &mut Local, key: WaiterKey, out: &mut Effects) {
         while let Some(name) = self.waiters.next_poll(key) {
-            let now = store.rt.now;
-            let Some(place) = store.coordinator(name) else { continue };
-            let queue = store.queues.queue_mut(name).expect("a queue with waiting clients stays");
+            let now = local.store.now;
+            let Some(place) = local.coordinator(name) else { continue };
+            let queue = local.store.queues.queue_mut(name).expect("a queue with waiting clients stays");
             if queue.open_votes() > 0 {
                 // A job of this node may be the client's in a moment.
                 return;
@@ -309,91 +311,100 @@ impl Delivery {
                 polls.pop_front();
             }
             polls.push_back(key);
-            if self.say_about(store, place, name, Matching::Poll, out) {
+            if self.say_about(local, place, name, Matching::Poll, out) {
                 return;
             }
         }
-        self.answer_poll(store, key, out);
+        self.answer_poll(local, key, out);
     }
 
     /// Nobody has a job for the client that asked first.
-    fn nothing_for_poll(&mut self, store: &mut Store, name: QueueId, out: &mut Effects) {
-        let now = store.rt.now;
-        while let Some(queue) = store.queues.queue_mut(name)
+    fn nothing_for_poll(&mut self, local: &mut Local, name: QueueId, out: &mut Effects) {
+        let now = local.store.now;
+        while let Some(queue) = local.store.queues.queue_mut(name)
             && let Some(key) = queue.traffic_mut(now).demand.polls.pop_front()
         {
             if self.waiters.is_live(key) {
-                return self.poll_next(store, key, out);
+                return self.poll_next(local, key, out);
             }
         }
     }
 
     /// Members are back. They may have ignored this node's words, or been paired with it in vain. So the queue in a slot does not
     /// wait for its next repetition.
-    pub(super) fn remind_coordinator(&mut self, store: &mut Store, slot: usize, out: &mut Effects) {
-        let Some((name, _)) = store.queues.slot(slot) else { return };
-        let Some(traffic) = store.queues.queue_mut(name).and_then(|queue| queue.traffic.as_mut()) else {
+    pub(super) fn remind_coordinator(&mut self, local: &mut Local, slot: usize, out: &mut Effects) {
+        let Some((name, _)) = local.store.queues.slot(slot) else { return };
+        let Some(traffic) = local.store.queues.queue_mut(name).and_then(|queue| queue.traffic.as_mut())
+        else {
             return;
         };
-        if traffic.demand.repeats_late(store.rt.now) {
+        if traffic.demand.repeats_late(local.store.now) {
             traffic.demand.begin_anew();
-            self.balance(store, name, out);
+            self.balance(local, name, out);
         }
     }
 
     /// The coordinator has counted a job against the demand of this node, and the job was over when it arrived.
-    pub(crate) fn seek_again(&mut self, store: &mut Store, job: &JobId, out: &mut Effects) {
-        let queue = store.jobs.find(job).map(|index| store.jobs[index].queue);
+    pub(crate) fn seek_again(&mut self, local: &mut Local, job: &JobId, out: &mut Effects) {
+        let queue = local.store.jobs.find(job).map(|index| local.store.jobs[index].queue);
         let Some(name) = queue.filter(|name| *name != QueueId::NONE) else {
             // Its queue is not known any more.
             self.routing.returned.get_or_insert((NodeSet::EMPTY, 0));
-            return store.rt.work_by(store.rt.now);
+            return local.store.agenda.work_by(local.store.now);
         };
-        if let Some(traffic) = store.queues.queue_mut(name).and_then(|queue| queue.traffic.as_mut()) {
+        if let Some(traffic) = local.store.queues.queue_mut(name).and_then(|queue| queue.traffic.as_mut()) {
             traffic.demand.begin_anew();
-            self.balance(store, name, out);
+            self.balance(local, name, out);
         }
     }
 
     /// Tells the new coordinators of queues what the old ones knew.
-    pub(crate) fn move_coordinators(&mut self, store: &mut Store, out: &mut Effects) {
+    pub(crate) fn move_coordinators(&mut self, local: &mut Local, out: &mut Effects) {
         let Some(from) = self.routing.moved else { return };
-        let end = (from + QUEUE_SLOTS).min(store.queues.slots());
+        let end = (from + QUEUE_SLOTS).min(local.store.queues.slots());
         for slot in from..end {
-            let Some((name, queue)) = store.queues.slot(slot) else { continue };
+            let Some((name, queue)) = local.store.queues.slot(slot) else { continue };
             if queue.limiter().is_some() {
-                store
+                local
+                    .store
                     .queues
                     .queue_mut(name)
                     .and_then(Queue::limiter_mut)
                     .into_iter()
                     .for_each(Limiter::doubt_home);
-                store.ready.push(name);
+                local.store.agenda.ready.push(name);
             }
-            let queue = store.queues.queue(name).expect("it was found above");
+            let queue = local.store.queues.queue(name).expect("it was found above");
             let known = queue.traffic.as_ref().is_some_and(|traffic| traffic.demand.is_known());
             if !known && queue.is_empty() && queue.line.is_empty() {
                 continue;
             }
             let told = queue.traffic.as_ref().and_then(|traffic| traffic.demand.told);
-            if told.is_none() || told != store.coordinator(name) {
-                let now = store.rt.now;
-                let queue = store.queues.queue_mut(name).expect("it was found above");
+            if told.is_none() || told != local.coordinator(name) {
+                let now = local.store.now;
+                let queue = local.store.queues.queue_mut(name).expect("it was found above");
                 queue.traffic_mut(now).demand.begin_anew();
             }
             // Also if the coordinator is the same: a node that was alone meanwhile has stopped repeating its words.
-            self.balance(store, name, out);
+            self.balance(local, name, out);
         }
-        self.routing.moved = (end < store.queues.slots()).then_some(end);
+        self.routing.moved = (end < local.store.queues.slots()).then_some(end);
     }
 
     /// Lets the next queues tell members that are back about their waiting workers.
-    pub(crate) fn greet_returned(&mut self, store: &mut Store, out: &mut Effects) {
+    pub(crate) fn greet_returned(&mut self, local: &mut Local, out: &mut Effects) {
         let Some((nodes, from)) = self.routing.returned else { return };
-        let end = (from + QUEUE_SLOTS).min(store.queues.slots());
+        let end = (from + QUEUE_SLOTS).min(local.store.queues.slots());
         for slot in from..end {
-            self.ask_the_returned(store, slot, nodes, out);
+            self.ask_the_returned(local, slot, nodes, out);
         }
-        self.routing.returned = (end < store.queues.slots()).then_some((nodes, end));
+        self.routing.returned = (end < local.store.queues.slots()).then_some((nodes, end));
     }
+}
+
+/// The node that hears a word too when it is repeated for the nth time: all others in turn, in the order of the name.
+fn further_place(local: &Local, name: QueueId, nth: usize) -> Option<NodeId> {
+    let nodes = Some(local.coordinators.possible_places()).filter(|nodes| nth > 0 && nodes.len() > 1)?;
+    let order = local.nodes.homes_of(PlaceName::of_queue(local.store.queues.name(name)), nodes);
+    Some(local.nodes.id(order[1 + (nth - 1) % (order.len() - 1)]))
 }

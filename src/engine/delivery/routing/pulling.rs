@@ -6,6 +6,8 @@ use crate::bus::internal::Message;
 use crate::engine::api::effect::Effects;
 use crate::engine::api::request::GetJob;
 use crate::engine::delivery::Delivery;
+use crate::engine::delivery::getjob::claims::intern_if_room;
+use crate::engine::local::Local;
 use crate::engine::runtime::handles::QueueId;
 use crate::engine::store::Store;
 use crate::engine::store::queue::Queue;
@@ -18,25 +20,25 @@ const FIRST_PULL: u32 = 8;
 impl Delivery {
     /// Asks all nodes for jobs of a queue that exists.
     #[cold]
-    pub(in crate::engine::delivery) fn pull(&mut self, store: &mut Store, name: QueueId, out: &mut Effects) {
-        self.pull_among(store, store.coordinators.peers(), name, out);
+    pub(in crate::engine::delivery) fn pull(&mut self, local: &mut Local, name: QueueId, out: &mut Effects) {
+        self.pull_among(local, local.coordinators.peers(), name, out);
     }
 
-    fn pull_among(&mut self, store: &mut Store, nodes: NodeSet, name: QueueId, out: &mut Effects) {
-        let (now, nodes) = (store.rt.now, nodes.intersection(store.nodes.current()));
-        let queue = store.queues.open(name, now);
+    fn pull_among(&mut self, local: &mut Local, nodes: NodeSet, name: QueueId, out: &mut Effects) {
+        let (now, nodes) = (local.store.now, nodes.intersection(local.nodes.current()));
+        let queue = local.store.queues.open(name, now);
         let taken = queue.traffic_mut(now).pulls.begin(now);
         let count = match queue.is_empty() {
             // Jobs from other nodes are never refused, so they must not fill the queue.
-            _ if queue.policy.has_length_limit() => 1,
+            _ if queue.policy().has_length_limit() => 1,
             true => taken.saturating_mul(2).max(FIRST_PULL),
             // No more than keeps the backlog as it is.
             false => taken.div_ceil(nodes.len().max(1)).max(1),
         };
-        if !queue.policy.pause.output && !store.nodes.is_leaving() && !store.is_short_of_memory() {
-            let queue = store.queues.name(name).to_vec().into();
+        if !queue.policy().pause.output && !local.nodes.is_leaving() && !local.store.is_short_of_memory() {
+            let queue = local.store.queues.name(name).to_vec().into();
             self.routing.totals.messages += u64::from(nodes.len());
-            store.nodes.send_all(nodes, &Message::NeedJobs { queue, count: count.min(MAX_JOBS) }, out);
+            local.nodes.send_all(nodes, &Message::NeedJobs { queue, count: count.min(MAX_JOBS) }, out);
         }
     }
 
@@ -44,14 +46,21 @@ impl Delivery {
     #[inline(never)]
     pub(in crate::engine::delivery) fn pull_for_empty_queues(
         &mut self,
-        store: &mut Store,
+        local: &mut Local,
         request: &GetJob<'_>,
         out: &mut Effects,
     ) {
         for name in request.queues.iter() {
-            let Some(name) = empty_queue(store, name) else { continue };
-            if store.queues.open(name, store.rt.now).traffic_mut(store.rt.now).pulls.is_due(store.rt.now) {
-                self.pull(store, name, out);
+            let Some(name) = empty_queue(&mut local.store, name) else { continue };
+            if local
+                .store
+                .queues
+                .open(name, local.store.now)
+                .traffic_mut(local.store.now)
+                .pulls
+                .is_due(local.store.now)
+            {
+                self.pull(local, name, out);
             }
         }
     }
@@ -59,14 +68,14 @@ impl Delivery {
     /// A node has named queues with jobs for workers that fetch by a pattern, and none of those waits.
     pub(in crate::engine::delivery) fn pull_from(
         &mut self,
-        store: &mut Store,
+        local: &mut Local,
         node: NodeIndex,
         names: &[Box<[u8]>],
         out: &mut Effects,
     ) {
         for name in names {
-            if let Some(name) = empty_queue(store, name) {
-                self.pull_among(store, NodeSet::only(node), name, out);
+            if let Some(name) = empty_queue(&mut local.store, name) {
+                self.pull_among(local, NodeSet::only(node), name, out);
             }
         }
     }
@@ -74,21 +83,22 @@ impl Delivery {
     /// Another node pulls.
     pub(super) fn pulled(
         &mut self,
-        store: &mut Store,
+        local: &mut Local,
         sender: NodeIndex,
         name: &[u8],
         count: u32,
         out: &mut Effects,
     ) {
-        let now = store.rt.now;
+        let now = local.store.now;
         let is_unattended = |queue: &Queue| {
             queue.line.is_empty()
                 && queue.has_next_for(Taker::Node)
                 && queue.traffic.as_ref().is_none_or(|traffic| !traffic.pulls.has_workers(now))
         };
-        if let Some((name, _)) = store.queues.find_queue(name).filter(|(_, queue)| is_unattended(queue)) {
-            self.give_away(store, name, sender, count.clamp(1, MAX_JOBS) as usize, out);
-            store.ready.push(name);
+        if let Some((name, _)) = local.store.queues.find_queue(name).filter(|(_, queue)| is_unattended(queue))
+        {
+            self.give_away(local, name, sender, count.clamp(1, MAX_JOBS) as usize, out);
+            local.store.agenda.ready.push(name);
         }
     }
 }
@@ -97,6 +107,6 @@ impl Delivery {
 fn empty_queue(store: &mut Store, name: &[u8]) -> Option<QueueId> {
     match store.queues.find_queue(name) {
         Some((name, queue)) => queue.is_empty().then_some(name),
-        None => store.intern_if_room(name),
+        None => intern_if_room(store, name),
     }
 }

@@ -4,6 +4,7 @@
 
 use crate::engine::api::effect::Effects;
 use crate::engine::delivery::Delivery;
+use crate::engine::local::Local;
 use crate::engine::replication::ownership::transfer;
 use crate::engine::runtime::handles::QueueId;
 use crate::engine::store::Store;
@@ -23,27 +24,27 @@ impl Delivery {
             self.asking.remove(&(before, name));
         }
         self.asking.insert((at, name));
-        store.rt.work_by(at);
+        store.agenda.work_by(at);
     }
 
     /// Looks at the queues whose time has come.
-    pub(crate) fn ask_again(&mut self, store: &mut Store, out: &mut Effects) {
+    pub(crate) fn ask_again(&mut self, local: &mut Local, out: &mut Effects) {
         for _ in 0..ASKING_PER_ADVANCE {
             let Some(&(at, name)) = self.asking.first() else { return };
-            if at > store.rt.now {
+            if at > local.store.now {
                 return;
             }
             self.asking.pop_first();
-            let queue = store.queues.queue_mut(name).expect("a queue that asks others stays");
+            let queue = local.store.queues.queue_mut(name).expect("a queue that asks others stays");
             let traffic = queue.traffic.as_mut().expect("a queue that asks others has traffic");
             traffic.ask_at = None;
             if queue.line.waiting_for_long() > 0 {
-                self.keep_asking(store, name, out);
+                self.keep_asking(local, name, out);
             }
-            self.balance(store, name, out);
+            self.balance(local, name, out);
             // Its limits may allow another job now.
-            store.ready.push(name);
-            store.queues.watch_idle(name, store.rt.now);
+            local.store.agenda.ready.push(name);
+            local.store.queues.watch_idle(name, local.store.now);
         }
     }
 
@@ -51,48 +52,48 @@ impl Delivery {
     /// them if it has waiting clients.
     pub(super) fn ask_the_returned(
         &mut self,
-        store: &mut Store,
+        local: &mut Local,
         slot: usize,
         nodes: NodeSet,
         out: &mut Effects,
     ) {
-        self.remind_coordinator(store, slot, out);
-        self.ask_returned_legacy(store, slot, nodes, out);
+        self.remind_coordinator(local, slot, out);
+        self.ask_returned_legacy(local, slot, nodes, out);
     }
 
     /// NEEDJOBS: another node has waiting consumers.
     pub(crate) fn need_jobs(
         &mut self,
-        store: &mut Store,
+        local: &mut Local,
         sender: NodeIndex,
         name: &[u8],
         count: u32,
         out: &mut Effects,
     ) {
-        if store.nodes.current().contains(sender) {
-            return self.pulled(store, sender, name, count, out);
+        if local.nodes.current().contains(sender) {
+            return self.pulled(local, sender, name, count, out);
         }
-        self.serve_legacy(store, sender, name, count, out);
+        self.serve_legacy(local, sender, name, count, out);
     }
 
     /// Hands the first jobs of a queue to another node.
     pub(super) fn give_away(
         &mut self,
-        store: &mut Store,
+        local: &mut Local,
         name: QueueId,
         to: NodeIndex,
         count: usize,
         out: &mut Effects,
     ) {
         // RC1 takes them out first, and loses them if there is no link.
-        let may_lose_extras = store.jobs.extras_bytes() > 0 && store.nodes.silent_nodes().contains(to);
-        if store.nodes.link_up(to).is_none() || may_lose_extras {
+        let may_lose_extras = local.store.jobs.extras_bytes() > 0 && local.nodes.silent_nodes().contains(to);
+        if local.nodes.link_up(to).is_none() || may_lose_extras {
             return;
         }
-        let jobs: Vec<_> = std::iter::from_fn(|| store.take_for_node(name)).take(count).collect();
-        self.routing.totals.messages += transfer::send_to_queue(store, &jobs, to, out);
-        let (now, went) = (store.rt.now, jobs.len() as u64);
-        store.queues.open(name, now).traffic_mut(now).demand.moved.went += went;
+        let jobs: Vec<_> = std::iter::from_fn(|| local.store.take_for_node(name)).take(count).collect();
+        self.routing.totals.messages += transfer::send_to_queue(local, &jobs, to, out);
+        let (now, went) = (local.store.now, jobs.len() as u64);
+        local.store.queues.open(name, now).traffic_mut(now).demand.moved.went += went;
         self.routing.totals.went += went;
     }
 
@@ -104,7 +105,7 @@ impl Delivery {
         created: UnixMillis,
         from: NodeIndex,
     ) {
-        let now = store.rt.now;
+        let now = store.now;
         let Some(queue) = store.queues.queue_mut(name) else { return };
         let traffic = queue.traffic_mut(now);
         traffic.add_provider(from, now);

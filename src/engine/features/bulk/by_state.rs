@@ -15,10 +15,10 @@ use crate::engine::api::reply::{PartialCause, Refusal, Reply};
 use crate::engine::api::request::Order;
 use crate::engine::api::spill::Purpose;
 use crate::engine::features::query::dashboard;
+use crate::engine::local::Local;
 use crate::engine::replication::{Replicator, handoff};
 use crate::engine::runtime::blocked::WaitsFor;
 use crate::engine::runtime::gather::{Gather, Gathered};
-use crate::engine::store::Store;
 use crate::engine::store::derived::dead_letter_source;
 use crate::engine::store::job::Job;
 use crate::engine::store::job_scan::JobScan;
@@ -144,57 +144,57 @@ impl BulkOperations {
     /// Starts an operation, now or when it is its turn. `user` is set if that user has limited queues.
     pub(crate) fn begin_bulk(
         &mut self,
-        store: &mut Store,
+        local: &mut Local,
         replicator: &mut Replicator,
         call: BulkCall,
         user: Option<UserName>,
         out: &mut Effects,
     ) {
-        let (client, deadline) = (call.client, store.rt.now + TIMEOUT);
+        let (client, deadline) = (call.client, local.store.now + TIMEOUT);
         if let Some(client) = client {
-            store.rt.blocked.insert(client, WaitsFor::Nodes);
+            local.rt.blocked.insert(client, WaitsFor::Nodes);
         }
         let turn = match &user {
-            Some(user) => self.turns.ask(store, user, call, deadline),
+            Some(user) => self.turns.ask(&mut local.store, user, call, deadline),
             None => Turn::Now(call),
         };
         match turn {
-            Turn::Now(call) => self.start(store, replicator, (call, user, deadline), out),
+            Turn::Now(call) => self.start(local, replicator, (call, user, deadline), out),
             Turn::Later => {}
-            Turn::Refused => answer(store, client, 0, Some(PartialCause::Busy), out),
+            Turn::Refused => answer(local, client, 0, Some(PartialCause::Busy), out),
         }
     }
 
     /// Starts an operation on all nodes that can be reached, this one included.
     fn start(
         &mut self,
-        store: &mut Store,
+        local: &mut Local,
         replicator: &mut Replicator,
         (call, user, deadline): (BulkCall, Option<UserName>, UnixMillis),
         out: &mut Effects,
     ) {
-        let (BulkCall { client, order, search }, asked) = (call, store.nodes.responsive());
+        let (BulkCall { client, order, search }, asked) = (call, local.nodes.responsive());
         let is_single = JobId::parse(&search.text).is_ok();
         let operation = Operation { client, user, is_single, tally: Tally::default() };
-        let number = self.counts.begin(operation, store.nodes.members(), asked, deadline);
+        let number = self.counts.begin(operation, local.nodes.members(), asked, deadline);
         let message = Message::Order { number, ends: order == Order::End, search: Box::new(search.clone()) };
-        store.nodes.send_all(asked, &message, out);
-        self.bulk_message(store, replicator, NodeIndex::MYSELF, number, order, &search, out);
+        local.nodes.send_all(asked, &message, out);
+        self.bulk_message(local, replicator, NodeIndex::MYSELF, number, order, &search, out);
     }
 
     /// Starts an operation that has waited for another one of its user.
     pub(crate) fn start_waiting_bulk(
         &mut self,
-        store: &mut Store,
+        local: &mut Local,
         replicator: &mut Replicator,
         out: &mut Effects,
     ) {
-        match self.turns.next_call(store) {
-            Some((call, user, deadline)) if deadline <= store.rt.now => {
-                self.turns.end(store, user);
-                answer(store, call.client, 0, Some(PartialCause::Busy), out);
+        match self.turns.next_call(&mut local.store) {
+            Some((call, user, deadline)) if deadline <= local.store.now => {
+                self.turns.end(&mut local.store, user);
+                answer(local, call.client, 0, Some(PartialCause::Busy), out);
             }
-            Some((call, user, deadline)) => self.start(store, replicator, (call, Some(user), deadline), out),
+            Some((call, user, deadline)) => self.start(local, replicator, (call, Some(user), deadline), out),
             None => {}
         }
     }
@@ -202,7 +202,7 @@ impl BulkOperations {
     /// ORDER: a client of this or another node has started an operation.
     pub(crate) fn bulk_message(
         &mut self,
-        store: &mut Store,
+        local: &mut Local,
         replicator: &mut Replicator,
         sender: NodeIndex,
         request: u64,
@@ -210,17 +210,18 @@ impl BulkOperations {
         search: &JobSearch<'_>,
         out: &mut Effects,
     ) {
-        let asked_by = store.nodes.id(sender);
-        store.rt.work_by(store.rt.now + PAUSE);
-        let created_until = if search.dead { store.close_generation(b"*") } else { Ctime(u64::MAX) };
-        let is_draining = store.nodes.is_leaving() && store.jobs.len() as u64 > store.count_in(Phase::Ended);
+        let asked_by = local.nodes.id(sender);
+        local.store.agenda.work_by(local.store.now + PAUSE);
+        let created_until = if search.dead { local.store.close_generation(b"*") } else { Ctime(u64::MAX) };
+        let is_draining = local.nodes.is_leaving()
+            && local.store.jobs.len() as u64 > local.store.jobs.count_in(Phase::Ended);
         let task = Task {
             order,
             search: search.to_static(),
             scan: JobScan::START,
             created_until,
             done: Tally { jobs: 0, omission: is_draining.then_some(Omission::Draining) },
-            next_at: store.rt.now,
+            next_at: local.store.now,
             asked_by,
             request,
         };
@@ -231,75 +232,75 @@ impl BulkOperations {
             return self.waiting.push_back(task);
         } else {
             let done = Tally { jobs: 0, omission: Some(Omission::Busy) };
-            return self.report_count(store, asked_by, request, done, out);
+            return self.report_count(local, asked_by, request, done, out);
         }
         // What is soon done is done at once.
-        self.continue_bulk(store, replicator, out);
+        self.continue_bulk(local, replicator, out);
     }
 
     /// Does the next piece of each task whose time has come, and answers those who have waited long enough.
     pub(crate) fn continue_bulk(
         &mut self,
-        store: &mut Store,
+        local: &mut Local,
         replicator: &mut Replicator,
         out: &mut Effects,
     ) {
         for mut task in std::mem::take(&mut self.tasks) {
-            if task.next_at <= store.rt.now && task.scan.is_running() {
-                run_piece(store, replicator, &mut task, &BodyReads::default(), out);
+            if task.next_at <= local.store.now && task.scan.is_running() {
+                run_piece(local, replicator, &mut task, &BodyReads::default(), out);
             }
             if task.scan.is_running() {
                 self.tasks.push(task);
             } else {
-                self.report_count(store, task.asked_by, task.request, task.done, out);
+                self.report_count(local, task.asked_by, task.request, task.done, out);
             }
         }
         while self.tasks.len() < MOST_TASKS
             && let Some(task) = self.waiting.pop_front()
         {
             self.waiting_bytes -= task.bytes();
-            self.tasks.push(Task { next_at: store.rt.now + PAUSE, ..task });
-            store.rt.work_by(store.rt.now + PAUSE);
+            self.tasks.push(Task { next_at: local.store.now + PAUSE, ..task });
+            local.store.agenda.work_by(local.store.now + PAUSE);
         }
-        while let Some(gathered) = self.counts.pop_overdue(store.rt.now) {
-            answer_count(store, &mut self.turns, gathered, out);
+        while let Some(gathered) = self.counts.pop_overdue(local.store.now) {
+            answer_count(local, &mut self.turns, gathered, out);
         }
     }
 
     /// The spilled bodies have come that the next piece of a task searches.
     pub(crate) fn resume_bulk(
         &mut self,
-        store: &mut Store,
+        local: &mut Local,
         replicator: &mut Replicator,
         which: (NodeId, u64),
         reads: &BodyReads,
         out: &mut Effects,
     ) {
         if let Some(task) = self.tasks.iter_mut().find(|task| (task.asked_by, task.request) == which) {
-            run_piece(store, replicator, task, reads, out);
-            store.rt.work_by(task.next_at);
-            self.continue_bulk(store, replicator, out);
+            run_piece(local, replicator, task, reads, out);
+            local.store.agenda.work_by(task.next_at);
+            self.continue_bulk(local, replicator, out);
         }
     }
 
     fn report_count(
         &mut self,
-        store: &mut Store,
+        local: &mut Local,
         asked_by: NodeId,
         number: u64,
         Tally { jobs, omission }: Tally,
         out: &mut Effects,
     ) {
         let cause = omission.map(|omission| omission as u64);
-        if asked_by == store.nodes.me() {
+        if asked_by == local.nodes.me() {
             cause.into_iter().for_each(|cause| self.incomplete_message(number, cause));
-            self.count_message(store, NodeIndex::MYSELF, number, jobs, out);
-        } else if let Some(node) = store.nodes.find_member(&asked_by) {
+            self.count_message(local, NodeIndex::MYSELF, number, jobs, out);
+        } else if let Some(node) = local.nodes.find_member(&asked_by) {
             if let Some(cause) = cause {
                 let incomplete = Message::OrderIncomplete { request: number, cause };
-                store.nodes.send_if_supported(NodeSet::only(node), &incomplete, out);
+                local.nodes.send_if_supported(NodeSet::only(node), &incomplete, out);
             }
-            store.nodes.send(node, Outgoing::Other(Box::new(Message::OrderDone { number, jobs })), out);
+            local.nodes.send(node, Outgoing::Other(Box::new(Message::OrderDone { number, jobs })), out);
         }
     }
 
@@ -313,7 +314,7 @@ impl BulkOperations {
     /// ORDERDONE: a node has handled so many jobs.
     pub(crate) fn count_message(
         &mut self,
-        store: &mut Store,
+        local: &mut Local,
         sender: NodeIndex,
         number: u64,
         jobs: u64,
@@ -323,52 +324,53 @@ impl BulkOperations {
             .counts
             .reply(number, sender, |Operation { tally, .. }| tally.jobs = tally.jobs.saturating_add(jobs))
         {
-            answer_count(store, &mut self.turns, gathered, out);
+            answer_count(local, &mut self.turns, gathered, out);
         }
     }
 }
 
 fn run_piece(
-    store: &mut Store,
+    local: &mut Local,
     replicator: &mut Replicator,
     task: &mut Task,
     reads: &BodyReads,
     out: &mut Effects,
 ) {
-    task.next_at = store.rt.now + PAUSE;
-    if task.search.dead && store.count_in(Phase::Replicating) >= MOST_IN_TRANSIT as u64 {
+    task.next_at = local.store.now + PAUSE;
+    if task.search.dead && local.store.jobs.count_in(Phase::Replicating) >= MOST_IN_TRANSIT as u64 {
         return;
     }
     // A second attempt must not look further than the first.
-    let slots = if task.search.text.is_empty() { store.scan_slots.take() } else { SLOTS_SEARCHED };
-    let (sieve, mut scan) = (dashboard::sieve(store, &task.search, reads), task.scan);
+    let slots =
+        if task.search.text.is_empty() { local.store.agenda.scan_slots.take() } else { SLOTS_SEARCHED };
+    let (sieve, mut scan) = (dashboard::sieve(local, &task.search, reads), task.scan);
     let is_wanted = |job: &Job| {
         job.ctime <= task.created_until
-            && !(job.is_held() && handoff::is_replaced(store, &job.id))
-            && dashboard::sift(store, &sieve, job).is_some()
-            && !store.is_purged(job)
+            && !(job.is_held() && handoff::is_replaced(&local.store, &job.id))
+            && dashboard::sift(local, &sieve, job).is_some()
+            && !local.store.is_purged(job)
     };
     let found = if let Ok(id) = JobId::parse(&task.search.text) {
         scan = JobScan::default();
-        store.jobs.find(&id).filter(|index| is_wanted(&store.jobs[*index])).into_iter().collect()
+        local.store.jobs.find(&id).filter(|index| is_wanted(&local.store.jobs[*index])).into_iter().collect()
     } else {
-        scan.next(&store.jobs, slots, MOST_AT_ONCE, is_wanted)
+        scan.next(&local.store.jobs, slots, MOST_AT_ONCE, is_wanted)
     };
     if reads.fetch_missing(|| Purpose::Bulk { asked_by: task.asked_by, request: task.request }, out) {
-        task.next_at = store.rt.now + READ_TIMEOUT;
+        task.next_at = local.store.now + READ_TIMEOUT;
         return;
     }
     task.scan = scan;
-    let ids: Vec<JobId> = found.iter().map(|index| store.jobs[*index].id).collect();
+    let ids: Vec<JobId> = found.iter().map(|index| local.store.jobs[*index].id).collect();
     if reads.has_failed() {
         task.done.omission = Some(Omission::Unreadable);
     }
     match task.order {
         Order::End if ids.is_empty() => {}
-        Order::End => task.done.jobs += replicator.cancel(store, &ids, out) as u64,
+        Order::End => task.done.jobs += replicator.cancel(local, &ids, out) as u64,
         Order::Queue => {
             for id in &ids {
-                match queue_now(store, replicator, id, task.search.dead, out) {
+                match queue_now(local, replicator, id, task.search.dead, out) {
                     Ok(is_queued) => task.done.jobs += u64::from(is_queued),
                     Err(_) => task.done.omission = Some(Omission::Refused),
                 }
@@ -379,30 +381,30 @@ fn run_piece(
 
 /// False if the job is not one to queue; an error if the queue of a dead letter refuses it.
 fn queue_now(
-    store: &mut Store,
+    local: &mut Local,
     replicator: &mut Replicator,
     id: &JobId,
     is_letter: bool,
     out: &mut Effects,
 ) -> Result<bool, Refusal> {
-    let Some(index) = store.jobs.find(id) else { return Ok(false) };
-    if !store.jobs[index].is_owned()
-        && !store.jobs[index].phase.is_parked()
-        && !replicator.seize(store, index)
+    let Some(index) = local.store.jobs.find(id) else { return Ok(false) };
+    if !local.store.jobs[index].is_owned()
+        && !local.store.jobs[index].phase.is_parked()
+        && !replicator.seize(local, index)
     {
         return Ok(false);
     }
-    Ok(match store.jobs[index].phase {
+    Ok(match local.store.jobs[index].phase {
         Phase::Queued if is_letter => {
-            let home = dead_letter_source(store.jobs.extras(&store.jobs[index])).map(<[u8]>::to_vec);
-            home.map(|home| moving::move_job(store, replicator, index, &home, out)).transpose()?.is_some()
+            let home = dead_letter_source(local.store.jobs.extras_at(index)).map(<[u8]>::to_vec);
+            home.map(|home| moving::move_job(local, replicator, index, &home, out)).transpose()?.is_some()
         }
         Phase::Delayed
         | Phase::BackingOff
         | Phase::Suspended
         | Phase::Leased
         | Phase::Standby
-        | Phase::AwaitingFanOut => !is_letter && store.queue(index, Cause::Command),
+        | Phase::AwaitingFanOut => !is_letter && local.store.queue(index, Cause::Command),
         // Only ENQUEUE with the job's ID says that its transaction is committed.
         Phase::Prepared => false,
         Phase::Queued | Phase::Replicating | Phase::HandingOff | Phase::Ended => false,
@@ -410,7 +412,7 @@ fn queue_now(
 }
 
 /// A plain count says that no matching job is left.
-fn answer_count(store: &mut Store, turns: &mut Turns, gathered: Gathered<Operation>, out: &mut Effects) {
+fn answer_count(local: &mut Local, turns: &mut Turns, gathered: Gathered<Operation>, out: &mut Effects) {
     let (Operation { client, user, is_single, tally }, missing) = match gathered {
         Gathered::Complete(operation) => (operation, 0),
         Gathered::Partial(operation, missing) => (operation, missing.len()),
@@ -421,19 +423,19 @@ fn answer_count(store: &mut Store, turns: &mut Turns, gathered: Gathered<Operati
         _ => Some(PartialCause::Unanswered(missing)),
     };
     if let Some(user) = user {
-        turns.end(store, user);
+        turns.end(&mut local.store, user);
     }
-    answer(store, client, tally.jobs, cause, out);
+    answer(local, client, tally.jobs, cause, out);
 }
 
 fn answer(
-    store: &mut Store,
+    local: &mut Local,
     client: Option<ClientId>,
     jobs: u64,
     cause: Option<PartialCause>,
     out: &mut Effects,
 ) {
-    let Some(client) = client.filter(|client| store.rt.blocked.waits_for(*client).is_some()) else { return };
+    let Some(client) = client.filter(|client| local.rt.blocked.waits_for(*client).is_some()) else { return };
     let partial = |cause| Reply::Refused(Refusal::Partial { jobs, cause });
-    store.rt.blocked.answer(client, cause.map_or(Reply::Int(jobs as i64), partial), out);
+    local.rt.blocked.answer(client, cause.map_or(Reply::Int(jobs as i64), partial), out);
 }

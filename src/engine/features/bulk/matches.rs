@@ -8,6 +8,7 @@ use std::collections::BTreeSet;
 use super::moving::TICK;
 use crate::bus::internal::Message;
 use crate::engine::api::effect::Effects;
+use crate::engine::local::Local;
 use crate::engine::replication::ownership::transfer;
 use crate::engine::runtime::handles::JobIndex;
 use crate::engine::store::Store;
@@ -60,12 +61,16 @@ impl Matches {
 
     /// Does a piece of the search.
     pub(crate) fn search(&mut self, store: &mut Store, queue: &[u8]) {
-        let (slots, queue) = (store.scan_slots.take(), store.queues.find(queue));
+        let (slots, queue) = (store.agenda.scan_slots.take(), store.queues.find(queue));
         let waits = |job: &Job| Some(job.queue) == queue && job.phase == Phase::Queued;
         let by_body = self.filter.as_ref().filter(|filter| filter.reads_body()).zip(self.scan.cursor());
         let end = by_body.and_then(|(filter, cursor)| store.filterable_slots((cursor, slots), filter, waits));
         let jobs = &store.jobs;
-        let verdict = |job: &Job| self.filter.as_ref().map_or(Ok(true), |filter| store.verdict(job, filter));
+        let verdict = |job: &Job| {
+            self.filter
+                .as_ref()
+                .map_or(Ok(true), |filter| store.spill.for_filters.verdict(&store.jobs, job, filter))
+        };
         let is_unreadable = Cell::new(false);
         let found = self.scan.next_before(jobs, slots, end, |job| {
             waits(job) && verdict(job).inspect_err(|_| is_unreadable.set(true)).unwrap_or(false)
@@ -117,58 +122,59 @@ impl Shipments {
 
 impl Shipments {
     /// NEEDMATCHES: another node moves jobs by a filter, or all jobs if the filter is empty.
-    pub(crate) fn need_matches(&mut self, store: &mut Store, sender: NodeIndex, queue: &[u8], filter: &[u8]) {
-        let to = store.nodes.id(sender);
+    pub(crate) fn need_matches(&mut self, local: &mut Local, sender: NodeIndex, queue: &[u8], filter: &[u8]) {
+        let to = local.nodes.id(sender);
         let is_known = self.0.iter().any(|shipment| shipment.to == to && *shipment.queue == *queue);
         if let Ok(filter) = (!filter.is_empty()).then(|| Filter::parse(filter)).transpose()
             && !is_known
             && self.0.len() < MOST_SHIPMENTS
         {
-            store.forget_failed_reads();
+            local.store.spill.for_filters.forget_failed_reads();
             self.0.push(Shipment {
                 to,
                 queue: queue.into(),
                 matches: Matches::new(filter),
-                next_at: store.rt.now,
+                next_at: local.store.now,
             });
-            store.rt.work_by(store.rt.now);
+            local.store.agenda.work_by(local.store.now);
         }
     }
 
-    pub(crate) fn go_on_shipping(&mut self, store: &mut Store, out: &mut Effects) {
+    pub(crate) fn go_on_shipping(&mut self, local: &mut Local, out: &mut Effects) {
         let mut shipments = std::mem::take(&mut self.0);
         shipments.sort_by_key(|shipment| shipment.next_at);
         let mut turns = 0..SHIPMENTS_AT_ONCE;
         shipments.retain_mut(|shipment| {
-            shipment.next_at > store.rt.now || turns.next().is_none() || ship_some(store, shipment, out)
+            shipment.next_at > local.store.now || turns.next().is_none() || ship_some(local, shipment, out)
         });
         self.0 = shipments;
     }
 }
 
 /// False when the shipment is over.
-fn ship_some(store: &mut Store, shipment: &mut Shipment, out: &mut Effects) -> bool {
-    let takers = store.nodes.without_leaving(store.nodes.responsive());
-    let to = store.nodes.find_member(&shipment.to).filter(|node| takers.contains(*node));
+fn ship_some(local: &mut Local, shipment: &mut Shipment, out: &mut Effects) -> bool {
+    let takers = local.nodes.without_leaving(local.nodes.responsive());
+    let to = local.nodes.find_member(&shipment.to).filter(|node| takers.contains(*node));
     let Some(to) = to else { return false };
     if shipment.matches.is_searching() {
-        shipment.matches.search(store, &shipment.queue);
+        shipment.matches.search(&mut local.store, &shipment.queue);
     }
-    let matches = std::iter::from_fn(|| shipment.matches.next(&store.jobs));
-    let jobs: Vec<JobIndex> = matches.filter(|job| !store.is_purged(&store.jobs[*job])).take(BATCH).collect();
+    let matches = std::iter::from_fn(|| shipment.matches.next(&local.store.jobs));
+    let jobs: Vec<JobIndex> =
+        matches.filter(|job| !local.store.is_purged(&local.store.jobs[*job])).take(BATCH).collect();
     if jobs.is_empty() {
-        shipment.next_at = store.rt.now + SEARCH_PAUSE;
+        shipment.next_at = local.store.now + SEARCH_PAUSE;
         if !shipment.matches.is_searching() {
             let end = Message::Shipped {
                 queue: shipment.queue.to_vec().into(),
                 is_partial: shipment.matches.has_unreadable,
             };
-            store.nodes.send_if_supported(NodeSet::only(to), &end, out);
+            local.nodes.send_if_supported(NodeSet::only(to), &end, out);
         }
         return shipment.matches.is_searching();
     }
-    let jobs: Vec<JobIndex> = jobs.into_iter().filter(|job| store.take_out_of_turn(*job)).collect();
-    transfer::send_to_queue(store, &jobs, to, out);
-    shipment.next_at = store.rt.now + TICK;
+    let jobs: Vec<JobIndex> = jobs.into_iter().filter(|job| local.store.take_out_of_turn(*job)).collect();
+    transfer::send_to_queue(local, &jobs, to, out);
+    shipment.next_at = local.store.now + TICK;
     true
 }

@@ -26,6 +26,7 @@ use crate::engine::api::effect::Effects;
 use crate::engine::api::reply::{Refusal, Reply};
 use crate::engine::api::request::{AddJob, MoveJobs, Restriction};
 use crate::engine::features::task_limit::{self, UserTask};
+use crate::engine::local::Local;
 use crate::engine::replication::{Replicator, handoff};
 use crate::engine::runtime::handles::JobIndex;
 use crate::engine::store::Store;
@@ -140,7 +141,7 @@ impl Moves {
     /// MOVE.
     pub(crate) fn move_jobs(
         &mut self,
-        store: &mut Store,
+        local: &mut Local,
         replicator: &mut Replicator,
         from: &[u8],
         request: &MoveJobs<'_>,
@@ -149,18 +150,21 @@ impl Moves {
     ) -> Reply {
         let tasks = &mut self.tasks;
         match (request, tasks.iter().position(|task| *task.from == *from)) {
-            (MoveJobs::Start { .. }, _) if store.nodes.is_leaving() => Reply::Refused(Refusal::Leaving),
+            (MoveJobs::Start { .. }, _) if local.nodes.is_leaving() => Reply::Refused(Refusal::Leaving),
             (MoveJobs::Start { .. }, Some(at)) if tasks[at].is_running => Reply::Refused(Refusal::IsMoving),
             (MoveJobs::Start { to, count, rate, filter }, known) => {
                 known.into_iter().for_each(|at| drop(tasks.remove(at)));
                 if !task_limit::make_room(tasks, restriction.as_deref()) {
                     return Reply::Refused(Refusal::TooManyMoves);
                 }
-                store.forget_failed_reads();
-                let created_until = store.close_generation(from);
+                local.store.spill.for_filters.forget_failed_reads();
+                let created_until = local.store.close_generation(from);
                 // Without a rate the first batch goes at once.
-                let (rate, start) =
-                    if *rate == 0 { (DEFAULT_RATE, store.rt.now - TICK) } else { (*rate, store.rt.now) };
+                let (rate, start) = if *rate == 0 {
+                    (DEFAULT_RATE, local.store.now - TICK)
+                } else {
+                    (*rate, local.store.now)
+                };
                 self.tasks.push(Task {
                     from: from.into(),
                     to: to.map(Into::into),
@@ -178,19 +182,19 @@ impl Moves {
                     is_partial: false,
                     refused: BTreeSet::new(),
                     shipped: NodeSet::EMPTY,
-                    next_at: store.rt.now,
-                    last_job_at: store.rt.now,
+                    next_at: local.store.now,
+                    last_job_at: local.store.now,
                     collection: Collection::NotNeededYet,
                 });
-                self.continue_moves(store, replicator, out);
-                store.rt.work_by(store.rt.now);
+                self.continue_moves(local, replicator, out);
+                local.store.agenda.work_by(local.store.now);
                 Reply::Ok
             }
             (MoveJobs::Stop, Some(at)) => {
                 tasks[at].is_running = false;
-                self.state_of_move(store, at)
+                self.state_of_move(&local.store, at)
             }
-            (MoveJobs::State, Some(at)) => self.state_of_move(store, at),
+            (MoveJobs::State, Some(at)) => self.state_of_move(&local.store, at),
             (MoveJobs::State | MoveJobs::Stop, None) => Reply::Words(Vec::new()),
         }
     }
@@ -203,9 +207,9 @@ impl Moves {
             (false, true) => "partial",
             (false, false) => "ended",
         };
-        let is_stuck = in_transit > 0 && store.rt.now.since(task.last_job_at) >= Millis(1000);
+        let is_stuck = in_transit > 0 && store.now.since(task.last_job_at) >= Millis(1000);
         let refusal = task.refusal.filter(|_| task.is_running).or(is_stuck.then_some(Refusal::NotReplicated));
-        let is_overdue = task.is_running && store.rt.now.since(task.last_job_at) >= DONE_AFTER;
+        let is_overdue = task.is_running && store.now.since(task.last_job_at) >= DONE_AFTER;
         let waiting = refusal.map(Refusal::reason).or(is_overdue.then_some("a node does not answer"));
         let rows = [("state", state.to_owned()), ("moved", (task.moved - in_transit).to_string())];
         let rows = rows.into_iter().chain(waiting.map(|why| ("waiting", why.to_owned())));
@@ -225,8 +229,8 @@ impl Moves {
             task.has_skipped |= is_partial;
             if let Collection::Awaits { nodes, .. } = &mut task.collection {
                 nodes.remove(sender);
-                task.next_at = store.rt.now;
-                store.rt.work_by(store.rt.now);
+                task.next_at = store.now;
+                store.agenda.work_by(store.now);
             }
         }
     }
@@ -234,23 +238,23 @@ impl Moves {
     /// Moves the jobs whose turn it is. The tasks share one budget, and those that have been due longest go first.
     pub(crate) fn continue_moves(
         &mut self,
-        store: &mut Store,
+        local: &mut Local,
         replicator: &mut Replicator,
         out: &mut Effects,
     ) {
-        if store.rt.is_joining {
+        if local.rt.is_joining {
             return;
         }
-        let (now, began) = (store.rt.now, store.rt.effort);
+        let (now, began) = (local.store.now, local.store.agenda.effort);
         let mut due: Vec<&mut Task> =
             self.tasks.iter_mut().filter(|task| task.is_running && task.next_at <= now).collect();
         due.sort_by_key(|task| task.next_at);
         for task in due {
-            if store.rt.effort.is_spent_since(began) {
+            if local.store.agenda.effort.is_spent_since(began) {
                 return;
             }
-            store.rt.effort.add_jobs(TURN_EFFORT);
-            move_some(store, replicator, task, out);
+            local.store.agenda.effort.add_jobs(TURN_EFFORT);
+            move_some(local, replicator, task, out);
         }
     }
 }
@@ -259,61 +263,61 @@ fn is_replicating(store: &Store, id: &JobId) -> bool {
     store.jobs.find(id).is_some_and(|job| store.jobs[job].phase == Phase::Replicating)
 }
 
-fn move_some(store: &mut Store, replicator: &mut Replicator, task: &mut Task, out: &mut Effects) {
-    let now = store.rt.now.0.saturating_mul(NANOS_PER_MS);
+fn move_some(local: &mut Local, replicator: &mut Replicator, task: &mut Task, out: &mut Effects) {
+    let now = local.store.now.0.saturating_mul(NANOS_PER_MS);
     // Time in which there was nothing to move is not made up for.
     task.next_job_at = task.next_job_at.max(now.saturating_sub(2 * TICK.0 * NANOS_PER_MS));
-    task.next_at = store.rt.now + ASK_EVERY;
-    task.in_transit.retain(|id| is_replicating(store, id));
-    let began = store.rt.effort;
+    task.next_at = local.store.now + ASK_EVERY;
+    task.in_transit.retain(|id| is_replicating(&local.store, id));
+    let began = local.store.agenda.effort;
     for _ in 0..LARGEST_BATCH {
-        if store.rt.effort.is_spent_since(began) {
+        if local.store.agenda.effort.is_spent_since(began) {
             break;
         }
-        if is_collecting(store, task, out) {
+        if is_collecting(local, task, out) {
             return;
         }
         if task.next_job_at > now {
-            task.next_at = UnixMillis(task.next_job_at.div_ceil(NANOS_PER_MS)).max(store.rt.now + TICK);
+            task.next_at = UnixMillis(task.next_job_at.div_ceil(NANOS_PER_MS)).max(local.store.now + TICK);
             return;
         }
         if task.in_transit.len() >= MOST_IN_TRANSIT {
-            task.next_at = store.rt.now + TICK;
+            task.next_at = local.store.now + TICK;
             return;
         }
-        let Some((job, to)) = next_to_move(store, task) else {
-            return ask_for_more_to_move(store, task, out);
+        let Some((job, to)) = next_to_move(&mut local.store, task) else {
+            return ask_for_more_to_move(local, task, out);
         };
         let (order, successor) =
-            (store.jobs[job].order(), successor_of(&store.jobs[job].id, Derivation::Move));
-        task.last_job_at = store.rt.now;
-        if task.collection == Collection::NotNeededYet
-            && is_letter_of_group(store.jobs.extras(&store.jobs[job]))
+            (local.store.jobs[job].order(), successor_of(&local.store.jobs[job].id, Derivation::Move));
+        task.last_job_at = local.store.now;
+        if task.collection == Collection::NotNeededYet && is_letter_of_group(local.store.jobs.extras_at(job))
         {
-            task.collection = Collection::Awaits { nodes: store.nodes.members(), ask_at: store.rt.now };
+            task.collection = Collection::Awaits { nodes: local.nodes.members(), ask_at: local.store.now };
             continue;
         }
-        task.refusal = move_job(store, replicator, job, &to, out).err();
-        let is_unreadable = || matches!(store.body_for_filters(&store.jobs[job]), Some(Err(_)));
+        task.refusal = move_job(local, replicator, job, &to, out).err();
+        let is_unreadable =
+            || matches!(local.store.spill.for_filters.body_of(&local.store.jobs[job]), Some(Err(_)));
         let is_final =
             |why: &mut Refusal| *why == room::NEVER_FITS || *why == Refusal::BodyBeingRead && is_unreadable();
         if task.refusal.take_if(is_final).is_some() {
-            task.refused.insert(store.jobs[job].id);
+            task.refused.insert(local.store.jobs[job].id);
             continue;
         }
         if task.refusal.is_some() {
             return task.matches.iter_mut().for_each(|matches| matches.put_back(order));
         }
-        task.in_transit.extend(is_replicating(store, &successor).then_some(successor));
+        task.in_transit.extend(is_replicating(&local.store, &successor).then_some(successor));
         task.next_job_at += task.nanos_apart;
-        store.rt.effort.add_jobs(1);
+        local.store.agenda.effort.add_jobs(1);
         (task.moved, task.left) = (task.moved + 1, task.left - 1);
         if task.left == 0 {
             task.is_running = false;
             return;
         }
     }
-    task.next_at = store.rt.now + Millis(1);
+    task.next_at = local.store.now + Millis(1);
 }
 
 fn is_letter_of_group(extras: &Extras<'_>) -> bool {
@@ -321,23 +325,23 @@ fn is_letter_of_group(extras: &Extras<'_>) -> bool {
 }
 
 /// Whether other nodes have yet to send their dead letters. Those that are down, or of an older version, are not waited for.
-fn is_collecting(store: &mut Store, task: &mut Task, out: &mut Effects) -> bool {
+fn is_collecting(local: &mut Local, task: &mut Task, out: &mut Effects) -> bool {
     let Collection::Awaits { nodes, ask_at } = &mut task.collection else { return false };
-    let able = store.nodes.responsive().intersection(store.nodes.those_with(Features::EXTENSIONS));
-    *nodes = nodes.intersection(able).intersection(store.nodes.reachable());
-    task.last_job_at = store.rt.now;
+    let able = local.nodes.responsive().intersection(local.nodes.those_with(Features::EXTENSIONS));
+    *nodes = nodes.intersection(able).intersection(local.nodes.reachable());
+    task.last_job_at = local.store.now;
     if nodes.is_empty() {
         task.collection = Collection::Done;
         task.matches.iter_mut().for_each(|matches| _ = matches.begin_again(&task.from));
         return false;
     }
-    if *ask_at <= store.rt.now {
-        *ask_at = store.rt.now + SEARCH_EVERY;
+    if *ask_at <= local.store.now {
+        *ask_at = local.store.now + SEARCH_EVERY;
         let request = task
             .matches
             .as_ref()
             .map_or_else(|| matches_request(&task.from, None), |matches| matches.request(&task.from));
-        store.nodes.send_all(*nodes, &request, out);
+        local.nodes.send_all(*nodes, &request, out);
     }
     true
 }
@@ -347,7 +351,7 @@ fn next_to_move(store: &mut Store, task: &mut Task) -> Option<(JobIndex, Vec<u8>
     if let Some(matches) = task.matches.as_mut().filter(|matches| matches.is_searching()) {
         matches.search(store, &task.from);
     }
-    let keeps_order = store.rt.now.since(task.last_job_at) < GROUP_TIMEOUT;
+    let keeps_order = store.now.since(task.last_job_at) < GROUP_TIMEOUT;
     let mut destination = |index: JobIndex| {
         let job = &store.jobs[index];
         let to =
@@ -377,43 +381,43 @@ fn next_to_move(store: &mut Store, task: &mut Task) -> Option<(JobIndex, Vec<u8>
 }
 
 /// No job is at hand: the search goes on, or other nodes may have more.
-fn ask_for_more_to_move(store: &mut Store, task: &mut Task, out: &mut Effects) {
-    let is_purging = store.queues.find_queue(&task.from).is_some_and(|(_, queue)| queue.is_purging());
+fn ask_for_more_to_move(local: &mut Local, task: &mut Task, out: &mut Effects) {
+    let is_purging = local.store.queues.find_queue(&task.from).is_some_and(|(_, queue)| queue.is_purging());
     if is_purging || task.matches.as_ref().is_some_and(Matches::is_searching) {
-        task.next_at = store.rt.now + SEARCH_PAUSE;
+        task.next_at = local.store.now + SEARCH_PAUSE;
         // The other nodes need about as long for their searches, so this time does not count as waiting for them.
         task.last_job_at += SEARCH_PAUSE;
         return;
     }
     task.refusal = None;
-    let is_quiet = store.nodes.is_alone() || store.rt.now.since(task.last_job_at) >= DONE_AFTER;
-    let answering = store.nodes.members().without(store.nodes.unresponsive());
+    let is_quiet = local.nodes.is_alone() || local.store.now.since(task.last_job_at) >= DONE_AFTER;
+    let answering = local.nodes.members().without(local.nodes.unresponsive());
     // Older nodes do not say when they have sent all, and RC1 is not asked for the jobs of a search.
-    let confirming = answering.without(store.nodes.those_known_without(Features::EXTENSIONS));
+    let confirming = answering.without(local.nodes.those_known_without(Features::EXTENSIONS));
     if is_quiet && (task.shipped.contains_all(confirming) || task.from.len() > LONGEST_CONFIRMED_NAME) {
         let asked =
-            if task.matches.is_some() { answering.intersection(store.nodes.responsive()) } else { answering };
-        task.is_partial = !asked.contains_all(store.nodes.members())
+            if task.matches.is_some() { answering.intersection(local.nodes.responsive()) } else { answering };
+        task.is_partial = !asked.contains_all(local.nodes.members())
             || !task.refused.is_empty()
             || task.has_skipped
             || task.matches.as_ref().is_some_and(|matches| matches.has_unreadable);
         task.is_running = false;
         return;
     }
-    task.next_at = store.rt.now + SEARCH_EVERY;
+    task.next_at = local.store.now + SEARCH_EVERY;
     if let Some(matches) = &mut task.matches {
-        return store.nodes.send_all(store.nodes.responsive(), &matches.begin_again(&task.from), out);
+        return local.nodes.send_all(local.nodes.responsive(), &matches.begin_again(&task.from), out);
     }
-    store.nodes.send_all(
-        store.nodes.members(),
+    local.nodes.send_all(
+        local.nodes.members(),
         &Message::NeedJobs { queue: task.from.to_vec().into(), count: MAX_JOBS },
         out,
     );
-    if store.rt.now.since(task.last_job_at) < SEARCH_EVERY {
-        task.next_at = store.rt.now + ASK_EVERY;
+    if local.store.now.since(task.last_job_at) < SEARCH_EVERY {
+        task.next_at = local.store.now + ASK_EVERY;
     } else {
         // NEEDJOBS brings only jobs that a worker may get, and so none of a paused queue.
-        store.nodes.send_all(store.nodes.responsive(), &matches_request(&task.from, None), out);
+        local.nodes.send_all(local.nodes.responsive(), &matches_request(&task.from, None), out);
     }
 }
 
@@ -421,21 +425,21 @@ fn ask_for_more_to_move(store: &mut Store, task: &mut Task, out: &mut Effects) {
 ///
 /// A dead letter becomes a live job again, unless `to` holds dead letters too.
 pub(crate) fn move_job(
-    store: &mut Store,
+    local: &mut Local,
     replicator: &mut Replicator,
     index: JobIndex,
     to: &[u8],
     out: &mut Effects,
 ) -> Result<(), Refusal> {
-    if handoff::resume_hand_off(store, index, out) {
+    if handoff::resume_hand_off(local, index, out) {
         return Ok(());
     }
-    let job = &store.jobs[index];
-    let (id, left) = (successor_of(&job.id, Derivation::Move), job.expires_at().since(store.rt.now));
+    let job = &local.store.jobs[index];
+    let (id, left) = (successor_of(&job.id, Derivation::Move), job.expires_at().since(local.store.now));
     let mut next = AddJob {
         ttl: Some(left),
         retry: Some(job.retry()),
-        ..admit::derived_job(store, index, to, store.jobs.extras(job).for_another_job())
+        ..admit::derived_job(&local.store, index, to, local.store.jobs.extras(job).for_another_job())
     };
     let home = died_in(&next.extras).map(<[u8]>::to_vec);
     let is_home = home.as_deref() == Some(to);
@@ -444,7 +448,7 @@ pub(crate) fn move_job(
     {
         next.retry = next.extras.number(FIRST_RETRY).map(|retry| Span32::new(Millis(retry)));
         // Elsewhere it may be parked for inspection: it lives no shorter than as a letter, and can still be sent home.
-        next.ttl = Some(left.max(store.policy_by_name(store.queues.find(to), to).ttl.millis()));
+        next.ttl = Some(left.max(local.store.queues.policy_named(to).ttl.millis()));
         next.extras.remove(DEAD_LETTER);
         if is_home {
             next.ttl = next.extras.number(FIRST_TTL).map(Millis);
@@ -460,12 +464,12 @@ pub(crate) fn move_job(
         }
     }
     let successor = admit::admit(
-        store,
+        local,
         replicator,
         Spec { id: Some(id), source: Some(index), ..Spec::of(next) },
         Origin::Move,
     )?;
-    replicator.hand_off(store, index, successor, EndReason::Moved, out);
+    replicator.hand_off(local, index, successor, EndReason::Moved, out);
     Ok(())
 }
 

@@ -17,6 +17,7 @@ use crate::engine::api::policy::PolicyField;
 use crate::engine::api::policy::purge::{PURGED_WHERE, PURGED_WHERE_TEXT, was_purged};
 use crate::engine::api::reply::Reply;
 use crate::engine::features::qconf::publish;
+use crate::engine::local::Local;
 use crate::engine::replication::Replicator;
 use crate::engine::runtime::blocked::WaitsFor;
 use crate::engine::runtime::handles::{JobIndex, QueueId};
@@ -56,7 +57,7 @@ impl Purges {
     /// Sends the reply to QPURGE: a refusal now, OK when the purged jobs have left this node's queues.
     pub(crate) fn reply_when_purged(
         &mut self,
-        store: &mut Store,
+        local: &mut Local,
         client: ClientId,
         filter: Option<Box<Filter>>,
         reply: Reply,
@@ -65,30 +66,30 @@ impl Purges {
         if !matches!(reply, Reply::Ok) {
             return out.reply(client, reply);
         }
-        store.rt.blocked.insert(client, WaitsFor::Nodes);
+        local.rt.blocked.insert(client, WaitsFor::Nodes);
         (self.requester, self.filter, self.examined) = (Some(client), filter, 0);
     }
 
     /// The queues that a name stands for were purged, here or elsewhere: ends their jobs.
     pub(crate) fn queues_were_purged(
         &mut self,
-        store: &mut Store,
+        local: &mut Local,
         replicator: &mut Replicator,
         name: &[u8],
         out: &mut Effects,
     ) {
         self.needed = self.begun + 1;
-        store.rt.work_by(store.rt.now);
-        store.purge_outcomes(name);
+        local.store.agenda.work_by(local.store.now);
+        local.store.purge_outcomes(name);
         // The sweep of policies reports each of many queues later.
-        let mut has_backlog = store.needs_sweep(name);
-        for queue in if has_backlog { Vec::new() } else { store.queues.matching(name) } {
-            has_backlog |= self.purge_queue(store, replicator, queue, out);
+        let mut has_backlog = local.store.queues.needs_sweep(name);
+        for queue in if has_backlog { Vec::new() } else { local.store.queues.matching(name) } {
+            has_backlog |= self.purge_queue(local, replicator, queue, out);
         }
         self.filter = None;
         match self.requester.take() {
             Some(client) if has_backlog => self.clients.push_back((self.needed, client)),
-            Some(client) => store.rt.blocked.answer(client, Reply::Ok, out),
+            Some(client) => local.rt.blocked.answer(client, Reply::Ok, out),
             None => {}
         }
     }
@@ -96,53 +97,53 @@ impl Purges {
     /// The same for one of the many queues that a wildcard stands for.
     pub(crate) fn queue_was_purged(
         &mut self,
-        store: &mut Store,
+        local: &mut Local,
         replicator: &mut Replicator,
         queue: QueueId,
         out: &mut Effects,
     ) {
-        if store.queues.slot(queue.0 as usize).is_none() {
+        if local.store.queues.slot(queue.0 as usize).is_none() {
             return;
         }
-        store.queues.open(queue, store.rt.now).end_purge(u64::MAX);
-        store.signal(queue);
+        local.store.queues.open(queue, local.store.now).end_purge(u64::MAX);
+        local.store.signal(queue);
         // If the pass of the purge is over, none of its jobs is left.
         if self.scan.is_running() || self.needed > self.begun {
-            self.purge_queue(store, replicator, queue, out);
+            self.purge_queue(local, replicator, queue, out);
         }
     }
 
     /// Ends the purged jobs that wait in a queue, which are among its oldest. True if some may be left to the pass.
     fn purge_queue(
         &mut self,
-        store: &mut Store,
+        local: &mut Local,
         replicator: &mut Replicator,
         name: QueueId,
         out: &mut Effects,
     ) -> bool {
-        let Some((_, queue)) = store.queues.slot(name.0 as usize) else { return false };
-        let filters = if self.filter.is_some() { 1 } else { queue.policy.purges.len().max(1) };
+        let Some((_, queue)) = local.store.queues.slot(name.0 as usize) else { return false };
+        let filters = if self.filter.is_some() { 1 } else { queue.policy().purges.len().max(1) };
         let most = (MOST_AT_ONCE - self.examined).min(FILTERS_AT_ONCE / filters);
-        let until = queue.policy.last_purge();
-        let mut oldest = queue.oldest_while(&store.jobs, most + 1, |job| was_purged(job.ctime, until));
+        let until = queue.policy().last_purge();
+        let mut oldest = queue.oldest_while(&local.store.jobs, most + 1, |job| was_purged(job.ctime, until));
         let has_backlog = oldest.len() > most;
         oldest.truncate(most);
         self.examined += oldest.len();
         for index in oldest {
-            let job = &store.jobs[index];
-            if self.filter.as_ref().is_none_or(|filter| filter.admits(store.jobs.extras(job)))
-                && store.is_purged(job)
+            let job = &local.store.jobs[index];
+            if self.filter.as_ref().is_none_or(|filter| filter.admits(local.store.jobs.extras(job)))
+                && local.store.is_purged(job)
             {
-                replicator.end_purged(store, index, out);
+                replicator.end_purged(local, index, out);
             }
         }
         // Purged jobs that are leased or delayed may come back to the queue before the pass reaches them.
-        if store.queues.has_jobs(name)
-            && let Some(queue) = store.queues.queue_mut(name)
+        if local.store.queues.has_jobs(name)
+            && let Some(queue) = local.store.queues.queue_mut(name)
         {
-            queue.begin_purge(self.needed, has_backlog, &store.jobs);
+            queue.begin_purge(self.needed, has_backlog, &local.store.jobs);
             self.queues.push_back((self.needed, name));
-            store.signal(name);
+            local.store.signal(name);
         }
         has_backlog
     }
@@ -150,7 +151,7 @@ impl Purges {
     /// Goes on with the pass over all jobs, if one is needed.
     pub(crate) fn go_on_purging(
         &mut self,
-        store: &mut Store,
+        local: &mut Local,
         replicator: &mut Replicator,
         out: &mut Effects,
     ) {
@@ -159,61 +160,63 @@ impl Purges {
             (self.scan, self.begun) = (JobScan::START, self.needed);
         }
         if self.scan.is_running() {
-            for index in self.next_purged(store) {
+            for index in self.next_purged(&mut local.store) {
                 // Jobs that wait for their copies together end together.
-                let Some(job) = store.jobs.get(index) else { continue };
-                if store.queues.queue(job.queue).and_then(Queue::purged_next) == Some(index) {
-                    store.signal(job.queue);
+                let Some(job) = local.store.jobs.get(index) else { continue };
+                if local.store.queues.queue(job.queue).and_then(Queue::purged_next) == Some(index) {
+                    local.store.signal(job.queue);
                 }
-                replicator.end_purged(store, index, out);
+                replicator.end_purged(local, index, out);
             }
         }
-        self.release(store, self.begun - u64::from(self.scan.is_running()), out);
+        self.release(local, self.begun - u64::from(self.scan.is_running()), out);
     }
 
     /// The purged jobs in the next piece of the pass.
     fn next_purged(&mut self, store: &mut Store) -> Vec<JobIndex> {
-        let (slots, mut found, filters) = (store.scan_slots.take(), Vec::new(), Cell::new(0));
+        let (slots, mut found, filters) = (store.agenda.scan_slots.take(), Vec::new(), Cell::new(0));
         self.scan.visit(&store.jobs, slots, |index, job| {
             let passes = |filter: &Filter| {
                 filters.set(filters.get() + 1);
                 filter.admits(store.jobs.extras(job))
             };
-            found.extend(store.is_purged_by(job, passes).then_some(index));
+            found.extend(store.queues.is_purged_by(job, passes).then_some(index));
             found.len() < MOST_AT_ONCE && filters.get() < FILTERS_AT_ONCE
         });
         found
     }
 
     /// Releases the queues and clients that have waited for passes up to this one.
-    fn release(&mut self, store: &mut Store, ended: u64, out: &mut Effects) {
+    fn release(&mut self, local: &mut Local, ended: u64, out: &mut Effects) {
         for _ in 0..MOST_AT_ONCE {
             let Some((_, name)) = self.queues.pop_front_if(|(pass, _)| *pass <= ended) else { break };
-            if store.queues.slot(name.0 as usize).is_some() {
-                store.queues.open(name, store.rt.now).end_purge(ended);
-                store.signal(name);
+            if local.store.queues.slot(name.0 as usize).is_some() {
+                local.store.queues.open(name, local.store.now).end_purge(ended);
+                local.store.signal(name);
             }
         }
         while let Some((_, client)) = self.clients.pop_front_if(|(pass, _)| *pass <= ended) {
             // The reply must tell if the purge cannot be stored, as it does in the step of the command.
-            store.hold_replies(Hold::Policy);
-            store.nodes.must_be_saved();
-            store.save_changed_nodes(out);
-            store.rt.blocked.answer(client, Reply::Ok, out);
+            local.store.journal.hold_replies(Hold::Policy);
+            local.nodes.must_be_saved();
+            local.save_changed_nodes(out);
+            local.rt.blocked.answer(client, Reply::Ok, out);
         }
     }
 }
 
 /// Ends a purged job that was taken out of its queue.
-pub(crate) fn end_skipped(store: &mut Store, replicator: &mut Replicator, id: JobId, out: &mut Effects) {
-    if let Some(index) = store.jobs.find(&id).filter(|index| store.is_purged(&store.jobs[*index])) {
-        replicator.end_purged(store, index, out);
+pub(crate) fn end_skipped(local: &mut Local, replicator: &mut Replicator, id: JobId, out: &mut Effects) {
+    if let Some(index) =
+        local.store.jobs.find(&id).filter(|index| local.store.is_purged(&local.store.jobs[*index]))
+    {
+        replicator.end_purged(local, index, out);
     }
 }
 
 /// QPURGE: ends all jobs of a queue, or of all whose names begin so, that exist now.
-pub(crate) fn purge(store: &mut Store, queue: &[u8], filter: Option<&Filter>, out: &mut Effects) -> Reply {
-    let until = store.close_generation(queue).millis();
+pub(crate) fn purge(local: &mut Local, queue: &[u8], filter: Option<&Filter>, out: &mut Effects) -> Reply {
+    let until = local.store.close_generation(queue).millis();
     let value: Box<[u8]> = until.0.to_string().into_bytes().into();
     let field: Box<[u8]> = match filter {
         Some(filter) if *filter != filter.clone().with_numbers_unquoted() => {
@@ -223,10 +226,11 @@ pub(crate) fn purge(store: &mut Store, queue: &[u8], filter: Option<&Filter>, ou
         None => PolicyField::PurgedUntil.name().as_bytes().into(),
     };
     // A purge of all jobs makes the earlier ones with a filter redundant.
-    let redundant = if filter.is_none() { store.queues.policies.purge_fields_of(queue) } else { Vec::new() };
+    let redundant =
+        if filter.is_none() { local.store.queues.policies.purge_fields_of(queue) } else { Vec::new() };
     let values = [(field, Some(value))].into_iter().chain(redundant.into_iter().map(|field| (field, None)));
-    store.hold_replies(Hold::Policy);
-    publish::change_policy(store, queue, values.collect(), out);
-    store.store_policies(out);
+    local.store.journal.hold_replies(Hold::Policy);
+    publish::change_policy(local, queue, values.collect(), out);
+    local.store_policies(out);
     Reply::Ok
 }

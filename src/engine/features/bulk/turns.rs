@@ -46,7 +46,7 @@ struct OfUser {
 }
 
 /// What becomes of a new operation.
-pub(super) enum Turn {
+pub(crate) enum Turn {
     Now(BulkCall),
     Later,
     Refused,
@@ -90,7 +90,7 @@ impl Turns {
             Some(own) if own.waiting.is_empty() => self.free_place(&user),
             _ => {
                 self.ended.push_back(user);
-                store.rt.work_by(store.rt.now);
+                store.agenda.work_by(store.now);
             }
         }
     }

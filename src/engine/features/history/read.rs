@@ -14,6 +14,7 @@ use crate::engine::api::input::ClientId;
 use crate::engine::api::reply::{Refusal, Reply};
 use crate::engine::api::request::topics::ReadKept;
 use crate::engine::api::spill::{Purpose, RetainedRange};
+use crate::engine::local::Local;
 use crate::engine::runtime::blocked::WaitsFor;
 use crate::engine::runtime::gather::{Gather, Gathered};
 use crate::engine::store::Store;
@@ -132,19 +133,19 @@ impl Readings {
     /// QREAD.
     pub(crate) fn read_kept(
         &mut self,
-        store: &mut Store,
+        local: &mut Local,
         client: ClientId,
         request: &ReadKept<'_>,
         out: &mut Effects,
     ) {
-        store.rt.blocked.insert(client, WaitsFor::Nodes);
-        self.read_page(store, Reader::Client(client), request, out);
+        local.rt.blocked.insert(client, WaitsFor::Nodes);
+        self.read_page(local, Reader::Client(client), request, out);
     }
 
     /// Begins a read. Like the next two functions, it returns the page of a replay as soon as that is finished.
     pub(super) fn read_page(
         &mut self,
-        store: &mut Store,
+        local: &mut Local,
         reader: Reader,
         request: &ReadKept<'_>,
         out: &mut Effects,
@@ -160,41 +161,42 @@ impl Readings {
             bytes: 0,
             told: Ctime(u64::MAX),
         };
-        self.begin_round(store, reading, out)
+        self.begin_round(local, reading, out)
     }
 
-    fn begin_round(&mut self, store: &mut Store, reading: Reading, out: &mut Effects) -> Option<Page> {
+    fn begin_round(&mut self, local: &mut Local, reading: Reading, out: &mut Effects) -> Option<Page> {
         let (from, to, count) = (reading.from, reading.to, (reading.count - reading.rows.len()) as u32);
         let range =
             RetainedRange { queue: reading.queue.clone(), from, to, count, filter: reading.filter.clone() };
         let queue = reading.queue.to_vec().into();
         let filter = reading.filter.as_ref().map_or(&b""[..], Filter::text).to_vec().into();
         // Members of versions without retained jobs have none to miss.
-        let members = store.nodes.those_maybe_with(Features::KEYS);
-        let asked = store.nodes.those_with(Features::KEYS).intersection(store.nodes.linked());
-        let question = self.rounds.begin(reading, members, asked, store.rt.now + PATIENCE) | ACCEPTS_BOUNDARY;
-        store.rt.work_by(store.rt.now + PATIENCE);
-        store.nodes.send_all(asked, &Message::AskKept { question, queue, from, to, count, filter }, out);
-        self.answer_myself(store, question, range, &BodyReads::default(), out)
+        let members = local.nodes.those_maybe_with(Features::KEYS);
+        let asked = local.nodes.those_with(Features::KEYS).intersection(local.nodes.linked());
+        let question =
+            self.rounds.begin(reading, members, asked, local.store.now + PATIENCE) | ACCEPTS_BOUNDARY;
+        local.store.agenda.work_by(local.store.now + PATIENCE);
+        local.nodes.send_all(asked, &Message::AskKept { question, queue, from, to, count, filter }, out);
+        self.answer_myself(local, question, range, &BodyReads::default(), out)
     }
 
     /// Adds this node's own answer to a round, as soon as its spilled bodies are read.
     pub(crate) fn answer_myself(
         &mut self,
-        store: &mut Store,
+        local: &mut Local,
         question: u64,
         range: RetainedRange,
         reads: &BodyReads,
         out: &mut Effects,
     ) -> Option<Page> {
-        let (jobs, whole) = answer(store, NodeIndex::MYSELF, question, range, reads, out)?;
-        self.kept_message(store, NodeIndex::MYSELF, question, whole, jobs, out)
+        let (jobs, whole) = answer(local, NodeIndex::MYSELF, question, range, reads, out)?;
+        self.kept_message(local, NodeIndex::MYSELF, question, whole, jobs, out)
     }
 
     /// KEPT: a node has answered.
     pub(crate) fn kept_message(
         &mut self,
-        store: &mut Store,
+        local: &mut Local,
         sender: NodeIndex,
         question: u64,
         whole: bool,
@@ -203,22 +205,22 @@ impl Readings {
     ) -> Option<Page> {
         let gathered =
             self.rounds.reply(question & !ACCEPTS_BOUNDARY, sender, |reading| reading.take(jobs, whole))?;
-        self.end_round(store, gathered, out)
+        self.end_round(local, gathered, out)
     }
 
     /// Begins the next round of one read, and ends the rounds whose time is up.
-    pub(crate) fn continue_readings(&mut self, store: &mut Store, out: &mut Effects) -> Vec<Page> {
+    pub(crate) fn continue_readings(&mut self, local: &mut Local, out: &mut Effects) -> Vec<Page> {
         let paused = self.paused.pop_front();
-        let mut pages = Vec::from_iter(paused.and_then(|reading| self.begin_round(store, reading, out)));
-        while let Some(gathered) = self.rounds.pop_overdue(store.rt.now) {
-            pages.extend(self.end_round(store, gathered, out));
+        let mut pages = Vec::from_iter(paused.and_then(|reading| self.begin_round(local, reading, out)));
+        while let Some(gathered) = self.rounds.pop_overdue(local.store.now) {
+            pages.extend(self.end_round(local, gathered, out));
         }
         pages
     }
 
     fn end_round(
         &mut self,
-        store: &mut Store,
+        local: &mut Local,
         gathered: Gathered<Reading>,
         out: &mut Effects,
     ) -> Option<Page> {
@@ -231,19 +233,19 @@ impl Readings {
             Reader::Replay(task) => return Some(Page { task, rows: reading.rows, next, missing }),
             Reader::Client(client) => client,
         };
-        store.rt.blocked.waits_for(client)?;
+        local.rt.blocked.waits_for(client)?;
         // A reader that pages on would never see the jobs of a slow node. Those of a failed node are lost with it.
-        let silent = missing.intersection(store.nodes.alive()).len();
+        let silent = missing.intersection(local.nodes.alive()).len();
         if silent > 0 {
             out.reply(client, Reply::Refused(Refusal::RetainedUnanswered(silent)));
         } else if let Some(from) = next.filter(|next| *next > reading.from && !reading.is_full()) {
             self.paused.push_back(Reading { from, told: Ctime(u64::MAX), ..reading });
-            store.rt.work_by(store.rt.now);
+            local.store.agenda.work_by(local.store.now);
             return None;
         } else {
             out.reply(client, Reply::Words(reading.rows.iter().filter_map(reply_row).collect()));
         }
-        store.rt.blocked.remove(client);
+        local.rt.blocked.remove(client);
         None
     }
 }
@@ -254,7 +256,7 @@ type Answer = (Vec<(JobId, Vec<u8>)>, bool);
 /// What this node has kept of a queue. After `most_examined` jobs it ends with a boundary row.
 fn kept_here(store: &Store, range: &RetainedRange, most_examined: usize, reads: &BodyReads) -> Answer {
     let &RetainedRange { ref queue, from, to, count, ref filter } = range;
-    let policy = store.policy_by_name(store.queues.find(queue), queue);
+    let policy = store.queues.policy_named(queue);
     let (mut jobs, mut bytes, mut last) = (Vec::new(), 0, from);
     let outcomes = store.outcomes.get_each(store.outcomes.kept.range(queue, from, to));
     let (reads_body, mut body_bytes) = (filter.as_ref().is_some_and(Filter::reads_body), 0);
@@ -291,7 +293,7 @@ fn kept_here(store: &Store, range: &RetainedRange, most_examined: usize, reads: 
 
 /// ASKKEPT: another node wants to know what this one has kept.
 pub(crate) fn ask_kept(
-    store: &mut Store,
+    local: &mut Local,
     sender: NodeIndex,
     question: u64,
     request: &ReadKept<'_>,
@@ -299,26 +301,26 @@ pub(crate) fn ask_kept(
 ) {
     let &ReadKept { queue, from, to, count, ref filter } = request;
     let range = RetainedRange { queue: queue.into(), from, to, count, filter: filter.clone() };
-    answer_node(store, sender, question, range, &BodyReads::default(), out);
+    answer_node(local, sender, question, range, &BodyReads::default(), out);
 }
 
 /// Answers another node as soon as the spilled bodies are read.
 pub(crate) fn answer_node(
-    store: &mut Store,
+    local: &mut Local,
     node: NodeIndex,
     question: u64,
     range: RetainedRange,
     reads: &BodyReads,
     out: &mut Effects,
 ) {
-    if let Some((jobs, whole)) = answer(store, node, question, range, reads, out) {
-        store.nodes.send(node, Outgoing::Other(Box::new(Message::Kept { question, whole, jobs })), out);
+    if let Some((jobs, whole)) = answer(local, node, question, range, reads, out) {
+        local.nodes.send(node, Outgoing::Other(Box::new(Message::Kept { question, whole, jobs })), out);
     }
 }
 
 /// `None` while bodies are being fetched, and if one cannot be read: the round then times out, and its reader tries again.
 fn answer(
-    store: &Store,
+    local: &Local,
     asked_by: NodeIndex,
     question: u64,
     range: RetainedRange,
@@ -326,8 +328,8 @@ fn answer(
     out: &mut Effects,
 ) -> Option<Answer> {
     let most_examined = if question & ACCEPTS_BOUNDARY == 0 { usize::MAX } else { MOST_EXAMINED };
-    let answer = kept_here(store, &range, most_examined, reads);
-    let again = || Purpose::Retained { asked_by: store.nodes.id(asked_by), question, range };
+    let answer = kept_here(&local.store, &range, most_examined, reads);
+    let again = || Purpose::Retained { asked_by: local.nodes.id(asked_by), question, range };
     (!reads.fetch_missing(again, out) && !reads.has_failed()).then_some(answer)
 }
 

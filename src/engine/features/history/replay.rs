@@ -16,9 +16,9 @@ use crate::engine::api::reply::{Refusal, Reply};
 use crate::engine::api::request::topics::{ReadKept, ReplayJobs};
 use crate::engine::api::request::{AddJob, AddUnique, OnceAdded, Restriction, Unique};
 use crate::engine::features::task_limit::{self, UserTask};
+use crate::engine::local::Local;
 use crate::engine::replication::Replicator;
 use crate::engine::runtime::effort::Effort;
-use crate::engine::store::Store;
 use crate::engine::store::retained::AGAIN;
 use crate::types::extras::{ATTRIBUTES, GROUP, PLACE};
 use crate::types::{BodyArg, Ctime, Extras, Filter, JobId, KeptJob, Millis, UnixMillis};
@@ -52,8 +52,8 @@ impl Replays {
     }
 
     /// How many replays keep a leaving node from being stopped. Each adds jobs, and would end with the node.
-    pub(crate) fn holding_up_drain(&self, store: &Store) -> usize {
-        if store.nodes.is_leaving() { self.tasks.iter().filter(|task| task.is_running()).count() } else { 0 }
+    pub(crate) fn holding_up_drain(&self, local: &Local) -> usize {
+        if local.nodes.is_leaving() { self.tasks.iter().filter(|task| task.is_running()).count() } else { 0 }
     }
 
     /// Forgets all replays. Numbers are not used again, since reads may still be under way.
@@ -173,7 +173,7 @@ impl Replays {
     /// REPLAY.
     pub(crate) fn replay(
         &mut self,
-        store: &mut Store,
+        local: &mut Local,
         replicator: &mut Replicator,
         searches: &mut Searches,
         readings: &mut Readings,
@@ -203,9 +203,9 @@ impl Replays {
             return out.reply(client, Reply::Refused(Refusal::TooManyReplays));
         }
         self.last_number += 1;
-        let name = name.map_or_else(|| store.rt.now.0.to_string().into_bytes(), <[u8]>::to_vec);
+        let name = name.map_or_else(|| local.store.now.0.to_string().into_bytes(), <[u8]>::to_vec);
         // What is done from now on is none of it.
-        let to = to.min(store.close_generation(queue));
+        let to = to.min(local.store.close_generation(queue));
         self.tasks.push(Task {
             number: self.last_number,
             restriction,
@@ -215,22 +215,22 @@ impl Replays {
             filter,
             from,
             to,
-            stage: Stage::ReadAt(store.rt.now),
+            stage: Stage::ReadAt(local.store.now),
             replayed: 0,
             replayed_of_page: 0,
-            progress_at: store.rt.now,
+            progress_at: local.store.now,
             waiting: None,
             is_partial: false,
         });
-        self.continue_replays(store, replicator, searches, readings, out);
-        self.next_deadline().into_iter().for_each(|at| store.rt.work_by(at));
+        self.continue_replays(local, replicator, searches, readings, out);
+        self.next_deadline().into_iter().for_each(|at| local.store.agenda.work_by(at));
         out.reply(client, Reply::Words(vec![vec![b"name".to_vec(), name]]));
     }
 
     /// Reads the next page of the replay that has been due longest.
     pub(crate) fn continue_replays(
         &mut self,
-        store: &mut Store,
+        local: &mut Local,
         replicator: &mut Replicator,
         searches: &mut Searches,
         readings: &mut Readings,
@@ -238,17 +238,17 @@ impl Replays {
     ) {
         let due = |task: &Task| if let Stage::ReadAt(at) = task.stage { at } else { UnixMillis::NEVER };
         let next = self.tasks.iter_mut().min_by_key(|task| due(task));
-        let Some(task) = next.filter(|task| due(task) <= store.rt.now) else { return };
-        if store.nodes.is_leaving()
+        let Some(task) = next.filter(|task| due(task) <= local.store.now) else { return };
+        if local.nodes.is_leaving()
             && task.waiting.is_some()
-            && store.rt.now.since(task.progress_at) > DRAIN_TIMEOUT
+            && local.store.now.since(task.progress_at) > DRAIN_TIMEOUT
         {
             (task.stage, task.is_partial) = (Stage::Ended, true);
             return tracing::warn!(queue = %task.queue.escape_ascii(), "REPLAY stopped: this node is leaving");
         }
         task.stage = Stage::Reading;
         // Each job for a topic becomes one for each binding.
-        let bindings = store.queues.policies.binding_bytes(&task.into) / Binding::bytes_for(b"");
+        let bindings = local.store.queues.policies.binding_bytes(&task.into) / Binding::bytes_for(b"");
         let request = ReadKept {
             queue: &task.queue,
             from: task.from,
@@ -256,15 +256,15 @@ impl Replays {
             count: PAGE.min((Effort::BUDGET / bindings.max(1)).max(1) as u32),
             filter: task.filter.clone(),
         };
-        if let Some(page) = readings.read_page(store, Reader::Replay(task.number), &request, out) {
-            self.replay_page(store, replicator, searches, page, out);
+        if let Some(page) = readings.read_page(local, Reader::Replay(task.number), &request, out) {
+            self.replay_page(local, replicator, searches, page, out);
         }
     }
 
     /// A page was read: adds the first job of each lane.
     pub(crate) fn replay_page(
         &mut self,
-        store: &mut Store,
+        local: &mut Local,
         replicator: &mut Replicator,
         searches: &mut Searches,
         page: Page,
@@ -274,7 +274,7 @@ impl Replays {
         let Some(at) = self.tasks.iter().position(is_reading) else { return };
         let mut task = self.tasks.remove(at);
         // Without a slow node's jobs the others would be added out of order.
-        let is_slow = !page.missing.intersection(store.nodes.alive()).is_empty();
+        let is_slow = !page.missing.intersection(local.nodes.alive()).is_empty();
         task.waiting = is_slow.then_some("a node does not answer");
         task.is_partial |= !is_slow && !page.missing.is_empty();
         let lanes = if is_slow { Vec::new() } else { lanes_of(page.rows) };
@@ -282,18 +282,18 @@ impl Replays {
         task.stage = Stage::Adding(Adding { lanes, busy: 0, added: 0, next: page.next });
         for lane in 0..count {
             if let Some(job) = task.take_job(lane) {
-                searches.add_unique(store, replicator, None, job, out);
+                searches.add_unique(local, replicator, None, job, out);
             }
         }
-        task.finish_page(store.rt.now);
+        task.finish_page(local.store.now);
         self.tasks.insert(at, task);
-        store.rt.work_by(store.rt.now + Millis(1));
+        local.store.agenda.work_by(local.store.now + Millis(1));
     }
 
     /// A job of a replay exists, or was refused: then the rest of its lane waits for the repetition of the page.
     pub(crate) fn job_was_replayed(
         &mut self,
-        store: &mut Store,
+        local: &mut Local,
         replicator: &mut Replicator,
         searches: &mut Searches,
         request: u64,
@@ -309,20 +309,20 @@ impl Replays {
         let added = adding.added;
         let mut task = self.tasks.remove(at);
         if added > task.replayed_of_page {
-            (task.replayed_of_page, task.progress_at) = (added, store.rt.now);
+            (task.replayed_of_page, task.progress_at) = (added, local.store.now);
         }
         task.is_partial |= result == Err(room::NEVER_FITS);
         match result {
             Err(why) if why != room::NEVER_FITS => task.waiting = Some(why.reason()),
             _ => {
                 if let Some(job) = task.take_job((request & ((1 << LANE_BITS) - 1)) as usize) {
-                    searches.add_unique(store, replicator, None, job, out);
+                    searches.add_unique(local, replicator, None, job, out);
                 }
             }
         }
-        task.finish_page(store.rt.now);
+        task.finish_page(local.store.now);
         self.tasks.insert(at, task);
-        store.rt.work_by(store.rt.now + Millis(1));
+        local.store.agenda.work_by(local.store.now + Millis(1));
     }
 }
 

@@ -11,6 +11,7 @@ use std::collections::BTreeMap;
 use crate::bus::Features;
 use crate::bus::internal::Message;
 use crate::engine::api::effect::{Effect, Effects};
+use crate::engine::local::Local;
 use crate::engine::store::Store;
 use crate::types::{HybridClock, Millis, NodeId, NodeIndex, PolicyRow, UnixMillis};
 
@@ -50,59 +51,61 @@ impl Deletions {
     }
 
     /// Proposes to drop tombstones if there are many, and every member can answer.
-    pub(crate) fn collect(&mut self, store: &mut Store, out: &mut Effects) {
-        if !store.queues.policies.has_many_deletions() || store.rt.now < self.propose_at {
+    pub(crate) fn collect(&mut self, local: &mut Local, out: &mut Effects) {
+        if !local.store.queues.policies.has_many_deletions() || local.store.now < self.propose_at {
             return;
         }
-        if !can_all_confirm(store) {
+        if !can_all_confirm(local) {
             return;
         }
-        let Some(until) = store.queues.policies.next_deletions() else { return };
-        if store.nodes.is_alone() {
-            return store.queues.policies.drop_deletions(until);
+        let Some(until) = local.store.queues.policies.next_deletions() else { return };
+        if local.nodes.is_alone() {
+            return local.store.queues.policies.drop_deletions(until);
         }
-        self.propose_at = store.rt.now + RETRY;
-        self.confirm(store, (until, store.queues.policies.digest_of_deletions(until)), out);
+        self.propose_at = local.store.now + RETRY;
+        self.confirm(local, (until, local.store.queues.policies.digest_of_deletions(until)), out);
     }
 
     /// A member has stored exactly these tombstones.
     pub(crate) fn confirmed_by(
         &mut self,
-        store: &mut Store,
+        local: &mut Local,
         sender: NodeIndex,
         proposal: Proposal,
         out: &mut Effects,
     ) {
         // Also if this node lacks some of them yet: the sender may have dropped them by the time it has all.
-        let (sender, members) = (store.nodes.id(sender), &mut self.confirmations(proposal).members);
+        let (sender, members) = (local.nodes.id(sender), &mut self.confirmations(proposal).members);
         if !members.contains(&sender) {
             members.push(sender);
         }
-        if can_all_confirm(store) && store.queues.policies.digest_of_deletions(proposal.0) == proposal.1 {
-            self.confirm(store, proposal, out);
+        if can_all_confirm(local) && local.store.queues.policies.digest_of_deletions(proposal.0) == proposal.1
+        {
+            self.confirm(local, proposal, out);
         }
     }
 
     /// This node has these tombstones: tells the members, and drops them if all have confirmed.
-    fn confirm(&mut self, store: &mut Store, proposal: Proposal, out: &mut Effects) {
+    fn confirm(&mut self, local: &mut Local, proposal: Proposal, out: &mut Effects) {
         let confirmations = self.confirmations(proposal);
         let is_agreed =
-            store.nodes.members().iter().all(|node| confirmations.members.contains(&store.nodes.id(node)));
-        if confirmations.own_again_at <= store.rt.now {
-            confirmations.own_again_at = store.rt.now + RETRY;
-            send_confirmation(store, proposal, out);
+            local.nodes.members().iter().all(|node| confirmations.members.contains(&local.nodes.id(node)));
+        if confirmations.own_again_at <= local.store.now {
+            confirmations.own_again_at = local.store.now + RETRY;
+            send_confirmation(local, proposal, out);
         }
         if is_agreed {
             let (until, _) = proposal;
-            store.queues.policies.drop_deletions(until);
+            local.store.queues.policies.drop_deletions(until);
             self.proposals.retain(|(later, _), _| *later > until);
-            self.propose_at = store.rt.now;
-            self.dropped = (until, store.rt.now + SETTLING);
+            self.propose_at = local.store.now;
+            self.dropped = (until, local.store.now + SETTLING);
             // A member that has dropped them earlier may have proposed the next ones already.
-            let matches =
-                |(until, digest): &Proposal| store.queues.policies.digest_of_deletions(*until) == *digest;
+            let matches = |(until, digest): &Proposal| {
+                local.store.queues.policies.digest_of_deletions(*until) == *digest
+            };
             if let Some(next) = self.proposals.keys().copied().find(matches) {
-                self.confirm(store, next, out);
+                self.confirm(local, next, out);
             }
         }
     }
@@ -111,22 +114,22 @@ impl Deletions {
     pub(crate) fn is_dropped(&self, store: &Store, row: &PolicyRow) -> bool {
         let (until, kept_out_until) = self.dropped;
         row.value.is_none()
-            && store.rt.now < kept_out_until
+            && store.now < kept_out_until
             && row.stamp.is_some_and(|stamp| stamp.clock <= until)
             && store.queues.policies.value(&row.queue, &row.field).is_none()
     }
 }
 
-fn can_all_confirm(store: &Store) -> bool {
-    let able = store.nodes.responsive().intersection(store.nodes.those_with(Features::LARGE_POLICIES));
-    able.contains_all(store.nodes.members())
+fn can_all_confirm(local: &Local) -> bool {
+    let able = local.nodes.responsive().intersection(local.nodes.those_with(Features::LARGE_POLICIES));
+    able.contains_all(local.nodes.members())
 }
 
-fn send_confirmation(store: &mut Store, proposal: Proposal, out: &mut Effects) {
+fn send_confirmation(local: &mut Local, proposal: Proposal, out: &mut Effects) {
     // The shell sends no confirmation if this fails.
     if !out.iter().any(|effect| matches!(effect, Effect::SaveNodes(_))) {
-        store.save_nodes(out);
+        local.save_nodes(out);
     }
     let message = Message::DeletionsStored { until: proposal.0, digest: proposal.1 };
-    store.nodes.send_if_supported(store.nodes.members(), &message, out);
+    local.nodes.send_if_supported(local.nodes.members(), &message, out);
 }

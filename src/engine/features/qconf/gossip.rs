@@ -14,69 +14,69 @@ use crate::bus::Features;
 use crate::bus::internal::Message;
 use crate::engine::api::effect::{Effects, Outgoing};
 use crate::engine::api::policy::binding::BIND;
+use crate::engine::local::Local;
 use crate::engine::runtime::event::Event;
-use crate::engine::store::Store;
 use crate::engine::store::policy::map::{PARTS, is_of_schedule};
 use crate::types::{NodeIndex, PolicyRow};
 
 /// A node has answered: tells it what this one knows. Says nothing if it knows nothing.
-pub(crate) fn compare_policies(store: &mut Store, node: NodeIndex, out: &mut Effects) {
-    let knows_nothing = store.queues.policies.is_empty() && store.users.shared().is_none();
-    if knows_nothing || !store.nodes.those_with(Features::SKIPS).contains(node) {
+pub(crate) fn compare_policies(local: &mut Local, node: NodeIndex, out: &mut Effects) {
+    let knows_nothing = local.store.queues.policies.is_empty() && local.policies.users.shared().is_none();
+    if knows_nothing || !local.nodes.those_with(Features::SKIPS).contains(node) {
         return;
     }
-    store.tidy_policies();
-    publish::note_deletions(store);
-    let digests = vec![sum(&own_digests(store))];
-    store.nodes.send(node, Outgoing::Other(Box::new(Message::PolicyDigests { digests })), out);
+    local.policies.tidy(&mut local.store);
+    publish::note_deletions(&mut local.store);
+    let digests = vec![sum(&own_digests(local))];
+    local.nodes.send(node, Outgoing::Other(Box::new(Message::PolicyDigests { digests })), out);
 }
 
 /// Makes a node send the values in which it differs from this one.
-pub(crate) fn ask_for_policies(store: &mut Store, node: NodeIndex, out: &mut Effects) {
-    let digests = own_digests(store).to_vec();
-    store.nodes.send(node, Outgoing::Other(Box::new(Message::PolicyDigests { digests })), out);
+pub(crate) fn ask_for_policies(local: &mut Local, node: NodeIndex, out: &mut Effects) {
+    let digests = own_digests(local).to_vec();
+    local.nodes.send(node, Outgoing::Other(Box::new(Message::PolicyDigests { digests })), out);
 }
 
 /// POLICYDIGESTS: another node tells what it knows, in one number or in one for each part.
 pub(crate) fn policy_digests(
-    store: &mut Store,
+    local: &mut Local,
     transfers: &mut Transfers,
     sender: NodeIndex,
     theirs: &[u64],
     out: &mut Effects,
 ) {
-    let ours = own_digests(store);
+    let ours = own_digests(local);
     if let [all] = theirs {
         if *all != sum(&ours) {
-            ask_for_policies(store, sender, out);
+            ask_for_policies(local, sender, out);
         }
         return;
     }
     // Another version may divide its map otherwise; then it gets everything.
     let theirs = theirs.try_into().unwrap_or(ours.map(|digest| !digest));
     let differs = std::array::from_fn(|part| ours[part] != theirs[part]);
-    transfers.begin(store, sender, differs, out);
+    transfers.begin(local, sender, differs, out);
 }
 
 /// What this node knows of queues and may tell of users, in one number for each part.
-fn own_digests(store: &Store) -> [u64; PARTS] {
-    let of_users = store.users.shared().map_or([0; PARTS], |users| *users.digests());
-    std::array::from_fn(|part| store.queues.policies.digests()[part].wrapping_add(of_users[part]))
+fn own_digests(local: &Local) -> [u64; PARTS] {
+    let of_users = local.policies.users.shared().map_or([0; PARTS], |users| *users.digests());
+    std::array::from_fn(|part| local.store.queues.policies.digests()[part].wrapping_add(of_users[part]))
 }
 
 /// POLICIES: takes over what is later than what this node knows.
-pub(crate) fn policies_message(store: &mut Store, deletions: &Deletions, rows: &[PolicyRow]) {
+pub(crate) fn policies_message(local: &mut Local, deletions: &Deletions, rows: &[PolicyRow]) {
     let mut changed: Vec<(&[u8], bool)> = Vec::new();
     let mut has_binding = false;
     for row in rows.iter().filter(|row| row.stamp.is_some()) {
         if row.is_of_user() {
-            if store.users.are_shared {
-                store.take_user(row);
+            if local.policies.users.are_shared {
+                local.policies.take_user(row);
             }
             continue;
         }
         let name = (&*row.queue, is_of_schedule(&row.field));
-        if deletions.is_dropped(store, row) || !store.queues.policies.insert(row) {
+        if deletions.is_dropped(&local.store, row) || !local.store.queues.policies.insert(row) {
             continue;
         }
         if changed.last() != Some(&name) {
@@ -86,14 +86,14 @@ pub(crate) fn policies_message(store: &mut Store, deletions: &Deletions, rows: &
     }
     for (name, is_schedule) in changed {
         if is_schedule {
-            store.schedule_was_told(name);
+            local.policies.schedule_was_told(&mut local.store, name);
         } else {
-            store.policy_changed(name);
+            local.policies.changed(&mut local.store, name);
         }
     }
-    store.note_purges(rows);
+    local.store.note_purges(rows);
     if has_binding {
-        store.emit(Event::BindingLearned);
+        local.store.emit(Event::BindingLearned);
     }
 }
 

@@ -14,42 +14,46 @@ use crate::engine::api::request::topics::TopicRequest;
 use crate::engine::api::request::{PauseState, QConf, Request};
 use crate::engine::api::schedule::CronRequest;
 use crate::engine::features::topics;
+use crate::engine::local::Local;
+use crate::engine::local::policies::FieldValue;
 use crate::engine::store::Store;
 use crate::engine::store::memory::meter::{Cost, Purpose};
-use crate::engine::store::policy::FieldValue;
 use crate::engine::store::policy::map::timed_pauses::{is_of_timed_pause, timed_pause_fields};
 use crate::engine::store::policy::map::{PolicyMap, Source, VALUE_BYTES, is_of_schedule};
 use crate::types::value::Value as _;
 use crate::types::{Millis, UnixMillis};
 
 /// QCONF.
-pub(crate) fn qconf(store: &mut Store, request: QConf<'_>, out: &mut Effects) -> Reply {
+pub(crate) fn qconf(local: &mut Local, request: QConf<'_>, out: &mut Effects) -> Reply {
     match request {
         QConf::Set { queue, values } => {
-            if !has_room(store, queue, &values) {
+            if !has_room(&local.store, queue, &values) {
                 return Reply::Refused(Refusal::PoliciesFull);
             }
-            let ended =
-                if values.chunks(1).any(resumes) { end_of_timed_pauses(store, queue) } else { Vec::new() };
+            let ended = if values.chunks(1).any(resumes) {
+                end_of_timed_pauses(&local.store, queue)
+            } else {
+                Vec::new()
+            };
             let values = values.into_iter().map(|(field, value)| {
                 let value = if field == PolicyField::PurgedUntil {
-                    not_after_now(store, queue, value)
+                    not_after_now(&mut local.store, queue, value)
                 } else {
                     value
                 };
                 (field.name().as_bytes().into(), Some(value))
             });
             let values = values.chain(ended).collect();
-            publish::change_policy(store, queue, values, out);
-            store.store_policies(out);
+            publish::change_policy(local, queue, values, out);
+            local.store_policies(out);
             Reply::Ok
         }
-        QConf::Del { queue, fields } => delete(store, queue, &fields, out),
+        QConf::Del { queue, fields } => delete(local, queue, &fields, out),
         QConf::Get { queue, fields } => {
-            get(store, queue, if fields.is_empty() { PolicyField::ALL } else { &fields }, out)
+            get(&local.store, queue, if fields.is_empty() { PolicyField::ALL } else { &fields }, out)
         }
         QConf::List => {
-            let rows = store.queues.policies.rows();
+            let rows = local.store.queues.policies.rows();
             let rows = rows
                 .filter(|row| row.stamp.is_some() && !is_of_schedule(row.field) && !is_of_binding(row.field));
             let rows = rows.filter_map(|row| {
@@ -63,7 +67,7 @@ pub(crate) fn qconf(store: &mut Store, request: QConf<'_>, out: &mut Effects) ->
 /// A purge ends only jobs that exist, so a later time means the same as QPURGE.
 fn not_after_now(store: &mut Store, queue: &[u8], time: Box<[u8]>) -> Box<[u8]> {
     match UnixMillis::parse(&[&time]) {
-        Ok(until) if until > store.rt.now => until.min(store.close_generation(queue).millis()).show().into(),
+        Ok(until) if until > store.now => until.min(store.close_generation(queue).millis()).show().into(),
         _ => time,
     }
 }
@@ -90,7 +94,7 @@ fn get(store: &Store, queue: &[u8], fields: &[PolicyField], out: &mut Effects) -
 }
 
 /// QCONF DEL: how many values this node had.
-fn delete(store: &mut Store, queue: &[u8], fields: &[PolicyField], out: &mut Effects) -> Reply {
+fn delete(local: &mut Local, queue: &[u8], fields: &[PolicyField], out: &mut Effects) -> Reply {
     let is_deleted = |name: &[u8]| {
         if !fields.is_empty() {
             return fields.iter().any(|field| {
@@ -102,75 +106,75 @@ fn delete(store: &mut Store, queue: &[u8], fields: &[PolicyField], out: &mut Eff
             && PolicyField::named(name).is_none_or(|field| !PolicyField::OF_TENANTS.contains(&field))
             && !is_of_binding(name)
     };
-    let mut names = store.queues.policies.fields_of(queue);
+    let mut names = local.store.queues.policies.fields_of(queue);
     names.retain(|name| is_deleted(name));
     let count = names.len() as i64;
-    if store.deletes_unknown_values(queue) {
+    if deletes_unknown_values(local, queue) {
         let all = PolicyField::ALL.iter().map(|field| field.name().as_bytes());
         names.extend(all.filter(|name| is_deleted(name)).map(Box::from));
         names.sort();
         names.dedup();
     }
-    publish::change_policy(store, queue, names.into_iter().map(|name| (name, None)).collect(), out);
-    store.store_policies(out);
+    publish::change_policy(local, queue, names.into_iter().map(|name| (name, None)).collect(), out);
+    local.store_policies(out);
     Reply::Int(count)
 }
 
 /// PAUSE: replaces the queue's state, or just tells it.
 pub(crate) fn pause(
-    store: &mut Store,
+    local: &mut Local,
     name: &[u8],
     change: Option<PauseState>,
     broadcast: bool,
     out: &mut Effects,
 ) -> Reply {
     let Some(state) = change else {
-        return Reply::Pause(store.queues.policies.told(name).pause);
+        return Reply::Pause(local.store.queues.policies.told(name).pause);
     };
     if broadcast {
         // An open queue needs no entry, unless there is one that closes it with others.
-        let needs_none =
-            state == PauseState::NONE && store.queues.policies.inherited(name).pause == PauseState::NONE;
+        let needs_none = state == PauseState::NONE
+            && local.store.queues.policies.inherited(name).pause == PauseState::NONE;
         let value: Option<Box<[u8]>> = (!needs_none).then(|| state.word().as_bytes().into());
         let field = PolicyField::Pause;
-        if !has_room(store, name, &[(field, state.word().as_bytes().into())]) {
+        if !has_room(&local.store, name, &[(field, state.word().as_bytes().into())]) {
             return Reply::Refused(Refusal::PoliciesFull);
         }
-        publish::change_policy(store, name, vec![(field.name().as_bytes().into(), value)], out);
+        publish::change_policy(local, name, vec![(field.name().as_bytes().into(), value)], out);
     } else {
-        store.pause_here(name, state);
+        local.policies.pause_here(&mut local.store, name, state);
     }
     if state == PauseState::NONE {
-        let ended = end_of_timed_pauses(store, name);
-        publish::change_policy(store, name, ended, out);
+        let ended = end_of_timed_pauses(&local.store, name);
+        publish::change_policy(local, name, ended, out);
     }
-    store.storing_policies.at_once();
-    Reply::Pause(store.queues.policies.told(name).pause)
+    local.policies.at_once();
+    Reply::Pause(local.store.queues.policies.told(name).pause)
 }
 
 /// PAUSE … FOR. A pause that ends later stays, so workers that report the same limit do not shorten each other's pauses.
 pub(crate) fn pause_for(
-    store: &mut Store,
+    local: &mut Local,
     name: &[u8],
     state: PauseState,
     span: Millis,
     out: &mut Effects,
 ) -> Reply {
-    let (policies, end) = (&store.queues.policies, store.rt.now + span);
-    if !policies.has_urgent_room_for(timed_growth(store, name, state, span)) {
+    let (policies, end) = (&local.store.queues.policies, local.store.now + span);
+    if !policies.has_urgent_room_for(timed_growth(local, name, state, span)) {
         return Reply::Refused(Refusal::PoliciesFull);
     }
-    let fields = timed_pause_fields(state, store.nodes.me())
+    let fields = timed_pause_fields(state, local.nodes.me())
         .filter(|field| policies.pause_end(name, field) < Some(end));
     let values = fields.map(|field| (field, Some(end.show().into()))).collect();
-    publish::change_policy(store, name, values, out);
-    Reply::Pause(store.queues.policies.told(name).pause)
+    publish::change_policy(local, name, values, out);
+    Reply::Pause(local.store.queues.policies.told(name).pause)
 }
 
-fn timed_growth(store: &Store, name: &[u8], state: PauseState, span: Millis) -> usize {
-    let end = (store.rt.now + span).show();
-    timed_pause_fields(state, store.nodes.me())
-        .map(|field| store.queues.policies.growth(name, &field, &end))
+fn timed_growth(local: &Local, name: &[u8], state: PauseState, span: Millis) -> usize {
+    let end = (local.store.now + span).show();
+    timed_pause_fields(state, local.nodes.me())
+        .map(|field| local.store.queues.policies.growth(name, &field, &end))
         .sum()
 }
 
@@ -195,16 +199,16 @@ fn are_urgent(store: &Store, name: &[u8], values: &[(PolicyField, Box<[u8]>)]) -
 
 /// Whether the node has memory for what a request stores. Operators relieve a full node by pauses and by changing values, so
 /// small ones of those need none.
-pub(crate) fn check_memory(store: &Store, request: &Request<'_>) -> Result<(), Refusal> {
+pub(crate) fn check_memory(local: &Local, request: &Request<'_>) -> Result<(), Refusal> {
     const SMALL: usize = 1024;
-    let Some(stored) = stored_by(store, request) else { return Ok(()) };
+    let Some(stored) = stored_by(local, request) else { return Ok(()) };
     let is_urgent = match request {
-        Request::QConf(QConf::Set { queue, values }) => are_urgent(store, queue, values),
+        Request::QConf(QConf::Set { queue, values }) => are_urgent(&local.store, queue, values),
         _ => matches!(request, Request::Pause { .. } | Request::PauseFor { .. }),
     };
-    match store.check_node(Purpose::Settings, stored.cost()) {
+    match local.store.check_node(Purpose::Settings, stored.cost()) {
         Err(_) if is_urgent && stored.bytes <= SMALL => Ok(()),
-        Err(_) if !store.queues.policies.has_room_for(stored.bytes) => Err(Refusal::PoliciesFull),
+        Err(_) if !local.store.queues.policies.has_room_for(stored.bytes) => Err(Refusal::PoliciesFull),
         room => room,
     }
 }
@@ -238,18 +242,19 @@ impl Stored<'_> {
 /// What a request takes of the memory and of its user's share of the policy map; `None` if it needs neither.
 ///
 /// Resuming or purging needs none if the queue exists, or if it replaces a value.
-pub(crate) fn stored_by<'a>(store: &Store, request: &Request<'a>) -> Option<Stored<'a>> {
-    let policies = &store.queues.policies;
+pub(crate) fn stored_by<'a>(local: &Local, request: &Request<'a>) -> Option<Stored<'a>> {
+    let policies = &local.store.queues.policies;
     let row = |name: &[u8], value: usize| VALUE_BYTES + name.len() + value;
     let relieves = |name: &[u8], field: Option<PolicyField>, has_room: bool| {
         field.is_some_and(|field| policies.value(name, field.name().as_bytes()).is_some())
-            || (has_room && (store.queues.find(name).is_some() || !store.queues.matching(name).is_empty()))
+            || (has_room
+                && (local.store.queues.find(name).is_some() || !local.store.queues.matching(name).is_empty()))
     };
     let of_values = |name: &[u8], values: &[(PolicyField, Box<[u8]>)]| {
         if resumes(values) && relieves(name, Some(PolicyField::Pause), policies.has_room_for_resuming()) {
             0
         } else {
-            growth(store, name, values)
+            growth(&local.store, name, values)
         }
     };
     let (name, bytes) = match request {
@@ -262,7 +267,7 @@ pub(crate) fn stored_by<'a>(store: &Store, request: &Request<'a>) -> Option<Stor
         Request::Pause { queue, change: Some(state), .. } => {
             (*queue, of_values(queue, &[(PolicyField::Pause, state.word().as_bytes().into())]))
         }
-        Request::PauseFor { queue, state, span } => (*queue, timed_growth(store, queue, *state, *span)),
+        Request::PauseFor { queue, state, span } => (*queue, timed_growth(local, queue, *state, *span)),
         Request::QPurge { queue, filter }
             if !relieves(
                 queue,
@@ -274,7 +279,11 @@ pub(crate) fn stored_by<'a>(store: &Store, request: &Request<'a>) -> Option<Stor
         }
         Request::Topic(TopicRequest::Bind { topic, queue, filter }, binder) => (
             *topic,
-            topics::growth(store, topic, &topics::binding(store, topic, queue, filter.as_ref(), *binder)),
+            topics::growth(
+                &local.store,
+                topic,
+                &topics::binding(&local.store, topic, queue, filter.as_ref(), *binder),
+            ),
         ),
         Request::Cron(cron) => match &**cron {
             // Its state and its last run take a row each.
@@ -300,4 +309,9 @@ impl Source {
             }
         }
     }
+}
+
+/// Whether a deletion is recorded although this node lacks the value: it is joining, and may get the value yet.
+pub(super) fn deletes_unknown_values(local: &Local, name: &[u8]) -> bool {
+    local.rt.is_joining && local.store.queues.policies.has_room_for(name.len())
 }

@@ -5,47 +5,48 @@ use crate::bus::internal::Message;
 use crate::engine::api::effect::Effects;
 use crate::engine::api::input::UsersChange;
 use crate::engine::api::policy::PolicyField;
+use crate::engine::local::Local;
+use crate::engine::local::policies::FieldValue;
 use crate::engine::replication::legacy;
 use crate::engine::runtime::event::Event;
 use crate::engine::store::Store;
-use crate::engine::store::policy::FieldValue;
 use crate::types::{NodeSet, PolicyRow};
 
 /// Most values in one message.
 pub(super) const ROWS: usize = 200;
 
 /// Sets or deletes fields for a name.
-pub(crate) fn change_policy(store: &mut Store, name: &[u8], values: Vec<FieldValue>, out: &mut Effects) {
+pub(crate) fn change_policy(local: &mut Local, name: &[u8], values: Vec<FieldValue>, out: &mut Effects) {
     if values.is_empty() {
         return;
     }
-    let rows = store.set_policy(name, values);
-    let told = send_rows(store, &rows, out);
+    let rows = local.policies.set_policy(&mut local.store, name, values);
+    let told = send_rows(local, &rows, out);
     if rows.iter().any(|row| *row.field == *PolicyField::Pause.name().as_bytes()) && !name.ends_with(b"*") {
-        legacy::tell_pause(store, store.nodes.members().without(told), name, out);
+        legacy::tell_pause(local, local.nodes.members().without(told), name, out);
     }
-    note_deletions(store);
+    note_deletions(&mut local.store);
 }
 
 /// Sets or deletes fields of a schedule.
-pub(crate) fn change_schedule(store: &mut Store, name: &[u8], values: Vec<FieldValue>, out: &mut Effects) {
-    let rows = store.set_schedule(name, values);
-    send_rows(store, &rows, out);
-    note_deletions(store);
+pub(crate) fn change_schedule(local: &mut Local, name: &[u8], values: Vec<FieldValue>, out: &mut Effects) {
+    let rows = local.policies.set_schedule(&mut local.store, name, values);
+    send_rows(local, &rows, out);
+    note_deletions(&mut local.store);
 }
 
-pub(crate) fn change_users(store: &mut Store, change: UsersChange, out: &mut Effects) {
-    let rows = store.set_users(change);
-    if store.users.are_shared {
-        send_rows(store, &rows, out);
+pub(crate) fn change_users(local: &mut Local, change: UsersChange, out: &mut Effects) {
+    let rows = local.policies.set_users(&mut local.nodes, change, local.store.now);
+    if local.policies.users.are_shared {
+        send_rows(local, &rows, out);
     }
 }
 
 /// Returns the members that can read such rows.
-fn send_rows(store: &mut Store, rows: &[PolicyRow], out: &mut Effects) -> NodeSet {
-    let able = store.nodes.those_with(Features::SKIPS);
+fn send_rows(local: &mut Local, rows: &[PolicyRow], out: &mut Effects) -> NodeSet {
+    let able = local.nodes.those_with(Features::SKIPS);
     for rows in rows.chunks(ROWS) {
-        store.nodes.send_all(able, &Message::Policies { rows: rows.to_vec() }, out);
+        local.nodes.send_all(able, &Message::Policies { rows: rows.to_vec() }, out);
     }
     able
 }

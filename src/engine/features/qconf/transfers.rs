@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use super::publish::ROWS;
 use crate::bus::internal::Message;
 use crate::engine::api::effect::{Effects, Outgoing};
-use crate::engine::store::Store;
+use crate::engine::local::Local;
 use crate::engine::store::policy::map::{Cursor, PARTS, part_of};
 use crate::types::policy::RowRef;
 use crate::types::{NodeId, NodeIndex};
@@ -31,14 +31,14 @@ impl Transfers {
     /// Begins to send the rows of the parts that differ.
     pub(super) fn begin(
         &mut self,
-        store: &mut Store,
+        local: &mut Local,
         node: NodeIndex,
         differs: [bool; PARTS],
         out: &mut Effects,
     ) {
-        match self.0.get_mut(&store.nodes.id(node)) {
+        match self.0.get_mut(&local.nodes.id(node)) {
             Some(running) => running.again = Some(differs),
-            None => self.send_piece(store, node, Transfer { differs, ..Transfer::default() }, out),
+            None => self.send_piece(local, node, Transfer { differs, ..Transfer::default() }, out),
         }
     }
 
@@ -46,16 +46,16 @@ impl Transfers {
         self.0.contains_key(node)
     }
 
-    pub(crate) fn continue_transfers(&mut self, store: &mut Store, out: &mut Effects) {
+    pub(crate) fn continue_transfers(&mut self, local: &mut Local, out: &mut Effects) {
         let Some((id, transfer)) = self.0.pop_first() else { return };
-        if let Some(node) = store.nodes.find_member(&id) {
-            self.send_piece(store, node, transfer, out);
+        if let Some(node) = local.nodes.find_member(&id) {
+            self.send_piece(local, node, transfer, out);
         }
     }
 
-    fn send_piece(&mut self, store: &mut Store, node: NodeIndex, mut transfer: Transfer, out: &mut Effects) {
+    fn send_piece(&mut self, local: &mut Local, node: NodeIndex, mut transfer: Transfer, out: &mut Effects) {
         // The next comparison finds what a lost link has lost.
-        if !store.nodes.linked().contains(node) {
+        if !local.nodes.linked().contains(node) {
             return;
         }
         let mut rows = Vec::new();
@@ -64,19 +64,23 @@ impl Transfers {
                 rows.push(row.into_row());
             }
         };
-        let has_more = store.queues.policies.visit_piece(&mut transfer.policies, &mut take)
-            || store.users.shared().is_some_and(|users| users.visit_piece(&mut transfer.users, &mut take));
+        let has_more = local.store.queues.policies.visit_piece(&mut transfer.policies, &mut take)
+            || local
+                .policies
+                .users
+                .shared()
+                .is_some_and(|users| users.visit_piece(&mut transfer.users, &mut take));
         let mut rows = rows.into_iter();
         while rows.len() > 0 {
             let message = Message::Policies { rows: rows.by_ref().take(ROWS).collect() };
-            store.nodes.send(node, Outgoing::Other(Box::new(message)), out);
+            local.nodes.send(node, Outgoing::Other(Box::new(message)), out);
         }
         let next = match transfer.again {
             _ if has_more => transfer,
             Some(differs) => Transfer { differs, ..Transfer::default() },
             None => return,
         };
-        self.0.insert(store.nodes.id(node), next);
-        store.rt.work_by(store.rt.now);
+        self.0.insert(local.nodes.id(node), next);
+        local.store.agenda.work_by(local.store.now);
     }
 }

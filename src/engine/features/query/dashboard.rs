@@ -21,6 +21,8 @@ use crate::engine::api::reply::Reply;
 use crate::engine::api::request::AskPiece;
 use crate::engine::api::request::states::{ActiveJob, JobState, JobStates};
 use crate::engine::api::spill::Purpose;
+use crate::engine::local::Local;
+use crate::engine::replication::acting::acts_for_holders;
 use crate::engine::runtime::handles::{JobIndex, QueueId};
 use crate::engine::store::Store;
 use crate::engine::store::derived::dead_letter_source;
@@ -82,48 +84,48 @@ impl Sieve<'_> {
 }
 
 /// The nodes that can be asked, this one included, and how many members cannot.
-pub(crate) fn nodes_to_ask(store: &Store) -> (Vec<NodeId>, u64) {
-    let able = store.nodes.responsive();
-    let silent = store.nodes.members().without(able).len();
-    (able.iter().chain([NodeIndex::MYSELF]).map(|node| store.nodes.id(node)).collect(), u64::from(silent))
+pub(crate) fn nodes_to_ask(local: &Local) -> (Vec<NodeId>, u64) {
+    let able = local.nodes.responsive();
+    let silent = local.nodes.members().without(able).len();
+    (able.iter().chain([NodeIndex::MYSELF]).map(|node| local.nodes.id(node)).collect(), u64::from(silent))
 }
 
 /// The web page asks a node for a piece. Whether the node answers in time is its own care.
-pub(crate) fn ask_piece(store: &mut Store, asked: &AskPiece, out: &mut Effects) {
+pub(crate) fn ask_piece(local: &mut Local, asked: &AskPiece, out: &mut Effects) {
     let AskPiece { node, question, cursor, ref search } = *asked;
-    if node == store.nodes.id(NodeIndex::MYSELF) {
-        return ask_piece_message(store, NodeIndex::MYSELF, question, cursor, search.as_ref(), out);
+    if node == local.nodes.id(NodeIndex::MYSELF) {
+        return ask_piece_message(local, NodeIndex::MYSELF, question, cursor, search.as_ref(), out);
     }
-    let Some(node) = store.nodes.responsive().iter().find(|able| store.nodes.id(*able) == node) else {
+    let Some(node) = local.nodes.responsive().iter().find(|able| local.nodes.id(*able) == node) else {
         return;
     };
     let search = search.as_ref().map(|search| Box::new(search.to_static()));
-    store.nodes.send(node, Outgoing::Other(Box::new(Message::AskPiece { question, cursor, search })), out);
+    local.nodes.send(node, Outgoing::Other(Box::new(Message::AskPiece { question, cursor, search })), out);
 }
 
 /// ASKPIECE: another node's web page wants to know what this node knows.
 pub(crate) fn ask_piece_message(
-    store: &mut Store,
+    local: &mut Local,
     sender: NodeIndex,
     question: u64,
     cursor: u64,
     search: Option<&JobSearch<'_>>,
     out: &mut Effects,
 ) {
-    answer_page(store, sender, (question, cursor, search), &BodyReads::default(), out);
+    answer_page(local, sender, (question, cursor, search), &BodyReads::default(), out);
 }
 
 /// Answers as soon as the spilled bodies are read that the page depends on. One that cannot be read counts as empty.
 pub(crate) fn answer_page(
-    store: &mut Store,
+    local: &mut Local,
     asked_by: NodeIndex,
     (question, cursor, search): (u64, u64, Option<&JobSearch<'_>>),
     reads: &BodyReads,
     out: &mut Effects,
 ) {
-    let piece = Box::new(piece(store, cursor, search, reads));
+    let piece = Box::new(piece(local, cursor, search, reads));
     let again = || Purpose::Page {
-        asked_by: store.nodes.id(asked_by),
+        asked_by: local.nodes.id(asked_by),
         question,
         cursor,
         search: search.map(JobSearch::to_static),
@@ -134,17 +136,19 @@ pub(crate) fn answer_page(
     if asked_by == NodeIndex::MYSELF {
         out.reply(ClientId::NOBODY, Reply::Piece { question, piece });
     } else {
-        store.nodes.send(asked_by, Outgoing::Other(Box::new(Message::Piece { question, piece })), out);
+        local.nodes.send(asked_by, Outgoing::Other(Box::new(Message::Piece { question, piece })), out);
     }
 }
 
-fn piece(store: &Store, cursor: u64, search: Option<&JobSearch<'_>>, reads: &BodyReads) -> Piece<'static> {
+fn piece(local: &Local, cursor: u64, search: Option<&JobSearch<'_>>, reads: &BodyReads) -> Piece<'static> {
     match (search, search.and_then(|search| JobId::parse(&search.text).ok())) {
-        (_, Some(id)) => piece_about(store, id, reads),
-        (None, _) if cursor >= FIRST_QUEUE => piece_of_queues(store, cursor - FIRST_QUEUE),
-        (None, _) => piece_of_tallies(store, cursor),
-        (Some(search), _) if cursor >= FIRST_OUTCOME => piece_of_outcomes(store, cursor, search, reads),
-        (Some(search), _) => piece_of_jobs(store, cursor, search, reads),
+        (_, Some(id)) => piece_about(local, id, reads),
+        (None, _) if cursor >= FIRST_QUEUE => piece_of_queues(&local.store, cursor - FIRST_QUEUE),
+        (None, _) => piece_of_tallies(local, cursor),
+        (Some(search), _) if cursor >= FIRST_OUTCOME => {
+            piece_of_outcomes(&local.store, cursor, search, reads)
+        }
+        (Some(search), _) => piece_of_jobs(local, cursor, search, reads),
     }
 }
 
@@ -166,19 +170,21 @@ fn piece_of_queues(store: &Store, first: u64) -> Piece<'static> {
 
 /// What queues do not count: jobs that wait for a time, and jobs with workers of queues that were idle so long that only
 /// their names are left.
-fn piece_of_tallies(store: &Store, cursor: u64) -> Piece<'static> {
+fn piece_of_tallies(local: &Local, cursor: u64) -> Piece<'static> {
     let mut tallies: BTreeMap<u32, QueueFigures> = BTreeMap::new();
     let mut dead: BTreeMap<&[u8], u64> = BTreeMap::new();
-    let reachable = store.nodes.responsive();
-    let next = store.jobs.scan(cursor, JOBS, |_, job| {
-        let part = part_of(store, job);
-        let letter = dead_letter_source(store.jobs.extras(job));
-        if (part.is_some() || letter.is_some()) && whereabouts(store, job, reachable).is_some() {
+    let reachable = local.nodes.responsive();
+    let next = local.store.jobs.scan(cursor, JOBS, |_, job| {
+        let part = part_of(&local.store, job);
+        let letter = dead_letter_source(local.store.jobs.extras(job));
+        if (part.is_some() || letter.is_some()) && whereabouts(local, job, reachable).is_some() {
             let tally = tallies.entry(job.queue.0).or_default();
             match part {
                 Some(ActiveJob::Delayed) => tally.delayed += 1,
                 Some(ActiveJob::Retrying) => tally.retrying += 1,
-                Some(ActiveJob::Working) if store.queues.queue(job.queue).is_none() => tally.in_flight += 1,
+                Some(ActiveJob::Working) if local.store.queues.queue(job.queue).is_none() => {
+                    tally.in_flight += 1
+                }
                 Some(ActiveJob::Working) | None => {}
             }
             if let Some(origin) = letter {
@@ -190,7 +196,7 @@ fn piece_of_tallies(store: &Store, cursor: u64) -> Piece<'static> {
     });
     let tallies = tallies
         .into_iter()
-        .map(|(queue, tally)| QueueFigures { name: store.queues.name(QueueId(queue)).into(), ..tally });
+        .map(|(queue, tally)| QueueFigures { name: local.store.queues.name(QueueId(queue)).into(), ..tally });
     let dead = dead.into_iter().map(|(origin, dead)| QueueFigures {
         name: origin.into(),
         dead,
@@ -201,7 +207,8 @@ fn piece_of_tallies(store: &Store, cursor: u64) -> Piece<'static> {
 }
 
 /// One job, whatever it is here: a copy is told as well.
-fn piece_about(store: &Store, id: JobId, reads: &BodyReads) -> Piece<'static> {
+fn piece_about(local: &Local, id: JobId, reads: &BodyReads) -> Piece<'static> {
+    let store = &local.store;
     let job = match (store.jobs.find(&id), store.outcomes.get(&id)) {
         (_, Some(outcome)) => Some(found_outcome(id, &outcome.extras)),
         (Some(index), None) if store.jobs[index].queue != QueueId::NONE => {
@@ -209,8 +216,8 @@ fn piece_about(store: &Store, id: JobId, reads: &BodyReads) -> Piece<'static> {
             let part = part_of(store, job);
             let body = reads.whole(job);
             let mut found =
-                found(store, time_of(job, part, store.rt.now), job, &body[..body.len().min(BODY_OF_ONE)]);
-            found.job.nodes = job.holders().iter().map(|node| store.nodes.id(node)).collect();
+                found(store, time_of(job, part, store.now), job, &body[..body.len().min(BODY_OF_ONE)]);
+            found.job.nodes = job.holders().iter().map(|node| local.nodes.id(node)).collect();
             Some(found)
         }
         _ => None,
@@ -219,18 +226,19 @@ fn piece_about(store: &Store, id: JobId, reads: &BodyReads) -> Piece<'static> {
 }
 
 /// Jobs that are not over, and that are looked for.
-fn piece_of_jobs(store: &Store, cursor: u64, search: &JobSearch<'_>, reads: &BodyReads) -> Piece<'static> {
+fn piece_of_jobs(local: &Local, cursor: u64, search: &JobSearch<'_>, reads: &BodyReads) -> Piece<'static> {
     // `prefix*` selects several queues, as a tenant's dashboard needs it. Bulk operations take names literally.
     let prefix = search.queue.as_deref().and_then(|queue| queue.strip_suffix(b"*"));
     let any_queue = JobSearch { queue: None, ..search.clone() };
-    let sieve = sieve(store, if prefix.is_some() { &any_queue } else { search }, reads);
-    let queue_of =
-        |job: &Job| dead_letter_source(store.jobs.extras(job)).unwrap_or(store.queues.name(job.queue));
+    let sieve = sieve(local, if prefix.is_some() { &any_queue } else { search }, reads);
+    let queue_of = |job: &Job| {
+        dead_letter_source(local.store.jobs.extras(job)).unwrap_or(local.store.queues.name(job.queue))
+    };
     let slots = if search.text.is_empty() { JOBS } else { JOBS_READ };
     let mut matches = 0;
     let mut told: Vec<(Place, JobIndex)> = Vec::new();
-    let next = store.jobs.scan(cursor, slots, |index, job| {
-        if let Some(time) = sift(store, &sieve, job)
+    let next = local.store.jobs.scan(cursor, slots, |index, job| {
+        if let Some(time) = sift(local, &sieve, job)
             && prefix.is_none_or(|prefix| queue_of(job).starts_with(prefix))
         {
             matches += 1;
@@ -244,8 +252,8 @@ fn piece_of_jobs(store: &Store, cursor: u64, search: &JobSearch<'_>, reads: &Bod
     keep_first(&mut told, search);
     let next = if next == 0 && sieve.states.admits_done() { FIRST_OUTCOME } else { next };
     let jobs = told.into_iter().map(|((at, _), index)| {
-        let job = &store.jobs[index];
-        found(store, Ctime(at), job, reads.head(job))
+        let job = &local.store.jobs[index];
+        found(&local.store, Ctime(at), job, reads.head(job))
     });
     Piece { next, matches, jobs: jobs.collect(), queues: Vec::new() }
 }
@@ -289,22 +297,22 @@ fn piece_of_outcomes(
 
 /// Where a job is, if this node is the one to tell of it: its owner, or the first of the other holders while the owner cannot be
 /// asked.
-fn whereabouts(store: &Store, job: &Job, reachable: NodeSet) -> Option<(JobState, Option<ActiveJob>)> {
-    let has_legacy_holders = !job.holders().intersection(store.nodes.legacy()).is_empty();
+fn whereabouts(local: &Local, job: &Job, reachable: NodeSet) -> Option<(JobState, Option<ActiveJob>)> {
+    let has_legacy_holders = !job.holders().intersection(local.nodes.legacy()).is_empty();
     let is_told_here = match job.owner() {
         _ if job.phase == Phase::Ended => false,
         // Legacy nodes leave a job in backoff to the first holder.
-        _ if job.is_held() && has_legacy_holders => store.acts_for_holders(job, reachable),
+        _ if job.is_held() && has_legacy_holders => acts_for_holders(local, job, reachable),
         Some(NodeIndex::MYSELF) => true,
         owner => {
             !job.is_at_most_once()
                 && !owner.is_some_and(|owner| reachable.contains(owner))
-                && store.acts_for_holders(job, reachable)
+                && acts_for_holders(local, job, reachable)
         }
     };
     let is_waiting =
         job.stage() == Stage::Waiting && job.has_announcing_owner() && job.phase == Phase::Standby;
-    let place = (if is_waiting { JobState::Queued } else { job.state() }, part_of(store, job));
+    let place = (if is_waiting { JobState::Queued } else { job.state() }, part_of(&local.store, job));
     (is_told_here && place != (JobState::Active, None)).then_some(place)
 }
 
@@ -313,7 +321,7 @@ fn part_of(store: &Store, job: &Job) -> Option<ActiveJob> {
     match job.stage() {
         _ if job.is_owned() || job.state() != JobState::Active => active_part(job),
         Stage::Leased => Some(ActiveJob::Working),
-        Stage::Delayed | Stage::Prepared if !job.delay().is_zero() && job.requeue_at() > store.rt.now => {
+        Stage::Delayed | Stage::Prepared if !job.delay().is_zero() && job.requeue_at() > store.now => {
             Some(ActiveJob::Delayed)
         }
         _ => active_part(job),
@@ -360,13 +368,13 @@ fn found(store: &Store, at: Ctime, job: &Job, body: &[u8]) -> FoundJob<'static> 
 }
 
 /// What a search needs to know of this node.
-pub(crate) fn sieve<'a>(store: &Store, search: &'a JobSearch<'a>, reads: &'a BodyReads) -> Sieve<'a> {
+pub(crate) fn sieve<'a>(local: &Local, search: &'a JobSearch<'a>, reads: &'a BodyReads) -> Sieve<'a> {
     let queue = search.queue.as_deref().filter(|_| !search.dead);
     Sieve {
         search,
         states: JobStates::from_bits(search.states),
-        queue: queue.map(|name| store.queues.find(name).unwrap_or(QueueId::NONE)),
-        reachable: store.nodes.responsive(),
+        queue: queue.map(|name| local.store.queues.find(name).unwrap_or(QueueId::NONE)),
+        reachable: local.nodes.responsive(),
         text: if JobId::parse(&search.text).is_ok() { b"" } else { &search.text },
         equals: search.text.iter().position(|byte| *byte == b'='),
         reads,
@@ -374,15 +382,15 @@ pub(crate) fn sieve<'a>(store: &Store, search: &'a JobSearch<'a>, reads: &'a Bod
 }
 
 /// The time by which the job is sorted; `None` if it is not looked for.
-pub(crate) fn sift(store: &Store, sieve: &Sieve<'_>, job: &Job) -> Option<Ctime> {
+pub(crate) fn sift(local: &Local, sieve: &Sieve<'_>, job: &Job) -> Option<Ctime> {
     if sieve.queue.is_some_and(|queue| queue != job.queue) || job.queue == QueueId::NONE {
         return None;
     }
-    let (state, part) = whereabouts(store, job, sieve.reachable)?;
+    let (state, part) = whereabouts(local, job, sieve.reachable)?;
     let is_found = sieve.states.admits(state, part)
-        && sieve.is_kind(dead_letter_source(store.jobs.extras(job)))
-        && has_text(store, job, sieve);
-    is_found.then(|| time_of(job, part, store.rt.now))
+        && sieve.is_kind(dead_letter_source(local.store.jobs.extras(job)))
+        && has_text(&local.store, job, sieve);
+    is_found.then(|| time_of(job, part, local.store.now))
 }
 
 /// A job that is over.

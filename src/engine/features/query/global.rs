@@ -15,6 +15,7 @@ use crate::engine::api::effect::{Effects, Outgoing};
 use crate::engine::api::input::ClientId;
 use crate::engine::api::reply::{GlobalAbout, GlobalFigures, Reply};
 use crate::engine::api::request::Global;
+use crate::engine::local::Local;
 use crate::engine::runtime::blocked::WaitsFor;
 use crate::engine::runtime::gather::{Gather, Gathered};
 use crate::engine::runtime::handles::QueueId;
@@ -81,7 +82,7 @@ impl Questions {
     /// A client asks about all nodes.
     pub(crate) fn ask_all_nodes(
         &mut self,
-        store: &mut Store,
+        local: &mut Local,
         client: ClientId,
         request: Global<'_>,
         out: &mut Effects,
@@ -91,29 +92,29 @@ impl Questions {
             Global::Queue(queue) => (GlobalAbout::Queue, Some(queue), 0, 1),
             Global::Scan { cursor, count } => (GlobalAbout::Scan { cursor }, None, cursor, count),
         };
-        let (asked, deadline) = (store.nodes.responsive(), store.rt.now + PATIENCE);
+        let (asked, deadline) = (local.nodes.responsive(), local.store.now + PATIENCE);
         let merged = Question {
             client,
-            asked_at: store.rt.now,
+            asked_at: local.store.now,
             answered: 0,
             queues: BTreeMap::new(),
             about,
             name: queue.map(Into::into),
             scanned: u64::MAX,
         };
-        let question = self.asked.begin(merged, store.nodes.members(), asked, deadline);
-        store.rt.blocked.insert(client, WaitsFor::Nodes);
-        store.rt.work_by(deadline);
+        let question = self.asked.begin(merged, local.nodes.members(), asked, deadline);
+        local.rt.blocked.insert(client, WaitsFor::Nodes);
+        local.store.agenda.work_by(deadline);
         let message =
             Message::AskFigures { question, queue: queue.map(|queue| queue.to_vec().into()), after, count };
-        store.nodes.send_all(asked, &message, out);
-        self.ask_figures(store, NodeIndex::MYSELF, question, queue, (after, count), out);
+        local.nodes.send_all(asked, &message, out);
+        self.ask_figures(local, NodeIndex::MYSELF, question, queue, (after, count), out);
     }
 
     /// ASKFIGURES: a node, which may be this one, wants to know what this one knows about a queue, or about the next queues.
     pub(crate) fn ask_figures(
         &mut self,
-        store: &mut Store,
+        local: &mut Local,
         sender: NodeIndex,
         question: u64,
         queue: Option<&[u8]>,
@@ -122,48 +123,48 @@ impl Questions {
     ) {
         if let Some(name) = queue {
             // A queue whose jobs are all delayed is only a name so far.
-            let found = store.queues.find(name).map(|id| match store.queues.queue(id) {
-                Some(queue) => figures_of(store, id, queue),
-                None => figures_of(store, id, &Queue::new(Default::default(), store.rt.now)),
+            let found = local.store.queues.find(name).map(|id| match local.store.queues.queue(id) {
+                Some(queue) => figures_of(&local.store, id, queue),
+                None => figures_of(&local.store, id, &Queue::new(Default::default(), local.store.now)),
             });
-            return self.send_figures(store, sender, question, (found.into_iter().collect(), true), out);
+            return self.send_figures(local, sender, question, (found.into_iter().collect(), true), out);
         }
-        self.deferred.push_back(PageRequest { node: store.nodes.id(sender), question, after, count });
-        self.answer_deferred(store, out);
+        self.deferred.push_back(PageRequest { node: local.nodes.id(sender), question, after, count });
+        self.answer_deferred(local, out);
     }
 
     /// Indexes more queues, and answers the oldest request if the index is complete.
-    fn answer_deferred(&mut self, store: &mut Store, out: &mut Effects) {
-        let until = *self.index_until.insert(store.rt.now + INDEX_LIFETIME);
-        if store.queues.index_scan_order(INDEX_SLOTS)
+    fn answer_deferred(&mut self, local: &mut Local, out: &mut Effects) {
+        let until = *self.index_until.insert(local.store.now + INDEX_LIFETIME);
+        if local.store.queues.index_scan_order(INDEX_SLOTS)
             && let Some(PageRequest { node, question, after, count }) = self.deferred.pop_front()
             && let Some(node) =
-                store.nodes.find_member(&node).or((node == store.nodes.me()).then_some(NodeIndex::MYSELF))
+                local.nodes.find_member(&node).or((node == local.nodes.me()).then_some(NodeIndex::MYSELF))
         {
-            let page = page_of_figures(store, after, count as usize);
-            self.send_figures(store, node, question, page, out);
+            let page = page_of_figures(&local.store, after, count as usize);
+            self.send_figures(local, node, question, page, out);
         }
-        store.rt.work_by(if self.deferred.is_empty() { until } else { store.rt.now });
+        local.store.agenda.work_by(if self.deferred.is_empty() { until } else { local.store.now });
     }
 
     fn send_figures(
         &mut self,
-        store: &mut Store,
+        local: &mut Local,
         to: NodeIndex,
         question: u64,
         (queues, whole): (Vec<QueueFigures>, bool),
         out: &mut Effects,
     ) {
         if to == NodeIndex::MYSELF {
-            return self.figures_message(store, to, question, whole, queues, out);
+            return self.figures_message(local, to, question, whole, queues, out);
         }
-        store.nodes.send(to, Outgoing::Other(Box::new(Message::Figures { question, whole, queues })), out);
+        local.nodes.send(to, Outgoing::Other(Box::new(Message::Figures { question, whole, queues })), out);
     }
 
     /// FIGURES: another node has answered.
     pub(crate) fn figures_message(
         &mut self,
-        store: &mut Store,
+        local: &mut Local,
         sender: NodeIndex,
         number: u64,
         whole: bool,
@@ -171,33 +172,33 @@ impl Questions {
         out: &mut Effects,
     ) {
         if let Some(gathered) = self.asked.reply(number, sender, |question| question.take(queues, whole)) {
-            answer_question(store, gathered, out);
+            answer_question(local, gathered, out);
         }
     }
 
     /// Continues or drops the index, and answers questions for which other nodes have had time enough.
-    pub(crate) fn continue_questions(&mut self, store: &mut Store, out: &mut Effects) {
+    pub(crate) fn continue_questions(&mut self, local: &mut Local, out: &mut Effects) {
         if !self.deferred.is_empty() {
-            self.answer_deferred(store, out);
-        } else if self.index_until.take_if(|until| *until <= store.rt.now).is_some() {
-            store.queues.forget_scan_order();
+            self.answer_deferred(local, out);
+        } else if self.index_until.take_if(|until| *until <= local.store.now).is_some() {
+            local.store.queues.forget_scan_order();
         }
         // This node's own part is never left out.
-        let me = store.nodes.me();
+        let me = local.nodes.me();
         while self.deferred.iter().all(|request| request.node != me)
-            && let Some(gathered) = self.asked.pop_overdue(store.rt.now)
+            && let Some(gathered) = self.asked.pop_overdue(local.store.now)
         {
-            answer_question(store, gathered, out);
+            answer_question(local, gathered, out);
         }
     }
 }
 
-fn answer_question(store: &mut Store, gathered: Gathered<Question>, out: &mut Effects) {
+fn answer_question(local: &mut Local, gathered: Gathered<Question>, out: &mut Effects) {
     let (question, silent) = match gathered {
         Gathered::Complete(question) => (question, 0),
         Gathered::Partial(question, missing) => (question, missing.len()),
     };
-    store.rt.blocked.answer(question.client, question.answer(silent, store.rt.now), out);
+    local.rt.blocked.answer(question.client, question.answer(silent, local.store.now), out);
 }
 
 /// What this node knows about the next `count` queues after a place in the order of scans, and whether there are no more.
@@ -209,15 +210,15 @@ fn page_of_figures(store: &Store, after: u64, count: usize) -> (Vec<QueueFigures
 }
 
 pub(crate) fn figures_of(store: &Store, id: QueueId, queue: &Queue) -> QueueFigures {
-    let pause = store.policy(id).pause;
+    let pause = store.queues.policy(id).pause;
     QueueFigures {
         name: store.queues.name(id).into(),
         len: queue.len() as u64,
         blocked: u64::from(queue.line.len()),
-        jobs_in: queue.jobs_in,
-        jobs_out: queue.jobs_out,
+        jobs_in: queue.jobs_in(),
+        jobs_out: queue.jobs_out(),
         in_flight: u64::from(store.queues.in_flight(id)),
-        oldest: store.oldest_in(queue).map_or(Millis(0), |created| store.rt.now.since(created)),
+        oldest: store.jobs.oldest_in(queue).map_or(Millis(0), |created| store.now.since(created)),
         paused_in: u64::from(pause.input),
         paused_out: u64::from(pause.output),
         ended: queue.ended(),

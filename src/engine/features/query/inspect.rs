@@ -4,16 +4,18 @@ use crate::engine::api::effect::Effects;
 use crate::engine::api::reply::{QueueDetails, Refusal, Reply};
 use crate::engine::api::request::With;
 use crate::engine::api::request::states::JobState;
+use crate::engine::local::Local;
 use crate::engine::store::Store;
 use crate::engine::store::job::Job;
 use crate::types::extras::HISTORY;
 use crate::types::{JobId, Millis, NodeSet};
 
 /// SHOW … HISTORY. The details have the history among their extras, even if it is empty.
-pub(crate) fn show_with_history(store: &Store, id: Option<JobId>) -> Reply {
-    let mut reply = store.show(id);
+pub(crate) fn show_with_history(local: &Local, id: Option<JobId>) -> Reply {
+    let mut reply = local.show(id);
     if let Reply::Job(job) = &mut reply {
-        let history = store.jobs.find(&job.id).and_then(|index| store.jobs.extras_at(index).get(HISTORY));
+        let history =
+            local.store.jobs.find(&job.id).and_then(|index| local.store.jobs.extras_at(index).get(HISTORY));
         job.extras.set(HISTORY, history.unwrap_or_default());
     }
     reply
@@ -58,26 +60,26 @@ pub(crate) fn peek(store: &Store, name: &[u8], count: i64, out: &mut Effects) ->
     Reply::Jobs { rows: out.rows_since(mark), with: With::default() }
 }
 
-pub(crate) fn queue_stat(store: &Store, name: &[u8]) -> Reply {
-    let Some((id, queue)) = store.queues.find_queue(name) else { return Reply::NoSuchQueue };
+pub(crate) fn queue_stat(local: &Local, name: &[u8]) -> Reply {
+    let Some((id, queue)) = local.store.queues.find_queue(name) else { return Reply::NoSuchQueue };
     let traffic = queue.traffic.as_ref();
-    let import_rate = traffic.map_or(0, |traffic| traffic.import_rate(store.rt.now));
-    let import_from = traffic.map_or(NodeSet::EMPTY, |traffic| traffic.provider_set(store.rt.now));
+    let import_rate = traffic.map_or(0, |traffic| traffic.import_rate(local.store.now));
+    let import_from = traffic.map_or(NodeSet::EMPTY, |traffic| traffic.provider_set(local.store.now));
     // Who was forgotten meanwhile may have no row any more.
-    let import_from = store.node_ids(import_from.intersection(store.nodes.members()));
+    let import_from = local.node_ids(import_from.intersection(local.nodes.members()));
     Reply::Queue(Box::new(QueueDetails {
         name: name.into(),
         len: queue.len() as u64,
-        age: store.rt.now.since(queue.created),
-        idle: store.rt.now.since(queue.last_access),
+        age: local.store.now.since(queue.created()),
+        idle: local.store.now.since(queue.last_access()),
         blocked: u64::from(queue.line.len()),
         import_from,
         import_rate,
-        jobs_in: queue.jobs_in,
-        jobs_out: queue.jobs_out,
-        pause: store.policy(id).pause,
-        oldest: store.oldest_in(queue).map_or(Millis(0), |created| store.rt.now.since(created)),
-        in_flight: u64::from(store.queues.in_flight(id)),
+        jobs_in: queue.jobs_in(),
+        jobs_out: queue.jobs_out(),
+        pause: local.store.queues.policy(id).pause,
+        oldest: local.store.jobs.oldest_in(queue).map_or(Millis(0), |created| local.store.now.since(created)),
+        in_flight: u64::from(local.store.queues.in_flight(id)),
         ended: queue.ended(),
         comings: queue.comings(),
         moved: queue.moved(),

@@ -7,6 +7,7 @@ use crate::engine::api::effect::Effects;
 use crate::engine::api::reply::Reply;
 use crate::engine::api::request::states::ActiveJob;
 use crate::engine::api::request::{JScan, JScanReply, QScan, ScanBudget};
+use crate::engine::local::Local;
 use crate::engine::runtime::handles::QueueId;
 use crate::engine::store::Store;
 use crate::engine::store::job::{Job, JobFlags};
@@ -50,7 +51,7 @@ pub(crate) fn scan_queues(store: &Store, request: &QScan, out: &Effects) -> Repl
     let mut next = end;
     for slot in start..end {
         if let Some((name, queue)) = store.queues.slot(slot)
-            && admits(request, queue, store.rt.now)
+            && admits(request, queue, store.now)
         {
             if !room.take(ELEMENT_BYTES + store.queues.name(name).len()) {
                 break;
@@ -66,10 +67,10 @@ pub(crate) fn scan_queues(store: &Store, request: &QScan, out: &Effects) -> Repl
     room.finish(Reply::QueueScan { cursor, queues })
 }
 
-pub(crate) fn scan_jobs(store: &mut Store, request: &JScan<'_>, out: &mut Effects) -> Reply {
+pub(crate) fn scan_jobs(local: &mut Local, request: &JScan<'_>, out: &mut Effects) -> Reply {
     let extent = request.budget.extent();
     // A queue that this node has never heard of has no jobs here.
-    let queue = request.queue.map(|name| store.queues.find(name).unwrap_or(QueueId::NONE));
+    let queue = request.queue.map(|name| local.store.queues.find(name).unwrap_or(QueueId::NONE));
     let is_candidate = |job: &Job| {
         job.queue != QueueId::NONE
             && queue.is_none_or(|queue| queue == job.queue)
@@ -77,22 +78,28 @@ pub(crate) fn scan_jobs(store: &mut Store, request: &JScan<'_>, out: &mut Effect
     };
     let start = if request.cursor == FIRST_SLOT { 0 } else { request.cursor };
     let by_body = request.filter.as_deref().filter(|filter| filter.reads_body());
-    let end = by_body.and_then(|filter| store.filterable_slots((start, extent.slots), filter, is_candidate));
-    let (store, mut has_reached_end) = (&*store, false);
+    let end =
+        by_body.and_then(|filter| local.store.filterable_slots((start, extent.slots), filter, is_candidate));
+    let (local, mut has_reached_end) = (&*local, false);
     let admits = |job: &Job| {
-        is_candidate(job) && request.filter.as_ref().is_none_or(|filter| store.passes(job, filter))
+        is_candidate(job)
+            && request
+                .filter
+                .as_ref()
+                .is_none_or(|filter| local.store.spill.for_filters.passes(&local.store.jobs, job, filter))
     };
     let mut ids = Vec::new();
     let mut jobs = Vec::new();
     let mut room = out.reply_room();
-    let mut cursor = store.jobs.scan(start, extent.slots, |index, job| {
+    let mut cursor = local.store.jobs.scan(start, extent.slots, |index, job| {
         has_reached_end = end == Some(index.0.into());
         if !has_reached_end && admits(job) {
-            let texts = || store.queues.name(job.queue).len() + store.jobs.extras(job).bytes().len();
+            let texts =
+                || local.store.queues.name(job.queue).len() + local.store.jobs.extras(job).bytes().len();
             match request.reply {
                 JScanReply::Id if room.take(ELEMENT_BYTES) => ids.push(job.id),
                 JScanReply::All if room.take(DETAILS_BYTES + texts() + job.body().len()) => {
-                    jobs.push(store.job_details(job))
+                    jobs.push(local.job_details(job))
                 }
                 _ => return false,
             }
@@ -105,7 +112,7 @@ pub(crate) fn scan_jobs(store: &mut Store, request: &JScan<'_>, out: &mut Effect
     // What jobs have left that are over comes after the jobs. It does not tell the queue.
     if cursor == 0 && request.states.admits_done() && request.queue.is_none() {
         let from = if request.cursor >= OUTCOMES { request.cursor << 2 } else { 0 };
-        for (seen, (place, id, outcome)) in store.outcomes.from(from).enumerate() {
+        for (seen, (place, id, outcome)) in local.store.outcomes.from(from).enumerate() {
             if ids.len() + jobs.len() >= extent.elements || seen >= extent.slots {
                 cursor = OUTCOMES | place >> 2;
                 break;
@@ -117,7 +124,7 @@ pub(crate) fn scan_jobs(store: &mut Store, request: &JScan<'_>, out: &mut Effect
             match request.reply {
                 JScanReply::Id if room.take(ELEMENT_BYTES) => ids.push(id),
                 JScanReply::All if room.take(DETAILS_BYTES + texts()) => {
-                    jobs.push(store.outcome_details(id, outcome))
+                    jobs.push(local.outcome_details(id, outcome))
                 }
                 _ => break,
             }

@@ -9,7 +9,9 @@ use crate::engine::api::reply::{Refusal, Reply, ScheduleDetails};
 use crate::engine::api::request::AddUnique;
 use crate::engine::api::schedule::CronRequest;
 use crate::engine::api::schedule::definition::Schedule;
+use crate::engine::features::qconf::deletes_unknown_values;
 use crate::engine::features::schedules;
+use crate::engine::local::Local;
 use crate::engine::replication::Replicator;
 use crate::engine::store::Store;
 use crate::engine::store::policy::map::SCHEDULE_FIELDS;
@@ -26,7 +28,7 @@ impl Schedules {
     /// CRON.
     pub(crate) fn cron(
         &mut self,
-        store: &mut Store,
+        local: &mut Local,
         replicator: &mut Replicator,
         searches: &mut Searches,
         client: ClientId,
@@ -34,27 +36,28 @@ impl Schedules {
         out: &mut Effects,
     ) {
         let reply = match request {
-            CronRequest::Set { name, schedule } => self.set_schedule(store, name, schedule, out),
+            CronRequest::Set { name, schedule } => self.set_schedule(local, name, schedule, out),
             CronRequest::Run { name } => {
-                return run_schedule_now(store, replicator, searches, client, name, out);
+                return run_schedule_now(local, replicator, searches, client, name, out);
             }
-            CronRequest::List => Reply::Schedules(self.schedules(store)),
-            CronRequest::Get { name } => match self.schedule_details(store, name) {
+            CronRequest::List => Reply::Schedules(self.schedules(&local.store)),
+            CronRequest::Get { name } => match self.schedule_details(&local.store, name) {
                 Some(details) => Reply::Schedule(Box::new(details)),
                 None => Reply::NoSuchJob,
             },
             CronRequest::Del { name } => {
-                let existed = schedules::known_schedule(store, name).is_some();
-                if existed || store.deletes_unknown_values(name) {
+                let existed = schedules::known_schedule(&local.store, name).is_some();
+                if existed || deletes_unknown_values(local, name) {
                     let values = SCHEDULE_FIELDS.map(|field| (field.into(), None));
-                    let values = values.into_iter().chain(schedules::end_of_refusal(store, name)).collect();
-                    self.update_schedule(store, name, values, out);
-                    store.store_policies(out);
+                    let values =
+                        values.into_iter().chain(schedules::end_of_refusal(&local.store, name)).collect();
+                    self.update_schedule(local, name, values, out);
+                    local.store_policies(out);
                 }
                 Reply::Int(i64::from(existed))
             }
-            CronRequest::Pause { name } => self.set_schedule_state(store, name, b"paused", out),
-            CronRequest::Resume { name } => self.set_schedule_state(store, name, b"active", out),
+            CronRequest::Pause { name } => self.set_schedule_state(local, name, b"paused", out),
+            CronRequest::Resume { name } => self.set_schedule_state(local, name, b"active", out),
         };
         out.reply(client, reply);
     }
@@ -62,40 +65,40 @@ impl Schedules {
     /// Setting the same once more changes nothing: programs may do so whenever they start.
     fn set_schedule(
         &mut self,
-        store: &mut Store,
+        local: &mut Local,
         name: &[u8],
         schedule: &Schedule,
         out: &mut Effects,
     ) -> Reply {
-        if let Err(refusal) = admit::validate(store, &schedule.job(COPIES_TIME)) {
+        if let Err(refusal) = admit::validate(local, &schedule.job(COPIES_TIME)) {
             return Reply::Refused(refusal);
         }
-        if schedules::known_schedule(store, name).is_none_or(|known| known.schedule != *schedule) {
-            if !store.queues.policies.has_room_for(name.len() + schedule.bytes().len()) {
+        if schedules::known_schedule(&local.store, name).is_none_or(|known| known.schedule != *schedule) {
+            if !local.store.queues.policies.has_room_for(name.len() + schedule.bytes().len()) {
                 return Reply::Refused(Refusal::PoliciesFull);
             }
             let [says, ..] = SCHEDULE_FIELDS;
-            self.update_schedule(store, name, vec![(says.into(), Some(schedule.bytes().into()))], out);
+            self.update_schedule(local, name, vec![(says.into(), Some(schedule.bytes().into()))], out);
         }
-        store.store_policies(out);
+        local.store_policies(out);
         Reply::Ok
     }
 
     fn set_schedule_state(
         &mut self,
-        store: &mut Store,
+        local: &mut Local,
         name: &[u8],
         state: &[u8],
         out: &mut Effects,
     ) -> Reply {
-        let Some(known) = schedules::known_schedule(store, name) else {
+        let Some(known) = schedules::known_schedule(&local.store, name) else {
             return Reply::Refused(Refusal::NoSchedule);
         };
         if known.is_paused != (state == b"paused") {
             let [_, field, _] = SCHEDULE_FIELDS;
-            self.update_schedule(store, name, vec![(field.into(), Some(state.into()))], out);
+            self.update_schedule(local, name, vec![(field.into(), Some(state.into()))], out);
         }
-        store.store_policies(out);
+        local.store_policies(out);
         Reply::Ok
     }
 
@@ -119,20 +122,20 @@ impl Schedules {
 }
 
 fn run_schedule_now(
-    store: &mut Store,
+    local: &mut Local,
     replicator: &mut Replicator,
     searches: &mut Searches,
     client: ClientId,
     name: &[u8],
     out: &mut Effects,
 ) {
-    let Some(known) = schedules::known_schedule(store, name) else {
+    let Some(known) = schedules::known_schedule(&local.store, name) else {
         return out.reply(client, Reply::Refused(Refusal::NoSchedule));
     };
     let job = known.schedule.job(COPIES_TIME);
     match known.schedule.unique() {
-        Some(unique) => searches.add_unique(store, replicator, Some(client), AddUnique { job, unique }, out),
-        None => add::add_job(store, replicator, client, job, out),
+        Some(unique) => searches.add_unique(local, replicator, Some(client), AddUnique { job, unique }, out),
+        None => add::add_job(local, replicator, client, job, out),
     }
 }
 

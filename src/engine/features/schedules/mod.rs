@@ -20,9 +20,10 @@ use crate::engine::api::schedule::definition::{Missed, Schedule};
 use crate::engine::api::schedule::timing::Timing;
 use crate::engine::cluster::placement::PlaceName;
 use crate::engine::features::qconf::publish;
+use crate::engine::local::Local;
+use crate::engine::local::policies::FieldValue;
 use crate::engine::replication::Replicator;
 use crate::engine::store::Store;
-use crate::engine::store::policy::FieldValue;
 use crate::engine::store::policy::map::SCHEDULE_FIELDS;
 use crate::types::extras::{ATTRIBUTES, KEY, Pairs, set_attribute};
 use crate::types::{JobId, KeyMark, Millis, NodeIndex, NodeSet, UnixMillis};
@@ -142,24 +143,26 @@ impl Schedules {
 
     fn plan_schedule(&mut self, store: &mut Store, name: &[u8], at: UnixMillis) {
         self.look_at(name, at);
-        store.rt.work_by(at);
+        store.agenda.work_by(at);
     }
 
     /// The time of some schedules has come.
     pub(crate) fn run_schedules(
         &mut self,
-        store: &mut Store,
+        local: &mut Local,
         replicator: &mut Replicator,
         searches: &mut Searches,
         out: &mut Effects,
     ) {
         const SCHEDULES_PER_ADVANCE: usize = 100;
-        let began = store.rt.effort;
+        let began = local.store.agenda.effort;
         for _ in 0..SCHEDULES_PER_ADVANCE {
             match self.times.first() {
-                Some((at, name)) if *at <= store.rt.now && !store.rt.effort.is_spent_since(began) => {
+                Some((at, name))
+                    if *at <= local.store.now && !local.store.agenda.effort.is_spent_since(began) =>
+                {
                     let name = name.clone();
-                    self.attend_to_schedule(store, replicator, searches, &name, out);
+                    self.attend_to_schedule(local, replicator, searches, &name, out);
                 }
                 _ => return,
             }
@@ -168,52 +171,56 @@ impl Schedules {
 
     fn attend_to_schedule(
         &mut self,
-        store: &mut Store,
+        local: &mut Local,
         replicator: &mut Replicator,
         searches: &mut Searches,
         name: &[u8],
         out: &mut Effects,
     ) {
-        let patience = patience_with(store, name);
-        let (now, timeout) = (store.rt.now, store.rt.settings.node_timeout);
+        let patience = patience_with(local, name);
+        let (now, timeout) = (local.store.now, local.rt.settings.node_timeout);
         let plan = self.plans.get_mut(name).expect("only schedules with a plan have a time");
         let Some(due) = plan.due else { return self.look_at(name, UnixMillis::NEVER) };
         let noticed = *plan.noticed.get_or_insert(now);
         // A node that was away hears first what the others did meanwhile. Those that answer have told it at the start barrier.
-        let is_unheard = |node| !store.nodes.current().contains(node) || !store.nodes.is_answering(node);
-        let was_away = noticed.since(due) > timeout && store.nodes.members().iter().any(is_unheard);
+        let is_unheard = |node| !local.nodes.current().contains(node) || !local.nodes.is_answering(node);
+        let was_away = noticed.since(due) > timeout && local.nodes.members().iter().any(is_unheard);
         let acts_at = noticed + if was_away { patience.max(timeout) } else { patience };
-        if store.rt.is_joining {
-            return self.plan_schedule(store, name, now + JOINING_LOOK_AGAIN);
+        if local.rt.is_joining {
+            return self.plan_schedule(&mut local.store, name, now + JOINING_LOOK_AGAIN);
         }
         if acts_at > now && !plan.is_catching_up {
-            return self.plan_schedule(store, name, acts_at.min(now + LOOK_AGAIN));
+            return self.plan_schedule(&mut local.store, name, acts_at.min(now + LOOK_AGAIN));
         }
         let last = plan.timing.last_until(due, now);
         let is_missed = |time| now.since(time) > IN_TIME.max(Millis(4 * timeout.0));
         if plan.missed == Missed::Skip && is_missed(last) {
-            return self.schedule_ran(store, name, last, None, out);
+            return self.schedule_ran(local, name, last, None, out);
         }
         let time = if plan.missed == Missed::All || !is_missed(due) { due } else { last };
-        self.plan_schedule(store, name, now + COPIES_TIME + LOOK_AGAIN);
-        self.add_for_schedule(store, replicator, searches, name, time, out);
+        self.plan_schedule(&mut local.store, name, now + COPIES_TIME + LOOK_AGAIN);
+        self.add_for_schedule(local, replicator, searches, name, time, out);
     }
 
     /// Adds the job for one time of a schedule, unless it is there.
     fn add_for_schedule(
         &mut self,
-        store: &mut Store,
+        local: &mut Local,
         replicator: &mut Replicator,
         searches: &mut Searches,
         name: &[u8],
         time: UnixMillis,
         out: &mut Effects,
     ) {
-        let Some(Known { schedule, .. }) = known_schedule(store, name) else { return };
+        let Some(Known { schedule, .. }) = known_schedule(&local.store, name) else { return };
         let Some(Plan { timing, .. }) = self.plans.get(name) else { return };
         let mut job = schedule.job(COPIES_TIME);
         // The job may be made later in this step, or when other nodes answer, so its fan-out is charged in advance.
-        store.rt.effort.add_jobs(store.queues.policies.binding_bytes(job.queue) / Binding::bytes_for(b""));
+        local
+            .store
+            .agenda
+            .effort
+            .add_jobs(local.store.queues.policies.binding_bytes(job.queue) / Binding::bytes_for(b""));
         let date = timing.text_of(time);
         // If there are too many attributes, those of the schedule count more.
         set_attribute(&mut job.extras, b"schedule", name);
@@ -227,7 +234,7 @@ impl Schedules {
         });
         let once_added = Some(OnceAdded::ScheduleRan { schedule: name.into(), time });
         searches.add_unique(
-            store,
+            local,
             replicator,
             None,
             AddUnique { job, unique: Unique { once_added, ..unique } },
@@ -237,9 +244,9 @@ impl Schedules {
 
     /// The node that added a job for a schedule may have stopped before it told the others. If the schedule has a `DEDUP` key,
     /// nothing else says that the time has had its job once that is over.
-    pub(crate) fn job_taken_over(&mut self, store: &mut Store, id: JobId, out: &mut Effects) {
-        if let Some((name, time)) = self.open_time_of(store, &id) {
-            self.schedule_ran(store, &name, time, Some(id), out);
+    pub(crate) fn job_taken_over(&mut self, local: &mut Local, id: JobId, out: &mut Effects) {
+        if let Some((name, time)) = self.open_time_of(&local.store, &id) {
+            self.schedule_ran(local, &name, time, Some(id), out);
         }
     }
 
@@ -251,27 +258,27 @@ impl Schedules {
             |name: &[u8]| Some(Pairs::new(extras.get(ATTRIBUTES)?).find(|pair| pair.0 == name)?.1);
         let (name, date) = (attribute(b"schedule")?, attribute(b"due")?);
         let plan = self.plans.get(name)?;
-        let due = plan.due.filter(|due| *due <= store.rt.now)?;
+        let due = plan.due.filter(|due| *due <= store.now)?;
         let times = [due, plan.timing.last_until(due, job.ctime.millis().max(due))];
         let time = times.into_iter().find(|time| plan.timing.text_of(*time).as_bytes() == date)?;
         // Any producer can set attributes. One that can take the key in this queue holds up the schedule anyway.
         let schedule = known_schedule(store, name)?.schedule;
         let has_key = extras.get(KEY)?.get(size_of::<KeyMark>()..) == Some(&schedule.unique()?.key[..]);
-        (has_key && store.queue_name_of(job) == Some(schedule.queue())).then(|| (name.to_vec(), time))
+        (has_key && store.queues.name_of(job) == Some(schedule.queue())).then(|| (name.to_vec(), time))
     }
 
     /// A time of a schedule has its job, or was skipped: all nodes hear of it.
     pub(crate) fn schedule_ran(
         &mut self,
-        store: &mut Store,
+        local: &mut Local,
         name: &[u8],
         time: UnixMillis,
         job: Option<JobId>,
         out: &mut Effects,
     ) {
-        let Some(known) = known_schedule(store, name) else { return };
+        let Some(known) = known_schedule(&local.store, name) else { return };
         if known.done_until >= time {
-            return self.schedule_changed(store, name);
+            return self.schedule_changed(&mut local.store, name);
         }
         self.added += u64::from(job.is_some());
         let last = job.map(|job| (time, job)).or(known.last);
@@ -279,27 +286,28 @@ impl Schedules {
         let run = format!("{}{last}", time.0);
         let [_, _, field] = SCHEDULE_FIELDS;
         let mut values = vec![(field.into(), Some(run.into_bytes().into()))];
-        values.extend(end_of_refusal(store, name));
-        self.update_schedule(store, name, values, out);
+        values.extend(end_of_refusal(&local.store, name));
+        self.update_schedule(local, name, values, out);
         // Once a job with the schedule's own key is over, only this record keeps a restart from adding it again.
         if known.schedule.unique().is_some() {
-            store.store_policies_by(store.rt.now);
+            let now = local.store.now;
+            local.policies.store_by(&mut local.store, now);
         }
         if let Some(plan) = self.plans.get_mut(name) {
-            plan.is_catching_up = plan.due.is_some_and(|due| due <= store.rt.now);
+            plan.is_catching_up = plan.due.is_some_and(|due| due <= local.store.now);
         }
     }
 
     /// Sets or deletes fields of a schedule in the whole cluster, and plans its next run.
     fn update_schedule(
         &mut self,
-        store: &mut Store,
+        local: &mut Local,
         name: &[u8],
         values: Vec<FieldValue>,
         out: &mut Effects,
     ) {
-        publish::change_schedule(store, name, values, out);
-        self.schedule_changed(store, name);
+        publish::change_schedule(local, name, values, out);
+        self.schedule_changed(&mut local.store, name);
     }
 
     /// How often the job of a schedule was refused on this node since its start.
@@ -310,7 +318,7 @@ impl Schedules {
     /// The job of a schedule was refused. It is tried again until it is added.
     pub(crate) fn schedule_failed(
         &mut self,
-        store: &mut Store,
+        local: &mut Local,
         name: &[u8],
         why: Refusal,
         out: &mut Effects,
@@ -321,10 +329,11 @@ impl Schedules {
         }
         // Only the first node to be refused tells the others, so that different reasons do not take turns.
         if let Some(due) = self.plans.get(name).and_then(|plan| plan.due)
-            && known_schedule(store, name).is_some_and(|known| told_refusal(store, name, &known).is_none())
+            && known_schedule(&local.store, name)
+                .is_some_and(|known| told_refusal(&local.store, name, &known).is_none())
         {
             let value = format!("{} {}", due.0, why.reason()).into_bytes();
-            publish::change_schedule(store, name, vec![(REFUSED_FIELD.into(), Some(value.into()))], out);
+            publish::change_schedule(local, name, vec![(REFUSED_FIELD.into(), Some(value.into()))], out);
         }
     }
 }
@@ -360,17 +369,18 @@ fn known_schedule(store: &Store, name: &[u8]) -> Option<Known> {
 }
 
 /// How long this node leaves a time to others: those that come before it in the order of the schedule's name.
-fn patience_with(store: &Store, name: &[u8]) -> Millis {
-    let able = store.nodes.reachable().intersection(store.nodes.holders_of_keys());
+fn patience_with(local: &Local, name: &[u8]) -> Millis {
+    let able = local.nodes.reachable().intersection(local.nodes.holders_of_keys());
     let order =
-        store.nodes.homes_of(PlaceName::of_schedule(name), able.union(NodeSet::only(NodeIndex::MYSELF)));
+        local.nodes.homes_of(PlaceName::of_schedule(name), able.union(NodeSet::only(NodeIndex::MYSELF)));
     let place = order.iter().position(|node| *node == NodeIndex::MYSELF).unwrap_or(0);
     // The others leave a leaving node out of the order.
-    let before = if store.nodes.is_leaving() { order.len() - 1 } else { place };
+    let before = if local.nodes.is_leaving() { order.len() - 1 } else { place };
     let is_refused = before > 0
-        && store.queues.policies.schedule(name, REFUSED_FIELD).is_some()
-        && known_schedule(store, name).is_some_and(|known| told_refusal(store, name, &known).is_some());
-    let each = 2 * store.rt.settings.node_timeout.0;
+        && local.store.queues.policies.schedule(name, REFUSED_FIELD).is_some()
+        && known_schedule(&local.store, name)
+            .is_some_and(|known| told_refusal(&local.store, name, &known).is_some());
+    let each = 2 * local.rt.settings.node_timeout.0;
     Millis(before as u64 * if is_refused { each.min(AFTER_REFUSAL.0) } else { each })
 }
 

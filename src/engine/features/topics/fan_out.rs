@@ -23,6 +23,7 @@ use crate::engine::admission::targets;
 use crate::engine::api::effect::Effects;
 use crate::engine::api::request::AddJob;
 use crate::engine::features::bulk::moving;
+use crate::engine::local::Local;
 use crate::engine::replication::ends::collect;
 use crate::engine::replication::{Replicator, ownership};
 use crate::engine::runtime::event::Event;
@@ -70,29 +71,30 @@ impl MissedBindings {
     pub(crate) fn look_for_missed_bindings(&mut self, store: &mut Store) {
         if store.queues.policies.bound_queues().next().is_some() {
             *self = MissedBindings { scan: JobScan::START, again_at: None };
-            store.rt.work_by(store.rt.now);
+            store.agenda.work_by(store.now);
         }
     }
 
     pub(crate) fn hand_off_missed_jobs(
         &mut self,
-        store: &mut Store,
+        local: &mut Local,
         replicator: &mut Replicator,
         out: &mut Effects,
     ) {
         let mut scan = self.scan;
-        if !scan.is_running() && self.again_at.take_if(|at| *at <= store.rt.now).is_none() {
+        if !scan.is_running() && self.again_at.take_if(|at| *at <= local.store.now).is_none() {
             return;
         } else if !scan.is_running() {
             scan = JobScan::START;
         }
-        let slots = store.scan_slots.take();
-        let found = scan.next(&store.jobs, slots, MOST_AT_ONCE, |job| has_missed_binding(store, job));
+        let slots = local.store.agenda.scan_slots.take();
+        let found =
+            scan.next(&local.store.jobs, slots, MOST_AT_ONCE, |job| has_missed_binding(&local.store, job));
         self.scan = scan;
-        for id in found.into_iter().map(|index| store.jobs[index].id).collect::<Vec<_>>() {
-            let Some(index) = store.jobs.find(&id) else { continue };
-            let is_settled = match store.jobs[index].phase {
-                Phase::Queued => enter_topic_again(store, replicator, index, out),
+        for id in found.into_iter().map(|index| local.store.jobs[index].id).collect::<Vec<_>>() {
+            let Some(index) = local.store.jobs.find(&id) else { continue };
+            let is_settled = match local.store.jobs[index].phase {
+                Phase::Queued => enter_topic_again(local, replicator, index, out),
                 // Its timer or its commit sees to it.
                 Phase::Delayed | Phase::Standby | Phase::Prepared | Phase::BackingOff | Phase::Suspended => {
                     true
@@ -101,111 +103,113 @@ impl MissedBindings {
                 Phase::Replicating => false,
             };
             if !is_settled {
-                self.again_at = Some(store.rt.now + LOOK_AGAIN);
+                self.again_at = Some(local.store.now + LOOK_AGAIN);
             }
         }
     }
 }
 
 /// A job for a topic is due.
-pub(crate) fn fan_out(store: &mut Store, replicator: &mut Replicator, index: JobIndex, out: &mut Effects) {
-    let Some(unwanted) = targets::unwanted_by(store, &store.jobs[index]) else {
-        store.want_bodies_from(index);
-        return store.set_due(index, Due::In(ASK_FOR_BODY_AGAIN));
+pub(crate) fn fan_out(local: &mut Local, replicator: &mut Replicator, index: JobIndex, out: &mut Effects) {
+    let Some(unwanted) = targets::unwanted_by(&local.store, &local.store.jobs[index]) else {
+        local.store.want_bodies_from(index);
+        return local.store.set_due(index, Due::In(ASK_FOR_BODY_AGAIN));
     };
     // After a takeover the former owner may have made the same jobs.
-    let is_first = store.jobs[index].term() == 0;
-    let jobs = make_bound_jobs(store, replicator, index, None, Millis(0));
+    let is_first = local.store.jobs[index].term() == 0;
+    let jobs = make_bound_jobs(local, replicator, index, None, Millis(0));
     // They make their replicas when they hear of this, and only then know the jobs that are queued.
-    let id = store.jobs[index].id;
-    replicator.end_known(store, index, EndReason::Distributed, out);
-    store.date_fan_out(&id, store.rt.now);
+    let id = local.store.jobs[index].id;
+    replicator.end_known(local, index, EndReason::Distributed, out);
+    local.store.jobs.date_fan_out(&id, local.store.now);
     for job in jobs {
-        if !unwanted.is_empty() && unwanted.contains(store.queues.name(store.jobs[job].queue)) {
-            withdraw(store, job, out);
+        if !unwanted.is_empty() && unwanted.contains(local.store.queues.name(local.store.jobs[job].queue)) {
+            withdraw(local, job, out);
             continue;
         }
-        let (holders, lacks_copies) = (store.jobs[job].holders(), store.jobs[job].lacks_copies());
-        store.queue(job, Cause::First);
+        let (holders, lacks_copies) = (local.store.jobs[job].holders(), local.store.jobs[job].lacks_copies());
+        local.store.queue(job, Cause::First);
         if lacks_copies {
-            replicator.verify_copies_later(store, job);
+            replicator.verify_copies_later(local, job);
         }
         // More nodes may have been asked for the parent than it needed, and one that has refused it says so now.
-        if !is_first || holders.len() > u32::from(store.jobs[job].replicate()) {
-            ownership::report(store, holders, job);
+        if !is_first || holders.len() > u32::from(local.store.jobs[job].replicate()) {
+            ownership::report(local, holders, job);
         }
     }
 }
 
 /// Ends a bound job before it is queued. It had to be made, since the other holders make theirs from the parent's list.
 #[cold]
-fn withdraw(store: &mut Store, job: JobIndex, out: &mut Effects) {
-    if store.jobs[job].is_shared() {
-        store.acknowledged_elsewhere(job, Some(EndReason::Cancelled));
-        collect::collect(store, job, out);
+fn withdraw(local: &mut Local, job: JobIndex, out: &mut Effects) {
+    if local.store.jobs[job].is_shared() {
+        local.store.acknowledged_elsewhere(job, Some(EndReason::Cancelled));
+        collect::collect(local, job, out);
     } else {
-        store.drop_record(job);
+        local.store.drop_record(job);
     }
 }
 
 /// The END of a holder that has fanned a job out, or has heard of that. The TTLs of the bound jobs count from the fan-out.
 #[inline(never)]
 pub(crate) fn take_end(
-    store: &mut Store,
+    local: &mut Local,
     replicator: &mut Replicator,
     sender: NodeIndex,
     id: JobId,
     end: End,
     out: &mut Effects,
 ) {
-    let at = end.sent_at.unwrap_or(store.rt.now) - Millis(end.age.into());
+    let at = end.sent_at.unwrap_or(local.store.now) - Millis(end.age.into());
     // A holder that made its own replica of a dead letter may know no bound queues. A single confirmation has the sender check.
-    let is_plain = |index| store.jobs.extras_at(index).get(TARGETS).is_none();
-    let number = end.number.filter(|_| !store.jobs.find(&id).is_some_and(is_plain));
-    replicate_fan_out(store, replicator, sender, &id, at);
-    replicator.end_message(store, sender, id, End { number, ..end }, out);
-    store.date_fan_out(&id, at);
+    let is_plain = |index| local.store.jobs.extras_at(index).get(TARGETS).is_none();
+    let number = end.number.filter(|_| !local.store.jobs.find(&id).is_some_and(is_plain));
+    replicate_fan_out(local, replicator, sender, &id, at);
+    replicator.end_message(local, sender, id, End { number, ..end }, out);
+    local.store.jobs.date_fan_out(&id, at);
 }
 
 /// A holder has fanned this job out at this time. This node makes its replicas of the bound jobs.
 #[cold]
 #[inline(never)]
 pub(crate) fn replicate_fan_out(
-    store: &mut Store,
+    local: &mut Local,
     replicator: &mut Replicator,
     sender: NodeIndex,
     id: &JobId,
     at: UnixMillis,
 ) {
-    let Some(index) = store.jobs.find(id) else { return };
-    let age = store.rt.now.since(at);
-    let jobs = make_bound_jobs(store, replicator, index, Some(sender), age);
-    store.rt.effort.add_jobs(jobs.len());
+    let Some(index) = local.store.jobs.find(id) else { return };
+    let age = local.store.now.since(at);
+    let jobs = make_bound_jobs(local, replicator, index, Some(sender), age);
+    local.store.agenda.effort.add_jobs(jobs.len());
     for job in jobs {
-        store.begin_as_replica(job, Some(sender), store.nodes.current().contains(sender));
-        replicator.watch(store, job);
+        local.store.begin_as_replica(job, Some(sender), local.nodes.current().contains(sender));
+        replicator.watch(local, job);
     }
 }
 
 /// Makes a job for each queue that gets one, unless there is one, or was. `sender` has made them first, `age` ago. The caller says what they wait for.
 fn make_bound_jobs(
-    store: &mut Store,
+    local: &mut Local,
     replicator: &Replicator,
     index: JobIndex,
     sender: Option<NodeIndex>,
     age: Millis,
 ) -> Vec<JobIndex> {
-    let job = &store.jobs[index];
-    let Some(targets) = store.jobs.extras(job).get(TARGETS).map(<[u8]>::to_vec) else { return Vec::new() };
+    let job = &local.store.jobs[index];
+    let Some(targets) = local.store.jobs.extras(job).get(TARGETS).map(<[u8]>::to_vec) else {
+        return Vec::new();
+    };
     let parent = job.id;
-    let ttls = store.jobs.extras(job).get(TARGET_TTLS).unwrap_or_default().to_vec();
+    let ttls = local.store.jobs.extras(job).get(TARGET_TTLS).unwrap_or_default().to_vec();
     let ttls: BTreeMap<&[u8], &[u8]> = Pairs::new(&ttls).collect();
-    let extras = store.jobs.extras(job).for_another_job();
+    let extras = local.store.jobs.extras(job).for_another_job();
     let body = match job.body().to_body() {
         Some(Body::Small(bytes)) if bytes.len() >= SHARED_FROM => Body::Shared(Arc::new(bytes.into())),
         body => body.unwrap_or_else(|| Body::copied(b"")),
     };
-    let (confirmed, left) = (job.replicas().confirmed(), job.expires_at().since(store.rt.now));
+    let (confirmed, left) = (job.replicas().confirmed(), job.expires_at().since(local.store.now));
     let span = |text: &[u8]| Span32::parse(&[text]).ok();
     let (mut jobs, mut last_retry) = (Vec::new(), (&b""[..], None));
     // Only the owner makes the job of a queue with `retry 0`, and only if no owner before it can have done so.
@@ -220,9 +224,9 @@ fn make_bound_jobs(
     let targets: Vec<Target<'_>> = Pairs::new(&targets).filter_map(with_id).collect();
     for (number, &(id, queue, retry)) in targets.iter().enumerate() {
         if number % PREFETCHED == 0 && targets.len() > 8 * PREFETCHED {
-            prefetch(store, &targets[number..targets.len().min(number + PREFETCHED)]);
+            prefetch(&local.store, &targets[number..targets.len().min(number + PREFETCHED)]);
         }
-        if store.remembers(&id) {
+        if local.store.remembers(&id) {
             continue;
         }
         let ttl = ttls
@@ -238,16 +242,16 @@ fn make_bound_jobs(
             ..AddJob::plain(queue, BodyArg::Kept(body.clone()), extras.clone())
         };
         let spec = Spec { id: Some(id), source: Some(index), ..Spec::of(job) };
-        let child = admit::admit(store, replicator, spec, Origin::FanOut)
-            .map(|draft| store.make(draft))
+        let child = admit::admit(local, replicator, spec, Origin::FanOut)
+            .map(|draft| local.make(draft))
             .expect("fan-out obeys no limit");
         // It has the creation time of its parent, so a purge of its queue since then covers it.
-        if store.is_purged(&store.jobs[child]) {
-            store.drop_record(child);
+        if local.store.is_purged(&local.store.jobs[child]) {
+            local.store.drop_record(child);
             continue;
         }
-        store.jobs[child].flags.insert(JobFlags::BOUND);
-        store.confirm_replicas(child, confirmed.intersection(store.jobs[child].holders()));
+        local.store.jobs.marks(child).flags_mut().insert(JobFlags::BOUND);
+        local.store.confirm_replicas(child, confirmed.intersection(local.store.jobs[child].holders()));
         jobs.push(child);
     }
     jobs
@@ -264,7 +268,9 @@ fn prefetch(store: &Store, targets: &[Target<'_>]) {
 
 /// Whether the job was added to its queue when that was a topic already, at a node that did not know.
 pub(crate) fn has_missed_binding(store: &Store, job: &Job) -> bool {
-    if job.phase == Phase::Ended || !store.policy(job.queue).is_topic() || job.flags.contains(JobFlags::BOUND)
+    if job.phase == Phase::Ended
+        || !store.queues.policy(job.queue).is_topic()
+        || job.flags.contains(JobFlags::BOUND)
     {
         return false;
     }
@@ -278,24 +284,25 @@ pub(crate) fn has_missed_binding(store: &Store, job: &Job) -> bool {
 }
 
 /// A job has come from a node that may not know that its queue is a topic.
-pub(crate) fn check_import(store: &mut Store, replicator: &mut Replicator, id: &JobId, out: &mut Effects) {
+pub(crate) fn check_import(local: &mut Local, replicator: &mut Replicator, id: &JobId, out: &mut Effects) {
     let missed = |index: &JobIndex| {
-        store.jobs[*index].phase == Phase::Queued && has_missed_binding(store, &store.jobs[*index])
+        local.store.jobs[*index].phase == Phase::Queued
+            && has_missed_binding(&local.store, &local.store.jobs[*index])
     };
-    if let Some(index) = store.jobs.find(id).filter(missed)
-        && !enter_topic_again(store, replicator, index, out)
+    if let Some(index) = local.store.jobs.find(id).filter(missed)
+        && !enter_topic_again(local, replicator, index, out)
     {
-        store.emit(Event::BindingLearned);
+        local.store.emit(Event::BindingLearned);
     }
 }
 
 /// Hands a job that missed a binding off to its own queue. False if that is refused for now.
 pub(crate) fn enter_topic_again(
-    store: &mut Store,
+    local: &mut Local,
     replicator: &mut Replicator,
     index: JobIndex,
     out: &mut Effects,
 ) -> bool {
-    let topic = store.queues.name(store.jobs[index].queue).to_vec();
-    moving::move_job(store, replicator, index, &topic, out).is_ok()
+    let topic = local.store.queues.name(local.store.jobs[index].queue).to_vec();
+    moving::move_job(local, replicator, index, &topic, out).is_ok()
 }

@@ -3,13 +3,16 @@
 pub(crate) mod fan_out;
 pub(crate) mod subscriptions;
 
+use crate::engine::admission::targets::has_earlier_releases;
 use crate::engine::api::effect::Effects;
 use crate::engine::api::policy::binding::{BIND, Binding};
 use crate::engine::api::reply::{Refusal, Reply};
 use crate::engine::api::request::topics::{Binder, TopicRequest};
-use crate::engine::features::qconf::publish;
+use crate::engine::features::qconf::{deletes_unknown_values, publish};
+use crate::engine::local::Local;
+use crate::engine::local::policies::FieldValue;
 use crate::engine::store::Store;
-use crate::engine::store::policy::FieldValue;
+use crate::types::extras::MAX_TARGETS;
 use crate::types::policy::RowRef;
 use crate::types::{Filter, PolicyRow};
 
@@ -18,31 +21,31 @@ const MAX_QUEUE_NAME: usize = 16 * 1024;
 
 /// QBIND, QUNBIND and QBINDINGS.
 pub(crate) fn topic(
-    store: &mut Store,
+    local: &mut Local,
     request: TopicRequest<'_>,
     binder: Binder,
     out: &mut Effects,
 ) -> Reply {
     match request {
         TopicRequest::Bind { topic, queue, filter } => {
-            let values = binding(store, topic, queue, filter.as_ref(), binder);
-            if let Err(why) = check_room(store, topic, queue, &values) {
+            let values = binding(&local.store, topic, queue, filter.as_ref(), binder);
+            if let Err(why) = check_room(local, topic, queue, &values) {
                 return Reply::Refused(why);
             }
-            publish::change_policy(store, topic, values, out);
-            store.store_policies(out);
+            publish::change_policy(local, topic, values, out);
+            local.store_policies(out);
             Reply::Ok
         }
         TopicRequest::Unbind { topic, queue } => {
-            let is_bound = store.queues.policies.is_bound(topic, queue);
-            if is_bound || store.deletes_unknown_values(topic) {
-                unbind(store, topic, queue, out);
-                store.store_policies(out);
+            let is_bound = local.store.queues.policies.is_bound(topic, queue);
+            if is_bound || deletes_unknown_values(local, topic) {
+                unbind(local, topic, queue, out);
+                local.store_policies(out);
             }
             Reply::Int(i64::from(is_bound))
         }
         TopicRequest::List { topic } => {
-            let policies = &store.queues.policies;
+            let policies = &local.store.queues.policies;
             let words = |row: RowRef<'_>| {
                 let queue = row.field.strip_prefix(BIND)?;
                 Some(vec![row.queue.to_vec(), queue.to_vec(), row.value?.to_vec()])
@@ -78,9 +81,10 @@ fn removal_of_mark(store: &Store, topic: &[u8], queue: &[u8]) -> Option<FieldVal
     store.queues.policies.is_bound_by_writer(topic, queue).then(|| (Binding::writer_field_for(queue), None))
 }
 
-fn unbind(store: &mut Store, topic: &[u8], queue: &[u8], out: &mut Effects) {
-    let values = [(Binding::field_for(queue), None)].into_iter().chain(removal_of_mark(store, topic, queue));
-    publish::change_policy(store, topic, values.collect(), out);
+fn unbind(local: &mut Local, topic: &[u8], queue: &[u8], out: &mut Effects) {
+    let values =
+        [(Binding::field_for(queue), None)].into_iter().chain(removal_of_mark(&local.store, topic, queue));
+    publish::change_policy(local, topic, values.collect(), out);
 }
 
 /// How many bytes these values add to the policy map.
@@ -90,15 +94,20 @@ pub(crate) fn growth(store: &Store, topic: &[u8], values: &[FieldValue]) -> usiz
     values.iter().filter_map(growth).sum()
 }
 
-fn check_room(store: &Store, topic: &[u8], queue: &[u8], values: &[FieldValue]) -> Result<(), Refusal> {
-    let policies = &store.queues.policies;
+fn check_room(local: &Local, topic: &[u8], queue: &[u8], values: &[FieldValue]) -> Result<(), Refusal> {
+    let policies = &local.store.queues.policies;
     let bytes = policies.binding_bytes(topic) + Binding::bytes_for(queue);
-    if !policies.is_bound(topic, queue) && (queue.len() > MAX_QUEUE_NAME || bytes > store.max_binding_bytes())
+    if !policies.is_bound(topic, queue) && (queue.len() > MAX_QUEUE_NAME || bytes > max_binding_bytes(local))
     {
         Err(Refusal::TooManyBindings)
-    } else if !policies.has_room_for(growth(store, topic, values)) {
+    } else if !policies.has_room_for(growth(&local.store, topic, values)) {
         Err(Refusal::PoliciesFull)
     } else {
         Ok(())
     }
+}
+
+/// The limit on the bindings of one topic. Earlier releases keep theirs: they parse all bindings at each change.
+fn max_binding_bytes(local: &Local) -> usize {
+    if has_earlier_releases(local) { 16 * 1024 } else { MAX_TARGETS }
 }

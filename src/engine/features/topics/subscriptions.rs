@@ -13,6 +13,7 @@ use crate::engine::api::request::{Order, QConf};
 use crate::engine::features::bulk::by_state::BulkOperations;
 use crate::engine::features::bulk::turns::BulkCall;
 use crate::engine::features::qconf;
+use crate::engine::local::Local;
 use crate::engine::replication::Replicator;
 use crate::engine::store::Store;
 use crate::types::{JobSearch, Millis, UnixMillis};
@@ -43,33 +44,33 @@ impl Subscriptions {
     /// The policies have changed: other queues may be bound, or have an idle time.
     pub(crate) fn subscriptions_have_changed(&mut self, store: &mut Store) {
         if !self.used_at.is_empty() || store.queues.policies.bound_queues().next().is_some() {
-            let at = *self.list_at.get_or_insert(store.rt.now + AFTER_CHANGE);
-            store.rt.work_by(at);
+            let at = *self.list_at.get_or_insert(store.now + AFTER_CHANGE);
+            store.agenda.work_by(at);
         }
     }
 
     /// INUSE: a worker has asked another node.
     pub(crate) fn subscription_is_in_use(&mut self, store: &mut Store, name: &[u8]) {
         if let Some(used_at) = self.used_at.get_mut(name) {
-            *used_at = store.rt.now;
+            *used_at = store.now;
         }
     }
 
     /// Looks at the next queue whose time has come.
     pub(crate) fn look_at_subscriptions(
         &mut self,
-        store: &mut Store,
+        local: &mut Local,
         replicator: &mut Replicator,
         bulk: &mut BulkOperations,
         out: &mut Effects,
     ) {
-        if self.list_at.take_if(|at| *at <= store.rt.now).is_some() {
-            self.list_subscriptions(store);
+        if self.list_at.take_if(|at| *at <= local.store.now).is_some() {
+            self.list_subscriptions(&mut local.store);
         }
-        if self.looks.first().is_some_and(|(at, _)| *at <= store.rt.now)
+        if self.looks.first().is_some_and(|(at, _)| *at <= local.store.now)
             && let Some((_, name)) = self.looks.pop_first()
         {
-            self.look_at_subscription(store, replicator, bulk, name, out);
+            self.look_at_subscription(local, replicator, bulk, name, out);
         }
     }
 
@@ -79,61 +80,61 @@ impl Subscriptions {
         used_at.retain(|name, _| names.contains(&**name));
         // A queue whose idle time became shorter begins anew: the other nodes have reported its workers too seldom.
         looks.retain(|(at, name)| {
-            names.contains(&**name)
-                && *at <= store.rt.now + look_every(policies.told(name).idle_delete.millis())
+            names.contains(&**name) && *at <= store.now + look_every(policies.told(name).idle_delete.millis())
         });
         let watched: BTreeSet<Box<[u8]>> = looks.iter().map(|(_, name)| name.clone()).collect();
         for name in names.into_iter().filter(|name| !watched.contains(*name)) {
-            used_at.insert(name.into(), store.rt.now);
-            looks.insert((store.rt.now, name.into()));
+            used_at.insert(name.into(), store.now);
+            looks.insert((store.now, name.into()));
         }
     }
 
     fn look_at_subscription(
         &mut self,
-        store: &mut Store,
+        local: &mut Local,
         replicator: &mut Replicator,
         bulk: &mut BulkOperations,
         name: Box<[u8]>,
         out: &mut Effects,
     ) {
+        let store = &mut local.store;
         let id = store.queues.intern(&name);
         store.update_policy_now(id);
-        let queue = store.queues.open(id, store.rt.now);
-        queue.last_access = store.rt.now;
-        let idle = queue.policy.idle_delete.millis();
+        let queue = store.queues.open(id, store.now);
+        queue.touch(store.now);
+        let idle = queue.policy().idle_delete.millis();
         let is_used = queue.take_sign_of_workers()
             || store.queues.in_flight(id) > 0
-            || store.queues.is_wanted_by_pattern(id, store.rt.now - look_every(idle), &store.jobs);
+            || store.queues.is_wanted_by_pattern(id, store.now - look_every(idle), &store.jobs);
         if is_used {
             let message = Message::Match { queue: name.to_vec().into(), word: Matching::InUse };
-            store.nodes.send_all(store.nodes.responsive(), &message, out);
+            local.nodes.send_all(local.nodes.responsive(), &message, out);
         }
         let hears_all =
-            !store.nodes.misses_members() && store.nodes.responsive().contains_all(store.nodes.members());
-        let used_at = self.used_at.entry(name.clone()).or_insert(store.rt.now);
+            !local.nodes.misses_members() && local.nodes.responsive().contains_all(local.nodes.members());
+        let used_at = self.used_at.entry(name.clone()).or_insert(store.now);
         if is_used || !hears_all {
-            *used_at = store.rt.now;
+            *used_at = store.now;
         }
         let pause = look_every(idle);
         // Another node tells of its workers up to one pause late, and a cut shows only after a node timeout.
-        let unseen = if store.nodes.is_alone() {
+        let unseen = if local.nodes.is_alone() {
             Millis(0)
         } else {
-            Millis(pause.0 + 2 * store.rt.settings.node_timeout.0)
+            Millis(pause.0 + 2 * local.rt.settings.node_timeout.0)
         };
         if idle == Millis(0) {
             self.used_at.remove(&name);
-        } else if *used_at + idle + unseen <= store.rt.now && !bulk.is_busy() {
-            self.remove_subscription(store, replicator, bulk, &name, out);
+        } else if *used_at + idle + unseen <= local.store.now && !bulk.is_busy() {
+            self.remove_subscription(local, replicator, bulk, &name, out);
         } else {
-            self.looks.insert((store.rt.now + pause, name));
+            self.looks.insert((local.store.now + pause, name));
         }
     }
 
     fn remove_subscription(
         &mut self,
-        store: &mut Store,
+        local: &mut Local,
         replicator: &mut Replicator,
         bulk: &mut BulkOperations,
         name: &[u8],
@@ -144,14 +145,14 @@ impl Subscriptions {
             "no worker has asked for queue {queue} within its idle-delete: its bindings and jobs are removed"
         );
         self.used_at.remove(name);
-        for topic in store.queues.policies.topics_of(name) {
-            super::unbind(store, &topic, name, out);
+        for topic in local.store.queues.policies.topics_of(name) {
+            super::unbind(local, &topic, name, out);
         }
         if !name.ends_with(b"*") {
-            qconf::qconf(store, QConf::Del { queue: name, fields: Vec::new() }, out);
+            qconf::qconf(local, QConf::Del { queue: name, fields: Vec::new() }, out);
         }
         let search = JobSearch { queue: Some(name.to_vec().into()), ..JobSearch::default() };
-        bulk.begin_bulk(store, replicator, BulkCall { client: None, order: Order::End, search }, None, out);
+        bulk.begin_bulk(local, replicator, BulkCall { client: None, order: Order::End, search }, None, out);
     }
 }
 

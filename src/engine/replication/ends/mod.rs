@@ -9,15 +9,18 @@ pub(crate) mod collect;
 pub(super) mod numbering;
 pub(super) mod receive;
 
+use super::outcome::known_end;
 use super::{Replicator, handoff, legacy};
 use crate::bus::Notice;
 use crate::engine::api::effect::Effects;
 use crate::engine::api::reply::{Refusal, Reply};
+use crate::engine::local::Local;
 use crate::engine::replication::send;
 use crate::engine::runtime::handles::JobIndex;
 use crate::engine::store::Store;
 use crate::engine::store::details::job_ids;
 use crate::engine::store::job::JobFlags;
+use crate::engine::store::outcomes::{SHORT_KEEP, end_at};
 use crate::engine::store::phase::Phase;
 use crate::types::extras::RESULT;
 use crate::types::{ArgList, EndReason, JobId, Millis, NodeSet};
@@ -26,20 +29,21 @@ impl Replicator {
     /// ACKJOB: how many of the jobs were known here and not yet acknowledged.
     pub(crate) fn ack_jobs(
         &mut self,
-        store: &mut Store,
+        local: &mut Local,
         ids: ArgList<'_>,
         result: Option<&[u8]>,
         out: &mut Effects,
     ) -> Reply {
-        if result.is_some_and(|result| store.exceeds_log_limit(ids.len() * result.len())) {
+        let store = &mut local.store;
+        if result.is_some_and(|result| store.journal.exceeds_limit(&store.memory, ids.len() * result.len())) {
             return Reply::Refused(Refusal::RecordsTooLarge);
         }
         let mut count = 0;
         // Also of what was done before: that may not be safe yet.
-        store.hold_replies_to_ends();
+        store.journal.hold_replies_to_ends();
         for text in ids.iter() {
             let Ok(id) = JobId::parse(text) else { continue };
-            count += i64::from(self.ack_job(store, id, result, out));
+            count += i64::from(self.ack_job(local, id, result, out));
         }
         Reply::Int(count)
     }
@@ -47,100 +51,100 @@ impl Replicator {
     /// A worker has done a job. True if that was news.
     pub(crate) fn ack_job(
         &mut self,
-        store: &mut Store,
+        local: &mut Local,
         id: JobId,
         result: Option<&[u8]>,
         out: &mut Effects,
     ) -> bool {
-        self.withdraw_letter(store, &id, out);
+        self.withdraw_letter(local, &id, out);
         if let Some(result) = result {
-            set_result(store, id, result);
+            set_result(local, id, result);
         }
-        self.end_by_id(store, id, EndReason::Acknowledged, out)
+        self.end_by_id(local, id, EndReason::Acknowledged, out)
     }
 
     /// Ends a job, whether this node knows it or not; true if it does, and that was news.
     pub(crate) fn end_by_id(
         &mut self,
-        store: &mut Store,
+        local: &mut Local,
         id: JobId,
         why: EndReason,
         out: &mut Effects,
     ) -> bool {
-        let Some(index) = store.jobs.find(&id) else {
-            end_unknown(store, id, why, out);
+        let Some(index) = local.store.jobs.find(&id) else {
+            end_unknown(local, id, why, out);
             return false;
         };
-        self.end_known(store, index, why, out)
+        self.end_known(local, index, why, out)
     }
 
     pub(crate) fn end_known(
         &mut self,
-        store: &mut Store,
+        local: &mut Local,
         index: JobIndex,
         why: EndReason,
         out: &mut Effects,
     ) -> bool {
-        let id = store.jobs[index].id;
-        if store.jobs[index].phase == Phase::Replicating {
-            self.ended_while_replicating(store, index, why == EndReason::Acknowledged, out);
-            if store.jobs.find(&id) != Some(index) {
-                end_unknown(store, id, why, out);
+        let id = local.store.jobs[index].id;
+        if local.store.jobs[index].phase == Phase::Replicating {
+            self.ended_while_replicating(local, index, why == EndReason::Acknowledged, out);
+            if local.store.jobs.find(&id) != Some(index) {
+                end_unknown(local, id, why, out);
                 return true;
             }
         }
-        let job = &store.jobs[index];
+        let job = &local.store.jobs[index];
         if job.phase == Phase::Ended {
-            if receive::revise(store, id, why, false) {
-                store.reset_confirmations(index);
+            if receive::revise(&mut local.store, id, why, false) {
+                local.store.jobs.reset_confirmations(index);
             }
-            collect::collect(store, index, out);
+            collect::collect(local, index, out);
             return false;
         }
         if job.is_shared() {
-            store.acknowledge(index, why);
-            self.bids.settle(store, &id);
-            self.spread_end(store, index, out);
+            local.store.acknowledge(index, why);
+            self.bids.settle(&mut local.store, &id);
+            self.spread_end(local, index, out);
         } else {
-            store.end(index, why);
+            local.store.end(index, why);
         }
         true
     }
 
     /// FASTACK: deletes jobs everywhere, as well as one message to each node can.
-    pub(crate) fn fast_ack_jobs(&mut self, store: &mut Store, ids: ArgList<'_>, out: &mut Effects) -> Reply {
+    pub(crate) fn fast_ack_jobs(&mut self, local: &mut Local, ids: ArgList<'_>, out: &mut Effects) -> Reply {
         let mut count = 0;
-        store.hold_replies_to_ends();
+        local.store.journal.hold_replies_to_ends();
         for id in job_ids(ids) {
-            self.withdraw_letter(store, &id, out);
-            let found = store.jobs.find(&id);
+            self.withdraw_letter(local, &id, out);
+            let found = local.store.jobs.find(&id);
             if found
-                .map(|index| &store.jobs[index])
+                .map(|index| &local.store.jobs[index])
                 .is_none_or(|job| job.phase == Phase::Ended || job.is_held())
             {
                 // It may have a dead letter at other nodes, and DELJOB does not say that a worker has done it.
-                collect::notify(store, store.nodes.members(), id, Some(EndReason::Acknowledged), out);
-                legacy::tell_reason(store, store.nodes.legacy(), id, EndReason::Acknowledged, out);
+                collect::notify(local, local.nodes.members(), id, Some(EndReason::Acknowledged), out);
+                legacy::tell_reason(local, local.nodes.legacy(), id, EndReason::Acknowledged, out);
             }
             count += i64::from(found.is_some());
             match found {
                 // All holders must hear how it ended.
-                Some(index) if store.keep_of(index).is_some() => {
-                    _ = self.end_known(store, index, EndReason::Acknowledged, out)
+                Some(index) if local.store.jobs.keep_of(index, local.store.now).is_some() => {
+                    _ = self.end_known(local, index, EndReason::Acknowledged, out)
                 }
-                Some(index) if store.jobs[index].phase == Phase::Replicating => {
-                    self.give_up(store, index, Refusal::GoneBeforeReplicated, out)
+                Some(index) if local.store.jobs[index].phase == Phase::Replicating => {
+                    self.give_up(local, index, Refusal::GoneBeforeReplicated, out)
                 }
                 Some(index) => {
-                    store.count_end(index, EndReason::Acknowledged);
-                    collect::delete_everywhere(store, index, out);
+                    local.store.count_end(index, EndReason::Acknowledged);
+                    collect::delete_everywhere(local, index, out);
                 }
-                None if store.nodes.is_alone() => {}
+                None if local.nodes.is_alone() => {}
                 None => {
                     // A replica of it may be on its way here.
-                    let why = store.known_end(&id).unwrap_or(EndReason::Acknowledged);
-                    store.recently_removed.insert_with(id, Some(why), store.rt.now);
-                    send::tell_all(store, store.nodes.members(), id, Notice::DelJob, out);
+                    let why = known_end(&local.store, &id).unwrap_or(EndReason::Acknowledged);
+                    local.store.note_removed(id, Some(why));
+                    send::tell_all(local, local.nodes.members(), id, Notice::DelJob, out);
                 }
             }
         }
@@ -148,24 +152,24 @@ impl Replicator {
     }
 
     /// DELJOB: deletes jobs from this node only.
-    pub(crate) fn delete_jobs(&mut self, store: &mut Store, ids: ArgList<'_>, out: &mut Effects) -> Reply {
-        store.hold_replies_to_ends();
+    pub(crate) fn delete_jobs(&mut self, local: &mut Local, ids: ArgList<'_>, out: &mut Effects) -> Reply {
+        local.store.journal.hold_replies_to_ends();
         let mut count = 0;
         for id in job_ids(ids) {
-            let Some(index) = store.jobs.find(&id) else { continue };
+            let Some(index) = local.store.jobs.find(&id) else { continue };
             count += 1;
-            match store.jobs[index].phase {
-                Phase::Replicating => self.give_up(store, index, Refusal::GoneBeforeReplicated, out),
+            match local.store.jobs[index].phase {
+                Phase::Replicating => self.give_up(local, index, Refusal::GoneBeforeReplicated, out),
                 // A holder that has not heard of the end must not bring the job back.
-                Phase::Ended => store.bury(index),
+                Phase::Ended => local.store.bury(index),
                 _ => {
-                    let job = &store.jobs[index];
+                    let job = &local.store.jobs[index];
                     // They go on with the job after its retry time, as they would if this node fell silent.
                     let told = if job.is_owned() { job.holders() } else { NodeSet::EMPTY };
-                    told.intersection(store.nodes.current())
+                    told.intersection(local.nodes.current())
                         .iter()
-                        .for_each(|node| _ = legacy::disown(store, node, id, out));
-                    store.end(index, EndReason::Deleted)
+                        .for_each(|node| _ = legacy::disown(local, node, id, out));
+                    local.store.end(index, EndReason::Deleted)
                 }
             }
         }
@@ -174,12 +178,13 @@ impl Replicator {
 }
 
 /// What came out of a job goes into its outcome when it ends. If this node does not know the job, others may.
-fn set_result(store: &mut Store, id: JobId, result: &[u8]) {
+fn set_result(local: &mut Local, id: JobId, result: &[u8]) {
+    let store = &mut local.store;
     match store.jobs.find(&id) {
         Some(index) if store.jobs[index].phase != Phase::Ended => store.jobs.set_extra(index, RESULT, result),
-        _ if store.known_end(&id) == Some(EndReason::Dead) => store.record_foreign_outcome(id, result),
-        None if !store.nodes.is_alone() && !store.recently_removed.contains(&id, store.rt.now) => {
-            store.record_foreign_outcome(id, result);
+        _ if known_end(store, &id) == Some(EndReason::Dead) => record_foreign_outcome(store, id, result),
+        None if !local.nodes.is_alone() && !store.was_removed(&id) => {
+            record_foreign_outcome(store, id, result);
         }
         _ => {}
     }
@@ -187,25 +192,31 @@ fn set_result(store: &mut Store, id: JobId, result: &[u8]) {
 
 /// The end of a job that this node does not know: others may know it, now or when they are back. A leaving node remembers the end
 /// as well, until everybody has heard of it: nobody else would.
-fn end_unknown(store: &mut Store, id: JobId, why: EndReason, out: &mut Effects) {
-    receive::revise(store, id, why, false);
+fn end_unknown(local: &mut Local, id: JobId, why: EndReason, out: &mut Effects) {
+    receive::revise(&mut local.store, id, why, false);
     // No node will deliver an at-most-once job again, so nothing need be remembered. Its only holder may miss the message, though,
     // and would then deliver one that is cancelled.
     if !id.is_at_least_once() && why == EndReason::Acknowledged {
-        if !store.nodes.extended().is_empty() {
-            handoff::refuse_late_letter(store, &id);
+        if !local.nodes.extended().is_empty() {
+            handoff::refuse_late_letter(local, &id);
         }
-        return collect::tell_once(store, id, out);
+        return collect::tell_once(local, id, out);
     }
     // Also if the job was removed here a moment ago: that does not prove that all holders know of its end.
-    if store.nodes.is_alone() && !store.rt.is_joining {
+    if local.nodes.is_alone() && !local.rt.is_joining {
         return;
     }
     // The ID tells the time to live in whole minutes, rounded down.
     let life = Millis::from_secs((u64::from(id.ttl_minutes()) + 1) * 60);
-    let index = store.remember_unknown_ack(id, Some(why), life);
+    let index = local.store.remember_unknown_ack(id, Some(why), life);
     if why == EndReason::Acknowledged {
-        store.jobs[index].flags.insert(JobFlags::DONE);
+        local.store.jobs.marks(index).flags_mut().insert(JobFlags::DONE);
     }
-    collect::collect(store, index, out);
+    collect::collect(local, index, out);
+}
+
+/// A client says what came out of a job that this node does not hold: its holders are told.
+fn record_foreign_outcome(store: &mut Store, id: JobId, result: &[u8]) {
+    let outcome = end_at(store.now, EndReason::Acknowledged, Some(result));
+    store.keep_outcome(id, store.now + SHORT_KEEP, outcome);
 }

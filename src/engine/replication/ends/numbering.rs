@@ -12,6 +12,7 @@ use super::collect;
 use crate::bus::Notice;
 use crate::bus::internal::{End, EndRange, Message};
 use crate::engine::api::effect::{Effects, Hold, Outgoing};
+use crate::engine::local::Local;
 use crate::engine::replication::send;
 use crate::engine::runtime::handles::JobIndex;
 use crate::engine::store::Store;
@@ -57,11 +58,11 @@ struct Pace {
 
 impl Pace {
     #[inline]
-    fn request(&mut self, store: &mut Store, at: UnixMillis) {
+    fn request(&mut self, local: &mut Local, at: UnixMillis) {
         let at = at.max(self.not_before);
         if self.due.is_none_or(|due| at < due) {
             self.due = Some(at);
-            store.rt.work_by(at);
+            local.store.agenda.work_by(at);
         }
     }
 
@@ -91,9 +92,9 @@ fn extend(range: &mut Option<EndRange>, number: u32) -> Option<EndRange> {
     }
 }
 
-fn send(store: &mut Store, node: u16, message: Message<'static>, out: &mut Effects) {
-    store.hold_replies(Hold::Policy);
-    store.nodes.send_if_supported(NodeSet::only(NodeIndex(node)), &message, out);
+fn send(local: &mut Local, node: u16, message: Message<'static>, out: &mut Effects) {
+    local.store.journal.hold_replies(Hold::Policy);
+    local.nodes.send_if_supported(NodeSet::only(NodeIndex(node)), &message, out);
 }
 
 /// The ended job of an entry, if it is still here.
@@ -111,7 +112,7 @@ impl Numbering {
     pub(in crate::engine::replication) fn reset(&mut self, store: &mut Store) {
         for sent in std::mem::take(self).sent {
             if ended(store, sent.job, &sent.id) {
-                store.jobs[sent.job].flags.remove(JobFlags::NUMBERED);
+                store.jobs.marks(sent.job).flags_mut().remove(JobFlags::NUMBERED);
             }
         }
     }
@@ -120,52 +121,53 @@ impl Numbering {
     #[inline]
     pub(super) fn note_stored(
         &mut self,
-        store: &mut Store,
+        local: &mut Local,
         sender: NodeIndex,
         number: u32,
         id: JobId,
         out: &mut Effects,
     ) {
-        let (peer, now) = (self.peers.entry(sender.0).or_default(), store.rt.now);
+        let (peer, now) = (self.peers.entry(sender.0).or_default(), local.store.now);
         peer.received.push_back((number, id, now));
         if let Some(ends) = extend(&mut peer.to_confirm, number) {
-            send(store, sender.0, Message::Stored { ends }, out);
+            send(local, sender.0, Message::Stored { ends }, out);
         }
-        self.confirming.request(store, now);
+        self.confirming.request(local, now);
     }
 
-    pub(in crate::engine::replication) fn go_on(&mut self, store: &mut Store, out: &mut Effects) {
-        let now = store.rt.now;
+    pub(in crate::engine::replication) fn go_on(&mut self, local: &mut Local, out: &mut Effects) {
+        let now = local.store.now;
         if self.confirming.take_turn(now) {
             for (node, peer) in &mut self.peers {
                 while peer.received.pop_front_if(|(.., at)| now.since(*at) > MEMORY).is_some() {}
                 peer.to_confirm
                     .take()
                     .into_iter()
-                    .for_each(|ends| send(store, *node, Message::Stored { ends }, out));
+                    .for_each(|ends| send(local, *node, Message::Stored { ends }, out));
             }
         }
         if self.settling.take_turn(now) {
-            self.settle(store, out);
+            self.settle(local, out);
             for (node, peer) in &mut self.peers {
                 peer.to_settle
                     .take()
                     .into_iter()
-                    .for_each(|ends| send(store, *node, Message::Settled { ends }, out));
+                    .for_each(|ends| send(local, *node, Message::Settled { ends }, out));
             }
             if let Some(oldest) = self.sent.front() {
-                self.settling.request(store, oldest.at + PATIENCE);
+                self.settling.request(local, oldest.at + PATIENCE);
             }
         }
     }
 
     /// Forgets the oldest ends as far as all holders have confirmed them.
-    fn settle(&mut self, store: &mut Store, out: &mut Effects) {
+    fn settle(&mut self, local: &mut Local, out: &mut Effects) {
         while let Some(&Sent { job: index, id, to, at }) = self.sent.front() {
-            let is_here = ended(store, index, &id);
-            let is_settled = is_here && collect::is_collected(store, index);
-            let is_awaited = is_here && !is_settled && store.jobs[index].flags.contains(JobFlags::NUMBERED);
-            if is_awaited && store.rt.now < at + PATIENCE {
+            let is_here = ended(&local.store, index, &id);
+            let is_settled = is_here && collect::is_collected(local, index);
+            let is_awaited =
+                is_here && !is_settled && local.store.jobs[index].flags.contains(JobFlags::NUMBERED);
+            if is_awaited && local.store.now < at + PATIENCE {
                 return;
             }
             self.sent.pop_front();
@@ -179,14 +181,14 @@ impl Numbering {
                     peer.unconfirmed.pop_front();
                 }
                 if let Some(ends) = is_settled.then(|| extend(&mut peer.to_settle, number)).flatten() {
-                    send(store, node.0, Message::Settled { ends }, out);
+                    send(local, node.0, Message::Settled { ends }, out);
                 }
             }
             if is_settled {
-                send::tell_all(store, store.jobs[index].holders().without(to), id, Notice::DelJob, out);
-                store.bury(index);
+                send::tell_all(local, local.store.jobs[index].holders().without(to), id, Notice::DelJob, out);
+                local.store.bury(index);
             } else if is_here {
-                store.jobs[index].flags.remove(JobFlags::NUMBERED);
+                local.store.jobs.marks(index).flags_mut().remove(JobFlags::NUMBERED);
             }
         }
     }
@@ -195,21 +197,21 @@ impl Numbering {
 impl Replicator {
     /// Tells the other holders of a job that has just ended here.
     #[inline]
-    pub(super) fn spread_end(&mut self, store: &mut Store, index: JobIndex, out: &mut Effects) {
-        let job = &mut store.jobs[index];
+    pub(super) fn spread_end(&mut self, local: &mut Local, index: JobIndex, out: &mut Effects) {
+        let mut job = local.store.jobs.marks(index);
         let (id, reason, holders) = (job.id, job.end_reason(), job.holders());
         let to = holders.without(NodeSet::only(NodeIndex::MYSELF));
-        if !store.nodes.current().contains_all(to) || reason.is_some_and(super::super::handoff::has_successor)
+        if !local.nodes.current().contains_all(to) || reason.is_some_and(super::super::handoff::has_successor)
         {
-            return collect::collect(store, index, out);
+            return collect::collect(local, index, out);
         }
-        job.flags.insert(JobFlags::NUMBERED);
+        job.flags_mut().insert(JobFlags::NUMBERED);
         // First, on the same link: who confirms the end knows the result.
-        outcome::tell_outcome(store, to, id, out);
-        let digest = collect::digest_of(store, holders);
+        outcome::tell_outcome(local, to, id, out);
+        let digest = collect::digest_of(local, holders);
         for node in to.iter() {
             let peer = self.numbering.peers.entry(node.0).or_default();
-            let open = peer.open.get_or_insert_with(|| EndRange { first: store.rt.rng.next_u32(), len: 0 });
+            let open = peer.open.get_or_insert_with(|| EndRange { first: local.rt.rng.next_u32(), len: 0 });
             let end = End {
                 reason,
                 digest,
@@ -221,17 +223,17 @@ impl Replicator {
             };
             open.len += 1;
             peer.unconfirmed.push_back((index, id));
-            store.nodes.send(node, Outgoing::End { job: id, end }, out);
+            local.nodes.send(node, Outgoing::End { job: id, end }, out);
         }
-        self.numbering.sent.push_back(Sent { job: index, id, to, at: store.rt.now });
-        self.numbering.settling.request(store, store.rt.now + PATIENCE);
-        collect::collect_later(store, index);
+        self.numbering.sent.push_back(Sent { job: index, id, to, at: local.store.now });
+        self.numbering.settling.request(local, local.store.now + PATIENCE);
+        collect::collect_later(local, index);
     }
 
     /// STORED.
     pub(crate) fn stored_message(
         &mut self,
-        store: &mut Store,
+        local: &mut Local,
         sender: NodeIndex,
         ends: EndRange,
         out: &mut Effects,
@@ -245,22 +247,22 @@ impl Replicator {
             let number = open.next().wrapping_sub(unconfirmed.len() as u32);
             let (index, id) = unconfirmed.pop_front().expect("it is not empty");
             if ends.contains(number)
-                && ended(store, index, &id)
-                && store.jobs[index].flags.contains(JobFlags::NUMBERED)
+                && ended(&local.store, index, &id)
+                && local.store.jobs[index].flags.contains(JobFlags::NUMBERED)
             {
-                store.confirm_end(index, NodeSet::only(sender));
+                local.store.jobs.confirm_end(index, NodeSet::only(sender));
             }
         }
-        self.numbering.settle(store, out);
+        self.numbering.settle(local, out);
         if self.numbering.peers.values().any(|peer| peer.to_settle.is_some()) {
-            self.numbering.settling.request(store, store.rt.now);
+            self.numbering.settling.request(local, local.store.now);
         }
     }
 
     /// SETTLED.
     pub(crate) fn settled_message(
         &mut self,
-        store: &mut Store,
+        local: &mut Local,
         sender: NodeIndex,
         ends: EndRange,
         out: &mut Effects,
@@ -270,7 +272,7 @@ impl Replicator {
             peer.received.iter().rposition(|(number, ..)| ends.contains(*number)).map_or(0, |last| last + 1);
         let settled = peer.received.drain(..count).filter(|(number, ..)| ends.contains(*number));
         for id in settled.map(|(_, id, _)| id).collect::<Vec<_>>() {
-            self.del_job_message(store, sender, id, out);
+            self.del_job_message(local, sender, id, out);
         }
     }
 }

@@ -6,6 +6,9 @@ use crate::bus::Notice;
 use crate::bus::internal::{End, Message};
 use crate::engine::api::effect::{Effects, Hold, Outgoing};
 use crate::engine::api::reply::Refusal;
+use crate::engine::local::Local;
+use crate::engine::replication::acting::is_counted_here;
+use crate::engine::replication::outcome::known_end;
 use crate::engine::replication::send;
 use crate::engine::runtime::event::Event;
 use crate::engine::runtime::handles::JobIndex;
@@ -26,7 +29,7 @@ const RANKS: [EndReason; 5] = [
 /// A job that may be over already ends again. True if that changes the reason which this node reports. Unless the end
 /// `is_concurrent`, only the success of a worker whose job was given up does.
 pub(super) fn revise(store: &mut Store, id: JobId, why: EndReason, is_concurrent: bool) -> bool {
-    let Some(known) = store.known_end(&id) else { return false };
+    let Some(known) = known_end(store, &id) else { return false };
     let rank = |why| RANKS.iter().position(|ranked| *ranked == why).unwrap_or(RANKS.len());
     let is_better = if is_concurrent {
         rank(why) < rank(known)
@@ -42,22 +45,22 @@ pub(super) fn revise(store: &mut Store, id: JobId, why: EndReason, is_concurrent
 /// Whether this node holds a topic's job for another owner than `sender`. It makes its replicas of the bound jobs only on a holder's
 /// word, and must keep their source until then.
 #[cold]
-fn awaits_owner(store: &Store, sender: NodeIndex, id: &JobId) -> bool {
-    let job = store.jobs.find(id).map(|index| &store.jobs[index]);
+fn awaits_owner(local: &Local, sender: NodeIndex, id: &JobId) -> bool {
+    let job = local.store.jobs.by_id(id);
     let owner = job.filter(|job| job.phase == Phase::AwaitingFanOut).and_then(|job| job.owner());
     owner.is_some_and(|owner| {
         ![sender, NodeIndex::MYSELF].contains(&owner)
-            && store.nodes.members().intersection(store.nodes.alive()).contains(owner)
+            && local.nodes.members().intersection(local.nodes.alive()).contains(owner)
     })
 }
 
 /// Another holder has collected an end of its own, which may have reached the others before this node's fan-out did.
-fn doubt_fan_out(store: &mut Store, index: JobIndex) {
-    let job = &store.jobs[index];
+fn doubt_fan_out(local: &mut Local, index: JobIndex) {
+    let job = &local.store.jobs[index];
     if job.end_reason() == Some(EndReason::Distributed) && job.owner() == Some(NodeIndex::MYSELF) {
         let (unconfirmed, created) = (job.holders().without(job.replicas().acknowledged()), job.ctime);
-        for node in unconfirmed.intersection(store.nodes.current()).iter() {
-            store.emit(Event::FanOutUnconfirmed { node, created });
+        for node in unconfirmed.intersection(local.nodes.current()).iter() {
+            local.store.emit(Event::FanOutUnconfirmed { node, created });
         }
     }
 }
@@ -74,168 +77,168 @@ impl Replicator {
     /// END.
     pub(crate) fn end_message(
         &mut self,
-        store: &mut Store,
+        local: &mut Local,
         sender: NodeIndex,
         id: JobId,
         end: End,
         out: &mut Effects,
     ) {
-        if end.reason == Some(EndReason::Distributed) && end.digest == 0 && awaits_owner(store, sender, &id) {
+        if end.reason == Some(EndReason::Distributed) && end.digest == 0 && awaits_owner(local, sender, &id) {
             return;
         }
-        let Taken::Ended { index, is_news } = self.take_end(store, sender, id, end, out) else { return };
+        let Taken::Ended { index, is_news } = self.take_end(local, sender, id, end, out) else { return };
         if is_news {
-            collect::collect_later(store, index);
+            collect::collect_later(local, index);
         }
         match end.number {
             Some(number)
-                if is_news && end.digest == collect::digest_of(store, store.jobs[index].holders()) =>
+                if is_news && end.digest == collect::digest_of(local, local.store.jobs[index].holders()) =>
             {
-                self.numbering.note_stored(store, sender, number, id, out)
+                self.numbering.note_stored(local, sender, number, id, out)
             }
-            _ => confirm(store, sender, index, end.digest, out),
+            _ => confirm(local, sender, index, end.digest, out),
         }
     }
 
     /// Ends a job on another node's word, in whichever protocol that came.
     pub(in crate::engine::replication) fn take_end(
         &mut self,
-        store: &mut Store,
+        local: &mut Local,
         sender: NodeIndex,
         id: JobId,
         end: End,
         out: &mut Effects,
     ) -> Taken {
         let (is_done, is_holder) = (end.reason == Some(EndReason::Acknowledged), end.digest != 0);
-        store.hold_replies(Hold::Policy);
+        local.store.journal.hold_replies(Hold::Policy);
         if is_done {
-            self.withdraw_letter(store, &id, out);
+            self.withdraw_letter(local, &id, out);
         } else if end.reason == Some(EndReason::Cancelled) {
-            self.note_cancelled(store, &id, out);
+            self.note_cancelled(local, &id, out);
         }
-        let found = store.jobs.find(&id);
+        let found = local.store.jobs.find(&id);
         if let Some(why) =
-            end.reason.filter(|_| found.is_none_or(|index| store.jobs[index].phase == Phase::Ended))
+            end.reason.filter(|_| found.is_none_or(|index| local.store.jobs[index].phase == Phase::Ended))
         {
-            revise(store, id, why, is_holder);
+            revise(&mut local.store, id, why, is_holder);
         }
-        let Some(index) = found.filter(|index| !is_holder || !store.jobs[*index].is_dummy()) else {
+        let Some(index) = found.filter(|index| !is_holder || !local.store.jobs[*index].is_dummy()) else {
             // The sender knows the holders, and collects.
-            found.into_iter().for_each(|dummy| store.drop_record(dummy));
-            self.end_of_unknown(store, sender, id, end, out);
+            found.into_iter().for_each(|dummy| local.store.drop_record(dummy));
+            self.end_of_unknown(local, sender, id, end, out);
             return Taken::Answered;
         };
-        if store.jobs[index].phase == Phase::Replicating {
-            self.ended_while_replicating(store, index, is_done, out);
-            if store.jobs.find(&id) != Some(index) {
-                send::tell(store, sender, id, Notice::GotAck { known: true }, out);
+        if local.store.jobs[index].phase == Phase::Replicating {
+            self.ended_while_replicating(local, index, is_done, out);
+            if local.store.jobs.find(&id) != Some(index) {
+                send::tell(local, sender, id, Notice::GotAck { known: true }, out);
                 return Taken::Answered;
             }
         }
-        if end.has_successor && handoff::keep_until_replaced(store, sender, index)
-            || handoff::is_kept_for_another(store, sender, index, end.reason)
+        if end.has_successor && handoff::keep_until_replaced(local, sender, index)
+            || handoff::is_kept_for_another(local, sender, index, end.reason)
         {
             return Taken::Answered;
         }
-        if let Some(why) = end.reason.filter(|_| end.is_uncounted && store.is_counted_here(index)) {
-            store.count_end(index, why);
+        if let Some(why) = end.reason.filter(|_| end.is_uncounted && is_counted_here(local, index)) {
+            local.store.count_end(index, why);
         }
-        let is_news = store.acknowledged_elsewhere(index, end.reason);
-        self.bids.settle(store, &id);
+        let is_news = local.store.acknowledged_elsewhere(index, end.reason);
+        self.bids.settle(&mut local.store, &id);
         if is_holder {
-            store.add_holders(index, NodeSet::only(sender));
+            local.store.add_holders(index, NodeSet::only(sender));
         }
         Taken::Ended { index, is_news }
     }
 
     fn end_of_unknown(
         &mut self,
-        store: &mut Store,
+        local: &mut Local,
         sender: NodeIndex,
         id: JobId,
         end: End,
         out: &mut Effects,
     ) {
         // A copy of it may still be on its way here.
-        let reason = store.known_end(&id).or(end.reason);
-        store.recently_removed.insert_with(id, reason, store.rt.now);
+        let reason = known_end(&local.store, &id).or(end.reason);
+        local.store.note_removed(id, reason);
         if end.reason == Some(EndReason::Acknowledged) && !id.is_at_least_once() {
-            handoff::refuse_late_letter(store, &id);
+            handoff::refuse_late_letter(local, &id);
         }
         if end.digest != 0 {
-            self.name_possible_takers(store, sender, id, out);
+            self.name_possible_takers(local, sender, id, out);
         }
-        send::tell(store, sender, id, Notice::GotAck { known: false }, out);
+        send::tell(local, sender, id, Notice::GotAck { known: false }, out);
     }
 
     /// DELJOB: the job is to be forgotten, whatever its state.
     pub(crate) fn del_job_message(
         &mut self,
-        store: &mut Store,
+        local: &mut Local,
         sender: NodeIndex,
         id: JobId,
         out: &mut Effects,
     ) {
-        let Some(index) = store.jobs.find(&id) else {
-            return store.recently_removed.insert(id, store.rt.now);
+        let Some(index) = local.store.jobs.find(&id) else {
+            return local.store.tombstones.removed.insert(id, local.store.now);
         };
-        let job = &store.jobs[index];
+        let job = &local.store.jobs[index];
         match job.phase {
             Phase::Replicating => {
-                store.recently_removed.insert(id, store.rt.now);
-                return self.give_up(store, index, Refusal::GoneBeforeReplicated, out);
+                local.store.tombstones.removed.insert(id, local.store.now);
+                return self.give_up(local, index, Refusal::GoneBeforeReplicated, out);
             }
-            Phase::Ended => doubt_fan_out(store, index),
+            Phase::Ended => doubt_fan_out(local, index),
             // A client has ended it at a node that does not hold it.
-            _ if store.cancelled.contains(&id, store.rt.now) => {
-                store.record_outcome(index, EndReason::Cancelled)
+            _ if local.store.tombstones.cancelled.contains(&id, local.store.now) => {
+                local.store.record_outcome(index, EndReason::Cancelled)
             }
             _ if job.flags.contains(JobFlags::DELIVERED) => {
-                store.record_outcome(index, EndReason::Acknowledged)
+                local.store.record_outcome(index, EndReason::Acknowledged)
             }
             _ => {}
         }
         // A node that has taken the job over from the sender counts on this replica.
-        let job = &store.jobs[index];
+        let job = &local.store.jobs[index];
         let new_owner = job
             .owner()
             .filter(|owner| job.phase != Phase::Ended && ![sender, NodeIndex::MYSELF].contains(owner));
-        store.bury(index);
-        self.bids.settle(store, &id);
-        if let Some(owner) = new_owner.filter(|owner| store.nodes.current().contains(*owner)) {
-            store.references.note_unanswered(NodeSet::only(owner));
-            store.rt.outbox.lack(owner, id);
+        local.store.bury(index);
+        self.bids.settle(&mut local.store, &id);
+        if let Some(owner) = new_owner.filter(|owner| local.nodes.current().contains(*owner)) {
+            local.nodes.references.note_unanswered(NodeSet::only(owner));
+            local.rt.outbox.lack(owner, id);
         }
     }
 }
 
 /// Confirms one end. A sender whose digest differs is told the holders, since lists of equal length may differ.
 pub(in crate::engine::replication) fn confirm(
-    store: &mut Store,
+    local: &mut Local,
     sender: NodeIndex,
     index: JobIndex,
     digest: u32,
     out: &mut Effects,
 ) {
-    let job = &store.jobs[index];
+    let job = &local.store.jobs[index];
     let (id, holders, is_dummy) = (job.id, job.holders(), job.is_dummy());
-    if digest != 0 && digest != collect::digest_of(store, holders) {
+    if digest != 0 && digest != collect::digest_of(local, holders) {
         // On a new link that cannot be said yet. The sender repeats the end.
-        if !store.nodes.extended().contains(sender) {
+        if !local.nodes.extended().contains(sender) {
             return;
         }
-        let nodes: Vec<NodeId> = holders.iter().map(|node| store.nodes.id(node)).collect();
-        store.nodes.send(
+        let nodes: Vec<NodeId> = holders.iter().map(|node| local.nodes.id(node)).collect();
+        local.nodes.send(
             sender,
             Outgoing::Other(Box::new(Message::Holders { job: id, nodes: nodes.into() })),
             out,
         );
     }
     // A dummy of ours proves nothing: it must not make the sender stop looking.
-    send::tell(store, sender, id, Notice::GotAck { known: !is_dummy }, out);
+    send::tell(local, sender, id, Notice::GotAck { known: !is_dummy }, out);
     // A sender that knows only of the end leaves the rest to this node.
     if digest == 0 && !is_dummy {
-        store.confirm_end(index, NodeSet::only(sender));
-        collect::collect(store, index, out);
+        local.store.jobs.confirm_end(index, NodeSet::only(sender));
+        collect::collect(local, index, out);
     }
 }

@@ -10,6 +10,8 @@ use super::announce;
 use crate::bus::internal::Message;
 use crate::bus::{Counts, Notice, Totals, compare_for_job};
 use crate::engine::api::effect::{Effects, Hold};
+use crate::engine::local::Local;
+use crate::engine::replication::images::ownership_of;
 use crate::engine::replication::send;
 use crate::engine::runtime::event::Event;
 use crate::engine::runtime::handles::JobIndex;
@@ -20,33 +22,33 @@ use crate::types::ownership::Stage;
 use crate::types::{JobId, Millis, NodeIndex, NodeSet, UnixMillis};
 
 /// WILLQUEUE: a holder is about to queue the job.
-pub(super) fn will_queue(store: &mut Store, sender: NodeIndex, id: JobId, out: &mut Effects) {
-    if store.jobs.find(&id).is_none() {
-        return super::super::ends::collect::answer_for_the_gone(store, sender, id, out);
+pub(super) fn will_queue(local: &mut Local, sender: NodeIndex, id: JobId, out: &mut Effects) {
+    if local.store.jobs.find(&id).is_none() {
+        return super::super::ends::collect::answer_for_the_gone(local, sender, id, out);
     }
-    let Some(index) = holder_speaks(store, sender, id, out) else { return };
-    let job = &store.jobs[index];
+    let Some(index) = holder_speaks(local, sender, id, out) else { return };
+    let job = &local.store.jobs[index];
     match job.phase {
         // Nobody may deliver a job before it has its replicas. The sender would take WORKING for the commit of a prepared one.
-        Phase::Replicating if store.ownership_of(index).stage == Stage::Prepared => {}
-        Phase::Replicating => send::tell(store, sender, id, Notice::Working, out),
+        Phase::Replicating if ownership_of(local, index).stage == Stage::Prepared => {}
+        Phase::Replicating => send::tell(local, sender, id, Notice::Working, out),
         // The other holders are about to ask too.
         Phase::Queued => {
-            let nodes = job.holders().intersection(store.nodes.legacy()).union(NodeSet::only(sender));
-            announce(store, nodes, index, Counts::NONE, out)
+            let nodes = job.holders().intersection(local.nodes.legacy()).union(NodeSet::only(sender));
+            announce(local, nodes, index, Counts::NONE, out)
         }
-        _ => announce(store, NodeSet::only(sender), index, Counts::NONE, out),
+        _ => announce(local, NodeSet::only(sender), index, Counts::NONE, out),
     }
 }
 
 /// The job of which a node speaks as a holder, unless it is over. That node must hear of the job's end.
-fn holder_speaks(store: &mut Store, sender: NodeIndex, id: JobId, out: &mut Effects) -> Option<JobIndex> {
-    live_job(store, sender, id, out).inspect(|index| store.add_holders(*index, NodeSet::only(sender)))
+fn holder_speaks(local: &mut Local, sender: NodeIndex, id: JobId, out: &mut Effects) -> Option<JobIndex> {
+    live_job(local, sender, id, out).inspect(|index| local.store.add_holders(*index, NodeSet::only(sender)))
 }
 
 /// Counters only grow, so the greater value is the right one; nodes that cannot tell theirs say what to add.
 fn count(store: &mut Store, index: JobIndex, counts: Counts, totals: Option<Totals>) {
-    let mut job = store.jobs.edit(index);
+    let mut job = store.jobs.marks(index);
     let before = (job.nacks(), job.additional_deliveries());
     let after = match totals {
         Some(totals) => (before.0.max(totals.nacks), before.1.max(totals.additional_deliveries)),
@@ -56,7 +58,7 @@ fn count(store: &mut Store, index: JobIndex, counts: Counts, totals: Option<Tota
     };
     if before != after {
         job.set_counters(after.0, after.1);
-        store.mark_changed(index, Change::Standing);
+        store.journal.mark_changed(index, Change::Standing);
         store.clear_progress(index);
     }
 }
@@ -66,19 +68,19 @@ fn next_silence(store: &Store, index: JobIndex, span: Millis) -> UnixMillis {
     let job = &store.jobs[index];
     let earlier = Some(job.requeue_at())
         .filter(|at| !at.is_never() && !job.phase.is_parked() && job.phase != Phase::Queued);
-    (store.rt.now + span).max(earlier.unwrap_or_default())
+    (store.now + span).max(earlier.unwrap_or_default())
 }
 
 impl Replicator {
     fn leave_to(
         &mut self,
-        store: &mut Store,
+        local: &mut Local,
         sender: NodeIndex,
         index: JobIndex,
         stage: Stage,
         due: UnixMillis,
     ) {
-        let job = &store.jobs[index];
+        let job = &local.store.jobs[index];
         if job.phase == Phase::Replicating
             || job.is_at_most_once() && (job.phase == Phase::Leased || job.is_stub())
         {
@@ -86,14 +88,14 @@ impl Replicator {
         }
         let due = if job.is_at_most_once() { UnixMillis::NEVER } else { due };
         self.bids.withdraw(&job.id);
-        store.follow_legacy(index, Some(sender), stage, due);
-        self.watch(store, index);
+        local.store.follow_legacy(index, Some(sender), stage, due);
+        self.watch(local, index);
     }
 
     /// QUEUED.
     pub(super) fn queued_elsewhere(
         &mut self,
-        store: &mut Store,
+        local: &mut Local,
         sender: NodeIndex,
         id: JobId,
         counts: Counts,
@@ -102,44 +104,44 @@ impl Replicator {
     ) {
         // One node has an at-most-once job. The sender was it, and has handed it on since.
         let is_outdated = |index: JobIndex| {
-            store.jobs[index].is_at_most_once() && !store.jobs[index].holders().contains(sender)
+            local.store.jobs[index].is_at_most_once() && !local.store.jobs[index].holders().contains(sender)
         };
-        if store.jobs.find(&id).is_some_and(is_outdated) {
+        if local.store.jobs.find(&id).is_some_and(is_outdated) {
             return;
         }
-        let Some(index) = holder_speaks(store, sender, id, out) else { return };
-        let (job, now) = (&store.jobs[index], store.rt.now);
-        let wins = compare_for_job(id, store.nodes.me(), store.nodes.id(sender)) != Ordering::Less;
+        let Some(index) = holder_speaks(local, sender, id, out) else { return };
+        let (job, now) = (&local.store.jobs[index], local.store.now);
+        let wins = compare_for_job(id, local.nodes.me(), local.nodes.id(sender)) != Ordering::Less;
         // Without a count it only says that it has queued the job some time ago.
         if job.phase == Phase::Queued && wins || counts == Counts::NONE && job.is_leased(now) {
-            count(store, index, counts, totals);
-            store.next_step(index);
-            ownership::report(store, store.jobs[index].holders(), index);
-            return announce(store, NodeSet::only(sender), index, Counts::NONE, out);
+            count(&mut local.store, index, counts, totals);
+            local.store.next_step(index);
+            ownership::report(local, local.store.jobs[index].holders(), index);
+            return announce(local, NodeSet::only(sender), index, Counts::NONE, out);
         }
         // Whatever lease this node knew of is over if the job has been queued again.
         let due = if counts == Counts::NONE {
-            next_silence(store, index, job.patience())
+            next_silence(&local.store, index, job.patience())
         } else {
             now + job.patience()
         };
-        self.leave_to(store, sender, index, Stage::Waiting, due);
-        count(store, index, counts, totals);
+        self.leave_to(local, sender, index, Stage::Waiting, due);
+        count(&mut local.store, index, counts, totals);
     }
 
     /// WORKING, and LEASE for one that outlasts the retry time.
     pub(super) fn leased_elsewhere(
         &mut self,
-        store: &mut Store,
+        local: &mut Local,
         sender: NodeIndex,
         id: JobId,
         lease: Option<Millis>,
         out: &mut Effects,
     ) {
-        if let Some(index) = holder_speaks(store, sender, id, out) {
-            let due = next_silence(store, index, lease.unwrap_or(store.jobs[index].patience()));
+        if let Some(index) = holder_speaks(local, sender, id, out) {
+            let due = next_silence(&local.store, index, lease.unwrap_or(local.store.jobs[index].patience()));
             self.leave_to(
-                store,
+                local,
                 sender,
                 index,
                 if lease.is_some() { Stage::Leased } else { Stage::Dequeued },
@@ -151,15 +153,15 @@ impl Replicator {
     /// HELDBACK: no node queues the job before `pause` is over.
     pub(super) fn held_back(
         &mut self,
-        store: &mut Store,
+        local: &mut Local,
         sender: NodeIndex,
         id: JobId,
         pause: Millis,
         totals: Totals,
         out: &mut Effects,
     ) {
-        let Some(index) = holder_speaks(store, sender, id, out) else { return };
-        let (job, due) = (&store.jobs[index], store.rt.now + pause);
+        let Some(index) = holder_speaks(local, sender, id, out) else { return };
+        let (job, due) = (&local.store.jobs[index], local.store.now + pause);
         let is_known =
             totals.nacks <= job.nacks() && totals.additional_deliveries <= job.additional_deliveries();
         let is_repeated = match job.stage() {
@@ -171,72 +173,74 @@ impl Replicator {
         };
         if !is_known || !is_repeated || pause == HAND_OVER {
             self.leave_to(
-                store,
+                local,
                 sender,
                 index,
                 if pause == HAND_OVER { Stage::HandingOff } else { Stage::BackingOff },
                 due,
             );
-            count(store, index, Counts::NONE, Some(totals));
+            count(&mut local.store, index, Counts::NONE, Some(totals));
         }
     }
 
     /// INTRANSIT: the job is on its way to the queue of another node.
-    pub(super) fn in_transit(&mut self, store: &mut Store, id: JobId) {
+    pub(super) fn in_transit(&mut self, local: &mut Local, id: JobId) {
         if self.bids.withdraw(&id)
             && let Some(index) =
-                store.jobs.find(&id).filter(|index| store.jobs[*index].phase == Phase::Standby)
+                local.store.jobs.find(&id).filter(|index| local.store.jobs[*index].phase == Phase::Standby)
         {
-            store.follow_legacy(
+            local.store.follow_legacy(
                 index,
                 None,
                 Stage::Waiting,
-                next_silence(store, index, store.jobs[index].patience()),
+                next_silence(&local.store, index, local.store.jobs[index].patience()),
             );
-            self.watch(store, index);
+            self.watch(local, index);
         }
     }
 
     /// ENQUEUE: a node that keeps no copy itself asks this one to queue the job after a delay.
-    pub(super) fn enqueue_here(&mut self, store: &mut Store, id: JobId, delay: Millis) {
-        if let Some(index) = store.jobs.find(&id).filter(|index| can_be_handed_here(store, *index)) {
-            self.take_from_legacy(store, index, delay);
+    pub(super) fn enqueue_here(&mut self, local: &mut Local, id: JobId, delay: Millis) {
+        if let Some(index) =
+            local.store.jobs.find(&id).filter(|index| can_be_handed_here(&local.store, *index))
+        {
+            self.take_from_legacy(local, index, delay);
         }
     }
 
     /// TAKEJOBS: a job for the workers here, of which this node has confirmed a copy.
-    pub(super) fn take_job(&mut self, store: &mut Store, sender: NodeIndex, id: JobId, out: &mut Effects) {
-        match store.jobs.find(&id) {
-            Some(index) if store.is_purged(&store.jobs[index]) => {
-                cancel::refuse_purged(store, sender, id, out)
+    pub(super) fn take_job(&mut self, local: &mut Local, sender: NodeIndex, id: JobId, out: &mut Effects) {
+        match local.store.jobs.find(&id) {
+            Some(index) if local.store.is_purged(&local.store.jobs[index]) => {
+                cancel::refuse_purged(local, sender, id, out)
             }
-            None if !store.recently_removed.contains(&id, store.rt.now) => store.rt.outbox.lack(sender, id),
-            _ => live_job(store, sender, id, out)
+            None if !local.store.was_removed(&id) => local.rt.outbox.lack(sender, id),
+            _ => live_job(local, sender, id, out)
                 .into_iter()
-                .for_each(|index| _ = self.import_from_legacy(store, sender, index, out)),
+                .for_each(|index| _ = self.import_from_legacy(local, sender, index, out)),
         }
     }
 
     /// RELEASE: a node has given up an at-most-once job, of which this node keeps a replica. It may say so again.
     pub(super) fn released_to_me(
         &mut self,
-        store: &mut Store,
+        local: &mut Local,
         sender: NodeIndex,
         id: JobId,
         delay: Millis,
         out: &mut Effects,
     ) {
-        store.hold_replies(Hold::Policy);
-        store.nodes.send_if_supported(NodeSet::only(sender), &Message::Released { job: id }, out);
+        local.store.journal.hold_replies(Hold::Policy);
+        local.nodes.send_if_supported(NodeSet::only(sender), &Message::Released { job: id }, out);
         let is_reserved = |index: &JobIndex| {
-            let job = &store.jobs[*index];
+            let job = &local.store.jobs[*index];
             !job.is_owned() && !job.is_stub() && job.phase != Phase::Ended && job.holders().contains(sender)
         };
-        match store.jobs.find(&id).filter(is_reserved) {
-            Some(index) if delay == Millis(0) && !store.stands_apart(index) => {
-                _ = self.import_from_legacy(store, sender, index, out)
+        match local.store.jobs.find(&id).filter(is_reserved) {
+            Some(index) if delay == Millis(0) && !local.store.jobs.stands_apart(index) => {
+                _ = self.import_from_legacy(local, sender, index, out)
             }
-            Some(index) => self.take_from_legacy(store, index, delay),
+            Some(index) => self.take_from_legacy(local, index, delay),
             None => {}
         }
     }
@@ -244,27 +248,28 @@ impl Replicator {
     /// Queues a job that comes from the queue of a legacy node. False if it is queued here already, or with a worker.
     pub(in crate::engine::replication) fn import_from_legacy(
         &mut self,
-        store: &mut Store,
+        local: &mut Local,
         sender: NodeIndex,
         index: JobIndex,
         out: &mut Effects,
     ) -> bool {
-        if store.jobs[index].is_at_most_once() {
+        if local.store.jobs[index].is_at_most_once() {
             // It has forgotten it, and names itself still.
-            store.remove_holders(index, NodeSet::only(sender));
+            local.store.jobs.remove_holders(index, NodeSet::only(sender));
         } else {
-            store.add_holders(index, NodeSet::only(sender));
+            local.store.add_holders(index, NodeSet::only(sender));
         }
-        if !can_be_handed_here(store, index) {
-            if store.jobs[index].is_leased(store.rt.now) {
-                announce(store, NodeSet::only(sender), index, Counts::NONE, out);
+        if !can_be_handed_here(&local.store, index) {
+            if local.store.jobs[index].is_leased(local.store.now) {
+                announce(local, NodeSet::only(sender), index, Counts::NONE, out);
             }
             return false;
         }
-        if store.jobs[index].phase == Phase::Prepared {
-            store.commit(index);
+        if local.store.jobs[index].phase == Phase::Prepared {
+            local.store.commit(index);
         }
-        self.take_from_legacy(store, index, Millis(0));
+        self.take_from_legacy(local, index, Millis(0));
+        let store = &mut local.store;
         let job = &store.jobs[index];
         if job.phase == Phase::Queued {
             store.emit(Event::JobArrived { queue: job.queue, created: job.ctime.millis(), from: sender });
@@ -272,23 +277,23 @@ impl Replicator {
         true
     }
 
-    fn take_from_legacy(&mut self, store: &mut Store, index: JobIndex, delay: Millis) {
-        let job = &store.jobs[index];
+    fn take_from_legacy(&mut self, local: &mut Local, index: JobIndex, delay: Millis) {
+        let job = &local.store.jobs[index];
         let (id, term) = (job.id, rules::term_after_bid(job.term()));
         let stage = match job.phase {
             Phase::Prepared => Stage::Prepared,
             _ if delay == Millis(0) => Stage::Waiting,
             _ => Stage::Delayed,
         };
-        store.follow_legacy(index, None, stage, store.rt.now + delay);
-        store.assume_ownership(index, term, stage);
-        ownership::report(store, store.jobs[index].holders(), index);
-        self.bids.settle(store, &id);
+        local.store.follow_legacy(index, None, stage, local.store.now + delay);
+        local.store.assume_ownership(index, term, stage);
+        ownership::report(local, local.store.jobs[index].holders(), index);
+        self.bids.settle(&mut local.store, &id);
     }
 }
 
 fn can_be_handed_here(store: &Store, index: JobIndex) -> bool {
     let job = &store.jobs[index];
-    let is_running = job.is_leased(store.rt.now) || job.is_in_flight() && job.is_at_most_once();
+    let is_running = job.is_leased(store.now) || job.is_in_flight() && job.is_at_most_once();
     !matches!(job.phase, Phase::Replicating | Phase::Queued | Phase::Ended) && !is_running
 }

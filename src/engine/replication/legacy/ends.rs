@@ -6,6 +6,7 @@ use super::super::ends::receive::{self, Taken};
 use crate::bus::Notice;
 use crate::bus::internal::{End, Message};
 use crate::engine::api::effect::Effects;
+use crate::engine::local::Local;
 use crate::engine::replication::send;
 use crate::engine::runtime::handles::JobIndex;
 use crate::engine::store::Store;
@@ -17,7 +18,7 @@ use crate::types::{Derivation, EndReason, JobId, NodeIndex, NodeSet};
 
 /// Tells these nodes that a job is over, and wants to hear that they know.
 pub(in crate::engine::replication) fn tell_end(
-    store: &mut Store,
+    local: &mut Local,
     nodes: NodeSet,
     index: JobIndex,
     digest: u32,
@@ -26,49 +27,49 @@ pub(in crate::engine::replication) fn tell_end(
     if nodes.is_empty() {
         return;
     }
-    let job = &store.jobs[index];
+    let job = &local.store.jobs[index];
     let (id, nodes_known, done) = (job.id, job.holders().len(), job.flags.contains(JobFlags::DONE));
     if let Some(why @ (EndReason::Dropped | EndReason::Unanswered)) = job.end_reason() {
-        tell_reason(store, nodes, id, why, out);
+        tell_reason(local, nodes, id, why, out);
     }
-    send::tell_all(store, nodes, id, Notice::SetAck { nodes_known, digest, done }, out);
+    send::tell_all(local, nodes, id, Notice::SetAck { nodes_known, digest, done }, out);
 }
 
 pub(in crate::engine::replication) fn tell_reason(
-    store: &mut Store,
+    local: &mut Local,
     nodes: NodeSet,
     job: JobId,
     reason: EndReason,
     out: &mut Effects,
 ) {
-    store.nodes.send_if_supported(nodes, &Message::Ended { job, reason }, out);
+    local.nodes.send_if_supported(nodes, &Message::Ended { job, reason }, out);
 }
 
 /// A worker has done an at-most-once job that this node does not know. Only SETACK says so.
 pub(in crate::engine::replication) fn tell_done_once(
-    store: &mut Store,
+    local: &mut Local,
     nodes: NodeSet,
     id: JobId,
     out: &mut Effects,
 ) {
-    let extended = nodes.intersection(store.nodes.extended());
-    send::tell_all(store, extended, id, Notice::SetAck { nodes_known: 0, digest: 0, done: true }, out);
-    send::tell_all(store, nodes.without(extended), id, Notice::DelJob, out);
+    let extended = nodes.intersection(local.nodes.extended());
+    send::tell_all(local, extended, id, Notice::SetAck { nodes_known: 0, digest: 0, done: true }, out);
+    send::tell_all(local, nodes.without(extended), id, Notice::DelJob, out);
 }
 
 /// A job is over of which this node has no record any more.
 pub(in crate::engine::replication) fn tell_gone(
-    store: &mut Store,
+    local: &mut Local,
     node: NodeIndex,
     id: JobId,
     out: &mut Effects,
 ) {
-    send::tell(store, node, id, Notice::SetAck { nodes_known: 0, digest: 0, done: false }, out);
+    send::tell(local, node, id, Notice::SetAck { nodes_known: 0, digest: 0, done: false }, out);
 }
 
 /// The most likely reason for a SETACK.
 pub(crate) fn reason_of(store: &Store, id: &JobId, is_holder: bool, done: bool) -> Option<EndReason> {
-    let job = store.jobs.find(id).map(|index| &store.jobs[index]);
+    let job = store.jobs.by_id(id);
     let is_for_topic =
         job.is_some_and(|job| job.has_extras() && store.jobs.extras(job).get(TARGETS).is_some());
     let goes_on = |why| store.remembers(&successor_of(id, why));
@@ -78,7 +79,7 @@ pub(crate) fn reason_of(store: &Store, id: &JobId, is_holder: bool, done: bool) 
             EndReason::Distributed
         }
         true => EndReason::Acknowledged,
-        false if store.cancelled.contains(id, store.rt.now) => EndReason::Cancelled,
+        false if store.tombstones.cancelled.contains(id, store.now) => EndReason::Cancelled,
         false if goes_on(Derivation::DeadLetter) => EndReason::Dead,
         false if goes_on(Derivation::Move) => EndReason::Moved,
         false => return None,
@@ -87,22 +88,22 @@ pub(crate) fn reason_of(store: &Store, id: &JobId, is_holder: bool, done: bool) 
 
 impl Replicator {
     /// ENDED.
-    pub(super) fn reason_message(&mut self, store: &mut Store, id: JobId, why: EndReason, out: &mut Effects) {
+    pub(super) fn reason_message(&mut self, local: &mut Local, id: JobId, why: EndReason, out: &mut Effects) {
         if why == EndReason::Acknowledged {
-            return self.withdraw_letter(store, &id, out);
+            return self.withdraw_letter(local, &id, out);
         }
         if let Some(index) =
-            store.jobs.find(&id).filter(|index| store.jobs[*index].phase != Phase::Replicating)
-            && store.acknowledged_elsewhere(index, Some(why))
+            local.store.jobs.find(&id).filter(|index| local.store.jobs[*index].phase != Phase::Replicating)
+            && local.store.acknowledged_elsewhere(index, Some(why))
         {
-            collect::collect_later(store, index);
+            collect::collect_later(local, index);
         }
     }
 
     /// SETACK. RC1 tells no digest, only how many holders it knows: the one that knows most collects.
     pub(super) fn set_ack(
         &mut self,
-        store: &mut Store,
+        local: &mut Local,
         sender: NodeIndex,
         id: JobId,
         (nodes_known, digest): (u32, u32),
@@ -110,7 +111,7 @@ impl Replicator {
         out: &mut Effects,
     ) {
         let is_holder = nodes_known > 0;
-        let reason = reason_of(store, &id, is_holder, done);
+        let reason = reason_of(&local.store, &id, is_holder, done);
         let end = End {
             reason,
             digest: digest.max(is_holder.into()),
@@ -120,16 +121,16 @@ impl Replicator {
             age: 0,
             sent_at: None,
         };
-        let Taken::Ended { index, is_news } = self.take_end(store, sender, id, end, out) else { return };
+        let Taken::Ended { index, is_news } = self.take_end(local, sender, id, end, out) else { return };
         if is_news {
-            collect::collect_later(store, index);
+            collect::collect_later(local, index);
         }
-        if !is_holder || digest != 0 && store.nodes.extended().contains(sender) {
-            receive::confirm(store, sender, index, digest, out);
-        } else if store.jobs[index].holders().len() <= nodes_known {
-            send::tell(store, sender, id, Notice::GotAck { known: true }, out);
+        if !is_holder || digest != 0 && local.nodes.extended().contains(sender) {
+            receive::confirm(local, sender, index, digest, out);
+        } else if local.store.jobs[index].holders().len() <= nodes_known {
+            send::tell(local, sender, id, Notice::GotAck { known: true }, out);
         } else {
-            collect::collect(store, index, out);
+            collect::collect(local, index, out);
         }
     }
 }

@@ -7,10 +7,12 @@ mod arbitration;
 mod ends;
 
 use super::Replicator;
+use super::images::image_of;
 use crate::bus::internal::Message;
 use crate::bus::{Counts, Features, Notice, Totals};
 use crate::engine::api::effect::{Effects, Hold, Outgoing};
 use crate::engine::api::request::PauseState;
+use crate::engine::local::Local;
 use crate::engine::replication::send;
 use crate::engine::runtime::handles::JobIndex;
 use crate::engine::store::Store;
@@ -25,41 +27,47 @@ impl Replicator {
     /// Takes in a message that only legacy nodes send. Returns any other.
     pub(crate) fn legacy_message<'a>(
         &mut self,
-        store: &mut Store,
+        local: &mut Local,
         sender: NodeIndex,
         message: Message<'a>,
         out: &mut Effects,
     ) -> Option<Message<'a>> {
         match message {
-            Message::Notice { job, notice } => self.legacy_notice(store, sender, job, notice, out),
+            Message::Notice { job, notice } => self.legacy_notice(local, sender, job, notice, out),
             Message::HeldBack { job, pause, totals } => {
-                self.held_back(store, sender, job, pause, totals, out)
+                self.held_back(local, sender, job, pause, totals, out)
             }
-            Message::Lease { job, left } => self.leased_elsewhere(store, sender, job, Some(left), out),
-            Message::InTransit { job } => self.in_transit(store, job),
+            Message::Lease { job, left } => self.leased_elsewhere(local, sender, job, Some(left), out),
+            Message::InTransit { job } => self.in_transit(local, job),
             Message::Failures { job, extras } => {
-                if let Some(index) =
-                    store.jobs.find(&job).filter(|index| store.jobs[*index].phase != Phase::Ended)
-                {
-                    store.adopt_failures(index, &extras);
+                if let Some(index) = local.store.jobs.find_live(&job) {
+                    local.store.adopt_failures(index, &extras);
                 }
             }
             Message::Progress { job, earlier_attempts, text } => {
-                store.progress_message(job, earlier_attempts, &text)
+                progress_message(&mut local.store, job, earlier_attempts, &text)
             }
             Message::TakeJobs { jobs } => {
-                jobs.into_iter().for_each(|job| self.take_job(store, sender, job, out))
+                jobs.into_iter().for_each(|job| self.take_job(local, sender, job, out))
             }
-            Message::Release { job, delay } => self.released_to_me(store, sender, job, delay, out),
+            Message::Release { job, delay } => self.released_to_me(local, sender, job, delay, out),
             Message::Released { job } => {
                 let is_its = |index: &JobIndex| {
-                    store.jobs[*index].is_stub() && store.jobs[*index].owner() == Some(sender)
+                    local.store.jobs[*index].is_stub() && local.store.jobs[*index].owner() == Some(sender)
                 };
-                store.jobs.find(&job).filter(is_its).into_iter().for_each(|index| store.drop_record(index));
+                local
+                    .store
+                    .jobs
+                    .find(&job)
+                    .filter(is_its)
+                    .into_iter()
+                    .for_each(|index| local.store.drop_record(index));
             }
-            Message::LacksReplicas { job } => self.repair_soon(store, &job),
-            Message::Ended { job, reason } => self.reason_message(store, job, reason, out),
-            Message::Pause { queue, input, output } => store.pause_here(&queue, PauseState { input, output }),
+            Message::LacksReplicas { job } => self.repair_soon(local, &job),
+            Message::Ended { job, reason } => self.reason_message(local, job, reason, out),
+            Message::Pause { queue, input, output } => {
+                local.policies.pause_here(&mut local.store, &queue, PauseState { input, output })
+            }
             other => return Some(other),
         }
         None
@@ -67,21 +75,21 @@ impl Replicator {
 
     fn legacy_notice(
         &mut self,
-        store: &mut Store,
+        local: &mut Local,
         sender: NodeIndex,
         id: JobId,
         notice: Notice,
         out: &mut Effects,
     ) {
         match notice {
-            Notice::Enqueue { delay } => self.enqueue_here(store, id, delay.millis()),
+            Notice::Enqueue { delay } => self.enqueue_here(local, id, delay.millis()),
             Notice::Queued { counts, totals } => {
-                self.queued_elsewhere(store, sender, id, counts, totals, out)
+                self.queued_elsewhere(local, sender, id, counts, totals, out)
             }
-            Notice::Working => self.leased_elsewhere(store, sender, id, None, out),
-            Notice::WillQueue => arbitration::will_queue(store, sender, id, out),
+            Notice::Working => self.leased_elsewhere(local, sender, id, None, out),
+            Notice::WillQueue => arbitration::will_queue(local, sender, id, out),
             Notice::SetAck { nodes_known, digest, done } => {
-                self.set_ack(store, sender, id, (nodes_known, digest), done, out)
+                self.set_ack(local, sender, id, (nodes_known, digest), done, out)
             }
             Notice::GotJob | Notice::GotAck { .. } | Notice::DelJob => {
                 unreachable!("both protocols have them")
@@ -92,20 +100,21 @@ impl Replicator {
 
 /// Tells these nodes where a job is that this node owns. `counts` is what nodes add that know no totals.
 pub(super) fn announce(
-    store: &mut Store,
+    local: &mut Local,
     nodes: NodeSet,
     index: JobIndex,
     counts: Counts,
     out: &mut Effects,
 ) {
+    let store = &local.store;
     let job = &store.jobs[index];
     if nodes.is_empty() || !job.is_owned() {
         return;
     }
-    let (id, stage, left) = (job.id, job.stage(), job.requeue_at().since(store.rt.now));
+    let (id, stage, left) = (job.id, job.stage(), job.requeue_at().since(store.now));
     let totals = Totals { nacks: job.nacks(), additional_deliveries: job.additional_deliveries() };
     let (phase, is_long, attempts) =
-        (job.phase, left > job.patience() && !job.is_at_most_once(), store.earlier_attempts(index));
+        (job.phase, left > job.patience() && !job.is_at_most_once(), store.jobs.earlier_attempts(index));
     let (extras, queued) = (store.jobs.extras(job).clone(), Notice::Queued { counts, totals: Some(totals) });
     let mut failures = Extras::NONE;
     extras
@@ -113,24 +122,24 @@ pub(super) fn announce(
         .filter(|(tag, _)| [TIMEOUTS, DELIVERIES, LAST_ERROR].contains(tag))
         .for_each(|(tag, value)| failures.set(tag, value));
     if !failures.is_empty() {
-        store.nodes.send_if_supported(nodes, &Message::Failures { job: id, extras: failures }, out);
+        local.nodes.send_if_supported(nodes, &Message::Failures { job: id, extras: failures }, out);
     }
     let is_held = phase != Phase::Suspended && phase.is_held()
         || stage == Stage::Delayed && extras.get(COMMITTED).is_some();
-    let able = if is_held { nodes.intersection(store.nodes.those_with_backoff()) } else { NodeSet::EMPTY };
-    store.nodes.send_all(able, &Message::HeldBack { job: id, pause: left, totals }, out);
+    let able = if is_held { nodes.intersection(local.nodes.those_with_backoff()) } else { NodeSet::EMPTY };
+    local.nodes.send_all(able, &Message::HeldBack { job: id, pause: left, totals }, out);
     let nodes = nodes.without(able);
     if phase == Phase::Queued || counts != Counts::NONE {
-        send::tell_all(store, nodes, id, queued, out);
+        send::tell_all(local, nodes, id, queued, out);
     }
     if stage == Stage::Leased || (is_held || phase == Phase::Suspended) && counts == Counts::NONE {
-        send::tell_all(store, nodes, id, Notice::Working, out);
+        send::tell_all(local, nodes, id, Notice::Working, out);
     }
     if stage == Stage::Leased && is_long {
-        store.nodes.send_if_supported(nodes, &Message::Lease { job: id, left }, out);
+        local.nodes.send_if_supported(nodes, &Message::Lease { job: id, left }, out);
     }
     if let Some(text) = extras.get(PROGRESS) {
-        store.nodes.send_if_supported(
+        local.nodes.send_if_supported(
             nodes,
             &Message::Progress { job: id, earlier_attempts: attempts, text: text.to_vec() },
             out,
@@ -139,32 +148,32 @@ pub(super) fn announce(
 }
 
 /// A bid. They object if they have the job, and never consent.
-pub(super) fn warn(store: &mut Store, nodes: NodeSet, id: JobId, out: &mut Effects) {
-    send::tell_all(store, nodes, id, Notice::WillQueue, out);
+pub(super) fn warn(local: &mut Local, nodes: NodeSet, id: JobId, out: &mut Effects) {
+    send::tell_all(local, nodes, id, Notice::WillQueue, out);
 }
 
 /// Tells a node that this one has no replica. False if it cannot be told now.
-pub(super) fn disown(store: &mut Store, node: NodeIndex, id: JobId, out: &mut Effects) -> bool {
+pub(super) fn disown(local: &mut Local, node: NodeIndex, id: JobId, out: &mut Effects) -> bool {
     let message = Message::Holders { job: id, nodes: Vec::new().into() };
-    store.nodes.extended().contains(node) && store.nodes.send(node, Outgoing::Other(Box::new(message)), out)
+    local.nodes.extended().contains(node) && local.nodes.send(node, Outgoing::Other(Box::new(message)), out)
 }
 
 /// Tells nodes that know no policies how a queue is paused.
-pub(crate) fn tell_pause(store: &mut Store, nodes: NodeSet, queue: &[u8], out: &mut Effects) {
-    let PauseState { input, output } = store.queues.policies.untimed_pause(queue);
-    store.nodes.send_all(nodes, &Message::Pause { queue: queue.to_vec().into(), input, output }, out);
+pub(crate) fn tell_pause(local: &mut Local, nodes: NodeSet, queue: &[u8], out: &mut Effects) {
+    let PauseState { input, output } = local.store.queues.policies.untimed_pause(queue);
+    local.nodes.send_all(nodes, &Message::Pause { queue: queue.to_vec().into(), input, output }, out);
 }
 
 /// Asks a holder to queue a job when it is due. False if it could not do that.
 pub(super) fn hand_over(
-    store: &mut Store,
+    local: &mut Local,
     index: JobIndex,
     to: NodeIndex,
     record: &Ownership,
     out: &mut Effects,
 ) -> bool {
-    let job = &store.jobs[index];
-    let (id, left) = (job.id, record.due.since(store.rt.now));
+    let job = &local.store.jobs[index];
+    let (id, left) = (job.id, record.due.since(local.store.now));
     let delay = match record.stage {
         Stage::Leased | Stage::HandingOff => return false,
         Stage::Waiting => Span32::ZERO,
@@ -174,16 +183,16 @@ pub(super) fn hand_over(
         _ => Span32::new(left.max(Millis(1))),
     };
     if !job.is_at_most_once() {
-        send::tell(store, to, id, Notice::Enqueue { delay }, out);
-    } else if store.nodes.those_with(Features::EXTENSIONS).contains(to) {
+        send::tell(local, to, id, Notice::Enqueue { delay }, out);
+    } else if local.nodes.those_with(Features::EXTENSIONS).contains(to) {
         // The stub sends RELEASE.
-    } else if store.nodes.extended().contains(to) && job.phase != Phase::Queued {
-        send::tell(store, to, id, Notice::Enqueue { delay }, out);
+    } else if local.nodes.extended().contains(to) && job.phase != Phase::Queued {
+        send::tell(local, to, id, Notice::Enqueue { delay }, out);
     } else if delay.is_zero() {
         // RC1 refuses to queue a copy of an at-most-once job, but queues one that it imports, and that at once.
         let mark = out.images_mark();
-        store.image_of(index, Span32::ZERO, false, out);
-        store.nodes.send(to, Outgoing::YourJobs { images: out.images_since(mark) }, out);
+        image_of(local, index, Span32::ZERO, false, out);
+        local.nodes.send(to, Outgoing::YourJobs { images: out.images_since(mark) }, out);
     } else {
         return false;
     }
@@ -191,30 +200,41 @@ pub(super) fn hand_over(
 }
 
 /// A stub tells the new owner of an at-most-once job to queue its replica.
-pub(super) fn release(store: &mut Store, index: JobIndex, owner: NodeIndex, out: &mut Effects) {
-    let (job, to) = (&store.jobs[index], NodeSet::only(owner).intersection(store.nodes.legacy()));
-    let delay = if job.stage() == Stage::Waiting { Millis(0) } else { job.requeue_at().since(store.rt.now) };
+pub(super) fn release(local: &mut Local, index: JobIndex, owner: NodeIndex, out: &mut Effects) {
+    let (job, to) = (&local.store.jobs[index], NodeSet::only(owner).intersection(local.nodes.legacy()));
+    let delay =
+        if job.stage() == Stage::Waiting { Millis(0) } else { job.requeue_at().since(local.store.now) };
     let message = Message::Release { job: job.id, delay };
-    store.hold_replies(Hold::Policy);
-    store.nodes.send_if_supported(to, &message, out);
+    local.store.journal.hold_replies(Hold::Policy);
+    local.nodes.send_if_supported(to, &message, out);
 }
 
 /// The new owner of a job has too few replicas, which only a legacy node cannot tell.
-pub(super) fn ask_for_repair(store: &mut Store, index: JobIndex, out: &mut Effects) {
-    let job = &store.jobs[index];
-    let owner = job.owner().map_or(NodeSet::EMPTY, NodeSet::only).intersection(store.nodes.legacy());
-    store.nodes.send_if_supported(owner, &Message::LacksReplicas { job: job.id }, out);
+pub(super) fn ask_for_repair(local: &mut Local, index: JobIndex, out: &mut Effects) {
+    let job = &local.store.jobs[index];
+    let owner = job.owner().map_or(NodeSet::EMPTY, NodeSet::only).intersection(local.nodes.legacy());
+    local.nodes.send_if_supported(owner, &Message::LacksReplicas { job: job.id }, out);
 }
 
 /// Tells holders among these nodes that speak only RC1's dialect that this one is a holder: WILLQUEUE does so.
-pub(super) fn make_myself_known(store: &mut Store, index: JobIndex, to: NodeSet, out: &mut Effects) {
-    let job = &store.jobs[index];
+pub(super) fn make_myself_known(local: &mut Local, index: JobIndex, to: NodeSet, out: &mut Effects) {
+    let job = &local.store.jobs[index];
     if !job.is_at_most_once() {
-        warn(store, rc1_holders(store, index).intersection(to), job.id, out);
+        warn(local, rc1_holders(local, index).intersection(to), job.id, out);
     }
 }
 
 /// Other holders that speak only RC1's dialect, as far as is known.
-pub(super) fn rc1_holders(store: &Store, index: JobIndex) -> NodeSet {
-    store.jobs[index].holders().without(store.nodes.extended().union(NodeSet::only(NodeIndex::MYSELF)))
+pub(super) fn rc1_holders(local: &Local, index: JobIndex) -> NodeSet {
+    local.store.jobs[index].holders().without(local.nodes.extended().union(NodeSet::only(NodeIndex::MYSELF)))
+}
+
+/// A legacy node passes on a report. It may arrive after the next attempt has begun.
+fn progress_message(store: &mut Store, id: JobId, attempts_before: u64, text: &[u8]) {
+    let is_current = |index: &JobIndex| {
+        store.jobs[*index].phase != Phase::Ended && store.jobs.earlier_attempts(*index) <= attempts_before
+    };
+    if let Some(index) = store.jobs.find(&id).filter(is_current) {
+        store.set_progress(index, text);
+    }
 }

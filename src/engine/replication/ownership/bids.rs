@@ -10,6 +10,8 @@ use super::{live_job, report_back, transfer};
 use crate::bus::Counts;
 use crate::bus::internal::Bid;
 use crate::engine::api::effect::Effects;
+use crate::engine::local::Local;
+use crate::engine::replication::images::{ownership_of, report_of};
 use crate::engine::runtime::event::Event;
 use crate::engine::runtime::handles::JobIndex;
 use crate::engine::store::Store;
@@ -99,122 +101,122 @@ impl Bids {
 
 impl Replicator {
     /// Makes this node the owner of a job for a command. If that takes a moment it returns false, and `Event::Acquired` follows.
-    pub(crate) fn acquire(&mut self, store: &mut Store, index: JobIndex, out: &mut Effects) -> bool {
-        let job = &store.jobs[index];
+    pub(crate) fn acquire(&mut self, local: &mut Local, index: JobIndex, out: &mut Effects) -> bool {
+        let job = &local.store.jobs[index];
         if job.is_owned() || job.is_at_most_once() || matches!(job.phase, Phase::Ended | Phase::Replicating) {
             return true;
         }
         let id = job.id;
         if !self.bids.is_wanted(&id) {
-            self.bids.wanted.insert(id, store.rt.now + COMMAND_TIMEOUT);
-            self.open_bid(store, index, out);
+            self.bids.wanted.insert(id, local.store.now + COMMAND_TIMEOUT);
+            self.open_bid(local, index, out);
         }
-        store.jobs[index].is_owned()
+        local.store.jobs[index].is_owned()
     }
 
     /// Takes a job without asking, for a command on many jobs, if its owner is a legacy node or out of reach. True if it did.
-    pub(crate) fn seize(&mut self, store: &mut Store, index: JobIndex) -> bool {
-        let job = &store.jobs[index];
-        let is_possible = replica(store, &job.id).is_some() && !job.is_at_most_once();
+    pub(crate) fn seize(&mut self, local: &mut Local, index: JobIndex) -> bool {
+        let job = &local.store.jobs[index];
+        let is_possible = replica(&local.store, &job.id).is_some() && !job.is_at_most_once();
         if is_possible {
-            self.win(store, index);
+            self.win(local, index);
         }
         is_possible
     }
 
     /// Bids for a replica, in place of any earlier bid.
-    pub(super) fn open_bid(&mut self, store: &mut Store, index: JobIndex, out: &mut Effects) {
-        let (job, now) = (&store.jobs[index], store.rt.now);
+    pub(super) fn open_bid(&mut self, local: &mut Local, index: JobIndex, out: &mut Effects) {
+        let (job, now) = (&local.store.jobs[index], local.store.now);
         let (id, number) = (job.id, self.bids.last_number.wrapping_add(1));
         let mut awaited = job.holders().without(NodeSet::only(NodeIndex::MYSELF));
-        awaited.iter().for_each(|node| awaited.set(node, !store.nodes.is_gone(node, now)));
+        awaited.iter().for_each(|node| awaited.set(node, !local.nodes.is_gone(node, now)));
         if self.bids.is_wanted(&id) {
             // They could only refuse. They hear of the command's effect.
-            awaited = awaited.without(store.nodes.legacy());
+            awaited = awaited.without(local.nodes.legacy());
         }
         self.bids.last_number = number;
         self.bids.open.insert(id, OpenBid { number, awaited, owner_consents: false });
         self.bids.deadlines.push_back((now + WARNING_TIME, id, number));
-        store.rt.work_by(now + WARNING_TIME);
+        local.store.agenda.work_by(now + WARNING_TIME);
         if awaited.is_empty() {
-            self.win(store, index);
+            self.win(local, index);
         } else {
-            self.send_bid(store, index, awaited, out);
+            self.send_bid(local, index, awaited, out);
         }
     }
 
-    fn send_bid(&mut self, store: &mut Store, index: JobIndex, nodes: NodeSet, out: &mut Effects) {
-        let id = store.jobs[index].id;
+    fn send_bid(&mut self, local: &mut Local, index: JobIndex, nodes: NodeSet, out: &mut Effects) {
+        let id = local.store.jobs[index].id;
         let Some(open) = self.bids.open.get(&id) else { return };
         let bid = Bid {
             number: open.number,
             is_for_command: self.bids.is_wanted(&id),
-            report: store.report_of(index),
+            report: report_of(local, index),
         };
         nodes
-            .intersection(store.nodes.current())
+            .intersection(local.nodes.current())
             .iter()
-            .for_each(|node| store.rt.outbox.bid(node, bid.clone()));
-        legacy::warn(store, nodes.intersection(store.nodes.legacy()), id, out);
+            .for_each(|node| local.rt.outbox.bid(node, bid.clone()));
+        legacy::warn(local, nodes.intersection(local.nodes.legacy()), id, out);
     }
 
     /// A link to a node has come up, which open bids could not reach.
     pub(in crate::engine::replication) fn repeat_bids(
         &mut self,
-        store: &mut Store,
+        local: &mut Local,
         node: NodeIndex,
         out: &mut Effects,
     ) {
         let open = self.bids.open.iter().filter(|(_, bid)| bid.awaited.contains(node));
-        for index in open.filter_map(|(id, _)| replica(store, id)).collect::<Vec<_>>() {
-            self.send_bid(store, index, NodeSet::only(node), out);
+        for index in open.filter_map(|(id, _)| replica(&local.store, id)).collect::<Vec<_>>() {
+            self.send_bid(local, index, NodeSet::only(node), out);
         }
     }
 
     /// BID.
-    pub(crate) fn bid_message(&mut self, store: &mut Store, sender: NodeIndex, bid: &Bid, out: &mut Effects) {
+    pub(crate) fn bid_message(&mut self, local: &mut Local, sender: NodeIndex, bid: &Bid, out: &mut Effects) {
         let id = bid.report.job;
-        let Some(index) = live_job(store, sender, id, out) else { return };
+        let Some(index) = live_job(local, sender, id, out) else { return };
         if id.is_at_least_once() {
-            store.add_holders(index, NodeSet::only(sender));
+            local.store.add_holders(index, NodeSet::only(sender));
         }
-        let merged = self.merge_report(store, sender, index, &bid.report);
-        let job = &store.jobs[index];
+        let merged = self.merge_report(local, sender, index, &bid.report);
+        let job = &local.store.jobs[index];
         if job.is_at_most_once() && !job.is_owned() || job.phase == Phase::Replicating && bid.is_for_command {
             return;
         }
         let own_rank = self
             .bids
             .is_open(&id)
-            .then(|| Rank::of(&id, store.nodes.me(), store.ownership_of(index).version.owner));
-        let rank = Rank::of(&id, store.nodes.id(sender), bid.report.record.version.owner);
-        let can_hand_over = bid.is_for_command && store.nodes.current().contains(sender);
+            .then(|| Rank::of(&id, local.nodes.me(), ownership_of(local, index).version.owner));
+        let rank = Rank::of(&id, local.nodes.id(sender), bid.report.record.version.owner);
+        let can_hand_over = bid.is_for_command && local.nodes.current().contains(sender);
         match rules::answer(job.is_owned(), merged, own_rank, rank, can_hand_over) {
             Answer::HandOver => {
-                store.confirm_replicas(index, NodeSet::only(sender));
-                transfer::hand_over(store, index, sender, out);
+                local.store.confirm_replicas(index, NodeSet::only(sender));
+                transfer::hand_over(local, index, sender, out);
             }
             Answer::Refuse => {
-                store.next_step(index);
-                report_back(store, sender, index);
+                local.store.next_step(index);
+                report_back(local, sender, index);
             }
             Answer::Nothing => {}
-            Answer::Outbid => self.send_bid(store, index, NodeSet::only(sender), out),
+            Answer::Outbid => self.send_bid(local, index, NodeSet::only(sender), out),
             Answer::Consent => {
                 self.bids.withdraw(&id);
-                store.contest(index);
-                store.jobs[index].set_todo(Todo::Bid, false);
-                store.wake_by(index, store.rt.now + DEFERENCE);
-                store.rt.outbox.consent(sender, id, bid.number);
+                local.store.jobs.contest(index);
+                local.store.jobs.marks(index).set_todo(Todo::Bid, false);
+                local.store.wake_by(index, local.store.now + DEFERENCE);
+                local.rt.outbox.consent(sender, id, bid.number);
             }
         }
     }
 
     /// CONSENT.
-    pub(crate) fn consent_message(&mut self, store: &mut Store, sender: NodeIndex, bids: &[(JobId, u32)]) {
+    pub(crate) fn consent_message(&mut self, local: &mut Local, sender: NodeIndex, bids: &[(JobId, u32)]) {
         for (id, number) in bids {
-            if let Some(index) = replica(store, id) {
-                self.count_answer(store, index, sender, Some(*number));
+            if let Some(index) = replica(&local.store, id) {
+                self.count_answer(local, index, sender, Some(*number));
             }
         }
     }
@@ -222,12 +224,12 @@ impl Replicator {
     /// A node consents to the bid with this number, or has no replica.
     pub(super) fn count_answer(
         &mut self,
-        store: &mut Store,
+        local: &mut Local,
         index: JobIndex,
         node: NodeIndex,
         number: Option<u32>,
     ) {
-        let job = &store.jobs[index];
+        let job = &local.store.jobs[index];
         let Some(bid) =
             self.bids.open.get_mut(&job.id).filter(|bid| number.is_none_or(|number| number == bid.number))
         else {
@@ -236,16 +238,16 @@ impl Replicator {
         bid.awaited.remove(node);
         bid.owner_consents |= number.is_some() && job.owner() == Some(node);
         if number.is_some() {
-            store.confirm_replicas(index, NodeSet::only(node));
+            local.store.confirm_replicas(index, NodeSet::only(node));
         }
         if bid.awaited.is_empty() {
-            self.win(store, index);
+            self.win(local, index);
         }
     }
 
     /// Silence counts as consent.
-    pub(in crate::engine::replication) fn time_out_bids(&mut self, store: &mut Store, out: &mut Effects) {
-        let now = store.rt.now;
+    pub(in crate::engine::replication) fn time_out_bids(&mut self, local: &mut Local, out: &mut Effects) {
+        let now = local.store.now;
         for _ in 0..TIMEOUTS_AT_ONCE {
             let Some((at, id, number)) = self.bids.deadlines.pop_front_if(|(at, ..)| *at <= now) else {
                 return;
@@ -254,36 +256,40 @@ impl Replicator {
             if open.is_some_and(|open| open != number) || open.is_none() && !self.bids.is_wanted(&id) {
                 continue;
             }
-            match replica(store, &id) {
+            match replica(&local.store, &id) {
                 // `settle` looks only while there are deadlines.
                 None => {
                     self.bids.open.remove(&id);
-                    self.bids.wanted.remove(&id).into_iter().for_each(|_| store.emit(Event::Acquired(id)));
+                    self.bids
+                        .wanted
+                        .remove(&id)
+                        .into_iter()
+                        .for_each(|_| local.store.emit(Event::Acquired(id)));
                 }
                 // This node did not run, and may not have read the answers.
                 Some(index) if open.is_none() || now.since(at) > WARNING_TIME => {
-                    self.bid_again(store, index, out)
+                    self.bid_again(local, index, out)
                 }
                 Some(index) => {
                     self.bids.silent_until = now + Millis(2 * WARNING_TIME.0);
-                    self.win(store, index);
+                    self.win(local, index);
                 }
             }
         }
     }
 
     /// A bid has ended without a result, and its reason may still hold.
-    pub(super) fn bid_again(&mut self, store: &mut Store, index: JobIndex, out: &mut Effects) {
+    pub(super) fn bid_again(&mut self, local: &mut Local, index: JobIndex, out: &mut Effects) {
         let is_overdue =
-            self.bids.wanted.get(&store.jobs[index].id).is_some_and(|until| *until <= store.rt.now);
-        self.open_bid(store, index, out);
-        if is_overdue && !store.jobs[index].is_owned() {
-            self.win(store, index);
+            self.bids.wanted.get(&local.store.jobs[index].id).is_some_and(|until| *until <= local.store.now);
+        self.open_bid(local, index, out);
+        if is_overdue && !local.store.jobs[index].is_owned() {
+            self.win(local, index);
         }
     }
 
-    fn win(&mut self, store: &mut Store, index: JobIndex) {
-        let (job, now) = (&store.jobs[index], store.rt.now);
+    fn win(&mut self, local: &mut Local, index: JobIndex) {
+        let (job, now) = (&local.store.jobs[index], local.store.now);
         let (id, term, is_for_command) =
             (job.id, rules::term_after_bid(job.term()), self.bids.is_wanted(&job.id));
         let consents = self.bids.open.remove(&id).is_some_and(|bid| bid.owner_consents);
@@ -291,7 +297,7 @@ impl Replicator {
             && (consents
                 || job
                     .owner()
-                    .is_some_and(|owner| owner == NodeIndex::MYSELF || store.nodes.has_stopped(owner)));
+                    .is_some_and(|owner| owner == NodeIndex::MYSELF || local.nodes.has_stopped(owner)));
         let (stage, is_due) = (job.stage(), job.requeue_at() <= now);
         let may_be_running = !is_certain
             && (stage == Stage::Waiting || is_due && matches!(stage, Stage::Delayed | Stage::BackingOff));
@@ -309,27 +315,27 @@ impl Replicator {
             _ if may_be_running => (Stage::Waiting, Counts::DELIVERY),
             _ => (stage, Counts::NONE),
         };
-        let is_for_topic = job.has_extras() && store.jobs.extras(job).get(TARGETS).is_some();
-        let mut job = store.jobs.edit(index);
+        let is_for_topic = job.has_extras() && local.store.jobs.extras(job).get(TARGETS).is_some();
+        let mut job = local.store.jobs.marks(index);
         // See `Job::may_have_fanned_out`.
         job.set_counters(job.nacks().max((is_for_topic && !is_certain).into()), job.additional_deliveries());
-        store.count_attempt(index, counts);
-        if counts.delivery || may_be_running && store.jobs[index].has_announcing_owner() {
-            store.bring_forward(index, now);
+        local.store.count_attempt(index, counts);
+        if counts.delivery || may_be_running && local.store.jobs[index].has_announcing_owner() {
+            local.store.jobs.bring_forward(index, now);
         } else if stage == Stage::HandingOff {
-            store.bring_forward(index, now + HAND_OFF_GRACE);
+            local.store.jobs.bring_forward(index, now + HAND_OFF_GRACE);
         }
         if counts.delivery {
-            store.clear_progress(index);
+            local.store.clear_progress(index);
         }
-        store.assume_ownership(index, term, stage);
-        store.announce(index, counts);
-        repair::check_replicas(store, index);
-        if store.jobs.extras_at(index).get(KEY).is_some() {
-            store.emit(Event::KeyedJobTakenOver(id));
+        local.store.assume_ownership(index, term, stage);
+        local.store.announce(index, counts);
+        repair::check_replicas(local, index);
+        if local.store.jobs.extras_at(index).get(KEY).is_some() {
+            local.store.emit(Event::KeyedJobTakenOver(id));
         }
         if self.bids.wanted.remove(&id).is_some() {
-            store.emit(Event::Acquired(id));
+            local.store.emit(Event::Acquired(id));
         }
     }
 }

@@ -12,10 +12,12 @@ pub(super) mod takeover;
 pub(crate) mod transfer;
 
 use super::ends::collect;
+use super::images::{ownership_of, queue_sum, report_of};
 use super::{Replicator, cancel, copy, legacy, repair};
 use crate::bus::Counts;
 use crate::bus::internal::{JobReport, Message};
 use crate::engine::api::effect::{Effects, Hold};
+use crate::engine::local::Local;
 use crate::engine::replication::send;
 use crate::engine::runtime::event::Event;
 use crate::engine::runtime::handles::JobIndex;
@@ -29,92 +31,93 @@ use crate::types::{JobId, NodeIndex, NodeSet, UnixMillis};
 use rules::{Merge, Role};
 
 /// Tells those of these nodes that speak the protocol what this node knows of a job.
-pub(crate) fn report(store: &mut Store, nodes: NodeSet, index: JobIndex) {
-    let nodes = nodes.intersection(store.nodes.current());
+pub(crate) fn report(local: &mut Local, nodes: NodeSet, index: JobIndex) {
+    let nodes = nodes.intersection(local.nodes.current());
     if !nodes.is_empty() {
-        let report = issue_report(store, index);
-        nodes.iter().for_each(|node| store.rt.outbox.report(node, report.clone()));
+        let report = issue_report(local, index);
+        nodes.iter().for_each(|node| local.rt.outbox.report(node, report.clone()));
     }
 }
 
 /// The same for a node that has just spoken the protocol, whatever this node's link to it has heard so far.
-fn report_back(store: &mut Store, node: NodeIndex, index: JobIndex) {
-    let report = issue_report(store, index);
-    store.rt.outbox.report(node, report);
+fn report_back(local: &mut Local, node: NodeIndex, index: JobIndex) {
+    let report = issue_report(local, index);
+    local.rt.outbox.report(node, report);
 }
 
-fn issue_report(store: &mut Store, index: JobIndex) -> JobReport {
+fn issue_report(local: &mut Local, index: JobIndex) -> JobReport {
     // Nobody would adopt an implied record.
-    if store.jobs[index].is_owned() && store.ownership_of(index).version.is_implied() {
-        store.next_step(index);
+    if local.store.jobs[index].is_owned() && ownership_of(local, index).version.is_implied() {
+        local.store.next_step(index);
     }
-    if store.jobs[index].is_at_most_once() {
-        store.hold_replies(Hold::Policy);
+    if local.store.jobs[index].is_at_most_once() {
+        local.store.journal.hold_replies(Hold::Policy);
     }
-    store.report_of(index)
+    report_of(local, index)
 }
 
 /// Tells all holders of a change that this node has made as the owner.
-pub(crate) fn announce(store: &mut Store, id: &JobId, counts: Counts, out: &mut Effects) {
-    if let Some(index) = store.jobs.find(id).filter(|index| store.jobs[*index].phase != Phase::Ended) {
-        let holders = store.jobs[index].holders();
-        report(store, holders, index);
-        legacy::announce(store, holders.intersection(store.nodes.legacy()), index, counts, out);
+pub(crate) fn announce(local: &mut Local, id: &JobId, counts: Counts, out: &mut Effects) {
+    if let Some(index) = local.store.jobs.find_live(id) {
+        let holders = local.store.jobs[index].holders();
+        report(local, holders, index);
+        legacy::announce(local, holders.intersection(local.nodes.legacy()), index, counts, out);
     }
 }
 
 /// This node is about to stop. Whatever it has not announced as leased, the other holders may deliver at once.
-pub(crate) fn announce_stop(store: &mut Store, out: &mut Effects) {
-    if store.nodes.is_alone() {
+pub(crate) fn announce_stop(local: &mut Local, out: &mut Effects) {
+    if local.nodes.is_alone() {
         return;
     }
-    if store.count_in(Phase::Leased) > 0 {
-        let leased = store.jobs.iter().filter(|(_, job)| job.is_leased(store.rt.now));
+    if local.store.jobs.count_in(Phase::Leased) > 0 {
+        let leased = local.store.jobs.iter().filter(|(_, job)| job.is_leased(local.store.now));
         for id in leased.map(|(_, job)| job.id).collect::<Vec<_>>() {
-            announce(store, &id, Counts::NONE, out);
+            announce(local, &id, Counts::NONE, out);
         }
     }
+    let store = &local.store;
     // The other holders rely on this node for a job that it has just sent to a node which they do not know as a holder.
-    let is_recent = |at: UnixMillis| store.rt.now.since(at) < bids::WARNING_TIME;
+    let is_recent = |at: UnixMillis| store.now.since(at) < bids::WARNING_TIME;
     let sent =
         store.jobs.iter().filter(|(_, job)| !job.is_owned() && job.transferred_at().is_some_and(is_recent));
     for index in sent.map(|(index, _)| index).collect::<Vec<_>>() {
-        report(store, store.jobs[index].holders(), index);
+        report(local, local.store.jobs[index].holders(), index);
     }
-    send::flush_outbox(store, out);
-    store.nodes.send_all(store.nodes.current(), &Message::Stopping, out);
+    send::flush_outbox(local, out);
+    local.nodes.send_all(local.nodes.current(), &Message::Stopping, out);
 }
 
 /// The job that a node speaks of, unless it is over or not here. Then the node is told so.
 pub(crate) fn live_job(
-    store: &mut Store,
+    local: &mut Local,
     sender: NodeIndex,
     id: JobId,
     out: &mut Effects,
 ) -> Option<JobIndex> {
-    match store.jobs.find(&id) {
-        Some(index) if store.jobs[index].phase == Phase::Ended => {
-            collect::tell_of_end(store, sender, index, out)
+    match local.store.jobs.find(&id) {
+        Some(index) if local.store.jobs[index].phase == Phase::Ended => {
+            collect::tell_of_end(local, sender, index, out)
         }
         Some(index) => return Some(index),
-        None => disown(store, sender, id, out),
+        None => disown(local, sender, id, out),
     }
     None
 }
 
 /// Tells a node that a job is not here: it is over, or this node has no replica of it.
-pub(crate) fn disown(store: &mut Store, node: NodeIndex, id: JobId, out: &mut Effects) {
-    if store.recently_removed.contains(&id, store.rt.now) {
-        return collect::answer_for_the_gone(store, node, id, out);
+pub(crate) fn disown(local: &mut Local, node: NodeIndex, id: JobId, out: &mut Effects) {
+    if local.store.was_removed(&id) {
+        return collect::answer_for_the_gone(local, node, id, out);
     }
     // That counts as consent to any bid, so a transfer that is still on its way here is void.
-    store.disowned.insert(id, store.rt.now);
-    if store.nodes.current().intersection(store.nodes.linked()).contains(node) {
-        store.rt.outbox.lack(node, id);
-    } else if legacy::disown(store, node, id, out) {
+    local.store.tombstones.disowned.insert(id, local.store.now);
+    if local.nodes.current().intersection(local.nodes.linked()).contains(node) {
+        local.rt.outbox.lack(node, id);
+    } else if legacy::disown(local, node, id, out) {
         return;
     }
-    store.references.note_unanswered(NodeSet::only(node));
+    local.nodes.references.note_unanswered(NodeSet::only(node));
 }
 
 fn role(job: &Job, told: &Ownership, now: UnixMillis) -> Role {
@@ -136,34 +139,38 @@ impl Replicator {
     /// STATE.
     pub(crate) fn state_message(
         &mut self,
-        store: &mut Store,
+        local: &mut Local,
         sender: NodeIndex,
         jobs: &[JobReport],
         out: &mut Effects,
     ) {
         for told in jobs {
-            let mut live = live_job(store, sender, told.job, out);
-            if live.take_if(|index| store.is_purged(&store.jobs[*index])).is_some() {
-                cancel::refuse_purged(store, sender, told.job, out);
+            let mut live = live_job(local, sender, told.job, out);
+            if live.take_if(|index| local.store.is_purged(&local.store.jobs[*index])).is_some() {
+                cancel::refuse_purged(local, sender, told.job, out);
             }
             let Some(index) = live else {
                 let Ownership { version, stage, .. } = told.record;
-                if version.owner == store.nodes.me() && stage == Stage::Waiting && store.is_over(&told.job) {
-                    store.emit(Event::TransferVoid(told.job));
+                if version.owner == local.nodes.me()
+                    && stage == Stage::Waiting
+                    && local.store.is_over(&told.job)
+                {
+                    local.store.emit(Event::TransferVoid(told.job));
                 }
                 continue;
             };
-            let (was_stub, was_owned) = (store.jobs[index].is_stub(), store.jobs[index].is_owned());
-            let merged = self.merge_report(store, sender, index, told);
-            let job = &store.jobs[index];
+            let (was_stub, was_owned) =
+                (local.store.jobs[index].is_stub(), local.store.jobs[index].is_owned());
+            let merged = self.merge_report(local, sender, index, told);
+            let job = &local.store.jobs[index];
             let is_needless = job.is_at_most_once()
                 && !job.is_owned()
                 && !job.is_stub()
-                && (was_owned || self.drain.has_waited_for_terms(store.rt.now));
+                && (was_owned || self.drain.has_waited_for_terms(local.store.now));
             if was_stub && merged == Merge::Follow || is_needless {
-                store.drop_record(index);
-            } else if is_in_other_queue(store, index, told) {
-                self.yield_to_other_queue(store, sender, index, told, out);
+                local.store.drop_record(index);
+            } else if is_in_other_queue(local, index, told) {
+                self.yield_to_other_queue(local, sender, index, told, out);
             }
         }
     }
@@ -172,135 +179,135 @@ impl Replicator {
     #[cold]
     fn yield_to_other_queue(
         &mut self,
-        store: &mut Store,
+        local: &mut Local,
         sender: NodeIndex,
         index: JobIndex,
         told: &JobReport,
         out: &mut Effects,
     ) {
-        let others = store.jobs[index].holders().intersection(store.nodes.current());
+        let others = local.store.jobs[index].holders().intersection(local.nodes.current());
         others
             .without(NodeSet::only(sender))
             .iter()
-            .for_each(|node| store.rt.outbox.report(node, told.clone()));
-        send::flush_outbox(store, out);
-        copy::give_up_replica(store, index, out);
-        self.bids.settle(store, &told.job);
+            .for_each(|node| local.rt.outbox.report(node, told.clone()));
+        send::flush_outbox(local, out);
+        copy::give_up_replica(local, index, out);
+        self.bids.settle(&mut local.store, &told.job);
     }
 
     /// Takes in what another node knows of a job that is not over here.
     pub(super) fn merge_report(
         &mut self,
-        store: &mut Store,
+        local: &mut Local,
         sender: NodeIndex,
         index: JobIndex,
         told: &JobReport,
     ) -> Merge {
-        let (me, record, job) = (store.nodes.me(), &told.record, &store.jobs[index]);
+        let (me, record, job) = (local.nodes.me(), &told.record, &local.store.jobs[index]);
         if job.phase == Phase::Replicating {
             if ![me, Version::UNKNOWN_OWNER].contains(&record.version.owner) && !job.is_at_most_once() {
-                store.contest(index);
+                local.store.jobs.contest(index);
             }
             return Merge::Ignore;
         }
         let merged = rules::merge(
             me,
-            role(job, record, store.rt.now),
-            &store.ownership_of(index).version,
+            role(job, record, local.store.now),
+            &ownership_of(local, index).version,
             &record.version,
         );
-        let confirmed = learn_holders(store, sender, index, told);
-        let job = &store.jobs[index];
+        let confirmed = learn_holders(local, sender, index, told);
+        let job = &local.store.jobs[index];
         let missed_commit = job.is_owned() && job.phase == Phase::Prepared && record.stage != Stage::Prepared;
         match merged {
             // A rival owner has committed the job, which no later term undoes.
             Merge::Ignore | Merge::Reassert if missed_commit => {
-                follow(store, index, told);
-                store.assume_ownership(index, rules::term_after_bid(record.version.term), record.stage);
-                store.announce(index, Counts::NONE);
+                follow(local, index, told);
+                local.store.assume_ownership(index, rules::term_after_bid(record.version.term), record.stage);
+                local.store.announce(index, Counts::NONE);
             }
             Merge::Ignore => {}
             Merge::Correct => {
-                merge_counters(store, index, told);
-                report_back(store, sender, index);
+                merge_counters(&mut local.store, index, told);
+                report_back(local, sender, index);
             }
-            Merge::Reassert => store.reassert(index, rules::term_after_bid(record.version.term)),
-            Merge::Doubt if store.jobs[index].is_at_most_once() => {}
+            Merge::Reassert => local.store.reassert(index, rules::term_after_bid(record.version.term)),
+            Merge::Doubt if local.store.jobs[index].is_at_most_once() => {}
             Merge::Doubt => {
-                let job = &store.jobs[index];
-                store.doubt_ownership(index, job.stage(), job.requeue_at());
-                self.record_changed(store, sender, index);
+                let job = &local.store.jobs[index];
+                local.store.doubt_ownership(index, job.stage(), job.requeue_at());
+                self.record_changed(local, sender, index);
             }
             Merge::Follow
                 if record.version.owner == Version::UNKNOWN_OWNER && record.version.is_implied() => {}
             Merge::Follow => {
-                follow(store, index, told);
+                follow(local, index, told);
                 if record.version.owner == me && record.version.step == 0 && record.stage == Stage::Waiting {
                     // A transfer that needs a bid first. The coordinator has counted it against this node's demand.
-                    note_arrival(store, sender, index);
+                    note_arrival(&mut local.store, sender, index);
                 }
-                self.record_changed(store, sender, index);
+                self.record_changed(local, sender, index);
             }
             Merge::Assume => {
-                follow(store, index, told);
-                store.doubt(index, store.jobs[index].holders().without(confirmed));
-                self.take_transfer(store, sender, index, record);
+                follow(local, index, told);
+                local.store.jobs.doubt(index, local.store.jobs[index].holders().without(confirmed));
+                self.take_transfer(local, sender, index, record);
             }
         }
         merged
     }
 
     /// The owner has issued a term to this node.
-    fn take_transfer(&mut self, store: &mut Store, sender: NodeIndex, index: JobIndex, record: &Ownership) {
-        store.assume_ownership(index, record.version.term, record.stage);
-        let job = &store.jobs[index];
+    fn take_transfer(&mut self, local: &mut Local, sender: NodeIndex, index: JobIndex, record: &Ownership) {
+        local.store.assume_ownership(index, record.version.term, record.stage);
+        let job = &local.store.jobs[index];
         let id = job.id;
         if job.is_at_most_once() {
             // The sender drops its stub when it sees the first step of this term.
-            store.remove_holders(index, NodeSet::only(sender));
-            report_back(store, sender, index);
+            local.store.jobs.remove_holders(index, NodeSet::only(sender));
+            report_back(local, sender, index);
         } else if record.stage != Stage::Waiting {
-            store.announce(index, Counts::NONE);
+            local.store.announce(index, Counts::NONE);
         }
-        if store.jobs[index].phase == Phase::Queued {
-            note_arrival(store, sender, index);
+        if local.store.jobs[index].phase == Phase::Queued {
+            note_arrival(&mut local.store, sender, index);
         }
-        repair::check_replicas(store, index);
-        self.bids.settle(store, &id);
+        repair::check_replicas(local, index);
+        self.bids.settle(&mut local.store, &id);
     }
 
     /// A replica has a new record, so an open bid is out of date.
-    fn record_changed(&mut self, store: &mut Store, sender: NodeIndex, index: JobIndex) {
-        let job = &store.jobs[index];
+    fn record_changed(&mut self, local: &mut Local, sender: NodeIndex, index: JobIndex) {
+        let job = &local.store.jobs[index];
         if self.bids.withdraw(&job.id)
             && let Some(owner) = job.owner().filter(|owner| *owner != sender)
         {
             // The reason for the bid may have been that this very owner lacks the job.
-            report(store, NodeSet::only(owner), index);
+            report(local, NodeSet::only(owner), index);
         }
-        self.watch(store, index);
+        self.watch(local, index);
     }
 
     /// A holder has dropped its replica without a successor. True if it was the owner: the job then waits for its retry time.
     pub(super) fn owner_has_deleted(
         &mut self,
-        store: &mut Store,
+        local: &mut Local,
         sender: NodeIndex,
         index: JobIndex,
     ) -> bool {
-        let job = &store.jobs[index];
+        let job = &local.store.jobs[index];
         let was_owner = job.phase != Phase::Ended
             && job.owner() == Some(sender)
             && job.has_announcing_owner()
             && !job.is_at_most_once();
         if was_owner {
-            store.follow_legacy(
+            local.store.follow_legacy(
                 index,
                 None,
                 job.stage(),
-                job.requeue_at().max(store.rt.now + job.patience()),
+                job.requeue_at().max(local.store.now + job.patience()),
             );
-            self.watch(store, index);
+            self.watch(local, index);
         }
         was_owner
     }
@@ -308,37 +315,39 @@ impl Replicator {
     /// LACKJOBS: a node has no replica of a job.
     pub(crate) fn lack_message(
         &mut self,
-        store: &mut Store,
+        local: &mut Local,
         sender: NodeIndex,
         id: JobId,
         out: &mut Effects,
     ) {
-        let Some(index) = store.jobs.find(&id).filter(|index| store.jobs[*index].phase != Phase::Ended)
-        else {
+        let Some(index) = local.store.jobs.find_live(&id) else {
             return;
         };
-        let job = &store.jobs[index];
+        let job = &local.store.jobs[index];
         if job.phase == Phase::Replicating
             && self.pending.is_waited_for(index)
             && !job.replicas().confirmed().contains(sender)
         {
-            return self.copy_refused(store, sender, index, out);
+            return self.copy_refused(local, sender, index, out);
         }
         let is_owner = job.owner() == Some(sender);
         if job.is_at_most_once() && is_owner {
             // It may have delivered the job.
-            return store.drop_record(index);
+            return local.store.drop_record(index);
         }
-        if is_owner && transfer::repeat_with_job(store, index, sender, out) {
+        if is_owner && transfer::repeat_with_job(local, index, sender, out) {
             return;
         }
-        store.doubt(index, NodeSet::only(sender));
-        if is_owner && store.jobs[index].has_announcing_owner() && store.nodes.current().contains(sender) {
-            store.forget_owner(index);
-            self.watch(store, index);
+        local.store.jobs.doubt(index, NodeSet::only(sender));
+        if is_owner
+            && local.store.jobs[index].has_announcing_owner()
+            && local.nodes.current().contains(sender)
+        {
+            local.store.jobs.forget_owner(index);
+            self.watch(local, index);
         }
-        repair::check_replicas(store, index);
-        self.count_answer(store, index, sender, None);
+        repair::check_replicas(local, index);
+        self.count_answer(local, index, sender, None);
     }
 }
 
@@ -348,48 +357,48 @@ fn note_arrival(store: &mut Store, from: NodeIndex, index: JobIndex) {
 }
 
 /// Whether this node follows an owner that has the job in another queue.
-fn is_in_other_queue(store: &Store, index: JobIndex, told: &JobReport) -> bool {
+fn is_in_other_queue(local: &Local, index: JobIndex, told: &JobReport) -> bool {
     told.extras.get(QUEUE_SUM).is_some_and(|theirs| {
-        let job = &store.jobs[index];
+        let job = &local.store.jobs[index];
         job.phase != Phase::Replicating
             && job.owner().is_some_and(|owner| owner != NodeIndex::MYSELF)
-            && store.ownership_of(index).version == told.record.version
-            && store.queue_sum(index).is_some_and(|own| own != theirs)
+            && ownership_of(local, index).version == told.record.version
+            && queue_sum(&local.store, index).is_some_and(|own| own != theirs)
     })
 }
 
-fn follow(store: &mut Store, index: JobIndex, told: &JobReport) {
-    store.follow(index, &told.record);
-    if !told.extras.is_empty() || store.jobs[index].has_extras() {
-        store.adopt_failures(index, &told.extras);
-        store.set_progress(index, told.extras.get(PROGRESS).unwrap_or_default());
+fn follow(local: &mut Local, index: JobIndex, told: &JobReport) {
+    local.follow(index, &told.record);
+    if !told.extras.is_empty() || local.store.jobs[index].has_extras() {
+        local.store.adopt_failures(index, &told.extras);
+        local.store.set_progress(index, told.extras.get(PROGRESS).unwrap_or_default());
         if let Some(token) = told
             .extras
             .get(TOKEN)
-            .filter(|_| told.extras.number(TOKEN) > store.jobs.extras_at(index).number(TOKEN))
+            .filter(|_| told.extras.number(TOKEN) > local.store.jobs.extras_at(index).number(TOKEN))
         {
-            store.jobs.set_extra(index, TOKEN, token);
+            local.store.jobs.set_extra(index, TOKEN, token);
         }
     }
 }
 
 /// The loser of a conflict between two owners may have counted more attempts than the winner.
 fn merge_counters(store: &mut Store, index: JobIndex, told: &JobReport) {
-    let (mut job, record) = (store.jobs.edit(index), &told.record);
+    let (mut job, record) = (store.jobs.marks(index), &told.record);
     if job.stage() == Stage::Leased || record.stage == Stage::Prepared {
         return;
     }
     if record.nacks > job.nacks() || record.additional_deliveries > job.additional_deliveries() {
         let nacks = job.nacks().max(record.nacks);
         job.set_counters(nacks, job.additional_deliveries().max(record.additional_deliveries));
-        store.mark_changed(index, Change::Standing);
+        store.journal.mark_changed(index, Change::Standing);
     }
     store.merge_failures(index, &told.extras);
 }
 
 /// Adds the holders that a report names. Returns those that it says have confirmed their replicas, and this node.
-fn learn_holders(store: &mut Store, sender: NodeIndex, index: JobIndex, told: &JobReport) -> NodeSet {
-    let (job, myself) = (&store.jobs[index], NodeSet::only(NodeIndex::MYSELF));
+fn learn_holders(local: &mut Local, sender: NodeIndex, index: JobIndex, told: &JobReport) -> NodeSet {
+    let (job, myself) = (&local.store.jobs[index], NodeSet::only(NodeIndex::MYSELF));
     if job.is_at_most_once() {
         return myself;
     }
@@ -397,14 +406,14 @@ fn learn_holders(store: &mut Store, sender: NodeIndex, index: JobIndex, told: &J
     let confirmed = match told.holders.len() {
         0 if known.len() <= u32::from(job.replicate()) => known,
         0 => NodeSet::only(sender),
-        len => store.rows_of(&told.holders[..len.min(told.confirmed.into())]),
+        len => local.rows_of(&told.holders[..len.min(told.confirmed.into())]),
     };
     let version = told.record.version;
-    let owner = store.nodes.find_member(&version.owner).filter(|_| version.term > 0);
-    let named = store.rows_of(&told.holders).union(owner.map_or(NodeSet::EMPTY, NodeSet::only));
-    store.add_holders(index, named);
+    let owner = local.nodes.find_member(&version.owner).filter(|_| version.term > 0);
+    let named = local.rows_of(&told.holders).union(owner.map_or(NodeSet::EMPTY, NodeSet::only));
+    local.store.add_holders(index, named);
     if !is_owned {
-        store.confirm_replicas(index, confirmed.without(known));
+        local.store.confirm_replicas(index, confirmed.without(known));
     }
     confirmed.union(myself)
 }

@@ -4,7 +4,7 @@
 //! as corrupt, or DEBUG FLUSHALL at the owner. It also finds out which nodes still own replicas here.
 
 use super::report;
-use crate::engine::store::Store;
+use crate::engine::local::Local;
 use crate::engine::store::job_scan::JobScan;
 use crate::engine::store::phase::Phase;
 use crate::types::{Millis, NodeIndex, NodeSet, UnixMillis};
@@ -27,8 +27,9 @@ pub(super) struct Recheck {
 
 impl Recheck {
     /// Does the next piece if it is due. Returns those of the `watched` nodes that may still own replicas.
-    pub(super) fn go_on(&mut self, store: &mut Store, watched: NodeSet, patience: Millis) -> NodeSet {
-        let now = store.rt.now;
+    pub(super) fn go_on(&mut self, local: &mut Local, watched: NodeSet, patience: Millis) -> NodeSet {
+        let store = &mut local.store;
+        let now = store.now;
         if store.jobs.len() == 0 {
             *self = Recheck::default();
             return NodeSet::EMPTY;
@@ -43,14 +44,16 @@ impl Recheck {
             (self.scan, self.began_at, self.seen) = (JobScan::START, now, NodeSet::EMPTY);
         }
         self.next_at = now + PERIOD;
-        let overdue = self.scan.next(&store.jobs, store.scan_slots.take(), REPORTS_PER_PERIOD, |job| {
-            let owner = job.owner().filter(|owner| *owner != NodeIndex::MYSELF && job.phase != Phase::Ended);
-            let Some(owner) = owner.filter(|_| job.has_announcing_owner()) else { return false };
-            self.seen.insert(owner);
-            job.requeue_at() <= now && !job.is_at_most_once()
-        });
+        let overdue =
+            self.scan.next(&store.jobs, store.agenda.scan_slots.take(), REPORTS_PER_PERIOD, |job| {
+                let owner =
+                    job.owner().filter(|owner| *owner != NodeIndex::MYSELF && job.phase != Phase::Ended);
+                let Some(owner) = owner.filter(|_| job.has_announcing_owner()) else { return false };
+                self.seen.insert(owner);
+                job.requeue_at() <= now && !job.is_at_most_once()
+            });
         for index in overdue {
-            report(store, store.jobs[index].owner().map_or(NodeSet::EMPTY, NodeSet::only), index);
+            report(local, local.store.jobs[index].owner().map_or(NodeSet::EMPTY, NodeSet::only), index);
         }
         if self.scan.is_running() { watched } else { watched.intersection(self.seen) }
     }

@@ -12,6 +12,7 @@ use super::recheck::Recheck;
 use super::rules::Rank;
 use super::transfer;
 use crate::engine::api::effect::Effects;
+use crate::engine::local::Local;
 use crate::engine::runtime::handles::{JobIndex, QueueId};
 use crate::engine::store::Store;
 use crate::engine::store::job::{Job, SHORTEST_PATIENCE};
@@ -106,19 +107,19 @@ impl Takeovers {
     /// All replicas are looked at again.
     pub(in crate::engine::replication) fn scan_all(&mut self, store: &mut Store) {
         self.needs_scan |= store.jobs.len() > 0;
-        store.rt.work_by(self.go_on_at);
+        store.agenda.work_by(self.go_on_at);
     }
 
     /// The append-only file is loaded.
     pub(in crate::engine::replication) fn restored(&mut self, store: &mut Store) {
-        self.awaits_strangers_until = store.rt.now + TIME_TO_MEET;
+        self.awaits_strangers_until = store.now + TIME_TO_MEET;
         self.scan_all(store);
     }
 
     /// Something has happened to a node.
     pub(in crate::engine::replication) fn look_now(&mut self, store: &mut Store) {
-        self.look_at = store.rt.now;
-        store.rt.work_by(store.rt.now);
+        self.look_at = store.now;
+        store.agenda.work_by(store.now);
     }
 
     pub(in crate::engine::replication) fn forget_node(&mut self, store: &mut Store, node: NodeIndex) {
@@ -133,39 +134,39 @@ impl Takeovers {
         if !self.watched.contains(owner) || patience < *known {
             *known = patience;
             self.watched.insert(owner);
-            store.rt.work_by(self.look_at);
+            store.agenda.work_by(self.look_at);
         }
     }
 
-    fn silent_since(&self, store: &Store, node: NodeIndex) -> Option<UnixMillis> {
+    fn silent_since(&self, local: &Local, node: NodeIndex) -> Option<UnixMillis> {
         let patience = self.patience[usize::from(node.0)].0.saturating_sub(PING_INTERVAL.0 + WARNING_TIME.0);
-        let silent = store.nodes.silent_since(node, Millis(patience).max(SHORTEST_SILENCE), store.rt.now);
-        silent.or_else(|| store.nodes.ignoring_since(node, store.rt.settings.node_timeout.max(RECALL_AFTER)))
+        let silent = local.nodes.silent_since(node, Millis(patience).max(SHORTEST_SILENCE), local.store.now);
+        silent.or_else(|| local.nodes.ignoring_since(node, local.rt.settings.node_timeout.max(RECALL_AFTER)))
     }
 
-    fn late_since(&self, store: &Store, node: NodeIndex) -> Option<UnixMillis> {
-        store.nodes.silent_since(node, RECALL_AFTER, store.rt.now).filter(|_| self.is_fast)
+    fn late_since(&self, local: &Local, node: NodeIndex) -> Option<UnixMillis> {
+        local.nodes.silent_since(node, RECALL_AFTER, local.store.now).filter(|_| self.is_fast)
     }
 
     /// Whether a job has gone to a node that has probably never read it.
-    fn is_recalled(&self, store: &Store, job: &Job, owner: NodeIndex) -> bool {
-        self.late_since(store, owner).is_some_and(|since| job.transferred_at().is_some_and(|at| at >= since))
+    fn is_recalled(&self, local: &Local, job: &Job, owner: NodeIndex) -> bool {
+        self.late_since(local, owner).is_some_and(|since| job.transferred_at().is_some_and(|at| at >= since))
     }
 
     /// When to bid for a replica; `None` while its owner can be relied on.
-    fn bid_time(&self, store: &Store, job: &Job) -> Option<UnixMillis> {
+    fn bid_time(&self, local: &Local, job: &Job) -> Option<UnixMillis> {
         let (now, is_reliable) =
-            (store.rt.now, |owner| store.nodes.members().without(store.nodes.legacy()).contains(owner));
+            (local.store.now, |owner| local.nodes.members().without(local.nodes.legacy()).contains(owner));
         let since = match job.owner() {
-            Some(NodeIndex::MYSELF) if job.holders().intersection(store.nodes.strangers()).is_empty() => {
+            Some(NodeIndex::MYSELF) if job.holders().intersection(local.nodes.strangers()).is_empty() => {
                 return Some(now);
             }
             Some(NodeIndex::MYSELF) => return Some(now.max(self.awaits_strangers_until)),
             _ if !job.has_announcing_owner() => UnixMillis(0),
             None if self.is_fast => return Some(now),
-            Some(owner) if self.is_fast && store.nodes.is_gone(owner, now) => return Some(now),
-            Some(owner) if self.is_recalled(store, job, owner) => return Some(now),
-            Some(owner) if is_reliable(owner) => self.silent_since(store, owner)?,
+            Some(owner) if self.is_fast && local.nodes.is_gone(owner, now) => return Some(now),
+            Some(owner) if self.is_recalled(local, job, owner) => return Some(now),
+            Some(owner) if is_reliable(owner) => self.silent_since(local, owner)?,
             _ => UnixMillis(0),
         };
         // Late enough to hear that the owner has queued the job.
@@ -174,13 +175,13 @@ impl Takeovers {
             Stage::Leased | Stage::BackingOff | Stage::HandingOff => SHORTEST_PATIENCE,
             Stage::Delayed | Stage::Prepared => job.patience(),
         };
-        let jitter = (job.id.words()[1] ^ u64::from(u32::from_le_bytes(store.nodes.me().prefix()))) % JITTER;
+        let jitter = (job.id.words()[1] ^ u64::from(u32::from_le_bytes(local.nodes.me().prefix()))) % JITTER;
         let at = (job.requeue_at() + grace).max(since + job.patience());
         Some(if at.is_never() { at } else { at + Millis(jitter) - WARNING_TIME })
     }
 
-    fn list(&mut self, store: &mut Store, index: JobIndex, is_first: bool) {
-        let job = &mut store.jobs[index];
+    fn list(&mut self, local: &mut Local, index: JobIndex, is_first: bool) {
+        let mut job = local.store.jobs.marks(index);
         if job.set_todo(Todo::Bid, true) {
             return;
         }
@@ -188,11 +189,11 @@ impl Takeovers {
             self.first.entry(job.queue).or_default().push(Reverse((job.ctime, index)));
         } else {
             if self.second.is_empty() {
-                self.second_at = store.rt.now + PRECEDENCE;
+                self.second_at = local.store.now + PRECEDENCE;
             }
             self.second.push(index);
         }
-        store.rt.work_by(self.go_on_at);
+        local.store.agenda.work_by(self.go_on_at);
     }
 
     /// The next listed job: the queues take turns.
@@ -211,38 +212,38 @@ impl Takeovers {
     }
 
     /// Starts a pass if an owner has fallen silent or is gone.
-    fn look_at_owners(&mut self, store: &mut Store) {
-        let (now, mut absent, mut gone) = (store.rt.now, NodeSet::EMPTY, NodeSet::EMPTY);
+    fn look_at_owners(&mut self, local: &mut Local) {
+        let (now, mut absent, mut gone) = (local.store.now, NodeSet::EMPTY, NodeSet::EMPTY);
         let shortest =
             self.watched.iter().map(|node| self.patience[usize::from(node.0)]).min().unwrap_or(PING_INTERVAL);
-        self.watched = self.recheck.go_on(store, self.watched, shortest);
-        let reliable = store.nodes.members().without(store.nodes.legacy());
+        self.watched = self.recheck.go_on(local, self.watched, shortest);
+        let reliable = local.nodes.members().without(local.nodes.legacy());
         let mut late = NodeSet::EMPTY;
         for node in self.watched.iter() {
-            late.set(node, self.late_since(store, node).is_some());
-            gone.set(node, self.is_fast && store.nodes.is_gone(node, now));
+            late.set(node, self.late_since(local, node).is_some());
+            gone.set(node, self.is_fast && local.nodes.is_gone(node, now));
             absent.set(
                 node,
-                gone.contains(node) || !reliable.contains(node) || self.silent_since(store, node).is_some(),
+                gone.contains(node) || !reliable.contains(node) || self.silent_since(local, node).is_some(),
             );
         }
         if !self.absent.contains_all(absent) || !self.gone.contains_all(gone) || !self.late.contains_all(late)
         {
-            self.scan_all(store);
+            self.scan_all(&mut local.store);
         }
         (self.absent, self.gone, self.late, self.look_at) = (absent, gone, late, now + TICK);
-        store.nodes.watch_closely(self.watched, PING_INTERVAL.min(Millis(shortest.0 / 10 * 6)));
+        local.nodes.watch_closely(self.watched, PING_INTERVAL.min(Millis(shortest.0 / 10 * 6)));
     }
 }
 
 /// Whether no other holder that can take the job ranks higher.
-fn ranks_first(store: &Store, job: &Job) -> bool {
-    let rank = |node| Rank::of(&job.id, store.nodes.id(node), Version::UNKNOWN_OWNER);
+fn ranks_first(local: &Local, job: &Job) -> bool {
+    let rank = |node| Rank::of(&job.id, local.nodes.id(node), Version::UNKNOWN_OWNER);
     let rivals =
-        job.replicas().confirmed().intersection(store.nodes.current()).intersection(store.nodes.reachable());
-    let mut rivals = rivals.iter().filter(|node| !store.nodes.is_gone(*node, store.rt.now));
+        job.replicas().confirmed().intersection(local.nodes.current()).intersection(local.nodes.reachable());
+    let mut rivals = rivals.iter().filter(|node| !local.nodes.is_gone(*node, local.store.now));
     let own = rank(NodeIndex::MYSELF);
-    job.owner() == Some(NodeIndex::MYSELF) || rivals.all(|node| rank(node) < own && !store.nodes.is_leaving())
+    job.owner() == Some(NodeIndex::MYSELF) || rivals.all(|node| rank(node) < own && !local.nodes.is_leaving())
 }
 
 fn is_replica(job: &Job) -> bool {
@@ -252,65 +253,65 @@ fn is_replica(job: &Job) -> bool {
 impl Replicator {
     /// A replica is new or has a new record: sees to it that this node bids for it in time.
     #[inline]
-    pub(crate) fn watch(&mut self, store: &mut Store, index: JobIndex) {
-        let job = &store.jobs[index];
+    pub(crate) fn watch(&mut self, local: &mut Local, index: JobIndex) {
+        let job = &local.store.jobs[index];
         if job.is_at_most_once() {
             return if job.is_stub() {
-                store.wake_by(index, store.rt.now + TICK)
+                local.store.wake_by(index, local.store.now + TICK)
             };
         }
         if let Some(owner) =
             job.owner().filter(|owner| job.has_announcing_owner() && *owner != NodeIndex::MYSELF)
         {
             let (id, patience) = (job.id, job.patience());
-            self.takeovers.note_owner(store, owner, patience);
+            self.takeovers.note_owner(&mut local.store, owner, patience);
             if !self.takeovers.absent.union(self.takeovers.late).contains(owner) && !self.bids.is_wanted(&id)
             {
                 return;
             }
         }
-        self.plan_bid(store, index, false);
+        self.plan_bid(local, index, false);
     }
 
     #[inline(never)]
-    fn plan_bid(&mut self, store: &mut Store, index: JobIndex, has_waited: bool) {
-        let job = &store.jobs[index];
-        match self.takeovers.bid_time(store, job) {
+    fn plan_bid(&mut self, local: &mut Local, index: JobIndex, has_waited: bool) {
+        let job = &local.store.jobs[index];
+        match self.takeovers.bid_time(local, job) {
             _ if self.bids.is_open(&job.id) => {}
-            _ if self.bids.is_wanted(&job.id) => self.takeovers.list(store, index, true),
-            Some(at) if at <= store.rt.now => {
-                self.takeovers.list(store, index, has_waited || ranks_first(store, job))
+            _ if self.bids.is_wanted(&job.id) => self.takeovers.list(local, index, true),
+            Some(at) if at <= local.store.now => {
+                self.takeovers.list(local, index, has_waited || ranks_first(local, job))
             }
-            Some(at) => store.wake_by(index, at),
+            Some(at) => local.store.wake_by(index, at),
             None => {}
         }
     }
 
     /// The job is a replica now, unless it has changed again.
-    pub(crate) fn became_replica(&mut self, store: &mut Store, id: &JobId) {
-        if let Some(index) = store.jobs.find(id).filter(|index| is_replica(&store.jobs[*index])) {
-            self.watch(store, index);
+    pub(crate) fn became_replica(&mut self, local: &mut Local, id: &JobId) {
+        if let Some(index) = local.store.jobs.find(id).filter(|index| is_replica(&local.store.jobs[*index])) {
+            self.watch(local, index);
         }
     }
 
     /// The timer of a replica has fired.
-    pub(crate) fn on_replica_timer(&mut self, store: &mut Store, index: JobIndex, out: &mut Effects) {
-        let job = &store.jobs[index];
+    pub(crate) fn on_replica_timer(&mut self, local: &mut Local, index: JobIndex, out: &mut Effects) {
+        let job = &local.store.jobs[index];
         if job.is_stub() {
-            transfer::repeat_term(store, index, out);
+            transfer::repeat_term(local, index, out);
         } else if !job.is_at_most_once() {
-            self.plan_bid(store, index, true);
+            self.plan_bid(local, index, true);
         }
     }
 
     pub(in crate::engine::replication) fn continue_takeovers(
         &mut self,
-        store: &mut Store,
+        local: &mut Local,
         out: &mut Effects,
     ) {
-        let now = store.rt.now;
+        let now = local.store.now;
         if !self.takeovers.watched.is_empty() && self.takeovers.look_at <= now {
-            self.takeovers.look_at_owners(store);
+            self.takeovers.look_at_owners(local);
         }
         if self.takeovers.go_on_at > now {
             return;
@@ -319,17 +320,20 @@ impl Replicator {
             self.takeovers.scan = JobScan::START;
         }
         if self.takeovers.scan.is_running() {
-            for index in
-                self.takeovers.scan.next(&store.jobs, store.scan_slots.take(), usize::MAX, is_replica)
-            {
-                self.watch(store, index);
+            for index in self.takeovers.scan.next(
+                &local.store.jobs,
+                local.store.agenda.scan_slots.take(),
+                usize::MAX,
+                is_replica,
+            ) {
+                self.watch(local, index);
             }
         }
         // Before the start barrier opens, the links on which objections would come may not be up.
-        let room = if store.rt.is_joining { 0 } else { self.bids.room(now).min(BIDS_AT_ONCE) };
+        let room = if local.rt.is_joining { 0 } else { self.bids.room(now).min(BIDS_AT_ONCE) };
         for _ in 0..room {
             let Some(index) = self.takeovers.pop(now) else { break };
-            self.bid_if_due(store, index, out);
+            self.bid_if_due(local, index, out);
         }
         if room == 0 && !self.takeovers.scan.is_running() {
             self.takeovers.go_on_at = now + Millis(1);
@@ -339,17 +343,19 @@ impl Replicator {
         }
     }
 
-    fn bid_if_due(&mut self, store: &mut Store, index: JobIndex, out: &mut Effects) {
+    fn bid_if_due(&mut self, local: &mut Local, index: JobIndex, out: &mut Effects) {
         // Another job may have the slot by now.
-        if !store.jobs.get(index).is_some_and(is_replica) || !store.jobs[index].set_todo(Todo::Bid, false) {
+        if !local.store.jobs.get(index).is_some_and(is_replica)
+            || !local.store.jobs.marks(index).set_todo(Todo::Bid, false)
+        {
             return;
         }
-        let job = &store.jobs[index];
-        match self.takeovers.bid_time(store, job) {
+        let job = &local.store.jobs[index];
+        match self.takeovers.bid_time(local, job) {
             _ if self.bids.is_open(&job.id) => {}
-            _ if self.bids.is_wanted(&job.id) => self.bid_again(store, index, out),
-            Some(at) if at <= store.rt.now => self.open_bid(store, index, out),
-            Some(at) => store.wake_by(index, at),
+            _ if self.bids.is_wanted(&job.id) => self.bid_again(local, index, out),
+            Some(at) if at <= local.store.now => self.open_bid(local, index, out),
+            Some(at) => local.store.wake_by(index, at),
             None => {}
         }
     }

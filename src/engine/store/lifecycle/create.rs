@@ -18,6 +18,7 @@ use crate::types::extras::{
     BODY_OF, GROUP, KEEP, OWNERSHIP, PLACE, PREPARED, REPEATABLE, SPILLED, TARGETS, WINDOW,
 };
 use crate::types::{Ctime, EndReason, Extras, JobId, JobImage, Millis, NodeIndex, NodeSet, Span32};
+use rand::rngs::StdRng;
 
 /// A job that is to come into being here. All questions about it have been answered: whoever makes a draft has checked that
 /// the job may be made, and has found its queue.
@@ -51,14 +52,17 @@ pub(crate) struct Draft {
 impl Store {
     /// Takes a new job into the table. What is done with it next also says when it must be looked at.
     #[inline(always)]
-    pub(crate) fn make(&mut self, draft: Draft) -> JobIndex {
-        let expires_at = self.rt.now + draft.ttl;
+    pub(crate) fn make(&mut self, draft: Draft, ids: &mut StdRng) -> JobIndex {
+        let expires_at = self.now + draft.ttl;
         let ctime = draft.ctime.unwrap_or_else(|| self.new_ctime(draft.queue));
         let confirmed = if draft.kept_here { NodeSet::only(NodeIndex::MYSELF) } else { NodeSet::EMPTY };
         let (slot, id, others) = match draft.id {
-            Some(id) => (None, id, self.inherit_nodes(draft.holders)),
+            Some(id) => (None, id, draft.holders),
             None => {
-                let random_id = self.random_job_id(draft.ttl, !draft.retry.is_zero());
+                let mut random = [0; 18];
+                ids.fill_bytes(&mut random);
+                let random_id =
+                    JobId::new(self.membership.me.prefix(), random, draft.ttl, !draft.retry.is_zero());
                 let (slot, id) = self.jobs.take_slot(&random_id);
                 (Some(slot), id, NodeSet::EMPTY)
             }
@@ -74,7 +78,7 @@ impl Store {
             replicate: u8::try_from(draft.replicate).unwrap_or(u8::MAX),
             ..NewJob::plain(id, ctime, draft.queue, draft.body)
         };
-        let job = self.jobs.build(job, self.rt.now);
+        let job = self.jobs.build(job, self.now);
         let index = match slot {
             Some(slot) => {
                 self.jobs.insert_own(slot, job);
@@ -93,9 +97,9 @@ impl Store {
     fn give_first_extras(&mut self, index: JobIndex, mut extras: Extras<'static>) {
         let tags = TagSet::of(&extras);
         if tags.has_any(&[PREPARED, TARGETS]) {
-            self.jobs[index].phase = Phase::at_rest(&extras);
+            self.jobs.job_mut(index).phase = Phase::at_rest(&extras);
         }
-        if tags.has(GROUP) && !tags.has(PLACE) && self.nodes.is_alone() {
+        if tags.has(GROUP) && !tags.has(PLACE) && self.membership.is_alone {
             extras.append(PLACE, &[&self.next_group_number().to_le_bytes()]);
         }
         self.jobs.set_extras(index, extras);
@@ -140,7 +144,7 @@ impl Store {
         if let Some(body) = named {
             job.body = body.into();
         }
-        let job = self.jobs.build(job, self.rt.now);
+        let job = self.jobs.build(job, self.now);
         let index = self.jobs.insert(job);
         if !extras.is_empty() {
             // A reference has no meaning here, and would be taken for one of this node's after a restart.
@@ -167,11 +171,11 @@ impl Store {
     ) -> JobIndex {
         let job = NewJob {
             phase: Phase::Ended,
-            expires_at: self.rt.now + life,
+            expires_at: self.now + life,
             replicas: ReplicaSet::new(NodeSet::EMPTY, NodeSet::only(NodeIndex::MYSELF)),
-            ..NewJob::plain(id, Ctime::at(self.rt.now), QueueId::NONE, JobBody::copied(b""))
+            ..NewJob::plain(id, Ctime::at(self.now), QueueId::NONE, JobBody::copied(b""))
         };
-        let job = self.jobs.build(job, self.rt.now);
+        let job = self.jobs.build(job, self.now);
         let index = self.jobs.insert(job);
         self.jobs.edit(index).set_end_reason(why);
         self.account_for(index);
@@ -183,31 +187,25 @@ impl Store {
     pub(crate) fn account_for(&mut self, index: JobIndex) {
         let job = &self.jobs[index];
         self.memory.add_job(job);
-        self.in_phase[job.phase as usize] += 1;
-        if self.tenants.ignore(job.queue) {
-            self.queues.retain(job.queue);
-        } else if job.queue != QueueId::NONE {
-            self.queues.retain(job.queue);
-            self.tenants_gain(index);
+        let (phase, queue) = (job.phase, job.queue);
+        self.jobs.in_phase[phase as usize] += 1;
+        if self.tenants.ignore(queue) {
+            self.queues.retain(queue);
+        } else if queue != QueueId::NONE {
+            self.queues.retain(queue);
+            self.tenants.gain(&self.jobs, &self.queues, index);
         }
-        if self.nodes.is_leaving() {
-            self.rt.work_by(self.rt.now);
+        if self.membership.is_leaving {
+            self.agenda.work_by(self.now);
         }
-        self.mark_changed(index, Change::New);
-    }
-
-    /// The raw material of an ID that nobody else has: 144 random bits.
-    fn random_job_id(&mut self, ttl: Millis, at_least_once: bool) -> JobId {
-        let mut random = [0; 18];
-        self.rt.ids.fill_bytes(&mut random);
-        JobId::new(self.nodes.me().prefix(), random, ttl, at_least_once)
+        self.journal.mark_changed(index, Change::New);
     }
 
     /// A job has its replicas: it exists from now on, and this node holds one of them.
     pub(crate) fn activate(&mut self, index: JobIndex) {
         self.confirm_replicas(index, NodeSet::only(NodeIndex::MYSELF));
-        self.set_state(index, Phase::at_rest(self.jobs.extras(&self.jobs[index])));
-        let flags = &mut self.jobs[index].flags;
+        self.set_state(index, Phase::at_rest(self.jobs.extras_at(index)));
+        let flags = &mut self.jobs.job_mut(index).flags;
         flags.set_tries(0);
         flags.remove(JobFlags::ON_DISK);
     }

@@ -10,6 +10,7 @@ use crate::engine::api::input::HandedJob;
 use crate::engine::runtime::handles::{JobIndex, QueueId};
 use crate::engine::store::Store;
 use crate::engine::store::job::{JobFlags, SHORTEST_PATIENCE};
+use crate::engine::store::job_table::JobTable;
 use crate::engine::store::journal::Change;
 use crate::engine::store::lifecycle::ownership::Todo;
 use crate::engine::store::phase::Phase;
@@ -24,6 +25,17 @@ const UNREAD_PAUSE: Millis = Millis(1000);
 const MOST_SUSPENDED_AT_ONCE: usize = 1000;
 /// How many jobs it passes over in all: more than a segment holds.
 const MOST_SKIPPED_AT_ONCE: usize = 10_000;
+
+impl JobTable {
+    /// The job of a delivery, unless something has happened to it since.
+    pub(crate) fn still_handed(&self, handed: &HandedJob) -> Option<JobIndex> {
+        self.find(&handed.id).filter(|index| {
+            let job = &self[*index];
+            job.is_in_flight()
+                && (job.nacks(), job.additional_deliveries()) == (handed.nacks, handed.additional_deliveries)
+        })
+    }
+}
 
 impl Store {
     /// Adds the next job of a queue that exists to the rows of a worker's reply. False if none may go. Without a `lease` the
@@ -53,7 +65,7 @@ impl Store {
     /// Takes the next job out of its queue.
     #[inline]
     fn claim(&mut self, name: QueueId, taker: Taker) -> Option<JobIndex> {
-        if self.disk_fails || self.queues.sweep.is_some() || self.has_suspect_segments() {
+        if self.disk.fails || self.queues.sweep.is_some() || self.spill.suspects.exist() {
             return self.claim_with_checks(name, taker);
         }
         let job = self.claim_any(name, taker)?;
@@ -82,7 +94,7 @@ impl Store {
     /// Timers run late after a stall, or when many are due. An expired job that has left its queue waits for its own.
     #[inline]
     fn set_aside_if_expired(&mut self, index: JobIndex) -> bool {
-        let is_expired = self.jobs[index].expires_at() <= self.rt.now;
+        let is_expired = self.jobs[index].expires_at() <= self.now;
         if is_expired {
             self.set_state(index, Phase::Standby);
         }
@@ -91,7 +103,7 @@ impl Store {
 
     /// A job that has left its queue waits while its body may be unreadable.
     fn postpone_if_suspect(&mut self, index: JobIndex) -> bool {
-        let waits = self.needs_probe(index);
+        let waits = self.spill.suspects.needs_probe(&self.jobs, index);
         if waits {
             self.set_state(index, Phase::Standby);
             self.hold_back_unread(index);
@@ -101,7 +113,7 @@ impl Store {
 
     /// An at-most-once job that has left its queue waits while the disk fails: a restart would not know of its delivery.
     fn suspend_if_unrecordable(&mut self, index: JobIndex) -> bool {
-        let waits = self.disk_fails && self.jobs[index].is_at_most_once();
+        let waits = self.disk.fails && self.jobs[index].is_at_most_once();
         if waits {
             self.set_state(index, Phase::Standby);
             self.suspend(index, Cause::Released);
@@ -112,9 +124,9 @@ impl Store {
     #[inline(always)]
     fn claim_any(&mut self, name: QueueId, taker: Taker) -> Option<JobIndex> {
         let queue = self.queues.queue_mut(name)?;
-        let job = queue.take_next(&mut self.jobs, self.rt.now, taker)?;
+        let job = queue.take_next(&mut self.jobs, self.now, taker)?;
         if queue.is_empty() {
-            self.queues.watch_idle(name, self.rt.now);
+            self.queues.watch_idle(name, self.now);
         }
         Some(job)
     }
@@ -122,11 +134,11 @@ impl Store {
     /// The lease starts now, so that the job is not queued again before its whole retry period has passed, however long
     /// it had waited.
     fn hand_to_worker(&mut self, index: JobIndex, lease: Option<Millis>, out: &mut Effects) {
-        if self.timing.is_on {
-            self.time_delivery(index);
+        if self.statistics.timing.is_on {
+            self.statistics.timing.time_delivery(&self.jobs, &mut self.queues, index, self.now);
         }
         self.set_state(index, Phase::Leased);
-        let job = &mut self.jobs[index];
+        let job = self.jobs.job_mut(index);
         job.flags.insert(JobFlags::DELIVERED);
         if !job.is_at_most_once() {
             let is_counted = job.has_extras() && self.count_delivery(index);
@@ -148,34 +160,25 @@ impl Store {
             return self.announce(index, Counts::NONE);
         }
         self.next_step(index);
-        self.jobs[index].set_todo(Todo::Announce, true);
-        self.wake_by(index, self.rt.now + SILENT_LEASE);
-    }
-
-    /// The job of a delivery, unless something has happened to it since.
-    pub(crate) fn still_handed(&self, handed: &HandedJob) -> Option<JobIndex> {
-        self.jobs.find(&handed.id).filter(|index| {
-            let job = &self.jobs[*index];
-            job.is_in_flight()
-                && (job.nacks(), job.additional_deliveries()) == (handed.nacks, handed.additional_deliveries)
-        })
+        self.jobs.job_mut(index).set_todo(Todo::Announce, true);
+        self.wake_by(index, self.now + SILENT_LEASE);
     }
 
     /// The reply with a job waits for the disk. Its worker is to have the retry time from when it gets the job.
     pub(crate) fn renew_unsent(&mut self, handed: &HandedJob) {
-        let Some(index) = self.still_handed(handed) else { return };
+        let Some(index) = self.jobs.still_handed(handed) else { return };
         let job = &self.jobs[index];
         let lease = job.retry().millis().max(SHORTEST_PATIENCE);
-        if !job.is_at_most_once() && job.requeue_at() < self.rt.now + lease {
+        if !job.is_at_most_once() && job.requeue_at() < self.now + lease {
             self.set_due(index, Due::Leased(Some(lease)));
             self.plan_lease_announcement(index, None, false);
         }
     }
 
     fn undo_delivery(&mut self, handed: &HandedJob) -> Option<JobIndex> {
-        let index = self.still_handed(handed)?;
+        let index = self.jobs.still_handed(handed)?;
         if self.jobs[index].is_at_most_once() {
-            self.jobs[index].flags.remove(JobFlags::DELIVERED);
+            self.jobs.job_mut(index).flags.remove(JobFlags::DELIVERED);
         } else {
             self.uncount_delivery(index);
         }
@@ -192,7 +195,7 @@ impl Store {
 
     fn hold_back_unread(&mut self, index: JobIndex) {
         self.set_due(index, Due::HeldBack(UNREAD_PAUSE));
-        self.mark_changed(index, Change::Standing);
+        self.journal.mark_changed(index, Change::Standing);
         self.announce(index, Counts::NONE);
     }
 
@@ -202,7 +205,7 @@ impl Store {
         let Some(index) = self.undo_delivery(handed) else { return };
         let name = self.jobs[index].queue;
         if self.enter_queue(index, Cause::Moved) {
-            self.ready.push(name);
+            self.agenda.ready.push(name);
         }
         self.announce(index, Counts::NONE);
     }

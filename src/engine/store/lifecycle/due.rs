@@ -59,9 +59,9 @@ impl Store {
     /// Inlined, since callers name the reason: what remains for each is its own formula.
     #[inline(always)]
     pub(crate) fn set_due(&mut self, index: JobIndex, due: Due) {
-        let (now, was_leased) = (self.rt.now, self.jobs[index].phase == Phase::Leased);
+        let (now, was_leased) = (self.now, self.jobs[index].phase == Phase::Leased);
         if let Some(phase) = due.phase() {
-            let job = &mut self.jobs[index];
+            let job = self.jobs.job_mut(index);
             job.flags.remove(JobFlags::HANDED_ON);
             let is_fixed = job.is_at_most_once() && (job.phase == Phase::Leased || phase == Phase::Leased);
             if job.phase.precedes_queueing() && !is_fixed {

@@ -12,14 +12,10 @@ use crate::engine::runtime::handles::{JobIndex, QueueId};
 use crate::engine::store::Store;
 use crate::engine::store::job::JobFlags;
 use crate::engine::store::phase::Phase;
-use crate::types::{Derivation, EndReason, Ended, Extras, JobId, UnixMillis};
+use crate::engine::store::recently_removed::RecentlyRemoved;
+use crate::types::{Derivation, EndReason, Extras, JobId, UnixMillis};
 
 impl Store {
-    /// How many jobs have ended on this node since it was started, by reason.
-    pub(crate) fn ended(&self) -> Ended {
-        self.ended
-    }
-
     /// Marks a job as over; there is no way back. False if that was known.
     pub(crate) fn acknowledge(&mut self, index: JobIndex, why: EndReason) -> bool {
         self.count_end(index, why);
@@ -38,10 +34,10 @@ impl Store {
             Some(index) => {
                 self.jobs.edit(index).set_end_reason(Some(why));
                 if why == EndReason::Acknowledged {
-                    self.jobs[index].flags.insert(JobFlags::DONE);
+                    self.jobs.job_mut(index).flags.insert(JobFlags::DONE);
                 }
             }
-            None => self.recently_removed.insert_with(id, Some(why), self.rt.now),
+            None => self.note_removed(id, Some(why)),
         }
         self.revise_outcome(id, why);
     }
@@ -51,7 +47,7 @@ impl Store {
     pub(crate) fn bury(&mut self, index: JobIndex) {
         let job = &self.jobs[index];
         let reason = if job.phase == Phase::Ended { job.end_reason() } else { None };
-        self.recently_removed.insert_with(job.id, reason, self.rt.now);
+        self.note_removed(job.id, reason);
         self.drop_record(index);
     }
 
@@ -70,13 +66,14 @@ impl Store {
         if let JobState::WaitReplication | JobState::Acked = job.state() {
             return;
         }
-        self.ended.count(why);
+        self.statistics.ended.count(why);
         if let Some(queue) = self.queues.queue_mut(job.queue) {
-            queue.count_end(why, self.rt.now);
+            queue.count_end(why, self.now);
         }
         self.record_outcome(index, why);
         if why == EndReason::Expired {
-            self.note_loss(index);
+            let say_at = self.statistics.losses.add(self.queues.name(self.jobs[index].queue), self.now);
+            self.agenda.work_by(say_at);
         }
     }
 
@@ -97,7 +94,7 @@ impl Store {
             self.report_resolved(index);
         }
         self.set_state(index, Phase::Ended);
-        self.reset_confirmations(index);
+        self.jobs.reset_confirmations(index);
         let mut job = self.jobs.edit(index);
         job.flags.set_tries(0);
         job.flags.remove(JobFlags::NUMBERED);
@@ -111,8 +108,12 @@ impl Store {
             let id = job.id;
             self.replace_body(index, JobBody::copied(b""));
             match why {
-                Some(EndReason::Dead) => self.note_topic_successor(id, Derivation::DeadLetter),
-                Some(EndReason::Moved) => self.note_topic_successor(id, Derivation::Move),
+                Some(EndReason::Dead) => {
+                    self.outcomes.topic_successors.note(&self.jobs, id, Derivation::DeadLetter)
+                }
+                Some(EndReason::Moved) => {
+                    self.outcomes.topic_successors.note(&self.jobs, id, Derivation::Move)
+                }
                 _ => {}
             }
         }
@@ -123,16 +124,16 @@ impl Store {
     /// Removes a job from everything that knows it. It may be in any state.
     pub(crate) fn drop_record(&mut self, index: JobIndex) {
         if self.tenants.exist() {
-            self.tenants_lose(index);
+            self.tenants.lose(&self.jobs, &self.queues, index);
         }
         self.release_parked(index);
-        self.log_removal(index);
+        self.journal.log_removal(&self.jobs, index, self.now);
         self.take_out_of_queue(index);
         self.wheel.cancel(&mut self.jobs, index);
         let job = self.jobs.remove(index);
-        self.in_phase[job.phase as usize] -= 1;
+        self.jobs.in_phase[job.phase as usize] -= 1;
         self.memory.sub_job(&job);
-        self.topic_successors.remove(&job.id);
+        self.outcomes.topic_successors.remove(&job.id);
         if job.is_in_flight() {
             self.end_flight(index, job.queue);
         }
@@ -143,21 +144,16 @@ impl Store {
 
     /// Forgets all jobs and queues.
     pub(crate) fn flush_jobs(&mut self) {
-        self.ready.clear();
-        self.rt.events.clear();
-        self.recently_removed.clear();
-        self.cancelled.clear();
-        self.disowned.clear();
-        self.topic_successors = Default::default();
+        self.agenda.ready.clear();
+        self.agenda.events.clear();
+        self.tombstones.each(RecentlyRemoved::clear);
         self.outcomes.clear();
         self.wheel.clear();
-        self.rt.outbox = Default::default();
         self.jobs.clear();
         self.queues.clear();
         self.memory.forget_jobs();
         self.tenants.forget_jobs();
-        self.timing.forget_leases();
-        self.in_phase = [0; Phase::ALL.len()];
+        self.statistics.timing.forget_leases();
     }
 
     /// A job ends or leaves. If it is prepared or for a topic, what it holds up can go on.
@@ -166,5 +162,16 @@ impl Store {
         if self.jobs[index].has_extras() && !self.jobs.groups().is_empty() {
             self.release_group_places(index);
         }
+    }
+
+    /// Whether the job's record was removed a moment ago.
+    #[inline]
+    pub(crate) fn was_removed(&self, id: &JobId) -> bool {
+        self.tombstones.removed.contains(id, self.now)
+    }
+
+    #[inline]
+    pub(crate) fn note_removed(&mut self, id: JobId, why: Option<EndReason>) {
+        self.tombstones.removed.insert_with(id, why, self.now);
     }
 }

@@ -5,8 +5,6 @@
 
 use std::collections::BTreeMap;
 
-use crate::engine::runtime::handles::JobIndex;
-use crate::engine::store::Store;
 use crate::types::{Millis, UnixMillis};
 
 /// How long expired jobs are gathered before a line says how many there are.
@@ -34,7 +32,7 @@ impl Losses {
     }
 
     /// Returns when the log speaks of it.
-    fn add(&mut self, queue: &[u8], now: UnixMillis) -> UnixMillis {
+    pub(super) fn add(&mut self, queue: &[u8], now: UnixMillis) -> UnixMillis {
         if let Some(count) = self.by_queue.get_mut(queue) {
             *count += 1;
         } else if self.by_queue.len() < QUEUES_NAMED {
@@ -53,19 +51,10 @@ impl Losses {
         (self.say_at, self.quiet_until) = (None, now + QUIET);
         Some((std::mem::take(&mut self.by_queue), std::mem::take(&mut self.in_others)))
     }
-}
-
-impl Store {
-    /// Notes for the log that a job expires without having been done.
-    pub(super) fn note_loss(&mut self, index: JobIndex) {
-        let queue = self.jobs[index].queue;
-        let say_at = self.losses.add(self.queues.name(queue), self.rt.now);
-        self.rt.work_by(say_at);
-    }
 
     /// Says in the log what has expired, if it is time to.
-    pub(crate) fn report_losses(&mut self) {
-        let Some((by_queue, in_others)) = self.losses.take_due(self.rt.now) else { return };
+    pub(crate) fn report(&mut self, now: UnixMillis) {
+        let Some((by_queue, in_others)) = self.take_due(now) else { return };
         for (queue, jobs) in by_queue {
             let queue = String::from_utf8_lossy(&queue);
             tracing::warn!(%queue, jobs, "jobs expired before a worker had done them");

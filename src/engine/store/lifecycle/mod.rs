@@ -23,6 +23,7 @@ pub(crate) mod restore;
 
 use super::Store;
 use super::job::{Job, JobFlags};
+use super::job_table::JobTable;
 use super::journal::Change;
 use super::phase::Phase;
 use super::queue::Queue;
@@ -32,6 +33,18 @@ use crate::engine::runtime::handles::{JobIndex, QueueId};
 use crate::types::Millis;
 use crate::types::extras::{COMMITTED, PREPARED, Pairs, TARGETS};
 use due::Due;
+
+impl JobTable {
+    /// How many jobs are in a phase.
+    pub(crate) fn count_in(&self, phase: Phase) -> u64 {
+        self.in_phase[phase as usize]
+    }
+
+    /// Whether a job is prepared, or for a topic.
+    pub(crate) fn stands_apart(&self, index: JobIndex) -> bool {
+        Phase::at_rest(self.extras(&self[index])).is_parked()
+    }
+}
 
 impl Store {
     /// Puts a job into its queue, unless another node owns it, or it is there already, is acknowledged, or may be delivered only once and
@@ -45,7 +58,7 @@ impl Store {
         let (name, counts) = (job.queue, self.count_queueing(index, cause));
         let is_first = !announced && matches!(cause, Cause::Timer | Cause::Released);
         if self.enter_queue(index, if is_first { Cause::First } else { cause }) {
-            self.ready.push(name);
+            self.agenda.ready.push(name);
         }
         if announced || cause == Cause::Nack {
             self.was_queued_again(index, cause, counts);
@@ -70,7 +83,7 @@ impl Store {
     /// The first queueing is what everybody expects; later ones count.
     #[inline(always)]
     fn count_queueing(&mut self, index: JobIndex, cause: Cause) -> Counts {
-        let flags = &mut self.jobs[index].flags;
+        let flags = &mut self.jobs.job_mut(index).flags;
         let announced = flags.contains(JobFlags::ANNOUNCED);
         flags.insert(JobFlags::ANNOUNCED);
         let counts = match cause {
@@ -92,7 +105,7 @@ impl Store {
         }
         let counts = self.count_queueing(index, cause);
         self.clear_progress(index);
-        self.mark_changed(index, Change::Standing);
+        self.journal.mark_changed(index, Change::Standing);
         self.set_due(index, Due::HeldBack(pause));
         self.announce(index, counts);
         true
@@ -107,8 +120,8 @@ impl Store {
         let name = self.jobs[index].queue;
         self.set_state(index, Phase::Queued);
         self.set_due(index, Due::Waits);
-        let queue = self.queues.open(name, self.rt.now);
-        let has_excess = queue.push(&mut self.jobs, index, self.rt.now);
+        let queue = self.queues.open(name, self.now);
+        let has_excess = queue.push(&mut self.jobs, index, self.now);
         if has_excess && cause != Cause::First {
             // Only new jobs displace others.
             queue.tolerate_excess();
@@ -116,9 +129,9 @@ impl Store {
         if cause == Cause::Moved {
             queue.count_moved_in();
         } else if let Some(traffic) = &mut queue.traffic {
-            traffic.demand.job_added(self.rt.now);
+            traffic.demand.job_added(self.now);
         }
-        has_excess || queue.line.has_listeners() || !self.nodes.is_alone()
+        has_excess || queue.line.has_listeners() || !self.membership.is_alone
     }
 
     /// Takes a job out of its queue, if it is there; its state is then active.
@@ -133,10 +146,10 @@ impl Store {
         queue.remove(&mut self.jobs, index);
         if queue.line.has_listeners() {
             // Its workers may have waited for this job's vote or permit, and must look further.
-            self.ready.push(name);
+            self.agenda.ready.push(name);
         }
         if queue.is_empty() {
-            self.queues.watch_idle(name, self.rt.now);
+            self.queues.watch_idle(name, self.now);
         }
         true
     }
@@ -156,12 +169,12 @@ impl Store {
     #[inline(always)]
     fn set_state(&mut self, index: JobIndex, phase: Phase) {
         if phase == Phase::Ended && self.tenants.exist() {
-            self.tenants_lose(index);
+            self.tenants.lose(&self.jobs, &self.queues, index);
         }
         let change =
             if self.jobs[index].phase == Phase::Replicating { Change::New } else { Change::Standing };
         self.set_phase(index, phase);
-        self.mark_changed(index, change);
+        self.journal.mark_changed(index, change);
     }
 
     /// The one place where the phase of a job changes.
@@ -169,8 +182,8 @@ impl Store {
     pub(super) fn set_phase(&mut self, index: JobIndex, phase: Phase) {
         let mut job = self.jobs.edit(index);
         let (before, name) = (std::mem::replace(&mut job.phase, phase), job.queue);
-        self.in_phase[before as usize] -= 1;
-        self.in_phase[phase as usize] += 1;
+        self.jobs.in_phase[before as usize] -= 1;
+        self.jobs.in_phase[phase as usize] += 1;
         match (before == Phase::Leased, phase == Phase::Leased) {
             (false, true) => self.queues.flight_begins(name),
             (true, false) => self.end_flight(index, name),
@@ -187,7 +200,7 @@ impl Store {
         let is_taken_over = job.phase.is_parked() && job.is_owned();
         if is_taken_over {
             let targets = self.jobs.extras_at(index).get(TARGETS).filter(|_| job.phase != Phase::Prepared);
-            self.rt.effort.add_jobs(Pairs::new(targets.unwrap_or_default()).count());
+            self.agenda.effort.add_jobs(Pairs::new(targets.unwrap_or_default()).count());
             self.emit(Event::ParkedJobDue(job.id));
         }
         is_taken_over
@@ -202,7 +215,7 @@ impl Store {
         };
         self.clear_progress(index);
         self.set_due(index, Due::Suspended);
-        self.mark_changed(index, Change::Standing);
+        self.journal.mark_changed(index, Change::Standing);
         self.announce(index, counts);
     }
 
@@ -210,45 +223,35 @@ impl Store {
     pub(crate) fn begin_hand_off(&mut self, index: JobIndex, pause: Millis) {
         self.take_out_of_queue(index);
         self.set_due(index, Due::HandOff(pause));
-        self.mark_changed(index, Change::Standing);
+        self.journal.mark_changed(index, Change::Standing);
         self.announce(index, Counts::NONE);
-    }
-
-    /// How many jobs are in a phase.
-    pub(crate) fn count_in(&self, phase: Phase) -> u64 {
-        self.in_phase[phase as usize]
     }
 
     /// Reports something to the layers above.
     pub(crate) fn emit(&mut self, event: Event) {
-        self.rt.events.push_back(event);
+        self.agenda.events.push_back(event);
     }
 
     /// A worker has a job of this queue no more. If their number is limited, another one may have one.
     #[inline]
     fn end_flight(&mut self, index: JobIndex, name: QueueId) {
-        self.time_end_of_lease(index, name);
+        self.statistics.timing.time_end_of_lease(&mut self.queues, index, name, self.now);
         if self.queues.flight_ends(name) {
-            self.ready.push(name);
+            self.agenda.ready.push(name);
         }
-    }
-
-    /// Whether a job is prepared, or for a topic.
-    pub(crate) fn stands_apart(&self, index: JobIndex) -> bool {
-        Phase::at_rest(self.jobs.extras(&self.jobs[index])).is_parked()
     }
 
     /// A prepared job is committed. The caller says when it is due.
     pub(crate) fn commit(&mut self, index: JobIndex) {
         self.report_resolved(index);
-        let mut extras = self.jobs.extras(&self.jobs[index]).clone();
+        let mut extras = self.jobs.extras_at(index).clone();
         extras.remove(PREPARED);
         extras.set(COMMITTED, b"");
         self.set_phase(index, Phase::at_rest(&extras));
         let mut job = self.jobs.edit(index);
         job.set_counters(job.nacks(), 0);
         self.jobs.set_extras(index, extras);
-        self.mark_changed(index, Change::New);
+        self.journal.mark_changed(index, Change::New);
     }
 
     /// A prepared job is committed or rolled back: its status check, if there is one, needs no answer any more.
@@ -266,8 +269,8 @@ impl Store {
     pub(crate) fn signal(&mut self, name: QueueId) {
         let concerns = |queue: &Queue| queue.line.has_listeners() || queue.has_excess();
         let waited_for = self.queues.queue(name).is_some_and(concerns);
-        if waited_for || !self.nodes.is_alone() {
-            self.ready.push(name);
+        if waited_for || !self.membership.is_alone {
+            self.agenda.ready.push(name);
         }
     }
 }

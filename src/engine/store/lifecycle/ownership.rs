@@ -13,7 +13,9 @@ use crate::engine::runtime::handles::JobIndex;
 use crate::engine::store::Store;
 use crate::engine::store::job::{Job, JobFlags};
 use crate::engine::store::job_fields::JobMut;
+use crate::engine::store::job_table::JobTable;
 use crate::engine::store::journal::Change;
+use crate::engine::store::membership::NodeRows;
 use crate::engine::store::phase::Phase;
 use crate::engine::store::queue::Queue;
 use crate::types::extras::PREPARED;
@@ -167,39 +169,12 @@ impl Job {
     }
 }
 
-impl Store {
-    /// The record as other nodes are told it. What a legacy node does has no version.
-    pub(crate) fn ownership_of(&self, index: JobIndex) -> Ownership {
-        let job = &self.jobs[index];
-        let (term, step, owner) = (job.term(), job.step(), job.profile.owner);
-        let version = match job.owner() {
-            _ if owner != MYSELF && !job.has_announcing_owner() => {
-                Version { term: 0, owner: Version::UNKNOWN_OWNER, step: 0 }
-            }
-            owner => Version {
-                term,
-                owner: owner.map_or(Version::UNKNOWN_OWNER, |node| self.nodes.id(node)),
-                step,
-            },
-        };
-        let (stage, due) = match job.phase {
-            Phase::Replicating => (self.first_stage(index), job.end_of_delay(self.rt.now)),
-            _ => (job.stage(), job.requeue_at()),
-        };
-        Ownership {
-            version,
-            stage,
-            due,
-            nacks: job.nacks(),
-            additional_deliveries: job.additional_deliveries(),
-        }
-    }
-
+impl JobTable {
     /// The stage in which a job begins.
     #[inline]
-    fn first_stage(&self, index: JobIndex) -> Stage {
-        let job = &self.jobs[index];
-        if job.has_extras() && self.jobs.extras(job).get(PREPARED).is_some() {
+    pub(crate) fn first_stage(&self, index: JobIndex) -> Stage {
+        let job = &self[index];
+        if job.has_extras() && self.extras(job).get(PREPARED).is_some() {
             Stage::Prepared
         } else if job.delay().is_zero() {
             Stage::Waiting
@@ -208,6 +183,62 @@ impl Store {
         }
     }
 
+    /// A job that this node is about to own is due at this time, if not before.
+    pub(crate) fn bring_forward(&mut self, index: JobIndex, due: UnixMillis) {
+        let mut job = self.edit(index);
+        job.set_requeue_at(job.requeue_at().min(due));
+    }
+
+    /// This node has consented to a bid, or has heard of a rival while it creates the job.
+    pub(crate) fn contest(&mut self, index: JobIndex) {
+        self.job_mut(index).ownership.set(CONTESTED, true);
+    }
+
+    /// The owner of a replica has it no more, or is forgotten.
+    pub(crate) fn forget_owner(&mut self, index: JobIndex) {
+        self.edit(index).set_owner_code(UNKNOWN);
+    }
+
+    /// Notes when a job was fanned out, for the holders that have yet to hear of it. The first date stands.
+    pub(crate) fn date_fan_out(&mut self, id: &JobId, at: UnixMillis) {
+        let Some(index) = self.find(id) else { return };
+        let mut job = self.edit(index);
+        if job.phase == Phase::Ended && job.fan_out_time().is_none() {
+            let step = job.step();
+            job.set_version(FanOutTime::new(at).term(), step);
+        }
+    }
+
+    /// A record of the file says whether this node owned the job. If not, the owner is its creator until a record names another.
+    pub(in crate::engine::store) fn restore_role(
+        &mut self,
+        rows: &impl NodeRows,
+        index: JobIndex,
+        is_owned: bool,
+        announces: bool,
+    ) {
+        let job = &self[index];
+        if is_owned {
+            let mut job = self.edit(index);
+            job.set_owner(Some(NodeIndex::MYSELF), false);
+            job.ownership.set(CONTESTED, false);
+        } else if job.is_owned() {
+            let mut others = job.holders().without(NodeSet::only(NodeIndex::MYSELF)).iter();
+            let creator = others.find(|node| announces && job.id.is_from(&rows.id_of(*node)));
+            let stage = match self.first_stage(index) {
+                _ if job.phase.is_held() => Stage::BackingOff,
+                stage if announces => stage,
+                _ => Stage::Dequeued,
+            };
+            let mut job = self.edit(index);
+            job.set_owner(creator, announces);
+            job.ownership.set(CONTESTED, true);
+            job.ownership.set_stage(stage);
+        }
+    }
+}
+
+impl Store {
     /// The owner has changed the job, so its next record is later than all before.
     #[inline]
     pub(crate) fn next_step(&mut self, index: JobIndex) {
@@ -216,13 +247,13 @@ impl Store {
             job.set_version(job.term(), job.step() + 1);
         } else {
             job.set_version(job.term().saturating_add(1), 1);
-            self.mark_changed(index, Change::Owner);
+            self.journal.mark_changed(index, Change::Owner);
         }
     }
 
     /// The same for a change that the other holders are told at once. `counts` is what a legacy node adds to its counters.
     pub(crate) fn announce(&mut self, index: JobIndex, counts: Counts) {
-        let job = &mut self.jobs[index];
+        let job = self.jobs.job_mut(index);
         if job.is_shared() && job.is_owned() {
             job.set_todo(Todo::Announce, false);
             let job = job.id;
@@ -234,7 +265,7 @@ impl Store {
     /// A job that is new in the table is a replica, and `owner` is taken to be in its first term.
     #[inline]
     pub(crate) fn begin_as_replica(&mut self, index: JobIndex, owner: Option<NodeIndex>, announces: bool) {
-        let (stage, now) = (self.first_stage(index), self.rt.now);
+        let (stage, now) = (self.jobs.first_stage(index), self.now);
         let mut job = self.jobs.edit(index);
         job.set_owner(owner, announces);
         job.flags.insert(JobFlags::ANNOUNCED);
@@ -244,12 +275,12 @@ impl Store {
     }
 
     /// Takes over a record that is later than this node's. If it names this node, that has yet to assume ownership.
-    pub(crate) fn follow(&mut self, index: JobIndex, record: &Ownership) {
-        let Version { term, owner, step } = record.version;
-        let owner = Some(owner).filter(|id| *id != Version::UNKNOWN_OWNER).and_then(|id| self.holder_row(id));
+    pub(crate) fn follow(&mut self, index: JobIndex, record: &Ownership, owner: Option<NodeIndex>) {
+        let Version { term, step, .. } = record.version;
         let stage = self.step_down(index, record.stage);
-        let (mut job, now) = (self.jobs.edit(index), self.rt.now);
-        let is_contested = record.version.leaves_contested(self.nodes.me(), job.is_contested(), job.term());
+        let (mut job, now) = (self.jobs.edit(index), self.now);
+        let is_contested =
+            record.version.leaves_contested(self.membership.me, job.is_contested(), job.term());
         job.set_version(term, step);
         job.set_owner(owner, true);
         job.ownership.set(CONTESTED, is_contested);
@@ -286,7 +317,7 @@ impl Store {
     /// Makes a replica of a job. Any stage but `Prepared` proves its commit. Returns the stage that agrees with its extras.
     fn step_down(&mut self, index: JobIndex, stage: Stage) -> Stage {
         self.take_out_of_queue(index);
-        let (job, now) = (&self.jobs[index], self.rt.now);
+        let (job, now) = (&self.jobs[index], self.now);
         if job.phase == Phase::Leased
             && stage == Stage::Leased
             && let Some(limiter) = self.queues.queue_mut(job.queue).and_then(Queue::limiter_mut)
@@ -298,8 +329,8 @@ impl Store {
         }
         let phase = Phase::at_rest(self.jobs.extras_at(index));
         self.set_phase(index, phase);
-        self.mark_changed(index, Change::Owner);
-        let job = &mut self.jobs[index];
+        self.journal.mark_changed(index, Change::Owner);
+        let job = self.jobs.job_mut(index);
         job.flags.insert(JobFlags::ANNOUNCED);
         job.flags.remove(JobFlags::HANDED_ON);
         if job.is_at_most_once() {
@@ -311,9 +342,14 @@ impl Store {
     }
 
     /// Issues the next term to another node, which gets the job in this stage.
-    pub(crate) fn issue_term(&mut self, index: JobIndex, to: NodeIndex, stage: Stage, due: UnixMillis) {
-        let (stage, announces, now) =
-            (self.step_down(index, stage), self.nodes.current().contains(to), self.rt.now);
+    pub(crate) fn issue_term(
+        &mut self,
+        index: JobIndex,
+        (to, announces): (NodeIndex, bool),
+        stage: Stage,
+        due: UnixMillis,
+    ) {
+        let (stage, now) = (self.step_down(index, stage), self.now);
         let mut job = self.jobs.edit(index);
         job.set_version(job.term().saturating_add(1), 0);
         job.set_owner(Some(to), announces);
@@ -332,11 +368,11 @@ impl Store {
         job.set_todo(Todo::Bid, false);
         job.flags.remove(JobFlags::HANDED_ON);
         let (due, is_parked) = (job.requeue_at(), job.phase.is_parked());
-        let left = due.since(self.rt.now);
+        let left = due.since(self.now);
         if is_parked || matches!(stage, Stage::Waiting | Stage::Delayed) {
             job.flags.remove(JobFlags::ANNOUNCED);
         }
-        self.mark_changed(index, Change::Owner);
+        self.journal.mark_changed(index, Change::Owner);
         match stage {
             Stage::Waiting if !is_parked => self.queue_arrival(index),
             Stage::Waiting | Stage::Dequeued if is_parked => self.set_due(index, Due::In(Default::default())),
@@ -345,7 +381,7 @@ impl Store {
             Stage::HandingOff => self.set_due(index, Due::HandOff(left)),
             Stage::Dequeued => self.wake_in_time(index),
             Stage::Leased => {
-                self.jobs[index].flags.insert(JobFlags::DELIVERED);
+                self.jobs.job_mut(index).flags.insert(JobFlags::DELIVERED);
                 self.set_phase(index, Phase::Leased);
                 self.wake_in_time(index);
                 self.report_lease(index);
@@ -353,24 +389,18 @@ impl Store {
         }
     }
 
-    /// A job that this node is about to own is due at this time, if not before.
-    pub(crate) fn bring_forward(&mut self, index: JobIndex, due: UnixMillis) {
-        let mut job = self.jobs.edit(index);
-        job.set_requeue_at(job.requeue_at().min(due));
-    }
-
     /// A lease has come to this node without a permit. If its queue has a limit, the coordinator is to count it.
     pub(in crate::engine::store) fn report_lease(&mut self, index: JobIndex) {
         let name = self.jobs[index].queue;
-        if self.policy(name).in_flight > 0 {
-            self.queues.open(name, self.rt.now);
-            self.ready.push(name);
+        if self.queues.policy(name).in_flight > 0 {
+            self.queues.open(name, self.now);
+            self.agenda.ready.push(name);
         }
     }
 
     /// A job comes from the queue of another node, which may not know that the queue is a topic.
     fn queue_arrival(&mut self, index: JobIndex) {
-        if self.queue(index, Cause::Moved) && self.policy(self.jobs[index].queue).is_topic() {
+        if self.queue(index, Cause::Moved) && self.policy_of(index).is_topic() {
             self.emit(Event::ImportedIntoTopic(self.jobs[index].id));
         }
     }
@@ -378,18 +408,13 @@ impl Store {
     /// The owner keeps the job against a record of this term.
     pub(crate) fn reassert(&mut self, index: JobIndex, term: u32) {
         self.jobs.edit(index).set_version(term, 0);
-        self.mark_changed(index, Change::Owner);
+        self.journal.mark_changed(index, Change::Owner);
         self.announce(index, Counts::NONE);
-    }
-
-    /// This node has consented to a bid, or has heard of a rival while it creates the job.
-    pub(crate) fn contest(&mut self, index: JobIndex) {
-        self.jobs[index].ownership.set(CONTESTED, true);
     }
 
     /// This node may be the owner, but must bid before it goes on from this stage.
     pub(crate) fn doubt_ownership(&mut self, index: JobIndex, stage: Stage, due: UnixMillis) {
-        let (stage, now) = (self.step_down(index, stage), self.rt.now);
+        let (stage, now) = (self.step_down(index, stage), self.now);
         let mut job = self.jobs.edit(index);
         job.set_owner(Some(NodeIndex::MYSELF), true);
         job.ownership.set(CONTESTED, true);
@@ -397,34 +422,24 @@ impl Store {
         self.wake_in_time(index);
     }
 
-    /// The owner of a replica has it no more, or is forgotten.
-    pub(crate) fn forget_owner(&mut self, index: JobIndex) {
-        self.jobs.edit(index).set_owner_code(UNKNOWN);
-    }
-
-    /// Notes when a job was fanned out, for the holders that have yet to hear of it. The first date stands.
-    pub(crate) fn date_fan_out(&mut self, id: &JobId, at: UnixMillis) {
-        let Some(index) = self.jobs.find(id) else { return };
-        let mut job = self.jobs.edit(index);
-        if job.phase == Phase::Ended && job.fan_out_time().is_none() {
-            let step = job.step();
-            job.set_version(FanOutTime::new(at).term(), step);
-        }
-    }
-
     /// The record for the append-only file. Unless `is_forced`, there is none where the job's own record implies it.
-    pub(in crate::engine::store) fn owner_record(&self, job: &Job, is_forced: bool) -> Option<OwnerRecord> {
+    pub(in crate::engine::store) fn owner_record(
+        &self,
+        rows: &impl NodeRows,
+        job: &Job,
+        is_forced: bool,
+    ) -> Option<OwnerRecord> {
         let step = job.step();
         let term = job.fan_out_time().map_or(job.term(), |time| {
-            FanOutTime::new(self.journal.wall_time(self.rt.now - Millis(time.age(self.rt.now).into()))).term()
+            FanOutTime::new(self.journal.wall_time(self.now - Millis(time.age(self.now).into()))).term()
         });
-        let owner = job.owner().map_or(Version::UNKNOWN_OWNER, |node| self.nodes.id(node));
+        let owner = job.owner().map_or(Version::UNKNOWN_OWNER, |node| rows.id_of(node));
         let (stage, is_implied) = match job.phase {
             Phase::Ended => (step as u8, job.end_reason().is_none_or(|why| why == EndReason::Acknowledged)),
             _ if job.is_owned() => (0, term == 0),
             _ => {
                 let is_first =
-                    job.has_announcing_owner() && job.id.is_from(&owner) && owner != self.nodes.me();
+                    job.has_announcing_owner() && job.id.is_from(&owner) && owner != self.membership.me;
                 (job.stage() as u8, is_first && (term, step) == (0, 0) && !job.is_at_most_once())
             }
         };
@@ -437,42 +452,16 @@ impl Store {
         })
     }
 
-    /// A record of the file says whether this node owned the job. If not, the owner is its creator until a record names another.
-    pub(in crate::engine::store) fn restore_role(
-        &mut self,
-        index: JobIndex,
-        is_owned: bool,
-        announces: bool,
-    ) {
-        let job = &self.jobs[index];
-        if is_owned {
-            let mut job = self.jobs.edit(index);
-            job.set_owner(Some(NodeIndex::MYSELF), false);
-            job.ownership.set(CONTESTED, false);
-        } else if job.is_owned() {
-            let mut others = job.holders().without(NodeSet::only(NodeIndex::MYSELF)).iter();
-            let creator = others.find(|node| announces && job.id.is_from(&self.nodes.id(*node)));
-            let stage = match self.first_stage(index) {
-                _ if job.phase.is_held() => Stage::BackingOff,
-                stage if announces => stage,
-                _ => Stage::Dequeued,
-            };
-            let mut job = self.jobs.edit(index);
-            job.set_owner(creator, announces);
-            job.ownership.set(CONTESTED, true);
-            job.ownership.set_stage(stage);
-        }
-    }
-
     /// Takes in the record of an owner from the append-only file.
-    pub(crate) fn restore_owner(&mut self, record: &OwnerRecord) {
+    pub(crate) fn restore_owner(&mut self, rows: &mut impl NodeRows, record: &OwnerRecord) {
         let Some(index) = self.jobs.find(&record.id) else { return };
         if self.jobs[index].phase == Phase::Ended {
             let reason = EndReason::code(EndReason::from_code(record.stage));
             return self.jobs.edit(index).set_version(record.version.term, reason.into());
         }
         let Version { term, owner, step } = record.version;
-        let owner = Some(owner).filter(|id| *id != Version::UNKNOWN_OWNER).and_then(|id| self.holder_row(id));
+        let owner =
+            Some(owner).filter(|id| *id != Version::UNKNOWN_OWNER).and_then(|id| rows.row_for(id, self.now));
         let mut job = self.jobs.edit(index);
         job.set_version(term, step);
         // This node wrote the record under an earlier ID. Nobody else would take an at-most-once job over.

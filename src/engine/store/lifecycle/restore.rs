@@ -7,21 +7,22 @@ use crate::engine::api::body::JobBody;
 use crate::engine::runtime::handles::JobIndex;
 use crate::engine::store::Store;
 use crate::engine::store::job::JobFlags;
+use crate::engine::store::membership::NodeRows;
 use crate::engine::store::phase::Phase;
 use crate::types::UnixMillis;
 
 impl Store {
     /// A later record tells where a job, which is not done, was in its life.
-    pub(crate) fn restore_place(&mut self, index: JobIndex, standing: &Standing) {
+    pub(crate) fn restore_place(&mut self, rows: &impl NodeRows, index: JobIndex, standing: &Standing) {
         let mut job = self.jobs.edit(index);
         job.set_requeue_at(standing.requeue_at);
         job.set_counters(standing.nacks, standing.additional_deliveries);
-        self.restore_flags(index, standing.flags, standing.queued);
+        self.restore_flags(rows, index, standing.flags, standing.queued);
     }
 
     /// Takes over the flags of a record, and the phase that follows from them.
-    pub(crate) fn restore_flags(&mut self, index: JobIndex, bits: u8, is_queued: bool) {
-        let job = &mut self.jobs[index];
+    pub(crate) fn restore_flags(&mut self, rows: &impl NodeRows, index: JobIndex, bits: u8, is_queued: bool) {
+        let job = self.jobs.job_mut(index);
         job.flags.restore(bits);
         let phase = match job.phase {
             parked if parked.is_parked() => parked,
@@ -37,7 +38,7 @@ impl Store {
             || !job.flags.contains(JobFlags::ANNOUNCED)
             || job.is_at_most_once() && !job.requeue_at().is_never();
         self.set_phase(index, phase);
-        self.restore_role(index, is_owned, bits & JobFlags::FOLLOWS_IN_FILES != 0);
+        self.jobs.restore_role(rows, index, is_owned, bits & JobFlags::FOLLOWS_IN_FILES != 0);
     }
 
     /// A later record tells that a job is done.
@@ -45,15 +46,10 @@ impl Store {
         self.release_parked(index);
         self.set_state(index, Phase::Ended);
         self.jobs.edit(index).set_end_reason(None);
-        if self.jobs[index].body().spilled().is_some() || self.has_begun_to_spill() {
+        if self.jobs[index].body().spilled().is_some() || self.spill.has_begun() {
             // Its segment may be gone, and the body of an ended job does not spill.
             self.replace_body(index, JobBody::copied(b""));
         }
-    }
-
-    /// All records have come: a job was queued at the end. If it had been delivered before, that worker has it no more.
-    pub(crate) fn restore_undelivered(&mut self, index: JobIndex) {
-        self.jobs[index].flags.remove(JobFlags::DELIVERED);
     }
 
     /// All records have come: a job that is not queued goes on to wait, until `due`.
@@ -79,10 +75,10 @@ impl Store {
     }
 
     /// All records have come: a job that was queued, and that nobody else can have, is queued again.
-    pub(crate) fn queue_again(&mut self, index: JobIndex) {
+    pub(crate) fn queue_again(&mut self, rows: &impl NodeRows, index: JobIndex) {
         // The file may name this node by a former ID.
-        self.restore_role(index, true, false);
-        self.jobs[index].flags.insert(JobFlags::ANNOUNCED);
+        self.jobs.restore_role(rows, index, true, false);
+        self.jobs.job_mut(index).flags.insert(JobFlags::ANNOUNCED);
         self.enter_queue(index, Cause::Moved);
     }
 }

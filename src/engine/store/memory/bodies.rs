@@ -74,7 +74,7 @@ impl Store {
     /// The body that a replica names, if it is here and not suspected to be unreadable.
     pub(crate) fn referenced_body(&self, named: BodyReference) -> Option<BodyView<'_>> {
         let job = &self.jobs[self.jobs.find(&named.job)?];
-        let is_suspect = job.body().spilled().is_some_and(|at| self.is_segment_suspect(at.segment));
+        let is_suspect = job.body().spilled().is_some_and(|at| self.spill.suspects.contains(at.segment));
         (job.phase != Phase::Ended && job.body().len() == named.len as usize && !is_suspect)
             .then(|| job.body())
     }

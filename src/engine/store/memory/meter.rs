@@ -18,8 +18,8 @@ use std::collections::BTreeMap;
 
 use crate::engine::api::policy::Policy;
 use crate::engine::api::reply::Refusal;
-use crate::engine::runtime::handles::QueueId;
 use crate::engine::store::Store;
+use crate::engine::store::memory::Memory;
 use crate::engine::store::queue_table::ledger::name_cost;
 
 /// What memory is needed for.
@@ -140,19 +140,42 @@ impl Claim {
     }
 }
 
+impl Memory {
+    /// Work that was admitted already holds more bytes, which only the node counts.
+    pub(crate) fn extend(&mut self, reservation: &mut Reservation, bytes: usize) {
+        self.waiters += bytes;
+        reservation.bytes += bytes;
+    }
+
+    /// Undoes [`Memory::extend`].
+    pub(crate) fn shrink(&mut self, reservation: &mut Reservation, bytes: usize) {
+        self.waiters -= bytes;
+        reservation.bytes -= bytes;
+    }
+
+    /// How many bytes of bodies background work may have on their way to other nodes.
+    pub(crate) fn transfer_window(&self) -> u64 {
+        const LARGEST: u64 = 64 << 20;
+        match self.limit {
+            0 => LARGEST,
+            max => (max / 16).min(LARGEST),
+        }
+    }
+}
+
 impl Store {
     /// Whether this node and the tenants of a queue with this policy have room for `cost`.
     pub(crate) fn check_room(&self, purpose: Purpose, policy: &Policy, cost: Cost) -> Result<(), Refusal> {
         self.check_node(purpose, cost)?;
-        policy.tenants.iter().try_for_each(|tenant| self.check_tenant(tenant, purpose, cost))
+        policy.tenants.iter().try_for_each(|tenant| self.tenants.check(&self.queues, tenant, purpose, cost))
     }
 
     /// The node's part of [`Store::check_room`].
     #[inline]
     pub(crate) fn check_node(&self, purpose: Purpose, cost: Cost) -> Result<(), Refusal> {
-        let (max, bytes) = (self.rt.settings.maxmemory, cost.bytes());
-        let fits = || self.used_memory() + bytes <= max.saturating_add(self.headroom());
-        let has_headroom = |held: usize| held as u64 + bytes <= self.headroom();
+        let (max, bytes) = (self.memory.limit, cost.bytes());
+        let fits = || self.used_memory() + bytes <= max.saturating_add(self.memory.headroom());
+        let has_headroom = |held: usize| held as u64 + bytes <= self.memory.headroom();
         let has_room = max == 0
             || match purpose {
                 Purpose::Jobs | Purpose::Note => fits(),
@@ -171,7 +194,9 @@ impl Store {
     pub(crate) fn check_claim(&self, claim: &Claim) -> Result<(), Refusal> {
         self.check_node(Purpose::Wait, claim.total)?;
         let Some(shares) = &claim.shares else { return Ok(()) };
-        shares.iter().try_for_each(|(tenant, cost)| self.check_tenant(tenant, Purpose::Wait, *cost))
+        shares
+            .iter()
+            .try_for_each(|(tenant, cost)| self.tenants.check(&self.queues, tenant, Purpose::Wait, *cost))
     }
 
     /// Grants a claim if there is room. The queues in it count when the caller creates them.
@@ -191,40 +216,11 @@ impl Store {
         Reservation { bytes: total.waits as usize, shares }
     }
 
-    /// Work that was admitted already holds more bytes, which only the node counts.
-    pub(crate) fn extend(&mut self, reservation: &mut Reservation, bytes: usize) {
-        self.memory.waiters += bytes;
-        reservation.bytes += bytes;
-    }
-
-    /// Undoes [`Store::extend`].
-    pub(crate) fn shrink(&mut self, reservation: &mut Reservation, bytes: usize) {
-        self.memory.waiters -= bytes;
-        reservation.bytes -= bytes;
-    }
-
     #[inline]
     pub(crate) fn release(&mut self, Reservation { bytes, shares }: Reservation) {
         self.memory.waiters -= bytes;
         if let Some(shares) = shares {
             shares.iter().for_each(|(tenant, cost)| self.tenants.end_wait(tenant, cost.waits));
-        }
-    }
-
-    /// The ID of a queue that a worker names, unless the name is new and there is no room for it. A queue must follow.
-    pub(crate) fn intern_if_room(&mut self, name: &[u8]) -> Option<QueueId> {
-        self.queues.find(name).or_else(|| {
-            self.check_room(Purpose::Wait, &self.queues.policies.told(name), Cost::queue(name)).ok()?;
-            Some(self.queues.intern(name))
-        })
-    }
-
-    /// How many bytes of bodies background work may have on their way to other nodes.
-    pub(crate) fn transfer_window(&self) -> u64 {
-        const LARGEST: u64 = 64 << 20;
-        match self.rt.settings.maxmemory {
-            0 => LARGEST,
-            max => (max / 16).min(LARGEST),
         }
     }
 }

@@ -4,10 +4,6 @@
 //! each bound queue, counts with the size of what it becomes, and producers are refused in time.
 
 use super::bodies::{SHARED_FROM, may_be_derived};
-use super::meter::{Cost, Purpose};
-use crate::engine::api::policy::Policy;
-use crate::engine::api::reply::Refusal;
-use crate::engine::api::request::AddJob;
 use crate::engine::runtime::handles::JobIndex;
 use crate::engine::store::Store;
 use crate::engine::store::heap::block_bytes;
@@ -15,9 +11,7 @@ use crate::engine::store::job::Job;
 use crate::engine::store::job_table::groups::GROUPED_JOB_BYTES;
 use crate::engine::store::outcomes::OUTCOME_BYTES;
 use crate::engine::store::phase::Phase;
-use crate::engine::store::policy::map::Bindings;
 use crate::engine::store::retained::RETAINED_BYTES;
-use crate::engine::store::tenants::{Usage, record_bytes};
 use crate::types::Extras;
 use crate::types::extras::{
     ATTRIBUTES, DEAD_LETTER, GROUP, HISTORY, KEEP, KEY, LAST_ERROR, Pairs, TARGETS, WINDOW,
@@ -40,7 +34,7 @@ impl Store {
         // What follows from a job with a spilled body gets its reference.
         let (mut bytes, body) = (0, job.body().bytes().map_or(0, <[u8]>::len));
         if has_outcome {
-            let retains_body = self.policy(job.queue).keep_body;
+            let retains_body = self.queues.policy(job.queue).keep_body;
             // A retained body is a copy, also of a body that other jobs share.
             let is_shared = may_be_derived(job) && extras.get(KEY).is_none();
             let copied = if is_shared { body } else { 0 };
@@ -57,108 +51,22 @@ impl Store {
         }
     }
 
-    /// Refuses a batch or a job for a topic that would take the node far beyond its limit in one step.
-    #[cold]
-    #[inline(never)]
-    pub(crate) fn check_memory_for(&self, extras: &Extras<'_>, added: Usage) -> Result<(), Refusal> {
-        let (jobs, max) = (added.jobs as usize, self.rt.settings.maxmemory);
-        if max == 0 || (jobs <= 1 && extras.get(TARGETS).is_none()) {
-            return Ok(());
-        }
-        // Bound jobs share their body, but their records do not.
-        let bound_queues = extras.get(TARGETS).map_or(0, |targets| Pairs::new(targets).count());
-        if self.exceeds_log_limit(bound_queues * added.bytes as usize) {
-            return Err(Refusal::FanOutTooLarge);
-        }
-        self.check_with_fan_out(extras, added, |fan_out| {
-            let records = Cost::records(jobs * (fan_out + Job::FIXED_BYTES + inherited_bytes(extras)));
-            self.check_node(Purpose::Jobs, Cost { payload: added.bytes, ..records })
-        })
-    }
-
-    /// Whether the tenants of a queue have room for the records of new jobs, for their fan-out, and for the queue if it is new.
-    /// The tenants that `source` belongs to pay for the fan-out alone.
-    #[cold]
-    #[inline(never)]
-    pub(crate) fn check_tenants_for_records(
-        &self,
-        policy: &Policy,
-        job: &AddJob<'_>,
-        added: Usage,
-        source: Option<JobIndex>,
-    ) -> Result<(), Refusal> {
-        if policy.tenants.is_empty() {
-            return Ok(());
-        }
-        let (jobs, before) = (added.jobs as usize, source.map(|source| self.policy(self.jobs[source].queue)));
-        let has_outcome = [KEEP, WINDOW].into_iter().any(|tag| job.extras.get(tag).is_some());
-        let outcome = if has_outcome { growth_at_end(job.queue, &job.extras, None) } else { 0 };
-        let queue = self.queues.find(job.queue).map_or(Cost::queue(job.queue), |_| Cost::NONE);
-        let record = record_bytes(&job.extras) + outcome;
-        self.check_with_fan_out(&job.extras, added, |fan_out| {
-            policy.tenants.iter().try_for_each(|tenant| {
-                let cost = match before.as_ref().is_some_and(|before| before.tenants.contains(tenant)) {
-                    true => Cost::records(jobs * fan_out),
-                    false => Cost { queues: queue.queues, ..Cost::records(jobs * (record + fan_out)) },
-                };
-                self.check_tenant(tenant, Purpose::Jobs, cost)
-            })
-        })
-    }
-
-    /// Whether a successor of `source` may fan out in a topic now. No producer has reserved room for that.
-    #[cold]
-    pub(crate) fn check_room_to_fan_out(&self, topic: &[u8], source: JobIndex) -> Result<(), Refusal> {
-        let copies = self.bindings_of(topic);
-        if copies <= 1 {
-            return Ok(());
-        }
-        let (job, extras) = (&self.jobs[source], self.jobs.extras_at(source));
-        let (body, record) =
-            (job.body().bytes().map_or(0, <[u8]>::len), Job::FIXED_BYTES + inherited_bytes(extras));
-        if !self.disk.allows_successor(self.logged_by_fan_out(topic, source)) {
-            return Err(Refusal::DiskLow);
-        }
-        let records =
-            Cost::records(copies * (record + if body < SHARED_FROM { block_bytes(body) } else { 0 }));
-        // A tenant pays for each bound job's body and attributes, but only once that job exists.
-        let cost = Cost { jobs: 1, payload: 1, ..records };
-        self.check_room(Purpose::Note, &self.policy_by_name(self.queues.find(topic), topic), cost)
-    }
-
-    /// Each bound job is in the log and in the next base, and needs the records of its end.
-    pub(crate) fn logged_by_fan_out(&self, topic: &[u8], source: JobIndex) -> usize {
-        3 * self.bindings_of(topic) * self.record_len(source)
-    }
-
-    fn bindings_of(&self, topic: &[u8]) -> usize {
-        self.queues.policies.bindings(topic).map(Bindings::count).sum()
-    }
-
-    /// Runs a check with the bytes of one job's fan-out. It tries their upper bound first, which needs no look at the bound queues.
-    fn check_with_fan_out(
-        &self,
-        extras: &Extras<'_>,
-        added: Usage,
-        check: impl Fn(usize) -> Result<(), Refusal>,
-    ) -> Result<(), Refusal> {
-        let body = (added.bytes / added.jobs.max(1)) as usize;
-        check(fan_out_bytes(extras, body, |_| Some(true)))
-            .or_else(|_| check(self.fan_out_bytes(extras, body)))
-    }
-
     /// Bytes of the jobs that a job with these extras and this length of body becomes in its bound queues.
-    fn fan_out_bytes(&self, extras: &Extras<'_>, body: usize) -> usize {
+    pub(crate) fn fan_out_bytes(&self, extras: &Extras<'_>, body: usize) -> usize {
         let is_kept = extras.get(KEEP).is_some();
         fan_out_bytes(extras, body, |queue| {
-            let policy = self.policy_by_name(self.queues.find(queue), queue);
+            let policy = self.queues.policy_named(queue);
             (is_kept || !policy.keep.is_zero()).then_some(policy.keep_body)
         })
     }
 }
 
 /// The same, where `keeps_body` tells for a queue whose jobs leave outcomes whether those have the body.
-fn fan_out_bytes(extras: &Extras<'_>, body: usize, keeps_body: impl Fn(&[u8]) -> Option<bool>) -> usize {
+pub(crate) fn fan_out_bytes(
+    extras: &Extras<'_>,
+    body: usize,
+    keeps_body: impl Fn(&[u8]) -> Option<bool>,
+) -> usize {
     let copied = if body < SHARED_FROM { block_bytes(body) } else { 0 };
     let (each, shared) = (Job::FIXED_BYTES + copied + inherited_bytes(extras), body - copied.min(body));
     let of_queue = |(queue, _)| {
@@ -168,7 +76,7 @@ fn fan_out_bytes(extras: &Extras<'_>, body: usize, keeps_body: impl Fn(&[u8]) ->
 }
 
 /// Bytes of the extras that each job of a batch or a fan-out has for itself.
-fn inherited_bytes(extras: &Extras<'_>) -> usize {
+pub(crate) fn inherited_bytes(extras: &Extras<'_>) -> usize {
     let texts = [ATTRIBUTES, DEAD_LETTER, LAST_ERROR, HISTORY].into_iter().filter_map(|tag| extras.get(tag));
     let group = extras.get(GROUP).map_or(0, |group| group.len() + GROUPED_JOB_BYTES);
     let values = texts.map(<[u8]>::len).sum::<usize>() + group;
@@ -179,7 +87,7 @@ fn inherited_bytes(extras: &Extras<'_>) -> usize {
 }
 
 /// By how much an outcome is larger than its job. `retained` is the part of a retained body that the job's end does not free.
-fn growth_at_end(queue: &[u8], extras: &Extras<'_>, retained: Option<usize>) -> usize {
+pub(crate) fn growth_at_end(queue: &[u8], extras: &Extras<'_>, retained: Option<usize>) -> usize {
     let key = extras.get(WINDOW).map_or(0, |_| TAKEN_KEY_BYTES);
     let body = retained.map_or(0, |body| RETAINED_BYTES + queue.len() + body);
     OUTCOME_BYTES + OUTCOME_LIST_BYTES + queue.len() + key + body - Job::FIXED_BYTES

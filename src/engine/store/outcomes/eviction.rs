@@ -5,7 +5,6 @@
 //! and `noeviction` refuses new ones.
 
 use super::{Outcome, SHORT_KEEP};
-use crate::engine::api::settings::EvictionPolicy;
 use crate::engine::store::Store;
 use crate::types::extras::{ENDED_AT, KEPT, KEY, RESULT, RESULT_DROPPED};
 use crate::types::{Extras, UnixMillis};
@@ -16,15 +15,15 @@ const MOST_AT_ONCE: usize = 512;
 impl Store {
     /// Whether results of so many bytes exceed the limit. Some always fit, so that request and reply work while a backlog drains.
     fn results_exceed_limit(&self, more: usize) -> bool {
-        let (max, more) = (self.rt.settings.maxmemory, more as u64);
+        let (max, more) = (self.memory.limit, more as u64);
         max > 0
-            && self.outcomes.bytes_with_results as u64 + more > self.headroom()
+            && self.outcomes.bytes_with_results as u64 + more > self.memory.headroom()
             && self.used_memory() + more > max
     }
 
     /// Whether a client that brings results of so many bytes is refused.
     pub(crate) fn refuses_results(&self, bytes: usize) -> bool {
-        self.rt.settings.maxmemory_policy == EvictionPolicy::NoEviction && self.results_exceed_limit(bytes)
+        !self.memory.evicts && self.results_exceed_limit(bytes)
     }
 
     /// Makes room for the result in a new outcome. If the policy forbids that, the outcome loses its result: it comes from a
@@ -43,10 +42,10 @@ impl Store {
             let Outcome { until, mut extras } = self.remove_outcome(&id).expect("every end has its row");
             self.outcomes.evicted_results += 1;
             if stays_for_its_result(until, &extras) {
-                self.log_outcome_removal(id);
+                self.journal.log_outcome_removal(id);
             } else {
                 mark_evicted(&mut extras);
-                self.log_outcome(id, until, &extras);
+                self.journal.log_outcome(id, until, &extras);
                 self.insert_outcome(id, Outcome { until, extras });
             }
         }

@@ -11,6 +11,7 @@ use super::{Key, Outcome};
 use crate::engine::api::policy::Policy;
 use crate::engine::runtime::handles::JobIndex;
 use crate::engine::store::Store;
+use crate::engine::store::agenda::Agenda;
 use crate::engine::store::policy::map::QueuePolicy;
 use crate::types::extras::{ENDED_AT, ENDED_IN, KEPT, RESULT, SPILLED, SURVIVES_PURGE, WINDOW};
 use crate::types::{EndReason, Extras, JobId, KeptJob, Millis, UnixMillis};
@@ -38,6 +39,12 @@ impl Purging {
     pub(super) fn count_added(&mut self) {
         self.added += usize::from(self.is_running());
     }
+
+    fn begin(&mut self, agenda: &mut Agenda, now: UnixMillis) {
+        self.is_repeated = self.is_running();
+        self.cursor.get_or_insert(Bound::Unbounded);
+        agenda.work_by(now);
+    }
 }
 
 impl Store {
@@ -45,7 +52,7 @@ impl Store {
     pub(crate) fn purge_outcomes(&mut self, name: &[u8]) {
         let prefix = name.strip_suffix(b"*").unwrap_or(name);
         if self.outcomes.bytes_by_queue(prefix).next().is_some() || self.outcomes.kept.has_prefix(prefix) {
-            self.begin_purging_outcomes();
+            self.outcomes.purging.begin(&mut self.agenda, self.now);
             self.go_on_purging_outcomes();
         }
     }
@@ -53,15 +60,8 @@ impl Store {
     /// The last run may have stopped before its pass was over.
     pub(crate) fn resume_purging_outcomes(&mut self) {
         if self.outcomes.len() > 0 && self.queues.policies.last_purge_within(b"") > UnixMillis(0) {
-            self.begin_purging_outcomes();
+            self.outcomes.purging.begin(&mut self.agenda, self.now);
         }
-    }
-
-    fn begin_purging_outcomes(&mut self) {
-        let purging = &mut self.outcomes.purging;
-        purging.is_repeated = purging.is_running();
-        purging.cursor.get_or_insert(Bound::Unbounded);
-        self.rt.work_by(self.rt.now);
     }
 
     pub(crate) fn go_on_purging_outcomes(&mut self) {
@@ -78,8 +78,7 @@ impl Store {
         let mut purged = Vec::new();
         for (id, outcome) in self.outcomes.get_each(ends.iter().map(|(_, (_, id))| *id)) {
             let Some(queue) = queue_of(&outcome.extras) else { continue };
-            let policy =
-                policies.entry(queue).or_insert_with(|| self.policy_by_name(self.queues.find(queue), queue));
+            let policy = policies.entry(queue).or_insert_with(|| self.queues.policy_named(queue));
             if is_purged(&outcome.extras, policy) {
                 purged.push(id);
             }
@@ -93,10 +92,10 @@ impl Store {
     }
 
     /// Applies the purges to an outcome that a peer has handed over.
-    pub(super) fn purge_adopted_outcome(&mut self, id: JobId) {
+    pub(crate) fn purge_adopted_outcome(&mut self, id: JobId) {
         if let Some(outcome) = self.outcomes.get(&id)
             && let Some(queue) = queue_of(&outcome.extras)
-            && is_purged(&outcome.extras, &self.policy_by_name(self.queues.find(queue), queue))
+            && is_purged(&outcome.extras, &self.queues.policy_named(queue))
         {
             self.purge_outcome(id);
         }
@@ -106,31 +105,31 @@ impl Store {
         let Some(Outcome { until, mut extras }) = self.remove_outcome(&id) else { return };
         let window = extras.number(ENDED_AT).zip(extras.number(WINDOW));
         let key_ends = window.map(|(ended_at, window)| until.min(UnixMillis(ended_at) + Millis(window)));
-        let Some(key_ends) = key_ends.filter(|at| *at > self.rt.now) else {
-            return self.log_outcome_removal(id);
+        let Some(key_ends) = key_ends.filter(|at| *at > self.now) else {
+            return self.journal.log_outcome_removal(id);
         };
         let len = extras.bytes().len();
         extras.remove(RESULT);
         extras.remove(KEPT);
         extras.remove(SPILLED);
         if extras.bytes().len() < len || key_ends < until {
-            self.log_outcome(id, key_ends, &extras);
+            self.journal.log_outcome(id, key_ends, &extras);
         }
         self.insert_outcome(id, Outcome { until: key_ends, extras });
     }
 
     /// A job ends now: marks its outcome if a purge that is known already would otherwise seem to cover it.
     pub(super) fn note_purge(&self, index: JobIndex, why: EndReason, outcome: &mut Extras<'static>) {
-        let purged_until = self.policy(self.jobs[index].queue).purged_until;
-        if purged_until >= self.rt.now || (why == EndReason::Purged && purged_until > UnixMillis(0)) {
+        let purged_until = self.policy_of(index).purged_until;
+        if purged_until >= self.now || (why == EndReason::Purged && purged_until > UnixMillis(0)) {
             outcome.set(SURVIVES_PURGE, &purged_until.0.to_le_bytes());
         }
     }
 
     /// Whether a purged job leaves the outcome that its KEEP asks for. Otherwise QPURGE could not relieve a node with small jobs.
     pub(super) fn has_room_for_purged_outcomes(&self) -> bool {
-        let max = self.rt.settings.maxmemory;
-        max == 0 || self.used_memory() <= (max / 2).max(self.headroom())
+        let max = self.memory.limit;
+        max == 0 || self.used_memory() <= (max / 2).max(self.memory.headroom())
     }
 }
 

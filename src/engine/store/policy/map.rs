@@ -3,7 +3,7 @@
 //! Of two values for the same name and field the later wins, wherever it was set, so nodes that have exchanged all rows have the
 //! same map. A deleted value leaves a tombstone, which wins over the value at a node that was away.
 
-mod bindings;
+pub(crate) mod bindings;
 mod entry;
 mod resolve;
 mod space;
@@ -195,7 +195,7 @@ impl PolicyMap {
     }
 
     /// The stamp of a change that this node makes now: later than all that it has seen.
-    pub(super) fn next_stamp(&mut self, now: UnixMillis, node: NodeId) -> Stamp {
+    pub(crate) fn next_stamp(&mut self, now: UnixMillis, node: NodeId) -> Stamp {
         let wall = HybridClock(now.0.min(u64::MAX >> 16) << 16);
         self.clock = wall.max(HybridClock(self.clock.0.saturating_add(1)));
         Stamp { clock: self.clock, node }
@@ -259,17 +259,17 @@ impl PolicyMap {
     }
 
     /// The rows that have changed since the last call, in order; `None` if the whole map must be stored.
-    pub(super) fn take_unsaved(&mut self) -> Option<Vec<PolicyRow>> {
+    pub(crate) fn take_unsaved(&mut self) -> Option<Vec<PolicyRow>> {
         self.unsaved.replace(Vec::new())
     }
 
     /// How many rows have changed since the map was stored.
-    pub(super) fn unsaved_rows(&self) -> usize {
+    pub(crate) fn unsaved_rows(&self) -> usize {
         self.unsaved.as_ref().map_or(0, Vec::len)
     }
 
     /// Drops the tombstones that have had their time.
-    pub(super) fn drop_old_deletions(&mut self, now: UnixMillis) {
+    pub(crate) fn drop_old_deletions(&mut self, now: UnixMillis) {
         self.drop_deletions(HybridClock((now - DELETIONS_KEPT).0 << 16));
     }
 
@@ -342,7 +342,7 @@ impl PolicyMap {
     }
 
     /// Forgets the pauses of this node alone.
-    pub(super) fn forget_pauses_here(&mut self) {
+    pub(crate) fn forget_pauses_here(&mut self) {
         self.space.forget_pauses();
         for entries in [&mut self.queues, &mut self.prefixes] {
             entries.retain(|_, entry| {
@@ -354,7 +354,7 @@ impl PolicyMap {
         self.mark_all_unsaved();
     }
 
-    pub(super) fn mark_all_unsaved(&mut self) {
+    pub(crate) fn mark_all_unsaved(&mut self) {
         self.unsaved = None;
     }
 }

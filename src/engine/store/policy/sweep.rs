@@ -6,6 +6,9 @@
 use crate::engine::runtime::event::Event;
 use crate::engine::runtime::handles::QueueId;
 use crate::engine::store::Store;
+use crate::engine::store::agenda::Agenda;
+use crate::engine::store::queue_table::QueueTable;
+use crate::types::UnixMillis;
 
 /// With more slots than this in the queue table, a wildcard needs a sweep.
 pub(super) const SLOTS_WITHOUT_SWEEP: usize = 2048;
@@ -22,15 +25,27 @@ pub(crate) struct Sweep {
     left: usize,
 }
 
-impl Store {
-    pub(super) fn begin_sweep(&mut self, prefix: &[u8]) {
-        let slots = self.queues.slots();
-        let sweep = self.queues.sweep.get_or_insert(Sweep { prefix: prefix.into(), next: 0, slots, left: 0 });
-        sweep.prefix.truncate(sweep.prefix.iter().zip(prefix).take_while(|(a, b)| a == b).count());
-        (sweep.slots, sweep.left) = (slots, slots);
-        self.rt.work_by(self.rt.now);
+impl QueueTable {
+    /// Whether some queues whose names begin so may have an outdated policy.
+    pub(crate) fn is_sweeping(&self, prefix: &[u8]) -> bool {
+        let overlaps = |sweep: &Sweep| sweep.prefix.iter().zip(prefix).all(|(a, b)| a == b);
+        self.sweep.as_ref().is_some_and(overlaps)
     }
 
+    fn may_be_outdated(&self, id: QueueId) -> bool {
+        self.sweep.as_ref().is_some_and(|sweep| self.name(id).starts_with(&sweep.prefix))
+    }
+
+    pub(super) fn begin_sweep(&mut self, agenda: &mut Agenda, prefix: &[u8], now: UnixMillis) {
+        let slots = self.slots();
+        let sweep = self.sweep.get_or_insert(Sweep { prefix: prefix.into(), next: 0, slots, left: 0 });
+        sweep.prefix.truncate(sweep.prefix.iter().zip(prefix).take_while(|(a, b)| a == b).count());
+        (sweep.slots, sweep.left) = (slots, slots);
+        agenda.work_by(now);
+    }
+}
+
+impl Store {
     pub(crate) fn go_on_sweeping(&mut self) {
         for _ in 0..SLOTS_AT_ONCE {
             let Some(sweep) = &mut self.queues.sweep else { return };
@@ -40,34 +55,26 @@ impl Store {
             }
             let slot = sweep.next;
             (sweep.next, sweep.left) = ((slot + 1) % sweep.slots, sweep.left - 1);
-            if let Some((id, _)) = self.queues.slot(slot).filter(|(id, _)| self.may_be_outdated(*id)) {
+            if let Some((id, _)) = self.queues.slot(slot).filter(|(id, _)| self.queues.may_be_outdated(*id)) {
                 self.follow_policy(id);
             }
         }
     }
 
-    /// Whether some queues whose names begin so may have an outdated policy.
-    pub(crate) fn is_sweeping(&self, prefix: &[u8]) -> bool {
-        let overlaps = |sweep: &Sweep| sweep.prefix.iter().zip(prefix).all(|(a, b)| a == b);
-        self.queues.sweep.as_ref().is_some_and(overlaps)
-    }
-
     /// Brings the queues whose names begin so up to date at once.
     pub(crate) fn finish_sweep(&mut self, prefix: &[u8]) {
-        let signalled = self.ready.len();
-        while self.is_sweeping(prefix) {
+        let signalled = self.agenda.ready.len();
+        while self.queues.is_sweeping(prefix) {
             self.go_on_sweeping();
         }
-        self.ready[signalled..].iter().for_each(|queue| self.queues.update_prefixes(*queue, &self.jobs));
-    }
-
-    fn may_be_outdated(&self, id: QueueId) -> bool {
-        self.queues.sweep.as_ref().is_some_and(|sweep| self.queues.name(id).starts_with(&sweep.prefix))
+        self.agenda.ready[signalled..]
+            .iter()
+            .for_each(|queue| self.queues.update_prefixes(*queue, &self.jobs));
     }
 
     /// Updates a queue ahead of the sweep.
     pub(crate) fn update_policy_now(&mut self, id: QueueId) {
-        if self.may_be_outdated(id) {
+        if self.queues.may_be_outdated(id) {
             self.take_policy(id);
         }
     }
@@ -75,9 +82,11 @@ impl Store {
     /// Gives a queue its policy from the map, which may have a purge that was left to the sweep.
     pub(super) fn take_policy(&mut self, id: QueueId) {
         let before = self.queues.follow_policy(id, &self.jobs).filter(|_| self.queues.sweep.is_some());
-        if before.is_some_and(|before| !before.has_purges_of(&self.policy(id))) && self.queues.has_jobs(id) {
+        if before.is_some_and(|before| !before.has_purges_of(&self.queues.policy(id)))
+            && self.queues.has_jobs(id)
+        {
             // The event's handler knows the pass.
-            self.queues.open(id, self.rt.now).begin_purge(u64::MAX, true, &self.jobs);
+            self.queues.open(id, self.now).begin_purge(u64::MAX, true, &self.jobs);
             self.emit(Event::QueuePurged(id));
         }
     }

@@ -136,7 +136,7 @@ impl Lanes {
         if ticket.is_none() {
             self.push_late(record, job);
         }
-        jobs[job].ticket = ticket.unwrap_or(LATE);
+        jobs.job_mut(job).ticket = ticket.unwrap_or(LATE);
     }
 
     #[inline(never)]
@@ -162,7 +162,7 @@ impl Lanes {
     /// Takes the oldest job.
     pub(crate) fn pop_first(&mut self, jobs: &mut JobTable) -> Option<JobIndex> {
         let job = self.first(jobs)?;
-        let ticket = std::mem::replace(&mut jobs[job].ticket, Job::NO_TICKET);
+        let ticket = std::mem::replace(&mut jobs.job_mut(job).ticket, Job::NO_TICKET);
         if ticket == LATE {
             self.late.pop_first();
         } else {
@@ -177,7 +177,7 @@ impl Lanes {
 
     /// Takes out a job, which must be in this queue.
     pub(crate) fn remove(&mut self, jobs: &mut JobTable, job: JobIndex) {
-        let record = &mut jobs[job];
+        let record = jobs.job_mut(job);
         let ticket = std::mem::replace(&mut record.ticket, Job::NO_TICKET);
         assert_ne!(ticket, Job::NO_TICKET, "{} is in no queue", record.id);
         if ticket == LATE {
@@ -353,7 +353,7 @@ impl Lanes {
         }
         chunk.places.retain(|slot| *slot != HOLE);
         for (place, slot) in chunk.places.iter().enumerate() {
-            jobs[JobIndex(*slot)].ticket = ticket(number, at, place);
+            jobs.job_mut(JobIndex(*slot)).ticket = ticket(number, at, place);
         }
         if !is_last {
             chunk.places.shrink_to_fit();
@@ -371,7 +371,7 @@ impl Lanes {
         let chunk = std::mem::take(&mut self.chunks[0]);
         self.ring_len -= chunk.jobs;
         for slot in chunk.places.into_iter().filter(|slot| *slot != HOLE) {
-            let record = &mut jobs[JobIndex(slot)];
+            let record = jobs.job_mut(JobIndex(slot));
             record.ticket = LATE;
             self.late.insert((late_key(record), JobIndex(slot)));
         }

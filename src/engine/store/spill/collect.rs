@@ -137,7 +137,7 @@ impl Collector {
         if let Some(source) = source.filter(|source| self.wants(*source, search.limits))
             && search.taken.insert(owner)
         {
-            let is_repeated = search.store.id_of(owner).may_be_derived()
+            let is_repeated = owner.id(search.store).may_be_derived()
                 && identity(source).is_some_and(|identity| !self.shared.insert(identity));
             self.weight += weight(if is_repeated { 0 } else { source.len() }, search.limits);
             self.found.push((order, owner));
@@ -236,7 +236,7 @@ impl Collector {
         self.shared.clear();
         let mut bodies = Vec::with_capacity(found.len());
         for (order, owner) in found {
-            match store.body_of(owner).filter(|source| self.wants(*source, limits)) {
+            match owner.body(store).filter(|source| self.wants(*source, limits)) {
                 Some(source) => bodies.push((order, owner, source)),
                 None => _ = search.taken.remove(&owner),
             }
@@ -246,8 +246,8 @@ impl Collector {
         let copied = bodies
             .iter()
             .map(|(.., source)| if let BodySource::Bytes(bytes) = source { bytes.len() } else { 0 });
-        let ids = bodies.iter().map(|(_, owner, _)| store.id_of(*owner));
-        let key = segment_key(store.nodes.me(), store.rt.now, ids);
+        let ids = bodies.iter().map(|(_, owner, _)| owner.id(store));
+        let key = segment_key(store.membership.me, store.now, ids);
         let mut segment = NewSegment::new(number, key, if is_worth_it { copied.sum() } else { 0 });
         let (mut owners, mut shared) = (Vec::new(), BTreeMap::new());
         self.weight = 0;

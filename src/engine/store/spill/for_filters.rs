@@ -11,7 +11,9 @@ use crate::engine::runtime::handles::JobIndex;
 use crate::engine::store::Store;
 use crate::engine::store::derived::is_derived;
 use crate::engine::store::job::Job;
+use crate::engine::store::job_table::JobTable;
 use crate::engine::store::lifecycle::due::Due;
+use crate::engine::store::memory::Memory;
 use crate::engine::store::phase::Phase;
 use crate::types::{Filter, JobId, JsonBody, Millis, PendingBody, ReadFailure, SpilledBody, UnixMillis};
 
@@ -68,25 +70,14 @@ impl FilterBodies {
     fn get(&self, job: &JobId, at: SpilledBody) -> Option<&PendingBody> {
         self.cached.get(job).filter(|read| read.at() == at)
     }
-}
-
-/// What filters count for a body of this length. They do not look into the longest ones.
-fn cost(len: usize) -> usize {
-    BODY_OVERHEAD + if len <= JsonBody::MAX_LEN { len } else { 0 }
-}
-
-impl Store {
-    fn fetch_size_for_filters(&self) -> usize {
-        (self.transfer_window() as usize / FETCHES_CACHED).clamp(1, FETCHED_AT_ONCE)
-    }
 
     /// A job's body as filters see it. `None` until it has been fetched.
-    pub(crate) fn body_for_filters<'a>(&'a self, job: &'a Job) -> Option<Result<JsonBody<'a>, ReadFailure>> {
+    pub(crate) fn body_of<'a>(&'a self, job: &'a Job) -> Option<Result<JsonBody<'a>, ReadFailure>> {
         let bytes = match job.body().bytes() {
             Ok(bytes) => bytes,
             Err(_) if job.body().len() > JsonBody::MAX_LEN => b"",
             Err(at) => {
-                let read = self.spiller.for_filters.get(&job.id, at)?;
+                let read = self.get(&job.id, at)?;
                 if let Some(failure) = read.failure() {
                     return Some(Err(failure));
                 }
@@ -97,23 +88,45 @@ impl Store {
     }
 
     /// Whether a job within [`Store::filterable_slots`] passes. One whose body cannot be read does not.
-    pub(crate) fn passes(&self, job: &Job, filter: &Filter) -> bool {
-        self.verdict(job, filter).unwrap_or(false)
+    pub(crate) fn passes(&self, jobs: &JobTable, job: &Job, filter: &Filter) -> bool {
+        self.verdict(jobs, job, filter).unwrap_or(false)
     }
 
     /// The same, but an error if it depends on a body that cannot be read.
-    pub(crate) fn verdict(&self, job: &Job, filter: &Filter) -> Result<bool, ReadFailure> {
-        let extras = self.jobs.extras(job);
+    pub(crate) fn verdict(&self, jobs: &JobTable, job: &Job, filter: &Filter) -> Result<bool, ReadFailure> {
+        let extras = jobs.extras(job);
         if !filter.reads_body() {
             return Ok(filter.admits(extras));
         }
-        match self.body_for_filters(job) {
+        match self.body_of(job) {
             Some(Ok(body)) => Ok(filter.admits_job(extras, &body)),
             Some(Err(failure)) if filter.admits_job(extras, &JsonBody::unknown()) => Err(failure),
             Some(Err(_)) | None => Ok(false),
         }
     }
 
+    /// Lets bodies that could not be read be fetched again.
+    pub(crate) fn forget_failed_reads(&mut self) {
+        let FilterBodies { cached, order, bytes, .. } = self;
+        for (_, read) in cached.extract_if(.., |_, read| read.failure().is_some()) {
+            *bytes -= cost(read.wanted());
+        }
+        order.retain(|job| cached.contains_key(job));
+    }
+}
+
+/// What filters count for a body of this length. They do not look into the longest ones.
+fn cost(len: usize) -> usize {
+    BODY_OVERHEAD + if len <= JsonBody::MAX_LEN { len } else { 0 }
+}
+
+impl Memory {
+    fn fetch_size_for_filters(&self) -> usize {
+        (self.transfer_window() as usize / FETCHES_CACHED).clamp(1, FETCHED_AT_ONCE)
+    }
+}
+
+impl Store {
     /// How far a scan from `cursor` can apply a filter with BODY in this step: the slot before which it must stop, if any.
     ///
     /// Asks for the bodies that are missing there.
@@ -133,7 +146,7 @@ impl Store {
                 end = Some(u64::from(index.0));
                 return false;
             }
-            if self.body_for_filters(job).is_none() {
+            if self.spill.for_filters.body_of(job).is_none() {
                 end.get_or_insert(u64::from(index.0));
                 missing.push(index);
             }
@@ -152,29 +165,20 @@ impl Store {
         self.want_bodies(wanted);
     }
 
-    /// Lets bodies that could not be read be fetched again.
-    pub(crate) fn forget_failed_reads(&mut self) {
-        let FilterBodies { cached, order, bytes, .. } = &mut self.spiller.for_filters;
-        for (_, read) in cached.extract_if(.., |_, read| read.failure().is_some()) {
-            *bytes -= cost(read.wanted());
-        }
-        order.retain(|job| cached.contains_key(job));
-    }
-
     fn want_bodies(&mut self, jobs: Vec<JobIndex>) {
-        let bodies = &mut self.spiller.for_filters;
+        let bodies = &mut self.spill.for_filters;
         if !bodies.is_fetching && !jobs.is_empty() {
             let room = MOST_WANTED - bodies.wanted.len();
             bodies.wanted.extend(jobs.into_iter().take(room).map(|job| self.jobs[job].id));
-            self.rt.work_by(self.rt.now);
+            self.agenda.work_by(self.now);
         }
     }
 
-    pub(in crate::engine::store) fn fetch_bodies_for_filters(&mut self, out: &mut Effects) {
-        let fetch_size = self.fetch_size_for_filters();
-        let bodies = &mut self.spiller.for_filters;
+    pub(crate) fn fetch_bodies_for_filters(&mut self, out: &mut Effects) {
+        let fetch_size = self.memory.fetch_size_for_filters();
+        let bodies = &mut self.spill.for_filters;
         let wanted = std::mem::take(&mut bodies.wanted);
-        if bodies.expires_at.is_some_and(|at| at <= self.rt.now) {
+        if bodies.expires_at.is_some_and(|at| at <= self.now) {
             *bodies = FilterBodies::default();
         }
         let (mut reads, mut bytes) = (BTreeMap::new(), 0);
@@ -188,7 +192,7 @@ impl Store {
             }
         }
         if !reads.is_empty() {
-            (bodies.is_fetching, bodies.expires_at) = (true, Some(self.rt.now + LIFETIME));
+            (bodies.is_fetching, bodies.expires_at) = (true, Some(self.now + LIFETIME));
             out.fetch(Fetch { bodies: reads.into_values().collect(), purpose: Purpose::Filters });
         }
     }
@@ -204,11 +208,11 @@ impl Store {
                 self.set_due(index, Due::In(Millis(0)));
             }
         }
-        let most_bytes = FETCHES_CACHED * self.fetch_size_for_filters();
-        let bodies = &mut self.spiller.for_filters;
+        let most_bytes = FETCHES_CACHED * self.memory.fetch_size_for_filters();
+        let bodies = &mut self.spill.for_filters;
         bodies.last_fetched = reads.len();
-        (bodies.is_fetching, bodies.expires_at) = (false, Some(self.rt.now + LIFETIME));
-        self.rt.work_by(self.rt.now + LIFETIME);
+        (bodies.is_fetching, bodies.expires_at) = (false, Some(self.now + LIFETIME));
+        self.agenda.work_by(self.now + LIFETIME);
         for read in reads.into_iter().filter(PendingBody::is_complete) {
             bodies.bytes += cost(read.wanted());
             let job = read.job();

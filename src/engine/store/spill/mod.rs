@@ -19,7 +19,8 @@ use crate::engine::api::spill::SpillLimits;
 use crate::engine::runtime::handles::JobIndex;
 use crate::types::{Extras, JobId, Millis, ReadFailure, SpilledBody, UnixMillis};
 use collect::{Arrivals, Collector, Search};
-use owner::Owner;
+use owner::{Owner, refer_to};
+use segments::Segments;
 use suspects::Suspects;
 
 /// How many segments are written at a time.
@@ -42,11 +43,19 @@ struct UnderWay {
     unmoved: Option<BTreeMap<SpilledBody, ReadFailure>>,
 }
 
+/// What the store notes of bodies that may spill or have spilled.
 #[derive(Debug, Default)]
-pub(crate) struct Spiller {
+pub(crate) struct Spill {
     limits: Option<SpillLimits>,
     /// `None` until memory is short for the first time, so that it costs nothing before.
     arrivals: Option<Arrivals>,
+    pub(crate) suspects: Suspects,
+    pub(crate) for_filters: for_filters::FilterBodies,
+}
+
+/// The searches for bodies, and the segments that they have led to.
+#[derive(Debug, Default)]
+pub(crate) struct Spiller {
     spilling: Collector,
     compacting: Collector,
     taken: BTreeSet<Owner>,
@@ -58,12 +67,10 @@ pub(crate) struct Spiller {
     last_compaction: UnixMillis,
     /// How much one compaction may write before it frees anything. `None`: any amount.
     pub(crate) compaction_room: Option<u64>,
-    suspects: Suspects,
     /// The driver has many reads to do, so background work should add none.
     pub(crate) are_reads_behind: bool,
     /// Dead letters and moved jobs that were sent with spilled bodies, and the jobs that they replace.
     pub(crate) sources: BTreeMap<JobId, JobId>,
-    pub(crate) for_filters: for_filters::FilterBodies,
 }
 
 /// What a piece of work has led to.
@@ -74,120 +81,105 @@ pub(crate) struct Spilled {
     pub(crate) corrupt: Vec<(JobId, SpilledBody)>,
 }
 
-impl Store {
+impl Spill {
     /// `None` stops new segments.
-    pub(crate) fn set_spill_limits(&mut self, limits: Option<SpillLimits>) {
-        if self.spiller.limits != limits {
-            (self.spiller.limits, self.spiller.arrivals) = (limits, None);
-        }
-    }
-
-    /// A job has got a whole record, as every job does when it comes into being here.
-    #[inline]
-    pub(super) fn note_job_body(&mut self, index: JobIndex) {
-        if self.spiller.arrivals.is_some() {
-            self.note_arrival(Owner::Job(index.0));
+    pub(crate) fn set_limits(&mut self, limits: Option<SpillLimits>) {
+        if self.limits != limits {
+            (self.limits, self.arrivals) = (limits, None);
         }
     }
 
     pub(super) fn note_retained_body(&mut self, id: JobId, extras: &Extras<'_>) {
-        if let (Some(arrivals), Some(limits)) = (&mut self.spiller.arrivals, &self.spiller.limits)
+        if let (Some(arrivals), Some(limits)) = (&mut self.arrivals, &self.limits)
             && let Some(source) = owner::body_of_outcome(extras)
         {
             arrivals.note(Owner::Outcome(id), source, limits);
         }
     }
 
-    #[inline(never)]
-    fn note_arrival(&mut self, owner: Owner) {
-        let mut arrivals = self.spiller.arrivals.take();
-        if let (Some(arrivals), Some(source), Some(limits)) =
-            (&mut arrivals, self.body_of(owner), &self.spiller.limits)
-        {
-            arrivals.note(owner, source, limits);
-        }
-        self.spiller.arrivals = arrivals;
+    /// Whether memory has been short since the limits were set.
+    pub(super) fn has_begun(&self) -> bool {
+        self.arrivals.is_some()
     }
 
     /// Whether another segment would exceed the limit for all of them.
-    pub(crate) fn are_segments_full(&self) -> bool {
-        let size = self.memory.segments.totals().size;
-        self.spiller.limits.is_some_and(|limits| size.saturating_add(limits.segment_bytes) > limits.max_bytes)
-    }
-
-    /// Whether the limit for all segments keeps bodies in memory. A long body can hit it before the segments are full.
-    pub(crate) fn is_spill_limit_reached(&self) -> bool {
-        let Spiller { limits, has_hit_limit, .. } = &self.spiller;
-        self.are_segments_full()
-            || (*has_hit_limit && limits.is_some_and(|limits| self.wants_to_spill(&limits)))
+    fn are_segments_full(&self, segments: &Segments) -> bool {
+        let size = segments.totals().size;
+        self.limits.is_some_and(|limits| size.saturating_add(limits.segment_bytes) > limits.max_bytes)
     }
 
     /// The most that a compaction writes for one segment; 0 without segments.
-    pub(crate) fn compaction_bytes(&self) -> u64 {
-        self.spiller
-            .limits
-            .filter(|_| self.memory.segments.len() > 0)
-            .map_or(0, |limits| limits.segment_bytes)
+    pub(crate) fn compaction_bytes(&self, segments: &Segments) -> u64 {
+        self.limits.filter(|_| segments.len() > 0).map_or(0, |limits| limits.segment_bytes)
+    }
+}
+
+impl Spiller {
+    /// Whether the limit for all segments keeps bodies in memory. A long body can hit it before the segments are full.
+    pub(crate) fn is_at_limit(&self, store: &Store) -> bool {
+        store.spill.are_segments_full(&store.memory.segments)
+            || (self.has_hit_limit
+                && store.spill.limits.is_some_and(|limits| self.wants_to_spill(store, &limits)))
     }
 
     /// Whether bodies come faster than the disk takes them, and memory runs short for that reason.
-    pub(crate) fn is_spilling_behind(&self) -> bool {
-        let Spiller { limits: Some(limits), arrivals, retry_at: None, under_way, .. } = &self.spiller else {
-            return false;
-        };
-        if self.used_memory() > limits.wait_above {
-            return self.wants_to_spill(limits) || under_way.iter().any(|new| !new.segment.is_compaction());
+    pub(crate) fn is_behind(&self, store: &Store) -> bool {
+        let (Some(limits), None) = (&store.spill.limits, self.retry_at) else { return false };
+        if store.used_memory() > limits.wait_above {
+            return self.wants_to_spill(store, limits)
+                || self.under_way.iter().any(|new| !new.segment.is_compaction());
         }
-        arrivals.as_ref().is_some_and(|arrivals| arrivals.weight >= 2 * limits.trigger_bytes)
-            && self.used_memory() > limits.throttle_above
-            && !self.are_segments_full()
+        store.spill.arrivals.as_ref().is_some_and(|arrivals| arrivals.weight >= 2 * limits.trigger_bytes)
+            && store.used_memory() > limits.throttle_above
+            && !store.spill.are_segments_full(&store.memory.segments)
     }
 
-    fn wants_to_spill(&self, limits: &SpillLimits) -> bool {
-        let spiller = &self.spiller;
+    fn wants_to_spill(&self, store: &Store, limits: &SpillLimits) -> bool {
         let has_arrivals =
-            spiller.arrivals.as_ref().is_none_or(|arrivals| arrivals.weight >= limits.trigger_bytes);
-        (has_arrivals || spiller.spilling.is_searching())
-            && self.used_memory() > limits.above
-            && !self.are_segments_full()
+            store.spill.arrivals.as_ref().is_none_or(|arrivals| arrivals.weight >= limits.trigger_bytes);
+        (has_arrivals || self.spilling.is_searching())
+            && store.used_memory() > limits.above
+            && !store.spill.are_segments_full(&store.memory.segments)
     }
 
     /// When compaction goes on. It is due when over half of the bytes in the referenced segments are dead.
-    fn next_compaction(&self, limits: &SpillLimits) -> Option<UnixMillis> {
-        let (spiller, totals) = (&self.spiller, self.memory.segments.totals());
-        if spiller.under_way.iter().any(|new| new.segment.is_compaction()) {
+    fn next_compaction(&self, store: &Store, limits: &SpillLimits) -> Option<UnixMillis> {
+        let totals = store.memory.segments.totals();
+        if self.under_way.iter().any(|new| new.segment.is_compaction()) {
             None
-        } else if spiller.compacting.is_searching() {
+        } else if self.compacting.is_searching() {
             Some(UnixMillis(0))
         } else {
-            let pause = if self.disk.is_low { COMPACTION_PAUSE_ON_LOW_DISK } else { COMPACTION_PAUSE };
-            (totals.dead > totals.live.max(limits.trigger_bytes)).then_some(spiller.last_compaction + pause)
+            let pause =
+                if store.disk.budget.is_low { COMPACTION_PAUSE_ON_LOW_DISK } else { COMPACTION_PAUSE };
+            (totals.dead > totals.live.max(limits.trigger_bytes)).then_some(self.last_compaction + pause)
         }
     }
 
-    /// When [`Store::spill_some`] has something to do.
-    pub(crate) fn next_spill_work(&self) -> Option<UnixMillis> {
-        let spiller = &self.spiller;
-        if spiller.under_way.iter().any(|new| new.unmoved.is_some()) || spiller.suspects.has_probes() {
+    /// When [`Spiller::spill_some`] has something to do.
+    pub(crate) fn next_work(&self, store: &Store) -> Option<UnixMillis> {
+        if self.under_way.iter().any(|new| new.unmoved.is_some()) || store.spill.suspects.has_probes() {
             return Some(UnixMillis(0));
         }
-        let limits = spiller.limits.as_ref().filter(|_| spiller.under_way.len() < MOST_UNDER_WAY)?;
-        let spilling = self.wants_to_spill(limits).then(|| spiller.retry_at.unwrap_or_default());
-        spilling.into_iter().chain(self.next_compaction(limits)).min()
+        let limits = store.spill.limits.as_ref().filter(|_| self.under_way.len() < MOST_UNDER_WAY)?;
+        let spilling = self.wants_to_spill(store, limits).then(|| self.retry_at.unwrap_or_default());
+        spilling.into_iter().chain(self.next_compaction(store, limits)).min()
     }
 
     /// Does one bounded piece of what is due.
-    pub(crate) fn spill_some(&mut self) -> Spilled {
-        if let Some(at) = self.spiller.under_way.iter().position(|new| new.unmoved.is_some()) {
-            return Spilled { corrupt: self.assign_bodies(at), to_write: None };
+    pub(crate) fn spill_some(&mut self, store: &mut Store) -> Spilled {
+        if let Some(at) = self.under_way.iter().position(|new| new.unmoved.is_some()) {
+            return Spilled { corrupt: self.assign_bodies(store, at), to_write: None };
         }
-        let (now, spiller) = (self.rt.now, &self.spiller);
-        let to_write = match spiller.limits.filter(|_| spiller.under_way.len() < MOST_UNDER_WAY) {
-            Some(limits) if self.wants_to_spill(&limits) && spiller.retry_at.is_none_or(|at| at <= now) => {
-                self.search(&limits, false)
+        let now = store.now;
+        let to_write = match store.spill.limits.filter(|_| self.under_way.len() < MOST_UNDER_WAY) {
+            Some(limits)
+                if self.wants_to_spill(store, &limits) && self.retry_at.is_none_or(|at| at <= now) =>
+            {
+                self.search(store, &limits, false)
             }
-            Some(limits) if self.next_compaction(&limits).is_some_and(|at| at <= now) => {
-                self.search(&limits, true)
+            Some(limits) if self.next_compaction(store, &limits).is_some_and(|at| at <= now) => {
+                self.search(store, &limits, true)
             }
             _ => None,
         };
@@ -196,113 +188,133 @@ impl Store {
 
     /// While records are restored: the next segment to write, if memory is short. Nothing is compacted, since references are still
     /// to come.
-    pub(crate) fn spill_while_loading(&mut self) -> Option<Arc<NewSegment>> {
-        while let Some(at) = self.spiller.under_way.iter().position(|new| new.unmoved.is_some()) {
-            self.assign_bodies(at);
+    pub(crate) fn spill_while_loading(&mut self, store: &mut Store) -> Option<Arc<NewSegment>> {
+        while let Some(at) = self.under_way.iter().position(|new| new.unmoved.is_some()) {
+            self.assign_bodies(store, at);
         }
-        let limits = self.spiller.limits?;
-        while self.spiller.retry_at.is_none() && self.wants_to_spill(&limits) {
-            if let Some(segment) = self.search(&limits, false) {
+        let limits = store.spill.limits?;
+        while self.retry_at.is_none() && self.wants_to_spill(store, &limits) {
+            if let Some(segment) = self.search(store, &limits, false) {
                 return Some(segment);
             }
         }
         None
     }
 
-    /// Whether memory has been short since the limits were set.
-    pub(super) fn has_begun_to_spill(&self) -> bool {
-        self.spiller.arrivals.is_some()
-    }
-
-    fn search(&mut self, limits: &SpillLimits, compacts: bool) -> Option<Arc<NewSegment>> {
-        let mut spiller = std::mem::take(&mut self.spiller);
+    fn search(&mut self, store: &mut Store, limits: &SpillLimits, compacts: bool) -> Option<Arc<NewSegment>> {
+        let mut noted = store.spill.arrivals.take();
         let (collector, arrivals) = if compacts {
-            if !spiller.compacting.is_searching() {
-                spiller
-                    .compacting
-                    .begin(self.memory.segments.sparse(spiller.compaction_room.unwrap_or(u64::MAX)));
+            if !self.compacting.is_searching() {
+                self.compacting.begin(store.memory.segments.sparse(self.compaction_room.unwrap_or(u64::MAX)));
             }
-            spiller.last_compaction = self.rt.now;
-            (&mut spiller.compacting, None)
+            self.last_compaction = store.now;
+            (&mut self.compacting, None)
         } else {
-            let begins = !spiller.spilling.is_searching() || spiller.arrivals.is_none();
-            let arrivals = spiller.arrivals.get_or_insert_with(|| Arrivals::everywhere(self));
+            let begins = !self.spilling.is_searching() || noted.is_none();
+            let arrivals = noted.get_or_insert_with(|| Arrivals::everywhere(store));
             if begins {
                 arrivals.weight = 0;
-                spiller.spilling.begin(BTreeSet::new());
+                self.spilling.begin(BTreeSet::new());
             }
-            (&mut spiller.spilling, Some(arrivals))
+            (&mut self.spilling, Some(arrivals))
         };
-        let mut search = Search { store: self, limits, taken: &mut spiller.taken, arrivals };
+        let mut search = Search { store, limits, taken: &mut self.taken, arrivals };
         let is_ready = collector.go_on(&mut search);
-        let number = self.memory.segments.next_number().filter(|_| is_ready);
+        let number = store.memory.segments.next_number().filter(|_| is_ready);
         let built = number.and_then(|number| collector.build(number, &mut search));
-        self.spiller = spiller;
+        store.spill.arrivals = noted;
         let (segment, mut owners) = built?;
         let segment = Arc::new(segment);
-        self.memory.segments.set_new(segment.number(), true);
-        self.memory.segments.set_size(segment.number(), Some(segment.size()));
+        store.memory.segments.set_new(segment.number(), true);
+        store.memory.segments.set_size(segment.number(), Some(segment.size()));
         owners.reverse();
-        self.spiller.under_way.push(UnderWay { segment: Arc::clone(&segment), owners, unmoved: None });
-        if !compacts && self.memory.segments.totals().size > limits.max_bytes {
+        self.under_way.push(UnderWay { segment: Arc::clone(&segment), owners, unmoved: None });
+        if !compacts && store.memory.segments.totals().size > limits.max_bytes {
             // Its last body is too long for what is left.
-            self.segment_was_written(self.rt.now, segment.number(), None);
-            self.spiller.has_hit_limit = true;
+            self.segment_was_written(store, store.now, segment.number(), None);
+            self.has_hit_limit = true;
             return None;
         }
         Some(segment)
     }
 
     /// The driver has made a segment durable, or has failed to.
-    pub(crate) fn segment_was_written(&mut self, now: UnixMillis, number: u32, result: Option<Unmoved>) {
-        let under_way = &mut self.spiller.under_way;
+    pub(crate) fn segment_was_written(
+        &mut self,
+        store: &mut Store,
+        now: UnixMillis,
+        number: u32,
+        result: Option<Unmoved>,
+    ) {
+        let under_way = &mut self.under_way;
         let Some(at) = under_way.iter().position(|new| new.segment.number() == number) else { return };
         let is_compaction = under_way[at].segment.is_compaction();
         if !is_compaction {
-            self.spiller.has_hit_limit = false;
-            self.spiller.retry_at = result.is_none().then(|| self.rt.now.max(now) + RETRY_PAUSE);
+            self.has_hit_limit = false;
+            self.retry_at = result.is_none().then(|| store.now.max(now) + RETRY_PAUSE);
         }
         if let Some(unmoved) = result {
             under_way[at].unmoved = Some(unmoved.into_iter().collect());
             return;
         }
         for (owner, _) in under_way.remove(at).owners {
-            self.spiller.taken.remove(&owner);
-            self.note_arrival(owner);
+            self.taken.remove(&owner);
+            store.note_arrival(owner);
         }
-        self.memory.segments.set_size(number, None);
-        self.memory.segments.set_new(number, false);
+        store.memory.segments.set_size(number, None);
+        store.memory.segments.set_new(number, false);
     }
 
     /// Gives some owners their references into a durable segment.
-    fn assign_bodies(&mut self, at: usize) -> Vec<(JobId, SpilledBody)> {
-        let (mut new, mut corrupt) = (self.spiller.under_way.remove(at), Vec::new());
+    fn assign_bodies(&mut self, store: &mut Store, at: usize) -> Vec<(JobId, SpilledBody)> {
+        let (mut new, mut corrupt) = (self.under_way.remove(at), Vec::new());
         let unmoved = new.unmoved.as_ref().expect("the segment is durable");
         for (owner, index) in std::iter::from_fn(|| new.owners.pop()).take(ASSIGNED_AT_ONCE) {
-            self.spiller.taken.remove(&owner);
-            let Some(source) = self.body_of(owner) else { continue };
+            self.taken.remove(&owner);
+            let Some(source) = owner.body(store) else { continue };
             let Some(place) = new.segment.place_of(index, source) else {
-                self.note_arrival(owner);
+                store.note_arrival(owner);
                 continue;
             };
             if let BodySource::Spilled(old) = source {
                 match unmoved.get(&old) {
-                    Some(ReadFailure::Corrupt) => corrupt.push((self.id_of(owner), old)),
+                    Some(ReadFailure::Corrupt) => corrupt.push((owner.id(store), old)),
                     Some(ReadFailure::Unreadable) => {}
                     None => {
-                        self.memory.segments.note_compacted(old.segment);
-                        self.refer_to(owner, place);
+                        store.memory.segments.note_compacted(old.segment);
+                        refer_to(store, owner, place);
                     }
                 }
             } else {
-                self.refer_to(owner, place);
+                refer_to(store, owner, place);
             }
         }
         if new.owners.is_empty() {
-            self.memory.segments.set_new(new.segment.number(), false);
+            store.memory.segments.set_new(new.segment.number(), false);
         } else {
-            self.spiller.under_way.insert(at, new);
+            self.under_way.insert(at, new);
         }
         corrupt
+    }
+}
+
+impl Store {
+    /// A job has got a whole record, as every job does when it comes into being here.
+    #[inline]
+    pub(super) fn note_job_body(&mut self, index: JobIndex) {
+        if self.spill.arrivals.is_some() {
+            self.note_arrival(Owner::Job(index.0));
+        }
+    }
+
+    #[inline(never)]
+    fn note_arrival(&mut self, owner: Owner) {
+        let mut arrivals = self.spill.arrivals.take();
+        if let (Some(arrivals), Some(source), Some(limits)) =
+            (&mut arrivals, owner.body(self), &self.spill.limits)
+        {
+            arrivals.note(owner, source, limits);
+        }
+        self.spill.arrivals = arrivals;
     }
 }

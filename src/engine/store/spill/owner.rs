@@ -7,6 +7,7 @@ use crate::engine::api::reply::{JobDetails, Reply};
 use crate::engine::runtime::handles::JobIndex;
 use crate::engine::store::Store;
 use crate::engine::store::job::Job;
+use crate::engine::store::job_table::JobTable;
 use crate::engine::store::journal::Change;
 use crate::engine::store::phase::Phase;
 use crate::types::extras::{KEPT, SPILLED};
@@ -35,32 +36,43 @@ pub(super) fn body_of_outcome<'a>(extras: &'a Extras<'_>) -> Option<BodySource<'
     Some(SpilledBody::of(extras).map_or(BodySource::Bytes(kept.body), BodySource::Spilled))
 }
 
-impl Store {
-    pub(super) fn body_of(&self, owner: Owner) -> Option<BodySource<'_>> {
-        match owner {
-            Owner::Job(slot) => body_of_job(self.jobs.get(JobIndex(slot))?),
-            Owner::Outcome(id) => body_of_outcome(&self.outcomes.get(&id)?.extras),
+impl Owner {
+    pub(super) fn body(self, store: &Store) -> Option<BodySource<'_>> {
+        match self {
+            Owner::Job(slot) => body_of_job(store.jobs.get(JobIndex(slot))?),
+            Owner::Outcome(id) => body_of_outcome(&store.outcomes.get(&id)?.extras),
         }
     }
 
-    pub(super) fn id_of(&self, owner: Owner) -> JobId {
-        match owner {
-            Owner::Job(slot) => self.jobs[JobIndex(slot)].id,
+    pub(super) fn id(self, store: &Store) -> JobId {
+        match self {
+            Owner::Job(slot) => store.jobs[JobIndex(slot)].id,
             Owner::Outcome(id) => id,
         }
     }
+}
 
-    /// Replaces a body by the place of an equal one, and logs that.
-    pub(super) fn refer_to(&mut self, owner: Owner, at: SpilledBody) {
-        match owner {
-            Owner::Job(slot) => self.store_body(JobIndex(slot), JobBody::Spilled(at)),
-            Owner::Outcome(id) => {
-                let outcome = self.outcomes.get(&id).expect("its body was just compared");
-                self.replace_outcome(id, outcome.until, spill_retained_body(&outcome.extras, at));
-            }
+impl JobTable {
+    pub(crate) fn show_body(&self, details: &JobDetails, out: &mut Effects) {
+        if details.body.is_none()
+            && details.queue.is_some()
+            && let Some(at) = self.find(&details.id).and_then(|index| self[index].body().spilled())
+        {
+            out.show_body(details.id, at);
         }
     }
 
+    /// Has the driver read the bodies that the details in a reply lack.
+    pub(crate) fn show_bodies(&self, reply: &Reply, out: &mut Effects) {
+        match reply {
+            Reply::Job(job) | Reply::JobAndWorker(job) => self.show_body(job, out),
+            Reply::JobScanAll { jobs, .. } => jobs.iter().for_each(|job| self.show_body(job, out)),
+            _ => {}
+        }
+    }
+}
+
+impl Store {
     /// Replaces a job's body by an equal one in memory, if it is spilled.
     pub(crate) fn replace_spilled_body(&mut self, index: JobIndex, body: JobBody) {
         if let Some(at) = self.jobs[index].body().spilled() {
@@ -74,7 +86,7 @@ impl Store {
         if self.jobs[index].has_extras() {
             self.reserve_memory_for(index);
         }
-        self.mark_changed(index, Change::New);
+        self.journal.mark_changed(index, Change::New);
     }
 
     /// Removes the retained job from an outcome, if its body is at this place. Other holders have their own.
@@ -88,31 +100,20 @@ impl Store {
         true
     }
 
-    /// Has the driver read the bodies that the details in a reply lack.
-    pub(crate) fn show_bodies(&self, reply: &Reply, out: &mut Effects) {
-        match reply {
-            Reply::Job(job) | Reply::JobAndWorker(job) => self.show_body(job, out),
-            Reply::JobScanAll { jobs, .. } => jobs.iter().for_each(|job| self.show_body(job, out)),
-            _ => {}
-        }
-    }
-
-    pub(crate) fn show_body(&self, details: &JobDetails, out: &mut Effects) {
-        if details.body.is_none()
-            && details.queue.is_some()
-            && let Some(at) = self.jobs.find(&details.id).and_then(|index| self.jobs[index].body().spilled())
-        {
-            out.show_body(details.id, at);
-        }
-    }
-
     /// The place of each spilled body, once for each of its owners.
     pub(crate) fn spilled_bodies(&self) -> impl Iterator<Item = SpilledBody> {
         let of_jobs = self.jobs.iter().filter_map(|(_, job)| job.body().spilled());
         of_jobs.chain(self.outcomes.from(0).filter_map(|(.., outcome)| SpilledBody::of(&outcome.extras)))
     }
+}
 
-    pub(crate) fn audit_segments(&self) -> Result<(), String> {
-        self.memory.segments.audit(self.spilled_bodies())
+/// Replaces a body by the place of an equal one, and logs that.
+pub(super) fn refer_to(store: &mut Store, owner: Owner, at: SpilledBody) {
+    match owner {
+        Owner::Job(slot) => store.store_body(JobIndex(slot), JobBody::Spilled(at)),
+        Owner::Outcome(id) => {
+            let outcome = store.outcomes.get(&id).expect("its body was just compared");
+            store.replace_outcome(id, outcome.until, spill_retained_body(&outcome.extras, at));
+        }
     }
 }

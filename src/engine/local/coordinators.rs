@@ -2,13 +2,13 @@
 //!
 //! Nobody is elected, and each side of a partition has its own coordinator.
 
-use super::Store;
-use super::job::JobFlags;
+use super::Local;
 use crate::bus::Features;
 use crate::engine::cluster::Cluster;
 use crate::engine::cluster::placement::PlaceName;
 use crate::engine::runtime::event::{Event, Lifecycle};
 use crate::engine::runtime::handles::QueueId;
+use crate::engine::store::job::JobFlags;
 use crate::types::{Millis, NodeId, NodeIndex, NodeSet, UnixMillis};
 
 /// A node that leaves a ping unanswered for so long is sent no jobs for its workers.
@@ -61,73 +61,54 @@ impl Coordinators {
     pub(crate) fn former_sides(&self) -> &[Side] {
         &self.former_sides
     }
+
+    /// The nodes that can be coordinators.
+    pub(crate) fn possible_places(&self) -> NodeSet {
+        let (others, myself) = self.able;
+        if myself { self.side() } else { others }
+    }
+
+    /// Whether there are other nodes that can be asked for a job.
+    pub(crate) fn can_poll(&self, nodes: &Cluster) -> bool {
+        !self.able.0.is_empty() && !nodes.is_leaving()
+    }
+
+    /// Whether a job comes with the word that nobody waits for it at the sender. To old nodes the flag means nothing.
+    pub(crate) fn can_offer(&self, sender: NodeIndex, flags: u8) -> bool {
+        self.able.0.contains(sender) && JobFlags::from_wire(flags).contains(JobFlags::OFFERED)
+    }
+
+    /// The members that know no coordinators.
+    pub(crate) fn old_members(&self) -> NodeSet {
+        self.old
+    }
 }
 
-impl Store {
-    /// The nodes that can be coordinators.
-    fn possible_places(&self) -> NodeSet {
-        let (others, myself) = self.coordinators.able;
-        if myself { self.coordinators.side() } else { others }
-    }
-
+impl Local {
     /// The home of a queue's name. A leaving node that reaches nobody knows none.
     pub(crate) fn coordinator(&self, name: QueueId) -> Option<NodeId> {
-        let name = PlaceName::of_queue(self.queues.name(name));
-        self.nodes.home_of(name, self.possible_places()).map(|node| self.nodes.id(node))
-    }
-
-    /// The node that hears a word too when it is repeated for the nth time: all others in turn, in the order of the name.
-    pub(crate) fn further_place(&self, name: QueueId, nth: usize) -> Option<NodeId> {
-        let nodes = Some(self.possible_places()).filter(|nodes| nth > 0 && nodes.len() > 1)?;
-        let order = self.nodes.homes_of(PlaceName::of_queue(self.queues.name(name)), nodes);
-        Some(self.nodes.id(order[1 + (nth - 1) % (order.len() - 1)]))
+        let name = PlaceName::of_queue(self.store.queues.name(name));
+        self.nodes.home_of(name, self.coordinators.possible_places()).map(|node| self.nodes.id(node))
     }
 
     /// Something has happened to nodes. Notes which can take part; if they are others than before, queues may have another
     /// coordinator.
-    pub(crate) fn note_able_nodes(&mut self) {
+    pub(super) fn note_able_nodes(&mut self) {
         let others = self.nodes.acquainted().intersection(self.nodes.reachable());
         self.coordinators.old = self.nodes.those_known_without(Features::MATCHES);
         // What a node can do changes with its link only.
         let seen = (others.intersection(self.nodes.extended()), !self.nodes.is_leaving());
         if seen != self.coordinators.seen {
             self.coordinators.seen = seen;
-            self.note_former_side();
+            let (now, sides) = (self.store.now, &mut self.coordinators.former_sides);
+            sides.retain(|side| now.since(side.until) < self.rt.settings.node_timeout);
+            sides.push(Side { nodes: self.coordinators.able.0, until: now });
             self.coordinators.able = (seen.0.intersection(self.nodes.those_with(Features::MATCHES)), seen.1);
-            self.emit(Event::Lifecycle(Lifecycle::CoordinatorsChanged));
+            self.store.emit(Event::Lifecycle(Lifecycle::CoordinatorsChanged));
         }
         // A forgotten node has no share of any limit, and its row will be freed.
         for side in &mut self.coordinators.former_sides {
             side.nodes = side.nodes.intersection(self.nodes.members());
         }
-    }
-
-    fn note_former_side(&mut self) {
-        let (now, kept) = (self.rt.now, self.rt.settings.node_timeout);
-        let former = Side { nodes: self.coordinators.able.0, until: now };
-        let sides = &mut self.coordinators.former_sides;
-        sides.retain(|side| now.since(side.until) < kept);
-        sides.push(former);
-    }
-
-    /// Whether this node was the home of a queue when these others could be reached.
-    pub(crate) fn is_home_among(&self, name: QueueId, others: NodeSet) -> bool {
-        let name = PlaceName::of_queue(self.queues.name(name));
-        self.nodes.home_of(name, others.union(NodeSet::only(NodeIndex::MYSELF))) == Some(NodeIndex::MYSELF)
-    }
-
-    /// Whether there are other nodes that can be asked for a job.
-    pub(crate) fn can_poll(&self) -> bool {
-        !self.coordinators.able.0.is_empty() && !self.nodes.is_leaving()
-    }
-
-    /// Whether a job comes with the word that nobody waits for it at the sender. To old nodes the flag means nothing.
-    pub(crate) fn can_offer(&self, sender: NodeIndex, flags: u8) -> bool {
-        self.coordinators.able.0.contains(sender) && JobFlags::from_wire(flags).contains(JobFlags::OFFERED)
-    }
-
-    /// The members that know no coordinators.
-    pub(crate) fn old_members(&self) -> NodeSet {
-        self.coordinators.old
     }
 }

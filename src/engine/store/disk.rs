@@ -16,9 +16,18 @@ pub(crate) struct DiskBudget {
 
 impl DiskBudget {
     pub(crate) const UNLIMITED: DiskBudget = DiskBudget { is_low: false, left: u64::MAX, for_successors: 0 };
+}
 
+/// The disk of the append-only file.
+pub(crate) struct Disk {
+    /// The file cannot be written at the moment.
+    pub(crate) fails: bool,
+    pub(crate) budget: DiskBudget,
+}
+
+impl Disk {
     pub(crate) fn allows_successor(&self, bytes: usize) -> bool {
-        bytes as u64 <= self.left
+        bytes as u64 <= self.budget.left
     }
 
     /// For a dead letter or a fan-out. False if it has to wait.
@@ -27,13 +36,13 @@ impl DiskBudget {
     }
 
     /// For a reason, a report or a result. False if it has to be dropped.
-    pub(crate) fn take_for_text(&mut self, bytes: usize) -> bool {
-        self.take(bytes, self.for_successors)
+    pub(super) fn take_for_text(&mut self, bytes: usize) -> bool {
+        self.take(bytes, self.budget.for_successors)
     }
 
     fn take(&mut self, bytes: usize, floor: u64) -> bool {
-        let left = self.left.checked_sub(bytes as u64).filter(|left| *left >= floor);
-        self.left = left.unwrap_or(self.left);
+        let left = self.budget.left.checked_sub(bytes as u64).filter(|left| *left >= floor);
+        self.budget.left = left.unwrap_or(self.budget.left);
         left.is_some()
     }
 }

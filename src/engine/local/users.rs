@@ -7,9 +7,10 @@
 use std::collections::BTreeSet;
 use std::ops::Bound;
 
-use super::map::{Cursor, PolicyMap};
 use crate::engine::api::input::{ChangedUser, UserRules, UsersChange};
-use crate::engine::store::Store;
+use crate::engine::cluster::Cluster;
+use crate::engine::local::policies::Policies;
+use crate::engine::store::policy::map::{Cursor, PolicyMap};
 use crate::types::policy::RowRef;
 use crate::types::{HybridClock, PolicyRow, Stamp, UnixMillis};
 
@@ -93,41 +94,31 @@ impl UserRows {
     pub(crate) fn shared(&self) -> Option<&PolicyMap> {
         (self.are_shared && !self.map.is_empty()).then_some(&self.map)
     }
-}
 
-fn row(name: Box<[u8]>, value: Option<Box<[u8]>>, stamp: Option<Stamp>) -> PolicyRow {
-    PolicyRow { queue: name, field: PolicyRow::USER.into(), value, stamp }
-}
-
-fn rules_in(rows: impl IntoIterator<Item = PolicyRow>) -> UserRules {
-    rows.into_iter().filter_map(|row| Some((row.queue, row.value?))).collect()
-}
-
-impl Store {
     /// The users that this node knows.
-    pub(crate) fn users(&self) -> UserRules {
-        rules_in(self.users.map.rows().map(RowRef::into_row))
+    pub(crate) fn rules(&self) -> UserRules {
+        rules_in(self.map.rows().map(RowRef::into_row))
     }
 
     /// A number that changes whenever [`Engine::users`](crate::engine::Engine::users) does.
-    pub(crate) fn users_version(&self) -> u64 {
-        self.users.version
+    pub(crate) fn version(&self) -> u64 {
+        self.version
     }
 
     /// Whether this node has heard of any user, be it a removed one.
-    pub(crate) fn knows_users(&self) -> bool {
-        !self.users.map.is_empty()
+    pub(crate) fn knows_any(&self) -> bool {
+        !self.map.is_empty()
     }
 
     /// What the file of users held when this node last read or wrote it.
-    pub(crate) fn users_in_file(&self) -> &UserRules {
-        &self.users.file
+    pub(crate) fn in_file(&self) -> &UserRules {
+        &self.file
     }
 
     /// Whether there is room for these users. A full table still takes changes of existing users, up to a reserve. There is always
     /// room to remove a user or to switch it off.
-    pub(crate) fn has_room_for_users(&self, users: &UserRules) -> bool {
-        let map = &self.users.map;
+    pub(crate) fn has_room_for(&self, users: &UserRules) -> bool {
+        let map = &self.map;
         let old_len = |name: &[u8]| {
             map.value(name, PolicyRow::USER)
                 .map(<[u8]>::len)
@@ -144,7 +135,17 @@ impl Store {
         map.has_room_for(bytes)
             || (users.keys().all(|name| old_len(name).is_some()) && map.has_urgent_room_for(bytes))
     }
+}
 
+fn row(name: Box<[u8]>, value: Option<Box<[u8]>>, stamp: Option<Stamp>) -> PolicyRow {
+    PolicyRow { queue: name, field: PolicyRow::USER.into(), value, stamp }
+}
+
+fn rules_in(rows: impl IntoIterator<Item = PolicyRow>) -> UserRules {
+    rows.into_iter().filter_map(|row| Some((row.queue, row.value?))).collect()
+}
+
+impl Policies {
     /// Stores what the file of users now holds of these users.
     pub(crate) fn note_users_in_file(&mut self, users: Vec<ChangedUser>) {
         for (name, rules) in users {
@@ -153,20 +154,34 @@ impl Store {
                 None => self.users.file.remove(&name),
             };
             self.users.unsaved_file.push(row(name, rules, None));
-            self.storing_policies.not_later_than(UnixMillis(0));
+            self.not_later_than(UnixMillis(0));
+        }
+    }
+
+    /// Takes a row if it is later than what this node knows. The step stores it: a restart must bring no user back.
+    pub(crate) fn take_user(&mut self, row: &PolicyRow) {
+        if self.users.map.insert(row) {
+            self.users.version += 1;
+            self.users.changed.insert(row.queue.clone());
+            self.not_later_than(UnixMillis(0));
         }
     }
 
     /// Changes users and stores them. Returns the rows that have changed.
-    pub(crate) fn set_users(&mut self, change: UsersChange) -> Vec<PolicyRow> {
+    pub(crate) fn set_users(
+        &mut self,
+        nodes: &mut Cluster,
+        change: UsersChange,
+        now: UnixMillis,
+    ) -> Vec<PolicyRow> {
         // A node remembers removed users for as long as it has room, so that no old file brings them back.
         if self.users.map.has_many_deletions() {
-            self.users.map.drop_old_deletions(self.rt.now);
+            self.users.map.drop_old_deletions(now);
         }
         let stamp = match change.yields {
             // Other stamps have their milliseconds 16 bits higher.
-            true => Stamp { clock: HybridClock(self.rt.now.0), node: self.nodes.me() },
-            false => self.users.map.next_stamp(self.rt.now, self.nodes.me()),
+            true => Stamp { clock: HybridClock(now.0), node: nodes.me() },
+            false => self.users.map.next_stamp(now, nodes.me()),
         };
         let set = change.set.into_iter().map(|(name, rules)| row(name, Some(rules), Some(stamp)));
         let removed = change.removed.into_iter().map(|name| row(name, None, Some(stamp)));
@@ -175,17 +190,8 @@ impl Store {
         if let Some(file) = change.file {
             self.users.file = file;
             self.users.map.mark_all_unsaved();
-            self.nodes.must_be_saved();
+            nodes.must_be_saved();
         }
         rows
-    }
-
-    /// Takes a row if it is later than what this node knows. The step stores it: a restart must bring no user back.
-    pub(crate) fn take_user(&mut self, row: &PolicyRow) {
-        if self.users.map.insert(row) {
-            self.users.version += 1;
-            self.users.changed.insert(row.queue.clone());
-            self.storing_policies.not_later_than(UnixMillis(0));
-        }
     }
 }

@@ -1,0 +1,104 @@
+//! What new jobs cost the node and their tenants beyond their bodies: their records, outcomes and fan-out.
+
+use crate::engine::api::policy::Policy;
+use crate::engine::api::reply::Refusal;
+use crate::engine::api::request::AddJob;
+use crate::engine::runtime::handles::JobIndex;
+use crate::engine::store::Store;
+use crate::engine::store::heap::block_bytes;
+use crate::engine::store::job::Job;
+use crate::engine::store::memory::bodies::SHARED_FROM;
+use crate::engine::store::memory::meter::{Cost, Purpose};
+use crate::engine::store::memory::reservations::{fan_out_bytes, growth_at_end, inherited_bytes};
+use crate::engine::store::policy::map::bindings::Bindings;
+use crate::engine::store::tenants::{Usage, record_bytes};
+use crate::types::Extras;
+use crate::types::extras::{KEEP, Pairs, TARGETS, WINDOW};
+
+/// Refuses a batch or a job for a topic that would take the node far beyond its limit in one step.
+#[cold]
+#[inline(never)]
+pub(super) fn check_memory_for(store: &Store, extras: &Extras<'_>, added: Usage) -> Result<(), Refusal> {
+    let (jobs, max) = (added.jobs as usize, store.memory.limit);
+    if max == 0 || (jobs <= 1 && extras.get(TARGETS).is_none()) {
+        return Ok(());
+    }
+    // Bound jobs share their body, but their records do not.
+    let bound_queues = extras.get(TARGETS).map_or(0, |targets| Pairs::new(targets).count());
+    if store.journal.exceeds_limit(&store.memory, bound_queues * added.bytes as usize) {
+        return Err(Refusal::FanOutTooLarge);
+    }
+    check_with_fan_out(store, extras, added, |fan_out| {
+        let records = Cost::records(jobs * (fan_out + Job::FIXED_BYTES + inherited_bytes(extras)));
+        store.check_node(Purpose::Jobs, Cost { payload: added.bytes, ..records })
+    })
+}
+
+/// Whether the tenants of a queue have room for the records of new jobs, for their fan-out, and for the queue if it is new.
+/// The tenants that `source` belongs to pay for the fan-out alone.
+#[cold]
+#[inline(never)]
+pub(super) fn check_tenants_for_records(
+    store: &Store,
+    policy: &Policy,
+    job: &AddJob<'_>,
+    added: Usage,
+    source: Option<JobIndex>,
+) -> Result<(), Refusal> {
+    if policy.tenants.is_empty() {
+        return Ok(());
+    }
+    let (jobs, before) = (added.jobs as usize, source.map(|source| store.policy_of(source)));
+    let has_outcome = [KEEP, WINDOW].into_iter().any(|tag| job.extras.get(tag).is_some());
+    let outcome = if has_outcome { growth_at_end(job.queue, &job.extras, None) } else { 0 };
+    let queue = store.queues.find(job.queue).map_or(Cost::queue(job.queue), |_| Cost::NONE);
+    let record = record_bytes(&job.extras) + outcome;
+    check_with_fan_out(store, &job.extras, added, |fan_out| {
+        policy.tenants.iter().try_for_each(|tenant| {
+            let cost = match before.as_ref().is_some_and(|before| before.tenants.contains(tenant)) {
+                true => Cost::records(jobs * fan_out),
+                false => Cost { queues: queue.queues, ..Cost::records(jobs * (record + fan_out)) },
+            };
+            store.tenants.check(&store.queues, tenant, Purpose::Jobs, cost)
+        })
+    })
+}
+
+/// Whether a successor of `source` may fan out in a topic now. No producer has reserved room for that.
+#[cold]
+pub(crate) fn check_room_to_fan_out(store: &Store, topic: &[u8], source: JobIndex) -> Result<(), Refusal> {
+    let copies = bindings_of(store, topic);
+    if copies <= 1 {
+        return Ok(());
+    }
+    let (job, extras) = (&store.jobs[source], store.jobs.extras_at(source));
+    let (body, record) =
+        (job.body().bytes().map_or(0, <[u8]>::len), Job::FIXED_BYTES + inherited_bytes(extras));
+    if !store.disk.allows_successor(logged_by_fan_out(store, topic, source)) {
+        return Err(Refusal::DiskLow);
+    }
+    let records = Cost::records(copies * (record + if body < SHARED_FROM { block_bytes(body) } else { 0 }));
+    // A tenant pays for each bound job's body and attributes, but only once that job exists.
+    let cost = Cost { jobs: 1, payload: 1, ..records };
+    store.check_room(Purpose::Note, &store.queues.policy_named(topic), cost)
+}
+
+/// Each bound job is in the log and in the next base, and needs the records of its end.
+pub(super) fn logged_by_fan_out(store: &Store, topic: &[u8], source: JobIndex) -> usize {
+    3 * bindings_of(store, topic) * store.record_len(source)
+}
+
+fn bindings_of(store: &Store, topic: &[u8]) -> usize {
+    store.queues.policies.bindings(topic).map(Bindings::count).sum()
+}
+
+/// Runs a check with the bytes of one job's fan-out. It tries their upper bound first, which needs no look at the bound queues.
+fn check_with_fan_out(
+    store: &Store,
+    extras: &Extras<'_>,
+    added: Usage,
+    check: impl Fn(usize) -> Result<(), Refusal>,
+) -> Result<(), Refusal> {
+    let body = (added.bytes / added.jobs.max(1)) as usize;
+    check(fan_out_bytes(extras, body, |_| Some(true))).or_else(|_| check(store.fan_out_bytes(extras, body)))
+}

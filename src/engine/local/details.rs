@@ -1,0 +1,71 @@
+//! Jobs and outcomes as SHOW reports them.
+
+use crate::engine::api::body::JobBody;
+use crate::engine::api::reply::{JobDetails, Reply};
+use crate::engine::api::request::states::JobState;
+use crate::engine::local::Local;
+use crate::engine::runtime::handles::QueueId;
+use crate::engine::store::job::Job;
+use crate::engine::store::job_fields::NewJob;
+use crate::engine::store::lifecycle::due::time_to_requeue;
+use crate::engine::store::outcomes::Outcome;
+use crate::types::extras::HISTORY;
+use crate::types::{Ctime, JobId, NodeId, NodeSet};
+
+impl Local {
+    pub(crate) fn show(&self, id: Option<JobId>) -> Reply {
+        let Some(id) = id else { return Reply::NoSuchJob };
+        match (self.store.outcomes.get(&id), self.store.jobs.find(&id)) {
+            (Some(outcome), _) => Reply::Job(Box::new(self.outcome_details(id, outcome))),
+            (None, Some(index)) => Reply::Job(Box::new(self.job_details(&self.store.jobs[index]))),
+            (None, None) => Reply::NoSuchJob,
+        }
+    }
+
+    /// Without the body if that is spilled: see `JobTable::show_bodies`.
+    pub(crate) fn job_details(&self, job: &Job) -> JobDetails {
+        let queue = self.store.queues.name_of(job);
+        let next_requeue = time_to_requeue(job, self.store.now);
+        let life = job.expires_at().since(self.store.now);
+        // RC1 forgets who keeps a copy once there are enough.
+        let collects = matches!(job.state(), JobState::WaitReplication | JobState::Acked);
+        let confirmed = if collects { job.replicas().confirmed() } else { NodeSet::EMPTY };
+        JobDetails {
+            id: job.id,
+            state: job.state(),
+            replicate: u16::from(job.replicate()),
+            ttl: life,
+            ctime: job.ctime,
+            delay: job.delay().millis(),
+            retry: job.retry().millis(),
+            nacks: job.nacks(),
+            additional_deliveries: job.additional_deliveries(),
+            nodes_delivered: self.node_ids(job.holders()),
+            nodes_confirmed: self.node_ids(confirmed),
+            next_requeue,
+            next_awake: Some(next_requeue.map_or(life, |requeue| requeue.min(life))),
+            body: queue.and_then(|_| job.body().to_body()),
+            extras: self.store.jobs.extras(job).without(HISTORY).to_static(),
+            in_flight: job.is_in_flight(),
+            queue: queue.map(Into::into),
+        }
+    }
+
+    /// The identities of a set of nodes.
+    pub(crate) fn node_ids(&self, nodes: NodeSet) -> Vec<NodeId> {
+        nodes.iter().map(|node| self.nodes.id(node)).collect()
+    }
+
+    /// A job that is over, as SHOW tells it.
+    pub(crate) fn outcome_details(&self, id: JobId, outcome: &Outcome) -> JobDetails {
+        let job = NewJob::plain(id, Ctime::default(), QueueId::NONE, JobBody::copied(b"")).alone();
+        JobDetails {
+            state: JobState::Acked,
+            ttl: outcome.until.since(self.store.now),
+            nodes_delivered: Vec::new(),
+            next_awake: Some(outcome.until.since(self.store.now)),
+            extras: outcome.extras.clone(),
+            ..self.job_details(&job)
+        }
+    }
+}

@@ -1,0 +1,127 @@
+//! The state of this node that all higher layers share, and the few operations that need several of its parts.
+
+pub(crate) mod coordinators;
+mod details;
+pub(crate) mod policies;
+mod records;
+pub(crate) mod users;
+
+use crate::bus::NodesConf;
+use crate::engine::api::effect::Effects;
+use crate::engine::cluster::{Cluster, Turn};
+use crate::engine::runtime::Runtime;
+use crate::engine::runtime::event::{Event, Lifecycle};
+use crate::engine::runtime::handles::JobIndex;
+use crate::engine::store::Store;
+use crate::engine::store::lifecycle::create::Draft;
+use crate::engine::store::membership::Membership;
+use crate::engine::store::restore::Restoring;
+use crate::engine::store::spill::Spiller;
+use crate::types::ownership::{Ownership, Version};
+use crate::types::{NodeId, NodeIndex, NodeSet, UnixMillis};
+use coordinators::Coordinators;
+use policies::Policies;
+
+/// No part holds another. Code that needs only one of them takes that one.
+pub(crate) struct Local {
+    pub(crate) store: Store,
+    pub(crate) nodes: Cluster,
+    pub(crate) rt: Runtime,
+    pub(crate) policies: Policies,
+    pub(crate) coordinators: Coordinators,
+    pub(crate) spiller: Spiller,
+    restoring: Restoring,
+}
+
+fn membership_in(nodes: &Cluster) -> Membership {
+    Membership { me: nodes.me(), is_alone: nodes.is_alone(), is_leaving: nodes.is_leaving() }
+}
+
+impl Local {
+    /// A node without jobs, with the members and policies that the last run has left.
+    pub(crate) fn new(rt: Runtime, conf: &NodesConf, seed: u64, now: UnixMillis) -> Local {
+        let nodes = Cluster::new(conf, seed, now);
+        let mut store = Store::new(membership_in(&nodes), &rt.settings, seed, now);
+        let policies = Policies::load(&mut store, conf);
+        let (coordinators, spiller, restoring) = Default::default();
+        let mut local = Local { store, nodes, rt, policies, coordinators, spiller, restoring };
+        local.note_able_nodes();
+        local.store.emit(Event::Lifecycle(Lifecycle::Restored));
+        local
+    }
+
+    /// Lets the cluster take in something. Nothing else changes the membership.
+    pub(crate) fn in_cluster<T>(
+        &mut self,
+        out: &mut Effects,
+        act: impl FnOnce(&mut Cluster, &mut Turn<'_>) -> T,
+    ) -> T {
+        let Runtime { settings, rng: chance, .. } = &mut self.rt;
+        let result = act(&mut self.nodes, &mut Turn { now: self.store.now, settings, chance, out });
+        self.store.membership = membership_in(&self.nodes);
+        self.note_able_nodes();
+        result
+    }
+
+    /// [`Store::make`], with an ID of this node or the holders that the draft may inherit.
+    #[inline(always)]
+    pub(crate) fn make(&mut self, mut draft: Draft) -> JobIndex {
+        if draft.id.is_some() {
+            draft.holders = self.nodes.references.inherit(draft.holders);
+        }
+        self.store.make(draft, &mut self.rt.ids)
+    }
+
+    /// [`Store::follow`], with a row for the owner.
+    pub(crate) fn follow(&mut self, index: JobIndex, record: &Ownership) {
+        let owner = Some(record.version.owner).filter(|id| *id != Version::UNKNOWN_OWNER);
+        let owner = owner.and_then(|id| self.holder_row(id));
+        self.store.follow(index, record, owner);
+    }
+
+    /// [`Cluster::holder_row`], which announces the check of a stranger's row.
+    pub(crate) fn holder_row(&mut self, id: NodeId) -> Option<NodeIndex> {
+        let row = self.nodes.holder_row(id, self.store.now)?;
+        if self.nodes.is_stranger(row) {
+            self.store.agenda.work_by(self.nodes.references.next_check().unwrap_or(UnixMillis::NEVER));
+        }
+        Some(row)
+    }
+
+    /// The rows of these nodes; those for whom there is none are left out.
+    pub(crate) fn rows_of(&mut self, nodes: &[NodeId]) -> NodeSet {
+        let mut rows = NodeSet::EMPTY;
+        for id in nodes {
+            if let Some(node) = self.holder_row(*id) {
+                rows.insert(node);
+            }
+        }
+        rows
+    }
+
+    /// Recounts the parts, and what the store knows of the cluster.
+    pub(crate) fn audit(&self) -> Result<(), String> {
+        self.nodes.audit()?;
+        if self.store.membership != membership_in(&self.nodes) {
+            return Err(format!("the store has an outdated {:?}", self.store.membership));
+        }
+        for (_, job) in self.store.jobs.iter() {
+            if let Some(node) = job.named_nodes().iter().find(|node| !self.nodes.has_row(*node)) {
+                return Err(format!("job {} names {node:?}, whose row is free", job.id));
+            }
+        }
+        self.store.audit_store()
+    }
+
+    /// The background work of the store and of the policies.
+    pub(crate) fn do_store_work(&mut self, out: &mut Effects) {
+        self.store.statistics.losses.report(self.store.now);
+        self.store.expire_outcomes();
+        self.store.go_on_purging_outcomes();
+        self.store.go_on_counting();
+        self.policies.end_timed_pauses(&mut self.store);
+        self.store.go_on_sweeping();
+        self.store.fetch_bodies_for_filters(out);
+        self.save_changed_nodes(out);
+    }
+}

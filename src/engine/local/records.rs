@@ -1,0 +1,49 @@
+//! Records of the append-only file that concern more than the store: the nodes that they name, and the pauses of version 0.1.0.
+
+use super::Local;
+use crate::aof::Record;
+use crate::engine::api::request::PauseState;
+use crate::engine::cluster::Cluster;
+use crate::engine::store::membership::NodeRows;
+use crate::engine::store::restore::Requeueing;
+use crate::types::{NodeId, NodeIndex, UnixMillis};
+
+impl NodeRows for Cluster {
+    #[inline]
+    fn id_of(&self, row: NodeIndex) -> NodeId {
+        self.id(row)
+    }
+
+    fn row_for(&mut self, id: NodeId, now: UnixMillis) -> Option<NodeIndex> {
+        self.holder_row(id, now)
+    }
+}
+
+impl Local {
+    /// Takes in one record.
+    pub(crate) fn restore(&mut self, record: Record<'_>) {
+        let Local { store, nodes, policies, restoring, .. } = self;
+        match record {
+            Record::Pause { queue, input, output } if !policies.keeps_pauses => {
+                policies.pause_here(store, &queue, PauseState { input, output });
+            }
+            Record::Flushed if !policies.keeps_pauses => {
+                restoring.restore(store, nodes, Record::Flushed);
+                store.queues.policies.forget_pauses_here();
+            }
+            record => restoring.restore(store, nodes, record),
+        }
+    }
+
+    /// All records have come. Returns how many jobs were queued.
+    pub(crate) fn finish_restore(&mut self, now: UnixMillis, requeueing: Requeueing) -> u64 {
+        let Local { store, policies, .. } = self;
+        store.now = store.now.max(now);
+        store.agenda.work_by(self.nodes.references.next_check().unwrap_or(UnixMillis::NEVER));
+        if !std::mem::replace(&mut policies.keeps_pauses, true) {
+            store.queues.policies.mark_all_unsaved();
+            policies.store_soon(store);
+        }
+        self.restoring.finish(store, &self.nodes, requeueing)
+    }
+}

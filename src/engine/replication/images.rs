@@ -1,0 +1,144 @@
+//! How a job and its ownership record are written down for other nodes.
+
+use crate::bus::internal::JobReport;
+use crate::engine::api::body::BodyView;
+use crate::engine::api::effect::{Effects, Image, ImageFields};
+use crate::engine::local::Local;
+use crate::engine::runtime::handles::{JobIndex, QueueId};
+use crate::engine::store::Store;
+use crate::engine::store::job::JobFlags;
+use crate::engine::store::phase::Phase;
+use crate::types::extras::{
+    BodyReference, DELIVERIES, FIRST_DELAY, HISTORY, KEY, LAST_ERROR, MORE_ATTEMPTS, OWNERSHIP, PROGRESS,
+    QUEUE_SUM, TIMEOUTS, TOKEN, Tag,
+};
+use crate::types::ownership::{Ownership, Version};
+use crate::types::{Extras, JobId, NodeIndex, NodeSet, Span32};
+
+/// The extras that the owner changes while a job lives.
+const CHANGING: [Tag; 7] = [TIMEOUTS, DELIVERIES, MORE_ATTEMPTS, LAST_ERROR, HISTORY, TOKEN, PROGRESS];
+
+/// The nodes that a job can be sent to now, with everything that it has. On a new link a node is spoken to as one of RC1
+/// until it says what it knows, and would get the job without its extras: it is asked a moment later.
+pub(super) fn takers_of(local: &Local, index: JobIndex) -> NodeSet {
+    let linked = local.nodes.linked();
+    if local.store.jobs.extras_at(index).is_empty() {
+        linked
+    } else {
+        linked.without(local.nodes.silent_nodes())
+    }
+}
+
+/// The record as other nodes are told it. What a legacy node does has no version.
+pub(super) fn ownership_of(local: &Local, index: JobIndex) -> Ownership {
+    let job = &local.store.jobs[index];
+    let (term, step) = (job.term(), job.step());
+    let version = match job.owner() {
+        owner if owner != Some(NodeIndex::MYSELF) && !job.has_announcing_owner() => {
+            Version { term: 0, owner: Version::UNKNOWN_OWNER, step: 0 }
+        }
+        owner => {
+            Version { term, owner: owner.map_or(Version::UNKNOWN_OWNER, |node| local.nodes.id(node)), step }
+        }
+    };
+    let (stage, due) = match job.phase {
+        Phase::Replicating => (local.store.jobs.first_stage(index), job.end_of_delay(local.store.now)),
+        _ => (job.stage(), job.requeue_at()),
+    };
+    Ownership { version, stage, due, nacks: job.nacks(), additional_deliveries: job.additional_deliveries() }
+}
+
+/// What this node knows of a job that is not over.
+pub(super) fn report_of(local: &Local, index: JobIndex) -> JobReport {
+    let job = &local.store.jobs[index];
+    let (holders, confirmed) = (job.holders(), job.replicas().confirmed().intersection(job.holders()));
+    let is_regular = holders.len() == u32::from(job.replicate()) && holders == confirmed;
+    let listed = confirmed.iter().chain(holders.without(confirmed).iter()).filter(|_| !is_regular);
+    let mut extras = Extras::NONE;
+    for (tag, value) in local.store.jobs.extras(job).iter().filter(|(tag, _)| CHANGING.contains(tag)) {
+        extras.set(tag, value);
+    }
+    if let Some(sum) = queue_sum(&local.store, index).filter(|_| job.is_owned()) {
+        extras.set(QUEUE_SUM, &sum);
+    }
+    JobReport {
+        job: job.id,
+        record: ownership_of(local, index),
+        holders: listed.map(|node| local.nodes.id(node)).collect(),
+        confirmed: confirmed.len() as u8,
+        extras,
+    }
+}
+
+/// A checksum of the queue's name, if the job may be a successor: two sides of a partition can make one in different queues.
+pub(super) fn queue_sum(store: &Store, index: JobIndex) -> Option<[u8; 4]> {
+    let job = &store.jobs[index];
+    let may_differ = job.id.may_be_derived()
+        && !job.is_at_most_once()
+        && job.queue != QueueId::NONE
+        && !job.flags.contains(JobFlags::BOUND)
+        && store.jobs.extras(job).get(KEY).is_none();
+    may_differ.then(|| crc32c::crc32c(store.queues.name(job.queue)).to_le_bytes())
+}
+
+/// Whether a replica must bring the job's ownership record, since it is not that of a new job of this node.
+#[inline]
+pub(super) fn needs_report(local: &Local, index: JobIndex) -> bool {
+    let job = &local.store.jobs[index];
+    job.phase != Phase::Replicating && !(job.is_owned() && ownership_of(local, index).version.is_implied())
+}
+
+/// Writes a job down as it is sent, with the nodes that may hold it. `delay` is how long the receiver must wait
+/// before it may queue the job at all. Only nodes that speak the ownership protocol may get it `with_report`.
+pub(super) fn image_of(
+    local: &Local,
+    index: JobIndex,
+    delay: Span32,
+    with_report: bool,
+    out: &mut Effects,
+) -> Image {
+    image_naming(local, index, delay, with_report, None, out)
+}
+
+/// The same, without the body if the receiver is to take that of the job `body_of`.
+pub(super) fn image_naming(
+    local: &Local,
+    index: JobIndex,
+    delay: Span32,
+    with_report: bool,
+    body_of: Option<JobId>,
+    out: &mut Effects,
+) -> Image {
+    let job = &local.store.jobs[index];
+    let may_be_requeued = job.phase != Phase::Replicating && !job.is_at_most_once();
+    let fields = ImageFields {
+        id: job.id,
+        state: job.state() as u8,
+        flags: job.flags.to_wire() | if may_be_requeued { JobFlags::WARNS_ON_WIRE } else { 0 },
+        replicate: u16::from(job.replicate()),
+        expires_at: job.expires_at(),
+        ctime: job.ctime,
+        delay,
+        retry: job.retry(),
+        nacks: job.nacks(),
+        additional_deliveries: job.additional_deliveries(),
+    };
+    let nodes = job.holders().iter().map(|node| local.nodes.id(node));
+    let (queue, extras) = (local.store.queues.name_of(job).unwrap_or_default(), local.store.jobs.extras(job));
+    // The receiver sees only what is left of the delay, but needs all of it to tell when half of the job's life is over.
+    let is_long = job.delay().millis().0 > job.expires_at().since(job.ctime.millis()).0 / 100;
+    let with_delay = delay != job.delay() && is_long && extras.get(FIRST_DELAY).is_none();
+    if !with_delay && !with_report && body_of.is_none() {
+        return out.add_image(fields, queue, job.body(), nodes, extras);
+    }
+    let mut extras = extras.clone();
+    if with_delay {
+        extras.set(FIRST_DELAY, &job.delay().millis().0.to_le_bytes());
+    }
+    if with_report {
+        extras.set(OWNERSHIP, &report_of(local, index).to_bytes(local.store.now));
+    }
+    let Some(other) = body_of else { return out.add_image(fields, queue, job.body(), nodes, &extras) };
+    extras.set_body_reference(BodyReference { job: other, len: job.body().len() as u32 });
+    out.add_image(fields, queue, BodyView::Small(b""), nodes, &extras)
+}
