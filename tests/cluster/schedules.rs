@@ -195,3 +195,22 @@ fn a_tick_that_fell_due_in_an_outage_of_under_a_minute_is_not_missed() {
     net.run(Millis(3000));
     assert_eq!(dates(&mut net, places[0]), ["08:10"]);
 }
+
+#[test]
+fn a_schedule_keeps_its_pace_while_no_other_node_takes_replicas() {
+    for is_frozen in [false, true] {
+        let mut net = Net::cluster(3);
+        net.say(0, "CRON SET beat EVERY 1s QUEUE q BODY x RETRY 1h REPLICATE 3");
+        net.run(Millis(3000));
+        let home = home(&mut net);
+        let before = net.nodes[home].engine.schedule_totals().added;
+        if is_frozen {
+            net.freeze((home + 1) % 3);
+        } else {
+            [1, 2].into_iter().for_each(|other| net.set_short_of_memory((home + other) % 3, true));
+        }
+        net.run(Millis(12_000));
+        let added = net.nodes[home].engine.schedule_totals().added - before;
+        assert!((11..=13).contains(&added), "{added} jobs in 12 s; frozen: {is_frozen}");
+    }
+}

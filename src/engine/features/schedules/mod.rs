@@ -31,7 +31,7 @@ use crate::types::{JobId, KeyMark, Millis, NodeIndex, NodeSet, UnixMillis};
 /// since a node that is cut off would set that back.
 const REFUSED_FIELD: &[u8] = b"cron-refused";
 
-/// How long the copies of a job may take. Then it is tried again.
+/// How long a job waits for its replicas at most. Then it does without, and repair makes them later.
 pub(super) const COPIES_TIME: Millis = Millis(5000);
 /// How often a node looks again at a time that has no job yet, though it should.
 const LOOK_AGAIN: Millis = Millis(500);
@@ -211,14 +211,16 @@ impl Schedules {
     ) {
         let Some(Known { schedule, .. }) = known_schedule(store, name) else { return };
         let Some(Plan { timing, .. }) = self.plans.get(name) else { return };
-        let mut job = schedule.job(COPIES_TIME);
+        let pause = timing.after(time).map_or(Millis(0), |next| next.since(time));
+        // The next time waits for this one, so a schedule that has fallen behind must be able to catch up.
+        let mut job =
+            schedule.job(if pause == Millis(0) { COPIES_TIME } else { COPIES_TIME.min(Millis(pause.0 / 2)) });
         // The job may be made later in this step, or when other nodes answer, so its fan-out is charged in advance.
         store.rt.effort.add_jobs(store.queues.policies.binding_bytes(job.queue) / Binding::bytes_for(b""));
         let date = timing.text_of(time);
         // If there are too many attributes, those of the schedule count more.
         set_attribute(&mut job.extras, b"schedule", name);
         set_attribute(&mut job.extras, b"due", date.as_bytes());
-        let pause = timing.after(time).map_or(Millis(0), |next| next.since(time));
         let unique = schedule.unique().unwrap_or_else(|| Unique {
             key: [name, b" ", date.as_bytes()].concat().into(),
             window: Some(Millis(2 * pause.0 + REMEMBERED.0)),
