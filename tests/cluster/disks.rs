@@ -261,6 +261,11 @@ fn a_producer_does_not_wait_for_a_node_that_has_no_room_for_replicas() {
             let answer = net.await_answer(0, client, Millis(100));
             assert_eq!(answer.is_some_and(|answer| answer.contains("D-")), is_confirmed, "{options}");
         }
+        let client = net.tell(0, "ADDJOBS q 5000 BODIES a b c");
+        assert!(
+            net.await_answer(0, client, Millis(100)).is_some_and(|answer| answer.contains("D-")),
+            "a batch"
+        );
     }
 }
 

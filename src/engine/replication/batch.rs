@@ -108,6 +108,11 @@ impl Replicator {
         }
     }
 
+    /// A node has no room for one of the jobs, and so for none.
+    pub(super) fn batch_refused_by(&mut self, number: u64, node: NodeIndex) {
+        self.batches.by_number.entry(number).and_modify(|batch| batch.waiting.full.insert(node));
+    }
+
     /// One of the jobs has its copies. It waits for the others.
     pub(super) fn part_has_copies(
         &mut self,
@@ -247,8 +252,9 @@ impl Replicator {
         out: &mut Effects,
     ) {
         let name = store.queues.find(&first.queue);
-        if !replica::takes_copies(store, first, name) {
-            return;
+        if !replica::takes_copies(store, sender, first, name) {
+            replica::spare_producer(store, sender, first);
+            return others.iter().for_each(|job| replica::spare_producer(store, sender, &job.image(first)));
         }
         let purged = store.is_image_purged(first, name);
         let name = store.queues.intern(&first.queue);

@@ -168,6 +168,9 @@ impl Replicator {
         if waiting.settles_at.is_never() || store.lacks_place(index) {
             return;
         }
+        if let Then::Batch(number) = waiting.then {
+            self.batch_refused_by(number, sender);
+        }
         let full = waiting.full.union(NodeSet::only(sender));
         self.pending.insert(index, &store.jobs[index], Waiting { full, ..waiting });
         let flags = &mut store.jobs[index].flags;

@@ -30,7 +30,7 @@ impl Replicator {
         self.take_requested_body(store, &image);
         // Without a confirmation, the other node asks somebody else.
         let name = store.queues.find(&image.queue);
-        let is_taken = takes_copies(store, &image, name)
+        let is_taken = takes_copies(store, sender, &image, name)
             || is_requested(store, sender, &image)
             || needs_no_room(store, &image);
         if !is_taken || (confirm == Confirm::OnDisk && !store.has_file()) {
@@ -254,7 +254,7 @@ fn needs_no_room(store: &Store, image: &JobImage<'_>) -> bool {
 
 /// A node without room says that it lacks a new job, whose producer would otherwise wait for it.
 #[cold]
-fn spare_producer(store: &mut Store, sender: NodeIndex, image: &JobImage<'_>) {
+pub(super) fn spare_producer(store: &mut Store, sender: NodeIndex, image: &JobImage<'_>) {
     if image.state == JobState::WaitReplication as u8
         && !store.has_room_for_replicas()
         && store.nodes.current().contains(sender)
@@ -266,7 +266,12 @@ fn spare_producer(store: &mut Store, sender: NodeIndex, image: &JobImage<'_>) {
 
 /// Whether copies of such jobs are kept here.
 #[inline]
-pub(super) fn takes_copies(store: &Store, image: &JobImage<'_>, name: Option<QueueId>) -> bool {
+pub(super) fn takes_copies(
+    store: &Store,
+    sender: NodeIndex,
+    image: &JobImage<'_>,
+    name: Option<QueueId>,
+) -> bool {
     // A dead letter takes the place of its job, and so needs no more memory.
     let takes_letter = || {
         image.extras.get(DEAD_LETTER).is_some()
@@ -275,7 +280,10 @@ pub(super) fn takes_copies(store: &Store, image: &JobImage<'_>, name: Option<Que
             && store.disk.allows_successor(2 * (image.body.bytes().len() + image.extras.bytes().len()))
     };
     // A pause keeps new jobs out. It must not hold up repair, a drain, a dead letter or a status check.
-    let is_new = || image.state == JobState::WaitReplication as u8 && !is_derived(&image.extras);
+    let holds_up_drain =
+        || image.id.may_be_derived() && store.nodes.without_leaving(NodeSet::only(sender)).is_empty();
+    let is_new =
+        || image.state == JobState::WaitReplication as u8 && !is_derived(&image.extras) && !holds_up_drain();
     (store.has_room_for_replicas() || takes_letter())
         && !store.nodes.is_leaving()
         && image.expires_at > store.rt.now
