@@ -75,6 +75,10 @@ impl JobCommands {
             (Some(index), Some(holder)) if holder != job => {
                 cx.replicator.end_known(cx.store, index, EndReason::Dropped, cx.out)
             }
+            // A node that could not reach this one has added the same successor, and that one is committed.
+            (Some(index), Some(_)) if cx.store.jobs[index].is_owned() => {
+                return self.submit(cx, job, caller, Act::Commit);
+            }
             // It has ended, or another holder has committed it.
             _ => false,
         };
