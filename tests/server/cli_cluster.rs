@@ -61,6 +61,17 @@ fn create_makes_one_cluster_and_can_be_repeated_and_check_is_content() {
 }
 
 #[test]
+fn check_notes_a_node_that_takes_no_replicas() {
+    let servers: [Server; 3] = start();
+    created(&servers);
+    servers[2].connect().run("CONFIG SET maxmemory 1mb");
+    servers[2].connect().run(&format!("ADDJOB q {} 0 REPLICATE 1", "x".repeat(850_000)));
+    let (code, output) = cluster(&["check", &address(&servers[0])]);
+    let notes: Vec<_> = output.lines().filter(|line| line.contains("takes no replicas")).collect();
+    assert!(code == Some(0) && notes.len() == 1 && notes[0].contains(&address(&servers[2])), "{output}");
+}
+
+#[test]
 fn check_of_a_lone_node_says_that_it_is_alone() {
     let server = Server::start(&[]);
     let (code, output) = cluster(&["check", &address(&server)]);

@@ -36,7 +36,7 @@ pub(super) fn check(cluster: &Cluster, address: Option<&String>) -> Result<Exit,
         writeln!(stdout, "{found}")?;
         return Ok(if faults.is_empty() { Exit::Success } else { Exit::Refused });
     }
-    let notes = versions(&nodes).into_iter().chain(translated(&nodes));
+    let notes = versions(&nodes).into_iter().chain(translated(&nodes)).chain(some_full(&nodes));
     notes.into_iter().try_for_each(|note| writeln!(stdout, "Note: {note}"))?;
     for node in &nodes {
         if node.own().is_some_and(|own| own.has("leaving")) {
@@ -136,9 +136,19 @@ fn disk_trouble(node: &Node) -> Option<String> {
     Some(format!("{} takes no jobs, since {why}. {remedy}", node.name()))
 }
 
+fn is_full(node: &Node) -> bool {
+    (1..=node.number("used_memory") / 3 * 4).contains(&node.number("maxmemory"))
+}
+
+/// The nodes that take no replicas while others do.
+fn some_full(nodes: &[Node]) -> impl Iterator<Item = String> {
+    nodes.iter().filter(|node| is_full(node) && !nodes.iter().all(is_full)).map(|node| {
+        format!("{} uses over 75% of maxmemory and takes no replicas, so new jobs may get fewer", node.name())
+    })
+}
+
 /// A cluster in which no node takes replicas.
 fn all_full(nodes: &[Node]) -> Option<String> {
-    let is_full = |node: &Node| (1..=node.number("used_memory") / 3 * 4).contains(&node.number("maxmemory"));
     (nodes.len() > 1 && nodes.iter().all(is_full)).then(|| {
         "every node uses over 75% of maxmemory and takes no replicas, so ADDJOB returns NOREPL. Add workers or \
          nodes, or raise maxmemory"
