@@ -240,10 +240,13 @@ impl Timeline {
     }
 
     /// The last time up to `at` at which all replicas had to be there.
-    pub fn last_repaired(&self, mut at: u64) -> u64 {
-        while let Some(start) =
-            self.during(at.saturating_sub(self.repair_time), at).map(|entry| entry.from).min()
-        {
+    pub fn last_repaired(&self, at: u64) -> u64 {
+        self.last_quiet(self.repair_time, at)
+    }
+
+    /// The end of the last quiet period of this length up to `at`.
+    pub fn last_quiet(&self, length: u64, mut at: u64) -> u64 {
+        while let Some(start) = self.during(at.saturating_sub(length), at).map(|entry| entry.from).min() {
             if start == 0 {
                 return 0;
             }

@@ -81,7 +81,11 @@ impl<'a> Model<'a> {
         });
         let is_split_check = job.attribute("prepared-job").is_some()
             && self.timeline.has_fault(job.holders(at), job.born(), at);
-        let expires = if job.dead_from.is_some() || is_split_check || was_always_slow {
+        // "Both sides deliver the jobs that they hold": each fans a job out, and a queue's `ttl` counts from then.
+        let is_cut = |fault: &Disruption| fault.kind == Kind::Partition && fault.affects(job.holders(at));
+        let is_split_fan_out = job.origins.iter().any(|entry| entry.fanned_out)
+            && self.timeline.during(job.born(), job.born()).any(is_cut);
+        let expires = if job.dead_from.is_some() || is_split_check || is_split_fan_out || was_always_slow {
             job.expires_last
         } else {
             job.expires_last.min(job.expires + in_transit)

@@ -163,7 +163,7 @@ pub fn join<'a>(
 }
 
 /// A date such as `2027-01-15T08:00:04Z` in simulated time. A run ends on the day on which it begins.
-fn time_of(date: &str) -> Option<u64> {
+pub(super) fn time_of(date: &str) -> Option<u64> {
     let mut parts = date.get(11..19)?.split(':');
     let seconds = parts.try_fold(0, |seconds, part| Some(seconds * 60 + part.parse::<u64>().ok()?))?;
     (seconds * super::super::SECOND).checked_sub(WALL_AT_START % (86_400 * super::super::SECOND))

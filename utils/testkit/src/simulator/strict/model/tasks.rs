@@ -3,9 +3,13 @@
 use super::super::SECOND;
 use super::super::disruption::{ALL_NODES, PROPAGATION};
 use super::super::history::{Call, Reply, duration, from_unix_ms, ms};
-use super::families::Source;
+use super::families::{Family, Source, time_of};
 use super::origins::Origin;
 use super::{Model, SKEW, Tracked, passes};
+use crate::simulator::clock::WALL_AT_START;
+
+/// How long a healthy cluster may take to add the job of a tick. A refused one is tried again after 5.5 seconds.
+const TICK_BOUND: u64 = 7 * SECOND;
 
 impl<'a> Model<'a> {
     pub(super) fn check_tasks(&self) {
@@ -33,6 +37,9 @@ impl<'a> Model<'a> {
                 .any(|call| !std::ptr::eq(call, set) && call.word(2) == set.word(2) && call.sent <= deadline);
             let may_be_refused =
                 self.policies.has_any(family.queue) || family.has("DEDUP") || family.has("MAXLEN");
+            if set.succeeded() && !may_be_refused {
+                self.check_ticks(family, every);
+            }
             let has_jobs = self.jobs.iter().any(|job| job.body == family.body);
             if set.succeeded()
                 && !has_jobs
@@ -46,6 +53,36 @@ impl<'a> Model<'a> {
                     family.body,
                     "CRON SET was accepted, and no job followed".to_owned(),
                 );
+            }
+        }
+    }
+
+    /// A tick is missed only "if no node can add a tick's job within a minute".
+    fn check_ticks(&self, family: &Family<'a>, every: u64) {
+        let (set, begin) = (family.call(), self.settled(family.call()));
+        let changes = self.effective("CRON").filter(|call| {
+            !std::ptr::eq(*call, set)
+                && ["SET", "PAUSE", "RESUME", "DEL"].contains(&call.word(1))
+                && call.word(2) == set.word(2)
+                // A new definition does not end a pause.
+                && (self.settled(call) >= set.sent || call.word(1) == "PAUSE")
+        });
+        let end = changes.map(|call| call.sent).fold(self.history.end, u64::min);
+        if begin >= end || self.timeline.may_forget(ALL_NODES, set.sent, begin) {
+            return;
+        }
+        let of_schedule = self.jobs.iter().filter(|job| job.body == family.body);
+        let born: Vec<(u64, u64)> =
+            of_schedule.filter_map(|job| Some((time_of(job.attribute("due")?)?, job.born()))).collect();
+        let offset = WALL_AT_START % (86_400 * SECOND);
+        for tick in ((begin + offset).next_multiple_of(every) - offset..end).step_by(every as usize) {
+            let deadline = self.timeline.quiet_for(TICK_BOUND, tick);
+            let disrupted_since = self.timeline.last_quiet(TICK_BOUND, tick);
+            if deadline < end.min(disrupted_since + 60 * SECOND)
+                && !born.iter().any(|(due, at)| *due == tick && *at <= deadline)
+            {
+                let text = format!("the tick at {} had no job by {}", ms(tick), ms(deadline));
+                return self.report("tick-has-no-job", deadline, family.body, text);
             }
         }
     }
