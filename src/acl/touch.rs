@@ -95,7 +95,7 @@ pub fn needs<'a>(request: &'a Request<'a>, see: &mut dyn FnMut(Need<'a>)) {
             see(Need::Queue(search.queue.as_deref().unwrap_or(b"*"), Right::Both))
         }
         Request::Cron(cron) => needs_of_cron(cron, see),
-        Request::AskPiece(_) => see(Need::AllQueues),
+        Request::AskPiece(_) | Request::AskPages(_) | Request::FindQueues(_) => see(Need::AllQueues),
         // The cursor of this scan is made of the name of a queue.
         Request::Global(Global::Scan { .. }) => see(Need::Queue(b"*", Right::Read)),
         Request::Hello => {}

@@ -129,6 +129,8 @@ fn show(request: &Request<'_>) -> String {
             format!("{order:?} {queue} {state} {:?}", String::from_utf8_lossy(&search.text))
         }
         Request::AskPiece(asked) => format!("{asked:?}"),
+        Request::AskPages(asked) => format!("{asked:?}"),
+        Request::FindQueues(ids) => format!("{ids:?}"),
         Request::Move { from, what: MoveJobs::Start { to, count, rate, filter: None }, .. } => {
             format!("Move {} to {} {count} {rate}", text(from), to.map_or("where it was".to_owned(), text))
         }

@@ -72,6 +72,7 @@ pub(crate) mod internal {
     pub use super::api::effect::{Effect, Effects, Outgoing};
     pub use super::api::input::{ChangedUser, Control, Input, UnresolvedSeeds};
     pub use super::api::reply::{PartialCause, Refusal, Reply};
+    pub(crate) use super::api::request::pages::{AskPages, FoundQueues, PAGE_TIMEOUT};
     pub use super::api::request::{Attempt, Binder, Request, Restriction};
     pub use super::api::spill::{Fetch, SpillInput, SpillLimits};
     pub use super::router::Engine;

@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 
 use disque::engine::{AskPiece, JobStates};
-use disque::internals::{Reply, Request};
-use disque::types::{FoundJob, JobSearch, Millis, Piece, QueueFigures};
+use disque::internals::{Input, Reply, Request};
+use disque::types::{FoundJob, JobId, JobSearch, Millis, Piece, QueueFigures};
 
 use crate::net::{Net, id};
 
@@ -137,4 +137,35 @@ fn a_job_is_told_by_all_who_know_it_when_it_is_asked_for_by_its_id() {
         pieces.iter().flat_map(|piece| &piece.jobs).map(|found| found.job.state).collect();
     states.sort_unstable();
     assert_eq!(states, [1, 1, 2], "one has it in its queue, the others hold copies");
+}
+
+/// Looks up 600 jobs of node 0 and one that does not exist at node 1, does `meanwhile`, and returns the reply and when it came.
+fn look_up(before: impl FnOnce(&mut Net), meanwhile: impl FnOnce(&mut Net)) -> (String, Millis) {
+    let mut net = Net::cluster(3);
+    let mut ids: Vec<String> = (0..601).map(|_| net.add_job(0, "ADDJOB q b 0 REPLICATE 1")).collect();
+    ids[0] = ids[0].replace(&ids[0][2..10], "00000000");
+    let ids = ids.iter().map(|id| JobId::parse(id.as_bytes()).expect("an ID")).collect();
+    before(&mut net);
+    let (client, began) = (net.new_client(), net.now);
+    net.step(1, Input::Request { client, request: Request::FindQueues(ids) });
+    meanwhile(&mut net);
+    (net.await_answer(1, client, Millis(5000)).expect("a reply"), net.now.since(began))
+}
+
+#[test]
+fn a_lookup_finds_the_queues_of_more_jobs_than_one_round_asks_for() {
+    let (reply, time) = look_up(|_| (), |_| ());
+    assert!(reply == "600 found, 0 unresolved" && time < Millis(100), "{reply} after {time:?}");
+}
+
+#[test]
+fn a_lookup_leaves_open_only_what_a_silent_member_may_hold() {
+    let (reply, time) = look_up(|net| net.freeze(2), |_| ());
+    assert!(reply == "600 found, 1 unresolved" && time < Millis(1500), "{reply} after {time:?}");
+}
+
+#[test]
+fn a_lookup_does_not_wait_for_a_forgotten_node() {
+    let (reply, time) = look_up(|net| net.freeze(2), |net| net.forget(1, id(3)));
+    assert!(reply == "600 found, 0 unresolved" && time < Millis(100), "{reply} after {time:?}");
 }

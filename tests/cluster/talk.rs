@@ -10,6 +10,9 @@ use crate::net::{Net, Place};
 
 /// A reply as RESP2 with blanks for line ends: `$5 hello`, `*-1`, `+OK`.
 pub fn text_of(reply: &Reply, effects: &Effects) -> String {
+    if let Reply::FoundQueues(found) = reply {
+        return format!("{} found, {} unresolved", found.queues.len(), found.unresolved.len());
+    }
     let context = ReplyContext { protocol: Protocol::Resp2, local_ip: None, port: 7711 };
     let mut output = Output::new();
     encode_reply(reply, effects, &context, &mut output);

@@ -48,7 +48,7 @@ pub fn encode_reply(reply: &Reply, effects: &Effects, ctx: &ReplyContext, out: &
         Reply::JobAndWorker(job) => job_and_worker_with(job, None, effects, protocol, out),
         Reply::Queue(queue) => details::queue(queue).encode(protocol, bytes),
         // Nobody who reads replies of commands has asked for it.
-        Reply::Piece { .. } => write::null(bytes, protocol),
+        Reply::Piece { .. } | Reply::Pages { .. } | Reply::FoundQueues(_) => write::null(bytes, protocol),
         Reply::Global(figures) => details::global(figures).encode(protocol, bytes),
         Reply::QueueScan { cursor, queues } => {
             scan_head(*cursor, queues.len(), bytes);

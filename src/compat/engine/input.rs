@@ -141,6 +141,6 @@ released_enum! {
         FlushAll,
     }
     from_core -> Option<Request<'a>> {
-        CoreRequest::PauseFor { .. } => None,
+        CoreRequest::PauseFor { .. } | CoreRequest::AskPages(_) | CoreRequest::FindQueues(_) => None,
     }
 }

@@ -70,7 +70,9 @@ released_enum! {
         /// Refused, with the reason.
         Refused(value: Refusal),
     }
-    from_core -> Reply {}
+    from_core -> Reply {
+        CoreReply::Pages { .. } | CoreReply::FoundQueues(_) => unreachable!("no released request has this reply"),
+    }
 }
 
 released_enum! {

@@ -89,6 +89,15 @@ pub enum Reply {
         /// What was found.
         piece: Box<Piece<'static>>,
     },
+    /// The pages of the nodes that have answered `Request::AskPages`. It names no client.
+    Pages {
+        /// From the request.
+        ticket: u64,
+        /// In the order of their arrival.
+        pages: Vec<(NodeId, Piece<'static>)>,
+    },
+    /// The answer to `Request::FindQueues`.
+    FoundQueues(Box<super::request::pages::FoundQueues>),
     /// HELLO.
     Hello {
         /// This node.

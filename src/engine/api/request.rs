@@ -1,6 +1,7 @@
 //! What a client may ask of the engine: typed, checked for form, not yet for sense.
 
 pub(crate) mod fenced;
+pub(crate) mod pages;
 pub(crate) mod restriction;
 pub(crate) mod scans;
 pub(crate) mod states;
@@ -151,8 +152,12 @@ pub enum Request<'a> {
     },
     /// QBIND, QUNBIND and QBINDINGS.
     Topic(TopicRequest<'a>, Binder),
-    /// No command: the web page looks through what one node knows. See `features/query/dashboard.rs`.
+    /// No command: the caller looks through what one node knows. See `features/query/dashboard.rs`.
     AskPiece(Box<AskPiece>),
+    /// No command: the dashboard looks through what several nodes know.
+    AskPages(Box<pages::AskPages>),
+    /// No command: the queues of jobs that only other nodes know, for a check of permissions.
+    FindQueues(Vec<JobId>),
     /// ENQUEUE IN, CANCEL IN: something is done to all jobs that are looked for, on all nodes.
     Order {
         /// What.

@@ -14,6 +14,7 @@ impl FeatureSet {
         match *event {
             Lifecycle::NodeForgotten(node) => {
                 self.questions.forget_node(node, store.rt.now);
+                self.pages.forget_node(node, store.rt.now);
                 self.readings.forget_node(node, store.rt.now);
                 self.bulk.forget_node(node, store.rt.now);
                 self.moves.forget_node(node);
@@ -64,6 +65,7 @@ impl FeatureSet {
             self.shipments.next_deadline(),
             self.readings.next_deadline(),
             self.questions.next_deadline(),
+            self.pages.next_deadline(),
             self.forwards.next_deadline(),
             self.joining.next_deadline(),
             self.catch_ups.next_deadline(),
@@ -94,6 +96,7 @@ impl FeatureSet {
             self.replays.replay_page(store, replicator, searches, page, out);
         }
         self.questions.continue_questions(store, out);
+        self.pages.time_out_pages(store, out);
         self.forwards.time_out_forwards(store, out);
         for (client, request) in self.joining.continue_joining(store, out) {
             request.run(|request| self.add(store, replicator, searches, client, request, out));

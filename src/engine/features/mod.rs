@@ -35,6 +35,7 @@ use joining::Joining;
 use qconf::deletions::Deletions;
 use qconf::transfers::Transfers;
 use query::global::Questions;
+use query::pages::Pages;
 use schedules::Schedules;
 use timers::Resumption;
 use topics::fan_out::MissedBindings;
@@ -49,6 +50,7 @@ pub(crate) struct FeatureSet {
     pub(crate) subscriptions: Subscriptions,
     pub(crate) purges: Purges,
     pub(crate) questions: Questions,
+    pub(crate) pages: Pages,
     pub(crate) bulk: BulkOperations,
     pub(crate) moves: Moves,
     pub(crate) shipments: Shipments,

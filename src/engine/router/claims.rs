@@ -58,6 +58,8 @@ fn check(store: &mut Store, request: &Request<'_>) -> Result<(), Refusal> {
         | Request::Global(_)
         | Request::ReadKept(_)
         | Request::AskPiece(_)
+        | Request::AskPages(_)
+        | Request::FindQueues(_)
         | Request::Hello => Ok(()),
         // These must work on a full node.
         Request::AckJob { result: None, .. }

@@ -233,7 +233,11 @@ impl Engine {
         match fetch.purpose {
             Purpose::Page { asked_by, question, cursor, search } => {
                 let Some(node) = find(&asked_by) else { return };
-                dashboard::answer_page(store, node, (question, cursor, search.as_ref()), &reads, out);
+                if let Some(page) =
+                    dashboard::answer_page(store, node, (question, cursor, search.as_ref()), &reads, out)
+                {
+                    features.pages.page_arrived(store, node, question, &page, out);
+                }
             }
             Purpose::Retained { asked_by, question, range } => match find(&asked_by) {
                 Some(NodeIndex::MYSELF) => {

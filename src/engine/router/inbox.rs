@@ -3,8 +3,7 @@
 use crate::bus::internal::Message;
 use crate::bus::{Header, Matching, Notice};
 use crate::engine::api::effect::Effects;
-use crate::engine::api::input::{ClientId, Via};
-use crate::engine::api::reply::Reply;
+use crate::engine::api::input::Via;
 use crate::engine::api::request::Order;
 use crate::engine::api::request::topics::ReadKept;
 use crate::engine::cluster::Heartbeat;
@@ -296,17 +295,11 @@ impl Engine {
                 );
             }
             Message::AskPiece { question, cursor, search } => {
-                dashboard::ask_piece_message(
-                    &mut self.store,
-                    sender,
-                    question,
-                    cursor,
-                    search.as_deref(),
-                    out,
-                );
+                let request = (question, cursor, search.as_deref());
+                dashboard::answer_page(&mut self.store, sender, request, &Default::default(), out);
             }
             Message::Piece { question, piece } => {
-                out.reply(ClientId::NOBODY, Reply::Piece { question, piece: Box::new(piece.to_static()) });
+                self.features.pages.page_arrived(&mut self.store, sender, question, &piece, out);
             }
             _ => unreachable!("the caller has handled the others"),
         }

@@ -282,6 +282,8 @@ impl Engine {
             | Request::Replay { .. }
             | Request::Topic { .. }
             | Request::AskPiece { .. }
+            | Request::AskPages { .. }
+            | Request::FindQueues { .. }
             | Request::Order { .. }
             | Request::Move { .. }
             | Request::QPurge { .. } => return self.queue_request(client, request, out),
@@ -339,6 +341,10 @@ impl Engine {
             }
             Request::Topic(request, binder) => topics::topic(&mut self.store, request, binder, out),
             Request::AskPiece(asked) => return dashboard::ask_piece(&mut self.store, &asked, out),
+            Request::AskPages(asked) => return self.features.pages.ask_pages(&mut self.store, &asked, out),
+            Request::FindQueues(ids) => {
+                return self.features.pages.find_queues(&mut self.store, client, ids, out);
+            }
             Request::Order { order, search, restriction } => {
                 let call = BulkCall { client: Some(client), order, search: *search };
                 let user = restriction.map(|restriction| restriction.user);

@@ -97,7 +97,16 @@ impl<T> Gather<T> {
         }
     }
 
-    fn close(&mut self, id: u64) -> Option<Gathered<T>> {
+    /// Gives an open round more time.
+    pub(crate) fn postpone(&mut self, id: u64, deadline: UnixMillis) {
+        if let Some(round) = self.rounds.get_mut(&id) {
+            self.deadlines.remove(&(std::mem::replace(&mut round.deadline, deadline), id));
+            self.deadlines.insert((deadline, id));
+        }
+    }
+
+    /// Ends a round without waiting for more replies.
+    pub(crate) fn close(&mut self, id: u64) -> Option<Gathered<T>> {
         let round = self.rounds.remove(&id)?;
         self.deadlines.remove(&(round.deadline, id));
         Some(round.finish())

@@ -20,8 +20,8 @@ use crate::types::{JobSearch, NodeId, Piece, UnixMillis};
 /// Reads the engine, at the time of the iteration.
 type ReadEngine = Box<dyn FnOnce(&Engine, UnixMillis) + Send>;
 
-/// The pages that nodes have yet to send.
-pub(super) type Pages = Vec<(NodeId, oneshot::Receiver<Piece<'static>>)>;
+/// The pages of the nodes that have answered in time.
+pub(super) type Pages = Vec<(NodeId, Piece<'static>)>;
 
 /// One request to the event loop.
 pub(in crate::net) enum Call {

@@ -8,7 +8,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use tokio::sync::Mutex;
-use tokio::time::{Instant, timeout_at};
+use tokio::time::Instant;
 
 use super::App;
 use super::call::Call;
@@ -16,10 +16,9 @@ use super::caller::{Caller, queue_of};
 use super::mailbox::Unavailable;
 use super::response::Response;
 use crate::acl::User;
+use crate::engine::internal::PAGE_TIMEOUT;
 use crate::types::{FoundJob, JobId, JobSearch, NodeId, Piece, QueueFigures, UnixMillis};
 
-/// How long a node may take for a page.
-const PAGE_TIMEOUT: Duration = Duration::from_secs(1);
 /// Queue statistics are cached for this long, or for [`CACHE_FACTOR`] times what it took to gather them.
 const MIN_CACHE_TIME: Duration = Duration::from_millis(900);
 const CACHE_FACTOR: u32 = 20;
@@ -137,8 +136,11 @@ impl App {
         let rows = queues.into_values().filter(|queue| !only_keeps_letters(queue)).collect();
         let queues = Rc::new(Queues { rows, totals, sources, now });
         // Waiting for a silent node is no work, and must not freeze the dashboard during an outage.
-        let work =
-            begin.elapsed().saturating_sub(if sources.silent > 0 { PAGE_TIMEOUT } else { Duration::ZERO });
+        let work = begin.elapsed().saturating_sub(if sources.silent > 0 {
+            Duration::from_millis(PAGE_TIMEOUT.0)
+        } else {
+            Duration::ZERO
+        });
         *cache = Some((Rc::clone(&queues), Instant::now() + MIN_CACHE_TIME.max(work * CACHE_FACTOR)));
         Ok(queues)
     }
@@ -212,14 +214,10 @@ impl App {
         let mut sources = Sources { nodes: 0, silent };
         let mut open: Vec<(NodeId, u64)> = nodes.into_iter().map(|node| (node, cursor)).collect();
         while !open.is_empty() {
-            let (cursors, wanted) = (std::mem::take(&mut open), search.clone());
+            let (asked, cursors, wanted) = (open.len(), std::mem::take(&mut open), search.clone());
             let pages = self.event_loop.call(|to| Call::Pages { cursors, search: wanted, to }).await?;
-            let deadline = Instant::now() + PAGE_TIMEOUT;
+            sources.silent += (asked - pages.len()) as u64;
             for (node, page) in pages {
-                let Ok(Ok(page)) = timeout_at(deadline, page).await else {
-                    sources.silent += 1;
-                    continue;
-                };
                 match page.next {
                     0 => sources.nodes += 1,
                     next => open.push((node, next)),

@@ -7,7 +7,6 @@ use std::sync::mpsc::{self, Receiver, Sender};
 use std::time::{Duration, Instant};
 
 use mio::Waker;
-use tokio::sync::oneshot;
 use tokio::time::timeout;
 
 use super::call::{Call, Pages, Responder};
@@ -15,10 +14,9 @@ use super::response::Response;
 use super::{Settings, Shared};
 use crate::admin::HttpFacts;
 use crate::config::Configuration;
-use crate::engine::AskPiece;
-use crate::engine::internal::{Engine, Request};
+use crate::engine::internal::{AskPages, Engine, Request};
 use crate::net::security::{HttpTls, Security};
-use crate::types::{JobSearch, NodeId, Piece, UnixMillis};
+use crate::types::{JobSearch, NodeId, UnixMillis};
 
 /// How long one event-loop iteration keeps starting calls.
 const TIME_SLICE: Duration = Duration::from_millis(1);
@@ -111,9 +109,8 @@ pub(crate) struct Mailbox {
     shared: Arc<Shared>,
     /// Calls may be waiting.
     is_due: bool,
-    /// Unanswered page requests to nodes, by request number.
-    pending_pages: BTreeMap<u64, oneshot::Sender<Piece<'static>>>,
-    last_number: u64,
+    /// The calls that wait for the engine's reply, by their tickets.
+    waiting: BTreeMap<u64, Responder<Pages>>,
     /// While calls are being answered: when the time slice began, and when the current call did.
     running: Option<(Instant, Instant)>,
     time_spent: Duration,
@@ -130,8 +127,7 @@ impl Mailbox {
             progress,
             shared,
             is_due: false,
-            pending_pages: BTreeMap::new(),
-            last_number: 0,
+            waiting: BTreeMap::new(),
             running: None,
             time_spent: Duration::ZERO,
             longest_call: Duration::ZERO,
@@ -149,11 +145,10 @@ impl Mailbox {
         self.is_due
     }
 
-    /// A node has answered a page request.
-    pub(in crate::net) fn page_arrived(&mut self, number: u64, page: &Piece<'static>) {
-        if let Some(sender) = self.pending_pages.remove(&number) {
-            // The receiver is gone if the request has timed out.
-            let _ = sender.send(page.clone());
+    /// The engine has gathered the pages of a call.
+    pub(in crate::net) fn pages_arrived(&mut self, ticket: u64, pages: &Pages) {
+        if let Some(to) = self.waiting.remove(&ticket) {
+            to.answer(|| pages.clone());
         }
     }
 
@@ -199,25 +194,16 @@ impl Mailbox {
         self.shared.configured.get_or_init(|| ());
     }
 
-    /// Prepares requests for one page from each node, which may never answer. Returns what the engine must be asked.
+    /// Keeps a call for one page from each node, and returns what the engine must be asked.
     pub(in crate::net) fn request_pages(
         &mut self,
         cursors: Vec<(NodeId, u64)>,
         search: Option<JobSearch<'static>>,
         to: Responder<Pages>,
-    ) -> Vec<Request<'static>> {
-        self.pending_pages.retain(|_, sender| !sender.is_closed());
-        let mut requests = Vec::new();
-        let request = |(node, cursor)| {
-            let (sender, page) = oneshot::channel();
-            self.last_number += 1;
-            self.pending_pages.insert(self.last_number, sender);
-            let ask = AskPiece { node, question: self.last_number, cursor, search: search.clone() };
-            requests.push(Request::AskPiece(Box::new(ask)));
-            (node, page)
-        };
-        to.answer(|| cursors.into_iter().map(request).collect());
-        requests
+    ) -> Request<'static> {
+        let ticket = self.waiting.last_key_value().map_or(0, |(last, _)| last + 1);
+        self.waiting.insert(ticket, to);
+        Request::AskPages(Box::new(AskPages { ticket, cursors, search }))
     }
 
     /// The next call of this iteration's time slice. The caller must go on until there is none.

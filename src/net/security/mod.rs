@@ -37,7 +37,7 @@ use saving::Saving;
 
 pub(super) use acl::AclChange;
 pub(super) use certificates::HttpTls;
-pub(super) use lookups::{Lookup, ReadyCommand};
+pub(super) use lookups::HeldCommand;
 pub(super) use permissions::{Authorized, Denial, HttpDenial, Standing};
 pub(super) use redaction::with_shown_args;
 pub(super) use saving::SaveStep;

@@ -502,9 +502,8 @@ impl Server {
                 Call::Engine(read) => read(&self.engine, self.reactor.now()),
                 Call::Table(table, to) => to.answer(|| Table::rows(self.query(table.request()))),
                 Call::Pages { cursors, search, to } => {
-                    for request in mailbox.request_pages(cursors, search, to) {
-                        self.query(request);
-                    }
+                    let request = mailbox.request_pages(cursors, search, to);
+                    self.query(request);
                 }
                 Call::Condition(to) => to.answer(|| self.condition()),
                 Call::Overview(to) => to.answer(|| {

@@ -8,7 +8,7 @@ use crate::command::{self, Flags, write_command_info};
 use crate::engine::internal::{Input, Refusal, Reply, Request};
 use crate::engine::{GetJob, Wait};
 use crate::net::connections::{Budget, QueuedCommand, Ran};
-use crate::net::security::{Authorized, Denial, Lookup, ReadyCommand, Standing, with_shown_args};
+use crate::net::security::{Authorized, Denial, HeldCommand, Standing, with_shown_args};
 use crate::net::telemetry::Timing;
 use crate::resp::{Next, RequestReader, Value};
 use crate::types::{Args, Span};
@@ -206,7 +206,7 @@ impl Server {
             Runs::InEngine(_) if waiting != Waiting::Allowed => {
                 let (client, may_wait) = (self.connections.acting(slot), waiting != Waiting::Forbidden);
                 match self.security.begin_lookup(slot, client, spec, &args, may_wait, &self.engine) {
-                    Some(lookup) => self.look_up(lookup),
+                    Some(lookup) => self.step(lookup),
                     None => self.run_checked(slot, spec, args, may_wait),
                 }
             }
@@ -247,24 +247,11 @@ impl Server {
         }
     }
 
-    /// Asks the other nodes for the queues of the jobs that a restricted user names.
-    fn look_up(&mut self, lookup: Lookup) {
-        for request in self.security.start_round(lookup, &self.engine, self.reactor.now()) {
-            self.query(request);
-        }
-    }
-
-    /// Goes on with the commands whose round of a lookup is over.
+    /// Runs the commands whose jobs were looked up at other nodes.
     pub(super) fn continue_lookups(&mut self) {
-        for lookup in self.security.take_finished_rounds(self.reactor.now()) {
-            if !lookup.is_awaited(&self.connections) {
-                continue;
-            }
-            if !lookup.is_complete() {
-                self.look_up(lookup);
-                continue;
-            }
-            let ReadyCommand { slot, spec, mut words, may_wait } = self.security.apply_lookup(lookup);
+        while let Some(HeldCommand { slot, spec, mut words, may_wait }) =
+            self.security.next_looked_up(&self.connections)
+        {
             self.connections.acting(slot).unblock();
             let spans: Vec<Span> = (0..words.len() as u32).map(Span::Large).collect();
             self.run_checked(slot, spec, Args::new(&spans, &[], &mut words), may_wait);

@@ -86,9 +86,11 @@ impl Server {
                 (Effect::Send { message: Outgoing::Other(message), .. }, _)
                     if (has_saved && message.durability() == Durability::AfterLogAndNodeTable)
                         && (unsaved.is_some() || !storage.try_sync_nodes_file(engine, now)) => {}
-                (Effect::Reply { reply: Reply::Piece { question, piece }, .. }, _) => {
-                    http.iter_mut().for_each(|mailbox| mailbox.page_arrived(*question, piece));
-                    security.take_lookup_answer(*question, piece, now);
+                (Effect::Reply { reply: Reply::Pages { ticket, pages }, .. }, _) => {
+                    http.iter_mut().for_each(|mailbox| mailbox.pages_arrived(*ticket, pages));
+                }
+                (Effect::Reply { client, reply: Reply::FoundQueues(found) }, _) => {
+                    security.queues_found(*client, found)
                 }
                 (Effect::Reply { client, reply: Reply::Refused(Refusal::OutOfMemory) }, _) => {
                     let text = storage.out_of_memory_text(engine, config);

@@ -1,7 +1,7 @@
 //! What nodes know, for the web page, which shows the whole cluster: queues in numbers, and jobs in any state.
 //!
-//! A question goes to one node and says where that node is to go on; the answer says where next. So the node that asks keeps
-//! nothing, the one that answers decides how much it looks at, and no piece takes longer than about a millisecond. Whoever
+//! A question goes to one node and says where that node is to go on; the answer says where next. So the node that answers keeps
+//! nothing and decides how much it looks at, and no piece takes longer than about a millisecond. Whoever
 //! asks puts the pieces together (`net/http/cluster.rs`).
 //!
 //! Counting jobs that are delayed or held back as they come and go would be a cost for every job. Here they are counted when
@@ -88,40 +88,49 @@ pub(crate) fn nodes_to_ask(store: &Store) -> (Vec<NodeId>, u64) {
     (able.iter().chain([NodeIndex::MYSELF]).map(|node| store.nodes.id(node)).collect(), u64::from(silent))
 }
 
-/// The web page asks a node for a piece. Whether the node answers in time is its own care.
+/// The row of a node that can be asked, which may be this one.
+pub(crate) fn answering_row(store: &Store, id: &NodeId) -> Option<NodeIndex> {
+    store.nodes.responsive().iter().chain([NodeIndex::MYSELF]).find(|node| store.nodes.id(*node) == *id)
+}
+
+/// A request for a page: its ID, the cursor and the search.
+pub(crate) type PageRequest<'a> = (u64, u64, Option<&'a JobSearch<'a>>);
+
+/// Asks a node for a page. Returns that of this node, if it is ready.
+pub(crate) fn ask_node(
+    store: &mut Store,
+    node: NodeIndex,
+    request: PageRequest<'_>,
+    out: &mut Effects,
+) -> Option<Piece<'static>> {
+    if node == NodeIndex::MYSELF {
+        return answer_page(store, node, request, &BodyReads::default(), out);
+    }
+    let (question, cursor, search) = request;
+    let search = search.map(|search| Box::new(search.to_static()));
+    store.nodes.send(node, Outgoing::Other(Box::new(Message::AskPiece { question, cursor, search })), out);
+    None
+}
+
+/// The released request for one page. Whether the node answers in time is the caller's care.
 pub(crate) fn ask_piece(store: &mut Store, asked: &AskPiece, out: &mut Effects) {
     let AskPiece { node, question, cursor, ref search } = *asked;
-    if node == store.nodes.id(NodeIndex::MYSELF) {
-        return ask_piece_message(store, NodeIndex::MYSELF, question, cursor, search.as_ref(), out);
+    let request = (question, cursor, search.as_ref());
+    if let Some(piece) = answering_row(store, &node).and_then(|node| ask_node(store, node, request, out)) {
+        out.reply(ClientId::NOBODY, Reply::Piece { question, piece: Box::new(piece) });
     }
-    let Some(node) = store.nodes.responsive().iter().find(|able| store.nodes.id(*able) == node) else {
-        return;
-    };
-    let search = search.as_ref().map(|search| Box::new(search.to_static()));
-    store.nodes.send(node, Outgoing::Other(Box::new(Message::AskPiece { question, cursor, search })), out);
 }
 
-/// ASKPIECE: another node's web page wants to know what this node knows.
-pub(crate) fn ask_piece_message(
-    store: &mut Store,
-    sender: NodeIndex,
-    question: u64,
-    cursor: u64,
-    search: Option<&JobSearch<'_>>,
-    out: &mut Effects,
-) {
-    answer_page(store, sender, (question, cursor, search), &BodyReads::default(), out);
-}
-
-/// Answers as soon as the spilled bodies are read that the page depends on. One that cannot be read counts as empty.
+/// ASKPIECE: answers as soon as the spilled bodies are read that the page depends on. One that cannot be read counts as empty.
+/// Returns the page if this node has asked for it.
 pub(crate) fn answer_page(
     store: &mut Store,
     asked_by: NodeIndex,
-    (question, cursor, search): (u64, u64, Option<&JobSearch<'_>>),
+    (question, cursor, search): PageRequest<'_>,
     reads: &BodyReads,
     out: &mut Effects,
-) {
-    let piece = Box::new(piece(store, cursor, search, reads));
+) -> Option<Piece<'static>> {
+    let piece = piece(store, cursor, search, reads);
     let again = || Purpose::Page {
         asked_by: store.nodes.id(asked_by),
         question,
@@ -129,13 +138,17 @@ pub(crate) fn answer_page(
         search: search.map(JobSearch::to_static),
     };
     if reads.fetch_missing(again, out) {
-        return;
+        return None;
     }
     if asked_by == NodeIndex::MYSELF {
-        out.reply(ClientId::NOBODY, Reply::Piece { question, piece });
-    } else {
-        store.nodes.send(asked_by, Outgoing::Other(Box::new(Message::Piece { question, piece })), out);
+        return Some(piece);
     }
+    store.nodes.send(
+        asked_by,
+        Outgoing::Other(Box::new(Message::Piece { question, piece: Box::new(piece) })),
+        out,
+    );
+    None
 }
 
 fn piece(store: &Store, cursor: u64, search: Option<&JobSearch<'_>>, reads: &BodyReads) -> Piece<'static> {

@@ -3,4 +3,5 @@
 pub(crate) mod dashboard;
 pub(crate) mod global;
 pub(crate) mod inspect;
+pub(crate) mod pages;
 pub(crate) mod scan;

@@ -199,7 +199,9 @@ fn written_out(request: &Request<'_>) -> Vec<Vec<u8>> {
             words.bytes(&search.text);
             words
         }
-        Request::AskPiece(_) => unreachable!("it is no command"),
+        Request::AskPiece(_) | Request::AskPages(_) | Request::FindQueues(_) => {
+            unreachable!("it is no command")
+        }
         Request::AddJob(add) => addjob(add),
         Request::AddJobs(add) => addjobs(add),
         Request::AddUnique(add) => unique(add),

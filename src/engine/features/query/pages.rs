@@ -1,0 +1,185 @@
+//! The asking side of ASKPIECE: one page from each node for the dashboard, and the queues of jobs that are unknown here.
+//!
+//! Both replies go to the driver, not to a connection, and each request gets one, even if its client has gone.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use super::dashboard;
+use crate::engine::api::effect::Effects;
+use crate::engine::api::input::ClientId;
+use crate::engine::api::reply::Reply;
+use crate::engine::api::request::pages::{AskPages, FoundQueues, PAGE_TIMEOUT};
+use crate::engine::runtime::gather::{Gather, Gathered};
+use crate::engine::store::Store;
+use crate::types::extras::{ENDED, ENDED_IN};
+use crate::types::{JobId, JobSearch, NodeId, NodeIndex, NodeSet, Piece, UnixMillis};
+
+/// How many jobs of one lookup are asked for at a time. An answer carries up to 64 KiB of the body.
+const JOBS_AT_ONCE: usize = 256;
+
+#[derive(Debug)]
+enum Round {
+    Pages { ticket: u64, pages: Vec<(NodeId, Piece<'static>)> },
+    Lookup(Lookup),
+}
+
+/// A search for the queues of some jobs. Each is asked for by its ID, which earlier releases answer too.
+#[derive(Debug)]
+struct Lookup {
+    client: ClientId,
+    unasked: Vec<JobId>,
+    /// The jobs of this round that are not found yet.
+    open: BTreeSet<JobId>,
+    /// How many answers each node owes.
+    owed: BTreeMap<NodeIndex, usize>,
+    found: FoundQueues,
+}
+
+impl Lookup {
+    /// Takes in an answer. True if it was the node's last one.
+    fn take(&mut self, sender: NodeIndex, page: &Piece<'_>) -> bool {
+        for job in page.jobs.iter().map(|found| &found.job) {
+            let queue =
+                if job.extras.get(ENDED).is_some() { job.extras.get(ENDED_IN) } else { Some(&*job.queue) };
+            if let Some(queue) = queue.filter(|_| self.open.remove(&job.id)) {
+                self.found.queues.insert(job.id, queue.to_vec());
+            }
+        }
+        let owed = self.owed.entry(sender).or_default();
+        *owed = owed.saturating_sub(1);
+        *owed == 0
+    }
+}
+
+/// The pages that this node waits for.
+#[derive(Debug, Default)]
+pub(crate) struct Pages {
+    rounds: Gather<Round>,
+}
+
+impl Pages {
+    pub(crate) fn next_deadline(&self) -> Option<UnixMillis> {
+        self.rounds.next_deadline()
+    }
+
+    pub(crate) fn forget_node(&mut self, node: NodeIndex, now: UnixMillis) {
+        self.rounds.forget_node(node, now);
+    }
+
+    /// Asks each of some nodes for a page. The reply lacks those that do not answer in time.
+    pub(crate) fn ask_pages(&mut self, store: &mut Store, request: &AskPages, out: &mut Effects) {
+        let row = |(id, cursor): &(NodeId, u64)| Some((dashboard::answering_row(store, id)?, *cursor));
+        let cursors: Vec<(NodeIndex, u64)> = request.cursors.iter().filter_map(row).collect();
+        let asked = cursors.iter().fold(NodeSet::EMPTY, |nodes, (node, _)| nodes.union(NodeSet::only(*node)));
+        let id = self.begin(store, Round::Pages { ticket: request.ticket, pages: Vec::new() }, asked, asked);
+        for (node, cursor) in cursors {
+            if let Some(page) = dashboard::ask_node(store, node, (id, cursor, request.search.as_ref()), out) {
+                self.page_arrived(store, node, id, &page, out);
+            }
+        }
+        if !asked.contains(NodeIndex::MYSELF) {
+            self.node_is_done(store, NodeIndex::MYSELF, id, out);
+        }
+    }
+
+    /// Asks the other nodes for the queues of these jobs.
+    pub(crate) fn find_queues(
+        &mut self,
+        store: &mut Store,
+        client: ClientId,
+        ids: Vec<JobId>,
+        out: &mut Effects,
+    ) {
+        let (open, owed, found) = Default::default();
+        self.look_up(store, Lookup { client, unasked: ids, open, owed, found }, out);
+    }
+
+    fn look_up(&mut self, store: &mut Store, mut lookup: Lookup, out: &mut Effects) {
+        let asked = store.nodes.responsive();
+        let first = if asked.is_empty() { 0 } else { lookup.unasked.len().saturating_sub(JOBS_AT_ONCE) };
+        let jobs: BTreeSet<JobId> = lookup.unasked.drain(first..).collect();
+        lookup.owed = asked.iter().map(|node| (node, jobs.len())).collect();
+        lookup.open.clone_from(&jobs);
+        let id = self.begin(store, Round::Lookup(lookup), store.nodes.members(), asked);
+        for job in jobs {
+            let search = JobSearch { text: job.text().to_vec().into(), ..JobSearch::default() };
+            asked.iter().for_each(|node| _ = dashboard::ask_node(store, node, (id, 0, Some(&search)), out));
+        }
+        self.node_is_done(store, NodeIndex::MYSELF, id, out);
+    }
+
+    fn begin(&mut self, store: &mut Store, round: Round, members: NodeSet, asked: NodeSet) -> u64 {
+        let deadline = store.rt.now + PAGE_TIMEOUT;
+        store.rt.work_by(deadline);
+        self.rounds.begin(round, members, asked, deadline)
+    }
+
+    /// PIECE, or a page of this node.
+    pub(crate) fn page_arrived(
+        &mut self,
+        store: &mut Store,
+        sender: NodeIndex,
+        id: u64,
+        page: &Piece<'_>,
+        out: &mut Effects,
+    ) {
+        let gathered = match self.rounds.merged_mut(id) {
+            // It is late, or answers `Request::AskPiece`, whose caller keeps its own numbers.
+            None => {
+                return out.reply(
+                    ClientId::NOBODY,
+                    Reply::Piece { question: id, piece: Box::new(page.to_static()) },
+                );
+            }
+            Some(Round::Pages { .. }) => self.rounds.reply(id, sender, |round| {
+                if let Round::Pages { pages, .. } = round {
+                    pages.push((store.nodes.id(sender), page.to_static()));
+                }
+            }),
+            Some(Round::Lookup(lookup)) => {
+                let is_last = lookup.take(sender, page);
+                if lookup.open.is_empty() {
+                    self.rounds.close(id)
+                } else {
+                    self.rounds.postpone(id, store.rt.now + PAGE_TIMEOUT);
+                    is_last.then(|| self.rounds.reply(id, sender, |_| ())).flatten()
+                }
+            }
+        };
+        gathered.into_iter().for_each(|gathered| self.finish(store, gathered, out));
+    }
+
+    fn node_is_done(&mut self, store: &mut Store, node: NodeIndex, id: u64, out: &mut Effects) {
+        if let Some(gathered) = self.rounds.reply(id, node, |_| ()) {
+            self.finish(store, gathered, out);
+        }
+    }
+
+    /// Ends the rounds whose nodes have had time enough.
+    pub(crate) fn time_out_pages(&mut self, store: &mut Store, out: &mut Effects) {
+        while let Some(gathered) = self.rounds.pop_overdue(store.rt.now) {
+            self.finish(store, gathered, out);
+        }
+    }
+
+    fn finish(&mut self, store: &mut Store, gathered: Gathered<Round>, out: &mut Effects) {
+        let (round, is_partial) = match gathered {
+            Gathered::Complete(round) => (round, false),
+            Gathered::Partial(round, _) => (round, true),
+        };
+        let mut lookup = match round {
+            Round::Pages { ticket, pages } => {
+                return out.reply(ClientId::NOBODY, Reply::Pages { ticket, pages });
+            }
+            Round::Lookup(lookup) => lookup,
+        };
+        if is_partial {
+            lookup.found.unresolved.extend(&lookup.open);
+        }
+        if lookup.unasked.is_empty() {
+            out.reply(lookup.client, Reply::FoundQueues(Box::new(lookup.found)));
+        } else {
+            self.look_up(store, lookup, out);
+        }
+    }
+}
