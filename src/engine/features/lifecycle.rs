@@ -14,6 +14,7 @@ impl FeatureSet {
         match *event {
             Lifecycle::NodeForgotten(node) => {
                 self.questions.forget_node(node, local.store.now);
+                self.pages.forget_node(node, local.store.now);
                 self.readings.forget_node(node, local.store.now);
                 self.bulk.forget_node(node, local.store.now);
                 self.moves.forget_node(node);
@@ -64,6 +65,7 @@ impl FeatureSet {
             self.shipments.next_deadline(),
             self.readings.next_deadline(),
             self.questions.next_deadline(),
+            self.pages.next_deadline(),
             self.forwards.next_deadline(),
             self.joining.next_deadline(),
             self.catch_ups.next_deadline(),
@@ -94,6 +96,7 @@ impl FeatureSet {
             self.replays.replay_page(local, replicator, searches, page, out);
         }
         self.questions.continue_questions(local, out);
+        self.pages.time_out_pages(local, out);
         self.forwards.time_out_forwards(local, out);
         for (client, request) in self.joining.continue_joining(local, out) {
             request.run(|request| self.add(local, replicator, searches, client, request, out));

@@ -109,6 +109,11 @@ impl Replicator {
         }
     }
 
+    /// A node has no room for one of the jobs, and so for none.
+    pub(super) fn batch_refused_by(&mut self, number: u64, node: NodeIndex) {
+        self.batches.by_number.entry(number).and_modify(|batch| batch.waiting.full.insert(node));
+    }
+
     /// One of the jobs has its copies. It waits for the others.
     pub(super) fn part_has_copies(
         &mut self,
@@ -250,8 +255,9 @@ impl Replicator {
         out: &mut Effects,
     ) {
         let name = local.store.queues.find(&first.queue);
-        if !replica::takes_copies(local, first, name) {
-            return;
+        if !replica::takes_copies(local, sender, first, name) {
+            replica::spare_producer(local, sender, first);
+            return others.iter().for_each(|job| replica::spare_producer(local, sender, &job.image(first)));
         }
         let purged = local.store.queues.is_image_purged(first, name);
         let name = local.store.queues.intern(&first.queue);

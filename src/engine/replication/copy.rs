@@ -172,6 +172,9 @@ impl Replicator {
         if waiting.settles_at.is_never() || local.store.jobs.lacks_place(index) {
             return;
         }
+        if let Then::Batch(number) = waiting.then {
+            self.batch_refused_by(number, sender);
+        }
         let full = waiting.full.union(NodeSet::only(sender));
         self.pending.insert(index, &local.store.jobs[index], Waiting { full, ..waiting });
         let mut job = local.store.jobs.marks(index);

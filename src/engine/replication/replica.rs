@@ -32,7 +32,7 @@ impl Replicator {
         self.take_requested_body(&mut local.store, &image);
         // Without a confirmation, the other node asks somebody else.
         let name = local.store.queues.find(&image.queue);
-        let is_taken = takes_copies(local, &image, name)
+        let is_taken = takes_copies(local, sender, &image, name)
             || is_requested(local, sender, &image)
             || needs_no_room(local, &image);
         if !is_taken || (confirm == Confirm::OnDisk && !local.store.journal.has_file()) {
@@ -257,7 +257,7 @@ fn needs_no_room(local: &Local, image: &JobImage<'_>) -> bool {
 
 /// A node without room says that it lacks a new job, whose producer would otherwise wait for it.
 #[cold]
-fn spare_producer(local: &mut Local, sender: NodeIndex, image: &JobImage<'_>) {
+pub(super) fn spare_producer(local: &mut Local, sender: NodeIndex, image: &JobImage<'_>) {
     if image.state == JobState::WaitReplication as u8
         && !has_room_for_replicas(&local.store)
         && local.nodes.current().contains(sender)
@@ -269,7 +269,12 @@ fn spare_producer(local: &mut Local, sender: NodeIndex, image: &JobImage<'_>) {
 
 /// Whether copies of such jobs are kept here.
 #[inline]
-pub(super) fn takes_copies(local: &Local, image: &JobImage<'_>, name: Option<QueueId>) -> bool {
+pub(super) fn takes_copies(
+    local: &Local,
+    sender: NodeIndex,
+    image: &JobImage<'_>,
+    name: Option<QueueId>,
+) -> bool {
     // A dead letter takes the place of its job, and so needs no more memory.
     let takes_letter = || {
         image.extras.get(DEAD_LETTER).is_some()
@@ -278,7 +283,10 @@ pub(super) fn takes_copies(local: &Local, image: &JobImage<'_>, name: Option<Que
             && local.store.disk.allows_successor(2 * (image.body.bytes().len() + image.extras.bytes().len()))
     };
     // A pause keeps new jobs out. It must not hold up repair, a drain, a dead letter or a status check.
-    let is_new = || image.state == JobState::WaitReplication as u8 && !is_derived(&image.extras);
+    let holds_up_drain =
+        || image.id.may_be_derived() && local.nodes.without_leaving(NodeSet::only(sender)).is_empty();
+    let is_new =
+        || image.state == JobState::WaitReplication as u8 && !is_derived(&image.extras) && !holds_up_drain();
     (has_room_for_replicas(&local.store) || takes_letter())
         && !local.nodes.is_leaving()
         && image.expires_at > local.store.now
