@@ -267,6 +267,8 @@ impl Replicator {
         let job = &store.jobs[index];
         let (holders, created, is_at_most_once) = (job.holders(), job.ctime.millis(), job.is_at_most_once());
         let is_handed_over = match job.phase {
+            // The command that is acquiring the job would find it gone.
+            _ if self.bids.is_wanted(&job.id) => false,
             _ if !job.is_owned() => job.owner() != Some(NodeIndex::MYSELF) && !is_at_most_once,
             Phase::HandingOff => false,
             Phase::Leased if !is_at_most_once => false,

@@ -67,7 +67,7 @@ impl Bids {
         !self.open.is_empty() && self.open.contains_key(id)
     }
 
-    pub(super) fn is_wanted(&self, id: &JobId) -> bool {
+    pub(in crate::engine::replication) fn is_wanted(&self, id: &JobId) -> bool {
         !self.wanted.is_empty() && self.wanted.contains_key(id)
     }
 
