@@ -13,7 +13,7 @@ use crate::engine::store::Store;
 use crate::engine::store::derived::is_derived;
 use crate::engine::store::memory::MemoryLevel;
 use crate::engine::store::phase::Phase;
-use crate::types::extras::{DEAD_LETTER, OWNERSHIP};
+use crate::types::extras::{DEAD_LETTER, KEY, OWNERSHIP};
 use crate::types::ownership::{Stage, Version};
 use crate::types::{JobImage, NodeIndex, NodeSet};
 
@@ -279,13 +279,25 @@ pub(super) fn takes_copies(
             && !store.disk_fails
             && store.disk.allows_successor(2 * (image.body.bytes().len() + image.extras.bytes().len()))
     };
-    // A pause keeps new jobs out. It must not hold up repair, a drain, a dead letter or a status check.
-    let holds_up_drain =
-        || image.id.may_be_derived() && store.nodes.without_leaving(NodeSet::only(sender)).is_empty();
-    let is_new =
-        || image.state == JobState::WaitReplication as u8 && !is_derived(&image.extras) && !holds_up_drain();
+    // A pause keeps new jobs out. It must not hold up repair, a drain, a move, a dead letter or a status check.
+    let is_new = || {
+        image.state == JobState::WaitReplication as u8
+            && !is_derived(&image.extras)
+            && !is_moved(store, sender, image)
+    };
     (store.has_room_for_replicas() || takes_letter())
         && !store.nodes.is_leaving()
         && image.expires_at > store.rt.now
         && !(store.policy_by_name(name, &image.queue).pause.input && is_new())
+}
+
+/// Whether a job that awaits replicas takes the place of one in another queue. Other jobs with derived IDs have keys. An ID with
+/// the longest TTL may be random too, but not if it comes from a leaving node, which adds no jobs.
+#[cold]
+fn is_moved(store: &Store, sender: NodeIndex, image: &JobImage<'_>) -> bool {
+    let lifetime = image.expires_at.since(image.ctime.millis());
+    image.id.may_be_derived()
+        && image.extras.get(KEY).is_none()
+        && (lifetime.0 / 60_000 + 2 < u64::from(u16::MAX)
+            || store.nodes.without_leaving(NodeSet::only(sender)).is_empty())
 }
