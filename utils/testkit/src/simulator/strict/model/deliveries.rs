@@ -81,10 +81,13 @@ impl<'a> Model<'a> {
         });
         let is_split_check = job.attribute("prepared-job").is_some()
             && self.timeline.has_fault(job.holders(at), job.born(), at);
-        // "Both sides deliver the jobs that they hold": each fans a job out, and a queue's `ttl` counts from then.
-        let is_cut = |fault: &Disruption| fault.kind == Kind::Partition && fault.affects(job.holders(at));
+        // "Both sides deliver the jobs that they hold", and a crash can undo a fan-out. A queue's `ttl` counts from each one.
+        let may_repeat = |fault: &Disruption| {
+            (matches!(fault.kind, Kind::Partition | Kind::OneWay) || fault.kind.is_crash())
+                && fault.affects(job.holders(at))
+        };
         let is_split_fan_out = job.origins.iter().any(|entry| entry.fanned_out)
-            && self.timeline.during(job.born(), job.born()).any(is_cut);
+            && self.timeline.during(job.born(), job.born() + SKEW).any(may_repeat);
         let expires = if job.dead_from.is_some() || is_split_check || is_split_fan_out || was_always_slow {
             job.expires_last
         } else {

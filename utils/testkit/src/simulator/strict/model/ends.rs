@@ -667,8 +667,10 @@ impl<'a> Model<'a> {
                 self.moves(source, source.gone()).iter().any(has_entered)
             };
             match entry.origin {
+                // "A commit, a rollback or the expiry of the job withdraws a waiting status check".
                 Origin::StatusCheck => {
-                    source.gone() <= self.timeline.settled(at.min(self.history.end))
+                    is_finished
+                        || source.gone() <= self.timeline.settled(at.min(self.history.end))
                         || source.expires <= at.saturating_add(SKEW)
                         || source.effective(&["ENQUEUE"]).any(|call| call.sent <= at)
                 }
