@@ -8,7 +8,7 @@
 //!
 //! Work that ends early need not be reported. The engine then looks at its work once in vain.
 
-use crate::engine::api::effect::Effects;
+use super::api::Effects;
 use crate::engine::internal::Engine;
 use crate::engine::store::job_scan::ScanSlots;
 use crate::types::UnixMillis;

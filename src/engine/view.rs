@@ -1,26 +1,24 @@
 //! What the shell may look at between two steps, without a request: queues in pieces, one queue, one job, the members.
 
-use super::store::Store;
+use super::api::Request;
+use super::runtime::QueueId;
+use super::store::{Cost, MemoryLevel, Purpose, Queue, Store};
 use crate::aof::{Entry, Record};
 use crate::bus::NodesConf;
 use crate::bus::internal::Message;
 use crate::engine::admission::unique::KeyTotals;
 use crate::engine::api::input::ChangedUser;
 use crate::engine::api::reply::{JobDetails, QueueFacts, ScheduleDetails};
-use crate::engine::api::request::Request;
 use crate::engine::features::query::dashboard;
 use crate::engine::features::{qconf, schedules};
 use crate::engine::internal::Engine;
 use crate::engine::local::Local;
 use crate::engine::monitoring::Monitoring;
 use crate::engine::runtime::effort::Effort;
-use crate::engine::runtime::handles::QueueId;
 use crate::engine::segments::{Segments, SegmentsMut};
 use crate::engine::store::journal::Walk;
-use crate::engine::store::memory::meter::{Cost, Purpose};
-use crate::engine::store::memory::{MemoryLevel, MemoryUse};
+use crate::engine::store::memory::MemoryUse;
 use crate::engine::store::policy::map::PolicyMap;
-use crate::engine::store::queue::Queue;
 use crate::engine::stored::Stored;
 use crate::types::{Ended, Filter, JobId, NodeId};
 

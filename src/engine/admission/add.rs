@@ -4,16 +4,13 @@ use super::admit::{self, Spec};
 use super::costs::check_memory_for;
 use super::origin::Origin;
 use super::targets;
-use crate::engine::api::effect::{Effects, Hold};
-use crate::engine::api::input::ClientId;
-use crate::engine::api::reply::{Refusal, Reply};
-use crate::engine::api::request::{AddJob, AddJobs, Replication};
+use crate::engine::api::request::AddJobs;
+use crate::engine::api::{AddJob, ClientId, Effects, Hold, Refusal, Replication, Reply};
 use crate::engine::local::Local;
 use crate::engine::replication::pending::Then;
 use crate::engine::replication::{Replicator, create};
-use crate::engine::runtime::handles::JobIndex;
-use crate::engine::store::lifecycle::create::Draft;
-use crate::engine::store::tenants::Usage;
+use crate::engine::runtime::JobIndex;
+use crate::engine::store::{Draft, Usage};
 use crate::types::{BodyArg, Ctime};
 
 /// ADDJOB.

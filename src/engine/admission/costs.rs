@@ -1,17 +1,13 @@
 //! What new jobs cost the node and their tenants beyond their bodies: their records, outcomes and fan-out.
 
-use crate::engine::api::policy::Policy;
-use crate::engine::api::reply::Refusal;
-use crate::engine::api::request::AddJob;
-use crate::engine::runtime::handles::JobIndex;
-use crate::engine::store::Store;
+use crate::engine::api::{AddJob, Policy, Refusal};
+use crate::engine::runtime::JobIndex;
 use crate::engine::store::heap::block_bytes;
-use crate::engine::store::job::Job;
 use crate::engine::store::memory::bodies::SHARED_FROM;
-use crate::engine::store::memory::meter::{Cost, Purpose};
 use crate::engine::store::memory::reservations::{fan_out_bytes, growth_at_end, inherited_bytes};
 use crate::engine::store::policy::map::bindings::Bindings;
-use crate::engine::store::tenants::{Usage, record_bytes};
+use crate::engine::store::tenants::record_bytes;
+use crate::engine::store::{Cost, Job, Purpose, Store, Usage};
 use crate::types::Extras;
 use crate::types::extras::{KEEP, Pairs, TARGETS, WINDOW};
 

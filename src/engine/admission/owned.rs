@@ -1,6 +1,7 @@
 //! Requests to add jobs that outlive the step in which they came, and so own what they had borrowed from the read buffer.
 
-use crate::engine::api::request::{AddJob, AddJobs, AddUnique, Request, Unique};
+use crate::engine::api::request::AddJobs;
+use crate::engine::api::{AddJob, AddUnique, Request, Unique};
 use crate::types::{BodyArg, Millis};
 
 /// ADDJOB in any form, or ADDJOBS.

@@ -1,14 +1,11 @@
 //! Moved and replayed jobs wait for room: they never make a queue drop a job, neither another one nor themselves.
 
 use crate::engine::api::policy::values::Overflow;
-use crate::engine::api::reply::Refusal;
-use crate::engine::api::request::AddJob;
+use crate::engine::api::{AddJob, Refusal};
 use crate::engine::replication::Replicator;
-use crate::engine::runtime::event::Event;
-use crate::engine::runtime::handles::QueueId;
-use crate::engine::store::Store;
+use crate::engine::runtime::{Event, QueueId};
 use crate::engine::store::queue::capacity::Capacity;
-use crate::engine::store::tenants::Usage;
+use crate::engine::store::{Store, Usage};
 use crate::types::extras::{Pairs, TARGETS};
 
 /// The refusal of a job that is larger than a queue, and for which waiting is of no use.

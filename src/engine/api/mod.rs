@@ -9,3 +9,13 @@ pub(crate) mod request;
 pub(crate) mod schedule;
 pub(crate) mod settings;
 pub(crate) mod spill;
+
+// What most files of the higher layers need.
+pub(crate) use body::{BodyView, JobBody};
+pub(crate) use effect::{Effect, Effects, Hold, Outgoing};
+pub(crate) use input::ClientId;
+pub(crate) use policy::{Policy, PolicyField};
+pub(crate) use reply::{Refusal, Reply};
+pub(crate) use request::states::JobState;
+pub(crate) use request::{AddJob, AddUnique, OnceAdded, PauseState, Replication, Request, Unique};
+pub(crate) use settings::EngineSettings;

@@ -3,7 +3,7 @@
 use super::Cluster;
 use crate::bus::Features;
 use crate::bus::internal::Message;
-use crate::engine::api::effect::Effects;
+use crate::engine::api::Effects;
 use crate::types::NodeSet;
 
 impl Cluster {

@@ -6,7 +6,7 @@ use super::handshake::Origin;
 use super::node_table::{Address, Node, Standing};
 use super::seeds::Seeds;
 use super::{Cluster, Event, Turn};
-use crate::engine::api::reply::Refusal;
+use crate::engine::api::Refusal;
 use crate::types::{NodeId, NodeIndex, UnixMillis};
 
 impl Cluster {

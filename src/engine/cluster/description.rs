@@ -5,8 +5,8 @@ use std::net::IpAddr;
 use super::Cluster;
 use super::node_table::Node;
 use crate::bus::{Features, Header, NodeFlags, NodeLine, NodesConf};
+use crate::engine::api::EngineSettings;
 use crate::engine::api::reply::{ClusterInfo, HelloNode};
-use crate::engine::api::settings::EngineSettings;
 use crate::types::{UnixMillis, limits};
 
 /// HELLO's numbers: a node that should be used, one without a link, one that is suspected, and one

@@ -14,8 +14,9 @@ use super::node_table::{Address, Dial};
 use super::{Cluster, Event, Turn};
 use crate::bus::internal::Message;
 use crate::bus::{Features, Gossip, Header, NodeFlags};
-use crate::engine::api::effect::{Effect, Outgoing, SendTo};
+use crate::engine::api::effect::SendTo;
 use crate::engine::api::input::Via;
+use crate::engine::api::{Effect, Outgoing};
 use crate::types::{NodeIndex, NodeSet};
 
 /// Which of the three messages that look alike.

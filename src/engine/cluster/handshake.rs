@@ -10,8 +10,7 @@ use super::gossip::Heartbeat;
 use super::node_table::{Address, Dial, Link, Node, Standing};
 use super::{Cluster, Turn};
 use crate::bus::Header;
-use crate::engine::api::effect::Effect;
-use crate::engine::api::reply::Refusal;
+use crate::engine::api::{Effect, Refusal};
 use crate::types::{Millis, NodeId, NodeSet, UnixMillis};
 
 /// Most handshakes of one origin at a time: strangers cannot take the place of those that this node wants.

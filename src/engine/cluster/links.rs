@@ -11,7 +11,8 @@ use rand::Rng as _;
 use super::gossip::Heartbeat;
 use super::node_table::{Address, Dial, Link};
 use super::{Cluster, Turn};
-use crate::engine::api::effect::{Effect, SendTo};
+use crate::engine::api::Effect;
+use crate::engine::api::effect::SendTo;
 use crate::engine::api::input::LinkId;
 use crate::types::{ExpBackoff, Millis, NodeIndex};
 

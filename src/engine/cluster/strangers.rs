@@ -2,7 +2,7 @@
 
 use super::Cluster;
 use crate::bus::internal::Message;
-use crate::engine::api::effect::Effects;
+use crate::engine::api::Effects;
 use crate::types::{NodeId, NodeIndex, NodeSet, UnixMillis};
 
 impl Cluster {

@@ -3,8 +3,8 @@
 use super::*;
 use crate::bus::Header;
 use crate::bus::internal::Message;
-use crate::engine::api::reply::Reply;
-use crate::engine::api::request::{ClusterRequest, Request};
+use crate::engine::api::request::ClusterRequest;
+use crate::engine::api::{Reply, Request};
 use crate::engine::internal::{Effect, Engine, Input};
 use crate::engine::{ClientId, PeerLinkId, Seed, Via};
 

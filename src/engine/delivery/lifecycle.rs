@@ -5,9 +5,9 @@ use super::getjob::Waiters;
 use super::groups::Grouping;
 use super::patterns::Patterns;
 use super::routing::matching::Transfers;
-use crate::engine::api::effect::Effects;
+use crate::engine::api::Effects;
 use crate::engine::local::Local;
-use crate::engine::runtime::event::Lifecycle;
+use crate::engine::runtime::Lifecycle;
 use crate::engine::store::Store;
 use crate::types::{Millis, UnixMillis};
 

@@ -9,7 +9,7 @@ pub(crate) mod routing;
 
 use std::collections::BTreeSet;
 
-use crate::engine::runtime::handles::QueueId;
+use crate::engine::runtime::QueueId;
 use crate::types::UnixMillis;
 use getjob::Waiters;
 use groups::Grouping;

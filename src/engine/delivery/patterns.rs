@@ -13,18 +13,14 @@ use super::getjob::awaits_permit;
 use super::getjob::claims::claim_for_pattern;
 use crate::bus::Features;
 use crate::bus::internal::Message;
-use crate::engine::api::effect::{Effects, Outgoing};
-use crate::engine::api::input::ClientId;
-use crate::engine::api::reply::{Refusal, Reply};
 use crate::engine::api::request::topics::GetByPattern;
 use crate::engine::api::request::{Wait, With};
+use crate::engine::api::{ClientId, Effects, Outgoing, Refusal, Reply};
 use crate::engine::local::Local;
-use crate::engine::runtime::handles::QueueId;
-use crate::engine::store::Store;
-use crate::engine::store::memory::meter::{Claim, Cost, Reservation};
-use crate::engine::store::queue::Queue;
+use crate::engine::runtime::QueueId;
 use crate::engine::store::queue::line::WaiterKey;
 use crate::engine::store::queue_table::prefixes::Position;
+use crate::engine::store::{Claim, Cost, Queue, Reservation, Store};
 use crate::types::{Millis, NodeId, NodeIndex, UnixMillis};
 
 /// How long NOHANG waits in a cluster: enough to hear of the queues of other nodes, and to fetch a job from one.

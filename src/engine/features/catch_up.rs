@@ -4,12 +4,10 @@ use std::collections::BTreeMap;
 
 use super::qconf::transfers::Transfers;
 use crate::bus::internal::Message;
-use crate::engine::api::effect::Effects;
+use crate::engine::api::Effects;
 use crate::engine::local::Local;
 use crate::engine::replication::ends::collect;
-use crate::engine::store::job::Job;
-use crate::engine::store::job_scan::JobScan;
-use crate::engine::store::phase::Phase;
+use crate::engine::store::{Job, JobScan, Phase};
 use crate::types::{Millis, NodeId, NodeIndex, NodeSet, UnixMillis};
 
 /// How many ends a node is sent per millisecond.

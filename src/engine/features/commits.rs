@@ -4,15 +4,11 @@ use super::job_commands::{Act, Caller, Context, JobCommands};
 use super::prepared;
 use crate::bus::internal::Message;
 use crate::engine::admission::unique::resolve::is_prepared;
-use crate::engine::api::effect::{Effects, Hold};
-use crate::engine::api::input::ClientId;
-use crate::engine::api::reply::Reply;
+use crate::engine::api::{ClientId, Effects, Hold, Reply};
 use crate::engine::local::Local;
 use crate::engine::replication::acting::is_first_of;
 use crate::engine::replication::handoff;
-use crate::engine::store::Store;
-use crate::engine::store::lifecycle::Cause;
-use crate::engine::store::phase::Phase;
+use crate::engine::store::{Cause, Phase, Store};
 use crate::types::extras::COMMITTED;
 use crate::types::{EndReason, JobId};
 

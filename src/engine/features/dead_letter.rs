@@ -10,20 +10,14 @@ use crate::bus::Counts;
 use crate::engine::admission::admit::{self, Spec, default_retry};
 use crate::engine::admission::costs::check_room_to_fan_out;
 use crate::engine::admission::origin::Origin;
-use crate::engine::api::effect::Effects;
 use crate::engine::api::policy::values::DeadQueue;
-use crate::engine::api::request::AddJob;
+use crate::engine::api::{AddJob, Effects};
 use crate::engine::local::Local;
 use crate::engine::replication::pending::Then;
 use crate::engine::replication::{Replicator, handoff};
-use crate::engine::runtime::handles::JobIndex;
-use crate::engine::store::Store;
+use crate::engine::runtime::JobIndex;
 use crate::engine::store::derived::DEAD_SUFFIX;
-use crate::engine::store::job::{Job, JobFlags};
-use crate::engine::store::lifecycle::create::Draft;
-use crate::engine::store::lifecycle::due::Due;
-use crate::engine::store::outcomes::successor_of;
-use crate::engine::store::phase::Phase;
+use crate::engine::store::{Draft, Due, Job, JobFlags, Phase, Store, successor_of};
 use crate::types::extras::{
     self, DEAD_LETTER, DIED_IN, DYING, FIRST_RETRY, FIRST_TTL, FOR_NOW, PREPARED, Pairs, STAYED, STAYS,
     TARGETS,

@@ -9,14 +9,12 @@ use super::fencing::{self, WorkerCommand};
 use super::{FeatureSet, commits, replacing, retry, worker};
 use crate::engine::admission::owned::OwnedAdd;
 use crate::engine::admission::unique::Searches;
-use crate::engine::api::effect::Effects;
-use crate::engine::api::input::ClientId;
-use crate::engine::api::reply::Reply;
 use crate::engine::api::request::fenced::FencedAct;
-use crate::engine::api::request::{Attempt, Failure, Request};
+use crate::engine::api::request::{Attempt, Failure};
+use crate::engine::api::{ClientId, Effects, Reply, Request};
 use crate::engine::local::Local;
 use crate::engine::replication::Replicator;
-use crate::engine::runtime::blocked::WaitsFor;
+use crate::engine::runtime::WaitsFor;
 use crate::engine::store::details::job_ids;
 use crate::types::{ArgList, JobId, KeyMark, Millis, NodeId};
 

@@ -14,13 +14,11 @@ use super::qconf::gossip;
 use crate::bus::Features;
 use crate::bus::internal::Message;
 use crate::engine::admission::owned::OwnedAdd;
-use crate::engine::api::effect::Effects;
-use crate::engine::api::input::ClientId;
-use crate::engine::api::reply::{Refusal, Reply};
+use crate::engine::api::{ClientId, Effects, Refusal, Reply};
 use crate::engine::local::Local;
 use crate::engine::replication::copy;
-use crate::engine::runtime::blocked::WaitsFor;
-use crate::engine::store::memory::meter::Reservation;
+use crate::engine::runtime::WaitsFor;
+use crate::engine::store::Reservation;
 use crate::types::{Millis, NodeId, NodeIndex, NodeSet, UnixMillis};
 
 const SILENCE: Millis = Millis(1000);

@@ -3,10 +3,10 @@
 use super::FeatureSet;
 use super::bulk::moving::Moves;
 use crate::engine::admission::unique::Searches;
-use crate::engine::api::effect::Effects;
+use crate::engine::api::Effects;
 use crate::engine::local::Local;
 use crate::engine::replication::Replicator;
-use crate::engine::runtime::event::Lifecycle;
+use crate::engine::runtime::Lifecycle;
 use crate::types::UnixMillis;
 
 impl FeatureSet {

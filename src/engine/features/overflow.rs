@@ -5,14 +5,12 @@
 //! for which no room can be made ends alone.
 
 use super::dead_letter::{self, Death};
-use crate::engine::api::effect::Effects;
-use crate::engine::api::policy::PolicyField;
 use crate::engine::api::policy::values::Overflow;
+use crate::engine::api::{Effects, PolicyField};
 use crate::engine::local::Local;
 use crate::engine::replication::Replicator;
-use crate::engine::runtime::handles::{JobIndex, QueueId};
-use crate::engine::store::Store;
-use crate::engine::store::derived::is_derived;
+use crate::engine::runtime::{JobIndex, QueueId};
+use crate::engine::store::{Store, is_derived};
 use crate::types::EndReason;
 
 /// How many jobs a step ends at most. A queue that was given less room than it needs gets there with the next jobs.

@@ -2,14 +2,10 @@
 
 use super::FeatureSet;
 use super::job_commands::{Caller, Context};
-use crate::engine::api::reply::Reply;
-use crate::engine::runtime::event::{Event, Suspension};
-use crate::engine::runtime::handles::JobIndex;
-use crate::engine::store::Store;
-use crate::engine::store::job::JobFlags;
-use crate::engine::store::lifecycle::Cause;
-use crate::engine::store::lifecycle::due::Due;
-use crate::engine::store::phase::Phase;
+use crate::engine::api::Reply;
+use crate::engine::runtime::event::Suspension;
+use crate::engine::runtime::{Event, JobIndex};
+use crate::engine::store::{Cause, Due, JobFlags, Phase, Store};
 use crate::types::{JobId, KeyMark, Millis, UnixMillis};
 
 /// The names of the commands, as they are forwarded.

@@ -6,16 +6,13 @@
 use rand::Rng as _;
 
 use super::dead_letter::{self, Death};
-use crate::engine::api::effect::Effects;
+use crate::engine::api::Effects;
 use crate::engine::api::policy::values::Backoff;
 use crate::engine::api::request::{Attempt, Failure};
 use crate::engine::local::Local;
 use crate::engine::replication::Replicator;
-use crate::engine::runtime::handles::JobIndex;
-use crate::engine::store::Store;
-use crate::engine::store::job::JobFlags;
-use crate::engine::store::lifecycle::Cause;
-use crate::engine::store::phase::Phase;
+use crate::engine::runtime::JobIndex;
+use crate::engine::store::{Cause, JobFlags, Phase, Store};
 use crate::types::attempts::{FailedAttempt, FailureCause};
 use crate::types::extras::{BACKOFF, DELIVERIES, HISTORY, LAST_ERROR, MAX_DELIVERIES, TIMEOUTS};
 use crate::types::value::Value as _;

@@ -2,21 +2,13 @@
 
 use super::topics::fan_out;
 use super::{dead_letter, retry};
-use crate::engine::api::effect::Effects;
-use crate::engine::api::reply::Refusal;
-use crate::engine::api::request::states::JobState;
+use crate::engine::api::{Effects, JobState, Refusal};
 use crate::engine::local::Local;
 use crate::engine::replication::acting::is_counted_here;
 use crate::engine::replication::ends::collect;
 use crate::engine::replication::{Replicator, handoff, ownership};
-use crate::engine::runtime::handles::JobIndex;
-use crate::engine::store::Store;
-use crate::engine::store::job::JobFlags;
-use crate::engine::store::job_scan::JobScan;
-use crate::engine::store::lifecycle::Cause;
-use crate::engine::store::lifecycle::due::Due;
-use crate::engine::store::lifecycle::ownership::Todo;
-use crate::engine::store::phase::Phase;
+use crate::engine::runtime::JobIndex;
+use crate::engine::store::{Cause, Due, JobFlags, JobScan, Phase, Store, Todo};
 use crate::types::extras::DEAD_LETTER;
 use crate::types::ownership::Stage;
 use crate::types::{EndReason, Millis};

@@ -1,10 +1,10 @@
 //! Options that a node of an earlier release would ignore. They are refused while such a node is a member.
 
 use crate::bus::Features;
-use crate::engine::api::policy::PolicyField;
 use crate::engine::api::policy::values::Overflow;
 use crate::engine::api::request::topics::{ReplayJobs, TopicRequest};
-use crate::engine::api::request::{MoveJobs, QConf, Request};
+use crate::engine::api::request::{MoveJobs, QConf};
+use crate::engine::api::{PolicyField, Request};
 use crate::engine::local::Local;
 use crate::types::Filter;
 use crate::types::value::Value as _;

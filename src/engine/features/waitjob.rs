@@ -7,15 +7,13 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
 
-use crate::engine::api::effect::Effects;
-use crate::engine::api::input::ClientId;
-use crate::engine::api::reply::{JobEnd, Refusal, Reply};
+use crate::engine::api::reply::JobEnd;
 use crate::engine::api::request::{Sight, WaitJob};
+use crate::engine::api::{ClientId, Effects, Refusal, Reply};
 use crate::engine::local::Local;
 use crate::engine::replication::outcome;
-use crate::engine::runtime::blocked::WaitsFor;
-use crate::engine::store::Store;
-use crate::engine::store::memory::meter::{Claim, Cost, Reservation};
+use crate::engine::runtime::WaitsFor;
+use crate::engine::store::{Claim, Cost, Reservation, Store};
 use crate::types::extras::KEPT;
 use crate::types::{ExpBackoff, Extras, JobId, Millis, NodeIndex, NodeSet, UnixMillis};
 

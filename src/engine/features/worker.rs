@@ -1,15 +1,12 @@
 //! The commands that move a job between its queue and a worker: DEQUEUE and WORKING.
 
 use crate::bus::Counts;
-use crate::engine::api::reply::{Refusal, Reply};
+use crate::engine::api::{Refusal, Reply};
 use crate::engine::features::retry::begin_counting_deliveries;
 use crate::engine::local::Local;
-use crate::engine::store::Store;
 use crate::engine::store::details::job_ids;
-use crate::engine::store::job::Job;
-use crate::engine::store::journal::Change;
-use crate::engine::store::lifecycle::due::{Due, time_to_requeue};
-use crate::engine::store::phase::Phase;
+use crate::engine::store::lifecycle::due::time_to_requeue;
+use crate::engine::store::{Change, Due, Job, Phase, Store};
 use crate::types::{ArgList, JobId, Millis, NodeId, UnixMillis};
 
 /// DEQUEUE: how many of the jobs were taken out of their queues.

@@ -6,9 +6,8 @@ use super::Local;
 use crate::bus::Features;
 use crate::engine::cluster::Cluster;
 use crate::engine::cluster::placement::PlaceName;
-use crate::engine::runtime::event::{Event, Lifecycle};
-use crate::engine::runtime::handles::QueueId;
-use crate::engine::store::job::JobFlags;
+use crate::engine::runtime::{Event, Lifecycle, QueueId};
+use crate::engine::store::JobFlags;
 use crate::types::{Millis, NodeId, NodeIndex, NodeSet, UnixMillis};
 
 /// A node that leaves a ping unanswered for so long is sent no jobs for its workers.

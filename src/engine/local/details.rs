@@ -1,11 +1,10 @@
 //! Jobs and outcomes as SHOW reports them.
 
-use crate::engine::api::body::JobBody;
-use crate::engine::api::reply::{JobDetails, Reply};
-use crate::engine::api::request::states::JobState;
+use crate::engine::api::reply::JobDetails;
+use crate::engine::api::{JobBody, JobState, Reply};
 use crate::engine::local::Local;
-use crate::engine::runtime::handles::QueueId;
-use crate::engine::store::job::Job;
+use crate::engine::runtime::QueueId;
+use crate::engine::store::Job;
 use crate::engine::store::job_fields::NewJob;
 use crate::engine::store::lifecycle::due::time_to_requeue;
 use crate::engine::store::outcomes::Outcome;

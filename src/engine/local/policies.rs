@@ -3,9 +3,8 @@
 use super::Local;
 use super::users::UserRows;
 use crate::bus::NodesConf;
-use crate::engine::api::effect::{Effect, Effects};
-use crate::engine::api::request::PauseState;
-use crate::engine::runtime::event::Event;
+use crate::engine::api::{Effect, Effects, PauseState};
+use crate::engine::runtime::Event;
 use crate::engine::store::Store;
 use crate::engine::store::policy::map::SCHEDULE_FIELDS;
 use crate::types::policy::RowRef;

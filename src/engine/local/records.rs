@@ -2,7 +2,7 @@
 
 use super::Local;
 use crate::aof::Record;
-use crate::engine::api::request::PauseState;
+use crate::engine::api::PauseState;
 use crate::engine::cluster::Cluster;
 use crate::engine::store::membership::NodeRows;
 use crate::engine::store::restore::Requeueing;

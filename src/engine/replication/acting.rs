@@ -4,9 +4,8 @@ use std::cmp::Ordering;
 
 use crate::bus::compare_for_job;
 use crate::engine::local::Local;
-use crate::engine::runtime::handles::JobIndex;
-use crate::engine::store::job::{Job, JobFlags};
-use crate::engine::store::phase::Phase;
+use crate::engine::runtime::JobIndex;
+use crate::engine::store::{Job, JobFlags, Phase};
 use crate::types::{JobId, NodeIndex, NodeSet};
 
 /// Whether this node wins the comparison among the holders: one of them is to act.

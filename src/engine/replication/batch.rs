@@ -15,17 +15,10 @@ use super::pending::{Then, Waiting};
 use super::{Replicator, batch_parts, placement, replica};
 use crate::bus::Sibling;
 use crate::bus::internal::Message;
-use crate::engine::api::effect::{Effects, Hold, Outgoing};
-use crate::engine::api::input::ClientId;
-use crate::engine::api::reply::{Refusal, Reply};
-use crate::engine::api::request::Replication;
+use crate::engine::api::{ClientId, Effects, Hold, Outgoing, Refusal, Replication, Reply};
 use crate::engine::local::Local;
-use crate::engine::runtime::blocked::WaitsFor;
-use crate::engine::runtime::handles::JobIndex;
-use crate::engine::store::job::JobFlags;
-use crate::engine::store::lifecycle::create::Draft;
-use crate::engine::store::lifecycle::due::Due;
-use crate::engine::store::phase::Phase;
+use crate::engine::runtime::{JobIndex, WaitsFor};
+use crate::engine::store::{Draft, Due, JobFlags, Phase};
 use crate::types::{JobId, JobImage, Millis, NodeIndex, NodeSet};
 
 /// Most bytes of bodies that are sent in one message. Longer ones travel alone, so that nothing else waits for them.

@@ -11,13 +11,10 @@ use super::Replicator;
 use super::copy::Confirm;
 use crate::bus::Features;
 use crate::bus::internal::Message;
-use crate::engine::api::effect::{Effects, Hold, Outgoing};
+use crate::engine::api::{Effects, Hold, Outgoing};
 use crate::engine::local::Local;
-use crate::engine::runtime::handles::JobIndex;
-use crate::engine::store::Store;
-use crate::engine::store::job::JobFlags;
-use crate::engine::store::memory::meter::Reservation;
-use crate::engine::store::phase::Phase;
+use crate::engine::runtime::JobIndex;
+use crate::engine::store::{JobFlags, Phase, Reservation, Store};
 use crate::types::extras::PART_OF;
 use crate::types::{Extras, JobId, JobImage, Millis, NodeIndex, NodeSet, UnixMillis};
 

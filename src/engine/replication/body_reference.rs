@@ -6,11 +6,11 @@
 use super::copy;
 use crate::bus::Features;
 use crate::bus::internal::Message;
-use crate::engine::api::effect::Effects;
+use crate::engine::api::Effects;
 use crate::engine::local::Local;
-use crate::engine::runtime::handles::JobIndex;
+use crate::engine::runtime::JobIndex;
+use crate::engine::store::Phase;
 use crate::engine::store::memory::bodies::SHARED_FROM;
-use crate::engine::store::phase::Phase;
 use crate::types::extras::{KEY, PART_OF};
 use crate::types::{JobId, JobImage, NodeIndex, NodeSet};
 

@@ -8,14 +8,10 @@ use super::acting::is_counted_here;
 use super::ends::collect;
 use crate::bus::Features;
 use crate::bus::internal::Message;
-use crate::engine::api::effect::{Effects, Hold};
-use crate::engine::api::reply::{Refusal, Reply};
+use crate::engine::api::{Effects, Hold, Refusal, Reply};
 use crate::engine::local::Local;
-use crate::engine::runtime::handles::JobIndex;
-use crate::engine::store::Store;
-use crate::engine::store::job::Job;
-use crate::engine::store::outcomes::successor_of;
-use crate::engine::store::phase::Phase;
+use crate::engine::runtime::JobIndex;
+use crate::engine::store::{Job, Phase, Store, successor_of};
 use crate::types::{ArgList, Derivation, EndReason, JobId, Millis, NodeIndex, NodeSet, UnixMillis};
 
 /// The longest time for which a holder expects the end of a job that fans out.

@@ -2,10 +2,9 @@
 
 use super::pending::Then;
 use super::{Replicator, ownership};
-use crate::engine::api::effect::{Effect, Effects};
-use crate::engine::api::reply::Refusal;
+use crate::engine::api::{Effect, Effects, Refusal};
 use crate::engine::local::Local;
-use crate::engine::store::phase::Phase;
+use crate::engine::store::Phase;
 use crate::types::{JobId, NodeIndex, NodeSet, SpilledBody};
 
 impl Replicator {

@@ -4,15 +4,10 @@ use super::ends::collect;
 use super::images::ownership_of;
 use super::pending::{Then, Waiting};
 use super::{Replicator, batch_parts, copy};
-use crate::engine::api::effect::{Effects, Hold};
-use crate::engine::api::reply::{Refusal, Reply};
-use crate::engine::api::request::Replication;
-use crate::engine::api::request::states::JobState;
+use crate::engine::api::{Effects, Hold, JobState, Refusal, Replication, Reply};
 use crate::engine::local::Local;
-use crate::engine::runtime::event::Event;
-use crate::engine::runtime::handles::JobIndex;
-use crate::engine::store::lifecycle::create::Draft;
-use crate::engine::store::memory::MemoryLevel;
+use crate::engine::runtime::{Event, JobIndex};
+use crate::engine::store::{Draft, MemoryLevel};
 use crate::types::extras::GROUP;
 use crate::types::{EndReason, JobId};
 

@@ -18,14 +18,10 @@ use super::ownership::transfer;
 use super::{Replicator, copy, legacy, placement};
 use crate::bus::Notice;
 use crate::bus::internal::{Bid, Message};
-use crate::engine::api::effect::{Effects, Outgoing};
-use crate::engine::api::request::Replication;
-use crate::engine::api::request::states::JobState;
+use crate::engine::api::{Effects, JobState, Outgoing, Replication};
 use crate::engine::local::Local;
-use crate::engine::runtime::handles::JobIndex;
-use crate::engine::store::Store;
-use crate::engine::store::job_scan::JobScan;
-use crate::engine::store::phase::Phase;
+use crate::engine::runtime::JobIndex;
+use crate::engine::store::{JobScan, Phase, Store};
 use crate::types::{JobId, Millis, NodeIndex, NodeSet, UnixMillis};
 
 /// Most jobs that are under way at a time.

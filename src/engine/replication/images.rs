@@ -1,13 +1,11 @@
 //! How a job and its ownership record are written down for other nodes.
 
 use crate::bus::internal::JobReport;
-use crate::engine::api::body::BodyView;
-use crate::engine::api::effect::{Effects, Image, ImageFields};
+use crate::engine::api::effect::{Image, ImageFields};
+use crate::engine::api::{BodyView, Effects};
 use crate::engine::local::Local;
-use crate::engine::runtime::handles::{JobIndex, QueueId};
-use crate::engine::store::Store;
-use crate::engine::store::job::JobFlags;
-use crate::engine::store::phase::Phase;
+use crate::engine::runtime::{JobIndex, QueueId};
+use crate::engine::store::{JobFlags, Phase, Store};
 use crate::types::extras::{
     BodyReference, DELIVERIES, FIRST_DELAY, HISTORY, KEY, LAST_ERROR, MORE_ATTEMPTS, OWNERSHIP, PROGRESS,
     QUEUE_SUM, TIMEOUTS, TOKEN, Tag,

@@ -2,10 +2,10 @@
 
 use super::Replicator;
 use crate::bus::internal::Message;
-use crate::engine::api::effect::Effects;
+use crate::engine::api::Effects;
 use crate::engine::local::Local;
-use crate::engine::runtime::event::Event;
-use crate::engine::store::phase::Phase;
+use crate::engine::runtime::Event;
+use crate::engine::store::Phase;
 use crate::types::NodeIndex;
 
 impl Replicator {

@@ -6,15 +6,11 @@ use super::outcome_transfer::OutcomeTransfer;
 use super::repair::Repairs;
 use super::resync::Resync;
 use super::sequence::Places;
-use crate::engine::api::effect::Effects;
+use crate::engine::api::Effects;
 use crate::engine::cluster::references::NodeReferences;
 use crate::engine::local::Local;
-use crate::engine::runtime::blocked::WaitsFor;
-use crate::engine::runtime::event::Lifecycle;
-use crate::engine::runtime::handles::QueueId;
-use crate::engine::store::Store;
-use crate::engine::store::phase::Phase;
-use crate::engine::store::tenants::Usage;
+use crate::engine::runtime::{Lifecycle, QueueId, WaitsFor};
+use crate::engine::store::{Phase, Store, Usage};
 use crate::types::{NodeIndex, UnixMillis};
 
 impl Replicator {

@@ -1,12 +1,10 @@
 //! A replica that doubles as an offer: it goes to the coordinator of its queue, which so learns that the job needs a worker.
 
 use super::Replicator;
-use crate::engine::api::request::PauseState;
+use crate::engine::api::PauseState;
 use crate::engine::local::Local;
-use crate::engine::runtime::event::Event;
-use crate::engine::runtime::handles::JobIndex;
-use crate::engine::store::Store;
-use crate::engine::store::job::JobFlags;
+use crate::engine::runtime::{Event, JobIndex};
+use crate::engine::store::{JobFlags, Store};
 use crate::types::{Millis, NodeIndex, NodeSet};
 
 /// How long jobs are not offered by their copies after one was not confirmed at once.

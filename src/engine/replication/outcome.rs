@@ -2,13 +2,11 @@
 
 use crate::bus::Features;
 use crate::bus::internal::Message;
-use crate::engine::api::effect::{Effects, Outgoing};
+use crate::engine::api::{Effects, Outgoing};
 use crate::engine::local::Local;
-use crate::engine::runtime::event::Event;
-use crate::engine::store::Store;
-use crate::engine::store::job::Job;
+use crate::engine::runtime::Event;
 use crate::engine::store::outcomes::SHORT_KEEP;
-use crate::engine::store::phase::Phase;
+use crate::engine::store::{Job, Phase, Store};
 use crate::types::extras::{ENDED, KEPT, SPILLED};
 use crate::types::{EndReason, Extras, JobId, Millis, NodeIndex, NodeSet};
 

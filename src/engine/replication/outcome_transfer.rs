@@ -8,14 +8,12 @@ use std::collections::BTreeMap;
 use super::{Replicator, drain};
 use crate::bus::Features;
 use crate::bus::internal::Message;
-use crate::engine::api::effect::{Effects, Hold};
 use crate::engine::api::spill::Purpose;
+use crate::engine::api::{Effects, Hold};
 use crate::engine::cluster::placement::PlaceName;
 use crate::engine::local::Local;
-use crate::engine::runtime::event::Event;
-use crate::engine::store::Store;
-use crate::engine::store::memory::MemoryLevel;
-use crate::engine::store::spill::reads::BodyReads;
+use crate::engine::runtime::Event;
+use crate::engine::store::{BodyReads, MemoryLevel, Store};
 use crate::types::extras::{PLACE, SPILLED, TOKEN};
 use crate::types::{Extras, JobId, Millis, NodeIndex, NodeSet, UnixMillis};
 

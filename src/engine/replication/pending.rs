@@ -2,11 +2,10 @@
 
 use std::collections::BTreeMap;
 
-use crate::engine::api::input::ClientId;
-use crate::engine::runtime::handles::{JobIndex, QueueId};
-use crate::engine::store::job::Job;
+use crate::engine::api::ClientId;
+use crate::engine::runtime::{JobIndex, QueueId};
 use crate::engine::store::slot_map::SlotMap;
-use crate::engine::store::tenants::Usage;
+use crate::engine::store::{Job, Usage};
 use crate::types::{EndReason, JobId, KeyMark, NodeSet, UnixMillis};
 
 /// A job that waits for its copies, mostly with a client that waits for them too.

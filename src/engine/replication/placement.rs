@@ -3,10 +3,10 @@
 use rand::Rng as _;
 
 use crate::bus::Features;
-use crate::engine::api::request::Replication;
+use crate::engine::api::Replication;
 use crate::engine::cluster::placement::PlaceName;
 use crate::engine::local::Local;
-use crate::engine::runtime::handles::JobIndex;
+use crate::engine::runtime::JobIndex;
 use crate::engine::store::Store;
 use crate::types::NodeSet;
 use crate::types::extras::{KEY, KEY_MARK_LEN};

@@ -2,8 +2,8 @@
 
 use crate::bus::internal::Message;
 use crate::bus::{Features, GroupWord};
-use crate::engine::api::effect::{Effects, Outgoing};
 use crate::engine::api::policy::values::GroupOrder;
+use crate::engine::api::{Effects, Outgoing};
 use crate::engine::local::Local;
 use crate::types::{Millis, NodeSet, UnixMillis};
 

@@ -11,7 +11,7 @@
 use super::Replicator;
 use crate::bus::Features;
 use crate::bus::internal::Message;
-use crate::engine::api::effect::{Effects, Outgoing};
+use crate::engine::api::{Effects, Outgoing};
 use crate::engine::local::Local;
 use crate::types::{Millis, NodeIndex, NodeSet, UnixMillis};
 

@@ -7,14 +7,10 @@ use std::collections::BinaryHeap;
 
 use super::acting::is_first_of;
 use super::{Replicator, copy};
-use crate::engine::api::effect::Effects;
+use crate::engine::api::Effects;
 use crate::engine::local::Local;
-use crate::engine::runtime::event::Event;
-use crate::engine::runtime::handles::JobIndex;
-use crate::engine::store::Store;
-use crate::engine::store::job::Job;
-use crate::engine::store::lifecycle::ownership::Todo;
-use crate::engine::store::phase::Phase;
+use crate::engine::runtime::{Event, JobIndex};
+use crate::engine::store::{Job, Phase, Store, Todo};
 use crate::types::{ExpBackoff, JobId, Millis, UnixMillis};
 
 /// How long a job waits for its first attempt. A confirmation may be on its way.

@@ -8,14 +8,10 @@ use super::ends::collect;
 use super::{Replicator, legacy, ownership, repair};
 use crate::bus::Counts;
 use crate::bus::internal::Message;
-use crate::engine::api::effect::Effects;
+use crate::engine::api::Effects;
 use crate::engine::local::Local;
-use crate::engine::runtime::event::{Event, Lifecycle};
-use crate::engine::runtime::handles::JobIndex;
-use crate::engine::store::Store;
-use crate::engine::store::job::{Job, JobFlags};
-use crate::engine::store::job_scan::JobScan;
-use crate::engine::store::phase::Phase;
+use crate::engine::runtime::{Event, JobIndex, Lifecycle};
+use crate::engine::store::{Job, JobFlags, JobScan, Phase, Store};
 use crate::types::{Ctime, Millis, NodeId, NodeIndex, NodeSet, UnixMillis};
 
 /// A pass rests after it has told others about this many jobs, and for this long: 20,000 jobs per second.

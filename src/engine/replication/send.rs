@@ -1,7 +1,7 @@
 //! Sending notices about single jobs, and the lists of the outbox.
 
 use crate::bus::Notice;
-use crate::engine::api::effect::{Effects, Outgoing};
+use crate::engine::api::{Effects, Outgoing};
 use crate::engine::local::Local;
 use crate::types::{JobId, NodeIndex, NodeSet};
 

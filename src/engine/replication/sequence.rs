@@ -9,12 +9,10 @@ use std::collections::{BTreeMap, VecDeque};
 use super::pending::{Then, Waiting};
 use super::{Replicator, copy, quorum};
 use crate::bus::GroupWord;
-use crate::engine::api::effect::Effects;
 use crate::engine::api::policy::values::GroupOrder;
-use crate::engine::api::reply::Refusal;
+use crate::engine::api::{Effects, Refusal};
 use crate::engine::local::Local;
-use crate::engine::runtime::event::Event;
-use crate::engine::runtime::handles::JobIndex;
+use crate::engine::runtime::{Event, JobIndex};
 use crate::types::{JobId, Millis, NodeId, NodeIndex, NodeSet, UnixMillis};
 
 /// How often the node asks again while jobs wait: a question or an answer may be lost with its link.

@@ -9,15 +9,11 @@ use super::images::image_of;
 use super::pending::Then;
 use super::{Replicator, copy};
 use crate::bus::internal::Message;
-use crate::engine::api::effect::{Effects, Outgoing};
 use crate::engine::api::spill::Purpose;
+use crate::engine::api::{Effects, Outgoing};
 use crate::engine::local::Local;
-use crate::engine::runtime::handles::JobIndex;
-use crate::engine::store::Store;
-use crate::engine::store::memory::MemoryLevel;
-use crate::engine::store::outcomes::successor_of;
-use crate::engine::store::phase::Phase;
-use crate::engine::store::spill::reads::BodyReads;
+use crate::engine::runtime::JobIndex;
+use crate::engine::store::{BodyReads, MemoryLevel, Phase, Store, successor_of};
 use crate::types::{Derivation, JobId, JobImage, Millis, NodeIndex, NodeSet, SpilledBody, UnixMillis};
 
 /// A body is requested once in this time at most.

@@ -2,12 +2,11 @@
 //!
 //! The match has no default, so a new request must say here what it makes the node hold, or who reserves that.
 
-use crate::engine::api::reply::Refusal;
-use crate::engine::api::request::Request;
 use crate::engine::api::request::fenced::FencedAct;
+use crate::engine::api::{Refusal, Request};
 use crate::engine::features::qconf;
 use crate::engine::local::Local;
-use crate::engine::store::memory::meter::{Cost, Purpose};
+use crate::engine::store::{Cost, Purpose};
 
 /// Frees memory if it is short, and tells why the request is refused, if it is.
 #[inline]

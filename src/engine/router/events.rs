@@ -1,10 +1,8 @@
 //! The end of a step: the router delivers the events of the lower layers, and serves the queues that have changed. Also the
 //! driver's events about spilled bodies.
 
-use crate::engine::api::effect::{Effect, Effects};
-use crate::engine::api::input::ClientId;
-use crate::engine::api::reply::{Refusal, Reply};
 use crate::engine::api::spill::{Fetch, Purpose, SpillInput};
+use crate::engine::api::{ClientId, Effect, Effects, Refusal, Reply};
 use crate::engine::features::bulk::purge;
 use crate::engine::features::history::read;
 use crate::engine::features::job_commands::Context;
@@ -15,10 +13,8 @@ use crate::engine::internal::Engine;
 use crate::engine::local::Local;
 use crate::engine::replication::send;
 use crate::engine::replication::{Replicator, outcome_transfer, ownership, unreadable};
-use crate::engine::runtime::blocked::WaitsFor;
-use crate::engine::runtime::event::{Event, Lifecycle};
-use crate::engine::store::phase::Phase;
-use crate::engine::store::spill::reads::BodyReads;
+use crate::engine::runtime::{Event, Lifecycle, WaitsFor};
+use crate::engine::store::{BodyReads, Phase};
 use crate::types::{JobId, NodeId, NodeIndex, ReadFailure};
 
 impl Engine {

@@ -2,7 +2,7 @@
 
 use crate::bus::internal::Message;
 use crate::bus::{Header, Matching, Notice};
-use crate::engine::api::effect::Effects;
+use crate::engine::api::Effects;
 use crate::engine::api::input::Via;
 use crate::engine::api::request::Order;
 use crate::engine::api::request::topics::ReadKept;

@@ -4,14 +4,13 @@
 use rand::Rng as _;
 
 use crate::bus::{Features, Header};
-use crate::engine::api::effect::Effects;
-use crate::engine::api::input::ClientId;
-use crate::engine::api::reply::{ClusterInfo, Refusal, Reply};
+use crate::engine::api::reply::ClusterInfo;
 use crate::engine::api::request::ClusterRequest;
+use crate::engine::api::{ClientId, Effects, Refusal, Reply};
 use crate::engine::cluster::{self, Cluster, Turn};
 use crate::engine::internal::Engine;
 use crate::engine::replication::replica::has_room_for_replicas;
-use crate::engine::runtime::event::Lifecycle;
+use crate::engine::runtime::Lifecycle;
 use crate::types::{NodeId, UnixMillis};
 
 impl Engine {

@@ -9,11 +9,8 @@ use crate::bus::NodesConf;
 use crate::engine::Seed;
 use crate::engine::admission::add;
 use crate::engine::admission::unique::Searches;
-use crate::engine::api::effect::Effects;
-use crate::engine::api::input::{ClientId, Control, Input};
-use crate::engine::api::reply::{Refusal, Reply};
-use crate::engine::api::request::Request;
-use crate::engine::api::settings::EngineSettings;
+use crate::engine::api::input::{Control, Input};
+use crate::engine::api::{ClientId, Effects, EngineSettings, Refusal, Reply, Request};
 use crate::engine::delivery::Delivery;
 use crate::engine::features::bulk::purge;
 use crate::engine::features::bulk::turns::BulkCall;
@@ -24,7 +21,7 @@ use crate::engine::features::{FeatureSet, qconf, timers, topics, versions, worke
 use crate::engine::local::Local;
 use crate::engine::replication::{Replicator, ownership};
 use crate::engine::runtime::Runtime;
-use crate::engine::store::phase::Phase;
+use crate::engine::store::Phase;
 use crate::engine::store::restore::Requeueing;
 use crate::types::{NodeId, UnixMillis};
 

@@ -8,9 +8,7 @@ use foldhash::fast::FixedState;
 use hashbrown::HashMap;
 
 use super::handles::JobIndex;
-use crate::engine::api::effect::Effects;
-use crate::engine::api::input::ClientId;
-use crate::engine::api::reply::Reply;
+use crate::engine::api::{ClientId, Effects, Reply};
 use crate::types::UnixMillis;
 
 /// What a client waits for. It names the owner that answers, and that owner's handle for the request.

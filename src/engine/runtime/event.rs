@@ -4,9 +4,7 @@
 
 use super::handles::QueueId;
 use crate::bus::Counts;
-use crate::engine::api::input::ClientId;
-use crate::engine::api::reply::Refusal;
-use crate::engine::api::request::OnceAdded;
+use crate::engine::api::{ClientId, OnceAdded, Refusal};
 use crate::types::{Ctime, JobId, KeyMark, Millis, NodeIndex, NodeSet, UnixMillis};
 
 /// Something that one owner above has to act on.

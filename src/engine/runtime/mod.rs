@@ -8,13 +8,20 @@ pub(crate) mod handles;
 mod outbox;
 mod sent_bodies;
 
+use crate::engine::api::EngineSettings;
+
 use rand::rngs::StdRng;
 use rand::{Rng as _, SeedableRng as _};
 
-use crate::engine::api::settings::EngineSettings;
 use blocked::Blocked;
 use outbox::Outbox;
 use sent_bodies::SentBodies;
+
+// What most files of the higher layers need.
+pub(crate) use blocked::WaitsFor;
+pub(crate) use event::{Event, Lifecycle};
+pub(crate) use gather::{Gather, Gathered};
+pub(crate) use handles::{JobIndex, QueueId};
 
 /// The surroundings of a step.
 pub(crate) struct Runtime {

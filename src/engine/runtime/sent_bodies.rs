@@ -5,7 +5,7 @@ use std::sync::{Arc, Weak};
 use foldhash::fast::FixedState;
 use hashbrown::HashMap;
 
-use crate::engine::api::body::BodyView;
+use crate::engine::api::BodyView;
 use crate::types::{JobId, NodeIndex, SpilledBody};
 
 /// The table starts anew at this size. The jobs of one fan-out are sent close together.

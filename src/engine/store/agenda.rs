@@ -4,8 +4,7 @@ use std::collections::VecDeque;
 
 use super::job_scan::ScanSlots;
 use crate::engine::runtime::effort::Effort;
-use crate::engine::runtime::event::Event;
-use crate::engine::runtime::handles::QueueId;
+use crate::engine::runtime::{Event, QueueId};
 use crate::types::UnixMillis;
 
 /// Work that is announced and not done yet, and the budgets for it.

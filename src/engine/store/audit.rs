@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use super::Store;
 use super::lifecycle::due::next_awake;
 use super::phase::Phase;
-use crate::engine::runtime::handles::{JobIndex, QueueId};
+use crate::engine::runtime::{JobIndex, QueueId};
 use crate::types::NodeIndex;
 
 impl Store {

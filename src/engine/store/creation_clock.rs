@@ -9,7 +9,7 @@ use std::ops::Bound;
 
 use super::Store;
 use super::queue_table::QueueTable;
-use crate::engine::runtime::handles::QueueId;
+use crate::engine::runtime::QueueId;
 use crate::types::{Ctime, Millis, UnixMillis};
 
 /// How far the shared clock may run ahead of this node's time.

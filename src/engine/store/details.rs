@@ -3,7 +3,7 @@
 use super::Store;
 use super::job_table::JobTable;
 use super::queue::Queue;
-use crate::engine::runtime::handles::JobIndex;
+use crate::engine::runtime::JobIndex;
 use crate::types::extras::{ENDED_IN, FIRST_DELAY};
 use crate::types::{ArgList, JobId, Millis, UnixMillis};
 

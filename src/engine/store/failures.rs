@@ -12,7 +12,7 @@ use super::journal::Change;
 use super::memory::meter::{Cost, Purpose};
 use super::phase::Phase;
 use crate::bus::Counts;
-use crate::engine::runtime::handles::JobIndex;
+use crate::engine::runtime::JobIndex;
 use crate::types::attempts::{self};
 use crate::types::extras::{self, DELIVERIES, HISTORY, LAST_ERROR, MORE_ATTEMPTS, TIMEOUTS, Tag};
 use crate::types::{Extras, JobId};

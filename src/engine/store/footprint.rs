@@ -5,7 +5,7 @@
 use super::Store;
 use super::job::Job;
 use super::phase::Phase;
-use crate::engine::runtime::handles::JobIndex;
+use crate::engine::runtime::JobIndex;
 use crate::types::extras::{Pairs, TARGETS};
 
 /// How many jobs are sampled, and how many slots are searched for each.

@@ -11,9 +11,8 @@ use super::job_fields::Offset;
 use super::lifecycle::ownership::OwnerBits;
 use super::phase::Phase;
 use super::profile::SharedProfile;
-use crate::engine::api::body::BodyView;
-use crate::engine::api::request::states::JobState;
-use crate::engine::runtime::handles::QueueId;
+use crate::engine::api::{BodyView, JobState};
+use crate::engine::runtime::QueueId;
 use crate::types::ownership::Stage;
 use crate::types::{Ctime, JobId, Millis, NodeIndex, NodeSet, Span32, UnixMillis};
 

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use slimmer_box::SlimmerBox;
 
 use super::profile::Profile;
-use crate::engine::api::body::{BodyView, JobBody};
+use crate::engine::api::{BodyView, JobBody};
 use crate::types::SpilledBody;
 
 /// Fields that have nothing to do with the body. `job_fields.rs` gives them their meaning.

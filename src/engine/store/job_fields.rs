@@ -14,8 +14,8 @@ use super::lifecycle::ownership::{OwnerBits, Todo, owner_code};
 use super::phase::Phase;
 use super::profile::{Fields, Profile, Profiles, SharedProfile};
 use super::replica_set::ReplicaSet;
-use crate::engine::api::body::{BodyView, JobBody};
-use crate::engine::runtime::handles::QueueId;
+use crate::engine::api::{BodyView, JobBody};
+use crate::engine::runtime::QueueId;
 use crate::types::{Ctime, JobId, NodeIndex, NodeSet, SegmentKey, Span32, UnixMillis};
 
 /// The parts of [`Inline::low_bits`].

@@ -6,7 +6,7 @@
 
 use super::job::Job;
 use super::job_table::JobTable;
-use crate::engine::runtime::handles::JobIndex;
+use crate::engine::runtime::JobIndex;
 
 /// How many slots all passes together look at in one round of background work: about half a millisecond.
 const SLOTS_PER_ROUND: usize = 8192;

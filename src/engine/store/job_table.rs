@@ -24,7 +24,7 @@ use super::job::Job;
 use super::job_fields::{JobMut, Marks, NewJob};
 use super::phase::Phase;
 use super::profile::Profiles;
-use crate::engine::runtime::handles::JobIndex;
+use crate::engine::runtime::JobIndex;
 use crate::types::extras::Tag;
 use crate::types::{Extras, JobId, KeyMark, UnixMillis};
 use extras::ExtrasTable;

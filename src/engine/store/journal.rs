@@ -18,10 +18,10 @@ use super::membership::NodeRows;
 use super::memory::Memory;
 use super::phase::Phase;
 use crate::aof::{Acked, Entry, JobRecord, Record, Standing};
-use crate::engine::api::body::BodyView;
-use crate::engine::api::effect::{Appended, Effects, Hold};
+use crate::engine::api::effect::Appended;
 use crate::engine::api::input::Persistence;
-use crate::engine::runtime::handles::{JobIndex, QueueId};
+use crate::engine::api::{BodyView, Effects, Hold};
+use crate::engine::runtime::{JobIndex, QueueId};
 use crate::types::extras::{PROGRESS, SPILLED};
 use crate::types::{BodyArg, Extras, JobId, JobImage, NodeId, UnixMillis};
 

@@ -14,9 +14,9 @@ use super::job::{Job, JobFlags};
 use super::phase::Phase;
 use super::queue_table::IDLE_TIME;
 use super::spill::segments::Segments;
-use crate::engine::api::body::BodyView;
-use crate::engine::api::settings::{EngineSettings, EvictionPolicy};
-use crate::engine::runtime::handles::JobIndex;
+use crate::engine::api::settings::EvictionPolicy;
+use crate::engine::api::{BodyView, EngineSettings};
+use crate::engine::runtime::JobIndex;
 use crate::types::{EndReason, MemoryParts, Millis, UnixMillis};
 use bodies::SeenBodies;
 

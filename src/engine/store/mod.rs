@@ -44,12 +44,11 @@ pub(crate) mod timer_wheel;
 pub(crate) mod timing;
 mod topic_successors;
 
-use crate::engine::api::settings::EngineSettings;
+use crate::engine::api::EngineSettings;
 use crate::types::{Ended, UnixMillis};
 use agenda::Agenda;
 use creation_clock::CreationClock;
 use disk::{Disk, DiskBudget};
-use job_table::JobTable;
 use journal::Journal;
 use lifecycle::losses::Losses;
 use membership::Membership;
@@ -62,6 +61,24 @@ use spill::Spill;
 use tenants::Tenants;
 use timer_wheel::TimerWheel;
 use timing::Timing;
+
+// What most files of the higher layers need.
+pub(crate) use derived::is_derived;
+pub(crate) use job::{Job, JobFlags};
+pub(crate) use job_scan::JobScan;
+pub(crate) use job_table::JobTable;
+pub(crate) use journal::Change;
+pub(crate) use lifecycle::Cause;
+pub(crate) use lifecycle::create::Draft;
+pub(crate) use lifecycle::due::Due;
+pub(crate) use lifecycle::ownership::Todo;
+pub(crate) use memory::MemoryLevel;
+pub(crate) use memory::meter::{Claim, Cost, Purpose, Reservation};
+pub(crate) use outcomes::successor_of;
+pub(crate) use phase::Phase;
+pub(crate) use queue::Queue;
+pub(crate) use spill::reads::BodyReads;
+pub(crate) use tenants::Usage;
 
 /// What this node knows of jobs and queues.
 pub(crate) struct Store {

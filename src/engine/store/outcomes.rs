@@ -20,9 +20,8 @@ use super::phase::Phase;
 use super::retained::{self, KeptIndex};
 use super::tag_set::TagSet;
 use super::topic_successors::TopicSuccessors;
-use crate::engine::api::input::ClientId;
-use crate::engine::runtime::event::Event;
-use crate::engine::runtime::handles::JobIndex;
+use crate::engine::api::ClientId;
+use crate::engine::runtime::{Event, JobIndex};
 use crate::types::extras::{
     ENDED, ENDED_AT, ENDED_IN, KEEP, KEPT, KEY, MAX_ENDED_IN, PREPARED, REPEATABLE, RESULT, RESULT_DROPPED,
     SPILLED, WINDOW,

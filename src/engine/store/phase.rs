@@ -3,7 +3,7 @@
 //! Only `lifecycle/` changes a phase. Drain, restore, timers and bulk commands match on it without a wildcard, so a new
 //! phase forces a decision in each of them. Clients and peers see the coarser [`JobState`].
 
-use crate::engine::api::request::states::JobState;
+use crate::engine::api::JobState;
 use crate::types::Extras;
 use crate::types::extras::{PREPARED, TARGETS};
 

@@ -5,7 +5,7 @@
 
 use super::Store;
 use super::memory::meter::{Cost, Purpose};
-use crate::engine::runtime::handles::JobIndex;
+use crate::engine::runtime::JobIndex;
 use crate::types::extras::{MAX_PROGRESS, PROGRESS};
 
 impl Store {

@@ -21,7 +21,7 @@ use super::policy::map::{PolicyMap, QueuePolicy};
 use super::policy::sweep::Sweep;
 use super::queue::Queue;
 use super::sharded::{Hashed, ShardedTable};
-use crate::engine::runtime::handles::QueueId;
+use crate::engine::runtime::QueueId;
 use crate::types::{Millis, UnixMillis};
 use ledger::Ledger;
 use prefixes::Prefixes;

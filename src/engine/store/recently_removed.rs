@@ -9,7 +9,7 @@ use std::hash::BuildHasher as _;
 use foldhash::fast::FixedState;
 use hashbrown::HashTable;
 
-use crate::engine::api::reply::{Refusal, Reply};
+use crate::engine::api::{Refusal, Reply};
 use crate::types::{EndReason, JobId, Millis, UnixMillis};
 
 /// How long a generation takes new IDs: longer than any message is under way.

@@ -7,7 +7,7 @@ use super::Store;
 use super::job_table::JobTable;
 use super::journal::Change;
 use super::phase::Phase;
-use crate::engine::runtime::handles::JobIndex;
+use crate::engine::runtime::JobIndex;
 use crate::types::{NodeIndex, NodeSet};
 
 /// The holders of one job.

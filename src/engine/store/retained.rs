@@ -5,7 +5,7 @@ use std::ops::Bound;
 
 use super::Store;
 use super::heap::tree_entry_bytes;
-use crate::engine::runtime::handles::JobIndex;
+use crate::engine::runtime::JobIndex;
 use crate::types::extras::{
     ATTRIBUTES, BARRIER, GROUP, KEPT, KEY, KEY_MARK_LEN, PLACE, PREPARED, PRIORITY, SPILLED,
 };

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use super::Store;
 use super::job_table::JobTable;
 use super::outcomes::Outcomes;
-use crate::engine::runtime::handles::JobIndex;
+use crate::engine::runtime::JobIndex;
 use crate::types::extras::{GROUP, PLACE, Pairs, TARGETS, TOKEN};
 use crate::types::{JobId, UnixMillis};
 

@@ -4,7 +4,7 @@
 //! needs no hash.
 
 use super::heap::block_bytes;
-use crate::engine::runtime::handles::JobIndex;
+use crate::engine::runtime::JobIndex;
 
 /// Small pages waste little when few jobs have a value.
 const PAGE_SLOTS: usize = 64;

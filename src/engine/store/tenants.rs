@@ -27,10 +27,9 @@ use super::policy::map::PolicyMap;
 use super::profile::SharedProfile;
 use super::queue_table::QueueTable;
 use super::slot_map::SlotMap;
-use crate::engine::api::policy::Policy;
 use crate::engine::api::policy::values::Rate;
-use crate::engine::api::reply::Refusal;
-use crate::engine::runtime::handles::{JobIndex, QueueId};
+use crate::engine::api::{Policy, Refusal};
+use crate::engine::runtime::{JobIndex, QueueId};
 use crate::types::extras::{ATTRIBUTES, ENDED_IN, GROUP, MAX_ENDED_IN, PROGRESS, RESULT, RESULT_DROPPED};
 use crate::types::{Extras, JobId, UnixMillis};
 

@@ -25,7 +25,7 @@
 
 use super::job::Links;
 use super::job_table::JobTable;
-use crate::engine::runtime::handles::JobIndex;
+use crate::engine::runtime::JobIndex;
 use crate::types::UnixMillis;
 
 const LEVELS: usize = 7;

@@ -6,7 +6,7 @@
 use super::job_table::JobTable;
 use super::queue_table::QueueTable;
 use super::slot_map::SlotMap;
-use crate::engine::runtime::handles::{JobIndex, QueueId};
+use crate::engine::runtime::{JobIndex, QueueId};
 use crate::types::{JobDurations, Millis, UnixMillis};
 
 /// Deliveries per queue and second that are all timed.

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use super::job_table::JobTable;
 use super::outcomes::successor_of;
 use super::phase::Phase;
-use crate::engine::runtime::handles::JobIndex;
+use crate::engine::runtime::JobIndex;
 use crate::types::extras::{Pairs, TARGETS};
 use crate::types::{Derivation, JobId, NodeSet};
 

@@ -2,14 +2,12 @@
 
 use crate::bus::NodesConf;
 use crate::engine::Seed;
-use crate::engine::api::effect::{Effect, Effects};
-use crate::engine::api::input::{ClientId, Input};
-use crate::engine::api::policy::PolicyField;
-use crate::engine::api::reply::{GlobalAbout, Reply};
-use crate::engine::api::request::{
-    AddJob, GetByPattern, GetJob, Global, QConf, Replication, Request, Wait, With,
+use crate::engine::api::input::Input;
+use crate::engine::api::reply::GlobalAbout;
+use crate::engine::api::request::{GetByPattern, GetJob, Global, QConf, Wait, With};
+use crate::engine::api::{
+    AddJob, ClientId, Effect, Effects, EngineSettings, PolicyField, Replication, Reply, Request,
 };
-use crate::engine::api::settings::EngineSettings;
 use crate::engine::internal::Engine;
 use crate::types::{Args, BodyArg, Extras, Millis, NodeId, Span, Span32, UnixMillis};
 

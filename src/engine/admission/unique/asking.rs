@@ -5,7 +5,7 @@ use rand::Rng as _;
 use super::{Known, SearchStage, Searches, find_key, is_id_used, show};
 use crate::bus::internal::Message;
 use crate::bus::{KeyAnswer, KeyStage};
-use crate::engine::api::effect::{Effects, Outgoing};
+use crate::engine::api::{Effects, Outgoing};
 use crate::engine::cluster::capabilities::KEYS;
 use crate::engine::cluster::placement::PlaceName;
 use crate::engine::local::Local;

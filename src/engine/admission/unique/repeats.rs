@@ -1,8 +1,7 @@
 //! A THEN that finds its key taken adds no job by which a repetition could be recognized. All nodes remember its reply instead.
 
 use crate::bus::internal::Message;
-use crate::engine::api::effect::Effects;
-use crate::engine::api::request::{OnceAdded, Unique};
+use crate::engine::api::{Effects, OnceAdded, Unique};
 use crate::engine::local::Local;
 use crate::engine::store::Store;
 use crate::types::extras::REPLACES;

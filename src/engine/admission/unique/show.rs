@@ -1,8 +1,7 @@
 //! Jobs as they are shown at nodes that do not hold them.
 
-use crate::engine::api::effect::Effects;
-use crate::engine::api::reply::{JobDetails, Reply};
-use crate::engine::api::request::states::JobState;
+use crate::engine::api::reply::JobDetails;
+use crate::engine::api::{Effects, JobState, Reply};
 use crate::engine::local::Local;
 use crate::engine::store::Store;
 use crate::types::extras::ENDED;

@@ -1,14 +1,12 @@
 //! What a blocked GETJOB reserves: its place in each line, and the queues that it creates.
 
 use super::{Next, Slot};
-use crate::engine::api::input::ClientId;
-use crate::engine::api::reply::Refusal;
+use crate::engine::api::{ClientId, Refusal};
 use crate::engine::delivery::patterns::PatternWait;
-use crate::engine::runtime::handles::QueueId;
-use crate::engine::store::Store;
+use crate::engine::runtime::QueueId;
 use crate::engine::store::heap::block_bytes;
-use crate::engine::store::memory::meter::{Claim, Cost, Purpose, Reservation};
 use crate::engine::store::queue::line::WaiterKey;
+use crate::engine::store::{Claim, Cost, Purpose, Reservation, Store};
 use crate::types::UnixMillis;
 
 /// A place in a line.

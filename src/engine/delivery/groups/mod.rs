@@ -17,11 +17,11 @@ pub(crate) mod votes;
 
 use super::Delivery;
 use crate::bus::GroupWord;
-use crate::engine::api::effect::Effects;
+use crate::engine::api::Effects;
 use crate::engine::api::policy::values::GroupOrder;
 use crate::engine::local::Local;
 use crate::engine::replication::{Replicator, quorum};
-use crate::engine::runtime::handles::JobIndex;
+use crate::engine::runtime::JobIndex;
 use crate::engine::store::Store;
 use crate::engine::store::sequence::group_record_id;
 use crate::types::extras::{GROUP, PLACE, TOKEN};

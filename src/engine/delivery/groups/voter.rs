@@ -8,11 +8,11 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::{BARRIER_MOTION, last_token_of, votes};
 use crate::bus::{Ballot, Counts, GroupWord, Motion, Verdict};
-use crate::engine::api::effect::{Effects, Hold};
+use crate::engine::api::{Effects, Hold};
 use crate::engine::delivery::Delivery;
 use crate::engine::local::Local;
 use crate::engine::replication::{ownership, quorum};
-use crate::engine::runtime::handles::JobIndex;
+use crate::engine::runtime::JobIndex;
 use crate::engine::store::Store;
 use crate::engine::store::job_table::groups::{GroupId, Member};
 use crate::engine::store::queue::groups::Stage;

@@ -9,12 +9,12 @@ use rand::Rng as _;
 
 use super::{BARRIER_MOTION, last_token_of, voter};
 use crate::bus::{Ballot, Features, GroupWord, Motion, Verdict};
-use crate::engine::api::effect::Effects;
+use crate::engine::api::Effects;
 use crate::engine::api::policy::values::GroupOrder;
 use crate::engine::delivery::Delivery;
 use crate::engine::local::Local;
 use crate::engine::replication::quorum::{self, QUORUM_TIMEOUT};
-use crate::engine::runtime::handles::{JobIndex, QueueId};
+use crate::engine::runtime::{JobIndex, QueueId};
 use crate::engine::store::Store;
 use crate::engine::store::queue::groups::{Head, Stage};
 use crate::types::extras::{BARRIER, GROUP, TOKEN};

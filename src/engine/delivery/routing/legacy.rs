@@ -5,10 +5,10 @@
 
 use crate::bus::MAX_JOBS;
 use crate::bus::internal::Message;
-use crate::engine::api::effect::Effects;
+use crate::engine::api::Effects;
 use crate::engine::delivery::Delivery;
 use crate::engine::local::Local;
-use crate::engine::runtime::handles::QueueId;
+use crate::engine::runtime::QueueId;
 use crate::engine::store::queue::discipline::Taker;
 use crate::types::{ExpBackoff, Millis, NodeIndex, NodeSet};
 

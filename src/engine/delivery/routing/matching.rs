@@ -7,12 +7,12 @@
 
 use crate::bus::Matching;
 use crate::bus::internal::Message;
-use crate::engine::api::effect::{Effects, Outgoing};
+use crate::engine::api::{Effects, Outgoing};
 use crate::engine::cluster::placement::PlaceName;
 use crate::engine::delivery::Delivery;
 use crate::engine::local::Local;
-use crate::engine::runtime::handles::QueueId;
-use crate::engine::store::queue::Queue;
+use crate::engine::runtime::QueueId;
+use crate::engine::store::Queue;
 use crate::engine::store::queue::demand::{Owed, Say, Stand};
 use crate::engine::store::queue::limiter::Limiter;
 use crate::engine::store::queue::line::WaiterKey;

@@ -3,15 +3,14 @@
 
 use crate::bus::MAX_JOBS;
 use crate::bus::internal::Message;
-use crate::engine::api::effect::Effects;
+use crate::engine::api::Effects;
 use crate::engine::api::request::GetJob;
 use crate::engine::delivery::Delivery;
 use crate::engine::delivery::getjob::claims::intern_if_room;
 use crate::engine::local::Local;
-use crate::engine::runtime::handles::QueueId;
-use crate::engine::store::Store;
-use crate::engine::store::queue::Queue;
+use crate::engine::runtime::QueueId;
 use crate::engine::store::queue::discipline::Taker;
+use crate::engine::store::{Queue, Store};
 use crate::types::{NodeIndex, NodeSet};
 
 /// How many jobs are pulled into an empty queue at least.

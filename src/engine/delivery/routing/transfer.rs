@@ -2,11 +2,11 @@
 //!
 //! `replication/ownership/transfer.rs` hands the jobs over.
 
-use crate::engine::api::effect::Effects;
+use crate::engine::api::Effects;
 use crate::engine::delivery::Delivery;
 use crate::engine::local::Local;
 use crate::engine::replication::ownership::transfer;
-use crate::engine::runtime::handles::QueueId;
+use crate::engine::runtime::QueueId;
 use crate::engine::store::Store;
 use crate::types::{NodeIndex, NodeSet, UnixMillis};
 

@@ -9,22 +9,16 @@ use std::collections::VecDeque;
 use super::moving::{self, MOST_IN_TRANSIT};
 use super::turns::{BulkCall, Turn, Turns, UserName};
 use crate::bus::internal::Message;
-use crate::engine::api::effect::{Effects, Outgoing};
-use crate::engine::api::input::ClientId;
-use crate::engine::api::reply::{PartialCause, Refusal, Reply};
+use crate::engine::api::reply::PartialCause;
 use crate::engine::api::request::Order;
 use crate::engine::api::spill::Purpose;
+use crate::engine::api::{ClientId, Effects, Outgoing, Refusal, Reply};
 use crate::engine::features::query::dashboard;
 use crate::engine::local::Local;
 use crate::engine::replication::{Replicator, handoff};
-use crate::engine::runtime::blocked::WaitsFor;
-use crate::engine::runtime::gather::{Gather, Gathered};
+use crate::engine::runtime::{Gather, Gathered, WaitsFor};
 use crate::engine::store::derived::dead_letter_source;
-use crate::engine::store::job::Job;
-use crate::engine::store::job_scan::JobScan;
-use crate::engine::store::lifecycle::Cause;
-use crate::engine::store::phase::Phase;
-use crate::engine::store::spill::reads::BodyReads;
+use crate::engine::store::{BodyReads, Cause, Job, JobScan, Phase};
 use crate::types::{Ctime, JobId, JobSearch, Millis, NodeId, NodeIndex, NodeSet, UnixMillis};
 
 /// How many tasks run at the same time.

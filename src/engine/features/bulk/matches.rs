@@ -7,15 +7,11 @@ use std::collections::BTreeSet;
 
 use super::moving::TICK;
 use crate::bus::internal::Message;
-use crate::engine::api::effect::Effects;
+use crate::engine::api::Effects;
 use crate::engine::local::Local;
 use crate::engine::replication::ownership::transfer;
-use crate::engine::runtime::handles::JobIndex;
-use crate::engine::store::Store;
-use crate::engine::store::job::Job;
-use crate::engine::store::job_scan::JobScan;
-use crate::engine::store::job_table::JobTable;
-use crate::engine::store::phase::Phase;
+use crate::engine::runtime::JobIndex;
+use crate::engine::store::{Job, JobScan, JobTable, Phase, Store};
 use crate::types::{Ctime, Filter, JobId, Millis, NodeId, NodeIndex, NodeSet, UnixMillis};
 
 /// The pause between two pieces.

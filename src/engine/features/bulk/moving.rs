@@ -22,17 +22,14 @@ use crate::bus::{Features, MAX_JOBS};
 use crate::engine::admission::admit::{self, Spec};
 use crate::engine::admission::origin::Origin;
 use crate::engine::admission::room;
-use crate::engine::api::effect::Effects;
-use crate::engine::api::reply::{Refusal, Reply};
-use crate::engine::api::request::{AddJob, MoveJobs, Restriction};
+use crate::engine::api::request::{MoveJobs, Restriction};
+use crate::engine::api::{AddJob, Effects, Refusal, Reply};
 use crate::engine::features::task_limit::{self, UserTask};
 use crate::engine::local::Local;
 use crate::engine::replication::{Replicator, handoff};
-use crate::engine::runtime::handles::JobIndex;
-use crate::engine::store::Store;
+use crate::engine::runtime::JobIndex;
 use crate::engine::store::derived::{DEAD_SUFFIX, dead_letter_source};
-use crate::engine::store::outcomes::successor_of;
-use crate::engine::store::phase::Phase;
+use crate::engine::store::{Phase, Store, successor_of};
 use crate::types::extras::{
     DEAD_LETTER, DIED_IN, FIRST_RETRY, FIRST_TTL, GROUP, HISTORY, LAST_ERROR, STAYED, STAYS,
 };

@@ -11,19 +11,13 @@
 use std::cell::Cell;
 use std::collections::VecDeque;
 
-use crate::engine::api::effect::{Effects, Hold};
-use crate::engine::api::input::ClientId;
-use crate::engine::api::policy::PolicyField;
 use crate::engine::api::policy::purge::{PURGED_WHERE, PURGED_WHERE_TEXT, was_purged};
-use crate::engine::api::reply::Reply;
+use crate::engine::api::{ClientId, Effects, Hold, PolicyField, Reply};
 use crate::engine::features::qconf::publish;
 use crate::engine::local::Local;
 use crate::engine::replication::Replicator;
-use crate::engine::runtime::blocked::WaitsFor;
-use crate::engine::runtime::handles::{JobIndex, QueueId};
-use crate::engine::store::Store;
-use crate::engine::store::job_scan::JobScan;
-use crate::engine::store::queue::Queue;
+use crate::engine::runtime::{JobIndex, QueueId, WaitsFor};
+use crate::engine::store::{JobScan, Queue, Store};
 use crate::types::{Filter, JobId};
 
 /// How many jobs one step ends at most, and how many queues it releases.

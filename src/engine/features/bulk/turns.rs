@@ -5,10 +5,9 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
-use crate::engine::api::input::ClientId;
+use crate::engine::api::ClientId;
 use crate::engine::api::request::Order;
-use crate::engine::store::Store;
-use crate::engine::store::memory::meter::{Claim, Cost, Reservation};
+use crate::engine::store::{Claim, Cost, Reservation, Store};
 use crate::types::{JobSearch, UnixMillis};
 
 /// How many operations of one user run at a time, and how much memory its waiting ones may take.

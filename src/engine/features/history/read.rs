@@ -9,17 +9,13 @@ use std::collections::{BTreeMap, VecDeque};
 
 use crate::bus::Features;
 use crate::bus::internal::Message;
-use crate::engine::api::effect::{Effects, Outgoing};
-use crate::engine::api::input::ClientId;
-use crate::engine::api::reply::{Refusal, Reply};
 use crate::engine::api::request::topics::ReadKept;
 use crate::engine::api::spill::{Purpose, RetainedRange};
+use crate::engine::api::{ClientId, Effects, Outgoing, Refusal, Reply};
 use crate::engine::local::Local;
-use crate::engine::runtime::blocked::WaitsFor;
-use crate::engine::runtime::gather::{Gather, Gathered};
-use crate::engine::store::Store;
+use crate::engine::runtime::{Gather, Gathered, WaitsFor};
 use crate::engine::store::spill::for_filters::PARSED_AT_ONCE;
-use crate::engine::store::spill::reads::BodyReads;
+use crate::engine::store::{BodyReads, Store};
 use crate::types::extras::{KEPT, Pairs};
 use crate::types::{Ctime, Filter, JobId, KeptJob, Millis, NodeIndex, NodeSet, SpilledBody, UnixMillis};
 

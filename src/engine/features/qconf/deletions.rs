@@ -10,7 +10,7 @@ use std::collections::BTreeMap;
 
 use crate::bus::Features;
 use crate::bus::internal::Message;
-use crate::engine::api::effect::{Effect, Effects};
+use crate::engine::api::{Effect, Effects};
 use crate::engine::local::Local;
 use crate::engine::store::Store;
 use crate::types::{HybridClock, Millis, NodeId, NodeIndex, PolicyRow, UnixMillis};

@@ -12,10 +12,10 @@ use super::publish;
 use super::transfers::Transfers;
 use crate::bus::Features;
 use crate::bus::internal::Message;
-use crate::engine::api::effect::{Effects, Outgoing};
 use crate::engine::api::policy::binding::BIND;
+use crate::engine::api::{Effects, Outgoing};
 use crate::engine::local::Local;
-use crate::engine::runtime::event::Event;
+use crate::engine::runtime::Event;
 use crate::engine::store::policy::map::{PARTS, is_of_schedule};
 use crate::types::{NodeIndex, PolicyRow};
 

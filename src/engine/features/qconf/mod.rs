@@ -5,21 +5,18 @@ pub(crate) mod gossip;
 pub(crate) mod publish;
 pub(crate) mod transfers;
 
-use crate::engine::api::effect::Effects;
-use crate::engine::api::policy::PolicyField;
 use crate::engine::api::policy::binding::is_of_binding;
 use crate::engine::api::policy::purge::is_of_purge;
-use crate::engine::api::reply::{Refusal, Reply};
+use crate::engine::api::request::QConf;
 use crate::engine::api::request::topics::TopicRequest;
-use crate::engine::api::request::{PauseState, QConf, Request};
 use crate::engine::api::schedule::CronRequest;
+use crate::engine::api::{Effects, PauseState, PolicyField, Refusal, Reply, Request};
 use crate::engine::features::topics;
 use crate::engine::local::Local;
 use crate::engine::local::policies::FieldValue;
-use crate::engine::store::Store;
-use crate::engine::store::memory::meter::{Cost, Purpose};
 use crate::engine::store::policy::map::timed_pauses::{is_of_timed_pause, timed_pause_fields};
 use crate::engine::store::policy::map::{PolicyMap, Source, VALUE_BYTES, is_of_schedule};
+use crate::engine::store::{Cost, Purpose, Store};
 use crate::types::value::Value as _;
 use crate::types::{Millis, UnixMillis};
 

@@ -2,13 +2,12 @@
 
 use crate::bus::Features;
 use crate::bus::internal::Message;
-use crate::engine::api::effect::Effects;
 use crate::engine::api::input::UsersChange;
-use crate::engine::api::policy::PolicyField;
+use crate::engine::api::{Effects, PolicyField};
 use crate::engine::local::Local;
 use crate::engine::local::policies::FieldValue;
 use crate::engine::replication::legacy;
-use crate::engine::runtime::event::Event;
+use crate::engine::runtime::Event;
 use crate::engine::store::Store;
 use crate::types::{NodeSet, PolicyRow};
 

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use super::publish::ROWS;
 use crate::bus::internal::Message;
-use crate::engine::api::effect::{Effects, Outgoing};
+use crate::engine::api::{Effects, Outgoing};
 use crate::engine::local::Local;
 use crate::engine::store::policy::map::{Cursor, PARTS, part_of};
 use crate::types::policy::RowRef;

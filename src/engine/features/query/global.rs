@@ -11,17 +11,13 @@
 use std::collections::{BTreeMap, VecDeque};
 
 use crate::bus::internal::Message;
-use crate::engine::api::effect::{Effects, Outgoing};
-use crate::engine::api::input::ClientId;
-use crate::engine::api::reply::{GlobalAbout, GlobalFigures, Reply};
+use crate::engine::api::reply::{GlobalAbout, GlobalFigures};
 use crate::engine::api::request::Global;
+use crate::engine::api::{ClientId, Effects, Outgoing, Reply};
 use crate::engine::local::Local;
-use crate::engine::runtime::blocked::WaitsFor;
-use crate::engine::runtime::gather::{Gather, Gathered};
-use crate::engine::runtime::handles::QueueId;
-use crate::engine::store::Store;
-use crate::engine::store::queue::Queue;
+use crate::engine::runtime::{Gather, Gathered, QueueId, WaitsFor};
 use crate::engine::store::queue_table::scan_order::scan_place;
+use crate::engine::store::{Queue, Store};
 use crate::types::{Millis, NodeId, NodeIndex, QueueFigures, UnixMillis};
 
 /// How long other nodes may take to answer.

@@ -1,12 +1,10 @@
 //! Looking without touching: SHOW, QLEN, QPEEK, QSTAT.
 
-use crate::engine::api::effect::Effects;
-use crate::engine::api::reply::{QueueDetails, Refusal, Reply};
+use crate::engine::api::reply::QueueDetails;
 use crate::engine::api::request::With;
-use crate::engine::api::request::states::JobState;
+use crate::engine::api::{Effects, JobState, Refusal, Reply};
 use crate::engine::local::Local;
-use crate::engine::store::Store;
-use crate::engine::store::job::Job;
+use crate::engine::store::{Job, Store};
 use crate::types::extras::HISTORY;
 use crate::types::{JobId, Millis, NodeSet};
 

@@ -5,12 +5,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::dashboard;
-use crate::engine::api::effect::Effects;
-use crate::engine::api::input::ClientId;
-use crate::engine::api::reply::Reply;
 use crate::engine::api::request::pages::{AskPages, FoundQueues, PAGE_TIMEOUT};
+use crate::engine::api::{ClientId, Effects, Reply};
 use crate::engine::local::Local;
-use crate::engine::runtime::gather::{Gather, Gathered};
+use crate::engine::runtime::{Gather, Gathered};
 use crate::engine::store::Store;
 use crate::types::extras::{ENDED, ENDED_IN};
 use crate::types::{JobId, JobSearch, NodeId, NodeIndex, NodeSet, Piece, UnixMillis};

@@ -3,16 +3,12 @@
 //! The cursor is a slot number. Slots do not move, so whatever lives throughout an iteration is returned exactly
 //! once; a cursor from nowhere at worst skips some.
 
-use crate::engine::api::effect::Effects;
-use crate::engine::api::reply::Reply;
 use crate::engine::api::request::states::ActiveJob;
 use crate::engine::api::request::{JScan, JScanReply, QScan, ScanBudget};
+use crate::engine::api::{Effects, Reply};
 use crate::engine::local::Local;
-use crate::engine::runtime::handles::QueueId;
-use crate::engine::store::Store;
-use crate::engine::store::job::{Job, JobFlags};
-use crate::engine::store::phase::Phase;
-use crate::engine::store::queue::Queue;
+use crate::engine::runtime::QueueId;
+use crate::engine::store::{Job, JobFlags, Phase, Queue, Store};
 use crate::types::UnixMillis;
 use crate::types::extras::KEPT;
 

@@ -3,12 +3,10 @@
 use super::{COPIES_TIME, Schedules};
 use crate::engine::admission::unique::Searches;
 use crate::engine::admission::{add, admit};
-use crate::engine::api::effect::Effects;
-use crate::engine::api::input::ClientId;
-use crate::engine::api::reply::{Refusal, Reply, ScheduleDetails};
-use crate::engine::api::request::AddUnique;
+use crate::engine::api::reply::ScheduleDetails;
 use crate::engine::api::schedule::CronRequest;
 use crate::engine::api::schedule::definition::Schedule;
+use crate::engine::api::{AddUnique, ClientId, Effects, Refusal, Reply};
 use crate::engine::features::qconf::deletes_unknown_values;
 use crate::engine::features::schedules;
 use crate::engine::local::Local;

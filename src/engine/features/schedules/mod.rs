@@ -12,12 +12,10 @@ pub(crate) mod commands;
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::engine::admission::unique::Searches;
-use crate::engine::api::effect::Effects;
 use crate::engine::api::policy::binding::Binding;
-use crate::engine::api::reply::Refusal;
-use crate::engine::api::request::{AddUnique, OnceAdded, Unique};
 use crate::engine::api::schedule::definition::{Missed, Schedule};
 use crate::engine::api::schedule::timing::Timing;
+use crate::engine::api::{AddUnique, Effects, OnceAdded, Refusal, Unique};
 use crate::engine::cluster::placement::PlaceName;
 use crate::engine::features::qconf::publish;
 use crate::engine::local::Local;

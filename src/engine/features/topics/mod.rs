@@ -4,10 +4,9 @@ pub(crate) mod fan_out;
 pub(crate) mod subscriptions;
 
 use crate::engine::admission::targets::has_earlier_releases;
-use crate::engine::api::effect::Effects;
 use crate::engine::api::policy::binding::{BIND, Binding};
-use crate::engine::api::reply::{Refusal, Reply};
 use crate::engine::api::request::topics::{Binder, TopicRequest};
+use crate::engine::api::{Effects, Refusal, Reply};
 use crate::engine::features::qconf::{deletes_unknown_values, publish};
 use crate::engine::local::Local;
 use crate::engine::local::policies::FieldValue;

@@ -5,15 +5,12 @@ use rand::Rng as _;
 use super::super::{handoff, legacy, outcome, resync};
 use crate::bus::internal::End;
 use crate::bus::{Notice, holders_digest};
-use crate::engine::api::effect::{Effects, Outgoing};
+use crate::engine::api::{Effects, Outgoing};
 use crate::engine::local::Local;
 use crate::engine::replication::outcome::known_end;
 use crate::engine::replication::send;
-use crate::engine::runtime::event::Event;
-use crate::engine::runtime::handles::JobIndex;
-use crate::engine::store::job::JobFlags;
-use crate::engine::store::lifecycle::due::Due;
-use crate::engine::store::phase::Phase;
+use crate::engine::runtime::{Event, JobIndex};
+use crate::engine::store::{Due, JobFlags, Phase};
 use crate::types::{EndReason, ExpBackoff, JobId, Millis, NodeIndex, NodeSet};
 
 /// The delay between two attempts to collect.

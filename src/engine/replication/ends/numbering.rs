@@ -11,13 +11,11 @@ use super::super::{Replicator, outcome};
 use super::collect;
 use crate::bus::Notice;
 use crate::bus::internal::{End, EndRange, Message};
-use crate::engine::api::effect::{Effects, Hold, Outgoing};
+use crate::engine::api::{Effects, Hold, Outgoing};
 use crate::engine::local::Local;
 use crate::engine::replication::send;
-use crate::engine::runtime::handles::JobIndex;
-use crate::engine::store::Store;
-use crate::engine::store::job::JobFlags;
-use crate::engine::store::phase::Phase;
+use crate::engine::runtime::JobIndex;
+use crate::engine::store::{JobFlags, Phase, Store};
 use crate::types::{JobId, Millis, NodeIndex, NodeSet, UnixMillis};
 
 /// The shortest time between two rounds of STORED, or of SETTLED, unless a range has this many ends.

@@ -4,17 +4,13 @@ use super::super::{Replicator, handoff};
 use super::collect;
 use crate::bus::Notice;
 use crate::bus::internal::{End, Message};
-use crate::engine::api::effect::{Effects, Hold, Outgoing};
-use crate::engine::api::reply::Refusal;
+use crate::engine::api::{Effects, Hold, Outgoing, Refusal};
 use crate::engine::local::Local;
 use crate::engine::replication::acting::is_counted_here;
 use crate::engine::replication::outcome::known_end;
 use crate::engine::replication::send;
-use crate::engine::runtime::event::Event;
-use crate::engine::runtime::handles::JobIndex;
-use crate::engine::store::Store;
-use crate::engine::store::job::JobFlags;
-use crate::engine::store::phase::Phase;
+use crate::engine::runtime::{Event, JobIndex};
+use crate::engine::store::{JobFlags, Phase, Store};
 use crate::types::{EndReason, JobId, NodeId, NodeIndex, NodeSet};
 
 /// Of two ends that holders have made at the same time, all nodes report the one that comes first here, or else their own.

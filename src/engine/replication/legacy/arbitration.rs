@@ -9,15 +9,12 @@ use super::super::{Replicator, cancel};
 use super::announce;
 use crate::bus::internal::Message;
 use crate::bus::{Counts, Notice, Totals, compare_for_job};
-use crate::engine::api::effect::{Effects, Hold};
+use crate::engine::api::{Effects, Hold};
 use crate::engine::local::Local;
 use crate::engine::replication::images::ownership_of;
 use crate::engine::replication::send;
-use crate::engine::runtime::event::Event;
-use crate::engine::runtime::handles::JobIndex;
-use crate::engine::store::Store;
-use crate::engine::store::journal::Change;
-use crate::engine::store::phase::Phase;
+use crate::engine::runtime::{Event, JobIndex};
+use crate::engine::store::{Change, Phase, Store};
 use crate::types::ownership::Stage;
 use crate::types::{JobId, Millis, NodeIndex, NodeSet, UnixMillis};
 

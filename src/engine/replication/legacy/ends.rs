@@ -5,14 +5,11 @@ use super::super::ends::collect;
 use super::super::ends::receive::{self, Taken};
 use crate::bus::Notice;
 use crate::bus::internal::{End, Message};
-use crate::engine::api::effect::Effects;
+use crate::engine::api::Effects;
 use crate::engine::local::Local;
 use crate::engine::replication::send;
-use crate::engine::runtime::handles::JobIndex;
-use crate::engine::store::Store;
-use crate::engine::store::job::JobFlags;
-use crate::engine::store::outcomes::successor_of;
-use crate::engine::store::phase::Phase;
+use crate::engine::runtime::JobIndex;
+use crate::engine::store::{JobFlags, Phase, Store, successor_of};
 use crate::types::extras::TARGETS;
 use crate::types::{Derivation, EndReason, JobId, NodeIndex, NodeSet};
 

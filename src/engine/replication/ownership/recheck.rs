@@ -5,8 +5,7 @@
 
 use super::report;
 use crate::engine::local::Local;
-use crate::engine::store::job_scan::JobScan;
-use crate::engine::store::phase::Phase;
+use crate::engine::store::{JobScan, Phase};
 use crate::types::{Millis, NodeIndex, NodeSet, UnixMillis};
 
 /// One piece in this time, which reports so many jobs at most.

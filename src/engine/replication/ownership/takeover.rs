@@ -11,14 +11,11 @@ use super::bids::WARNING_TIME;
 use super::recheck::Recheck;
 use super::rules::Rank;
 use super::transfer;
-use crate::engine::api::effect::Effects;
+use crate::engine::api::Effects;
 use crate::engine::local::Local;
-use crate::engine::runtime::handles::{JobIndex, QueueId};
-use crate::engine::store::Store;
-use crate::engine::store::job::{Job, SHORTEST_PATIENCE};
-use crate::engine::store::job_scan::JobScan;
-use crate::engine::store::lifecycle::ownership::Todo;
-use crate::engine::store::phase::Phase;
+use crate::engine::runtime::{JobIndex, QueueId};
+use crate::engine::store::job::SHORTEST_PATIENCE;
+use crate::engine::store::{Job, JobScan, Phase, Store, Todo};
 use crate::types::ownership::{Stage, Version};
 use crate::types::{Ctime, JobId, Millis, NodeIndex, NodeSet, UnixMillis};
 

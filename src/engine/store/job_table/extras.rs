@@ -10,7 +10,7 @@ use foldhash::fast::FixedState;
 
 use super::common_lists::{CommonLists, ListId};
 use super::groups::GroupIndex;
-use crate::engine::runtime::handles::JobIndex;
+use crate::engine::runtime::JobIndex;
 use crate::engine::store::heap::{block_bytes, table_entry_bytes};
 use crate::engine::store::job::{Job, JobFlags};
 use crate::engine::store::key_index::mark_of;

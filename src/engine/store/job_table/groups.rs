@@ -8,7 +8,7 @@ use std::hash::BuildHasher as _;
 use foldhash::fast::FixedState;
 
 use super::member_set::{MEMBER_BYTES, MemberSet, Position};
-use crate::engine::runtime::handles::{JobIndex, QueueId};
+use crate::engine::runtime::{JobIndex, QueueId};
 use crate::engine::store::heap::table_entry_bytes;
 use crate::engine::store::job::Job;
 use crate::engine::store::sharded::{Hashed, ShardedTable};

@@ -4,9 +4,8 @@ use rand::Rng as _;
 
 use super::Cause;
 use super::due::Due;
-use crate::engine::api::body::{BodyView, JobBody};
-use crate::engine::api::request::Replication;
-use crate::engine::runtime::handles::{JobIndex, QueueId};
+use crate::engine::api::{BodyView, JobBody, Replication};
+use crate::engine::runtime::{JobIndex, QueueId};
 use crate::engine::store::Store;
 use crate::engine::store::job::JobFlags;
 use crate::engine::store::job_fields::NewJob;

@@ -5,9 +5,9 @@
 use super::Cause;
 use super::due::Due;
 use crate::bus::Counts;
-use crate::engine::api::effect::Effects;
+use crate::engine::api::Effects;
 use crate::engine::api::input::HandedJob;
-use crate::engine::runtime::handles::{JobIndex, QueueId};
+use crate::engine::runtime::{JobIndex, QueueId};
 use crate::engine::store::Store;
 use crate::engine::store::job::{JobFlags, SHORTEST_PATIENCE};
 use crate::engine::store::job_table::JobTable;

@@ -3,7 +3,7 @@
 //! A job has one clock. At its owner, its due time says when it goes (back) to its queue. While it waits for its copies, or its
 //! end for confirmations, it says when the next attempt is made. A replica needs no timer but that of its expiry.
 
-use crate::engine::runtime::handles::JobIndex;
+use crate::engine::runtime::JobIndex;
 use crate::engine::store::Store;
 use crate::engine::store::job::{Job, JobFlags};
 use crate::engine::store::phase::Phase;

@@ -6,9 +6,8 @@
 //! over before. Each job is counted once, with the reason that came first, by the node that learned it from its client or
 //! its clock.
 
-use crate::engine::api::body::JobBody;
-use crate::engine::api::request::states::JobState;
-use crate::engine::runtime::handles::{JobIndex, QueueId};
+use crate::engine::api::{JobBody, JobState};
+use crate::engine::runtime::{JobIndex, QueueId};
 use crate::engine::store::Store;
 use crate::engine::store::job::JobFlags;
 use crate::engine::store::phase::Phase;

@@ -3,8 +3,8 @@
 
 use super::Cause;
 use crate::aof::Standing;
-use crate::engine::api::body::JobBody;
-use crate::engine::runtime::handles::JobIndex;
+use crate::engine::api::JobBody;
+use crate::engine::runtime::JobIndex;
 use crate::engine::store::Store;
 use crate::engine::store::job::JobFlags;
 use crate::engine::store::membership::NodeRows;

@@ -8,8 +8,8 @@ use std::sync::Arc;
 
 use foldhash::fast::FixedState;
 
-use crate::engine::api::body::{BodyView, JobBody};
-use crate::engine::runtime::handles::JobIndex;
+use crate::engine::api::{BodyView, JobBody};
+use crate::engine::runtime::JobIndex;
 use crate::engine::store::Store;
 use crate::engine::store::heap::{SharedBlocks, block_bytes};
 use crate::engine::store::job::Job;

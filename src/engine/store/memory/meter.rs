@@ -16,8 +16,7 @@
 
 use std::collections::BTreeMap;
 
-use crate::engine::api::policy::Policy;
-use crate::engine::api::reply::Refusal;
+use crate::engine::api::{Policy, Refusal};
 use crate::engine::store::Store;
 use crate::engine::store::memory::Memory;
 use crate::engine::store::queue_table::ledger::name_cost;

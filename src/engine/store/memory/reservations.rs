@@ -4,7 +4,7 @@
 //! each bound queue, counts with the size of what it becomes, and producers are refused in time.
 
 use super::bodies::{SHARED_FROM, may_be_derived};
-use crate::engine::runtime::handles::JobIndex;
+use crate::engine::runtime::JobIndex;
 use crate::engine::store::Store;
 use crate::engine::store::heap::block_bytes;
 use crate::engine::store::job::Job;

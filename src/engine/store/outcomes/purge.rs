@@ -8,8 +8,8 @@ use std::collections::BTreeMap;
 use std::ops::Bound;
 
 use super::{Key, Outcome};
-use crate::engine::api::policy::Policy;
-use crate::engine::runtime::handles::JobIndex;
+use crate::engine::api::Policy;
+use crate::engine::runtime::JobIndex;
 use crate::engine::store::Store;
 use crate::engine::store::agenda::Agenda;
 use crate::engine::store::policy::map::QueuePolicy;

@@ -16,8 +16,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use crate::engine::api::policy::binding::{BIND, Binding};
 use crate::engine::api::policy::purge::is_of_purge;
-use crate::engine::api::policy::{Policy, PolicyField};
-use crate::engine::api::request::PauseState;
+use crate::engine::api::{PauseState, Policy, PolicyField};
 use crate::types::policy::RowRef;
 use crate::types::{HybridClock, Millis, NodeId, PolicyRow, Stamp, UnixMillis};
 pub(crate) use bindings::Bindings;

@@ -10,10 +10,9 @@ use super::Store;
 use super::job::Job;
 use super::phase::Phase;
 use super::queue_table::QueueTable;
+use crate::engine::api::PauseState;
 use crate::engine::api::policy::purge::is_of_purge;
-use crate::engine::api::request::PauseState;
-use crate::engine::runtime::event::{Event, Lifecycle};
-use crate::engine::runtime::handles::{JobIndex, QueueId};
+use crate::engine::runtime::{Event, JobIndex, Lifecycle, QueueId};
 use crate::types::{Filter, JobImage, PolicyRow};
 use map::{PolicyMap, QueuePolicy};
 

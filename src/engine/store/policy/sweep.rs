@@ -3,8 +3,7 @@
 //! The change holds at once all the same. Until the sweep has passed, policies are read from the map, and a queue is updated
 //! before it delivers or drops a job.
 
-use crate::engine::runtime::event::Event;
-use crate::engine::runtime::handles::QueueId;
+use crate::engine::runtime::{Event, QueueId};
 use crate::engine::store::Store;
 use crate::engine::store::agenda::Agenda;
 use crate::engine::store::queue_table::QueueTable;

@@ -1,6 +1,6 @@
 //! How many jobs may wait in a queue, and what becomes of those for which there is no room.
 
-use crate::engine::api::policy::Policy;
+use crate::engine::api::Policy;
 use crate::engine::api::policy::values::Overflow;
 
 /// The room of a queue on one node. A maximum of zero is none.

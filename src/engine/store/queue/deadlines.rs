@@ -5,7 +5,7 @@
 use std::collections::BTreeSet;
 
 use super::rules::priority_of;
-use crate::engine::runtime::handles::JobIndex;
+use crate::engine::runtime::JobIndex;
 use crate::engine::store::heap::{block_bytes, tree_bytes};
 use crate::engine::store::job_table::JobTable;
 use crate::types::{Ctime, UnixMillis};

@@ -18,7 +18,7 @@ use super::limiter::{Limiter, Limits};
 use super::purging::Purging;
 use super::rules::{Rank, Rules, priority_of};
 use crate::engine::api::policy::values::{Overflow, QueueOrder};
-use crate::engine::runtime::handles::JobIndex;
+use crate::engine::runtime::JobIndex;
 use crate::engine::store::heap::{block_bytes, tree_bytes};
 use crate::engine::store::job_table::JobTable;
 use crate::engine::store::job_table::groups::GroupId;

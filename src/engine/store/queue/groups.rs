@@ -11,7 +11,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::lanes::Lanes;
 use super::rules::{Rules, Turn};
-use crate::engine::runtime::handles::JobIndex;
+use crate::engine::runtime::JobIndex;
 use crate::engine::store::heap::{table_entry_bytes, tree_bytes};
 use crate::engine::store::job_table::JobTable;
 use crate::engine::store::job_table::groups::{GroupId, Member};

@@ -29,7 +29,7 @@ use std::iter;
 use std::ops::{Deref, DerefMut};
 
 use super::chunks::{Chunk, Chunks};
-use crate::engine::runtime::handles::JobIndex;
+use crate::engine::runtime::JobIndex;
 use crate::engine::store::heap::{block_bytes, tree_bytes};
 use crate::engine::store::job::Job;
 use crate::engine::store::job_table::JobTable;

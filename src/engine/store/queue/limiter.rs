@@ -1,7 +1,7 @@
 //! The permits that one node holds for a queue with `rate` or `in-flight`.
 
 use super::allocator::{AHEAD_MILLIS, Allocator, Ask, Budget, Given};
-use crate::engine::api::policy::Policy;
+use crate::engine::api::Policy;
 use crate::engine::api::policy::values::Rate;
 use crate::types::{ExpBackoff, JobId, Millis, NodeId, UnixMillis};
 

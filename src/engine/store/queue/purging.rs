@@ -1,7 +1,7 @@
 //! A queue whose purged jobs have not all been removed yet. It delivers nothing while its next job is a purged one.
 
 use super::Queue;
-use crate::engine::runtime::handles::JobIndex;
+use crate::engine::runtime::JobIndex;
 use crate::engine::store::job_table::JobTable;
 use crate::engine::store::policy::map::QueuePolicy;
 

@@ -4,10 +4,9 @@ use std::cmp::Reverse;
 
 use super::capacity::Capacity;
 use super::limiter::Limits;
-use crate::engine::api::policy::Policy;
 use crate::engine::api::policy::values::{GroupOrder, QueueOrder};
-use crate::engine::api::request::PauseState;
-use crate::engine::runtime::handles::JobIndex;
+use crate::engine::api::{PauseState, Policy};
+use crate::engine::runtime::JobIndex;
 use crate::engine::store::job::Job;
 use crate::engine::store::job_table::JobTable;
 use crate::types::Millis;

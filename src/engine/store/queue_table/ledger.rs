@@ -6,7 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::QueueTable;
-use crate::engine::runtime::handles::QueueId;
+use crate::engine::runtime::QueueId;
 use crate::engine::store::tenants::stands_for;
 
 /// How many slots one piece of a pass looks at.

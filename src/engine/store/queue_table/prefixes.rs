@@ -9,7 +9,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::QueueTable;
-use crate::engine::runtime::handles::QueueId;
+use crate::engine::runtime::QueueId;
 use crate::engine::store::derived::{derived_suffix, is_derived};
 use crate::engine::store::job_table::JobTable;
 use crate::engine::store::queue::Queue;

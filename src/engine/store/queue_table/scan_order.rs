@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 use std::ops::Bound;
 
 use super::QueueTable;
-use crate::engine::runtime::handles::QueueId;
+use crate::engine::runtime::QueueId;
 use crate::engine::store::policy::map::fold;
 
 /// What an entry counts against the memory limit, in a tree that is half full.

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::owner::{Owner, body_of_job, body_of_outcome};
 use crate::aof::{BodySource, NewSegment, segment_key};
 use crate::engine::api::spill::SpillLimits;
-use crate::engine::runtime::handles::JobIndex;
+use crate::engine::runtime::JobIndex;
 use crate::engine::store::Store;
 use crate::types::{Ctime, JobId, SpilledBody};
 

@@ -5,9 +5,9 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
-use crate::engine::api::effect::Effects;
+use crate::engine::api::Effects;
 use crate::engine::api::spill::{Fetch, Purpose};
-use crate::engine::runtime::handles::JobIndex;
+use crate::engine::runtime::JobIndex;
 use crate::engine::store::Store;
 use crate::engine::store::derived::is_derived;
 use crate::engine::store::job::Job;

@@ -16,7 +16,7 @@ use std::sync::Arc;
 use super::Store;
 use crate::aof::{BodySource, NewSegment, Unmoved};
 use crate::engine::api::spill::SpillLimits;
-use crate::engine::runtime::handles::JobIndex;
+use crate::engine::runtime::JobIndex;
 use crate::types::{Extras, JobId, Millis, ReadFailure, SpilledBody, UnixMillis};
 use collect::{Arrivals, Collector, Search};
 use owner::{Owner, refer_to};

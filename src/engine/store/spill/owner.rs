@@ -1,10 +1,9 @@
 //! Who has a body: a job, or the outcome that retains it.
 
 use crate::aof::BodySource;
-use crate::engine::api::body::{BodyView, JobBody};
-use crate::engine::api::effect::Effects;
-use crate::engine::api::reply::{JobDetails, Reply};
-use crate::engine::runtime::handles::JobIndex;
+use crate::engine::api::reply::JobDetails;
+use crate::engine::api::{BodyView, Effects, JobBody, Reply};
+use crate::engine::runtime::JobIndex;
 use crate::engine::store::Store;
 use crate::engine::store::job::Job;
 use crate::engine::store::job_table::JobTable;

@@ -6,7 +6,7 @@
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 
-use crate::engine::api::effect::Effects;
+use crate::engine::api::Effects;
 use crate::engine::api::spill::{Fetch, Purpose};
 use crate::engine::store::job::Job;
 use crate::types::{Extras, JobId, PendingBody, SpilledBody, inline_retained_body};

@@ -6,9 +6,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::engine::api::effect::Effects;
+use crate::engine::api::Effects;
 use crate::engine::api::spill::{Fetch, Purpose};
-use crate::engine::runtime::handles::JobIndex;
+use crate::engine::runtime::JobIndex;
 use crate::engine::store::job_table::JobTable;
 use crate::engine::store::spill::segments::Segments;
 use crate::types::{JobId, PendingBody, SpilledBody};

@@ -8,8 +8,7 @@ use super::QueuePolicy;
 use super::bindings::Bindings;
 use crate::engine::api::policy::binding::{BIND, Binding};
 use crate::engine::api::policy::purge::Purge;
-use crate::engine::api::policy::{Policy, PolicyField};
-use crate::engine::api::request::PauseState;
+use crate::engine::api::{PauseState, Policy, PolicyField};
 use crate::types::{Stamp, UnixMillis};
 
 /// A last-writer-wins register. Without a value it is a tombstone.

@@ -8,8 +8,7 @@ use std::sync::Arc;
 use super::bindings::Bindings;
 use super::entry::Entry;
 use super::{PolicyMap, split};
-use crate::engine::api::policy::{Policy, PolicyField};
-use crate::engine::api::request::PauseState;
+use crate::engine::api::{PauseState, Policy, PolicyField};
 use crate::types::{Stamp, UnixMillis};
 
 /// The policy of one queue. The default policy needs no allocation.

@@ -8,7 +8,7 @@ use std::collections::BTreeSet;
 
 use super::entry::{Entry, Register};
 use super::{Name, PolicyMap, set_member};
-use crate::engine::api::request::PauseState;
+use crate::engine::api::PauseState;
 use crate::types::value::Value as _;
 use crate::types::{HybridClock, NodeId, PolicyRow, Stamp, UnixMillis};
 
