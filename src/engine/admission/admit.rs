@@ -86,10 +86,9 @@ pub(crate) fn admit(
     if origin.obeys_limits() && (policy.pause.input || has_limit && origin != Origin::Replacement) {
         check_queue(&local.store, replicator, &job, name, &policy, batch)?;
     }
+    let content = Content::of(source, batch);
     let targets_purged_until = match policy.says_more {
-        true => {
-            targets::add_targets(local, &mut job, &policy, origin, Content::of(source, batch), &mut terms)?
-        }
+        true => targets::add_targets(local, &mut job, &policy, origin, content, &mut terms)?,
         false => None,
     };
     // A job that enters its own queue again takes the room of its source.
@@ -107,12 +106,12 @@ pub(crate) fn admit(
     }
     let ctime = source.map(|source| derived_ctime(&mut local.store, source, queue, origin));
     let (count, like) = (batch.map_or(1, |batch| batch.jobs), source.filter(|_| !terms.retry.is_zero()));
+    let later = targets_purged_until.and_then(|until| local.store.ctime_after_purge(queue, until, count));
     Ok(Draft {
         id,
         holders: like.map_or(NodeSet::EMPTY, |source| local.store.jobs[source].holders()),
         queue,
-        ctime: ctime
-            .max(targets_purged_until.and_then(|until| local.store.ctime_after_purge(queue, until, count))),
+        ctime: ctime.max(later),
         reserves_room: (has_limit || needs_room) && job.delay.is_zero(),
         body: if let Some(at) = spilled { JobBody::Spilled(at) } else { job.body.into() },
         extras: job.extras,

@@ -71,76 +71,57 @@ impl Engine {
 
     #[inline(never)]
     fn deliver_event(&mut self, event: Event, out: &mut Effects) {
+        let Engine { local, replicator, delivery, searches, features } = self;
         match event {
             Event::Lifecycle(event) => self.broadcast(&event, out),
-            Event::ParkedJobDue(job) => parked_job_due(&mut self.local, &mut self.replicator, &job, out),
+            Event::ParkedJobDue(job) => parked_job_due(local, replicator, &job, out),
             Event::PreparedJobResolved { job, queue, created, first, was_owner } => {
                 prepared::withdraw_status_checks(
-                    &mut self.local,
-                    &mut self.replicator,
+                    local,
+                    replicator,
                     &job,
                     &queue,
                     (created, first, was_owner),
                     out,
                 )
             }
-            Event::OutcomeRecorded(job) => self.replicator.offer_outcome(&mut self.local.store, job),
-            Event::RecordChanged { job, counts } => ownership::announce(&mut self.local, &job, counts, out),
-            Event::BecameReplica(job) => self.replicator.became_replica(&mut self.local, &job),
-            Event::ReplicasWanted(job) => self.replicator.repair_soon(&mut self.local, &job),
+            Event::OutcomeRecorded(job) => replicator.offer_outcome(&mut local.store, job),
+            Event::RecordChanged { job, counts } => ownership::announce(local, &job, counts, out),
+            Event::BecameReplica(job) => replicator.became_replica(local, &job),
+            Event::ReplicasWanted(job) => replicator.repair_soon(local, &job),
             Event::JobArrived { queue, created, from } => {
-                self.delivery.job_arrived(&mut self.local.store, queue, created, from)
+                delivery.job_arrived(&mut local.store, queue, created, from)
             }
-            Event::ManyDeletions => self.features.deletions.collect(&mut self.local, out),
-            Event::TransferVoid(job) => self.delivery.seek_again(&mut self.local, &job, out),
+            Event::ManyDeletions => features.deletions.collect(local, out),
+            Event::TransferVoid(job) => delivery.seek_again(local, &job, out),
             Event::Acquired(_)
             | Event::KeyClaimed { .. }
             | Event::SuspendForKey { .. }
             | Event::ResumeSuspended(..) => {
-                let Engine { local, replicator, searches, features, .. } = self;
                 command_event(features, &mut Context { local, replicator, searches, out }, event)
             }
             Event::SuspendedForKey { key, job, result } => {
-                self.searches.suspended(&mut self.local, &mut self.replicator, (key, job), result, out)
+                searches.suspended(local, replicator, (key, job), result, out)
             }
             Event::FanOutUnconfirmed { node, created } => {
-                self.replicator.check_fan_out(&mut self.local.store, node, created)
+                replicator.check_fan_out(&mut local.store, node, created)
             }
-            Event::ImportedIntoTopic(job) => {
-                fan_out::check_import(&mut self.local, &mut self.replicator, &job, out)
-            }
-            Event::BindingLearned => {
-                self.features.missed_bindings.look_for_missed_bindings(&mut self.local.store)
-            }
-            Event::KeyedJobCreated { key, job } => {
-                self.searches.key_has_job(&mut self.local, &mut self.replicator, key, job, out)
-            }
-            Event::KeyedJobRefused { key, why } => self.searches.key_refused(&mut self.local, key, why, out),
-            Event::KeyedJobLate { key, job } => {
-                self.searches.key_has_late_job(&mut self.local, &mut self.replicator, key, job, out)
-            }
+            Event::ImportedIntoTopic(job) => fan_out::check_import(local, replicator, &job, out),
+            Event::BindingLearned => features.missed_bindings.look_for_missed_bindings(&mut local.store),
+            Event::KeyedJobCreated { key, job } => searches.key_has_job(local, replicator, key, job, out),
+            Event::KeyedJobRefused { key, why } => searches.key_refused(local, key, why, out),
+            Event::KeyedJobLate { key, job } => searches.key_has_late_job(local, replicator, key, job, out),
             Event::UniqueJobSettled { origin, result } => {
-                let Engine { local, replicator, searches, features, .. } = self;
                 features.unique_job_settled(local, replicator, searches, (origin, result), out)
             }
-            Event::Offered(queue) => self.delivery.bring_together(&mut self.local, queue, out),
-            Event::JobEnded(job) => self.features.end_waits.job_has_ended(&mut self.local, job, out),
-            Event::JobIsOpen(job) => self.features.end_waits.job_is_open(&mut self.local.store, job),
-            Event::Purged(name) => {
-                self.features.purges.queues_were_purged(&mut self.local, &mut self.replicator, &name, out)
-            }
-            Event::QueuePurged(queue) => {
-                self.features.purges.queue_was_purged(&mut self.local, &mut self.replicator, queue, out)
-            }
-            Event::PurgedJobSkipped(job) => {
-                purge::end_skipped(&mut self.local, &mut self.replicator, job, out)
-            }
-            Event::KeyedJobTakenOver(job) => {
-                self.features.schedules.job_taken_over(&mut self.local, job, out)
-            }
-            Event::ScheduleChanged(name) => {
-                self.features.schedules.schedule_changed(&mut self.local.store, &name)
-            }
+            Event::Offered(queue) => delivery.bring_together(local, queue, out),
+            Event::JobEnded(job) => features.end_waits.job_has_ended(local, job, out),
+            Event::JobIsOpen(job) => features.end_waits.job_is_open(&mut local.store, job),
+            Event::Purged(name) => features.purges.queues_were_purged(local, replicator, &name, out),
+            Event::QueuePurged(queue) => features.purges.queue_was_purged(local, replicator, queue, out),
+            Event::PurgedJobSkipped(job) => purge::end_skipped(local, replicator, job, out),
+            Event::KeyedJobTakenOver(job) => features.schedules.job_taken_over(local, job, out),
+            Event::ScheduleChanged(name) => features.schedules.schedule_changed(&mut local.store, &name),
         }
     }
 

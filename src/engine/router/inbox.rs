@@ -22,51 +22,39 @@ use crate::types::{EndReason, Filter, FilterError, JobId, NodeId, NodeIndex};
 impl Engine {
     /// Takes in one message. What strangers say is ignored, but for the messages by which they become members.
     pub(crate) fn message(&mut self, via: Via, header: &Header, message: Message<'_>, out: &mut Effects) {
-        self.local.nodes.received();
+        let Engine { local, replicator, delivery, searches, features } = self;
+        local.nodes.received();
         if let Message::Ping { .. } | Message::Pong { .. } | Message::Meet { .. } = message {
             return self.heartbeat_message(via, header, &message, out);
         }
-        let Some(sender) = self.local.nodes.sender(&header.sender) else { return };
+        let Some(sender) = local.nodes.sender(&header.sender) else { return };
         match message {
             Message::Ping { .. } | Message::Pong { .. } | Message::Meet { .. } => {}
             Message::Fail { node } => {
                 self.in_cluster(out, |nodes, turn| nodes.fail_message(sender, node, turn))
             }
             Message::ReplJob { job, no_reply: false } => {
-                self.replicator.repl_job(&mut self.local, sender, job, Confirm::Kept, out)
+                replicator.repl_job(local, sender, job, Confirm::Kept, out)
             }
             Message::ReplJob { job, no_reply: true } => {
-                self.replicator.repl_job(&mut self.local, sender, job, Confirm::No, out)
+                replicator.repl_job(local, sender, job, Confirm::No, out)
             }
-            Message::ReplJobs { first, others } => {
-                self.replicator.repl_jobs(&mut self.local, sender, &first, &others, out)
-            }
-            Message::GotJobs { jobs } => self.replicator.got_jobs(&mut self.local, sender, &jobs, out),
-            Message::SyncJob { job } => {
-                self.replicator.repl_job(&mut self.local, sender, job, Confirm::OnDisk, out)
-            }
-            Message::LostJobs => self.replicator.lost_jobs(&mut self.local, sender),
+            Message::ReplJobs { first, others } => replicator.repl_jobs(local, sender, &first, &others, out),
+            Message::GotJobs { jobs } => replicator.got_jobs(local, sender, &jobs, out),
+            Message::SyncJob { job } => replicator.repl_job(local, sender, job, Confirm::OnDisk, out),
+            Message::LostJobs => replicator.lost_jobs(local, sender),
             Message::Trace { job, left, extras } => {
-                outcome::outcome_message(&mut self.local.store, job, left, &extras)
+                outcome::outcome_message(&mut local.store, job, left, &extras)
             }
-            Message::AskEnd { job } => self.features.end_waits.ask_end(&mut self.local, sender, job, out),
+            Message::AskEnd { job } => features.end_waits.ask_end(local, sender, job, out),
             Message::AskKey { key, question, job, adds } => {
-                self.searches.ask_key(&mut self.local, sender, key, question, (job, adds), out);
+                searches.ask_key(local, sender, key, question, (job, adds), out);
             }
             Message::KeyIs { key, question, answer, job } => {
-                self.searches.key_is(
-                    &mut self.local,
-                    &mut self.replicator,
-                    sender,
-                    key,
-                    question,
-                    (answer, job.as_deref()),
-                    out,
-                );
+                searches.key_is(local, replicator, sender, key, question, (answer, job.as_deref()), out);
             }
             Message::Notice { job, notice } => self.notice(sender, job, notice, out),
             Message::End { job, end } => {
-                let Engine { local, replicator, .. } = self;
                 if end.reason == Some(EndReason::Distributed) && end.digest != 0 {
                     return fan_out::take_end(local, replicator, sender, job, end, out);
                 }
@@ -78,8 +66,8 @@ impl Engine {
             | Message::Group { .. }
             | Message::Match { .. } => self.delivery_message(sender, message, out),
             _ => {
-                if let Some(message) = self.replicator.message(&mut self.local, sender, message, out)
-                    && let Some(message) = self.delivery.legacy_message(&mut self.local, sender, message, out)
+                if let Some(message) = replicator.message(local, sender, message, out)
+                    && let Some(message) = delivery.legacy_message(local, sender, message, out)
                 {
                     self.feature_message(sender, message, out)
                 }
@@ -146,50 +134,34 @@ impl Engine {
 
     #[inline(never)]
     fn feature_message(&mut self, sender: NodeIndex, message: Message<'_>, out: &mut Effects) {
+        let Engine { local, replicator, searches, features, .. } = self;
         match message {
             Message::AskKept { question, queue, from, to, count, filter } => {
                 // A filter that only a later version can read lets nothing pass.
                 if let Ok(filter) = read_filter(&filter) {
                     let request = ReadKept { queue: &queue, from, to, count, filter };
-                    read::ask_kept(&mut self.local, sender, question, &request, out);
+                    read::ask_kept(local, sender, question, &request, out);
                 }
             }
             Message::Kept { question, whole, jobs } => {
-                if let Some(page) =
-                    self.features.readings.kept_message(&mut self.local, sender, question, whole, jobs, out)
+                if let Some(page) = features.readings.kept_message(local, sender, question, whole, jobs, out)
                 {
-                    self.features.replays.replay_page(
-                        &mut self.local,
-                        &mut self.replicator,
-                        &mut self.searches,
-                        page,
-                        out,
-                    );
+                    features.replays.replay_page(local, replicator, searches, page, out);
                 }
             }
             Message::PolicyDigests { digests } => {
-                gossip::policy_digests(&mut self.local, &mut self.features.transfers, sender, &digests, out)
+                gossip::policy_digests(local, &mut features.transfers, sender, &digests, out)
             }
-            Message::Policies { rows } => {
-                gossip::policies_message(&mut self.local, &self.features.deletions, &rows)
-            }
+            Message::Policies { rows } => gossip::policies_message(local, &features.deletions, &rows),
             Message::Order { number, ends, search } => {
                 let order = if ends { Order::End } else { Order::Queue };
-                self.features.bulk.bulk_message(
-                    &mut self.local,
-                    &mut self.replicator,
-                    sender,
-                    number,
-                    order,
-                    &search,
-                    out,
-                );
+                features.bulk.bulk_message(local, replicator, sender, number, order, &search, out);
             }
             Message::OrderDone { number, jobs } => {
-                self.features.bulk.count_message(&mut self.local, sender, number, jobs, out)
+                features.bulk.count_message(local, sender, number, jobs, out)
             }
             Message::NeedMatches { queue, filter } => {
-                self.features.shipments.need_matches(&mut self.local, sender, &queue, &filter)
+                features.shipments.need_matches(local, sender, &queue, &filter)
             }
             _ => self.coordination_message(sender, message, out),
         }
@@ -251,36 +223,30 @@ impl Engine {
 
     /// Messages by which jobs reach their workers.
     pub(crate) fn delivery_message(&mut self, sender: NodeIndex, message: Message<'_>, out: &mut Effects) {
+        let Engine { local, replicator, delivery, features, .. } = self;
         match message {
-            Message::NeedJobs { .. } | Message::Match { .. } if self.features.joining.holds_jobs() => {
-                self.features.joining.defer(self.local.nodes.id(sender), &message)
+            Message::NeedJobs { .. } | Message::Match { .. } if features.joining.holds_jobs() => {
+                features.joining.defer(local.nodes.id(sender), &message)
             }
-            Message::AskNames { prefix } => self.delivery.ask_names(&mut self.local, sender, &prefix, out),
-            Message::Names { prefix, names } => {
-                self.delivery.names_message(&mut self.local, sender, &prefix, names, out)
-            }
-            Message::NeedJobs { queue, count } => {
-                self.delivery.need_jobs(&mut self.local, sender, &queue, count, out)
-            }
-            Message::Group(word) => {
-                self.delivery.group_message(&mut self.local, &mut self.replicator, sender, *word, out)
-            }
+            Message::AskNames { prefix } => delivery.ask_names(local, sender, &prefix, out),
+            Message::Names { prefix, names } => delivery.names_message(local, sender, &prefix, names, out),
+            Message::NeedJobs { queue, count } => delivery.need_jobs(local, sender, &queue, count, out),
+            Message::Group(word) => delivery.group_message(local, replicator, sender, *word, out),
             Message::Match { queue, word: Matching::InUse } => {
-                self.features.subscriptions.subscription_is_in_use(&mut self.local.store, &queue)
+                features.subscriptions.subscription_is_in_use(&mut local.store, &queue)
             }
-            Message::Match { queue, word } => {
-                self.delivery.match_message(&mut self.local, sender, &queue, word, out)
-            }
+            Message::Match { queue, word } => delivery.match_message(local, sender, &queue, word, out),
             _ => unreachable!("the caller has handled the others"),
         }
     }
 
     /// Messages that collect statistics and job lists from all nodes.
     fn query_message(&mut self, sender: NodeIndex, message: Message<'_>, out: &mut Effects) {
+        let Engine { local, features, .. } = self;
         match message {
             Message::AskFigures { question, queue, after, count } => {
-                self.features.questions.ask_figures(
-                    &mut self.local,
+                features.questions.ask_figures(
+                    local,
                     sender,
                     question,
                     queue.as_deref(),
@@ -289,21 +255,14 @@ impl Engine {
                 );
             }
             Message::Figures { question, whole, queues } => {
-                self.features.questions.figures_message(
-                    &mut self.local,
-                    sender,
-                    question,
-                    whole,
-                    queues,
-                    out,
-                );
+                features.questions.figures_message(local, sender, question, whole, queues, out);
             }
             Message::AskPiece { question, cursor, search } => {
                 let request = (question, cursor, search.as_deref());
-                dashboard::answer_page(&mut self.local, sender, request, &Default::default(), out);
+                dashboard::answer_page(local, sender, request, &Default::default(), out);
             }
             Message::Piece { question, piece } => {
-                self.features.pages.page_arrived(&mut self.local, sender, question, &piece, out);
+                features.pages.page_arrived(local, sender, question, &piece, out);
             }
             _ => unreachable!("the caller has handled the others"),
         }

@@ -307,60 +307,49 @@ impl Engine {
 
     /// Requests about whole queues, their policies and schedules.
     fn queue_request(&mut self, client: ClientId, request: Request<'_>, out: &mut Effects) {
+        let Engine { local, replicator, searches, features, .. } = self;
         let reply = match request {
-            _ if versions::is_too_new(&self.local, &request) => Reply::Refused(Refusal::MemberTooOld),
+            _ if versions::is_too_new(local, &request) => Reply::Refused(Refusal::MemberTooOld),
             Request::Cron(request) => {
-                return self.features.schedules.cron(
-                    &mut self.local,
-                    &mut self.replicator,
-                    &mut self.searches,
-                    client,
-                    &request,
-                    out,
-                );
+                return features.schedules.cron(local, replicator, searches, client, &request, out);
             }
-            Request::Pause { queue, change, broadcast } => {
-                qconf::pause(&mut self.local, queue, change, broadcast, out)
-            }
-            Request::PauseFor { queue, state, span } => {
-                qconf::pause_for(&mut self.local, queue, state, span, out)
-            }
-            Request::QConf(request) => qconf::qconf(&mut self.local, request, out),
+            Request::Pause { queue, change, broadcast } => qconf::pause(local, queue, change, broadcast, out),
+            Request::PauseFor { queue, state, span } => qconf::pause_for(local, queue, state, span, out),
+            Request::QConf(request) => qconf::qconf(local, request, out),
             Request::Global(request) => {
-                return self.features.questions.ask_all_nodes(&mut self.local, client, request, out);
+                return features.questions.ask_all_nodes(local, client, request, out);
             }
             Request::ReadKept(request) => {
-                return self.features.readings.read_kept(&mut self.local, client, &request, out);
+                return features.readings.read_kept(local, client, &request, out);
             }
             Request::Replay { queue, what, restriction } => {
-                return self.features.replays.replay(
-                    &mut self.local,
-                    &mut self.replicator,
-                    &mut self.searches,
-                    &mut self.features.readings,
+                return features.replays.replay(
+                    local,
+                    replicator,
+                    searches,
+                    &mut features.readings,
                     client,
                     (queue, *what, restriction),
                     out,
                 );
             }
-            Request::Topic(request, binder) => topics::topic(&mut self.local, request, binder, out),
-            Request::AskPiece(asked) => return dashboard::ask_piece(&mut self.local, &asked, out),
-            Request::AskPages(asked) => return self.features.pages.ask_pages(&mut self.local, &asked, out),
+            Request::Topic(request, binder) => topics::topic(local, request, binder, out),
+            Request::AskPiece(asked) => return dashboard::ask_piece(local, &asked, out),
+            Request::AskPages(asked) => return features.pages.ask_pages(local, &asked, out),
             Request::FindQueues(ids) => {
-                return self.features.pages.find_queues(&mut self.local, client, ids, out);
+                return features.pages.find_queues(local, client, ids, out);
             }
             Request::Order { order, search, restriction } => {
                 let call = BulkCall { client: Some(client), order, search: *search };
                 let user = restriction.map(|restriction| restriction.user);
-                return self.features.bulk.begin_bulk(&mut self.local, &mut self.replicator, call, user, out);
+                return features.bulk.begin_bulk(local, replicator, call, user, out);
             }
             Request::Move { from, what, restriction } => {
-                let Engine { local, replicator, features, .. } = self;
                 features.moves.move_jobs(local, replicator, from, &what, restriction, out)
             }
             Request::QPurge { queue, filter } => {
-                let reply = purge::purge(&mut self.local, queue, filter.as_deref(), out);
-                return self.features.purges.reply_when_purged(&mut self.local, client, filter, reply, out);
+                let reply = purge::purge(local, queue, filter.as_deref(), out);
+                return features.purges.reply_when_purged(local, client, filter, reply, out);
             }
             _ => unreachable!("the caller has handled the others"),
         };
