@@ -81,7 +81,10 @@ impl Delivery {
         let ask = limiter.next_ask(home, usable, in_flight + transferred, now);
         let has_unused = limiter.take_unused();
         // Nothing that a node asks of itself can be lost.
-        let again = (usable > 0 && home != me).then(|| now + limiter.repeat_after());
+        let again = limiter
+            .repeat_at(usable > 0)
+            .filter(|_| home != me)
+            .map(|at| if at > now { at } else { now + ASK_AGAIN });
         if let Some(at) =
             [rest, again, (transferred > 0).then_some(now + LOOK_AT_LEASES)].into_iter().flatten().min()
         {

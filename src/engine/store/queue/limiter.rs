@@ -50,6 +50,8 @@ pub(crate) struct Limiter {
     said_at: UnixMillis,
     /// How often that was repeated.
     repeats: u8,
+    /// How often the leases are still reported although nothing has changed. Nobody confirms such a report.
+    reports_left: u8,
     received: u64,
     /// Until when workers do not wait for the coordinator, since it has left a request unanswered.
     silent_until: UnixMillis,
@@ -64,11 +66,13 @@ pub(crate) struct Limiter {
     pub(crate) allocator: Allocator,
     /// The rate by which the books were kept.
     rate: Option<Rate>,
+    limits_in_flight: bool,
 }
 
 impl Limiter {
     /// These limits hold from now on. A new rate does not wait for the next permit of the old rate.
     pub(crate) fn follow(&mut self, limits: Limits) {
+        self.limits_in_flight = limits.limits_in_flight();
         if std::mem::replace(&mut self.rate, limits.rate) != limits.rate {
             self.allocator.forget_pace();
             (self.rests_until, self.exhausted_until) = Default::default();
@@ -135,6 +139,7 @@ impl Limiter {
         if is_new {
             let round = now.0.max(self.said.round.saturating_add(1));
             (self.home, self.received, self.said) = (Some(home), 0, Ask { round, ..Ask::default() });
+            self.reports_left = if in_flight > 0 && self.limits_in_flight { REPORTS } else { 0 };
         }
         // Workers may have jobs for which there never was a permit, since the limit is new.
         self.received = self.received.max(u64::from(used));
@@ -143,25 +148,31 @@ impl Limiter {
         let in_all = |ask: Ask| {
             (ask.received.saturating_add(u64::from(ask.wanted)), ask.received - u64::from(ask.used))
         };
-        let is_unheard = wanted > 0 && now.since(self.said_at) >= self.repeat_after();
+        let is_unheard = self.repeat_at(wanted > 0).is_some_and(|at| at <= now);
         // A new home, or one that may have missed something, must hear it even if that is nothing.
         let is_repeated = in_all(ask) == in_all(self.said) && !is_new;
         if is_repeated && !is_unheard {
             return None;
         }
-        self.repeats = if is_repeated { self.repeats.saturating_add(1) } else { 0 };
+        if is_repeated && self.reports_left > 0 {
+            self.reports_left -= 1;
+        } else {
+            self.repeats = if is_repeated { self.repeats.saturating_add(1) } else { 0 };
+        }
         (self.said, self.said_at) = (ask, now);
         Some(ask)
     }
 
-    /// When a request for permits is repeated. The coordinator remembers it, so repetitions only repair losses.
-    pub(crate) fn repeat_after(&self) -> Millis {
-        REPEATS.delay(self.repeats.saturating_sub(PROMPT_REPEATS))
+    /// When the last message is repeated. The coordinator remembers it, so repetitions only repair losses.
+    pub(crate) fn repeat_at(&self, wants_permits: bool) -> Option<UnixMillis> {
+        let request = wants_permits.then(|| REPEATS.delay(self.repeats.saturating_sub(PROMPT_REPEATS)));
+        (self.reports_left > 0).then_some(REPORT_AGAIN).or(request).map(|pause| self.said_at + pause)
     }
 
-    /// The last request may have been lost.
+    /// The last message may have been lost, or the coordinator may have closed this node's account.
     pub(crate) fn reset_backoff(&mut self) {
         self.repeats = 0;
+        self.reports_left = self.reports_left.max((self.limits_in_flight && self.said.used > 0).into());
     }
 
     pub(crate) fn take(&mut self, given: Given) {
@@ -204,6 +215,9 @@ impl Limiter {
 
 /// Within this time every node has told the coordinator of the leases that it owns.
 pub(crate) const REPORT_TIME: Millis = Millis(500);
+/// A new coordinator ignores reports until it knows the limit, so they are repeated so often, at this distance.
+const REPORTS: u8 = 3;
+const REPORT_AGAIN: Millis = Millis(200);
 /// After what time a node asks again for what it did not get.
 pub(crate) const ASK_AGAIN: Millis = Millis(1000);
 /// After so many repetitions the pause begins to grow.
