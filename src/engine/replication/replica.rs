@@ -77,12 +77,18 @@ impl Replicator {
         }
         // A copy that was here before may not be safe yet.
         local.store.journal.hold_replies(if confirm == Confirm::OnDisk { Hold::Disk } else { Hold::Policy });
+        let ended = known
+            .and_then(|_| local.store.jobs.find(&id))
+            .filter(|index| local.store.jobs[*index].phase == Phase::Ended);
+        // The sender would deliver the job between its last confirmation and the end. A legacy one expects that order.
+        let is_end_first = ended.is_some() && local.nodes.current().contains(sender);
+        if let Some(index) = ended.filter(|_| is_end_first) {
+            collect::tell_of_end(local, sender, index, out);
+        }
         if confirm != Confirm::No {
             send::tell(local, sender, id, Notice::GotJob, out);
         }
-        if let Some(index) = known.and_then(|_| local.store.jobs.find(&id))
-            && local.store.jobs[index].phase == Phase::Ended
-        {
+        if let Some(index) = ended.filter(|_| !is_end_first) {
             collect::tell_of_end(local, sender, index, out);
         }
     }
