@@ -168,7 +168,10 @@ impl<'a> Model<'a> {
                     .calls
                     .iter()
                     .all(|call| call.sent > at || matches!(call.name(), "SHOW" | "WAITJOB" | "WORKING"));
+                // "`in-flight` counts no job whose holders are all down".
+                let is_down = other.at(at).held & !self.timeline.stopped(at) == 0;
                 is_open
+                    && !is_down
                     && at + SKEW < self.lease_end(other, last, at)
                     && other.gone() > at + PROPAGATION
                     && self.effective("ENQUEUE").all(|call| !self.selects(call, other))

@@ -5,7 +5,7 @@ use super::super::SECOND;
 use super::super::disruption::{Disruption, Kind};
 use super::super::scenario::{Nodes, show_nodes};
 use super::families::Source;
-use super::origins::Origin;
+use super::origins::{Entry, Origin};
 use super::{Model, Tracked};
 
 /// The replicas of a family.
@@ -140,7 +140,11 @@ impl<'a> Model<'a> {
         };
         // The end of a job withdraws what was being made of it.
         let mut sources = job.origins.iter().filter_map(|entry| entry.source);
+        // "After … a lost connection, the job … may exist": a crash can undo a REPLACE that has had no reply.
+        let is_restored = self.is_replaced(job, at)
+            && self.timeline.during(at, later).any(|fault| fault.kind.is_crash() && fault.from >= at);
         let is_ending = is_ended(job)
+            || is_restored
             || sources.any(|source| is_ended(&self.jobs[source]))
             || self.members(job.family).any(|parent| {
                 // A command ends a job that its owner, behind a slow link, may be fanning out: "restored when it ends".
@@ -186,11 +190,12 @@ impl<'a> Model<'a> {
             && sources.any(|source| self.is_discarded(source, at) || self.is_dropped(source, at))
     }
 
-    /// A node whose disk is full "takes no replicas": it has those of bound jobs only until its process ends.
+    /// A node whose disk is full "takes no replicas": it has those of bound jobs and dead letters only until its process ends.
     fn unwritten_replicas(&self, index: usize, from: u64, to: u64) -> u32 {
         let is_lost = |full: &&Disruption| {
             let is_unwritten = |job: &Tracked<'_>| {
-                job.origins.iter().any(|entry| entry.fanned_out) && full.overlaps(job.born(), job.born())
+                let is_made = |entry: &Entry| entry.fanned_out || entry.origin == Origin::DeadLetter;
+                job.origins.iter().any(is_made) && full.overlaps(job.born(), job.born())
             };
             let stops = |entry: &Disruption| entry.kind.is_exclusive() && entry.affects(1 << full.node);
             full.kind == Kind::DiskFull
