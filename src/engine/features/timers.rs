@@ -113,12 +113,16 @@ pub(crate) fn expire(local: &mut Local, replicator: &mut Replicator, index: JobI
         // A holder whose replica lasts a moment longer must not take it over.
         local.store.note_removed(local.store.jobs[index].id, Some(why));
     }
+    let moved = Some(&local.store.jobs[index])
+        .filter(|job| handoff::is_being_moved(&local.store, job))
+        .map(|job| job.id);
     if is_responsible {
         local.store.end(index, why);
     } else {
         local.store.record_outcome(index, why);
         local.store.drop_record(index);
     }
+    moved.into_iter().for_each(|id| replicator.finish_move_of_expired(local, &id, out));
 }
 
 fn on_active_timer(local: &mut Local, replicator: &mut Replicator, index: JobIndex, out: &mut Effects) {

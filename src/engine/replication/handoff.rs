@@ -66,6 +66,16 @@ impl Replicator {
         is_moved
     }
 
+    /// A job has expired while it was being moved. A successor that outlives it must not wait for the nodes that refuse it, since
+    /// only a job that exists is repaired.
+    pub(crate) fn finish_move_of_expired(&mut self, local: &mut Local, source: &JobId, out: &mut Effects) {
+        let Some(next) = local.store.jobs.find(&successor_of(source, Derivation::Move)) else { return };
+        let job = &local.store.jobs[next];
+        if job.phase == Phase::Replicating && job.expires_at() > local.store.now + Millis(1000) {
+            self.replicated(local, next, out);
+        }
+    }
+
     /// Replaces a job by the successor that was admitted for it, and ends it for this reason.
     pub(crate) fn hand_off(
         &mut self,

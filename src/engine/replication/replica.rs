@@ -285,11 +285,11 @@ pub(super) fn takes_copies(
             && !local.store.disk.fails
             && local.store.disk.allows_successor(2 * (image.body.bytes().len() + image.extras.bytes().len()))
     };
-    // A pause keeps new jobs out. It must not hold up repair, a drain, a move, a dead letter or a status check.
+    // A pause keeps new jobs out. It must not hold up repair, a drain, a dead letter or a status check.
     let is_new = || {
         image.state == JobState::WaitReplication as u8
             && !is_derived(&image.extras)
-            && !is_moved(&local.nodes, sender, image)
+            && !holds_up_drain(&local.nodes, sender, image)
     };
     (has_room_for_replicas(&local.store) || takes_letter())
         && !local.nodes.is_leaving()
@@ -297,15 +297,12 @@ pub(super) fn takes_copies(
         && !(local.store.queues.policy_by_name(name, &image.queue).pause.input && is_new())
 }
 
-/// Whether a job that awaits replicas takes the place of one in another queue. Other jobs with derived IDs have keys. An ID with
-/// the longest TTL may be random too, but not if it comes from a leaving node, which adds no jobs.
+/// Whether a leaving node waits for the replicas of a job that it has moved. Other jobs with derived IDs have keys.
 #[cold]
-fn is_moved(nodes: &Cluster, sender: NodeIndex, image: &JobImage<'_>) -> bool {
-    let lifetime = image.expires_at.since(image.ctime.millis());
+fn holds_up_drain(nodes: &Cluster, sender: NodeIndex, image: &JobImage<'_>) -> bool {
     image.id.may_be_derived()
         && image.extras.get(KEY).is_none()
-        && (lifetime.0 / 60_000 + 2 < u64::from(u16::MAX)
-            || nodes.without_leaving(NodeSet::only(sender)).is_empty())
+        && nodes.without_leaving(NodeSet::only(sender)).is_empty()
 }
 
 /// Whether memory and disk allow for the replicas of new jobs.

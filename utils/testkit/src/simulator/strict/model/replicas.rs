@@ -71,7 +71,12 @@ impl<'a> Model<'a> {
             };
             let is_replaced = matches!(self.end_of(job, at), Some("moved" | "dead-lettered"))
                 && self.members(job.family).any(follows);
-            if at >= self.history.end || is_revived || is_replaced || !self.survives(job, at) {
+            // "If only other nodes refuse, up to 1,000 jobs wait undelivered". Their sources keep their replicas.
+            let is_refused = (job.may_be_from(Origin::Move) || job.may_be_from(Origin::Redrive))
+                && job.between(job.born(), at).all(|sample| sample.queued == 0)
+                && job.deliveries.iter().all(|delivery| delivery.at > at)
+                && self.policies.values(&job.queue, "pause", job.born(), at).may_be(&["in", "all"]);
+            if at >= self.history.end || is_revived || is_replaced || is_refused || !self.survives(job, at) {
                 continue;
             }
             let holders = job.between(at, at + SECOND).fold(0, |nodes, sample| nodes | sample.held);
