@@ -54,6 +54,11 @@ impl Cluster {
         self.table.update(node, |row| row.absence.stopped_at = Some(now));
     }
 
+    /// A member has sent what only a process that goes on running sends. That may come before its first PONG.
+    pub(in crate::engine) fn note_running(&mut self, node: NodeIndex) {
+        self.table.update(node, |row| row.absence = Absence::default());
+    }
+
     /// Whether a member has stopped in order, so that nothing is unknown of its jobs.
     pub(in crate::engine) fn has_stopped(&self, node: NodeIndex) -> bool {
         self.stopped_at(node).is_some()

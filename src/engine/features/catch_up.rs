@@ -27,6 +27,7 @@ impl CatchUps {
 
     /// A node that has just joined or restarted probes this one.
     pub(crate) fn probed(&mut self, local: &mut Local, node: NodeIndex, is_last: bool, out: &mut Effects) {
+        local.nodes.note_running(node);
         if is_last {
             self.passes.entry(local.nodes.id(node)).or_insert(JobScan::START);
             local.store.agenda.work_by(self.next_at);
