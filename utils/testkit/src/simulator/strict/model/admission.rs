@@ -191,9 +191,13 @@ impl<'a> Model<'a> {
     fn check_new_key(&self, index: usize) {
         let family = &self.families[index];
         let at = family.finished;
+        // "A job with a `DEDUP` key can pass it on to its successor", also before the reply that names it has left its node.
+        let own = self.members(index).filter(|job| family.id == Some(&job.id));
+        let held_until =
+            own.flat_map(|job| job.effective(&["ACKJOB"])).map(|call| call.sent).fold(at, u64::min);
         let earlier = self.with_key(family).find(|job| {
             let other = self.family(job);
-            let lives = job.born() <= at
+            let lives = job.born() <= held_until
                 && job.gone() > self.timeline.settled(at) + SECOND
                 && self.end_of(job, at + SECOND).is_none();
             let is_in_window =

@@ -201,9 +201,15 @@ impl<'a> Model<'a> {
                 .source
                 .is_some_and(|source| self.jobs[source].at(gone).held != 0 && self.jobs[source].gone() > gone)
         };
+        // A parent that is back fans out again, and omits this job only if something has ended it meanwhile.
+        let is_omitted = |parent: &Tracked<'a>| {
+            parent.at(gone).held != 0
+                && self.is_distributed(parent)
+                && self.end_of(job, parent.gone()).is_some()
+        };
         let is_unsynced = |fault: &Disruption| fault.kind == Kind::Blackout && fault.from >= job.born();
         if job.deliveries.is_empty()
-            && job.origins.iter().any(is_back)
+            && (job.origins.iter().any(is_back) || self.members(job.family).any(is_omitted))
             && self.timeline.during(job.born(), job.born() + SECOND / 10).any(is_unsynced)
         {
             return Some("undone by a blackout");
