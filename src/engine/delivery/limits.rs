@@ -124,6 +124,12 @@ impl Delivery {
         }
     }
 
+    /// A coordinator may have ignored the leases of this node so far, since it did not know their limit.
+    pub(crate) fn repeat_lease_reports(&mut self, store: &mut Store) {
+        self.limits_review = Some(0);
+        store.agenda.work_by(store.now);
+    }
+
     /// After links or members have changed, the next limited queues repeat their requests and grants without backoff.
     pub(super) fn review_limits(&mut self, local: &mut Local, out: &mut Effects) {
         let Some(from) = self.limits_review else { return };
@@ -357,9 +363,10 @@ fn budget_of(local: &Local, name: QueueId) -> Result<Budget, UnixMillis> {
         }
     }
     if limits.limits_in_flight() {
-        // The leases of a node that is gone are yet to be taken over.
-        waits_until =
-            waits_until.max(local.nodes.last_exit(now).map_or(UnixMillis(0), |at| at + REPORT_TIME));
+        // The leases of a node that is gone are yet to be taken over, and the others are reported behind the policies.
+        let joined_at = if local.rt.is_joining { Some(now) } else { local.rt.joined_at };
+        let unsure_at = local.nodes.last_exit(now).max(joined_at);
+        waits_until = waits_until.max(unsure_at.map_or(UnixMillis(0), |at| at + REPORT_TIME));
     }
     if now < waits_until { Err(waits_until) } else { Ok(limits.share(here, all)) }
 }

@@ -7,6 +7,7 @@ use crate::bus::internal::Message;
 use crate::engine::api::Effects;
 use crate::engine::local::Local;
 use crate::engine::replication::ends::collect;
+use crate::engine::runtime::Event;
 use crate::engine::store::{Job, JobScan, Phase};
 use crate::types::{Millis, NodeId, NodeIndex, NodeSet, UnixMillis};
 
@@ -52,6 +53,7 @@ impl CatchUps {
             let is_done = !pass.is_running() && !policies.is_sending_to(id);
             if is_done {
                 answer(local, node, true, out);
+                local.store.emit(Event::PeerHasPolicies);
             }
             !is_done
         });

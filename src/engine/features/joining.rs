@@ -175,6 +175,7 @@ impl Joining {
             return Vec::new();
         }
         (self.wait, local.rt.is_joining) = (None, false);
+        local.rt.joined_at = (!local.nodes.is_alone()).then_some(now);
         local.store.release(std::mem::take(&mut self.reservation));
         let connected = self.held.drain(..).filter(|held| local.rt.blocked.remove(held.client).is_some());
         connected

@@ -93,6 +93,7 @@ impl Engine {
                 delivery.job_arrived(&mut local.store, queue, created, from)
             }
             Event::ManyDeletions => features.deletions.collect(local, out),
+            Event::PeerHasPolicies => delivery.repeat_lease_reports(&mut local.store),
             Event::TransferVoid(job) => delivery.seek_again(local, &job, out),
             Event::Acquired(_)
             | Event::KeyClaimed { .. }

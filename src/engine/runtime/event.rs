@@ -48,6 +48,8 @@ pub(crate) enum Event {
     SuspendedForKey { key: KeyMark, job: JobId, result: Suspension },
     /// A job that was suspended is not replaced after all.
     ResumeSuspended(JobId, Suspension),
+    /// A node behind its start barrier has been sent all policies.
+    PeerHasPolicies,
     /// The map of policies has so many tombstones that some should go early.
     ManyDeletions,
     /// A holder may have made no replicas when a job that was created then fanned out.

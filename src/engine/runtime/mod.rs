@@ -9,6 +9,7 @@ mod outbox;
 mod sent_bodies;
 
 use crate::engine::api::EngineSettings;
+use crate::types::UnixMillis;
 
 use rand::rngs::StdRng;
 use rand::{Rng as _, SeedableRng as _};
@@ -35,6 +36,8 @@ pub(crate) struct Runtime {
     pub(crate) sent_bodies: SentBodies,
     /// This node has just joined or restarted, and may not know all members and policies yet.
     pub(crate) is_joining: bool,
+    /// When that was last over, if it has peers.
+    pub(crate) joined_at: Option<UnixMillis>,
 }
 
 impl Runtime {
@@ -45,6 +48,9 @@ impl Runtime {
         let table_seed = ids.next_u64();
         let (blocked, outbox, sent_bodies) =
             (Blocked::new(table_seed), Outbox::default(), SentBodies::default());
-        (Runtime { settings, ids, rng, blocked, outbox, sent_bodies, is_joining: false }, table_seed)
+        (
+            Runtime { settings, ids, rng, blocked, outbox, sent_bodies, is_joining: false, joined_at: None },
+            table_seed,
+        )
     }
 }

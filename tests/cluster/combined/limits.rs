@@ -1,5 +1,7 @@
 //! Rate and concurrency limits keep the order of queues, and their pace.
 
+use disque::engine::EngineSettings;
+use disque::internals::Message;
 use disque::types::Millis;
 
 use super::support::{HOUR, cluster, each, pairs};
@@ -52,5 +54,33 @@ fn a_rate_limit_holds_across_a_restart() {
         assert_eq!(net.work_for(5, "q", "ACKJOB %"), []);
         net.skip_seconds(HOUR);
         assert_eq!(net.work_for(3, "q", "ACKJOB %").len(), 1);
+    });
+}
+
+#[test]
+fn a_joining_coordinator_counts_the_running_jobs_however_late_it_learns_the_limit() {
+    each([0, 900, 1900], |late| {
+        let mut net = cluster(3);
+        net.must(0, "QCONF SET q* in-flight 1");
+        let running = (0..12).map(|n| {
+            net.must(0, &format!("ADDJOBS q{n} 0 BODIES a b"));
+            net.fetch(0, &format!("FROM q{n}"))
+        });
+        let running: Vec<_> = running.collect();
+        let settings = EngineSettings { maxmemory: 0, node_timeout: Millis(3000), ..Default::default() };
+        let joiner = net.add_node(4, settings);
+        net.lose = Some(Box::new(move |_, to, message| {
+            let is_last = matches!(message, Message::ProbeReply { follows_policies: true, .. });
+            to == joiner && (is_last || matches!(message, Message::Policies { .. }))
+        }));
+        net.meet(joiner, 0);
+        net.run(Millis(late));
+        net.lose = None;
+        net.run(Millis(2000));
+        for job in running {
+            assert_eq!(net.try_fetch(1, &format!("FROM {}", job.queue)), None);
+            net.must(0, &format!("ACKJOB {}", job.id));
+            net.fetch(1, &format!("FROM {}", job.queue));
+        }
     });
 }
