@@ -69,6 +69,9 @@ fn check_notes_a_node_that_takes_no_replicas() {
     let (code, output) = cluster(&["check", &address(&servers[0])]);
     let notes: Vec<_> = output.lines().filter(|line| line.contains("takes no replicas")).collect();
     assert!(code == Some(0) && notes.len() == 1 && notes[0].contains(&address(&servers[2])), "{output}");
+    let (_, json) = cluster(&["check", "--json", &address(&servers[0])]);
+    let note = notes[0].trim_start_matches("Note: ");
+    assert!(json.contains(&format!(r#""notes":["{note}"]"#)), "{json}");
 }
 
 #[test]

@@ -24,6 +24,7 @@ pub(super) fn check(cluster: &Cluster, address: Option<&String>) -> Result<Exit,
     faults.extend(all_full(&nodes));
     clocks(&mut nodes, &mut faults)?;
     let mut stdout = io::stdout().lock();
+    let notes = versions(&nodes).into_iter().chain(translated(&nodes)).chain(some_full(&nodes));
     if cluster.json {
         let leaving = nodes.iter().filter(|node| node.own().is_some_and(|own| own.has("leaving")));
         let found = json!({
@@ -32,11 +33,11 @@ pub(super) fn check(cluster: &Cluster, address: Option<&String>) -> Result<Exit,
             "faults": faults,
             "leaving": leaving.map(|node| node.id.clone()).collect::<Vec<_>>(),
             "note": versions(&nodes),
+            "notes": notes.collect::<Vec<_>>(),
         });
         writeln!(stdout, "{found}")?;
         return Ok(if faults.is_empty() { Exit::Success } else { Exit::Refused });
     }
-    let notes = versions(&nodes).into_iter().chain(translated(&nodes)).chain(some_full(&nodes));
     notes.into_iter().try_for_each(|note| writeln!(stdout, "Note: {note}"))?;
     for node in &nodes {
         if node.own().is_some_and(|own| own.has("leaving")) {
