@@ -191,6 +191,13 @@ impl Driver {
             return self
                 .schedule(self.cluster.now() + if is_joining { MS } else { TICK }, Item::Request(task));
         };
+        // The server holds all clients behind its start barrier. The engine gets the other requests early, and a fetch that finds
+        // no job, which stands for a worker that was blocked before.
+        let is_held =
+            self.cluster.engine(node).is_some_and(|engine| engine.is_starting() && engine.job_count() > 0);
+        if is_held && command.words().next() == Some("GETJOB") {
+            return self.schedule(self.cluster.now() + MS, Item::Request(task));
+        }
         let words = task
             .repeat
             .take()

@@ -364,8 +364,9 @@ impl<'a> Model<'a> {
             let is_untouched = || {
                 let others = job
                     .effective(&["ACKJOB", "FASTACK", "CANCEL", "DELJOB", "NACK"])
-                    .any(|other| other.sent <= at && !std::ptr::eq(other, *call));
-                // A job is delivered "until its TTL, a command or a queue policy ends it". A stopped node still shows it.
+                    .any(|other| other.sent <= call.finished && !std::ptr::eq(other, *call));
+                // A job is delivered "until its TTL, a command or a queue policy ends it", also by a command that overtakes
+                // this call. A stopped node still shows it.
                 !others
                     && job.expires > at + SKEW
                     // "`ENQUEUE` ends a lease on purpose", also while this call is on its way to the owner.

@@ -3,9 +3,8 @@
 use std::collections::BTreeMap;
 
 use super::super::SECOND;
-use super::super::disruption::{ALL_NODES, Disruption, Kind, PROPAGATION};
-use super::super::history::{Call, Reply, duration, from_unix_ms, ms};
-use super::super::scenario::nodes_in;
+use super::super::disruption::{ALL_NODES, Kind};
+use super::super::history::{Call, duration, from_unix_ms, ms};
 use super::families::{Family, Source};
 use super::origins::{Entry, Origin};
 use super::{Model, SKEW, Tracked, matches, passes};
@@ -167,98 +166,6 @@ impl<'a> Model<'a> {
         job.origins.iter().filter(is_split).map(|entry| entry.from).fold(job.created, u64::min)
     }
 
-    /// The losses that the guarantees allow.
-    fn end_by_loss(&self, job: &Tracked<'a>) -> Option<&'static str> {
-        let (family, gone) = (self.family(job), job.gone());
-        if job.retry == 0 {
-            return match () {
-                () if !job.deliveries.is_empty() => Some("delivered once"),
-                () if job.effective(&["DEQUEUE"]).next().is_some() => Some("deleted"),
-                () => self
-                    .timeline
-                    .has_fault(
-                        job.holders(gone) | 1 << family.call().node,
-                        job.admitted(),
-                        self.last_activity(job),
-                    )
-                    .then_some("at most once, in a fault"),
-            };
-        }
-        // "A crash while the disk is full can forget an end", also a fan-out. The revived parent then ends in another way.
-        let is_undone = |parent: &Tracked<'a>| {
-            parent.gone() >= gone
-                && self.is_distributed(parent)
-                && self.is_replaced(parent, gone)
-                && self.timeline.during(job.born(), job.born()).any(|fault| fault.kind == Kind::DiskFull)
-                && self.timeline.may_forget(job.holders(gone), job.born(), gone)
-        };
-        if job.origins.iter().any(|entry| entry.fanned_out) && self.members(job.family).any(is_undone) {
-            return Some("replaced before its fan-out was recorded");
-        }
-        // "A confirmed job is delivered until it is acknowledged": nobody was told of this successor, and its source is back.
-        let is_back = |entry: &Entry| {
-            entry
-                .source
-                .is_some_and(|source| self.jobs[source].at(gone).held != 0 && self.jobs[source].gone() > gone)
-        };
-        // A parent that is back fans out again, and omits this job only if something has ended it meanwhile.
-        let is_omitted = |parent: &Tracked<'a>| {
-            parent.at(gone).held != 0
-                && self.is_distributed(parent)
-                && self.end_of(job, parent.gone()).is_some()
-        };
-        let is_unsynced = |fault: &Disruption| fault.kind == Kind::Blackout && fault.from >= job.born();
-        if job.deliveries.is_empty()
-            && (job.origins.iter().any(is_back) || self.members(job.family).any(is_omitted))
-            && self.timeline.during(job.born(), job.born() + SECOND / 10).any(is_unsynced)
-        {
-            return Some("undone by a blackout");
-        }
-        // A successor counts once it has its replicas. Its source is kept until then, or until the successor's TTL is over.
-        let mut sources = job.origins.iter().filter_map(|entry| entry.source);
-        if !job.was_queued()
-            && self.timeline.data_losses(job.holders(gone), job.born(), gone) > 0
-            && sources.any(|source| self.jobs[source].gone() >= job.expires)
-        {
-            return Some("expired before it had its replicas");
-        }
-        // "When the replicas are confirmed, it acknowledges the job", so a crash before that leaves the source to its own TTL.
-        let mut sources = job.origins.iter().filter_map(|entry| Some(&self.jobs[entry.source?]));
-        let is_crashed = |node: usize| {
-            self.timeline
-                .during(job.born(), gone)
-                .any(|fault| fault.kind.is_crash() && fault.affects(1 << node))
-        };
-        if !job.was_queued()
-            && nodes_in(job.holders(gone)).all(is_crashed)
-            && sources.any(|source| source.gone() > gone && source.gone() >= source.expires)
-        {
-            return Some("crashed before it had its replicas");
-        }
-        // "After `NOREPL`, a keyed job stays", although "replicas are missing". The job of a schedule has a key.
-        if family.source == Source::Schedule
-            && job.holders(gone).count_ones() < u32::from(job.replicate)
-            && self.timeline.has_fault(ALL_NODES, job.born(), job.born())
-            && self.timeline.data_losses(job.holders(gone), job.born(), gone)
-                >= job.holders(gone).count_ones()
-        {
-            return Some("lost before it had its replicas");
-        }
-        let is_unreplicated = family.has("ASYNC") && gone <= self.timeline.settled(family.sent) + 5 * SECOND;
-        (is_unreplicated && self.timeline.has_fault(1 << family.call().node, family.sent, gone))
-            .then_some("ASYNC, in a fault")
-    }
-
-    /// The last time at which an at-most-once job changed its place, was due, or was to become a dead letter.
-    fn last_activity(&self, job: &Tracked<'a>) -> u64 {
-        let commits = job.effective(&["ENQUEUE"]).map(|call| call.sent);
-        let changes = job.samples.iter().map(|sample| sample.at).filter(|at| at + SKEW < job.expires);
-        let dies = Some(job.expires)
-            .filter(|at| *at <= job.gone().saturating_add(SKEW) && self.needs_dead_letter(job));
-        let due = self.family(job).due_from(job.born());
-        changes.chain(commits).chain(dies).fold(due, u64::max) + PROPAGATION
-    }
-
     /// Whether a job of the family entered the queue in this time, or met an end there before any node could show it.
     pub(super) fn has_arrived(
         &self,
@@ -328,7 +235,7 @@ impl<'a> Model<'a> {
         })
     }
 
-    fn is_distributed(&self, job: &Tracked<'a>) -> bool {
+    pub(super) fn is_distributed(&self, job: &Tracked<'a>) -> bool {
         let routes = self.policies.routes(&job.queue, &job.attributes, job.admitted(), job.born());
         // "The job has one copy, so any fault can lose it."
         let may_be_lost = |queue: &str| {
@@ -349,111 +256,6 @@ impl<'a> Model<'a> {
             && (!job.was_queued() || is_bound_elsewhere)
             && job.gone() != u64::MAX
             && routes.must.iter().all(has_landed)
-    }
-
-    /// Since when the job may have become a dead letter, if it may by then. Only deliveries to workers count as attempts.
-    pub(super) fn dead_letter_cause(&self, job: &Tracked<'a>, by: u64) -> Option<u64> {
-        let policy = |field| self.policies.values(&job.queue, field, job.born(), by);
-        let rejected = job.effective(&["NACK"]).find(|call| call.has("DEAD")).map(|call| call.sent);
-        let own_limit = self.family(job).option("MAXDELIVERIES").and_then(|limit| limit.parse().ok());
-        let limit = own_limit.into_iter().chain(policy("max-deliveries").lowest()).min();
-        let exhausted =
-            limit.and_then(|limit: usize| job.deliveries.get(limit - 1)).map(|delivery| delivery.at);
-        let overflowed = self.may_overflow(&job.queue, job.born(), by, &["dead"]).then(|| job.born());
-        // A job with deliveries left that was delivered in vain gets a dead letter at its expiry.
-        // "If its TTL would end before its next attempt" includes an attempt that fails at the read of its spilled body.
-        let is_unread = |entry: &Disruption| {
-            entry.kind == Kind::ReadErrors && entry.affects(job.holders(job.expires.saturating_sub(SKEW + 1)))
-        };
-        let is_attempted =
-            !job.deliveries.is_empty() || self.timeline.during(job.expires, job.expires).any(is_unread);
-        let is_cut_short = limit.is_some() && is_attempted;
-        let expired = (is_cut_short || self.is_barrier(job) || policy("dead-expired").may_be(&["yes"]))
-            .then(|| job.expires.saturating_sub(SKEW));
-        // Its next attempt would fall after its TTL.
-        let pause = self.longest_pause(job, by);
-        let too_late = job.deliveries.iter().find(|delivery| {
-            let renewed = job
-                .effective(&["WORKING", "NACK"])
-                .map(|call| call.sent + call.option("FOR").map_or(job.retry, duration));
-            let ends = renewed.fold(delivery.at + job.lease(delivery), u64::max);
-            // "If its TTL would end before its next attempt", which a node that is down plans when it is back.
-            let down = self
-                .timeline
-                .during(ends, ends)
-                .filter(|entry| entry.kind.is_crash() || entry.kind == Kind::Restart);
-            let planned = down
-                .filter(|entry| entry.affects(1 << delivery.call.node) && entry.until <= job.expires + SKEW);
-            planned.map(|entry| entry.until).fold(ends, u64::max) + pause + SKEW >= job.expires
-        });
-        [rejected, exhausted, overflowed, expired, too_late.map(|delivery| delivery.at)]
-            .into_iter()
-            .flatten()
-            .filter(|at| *at <= by)
-            .min()
-    }
-
-    /// The backoff ranges that may apply, as first and longest pause. `None` is the default.
-    pub(super) fn backoffs(&self, job: &Tracked<'a>, from: u64, to: u64) -> Vec<Option<(u64, u64)>> {
-        let range =
-            |text: &str| text.split_once("..").map(|(first, longest)| (duration(first), duration(longest)));
-        let mut values = self.policies.values(&job.queue, "backoff", from, to).0;
-        if let Some(own) = self.family(job).option("BACKOFF") {
-            values.retain(|_| !job.is_first_hand());
-            values.push(Some(own));
-        }
-        values.into_iter().map(|value| value.and_then(range)).collect()
-    }
-
-    fn longest_pause(&self, job: &Tracked<'a>, by: u64) -> u64 {
-        let by_policy = self
-            .backoffs(job, job.born(), by)
-            .into_iter()
-            .map(|range| range.map_or(job.retry, |(_, longest)| longest * 11 / 10));
-        by_policy
-            .chain(job.effective(&["NACK"]).filter_map(|call| call.option("DELAY")).map(duration))
-            .max()
-            .unwrap_or(0)
-    }
-
-    /// Whether expiry must leave a dead letter: by `dead-expired`, or because a job with attempts left expires in backoff.
-    fn needs_dead_letter(&self, job: &Tracked<'a>) -> bool {
-        let is_topic = self.policies.routes(&job.queue, &[], job.admitted(), job.born()).may_be_topic;
-        let is_uncommitted = self.family(job).has("PREPARED") && job.deliveries.is_empty();
-        if job.dead_from.is_some()
-            || job.queue.ends_with(".dead")
-            || job.attribute("prepared-job").is_some()
-            || is_topic
-            || is_uncommitted
-        {
-            return false;
-        }
-        let by_policy = self
-            .policies
-            .values(&job.queue, "dead-expired", job.expires - SKEW, job.gone())
-            .must_be(&["yes"]);
-        let in_backoff = self.last_nack(job).is_some_and(|nack| {
-            let is_limited =
-                self.policies.values(&job.queue, "max-deliveries", nack.sent, nack.sent).highest().is_some();
-            is_limited && nack.sent + self.shortest_pause(job, nack) > job.expires + SKEW
-        });
-        ((by_policy || self.is_barrier(job)) && (job.retry > 0 || job.deliveries.is_empty()))
-            || (in_backoff && job.retry > 0)
-    }
-
-    /// The accepted NACK that ended the job's last delivery.
-    fn last_nack(&self, job: &Tracked<'a>) -> Option<&'a Call> {
-        let last = job.deliveries.last()?;
-        job.effective(&["NACK"])
-            .find(|call| call.after == Some(last.number) && call.reply() == Some(&Reply::Int(1)))
-    }
-
-    pub(super) fn shortest_pause(&self, job: &Tracked<'a>, nack: &Call) -> u64 {
-        let by_policy = self
-            .backoffs(job, nack.sent, nack.sent)
-            .into_iter()
-            .map(|range| range.map_or(0, |(first, _)| first * 9 / 10));
-        nack.option("DELAY").map_or(by_policy.min().filter(|_| !nack.has("NOCOUNT")).unwrap_or(0), duration)
     }
 
     pub(super) fn may_overflow(&self, queue: &str, from: u64, to: u64, actions: &[&str]) -> bool {

@@ -8,11 +8,13 @@
 mod admission;
 mod attempts;
 mod barriers;
+mod dead_letters;
 mod deliveries;
 mod ends;
 mod families;
 pub(super) mod filters;
 mod flow;
+mod losses;
 mod origins;
 mod policy;
 mod progress;

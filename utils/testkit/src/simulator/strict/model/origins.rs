@@ -228,10 +228,14 @@ impl<'a> Model<'a> {
             self.policies.routes(&job.queue, &job.attributes, self.family(job).sent, job.born() + SKEW);
         let is_successor = |next: &Tracked<'_>| {
             let is_later = next.index > job.index && next.born() <= by.min(job.gone()).saturating_add(SECOND);
-            // With one replica the successor fans out before any node has shown it.
-            let is_bound = job.replicate == 1
+            // With one replica the successor fans out before any node has shown it. One "created while holders are down lacks
+            // replicas until they return".
+            let at = next.born();
+            let is_alone = job.replicate == 1 || self.timeline.has_fault(job.holders(at), at, at);
+            let has_left = job.at(at - 1).held & !job.at(at + SKEW).held & next.at(at).held != 0;
+            let is_bound = is_alone
                 && routes.may.contains(next.queue.as_str())
-                && (next.born()..=next.born() + SKEW).contains(&job.gone());
+                && (has_left || job.replicate == 1 && (at..=at + SKEW).contains(&job.gone()));
             is_later && (is_bound || (next.queue == job.queue && next.id != job.id && !next.was_queued()))
         };
         let may_wait = self.may_wait_for_room(job);
