@@ -206,6 +206,9 @@ impl Replicator {
             }
             return Merge::Ignore;
         }
+        if record.stage == Stage::Prepared && job.stage() != Stage::Prepared && !job.is_owned() {
+            return self.merge_uncommitted(local, sender, index, told);
+        }
         let merged = rules::merge(
             me,
             role(job, record, local.store.now),
@@ -216,10 +219,11 @@ impl Replicator {
         let job = &local.store.jobs[index];
         let missed_commit = job.is_owned() && job.phase == Phase::Prepared && record.stage != Stage::Prepared;
         match merged {
-            // A rival owner has committed the job, which no later term undoes.
-            Merge::Ignore | Merge::Reassert if missed_commit => {
+            // A rival owner has committed the job, or this node before it lost records. No later term undoes that.
+            Merge::Ignore | Merge::Correct | Merge::Reassert if missed_commit => {
+                let term = rules::term_after_bid(record.version.term.max(job.term()));
                 follow(local, index, told);
-                local.store.assume_ownership(index, rules::term_after_bid(record.version.term), record.stage);
+                local.store.assume_ownership(index, term, record.stage);
                 local.store.announce(index, Counts::NONE);
             }
             Merge::Ignore => {}
@@ -249,6 +253,24 @@ impl Replicator {
                 local.store.jobs.doubt(index, local.store.jobs[index].holders().without(confirmed));
                 self.take_transfer(local, sender, index, record);
             }
+        }
+        merged
+    }
+
+    /// A record lacks the commit that this replica knows of. The replica keeps its stage, and tells the sender.
+    #[cold]
+    fn merge_uncommitted(
+        &mut self,
+        local: &mut Local,
+        sender: NodeIndex,
+        index: JobIndex,
+        told: &JobReport,
+    ) -> Merge {
+        let Ownership { stage, due, .. } = ownership_of(local, index);
+        let amended = JobReport { record: Ownership { stage, due, ..told.record }, ..told.clone() };
+        let merged = self.merge_report(local, sender, index, &amended);
+        if matches!(merged, Merge::Follow | Merge::Assume) {
+            report_back(local, sender, index);
         }
         merged
     }
