@@ -350,7 +350,14 @@ fn copies_needed(local: &Local, index: JobIndex) -> u32 {
         return wanted;
     }
     // A node that restarts, or that only a minority cannot reach, takes jobs again soon. One that has failed counts no longer.
-    let expected_back = local.nodes.without_leaving(local.nodes.alive().intersection(local.nodes.members()));
+    let alive = local.nodes.alive().intersection(local.nodes.members());
+    let mut expected_back = local.nodes.without_leaving(alive);
+    // One that is cut off may have stopped leaving since.
+    for node in
+        alive.without(expected_back).iter().filter(|node| !local.nodes.is_gone(*node, local.store.now))
+    {
+        expected_back.set(node, local.nodes.silent_since(node, NOTICE, local.store.now).is_some());
+    }
     wanted.min(possible_holders(local, index).union(expected_back).len()).max(1)
 }
 
