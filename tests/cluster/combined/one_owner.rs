@@ -121,6 +121,21 @@ fn working_for_shortens_a_lease_and_a_delay_is_no_waiting() {
 }
 
 #[test]
+fn a_late_working_for_grants_the_lease_that_it_names() {
+    each([0, 1], |place| {
+        let mut net = cluster(3);
+        net.must(0, "ADDJOB q x 1000");
+        let job = net.fetch(0, "LEASE 1s FROM q");
+        net.run(Millis(1500));
+        assert_eq!(net.say(place, &format!("WORKING {} FOR 2 TOKEN {}", job.id, job.token)), ":2");
+        net.run(Millis(1900));
+        assert_eq!(net.waiting("q"), []);
+        net.run(Millis(200));
+        assert_eq!(net.only_job("q").id, job.id);
+    });
+}
+
+#[test]
 fn a_queue_with_only_delayed_jobs_has_global_figures() {
     let mut net = cluster(3);
     net.must(0, "ADDJOB q x 1000 DELAY 1h REPLICATE 1");

@@ -59,7 +59,8 @@ impl Store {
     /// Inlined, since callers name the reason: what remains for each is its own formula.
     #[inline(always)]
     pub(crate) fn set_due(&mut self, index: JobIndex, due: Due) {
-        let (now, was_leased) = (self.now, self.jobs[index].phase == Phase::Leased);
+        let (now, has_no_delay) =
+            (self.now, matches!(self.jobs[index].phase, Phase::Leased | Phase::Standby));
         if let Some(phase) = due.phase() {
             let job = self.jobs.job_mut(index);
             job.flags.remove(JobFlags::HANDED_ON);
@@ -83,7 +84,7 @@ impl Store {
             Due::Waits if job.is_at_most_once() => UnixMillis::NEVER,
             Due::Leased(_) | Due::Renewed(_) if job.is_at_most_once() => job.requeue_at(),
             Due::Waits | Due::Leased(_) => retry,
-            Due::Renewed(lease) if job.requeue_at().is_never() || was_leased && lease.is_some() => retry,
+            Due::Renewed(lease) if job.requeue_at().is_never() || has_no_delay && lease.is_some() => retry,
             // The later of the two: a delayed job keeps its delay.
             Due::Renewed(_) => retry.max(job.requeue_at()),
             Due::In(span) | Due::HeldBack(span) | Due::HandOff(span) | Due::Dequeued(Some(span)) => {
