@@ -91,6 +91,14 @@ pub(in crate::engine::replication) fn awaits_reservation(store: &Store, index: J
     job.is_at_most_once() && job.phase == Phase::Delayed && job.flags.contains(JobFlags::HANDED_ON)
 }
 
+/// Whether an at-most-once job could expire while its term is on the way. Neither node would make its dead letter then.
+fn is_about_to_die(store: &Store, index: JobIndex) -> bool {
+    let job = &store.jobs[index];
+    let margin = WARNING_TIME.min(Millis(job.expires_at().since(job.ctime.millis()).0 / 10));
+    job.expires_at() <= store.now + margin
+        && store.queues.policy(job.queue).dead_letters_expired(store.jobs.extras_at(index))
+}
+
 /// Hands a job, in whatever stage, to a node that has confirmed its replica. The record may be gone afterwards. False if that node
 /// cannot take it.
 pub(in crate::engine::replication) fn hand_over(
@@ -103,7 +111,7 @@ pub(in crate::engine::replication) fn hand_over(
     let job = &local.store.jobs[index];
     let (id, is_at_most_once, is_new) = (job.id, job.is_at_most_once(), job.phase == Phase::Replicating);
     // While the disk fails, messages do not wait for it, and a restart could find the job here again.
-    if is_at_most_once && local.store.disk.fails {
+    if is_at_most_once && (local.store.disk.fails || is_about_to_die(&local.store, index)) {
         return false;
     }
     let is_current = local.nodes.current().contains(to);
