@@ -127,7 +127,7 @@ fn a_late_working_for_grants_the_lease_that_it_names() {
         net.must(0, "ADDJOB q x 1000");
         let job = net.fetch(0, "LEASE 1s FROM q");
         net.run(Millis(1500));
-        assert_eq!(net.say(place, &format!("WORKING {} FOR 2 TOKEN {}", job.id, job.token)), ":2");
+        assert_eq!(net.say(place, &format!("WORKING {} FOR 2", job.id)), ":2");
         net.run(Millis(1900));
         assert_eq!(net.waiting("q"), []);
         net.run(Millis(200));
