@@ -145,8 +145,9 @@ impl<'a> Model<'a> {
         };
         // The end of a job withdraws what was being made of it.
         let mut sources = job.origins.iter().filter_map(|entry| entry.source);
-        // "After … a lost connection, the job … may exist": a crash can undo a REPLACE that has had no reply.
-        let is_restored = self.is_replaced(job, at)
+        // "After … a lost connection, the job … may exist": a crash can undo a REPLACE that has had no reply. It can undo
+        // a drop too: an end is final "unless every node that knew of it lost it".
+        let is_restored = (self.is_replaced(job, at) || self.is_dropped(job, at))
             && self.timeline.during(at, later).any(|fault| fault.kind.is_crash() && fault.from >= at);
         let is_ending = is_ended(job)
             || is_restored
