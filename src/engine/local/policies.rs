@@ -10,8 +10,9 @@ use crate::engine::store::policy::map::SCHEDULE_FIELDS;
 use crate::types::policy::RowRef;
 use crate::types::{Millis, PolicyRow, UnixMillis};
 
-/// How often the map is stored at most, when changes come that nobody waits for.
-const STORED_EVERY: Millis = Millis(1000);
+/// How often the map is stored at most, when changes come that nobody waits for. After a crash of all nodes, one that is cut
+/// off lacks the changes of this time.
+const STORED_EVERY: Millis = Millis(250);
 /// The same if nothing has changed but the last runs of schedules. After a crash of all nodes their jobs are found by their keys.
 const RUNS_STORED_EVERY: Millis = Millis(10_000);
 /// So many changed rows are stored at once, whatever the time.
