@@ -202,13 +202,26 @@ impl Timeline {
             let is_long =
                 |fault: &&Disruption| fault.from + self.node_timeout <= fault.recovered().min(drain.until);
             let faults = self.during(drain.from, drain.until).filter(is_long);
+            // "Not counting failed ones or those last known to leave": a node that is cut off cannot say that it stays.
+            let is_unheard = |earlier: &&Disruption| {
+                let mut cuts = self.during(earlier.until, earlier.until.saturating_add(PROPAGATION));
+                earlier.kind.drains()
+                    && earlier.until < drain.from
+                    && cuts.any(|cut| {
+                        cut.kind == Kind::Partition
+                            && cut.affects(earlier.nodes | drain.nodes)
+                            && cut.overlaps(drain.from, drain.from)
+                    })
+            };
+            let unheard = self.entries.iter().filter(is_unheard).count() as u32;
             faults
                 .map(|fault| match fault.kind {
                     Kind::Partition => self.fewest_staying(drain.from, drain.from) / 2,
                     Kind::OneWay | Kind::Latency | Kind::Stall | Kind::PacketLoss => 1,
                     _ => 0,
                 })
-                .sum()
+                .sum::<u32>()
+                .max(unheard)
         };
         drains.map(cut_off).max().unwrap_or(0)
     }
