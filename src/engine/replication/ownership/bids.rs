@@ -173,7 +173,10 @@ impl Replicator {
     /// BID.
     pub(crate) fn bid_message(&mut self, local: &mut Local, sender: NodeIndex, bid: &Bid, out: &mut Effects) {
         let id = bid.report.job;
-        local.nodes.note_running(sender);
+        // Other bids come after the sender's probes, which have the same effect.
+        if bid.is_for_command {
+            local.nodes.note_running(sender);
+        }
         let Some(index) = live_job(local, sender, id, out) else { return };
         if id.is_at_least_once() {
             local.store.add_holders(index, NodeSet::only(sender));
