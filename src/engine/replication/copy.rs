@@ -205,7 +205,7 @@ impl Replicator {
         if let Then::Batch(batch) = waiting.then {
             self.hurry_batch(local, batch);
         }
-        keep_after_all(local, index, waiting);
+        keep_after_all(local, index, waiting, out);
         let is_late = waiting.deadline <= local.store.now;
         let is_enough = waiting.then == Then::Nothing
             || local.store.jobs[index].replicas().confirmed().len() >= waiting.fewest;
@@ -286,10 +286,14 @@ impl Replicator {
     #[inline]
     pub(super) fn set_free(&mut self, local: &mut Local, index: JobIndex, out: &mut Effects) {
         let keeps = local.store.jobs[index].holders().contains(NodeIndex::MYSELF);
-        // If nobody can take it, it is better here than nowhere.
-        if keeps || !self.hand_on_new(local, index, out) {
-            self.come_into_being(local, index);
+        if !keeps {
+            if self.hand_on_new(local, index, out) {
+                return;
+            }
+            // If nobody can take it, it is better here than nowhere.
+            become_holder(local, index, out);
         }
+        self.come_into_being(local, index);
     }
 
     /// HOLDERS: these nodes may hold the job too. No nodes: the sender does not know the job.
@@ -507,15 +511,26 @@ pub(super) fn plan_next_try(local: &mut Local, index: JobIndex, waiting: Waiting
 /// Only jobs that follow from others, as dead letters do, wait for their copies without a deadline and without a client.
 /// A node that was leaving, or short of memory, when it made such a job keeps no copy. It keeps one after all when that is
 /// over, or if there is no other node: else the job would wait for ever.
-fn keep_after_all(local: &mut Local, index: JobIndex, waiting: Waiting) {
+fn keep_after_all(local: &mut Local, index: JobIndex, waiting: Waiting, out: &mut Effects) {
     let job = &local.store.jobs[index];
     let may_wait_for_ever = waiting.deadline.is_never() && !matches!(waiting.then, Then::Reply(_));
     if !may_wait_for_ever || job.holders().contains(NodeIndex::MYSELF) {
         return;
     }
     if local.nodes.reachable().is_empty() || !create::keeps_no_copies(local, u16::from(job.replicate())) {
-        local.store.confirm_replicas(index, NodeSet::only(NodeIndex::MYSELF));
+        become_holder(local, index, out);
     }
+}
+
+/// This node keeps a new job whose replicas do not list it. Their holders must learn that, or the job's end would miss this node.
+#[cold]
+fn become_holder(local: &mut Local, index: JobIndex, out: &mut Effects) {
+    let job = &local.store.jobs[index];
+    if !job.is_at_most_once() {
+        let message = Message::Holders { job: job.id, nodes: vec![local.nodes.me()].into() };
+        local.nodes.send_if_supported(job.holders(), &message, out);
+    }
+    local.store.confirm_replicas(index, NodeSet::only(NodeIndex::MYSELF));
 }
 
 /// Drops a replica of a job that lives on elsewhere. The other holders must not count on it, nor take this node for the owner.

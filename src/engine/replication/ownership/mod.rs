@@ -428,7 +428,11 @@ fn learn_holders(local: &mut Local, sender: NodeIndex, index: JobIndex, told: &J
     };
     let version = told.record.version;
     let owner = local.nodes.find_member(&version.owner).filter(|_| version.term > 0);
-    let named = local.rows_of(&told.holders).union(owner.map_or(NodeSet::EMPTY, NodeSet::only));
+    let mut named = local.rows_of(&told.holders).union(owner.map_or(NodeSet::EMPTY, NodeSet::only));
+    // The sender counts more holders than this node knows, and may be one of those.
+    if told.holders.is_empty() && known.len() < u32::from(told.confirmed) {
+        named = named.union(NodeSet::only(sender));
+    }
     local.store.add_holders(index, named);
     if !is_owned {
         local.store.confirm_replicas(index, confirmed.without(known));
