@@ -76,6 +76,20 @@ impl Replicator {
         }
     }
 
+    /// Another node has completed a hand-off that this one had begun too, and counts this node's successor as a replica. That is
+    /// not in the AOF while it awaits replicas of its own, so it must stop waiting before the source is released.
+    #[cold]
+    pub(super) fn keep_rival_successor(&mut self, local: &mut Local, source: &JobId, out: &mut Effects) {
+        for why in [Derivation::DeadLetter, Derivation::Move] {
+            let next = local.store.jobs.find(&successor_of(source, why));
+            if let Some(next) = next.filter(|next| local.store.jobs[*next].phase == Phase::Replicating) {
+                self.end_waiting(local, next);
+                local.store.jobs.contest(next);
+                self.set_free(local, next, out);
+            }
+        }
+    }
+
     /// Replaces a job by the successor that was admitted for it, and ends it for this reason.
     pub(crate) fn hand_off(
         &mut self,
