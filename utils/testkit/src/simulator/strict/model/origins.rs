@@ -414,10 +414,20 @@ impl<'a> Model<'a> {
             job.may_be_from(Origin::Redrive)
                 && self.members(job.family).filter_map(|letter| letter.job.dead_from.as_deref()).any(is_of)
         };
+        // "A `RETRY 0` job stays at most once when it is moved or redriven", also if its bound queue has made it one.
+        let is_bound_letter = |letter: &Tracked<'a>| {
+            letter.retry == 0
+                && letter.job.dead_from.is_some()
+                && letter.born() <= job.born()
+                && letter.origins.iter().any(|entry| entry.fanned_out)
+        };
+        let stays_at_most_once = job.retry == 0
+            && job.may_be_from(Origin::Redrive)
+            && self.members(job.family).any(is_bound_letter);
         if let Some(retry) = family
             .option("RETRY")
             .map(duration)
-            .filter(|retry| !was_policy(retry))
+            .filter(|retry| !was_policy(retry) && !stays_at_most_once)
             .filter(|_| keeps_retry && !is_check && !is_replayed && job.was_queued())
             && retry != job.retry
         {
