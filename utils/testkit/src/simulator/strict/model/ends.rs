@@ -396,7 +396,9 @@ impl<'a> Model<'a> {
                         && other.body != family.body
                         && other.sent <= at
                 };
-                self.members(job.family).any(|other| is_rival(other) && other.gone() > at)
+                // The job that "runs" may be acknowledged already.
+                let has_won = |other: &Tracked<'a>| other.gone() > at || other.was_queued();
+                self.members(job.family).any(|other| is_rival(other) && has_won(other))
                     || self.families.iter().any(is_redefined)
             }
             // THEN "is idempotent on any node for ten minutes", so a job has one successor.
