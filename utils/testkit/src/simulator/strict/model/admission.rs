@@ -192,9 +192,11 @@ impl<'a> Model<'a> {
         let family = &self.families[index];
         let at = family.finished;
         // "A job with a `DEDUP` key can pass it on to its successor", also before the reply that names it has left its node.
-        let own = self.members(index).filter(|job| family.id == Some(&job.id));
-        let held_until =
-            own.flat_map(|job| job.effective(&["ACKJOB"])).map(|call| call.sent).fold(at, u64::min);
+        let own = || self.members(index).filter(|job| family.id == Some(&job.id));
+        let acknowledged = own().flat_map(|job| job.effective(&["ACKJOB"])).map(|call| call.sent);
+        // So can "the topic's job, which ends at fan-out".
+        let distributed = own().filter(|job| self.is_distributed(job)).map(|job| job.gone());
+        let held_until = acknowledged.chain(distributed).fold(at, u64::min);
         let earlier = self.with_key(family).find(|job| {
             let other = self.family(job);
             let lives = job.born() <= held_until
