@@ -149,6 +149,13 @@ impl<'a> Model<'a> {
         // a drop too: an end is final "unless every node that knew of it lost it".
         let is_restored = (self.is_replaced(job, at) || self.is_dropped(job, at))
             && self.timeline.during(at, later).any(|fault| fault.kind.is_crash() && fault.from >= at);
+        // "A source job keeps its replicas until the new job has its own": at a full holder it can outlast the new job.
+        let is_outlasting = || {
+            let follows =
+                |next: &Tracked<'_>| next.origins.iter().any(|entry| entry.source == Some(job.index));
+            matches!(self.end_of(job, at), Some("moved" | "dead-lettered"))
+                && self.members(job.family).any(|next| follows(next) && next.born() <= at && is_ended(next))
+        };
         let is_ending = is_ended(job)
             || is_restored
             || sources.any(|source| is_ended(&self.jobs[source]))
@@ -179,6 +186,7 @@ impl<'a> Model<'a> {
             && !(job.between(job.born(), at).any(|sample| sample.held == 0) && self.end_of(job, at).is_some())
             && !is_ending
             && !may_linger()
+            && !is_outlasting()
     }
 
     /// Whether a purge, a cancellation or a REPLACE may have ended the job by then.
