@@ -151,6 +151,7 @@ impl<'a> Model<'a> {
             () if self.is_withdrawn(job, at) => "withdrawn",
             () if at != u64::MAX && self.is_dropped(job, at) => "dropped",
             () if job.has_twin && self.meets_twin(job) => "merged with the same successor",
+            () if self.meets_distributed_twin(job, at) => "merged with the same successor",
             () => return None,
         })
     }
@@ -233,6 +234,23 @@ impl<'a> Model<'a> {
             twin.born() <= job.gone()
                 && job.born() <= self.timeline.settled(twin.gone().min(self.history.end))
         })
+    }
+
+    /// "Two sides of a partition can make one successor in different queues". One in a topic shows only by its bound jobs.
+    fn meets_distributed_twin(&self, job: &Tracked<'a>, at: u64) -> bool {
+        let is_same_letter = |entry: &Entry| {
+            let is_own = |own: &Entry| {
+                own.origin == Origin::DeadLetter && !own.fanned_out && own.source == entry.source
+            };
+            entry.origin == Origin::DeadLetter && entry.fanned_out && job.origins.iter().any(is_own)
+        };
+        at != u64::MAX
+            && self.members(job.family).any(|bound| {
+                bound.index != job.index
+                    && bound.born() <= at
+                    && bound.origins.iter().any(is_same_letter)
+                    && self.timeline.has_fault(ALL_NODES, bound.born(), bound.born())
+            })
     }
 
     pub(super) fn is_distributed(&self, job: &Tracked<'a>) -> bool {
