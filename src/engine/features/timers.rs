@@ -1,5 +1,6 @@
 //! What happens when the timer of a job fires.
 
+use super::bulk::moving;
 use super::topics::fan_out;
 use super::{dead_letter, retry};
 use crate::engine::api::{Effects, JobState, Refusal};
@@ -93,7 +94,12 @@ pub(crate) fn expire(local: &mut Local, replicator: &mut Replicator, index: JobI
     if local.store.jobs[index].phase == Phase::Replicating
         && !replicator.finish_expiring_move(local, index, out)
     {
-        return replicator.give_up(local, index, Refusal::GoneBeforeReplicated, out);
+        let to = local.store.queues.name(local.store.jobs[index].queue).to_vec();
+        return match replicator.withdraw_expiring_move(local, index) {
+            // After a refusal, the source returns to its queue when the hand-off times out.
+            Some(source) => _ = moving::move_job(local, replicator, source, &to, out),
+            None => replicator.give_up(local, index, Refusal::GoneBeforeReplicated, out),
+        };
     }
     if local.store.jobs[index].phase == Phase::Ended {
         let job = &local.store.jobs[index];

@@ -66,6 +66,22 @@ impl Replicator {
         is_moved
     }
 
+    /// A redriven job has a TTL of its own, and expires before any other node has taken it. If its source lives on, this drops
+    /// the job without a trace, which would count as a finished hand-off. Returns the source.
+    pub(crate) fn withdraw_expiring_move(&mut self, local: &mut Local, index: JobIndex) -> Option<JobIndex> {
+        let Then::End(source, EndReason::Moved) = self.pending.of(index).then else { return None };
+        let lives_on = |source: &JobIndex| {
+            let job = &local.store.jobs[*source];
+            job.phase == Phase::HandingOff
+                && job.is_owned()
+                && job.expires_at() > local.store.now + Millis(1000)
+        };
+        let source = local.store.jobs.find(&source).filter(lives_on)?;
+        self.end_waiting(local, index);
+        local.store.drop_record(index);
+        Some(source)
+    }
+
     /// A job has expired while it was being moved. A successor that outlives it must not wait for the nodes that refuse it, since
     /// only a job that exists is repaired.
     pub(crate) fn finish_move_of_expired(&mut self, local: &mut Local, source: &JobId, out: &mut Effects) {
