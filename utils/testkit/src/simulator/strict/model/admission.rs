@@ -79,7 +79,8 @@ impl<'a> Model<'a> {
                 let is_ahead = |other: &&Family<'_>| {
                     (other.queue, other.option("DEDUP")) == (family.queue, family.option("DEDUP"))
                         && other.has("DEDUP")
-                        && other.id.is_some()
+                        // One that has made a job has used its turn, also if it timed out too.
+                        && (other.id.is_some() || other.body != family.body && !other.jobs.is_empty())
                         && (from..=to).contains(&other.finished)
                 };
                 let turn =
