@@ -376,6 +376,7 @@ impl Cluster {
                     self.look_elsewhere(node, about, address, turn);
                 }
                 (None, Some(address)) if !is_lost && !self.forgotten.contains(&about.node, turn.now) => {
+                    self.unmet.note(about.node, turn);
                     // A node that there is no room for is mentioned again.
                     let _ = self.invite(address, Origin::Gossip, turn);
                 }

@@ -21,6 +21,7 @@ mod seeds;
 mod strangers;
 #[cfg(test)]
 mod tests;
+mod unmet;
 
 use std::net::IpAddr;
 
@@ -74,6 +75,7 @@ pub(in crate::engine) struct Cluster {
     handshakes: Vec<Handshake>,
     seeds: Seeds,
     forgotten: Forgotten,
+    unmet: unmet::Unmet,
     /// This node's own address, as others see it; not known until one of them connects.
     ip: Option<IpAddr>,
     /// When somebody used it last.
@@ -145,6 +147,7 @@ impl Cluster {
             handshakes: Vec::new(),
             seeds: Seeds::of_last_run(myself, is_new, now),
             forgotten: Forgotten::new(&conf.forgotten, now),
+            unmet: unmet::Unmet::default(),
             ip: None,
             ip_used: now,
             leaving: myself.flags.has(NodeFlags::LEAVING),

@@ -219,8 +219,9 @@ impl Forwards {
         };
         let Some(mut worker) = worker else { return };
         // A member without a link may be restarting, with the job in its AOF. A node that joins does not know all members yet.
-        worker.was_silent |=
-            !silent.is_empty() || !peers(local).contains_all(possible_peers(local)) || local.rt.is_joining;
+        worker.was_silent |= !silent.is_empty()
+            || !peers(local).contains_all(possible_peers(local))
+            || !local.knows_all_members();
         let legacy = if silent.is_empty() {
             silent
         } else {

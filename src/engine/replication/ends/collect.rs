@@ -137,7 +137,8 @@ pub(super) fn is_collected(local: &Local, index: JobIndex) -> bool {
     let job = &local.store.jobs[index];
     // A job that nobody knows is not looked for any more when everybody has said so. A failing node may know it.
     if job.is_dummy() {
-        return !local.rt.is_joining && job.replicas().acknowledged().contains_all(local.nodes.members());
+        return local.knows_all_members()
+            && job.replicas().acknowledged().contains_all(local.nodes.members());
     }
     job.replicas().acknowledged().contains_all(job.holders())
 }
