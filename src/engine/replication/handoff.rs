@@ -27,6 +27,8 @@ use crate::types::{Derivation, EndReason, JobId, Millis, NodeIndex, NodeSet};
 
 /// How long no node delivers a job that another one is about to take the place of. Then somebody looks again.
 pub(crate) const HAND_OVER: Millis = Millis(30_000);
+/// Each costs a hash per job. Bound jobs in further queues depend on the node that made them, and on repair.
+const MOST_QUEUES_TRIED: usize = 256;
 
 impl Replicator {
     /// A worker has done a job. If it was given up meanwhile, its dead letter is withdrawn, unless somebody has that already.
@@ -201,6 +203,22 @@ fn send_bound_jobs_ahead(local: &mut Local, index: JobIndex, nodes: NodeSet, out
         job.flags_mut().set_tries(tries);
     }
     lacking
+}
+
+/// Another node has ended the job. This one may pass that on, and must then send the bound jobs ahead as well, also those of a
+/// successor that has fanned out without it.
+#[inline]
+pub(super) fn find_bound_jobs(store: &mut Store, id: JobId, why: Option<EndReason>) {
+    let why = match why {
+        Some(EndReason::Dead) => Derivation::DeadLetter,
+        Some(EndReason::Moved) => Derivation::Move,
+        _ => return,
+    };
+    let next = successor_of(&id, why);
+    if !store.remembers(&next) || known_end(store, &next) == Some(EndReason::Distributed) {
+        let queues = store.queues.policies.bound_queues().take(MOST_QUEUES_TRIED);
+        store.outcomes.topic_successors.search(&store.jobs, id, why, queues);
+    }
 }
 
 /// Another node has replaced the job. If this node lacks the successor, it keeps the job without delivering it, and returns true.

@@ -45,6 +45,27 @@ impl TopicSuccessors {
         self.0.insert(source, Entry { successor, targets, served: NodeSet::EMPTY });
     }
 
+    /// The same at a holder that has no record of the successor. It finds the bound jobs that it has by trying these queues.
+    #[cold]
+    pub(crate) fn search<'a>(
+        &mut self,
+        jobs: &JobTable,
+        source: JobId,
+        why: Derivation,
+        queues: impl Iterator<Item = &'a [u8]>,
+    ) {
+        if self.0.contains_key(&source) {
+            return;
+        }
+        let (successor, mut targets) = (successor_of(&source, why), Vec::new());
+        for queue in queues.filter(|queue| jobs.find(&successor.derive(Derivation::Topic, queue)).is_some()) {
+            Pairs::push(&mut targets, (queue, b""));
+        }
+        if !targets.is_empty() {
+            self.0.insert(source, Entry { successor, targets: targets.into(), served: NodeSet::EMPTY });
+        }
+    }
+
     /// The open jobs into which the successor of `source` has fanned out, and those of `nodes` that are named for the first time.
     pub(crate) fn bound(
         &mut self,
