@@ -288,7 +288,12 @@ impl<'a> Model<'a> {
 
     /// A wildcard limit does not drop dead letters, and a job that a worker gives back always finds room.
     pub(super) fn is_dropped(&self, job: &Tracked<'a>, at: u64) -> bool {
-        let (queue, born) = (job.queue.as_str(), job.born());
+        // "The new job is dropped" at its fan-out, unseen. A holder that was stalled makes its replica before it hears of that.
+        let is_late_replica = !job.was_queued()
+            && job.origins.iter().any(|entry| entry.fanned_out)
+            && self.timeline.has_fault(job.holders(at), job.created, job.born());
+        let (queue, born) =
+            (job.queue.as_str(), if is_late_replica { job.created.min(job.born()) } else { job.born() });
         let is_dead_letter = job.dead_from.is_some() || queue.ends_with(".dead");
         let actions: &[&str] = if is_dead_letter {
             &["drop-oldest", "drop-newest", "drop-expiring", "dead"]

@@ -414,7 +414,7 @@ impl<'a> Model<'a> {
             job.may_be_from(Origin::Redrive)
                 && self.members(job.family).filter_map(|letter| letter.job.dead_from.as_deref()).any(is_of)
         };
-        // "A `RETRY 0` job stays at most once when it is moved or redriven", also if its bound queue has made it one.
+        // "Moved or redriven `RETRY 0` jobs stay at most once", also if a bound queue has made them so.
         let is_bound_letter = |letter: &Tracked<'a>| {
             letter.retry == 0
                 && letter.job.dead_from.is_some()
