@@ -16,6 +16,7 @@ use crate::engine::api::{AddUnique, ClientId, Effects, OnceAdded, Refusal, Reply
 use crate::engine::delivery::groups::is_token_current;
 use crate::engine::local::Local;
 use crate::engine::replication::acting::is_first_of;
+use crate::engine::replication::ends::collect;
 use crate::engine::runtime::{Gather, Gathered, WaitsFor};
 use crate::engine::store::Phase;
 use crate::types::extras::{self, LAST_ERROR, PROGRESS, RESULT, TOKEN, Tag};
@@ -221,7 +222,7 @@ impl Forwards {
         // A member without a link may be restarting, with the job in its AOF. A node that joins does not know all members yet.
         worker.was_silent |= !silent.is_empty()
             || !peers(local).contains_all(possible_peers(local))
-            || !local.knows_all_members();
+            || !collect::knows_all_members(local);
         let legacy = if silent.is_empty() {
             silent
         } else {

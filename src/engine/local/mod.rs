@@ -47,11 +47,6 @@ impl Local {
         local
     }
 
-    /// Whether a job that no member has exists nowhere.
-    pub(crate) fn knows_all_members(&self) -> bool {
-        !self.rt.is_joining && !self.nodes.has_unmet_members(self.store.now)
-    }
-
     /// Lets the cluster take in something. Nothing else changes the membership.
     pub(crate) fn in_cluster<T>(
         &mut self,

@@ -133,12 +133,16 @@ pub(super) fn tell_once(local: &mut Local, id: JobId, out: &mut Effects) {
     legacy::tell_done_once(local, local.nodes.members().without(local.nodes.current()), id, out);
 }
 
+/// Whether a job that no member has exists nowhere.
+pub(crate) fn knows_all_members(local: &Local) -> bool {
+    !local.rt.is_joining && !local.nodes.has_unmet_members(local.store.now)
+}
+
 pub(super) fn is_collected(local: &Local, index: JobIndex) -> bool {
     let job = &local.store.jobs[index];
     // A job that nobody knows is not looked for any more when everybody has said so. A failing node may know it.
     if job.is_dummy() {
-        return local.knows_all_members()
-            && job.replicas().acknowledged().contains_all(local.nodes.members());
+        return knows_all_members(local) && job.replicas().acknowledged().contains_all(local.nodes.members());
     }
     job.replicas().acknowledged().contains_all(job.holders())
 }

@@ -200,7 +200,7 @@ fn end_unknown(local: &mut Local, id: JobId, why: EndReason, out: &mut Effects) 
         return collect::tell_once(local, id, out);
     }
     // Also if the job was removed here a moment ago: that does not prove that all holders know of its end.
-    if local.nodes.is_alone() && local.knows_all_members() {
+    if local.nodes.is_alone() && collect::knows_all_members(local) {
         return;
     }
     // The ID tells the time to live in whole minutes, rounded down.
