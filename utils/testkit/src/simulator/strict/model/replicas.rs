@@ -164,7 +164,9 @@ impl<'a> Model<'a> {
                 let is_crossed = || {
                     self.is_discarded(parent, later) && self.timeline.has_fault(parent.holders(at), at, at)
                 };
-                !parent.was_queued() && (is_ended(parent) || is_crossed())
+                // "Other holders learn of it a round trip later", also of CANCEL KEY and CANCEL IN.
+                let is_cancelled = || self.is_cancelled_in_bulk(parent, parent.gone().min(later));
+                !parent.was_queued() && (is_ended(parent) || is_cancelled() || is_crossed())
             });
         // A purge is a background scan at each node. Other ends take long only to reach a node that was away.
         let may_linger = || match self.end_of(job, at) {
