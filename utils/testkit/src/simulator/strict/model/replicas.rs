@@ -158,6 +158,7 @@ impl<'a> Model<'a> {
         };
         let is_ending = is_ended(job)
             || is_restored
+            || is_outlasting()
             || sources.any(|source| is_ended(&self.jobs[source]))
             || self.members(job.family).any(|parent| {
                 // A command ends a job that its owner, behind a slow link, may be fanning out: "restored when it ends".
@@ -188,7 +189,6 @@ impl<'a> Model<'a> {
             && !(job.between(job.born(), at).any(|sample| sample.held == 0) && self.end_of(job, at).is_some())
             && !is_ending
             && !may_linger()
-            && !is_outlasting()
     }
 
     /// Whether a purge, a cancellation or a REPLACE may have ended the job by then.
