@@ -4,7 +4,7 @@ use super::super::SECOND;
 use super::super::disruption::{ALL_NODES, Disruption, Kind, PROPAGATION};
 use super::super::scenario::nodes_in;
 use super::families::Source;
-use super::origins::Entry;
+use super::origins::{Entry, Origin};
 use super::{Model, SKEW, Tracked};
 
 impl<'a> Model<'a> {
@@ -49,8 +49,10 @@ impl<'a> Model<'a> {
                 && self.end_of(job, parent.gone()).is_some()
         };
         let is_unsynced = |fault: &Disruption| fault.kind == Kind::Blackout && fault.from >= job.born();
+        // "To resume an interrupted replay, repeat it": its job did not have its replicas yet.
+        let is_interrupted = job.may_be_from(Origin::Replay) && !job.was_queued();
         if job.deliveries.is_empty()
-            && (job.origins.iter().any(is_back) || self.members(job.family).any(is_omitted))
+            && (is_interrupted || job.origins.iter().any(is_back) || self.members(job.family).any(is_omitted))
             && self.timeline.during(job.born(), job.born() + SECOND / 10).any(is_unsynced)
         {
             return Some("undone by a blackout");
