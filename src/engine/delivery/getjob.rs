@@ -123,7 +123,7 @@ impl Delivery {
         let mut visited = std::mem::take(&mut self.visited);
         visited.clear();
         visited.extend(request.queues.iter().filter_map(|name| local.store.queues.find(name)));
-        if visited.len() > 1
+        if request.queues.len() > 1
             && request.wait != Wait::No
             && let Some(queue) = first_awaiting_permit(local, &visited)
         {
