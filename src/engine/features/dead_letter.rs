@@ -13,8 +13,8 @@ use crate::engine::admission::origin::Origin;
 use crate::engine::api::policy::values::DeadQueue;
 use crate::engine::api::{AddJob, Effects};
 use crate::engine::local::Local;
-use crate::engine::replication::pending::Then;
-use crate::engine::replication::{Replicator, handoff};
+
+use crate::engine::replication::{Replicator, copy, handoff};
 use crate::engine::runtime::JobIndex;
 use crate::engine::store::derived::DEAD_SUFFIX;
 use crate::engine::store::{Draft, Due, Job, JobFlags, Phase, Store, successor_of};
@@ -138,7 +138,7 @@ pub(super) fn dead_letter_expired(
     let is_wanted = (is_expected || is_limited && (has_failed || job.stage() == Stage::Leased))
         && can_die(&local.store, job)
         && !local.store.is_purged(job)
-        && (!handoff::is_replaced(&local.store, &job.id) || handoff::is_move_unfinished(&local.store, job));
+        && !handoff::is_replaced(&local.store, &job.id);
     if !is_wanted || !is_responsible && job.is_at_most_once() {
         return false;
     }
@@ -147,11 +147,12 @@ pub(super) fn dead_letter_expired(
     let may_know_alone = !is_expected && !has_failed && (job.phase == Phase::Leased || !is_recent);
     if is_responsible || may_know_alone {
         let letter = admit_letter(local, replicator, index, Death::Expired);
-        replicator.create(local, letter, Then::Nothing, out);
+        let letter = replicator.create_successor(local, letter, out);
+        copy::send_to_unconfirmed(local, letter, out);
     } else if is_recent {
         let confirmed = job.replicas().confirmed();
         let letter = admit_letter(local, replicator, index, Death::Expired);
-        let letter = local.make(letter);
+        let letter = local.make(Draft { kept_here: true, ..letter });
         let holders = confirmed.intersection(local.store.jobs[letter].holders());
         local.store.confirm_replicas(letter, holders.union(NodeSet::only(NodeIndex::MYSELF)));
         local.store.follow_legacy(letter, None, Stage::Dequeued, local.store.now + TAKEOVER);

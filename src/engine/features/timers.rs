@@ -1,6 +1,5 @@
 //! What happens when the timer of a job fires.
 
-use super::bulk::moving;
 use super::topics::fan_out;
 use super::{dead_letter, retry};
 use crate::engine::api::{Effects, JobState, Refusal};
@@ -91,15 +90,8 @@ pub(crate) fn on_timer(local: &mut Local, replicator: &mut Replicator, index: Jo
 
 /// A job's life is over. Everybody finds out alone; only a producer that waits must be told.
 pub(crate) fn expire(local: &mut Local, replicator: &mut Replicator, index: JobIndex, out: &mut Effects) {
-    if local.store.jobs[index].phase == Phase::Replicating
-        && !replicator.finish_expiring_move(local, index, out)
-    {
-        let to = local.store.queues.name(local.store.jobs[index].queue).to_vec();
-        return match replicator.withdraw_expiring_move(local, index) {
-            // After a refusal, the source returns to its queue when the hand-off times out.
-            Some(source) => _ = moving::move_job(local, replicator, source, &to, out),
-            None => replicator.give_up(local, index, Refusal::GoneBeforeReplicated, out),
-        };
+    if local.store.jobs[index].phase == Phase::Replicating {
+        return replicator.give_up(local, index, Refusal::GoneBeforeReplicated, out);
     }
     if local.store.jobs[index].phase == Phase::Ended {
         let job = &local.store.jobs[index];
@@ -113,22 +105,16 @@ pub(crate) fn expire(local: &mut Local, replicator: &mut Replicator, index: JobI
     let is_dead = dead_letter::dead_letter_expired(local, replicator, index, is_responsible, out);
     let why = if is_dead { EndReason::Dead } else { EndReason::Expired };
     if local.store.jobs[index].is_shared() && local.store.jobs[index].is_owned() {
-        if !is_dead && handoff::is_being_moved(&local.store, &local.store.jobs[index]) {
-            handoff::refuse_late_letter(local, &{ local.store.jobs[index].id });
-        }
         // A holder whose replica lasts a moment longer must not take it over.
         local.store.note_removed(local.store.jobs[index].id, Some(why));
     }
-    let moved = Some(&local.store.jobs[index])
-        .filter(|job| handoff::is_being_moved(&local.store, job))
-        .map(|job| job.id);
+
     if is_responsible {
         local.store.end(index, why);
     } else {
         local.store.record_outcome(index, why);
         local.store.drop_record(index);
     }
-    moved.into_iter().for_each(|id| replicator.finish_move_of_expired(local, &id, out));
 }
 
 fn on_active_timer(local: &mut Local, replicator: &mut Replicator, index: JobIndex, out: &mut Effects) {

@@ -248,7 +248,7 @@ impl Replicator {
         out: &mut Effects,
     ) {
         let name = local.store.queues.find(&first.queue);
-        if !replica::takes_copies(local, sender, first, name) {
+        if !replica::takes_copies(local, first, name) {
             replica::spare_producer(local, sender, first);
             return others.iter().for_each(|job| replica::spare_producer(local, sender, &job.image(first)));
         }

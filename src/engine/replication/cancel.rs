@@ -11,8 +11,8 @@ use crate::bus::internal::Message;
 use crate::engine::api::{Effects, Hold, Refusal, Reply};
 use crate::engine::local::Local;
 use crate::engine::runtime::JobIndex;
-use crate::engine::store::{Job, Phase, Store, successor_of};
-use crate::types::{ArgList, Derivation, EndReason, JobId, Millis, NodeIndex, NodeSet, UnixMillis};
+use crate::engine::store::{Job, Phase, Store};
+use crate::types::{ArgList, EndReason, JobId, Millis, NodeIndex, NodeSet, UnixMillis};
 
 /// The longest time for which a holder expects the end of a job that fans out.
 const FAN_OUT_NEWS: Millis = Millis(1000);
@@ -58,34 +58,20 @@ impl Replicator {
         local.store.tombstones.cancel(ids, local.store.now);
         // First, so that the holders know why the jobs end.
         tell_cancelled(local, ids, out);
-        ids.iter().for_each(|id| self.abandon_successor(local, id, out));
+
         ids.iter().map(|id| i64::from(self.end_by_id(local, *id, EndReason::Cancelled, out))).sum()
     }
 
     /// Another node has cancelled a job, whose end follows.
     pub(crate) fn note_cancelled(&mut self, local: &mut Local, id: &JobId, out: &mut Effects) {
         local.store.tombstones.cancel(&[*id], local.store.now);
-        self.abandon_successor(local, id, out);
+
         // The replica of an at-most-once job does not list its creator, which would send the job again.
         if let Some(index) = local.store.jobs.find(id)
             && local.store.jobs[index].phase == Phase::Replicating
             && local.store.jobs[index].is_at_most_once()
         {
             self.give_up(local, index, Refusal::GoneBeforeReplicated, out);
-        }
-    }
-
-    /// Ends a hand-off of a cancelled job whose successor still waits for its replicas.
-    fn abandon_successor(&mut self, local: &mut Local, id: &JobId, out: &mut Effects) {
-        // An at-most-once job has ended before its successor is made, so there is nothing left to cancel.
-        if local.store.jobs.find(id).is_none_or(|index| local.store.jobs[index].phase == Phase::Ended) {
-            return;
-        }
-        for why in [Derivation::DeadLetter, Derivation::Move] {
-            let next = local.store.jobs.find(&successor_of(id, why));
-            if let Some(next) = next.filter(|next| local.store.jobs[*next].phase == Phase::Replicating) {
-                self.abandon(local, next, out);
-            }
         }
     }
 }

@@ -143,10 +143,7 @@ impl Replicator {
             return false;
         }
         let waiting = self.pending.of(index);
-        // A node that keeps no copy of a successor cannot make up for it later, so it waits for nodes that restart.
-        let is_last_chance = waiting.settles_at.is_never() && !job.holders().contains(NodeIndex::MYSELF);
-        let silent =
-            if is_last_chance { local.nodes.reachable().without(job.replicas().confirmed()) } else { silent };
+
         copies >= waiting.fewest
             && (waiting.full.contains_all(silent) || waiting.settles_at <= local.store.now)
     }
@@ -160,7 +157,7 @@ impl Replicator {
         out: &mut Effects,
     ) {
         let waiting = self.pending.of(index);
-        if waiting.settles_at.is_never() || local.store.jobs.lacks_place(index) {
+        if local.store.jobs.lacks_place(index) {
             return;
         }
         if let Then::Batch(number) = waiting.then {
@@ -337,8 +334,7 @@ fn answer_late_holder(local: &mut Local, holder: NodeIndex, id: JobId, out: &mut
 /// What is known of a job made from this draft while it waits for its replicas.
 #[inline(always)]
 pub(super) fn wait_terms(store: &Store, then: Then, draft: &Draft) -> Waiting {
-    // A reachable holder gives up the source for its successor, so the successor must not do without that copy.
-    let settles_at = if matches!(then, Then::End(..)) { UnixMillis::NEVER } else { store.now + SETTLING };
+    let settles_at = store.now + SETTLING;
     let (deadline, fewest) = (replication_deadline(store, draft.timeout), u32::from(draft.replicate_min));
     Waiting { then, deadline, fewest, settles_at, full: NodeSet::EMPTY, reserves_room: draft.reserves_room }
 }
@@ -364,6 +360,11 @@ pub(super) fn verify_and_copy_to_more(local: &mut Local, index: JobIndex, missin
 
 fn resend_of_existing(local: &Local, index: JobIndex) -> Resend {
     if legacy::rc1_holders(local, index).is_empty() { Resend::Unconfirmed } else { Resend::ToExtended }
+}
+
+/// Sends a job that exists to the holders that have not confirmed it.
+pub(crate) fn send_to_unconfirmed(local: &mut Local, index: JobIndex, out: &mut Effects) {
+    copy_to_more(local, index, 0, out);
 }
 
 /// A holder could not use its copy.
@@ -508,7 +509,7 @@ pub(super) fn plan_next_try(local: &mut Local, index: JobIndex, waiting: Waiting
     local.store.set_due(index, Due::Attempt(at));
 }
 
-/// Only jobs that follow from others, as dead letters do, wait for their copies without a deadline and without a client.
+/// Only jobs that follow from others, as status checks do, wait for their copies without a deadline and without a client.
 /// A node that was leaving, or short of memory, when it made such a job keeps no copy. It keeps one after all when that is
 /// over, or if there is no other node: else the job would wait for ever.
 fn keep_after_all(local: &mut Local, index: JobIndex, waiting: Waiting, out: &mut Effects) {

@@ -46,10 +46,7 @@ impl Replicator {
         local.store.drop_record(index);
         self.not_created(local, then, Refusal::GoneBeforeReplicated, out);
         others.iter().for_each(|node| ownership::disown(local, node, id, out));
-        if let Then::End(source, _) = then {
-            // It would be handed off again with the same body.
-            self.drop_corrupt(local, source, at, out);
-        }
+
         true
     }
 }

@@ -1,15 +1,14 @@
 //! Creating a job with its replicas, and reporting the result to whoever asked for the job.
 
-use super::ends::collect;
 use super::images::ownership_of;
 use super::pending::{Then, Waiting};
 use super::{Replicator, batch_parts, copy};
-use crate::engine::api::{Effects, Hold, JobState, Refusal, Replication, Reply};
+use crate::engine::api::{Effects, Hold, Refusal, Replication, Reply};
 use crate::engine::local::Local;
 use crate::engine::runtime::{Event, JobIndex};
 use crate::engine::store::{Draft, MemoryLevel};
+use crate::types::JobId;
 use crate::types::extras::GROUP;
-use crate::types::{EndReason, JobId};
 
 impl Replicator {
     /// Makes a job, and has it copied. It can be delivered once it has its copies, or at once if nobody waits for them.
@@ -58,7 +57,7 @@ impl Replicator {
     pub(crate) fn not_created(&mut self, local: &mut Local, then: Then, why: Refusal, out: &mut Effects) {
         match then {
             Then::Reply(client) => out.reply(client, Reply::Refused(why)),
-            Then::Nothing | Then::End(..) => {}
+            Then::Nothing => {}
             Then::HasKey(key) => local.store.emit(Event::KeyedJobRefused { key, why }),
             Then::Batch(batch) => self.refuse_batch(local, batch, why, out),
         }
@@ -127,17 +126,8 @@ pub(crate) fn created(local: &mut Local, then: Then, id: JobId, out: &mut Effect
     match then {
         Then::Reply(client) => out.reply(client, Reply::JobId(id)),
         Then::Nothing | Then::Batch(_) => {}
-        Then::End(parent, why) => end_parent(local, &parent, why, out),
-        Then::HasKey(key) => local.store.emit(Event::KeyedJobCreated { key, job: id }),
-    }
-}
 
-fn end_parent(local: &mut Local, parent: &JobId, why: EndReason, out: &mut Effects) {
-    if let Some(index) = local.store.jobs.find(parent)
-        && let JobState::Active | JobState::Queued = local.store.jobs[index].state()
-    {
-        local.store.acknowledge(index, why);
-        collect::collect(local, index, out);
+        Then::HasKey(key) => local.store.emit(Event::KeyedJobCreated { key, job: id }),
     }
 }
 

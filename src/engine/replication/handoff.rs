@@ -1,31 +1,31 @@
-//! The hand-off protocol: a job is replaced by a successor, which is its dead letter or the same job in another queue.
+//! The hand-off protocol: replaces a *source* job by a *successor*, which is its dead letter or the same job in another queue.
 //!
-//! Invariant: a holder releases its replica only after the successor is equally durable. The sequence is always the same:
+//! The owner creates the successor and ends the source in one step. The successor is an ordinary job from its first moment:
+//! it is logged, deliverable and repaired. One rule protects the replicas:
 //!
-//! 1. Admit the successor. A refusal leaves the source as it is.
-//! 2. Suspend delivery of the source on all holders.
-//! 3. Create the successor, on the same holders if possible, and await their confirmations.
-//! 4. End the source. A holder that lacks the successor gets it first, and keeps the source if it has to refuse.
+//! **Each holder receives the successor ahead of the END, and keeps the source for as long as it lacks the successor.**
 //!
 //! An at-most-once job takes the reverse order: its end is logged first, so that it is rather lost than delivered twice.
 //!
 //! The successor's ID derives from the source's ID alone. So a hand-off that is repeated, by another holder after a crash or
-//! on the other side of a partition, makes the same job. Fan-out and drain keep the invariant by their own messages, since
-//! they make no single successor: see `features/topics/fan_out.rs` and `drain.rs`.
+//! on the other side of a partition, creates the same job. Fan-out and drain protect the replicas by their own messages, since
+//! they create no single successor: see `features/topics/fan_out.rs` and `drain.rs`.
 
 use super::ends::collect;
 use super::images::takers_of;
 use super::outcome::known_end;
-use super::pending::Then;
-use super::{Replicator, copy, create, unreadable};
+
+use super::{Replicator, copy, ownership, send, unreadable};
+use crate::bus::{Counts, Features};
 use crate::engine::api::{Effects, JobState};
 use crate::engine::local::Local;
 use crate::engine::runtime::{Event, JobIndex};
-use crate::engine::store::{Draft, Due, Job, JobFlags, Phase, Store, successor_of};
+use crate::engine::store::{Draft, Job, JobFlags, Phase, Store, is_derived, successor_of};
+use crate::types::extras::{DEAD_LETTER, KEY};
 use crate::types::ownership::Stage;
 use crate::types::{Derivation, EndReason, JobId, Millis, NodeIndex, NodeSet};
 
-/// How long no node delivers a job that another one is about to take the place of. Then somebody looks again.
+/// How long no node delivers a source whose hand-off has begun. Then its owner looks whether the successor exists.
 pub(crate) const HAND_OVER: Millis = Millis(30_000);
 /// Each costs a hash per job. Bound jobs in further queues depend on the node that made them, and on repair.
 const MOST_QUEUES_TRIED: usize = 256;
@@ -38,99 +38,80 @@ impl Replicator {
         }
         let Some(index) = local.store.jobs.find(&successor_of(job, Derivation::DeadLetter)) else { return };
         let letter = &local.store.jobs[index];
-        match letter.state() {
-            JobState::WaitReplication => self.abandon(local, index, out),
-            JobState::Acked => {}
-            JobState::Active | JobState::Queued
-                if letter.flags.contains(JobFlags::DELIVERED) || letter.stage() == Stage::Leased => {}
-            JobState::Active | JobState::Queued => {
-                local.store.acknowledged_elsewhere(index, None);
-                collect::collect(local, index, out);
-            }
+        let was_fetched = letter.flags.contains(JobFlags::DELIVERED) || letter.stage() == Stage::Leased;
+        if letter.phase != Phase::Ended && !was_fetched {
+            local.store.acknowledged_elsewhere(index, None);
+            collect::collect(local, index, out);
         }
     }
 
-    /// A job expires while it awaits replicas. If it is a moved job that another node holds, it expires there too, perhaps with a
-    /// dead letter. So it takes the place of its source after all. False for any other job.
-    pub(crate) fn finish_expiring_move(
-        &mut self,
-        local: &mut Local,
-        index: JobIndex,
-        out: &mut Effects,
-    ) -> bool {
-        let is_moved = matches!(self.pending.of(index).then, Then::End(_, EndReason::Moved))
-            && is_held_elsewhere(&local.store.jobs[index]);
-        if is_moved {
-            let then = self.end_waiting(local, index);
-            local.store.activate(index);
-            create::created(local, then, local.store.jobs[index].id, out);
-        }
-        is_moved
-    }
-
-    /// A redriven job has a TTL of its own, and expires before any other node has taken it. If its source lives on, this drops
-    /// the job without a trace, which would count as a finished hand-off. Returns the source.
-    pub(crate) fn withdraw_expiring_move(&mut self, local: &mut Local, index: JobIndex) -> Option<JobIndex> {
-        let Then::End(source, EndReason::Moved) = self.pending.of(index).then else { return None };
-        let lives_on = |source: &JobIndex| {
-            let job = &local.store.jobs[*source];
-            job.phase == Phase::HandingOff
-                && job.is_owned()
-                && job.expires_at() > local.store.now + Millis(1000)
-        };
-        let source = local.store.jobs.find(&source).filter(lives_on)?;
-        self.end_waiting(local, index);
-        local.store.drop_record(index);
-        Some(source)
-    }
-
-    /// A job has expired while it was being moved. A successor that outlives it must not wait for the nodes that refuse it, since
-    /// only a job that exists is repaired.
-    pub(crate) fn finish_move_of_expired(&mut self, local: &mut Local, source: &JobId, out: &mut Effects) {
-        let Some(next) = local.store.jobs.find(&successor_of(source, Derivation::Move)) else { return };
-        let job = &local.store.jobs[next];
-        if job.phase == Phase::Replicating && job.expires_at() > local.store.now + Millis(1000) {
-            self.replicated(local, next, out);
-        }
-    }
-
-    /// Another node has completed a hand-off that this one had begun too, and counts this node's successor as a replica. That is
-    /// not in the AOF while it awaits replicas of its own, so it must stop waiting before the source is released.
-    #[cold]
-    pub(super) fn keep_rival_successor(&mut self, local: &mut Local, source: &JobId, out: &mut Effects) {
-        for why in [Derivation::DeadLetter, Derivation::Move] {
-            let next = local.store.jobs.find(&successor_of(source, why));
-            if let Some(next) = next.filter(|next| local.store.jobs[*next].phase == Phase::Replicating) {
-                self.end_waiting(local, next);
-                local.store.jobs.contest(next);
-                self.set_free(local, next, out);
-            }
-        }
-    }
-
-    /// Replaces a job by the successor that was admitted for it, and ends it for this reason.
+    /// Replaces `source` by the successor that was admitted for it, and ends the source for the reason `why`.
+    ///
+    /// Each holder receives the source's new stage, the successor and the END, in that order. A holder that misses the END
+    /// therefore looks for the successor after a takeover, and does not deliver the source again.
     pub(crate) fn hand_off(
         &mut self,
         local: &mut Local,
-        index: JobIndex,
+        source: JobIndex,
         mut successor: Draft,
         why: EndReason,
         out: &mut Effects,
     ) {
-        let job = &local.store.jobs[index];
-        let id = job.id;
+        let job = &local.store.jobs[source];
+        debug_assert!(!matches!(job.phase, Phase::Ended | Phase::Replicating), "{job:?} cannot be replaced");
+        debug_assert!(has_successor(why));
         if job.is_at_most_once() {
             // The name of the successor's queue must outlive the source, which may be the last job that refers to it.
             let queue = successor.queue;
             local.store.queues.retain(queue);
-            self.end_known(local, index, why, out);
+            self.end_known(local, source, why, out);
             successor.holders = NodeSet::EMPTY;
-            self.create(local, successor, Then::Nothing, out);
+            self.create_successor(local, successor, out);
             return local.store.queues.release(queue);
         }
-        local.store.begin_hand_off(index, HAND_OVER);
-        self.create(local, successor, Then::End(id, why), out);
+        let id = job.id;
+        local.store.begin_hand_off(source, HAND_OVER);
+        ownership::announce(local, &id, Counts::NONE, out);
+        send::flush_outbox(local, out);
+        self.create_successor(local, successor, out);
+        end_source(local, source, why, out);
     }
+
+    /// Creates a dead letter or a moved job, which can be delivered at once.
+    ///
+    /// This node keeps it even if it is leaving or short of memory, since it takes the place of its source. The holders of the
+    /// source get their replicas from [`send_successor_ahead`], or from repair.
+    pub(crate) fn create_successor(
+        &mut self,
+        local: &mut Local,
+        mut successor: Draft,
+        out: &mut Effects,
+    ) -> JobIndex {
+        successor.kept_here = true;
+        let replicate = successor.replicate;
+        let index = local.make(successor);
+        self.begin(local, index, replicate, true, out);
+        index
+    }
+}
+
+/// Ends a source whose successor exists, and tells its holders.
+fn end_source(local: &mut Local, source: JobIndex, why: EndReason, out: &mut Effects) {
+    local.store.acknowledge(source, why);
+    collect::collect(local, source, out);
+}
+
+/// Whether a holder that can take the successor of this source has yet to confirm the end of the source.
+///
+/// Bulk commands bound the number of such sources, and with it the replicas in transit. A holder that is down or full
+/// keeps its sources, and does not hold up the command.
+pub(crate) fn is_in_transit(local: &Local, source: &JobId) -> bool {
+    local.store.jobs.find_ended(source).is_some_and(|index| {
+        let job = &local.store.jobs[index];
+        let awaited = job.holders().without(job.replicas().acknowledged());
+        let able = local.nodes.reachable().intersection(local.nodes.linked());
+        !awaited.intersection(able).without(local.nodes.those_with(Features::FULL)).is_empty()
+    })
 }
 
 /// Whether a job that ends for this reason is replaced by one other job.
@@ -138,33 +119,39 @@ pub(super) fn has_successor(why: EndReason) -> bool {
     matches!(why, EndReason::Dead | EndReason::Moved)
 }
 
-/// These nodes are about to hear that the job is over. One that may lack the successor gets it first, on the same link. Returns
-/// the nodes that are to keep the job unless they have the successor, and those that cannot be sent it yet.
+/// How the end of a job is to be sent to its holders.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct Notify {
+    /// The holders whose END says to keep the source unless they have the successor.
+    pub(super) must_keep_source: NodeSet,
+    /// The holders that get no END in this attempt.
+    pub(super) not_yet: NodeSet,
+}
+
+/// Sends the successor of an ended job to each of `nodes` that may lack it. Call this before sending END on the same links.
 #[inline]
 pub(super) fn send_successor_ahead(
     local: &mut Local,
     index: JobIndex,
     nodes: NodeSet,
     out: &mut Effects,
-) -> (NodeSet, NodeSet) {
+) -> Notify {
     let job = &local.store.jobs[index];
     let (id, is_repeated, nodes) = (job.id, job.flags.tries() > 0, nodes.intersection(local.nodes.linked()));
-    let mut found = (NodeSet::EMPTY, NodeSet::EMPTY);
+    let mut notify = Notify::default();
     if nodes.is_empty()
         || job.is_at_most_once()
         || job.is_dummy()
         || !job.end_reason().is_none_or(has_successor)
     {
-        return found;
+        return notify;
     }
     for why in [Derivation::DeadLetter, Derivation::Move] {
-        let is_live =
-            |next: &JobIndex| matches!(local.store.jobs[*next].state(), JobState::Active | JobState::Queued);
-        let Some(next) = local.store.jobs.find(&successor_of(&id, why)).filter(is_live) else { continue };
-        found.0 = nodes;
-        // A legacy node does not say that it lacks the successor.
-        let is_unchecked = !nodes.intersection(local.nodes.legacy()).is_empty();
-        if is_repeated || is_unchecked || !local.store.jobs[next].replicas().confirmed().contains_all(nodes) {
+        let Some(next) = local.store.jobs.find_live(&successor_of(&id, why)) else { continue };
+        notify.must_keep_source = nodes;
+        let (legacy, confirmed) =
+            (nodes.intersection(local.nodes.legacy()), local.store.jobs[next].replicas().confirmed());
+        if is_repeated || !legacy.is_empty() || !confirmed.contains_all(nodes) {
             local.store.jobs.doubt(next, nodes);
             // This node may have heard of some holders of the job only after it made the successor.
             local.store.add_holders(next, nodes);
@@ -172,16 +159,18 @@ pub(super) fn send_successor_ahead(
                 .saturating_sub(local.store.jobs[next].holders().len());
             unreadable::note_source(local, next, id);
             copy::copy_to_more(local, next, missing, out);
-            found.1 = nodes.without(takers_of(local, next));
+            // A legacy node drops the source even if it has refused the successor, so it must confirm that first.
+            let unconfirmed_legacy = legacy.intersection(local.nodes.reachable()).without(confirmed);
+            notify.not_yet = nodes.without(takers_of(local, next)).union(unconfirmed_legacy);
         }
     }
-    if found.0.is_empty() {
-        found.0 = send_bound_jobs_ahead(local, index, nodes, out);
+    if notify.must_keep_source.is_empty() {
+        notify.must_keep_source = send_bound_jobs_ahead(local, index, nodes, out);
     }
-    found
+    notify
 }
 
-/// The same if the successor has fanned out. Returns the nodes that have yet to confirm a bound job.
+/// Sends the jobs into which a successor has fanned out. Returns the nodes that have yet to confirm one of them.
 fn send_bound_jobs_ahead(local: &mut Local, index: JobIndex, nodes: NodeSet, out: &mut Effects) -> NodeSet {
     let store = &mut local.store;
     let (jobs, new) = store.outcomes.topic_successors.bound(&store.jobs, &{ store.jobs[index].id }, nodes);
@@ -229,7 +218,7 @@ pub(super) fn keep_until_replaced(local: &mut Local, sender: NodeIndex, index: J
     let keeps = lacks_successor(local, job);
     if keeps {
         local.store.emit(Event::BecameReplica(job.id));
-        local.store.follow_legacy(index, Some(sender), Stage::HandingOff, local.store.now + HAND_OVER);
+        local.store.await_successor(index, sender, local.store.now + HAND_OVER);
     }
     keeps
 }
@@ -264,22 +253,13 @@ fn lacks_successor(local: &Local, job: &Job) -> bool {
         )
 }
 
-/// If another job has taken the place of this one, ends it, or waits for the other one's copies. False if there is none.
+/// Ends a job if it has a successor, or had one a moment ago. False if there is none.
 pub(crate) fn follow_successor(local: &mut Local, index: JobIndex, out: &mut Effects) -> bool {
     let id = local.store.jobs[index].id;
-    for (why, end) in [(Derivation::DeadLetter, EndReason::Dead), (Derivation::Move, EndReason::Moved)] {
-        let next = successor_of(&id, why);
-        match local.store.jobs.find(&next).map(|next| local.store.jobs[next].state()) {
-            Some(JobState::WaitReplication) => local.store.set_due(index, Due::HandOff(HAND_OVER)),
-            Some(_) => create::created(local, Then::End(id, end), next, out),
-            None if local.store.was_removed(&next) => {
-                create::created(local, Then::End(id, end), next, out);
-            }
-            None => continue,
-        }
-        return true;
-    }
-    false
+    let ends = [(Derivation::DeadLetter, EndReason::Dead), (Derivation::Move, EndReason::Moved)];
+    let found =
+        ends.into_iter().find(|(derivation, _)| is_known(&local.store, successor_of(&id, *derivation)));
+    found.inspect(|(_, why)| end_source(local, index, *why, out)).is_some()
 }
 
 /// A job of which this node keeps no record is done or moved. A dead letter of it that arrives later is refused.
@@ -295,7 +275,7 @@ pub(crate) fn resume_hand_off(local: &mut Local, index: JobIndex, out: &mut Effe
         return false;
     }
     store.begin_hand_off(index, HAND_OVER);
-    // Only the node that makes the successor knows when it has its replicas, and ends the job then.
+    // The creator of the successor ends the source. Before 0.6 it does so only when the successor has its replicas.
     let is_made_elsewhere = |why| {
         let next = store.jobs.find(&successor_of(&store.jobs[index].id, why)).map(|next| &store.jobs[next]);
         let maker = next.filter(|next| next.phase != Phase::Ended && next.term() == 0).and_then(Job::owner);
@@ -305,30 +285,19 @@ pub(crate) fn resume_hand_off(local: &mut Local, index: JobIndex, out: &mut Effe
         || follow_successor(local, index, out)
 }
 
-/// Whether the owner of an expiring job was moving it, and no new job will outlive it or get a dead letter.
-pub(crate) fn is_move_unfinished(store: &Store, job: &Job) -> bool {
-    let next = store.jobs.find(&successor_of(&job.id, Derivation::Move));
-    job.phase == Phase::HandingOff
-        && next.map(|next| &store.jobs[next]).is_none_or(|next| {
-            next.phase == Phase::Replicating
-                && !is_held_elsewhere(next)
-                && next.expires_at() <= store.now + Millis(1000)
-        })
-        && !store.remembers(&successor_of(&job.id, Derivation::DeadLetter))
-}
-
-/// Whether this node has made the job that is to take this one's place in another queue, and that exists elsewhere too.
-pub(crate) fn is_being_moved(store: &Store, job: &Job) -> bool {
-    let next = || store.jobs.find(&successor_of(&job.id, Derivation::Move));
-    job.phase == Phase::HandingOff && next().is_some_and(|next| is_held_elsewhere(&store.jobs[next]))
-}
-
-fn is_held_elsewhere(job: &Job) -> bool {
-    !job.replicas().confirmed().without(NodeSet::only(NodeIndex::MYSELF)).is_empty()
-}
-
 /// Whether a hand-off of this job has begun, here or elsewhere. The job then must not be queued or counted as waiting.
 pub(crate) fn is_replaced(store: &Store, id: &JobId) -> bool {
-    let is_known = |next: JobId| store.jobs.find(&next).is_some() || store.was_removed(&next);
-    [Derivation::DeadLetter, Derivation::Move].into_iter().any(|why| is_known(successor_of(id, why)))
+    [Derivation::DeadLetter, Derivation::Move].into_iter().any(|why| is_known(store, successor_of(id, why)))
+}
+
+fn is_known(store: &Store, id: JobId) -> bool {
+    store.jobs.find(&id).is_some() || store.was_removed(&id)
+}
+
+/// Whether a job is certainly a dead letter or a moved job. For audits.
+pub(super) fn is_successor(store: &Store, job: &Job) -> bool {
+    // A random ID looks derived if the job lives for 45 days or more. Jobs with keys and status checks have derived IDs too.
+    let (extras, life) = (store.jobs.extras(job), job.expires_at().since(job.ctime.millis()));
+    let has_derived_id = job.id.may_be_derived() && life < Millis::from_secs(44 * 86_400);
+    has_derived_id && extras.get(KEY).is_none() && (extras.get(DEAD_LETTER).is_some() || !is_derived(extras))
 }

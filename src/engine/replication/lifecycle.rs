@@ -1,11 +1,11 @@
 //! What replication does when the cluster or this node changes.
 
-use super::Replicator;
 use super::batch_parts::BatchParts;
 use super::outcome_transfer::OutcomeTransfer;
 use super::repair::Repairs;
 use super::resync::Resync;
 use super::sequence::Places;
+use super::{Replicator, handoff};
 use crate::engine::api::Effects;
 use crate::engine::cluster::references::NodeReferences;
 use crate::engine::local::Local;
@@ -128,8 +128,12 @@ impl Replicator {
         self.pending.reserved_in(queue)
     }
 
-    /// Checks that exactly the jobs that are being replicated are waited for.
+    /// Checks that exactly the jobs that are being replicated are waited for, and that no successor is among them.
     pub(crate) fn audit_pending(&self, store: &Store) -> Result<(), String> {
+        let mut waiting = store.jobs.iter().filter(|(_, job)| job.phase == Phase::Replicating);
+        if let Some((_, job)) = waiting.find(|(_, job)| handoff::is_successor(store, job)) {
+            return Err(format!("successor {} waits for its replicas", job.id));
+        }
         match store
             .jobs
             .iter()

@@ -6,7 +6,7 @@ use crate::engine::api::ClientId;
 use crate::engine::runtime::{JobIndex, QueueId};
 use crate::engine::store::slot_map::SlotMap;
 use crate::engine::store::{Job, Usage};
-use crate::types::{EndReason, JobId, KeyMark, NodeSet, UnixMillis};
+use crate::types::{KeyMark, NodeSet, UnixMillis};
 
 /// A job that waits for its copies, mostly with a client that waits for them too.
 #[derive(Clone, Copy, Debug)]
@@ -91,8 +91,7 @@ pub(crate) enum Then {
     Reply(ClientId),
     /// Nobody: whoever wanted the job has been told that it exists.
     Nothing,
-    /// The job from which it follows ends, for this reason.
-    End(JobId, EndReason),
+
     /// Those who look for the job with this key.
     HasKey(KeyMark),
     /// The jobs that were added together with it, in the batch with this number.

@@ -7,12 +7,12 @@ use super::{Replicator, batch_parts, body_reference, cancel, legacy, offers};
 use crate::bus::Notice;
 use crate::bus::internal::{JobReport, Message};
 use crate::engine::api::{Effects, Hold, JobState};
-use crate::engine::cluster::Cluster;
+
 use crate::engine::local::Local;
 use crate::engine::replication::send;
 use crate::engine::runtime::{JobIndex, QueueId};
 use crate::engine::store::{MemoryLevel, Phase, Store, is_derived};
-use crate::types::extras::{DEAD_LETTER, KEY, OWNERSHIP};
+use crate::types::extras::{DEAD_LETTER, OWNERSHIP};
 use crate::types::ownership::{Stage, Version};
 use crate::types::{JobImage, NodeIndex, NodeSet};
 
@@ -29,7 +29,7 @@ impl Replicator {
         self.take_requested_body(&mut local.store, &image);
         // Without a confirmation, the other node asks somebody else.
         let name = local.store.queues.find(&image.queue);
-        let is_taken = takes_copies(local, sender, &image, name)
+        let is_taken = takes_copies(local, &image, name)
             || is_requested(local, sender, &image)
             || needs_no_room(local, &image);
         if !is_taken || (confirm == Confirm::OnDisk && !local.store.journal.has_file()) {
@@ -272,12 +272,7 @@ pub(super) fn spare_producer(local: &mut Local, sender: NodeIndex, image: &JobIm
 
 /// Whether copies of such jobs are kept here.
 #[inline]
-pub(super) fn takes_copies(
-    local: &Local,
-    sender: NodeIndex,
-    image: &JobImage<'_>,
-    name: Option<QueueId>,
-) -> bool {
+pub(super) fn takes_copies(local: &Local, image: &JobImage<'_>, name: Option<QueueId>) -> bool {
     // A dead letter takes the place of its job, and so needs no more memory.
     let takes_letter = || {
         image.extras.get(DEAD_LETTER).is_some()
@@ -285,24 +280,12 @@ pub(super) fn takes_copies(
             && !local.store.disk.fails
             && local.store.disk.allows_successor(2 * (image.body.bytes().len() + image.extras.bytes().len()))
     };
-    // A pause keeps new jobs out. It must not hold up repair, a drain, a dead letter or a status check.
-    let is_new = || {
-        image.state == JobState::WaitReplication as u8
-            && !is_derived(&image.extras)
-            && !holds_up_drain(&local.nodes, sender, image)
-    };
+    // A pause keeps new jobs out. It must not hold up repair, a drain, a hand-off or a status check.
+    let is_new = || image.state == JobState::WaitReplication as u8 && !is_derived(&image.extras);
     (has_room_for_replicas(&local.store) || takes_letter())
         && !local.nodes.is_leaving()
         && image.expires_at > local.store.now
         && !(local.store.queues.policy_by_name(name, &image.queue).pause.input && is_new())
-}
-
-/// Whether a leaving node waits for the replicas of a job that it has moved. Other jobs with derived IDs have keys.
-#[cold]
-fn holds_up_drain(nodes: &Cluster, sender: NodeIndex, image: &JobImage<'_>) -> bool {
-    image.id.may_be_derived()
-        && image.extras.get(KEY).is_none()
-        && nodes.without_leaving(NodeSet::only(sender)).is_empty()
 }
 
 /// Whether memory and disk allow for the replicas of new jobs.

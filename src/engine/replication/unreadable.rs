@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 
 use super::images::image_of;
-use super::pending::Then;
+
 use super::{Replicator, copy};
 use crate::bus::internal::Message;
 use crate::engine::api::spill::Purpose;
@@ -73,10 +73,7 @@ impl Replicator {
         let index = store.jobs.find(&id).filter(|index| store.jobs[*index].body().spilled() == Some(at));
         let Some(index) = index else { return };
         // The other holders may not have a dead letter or a moved job yet, but its source, which has the same body.
-        let source = match store.jobs[index].phase {
-            Phase::Replicating if let Then::End(source, _) = self.pending.of(index).then => Some(source),
-            _ => local.spiller.sources.remove(&id),
-        };
+        let source = local.spiller.sources.remove(&id);
         for id in source.into_iter().chain(has_replicas(store, index).then_some(id)) {
             let holders = store.jobs.find(&id).map_or(NodeSet::EMPTY, |index| store.jobs[index].holders());
             let (others, now) = (holders.without(NodeSet::only(NodeIndex::MYSELF)), store.now);

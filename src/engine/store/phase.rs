@@ -28,7 +28,8 @@ pub(crate) enum Phase {
     /// It fell due while its queue was paused for input, or is an at-most-once job whose delivery the failing disk could
     /// not record. It is queued when that ends.
     Suspended,
-    /// It is being replaced by a dead letter or a moved job, and ends when that has its replicas.
+    /// It is to be replaced by a dead letter or a moved job: the disk has no room for that yet, or this node has taken over
+    /// an interrupted hand-off.
     HandingOff,
     /// Its producer has not committed it yet.
     Prepared,

@@ -23,5 +23,6 @@ mod queue_controls;
 mod rates_per_key;
 mod replay;
 mod retries;
-mod support;
+mod successors;
+pub mod support;
 mod uncommitted;

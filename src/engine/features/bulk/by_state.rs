@@ -91,6 +91,8 @@ struct Task {
     scan: JobScan,
     /// Younger jobs are left alone, so that a redriven job which fails again is not redriven again.
     created_until: Ctime,
+    /// The redriven dead letters whose holders may not have confirmed the hand-off yet.
+    in_transit: Vec<JobId>,
     done: Tally,
     next_at: UnixMillis,
     /// The node that gets the count, and its request ID.
@@ -214,6 +216,7 @@ impl BulkOperations {
             search: search.to_static(),
             scan: JobScan::START,
             created_until,
+            in_transit: Vec::new(),
             done: Tally { jobs: 0, omission: is_draining.then_some(Omission::Draining) },
             next_at: local.store.now,
             asked_by,
@@ -331,7 +334,8 @@ fn run_piece(
     out: &mut Effects,
 ) {
     task.next_at = local.store.now + PAUSE;
-    if task.search.dead && local.store.jobs.count_in(Phase::Replicating) >= MOST_IN_TRANSIT as u64 {
+    task.in_transit.retain(|id| handoff::is_in_transit(local, id));
+    if task.in_transit.len() >= MOST_IN_TRANSIT {
         return;
     }
     // A second attempt must not look further than the first.
@@ -368,6 +372,9 @@ fn run_piece(
                     Ok(is_queued) => task.done.jobs += u64::from(is_queued),
                     Err(_) => task.done.omission = Some(Omission::Refused),
                 }
+            }
+            if task.search.dead {
+                task.in_transit.extend(ids.into_iter().filter(|id| handoff::is_in_transit(local, id)));
             }
         }
     }

@@ -42,7 +42,7 @@ const DEFAULT_RATE: u64 = 10_000;
 /// The time between two batches at high rates, and the most jobs of one batch.
 pub(super) const TICK: Millis = Millis(10);
 const LARGEST_BATCH: usize = 500;
-/// How many moved jobs may wait for their replicas before the next ones follow.
+/// How many hand-offs may be unconfirmed before the next ones follow; see [`handoff::is_in_transit`].
 pub(super) const MOST_IN_TRANSIT: usize = 1000;
 /// How often other nodes are asked for their jobs, and a refused job is tried again.
 const ASK_EVERY: Millis = Millis(50);
@@ -100,7 +100,7 @@ struct Task {
     nanos_apart: u64,
     next_job_at: u64,
     moved: u64,
-    /// Successors that are counted in `moved` and may still wait for their replicas.
+    /// The moved jobs whose holders may not have confirmed the hand-off yet.
     in_transit: Vec<JobId>,
     /// Why the destination takes no job at the moment.
     refusal: Option<Refusal>,
@@ -189,26 +189,26 @@ impl Moves {
             }
             (MoveJobs::Stop, Some(at)) => {
                 tasks[at].is_running = false;
-                self.state_of_move(&local.store, at)
+                self.state_of_move(local, at)
             }
-            (MoveJobs::State, Some(at)) => self.state_of_move(&local.store, at),
+            (MoveJobs::State, Some(at)) => self.state_of_move(local, at),
             (MoveJobs::State | MoveJobs::Stop, None) => Reply::Words(Vec::new()),
         }
     }
 
-    fn state_of_move(&self, store: &Store, at: usize) -> Reply {
-        let task = &self.tasks[at];
-        let in_transit = task.in_transit.iter().filter(|id| is_replicating(store, id)).count() as u64;
-        let state = match (task.is_running || in_transit > 0, task.is_partial) {
+    fn state_of_move(&self, local: &Local, at: usize) -> Reply {
+        let (store, task) = (&local.store, &self.tasks[at]);
+        let in_transit = task.in_transit.iter().any(|id| handoff::is_in_transit(local, id));
+        let state = match (task.is_running || in_transit, task.is_partial) {
             (true, _) => "running",
             (false, true) => "partial",
             (false, false) => "ended",
         };
-        let is_stuck = in_transit > 0 && store.now.since(task.last_job_at) >= Millis(1000);
+        let is_stuck = in_transit && store.now.since(task.last_job_at) >= Millis(1000);
         let refusal = task.refusal.filter(|_| task.is_running).or(is_stuck.then_some(Refusal::NotReplicated));
         let is_overdue = task.is_running && store.now.since(task.last_job_at) >= DONE_AFTER;
         let waiting = refusal.map(Refusal::reason).or(is_overdue.then_some("a node does not answer"));
-        let rows = [("state", state.to_owned()), ("moved", (task.moved - in_transit).to_string())];
+        let rows = [("state", state.to_owned()), ("moved", task.moved.to_string())];
         let rows = rows.into_iter().chain(waiting.map(|why| ("waiting", why.to_owned())));
         Reply::Words(rows.map(|(name, value)| vec![name.into(), value.into()]).collect())
     }
@@ -256,16 +256,12 @@ impl Moves {
     }
 }
 
-fn is_replicating(store: &Store, id: &JobId) -> bool {
-    store.jobs.find(id).is_some_and(|job| store.jobs[job].phase == Phase::Replicating)
-}
-
 fn move_some(local: &mut Local, replicator: &mut Replicator, task: &mut Task, out: &mut Effects) {
     let now = local.store.now.0.saturating_mul(NANOS_PER_MS);
     // Time in which there was nothing to move is not made up for.
     task.next_job_at = task.next_job_at.max(now.saturating_sub(2 * TICK.0 * NANOS_PER_MS));
     task.next_at = local.store.now + ASK_EVERY;
-    task.in_transit.retain(|id| is_replicating(&local.store, id));
+    task.in_transit.retain(|id| handoff::is_in_transit(local, id));
     let began = local.store.agenda.effort;
     for _ in 0..LARGEST_BATCH {
         if local.store.agenda.effort.is_spent_since(began) {
@@ -285,8 +281,7 @@ fn move_some(local: &mut Local, replicator: &mut Replicator, task: &mut Task, ou
         let Some((job, to)) = next_to_move(&mut local.store, task) else {
             return ask_for_more_to_move(local, task, out);
         };
-        let (order, successor) =
-            (local.store.jobs[job].order(), successor_of(&local.store.jobs[job].id, Derivation::Move));
+        let (order, source) = (local.store.jobs[job].order(), local.store.jobs[job].id);
         task.last_job_at = local.store.now;
         if task.collection == Collection::NotNeededYet && is_letter_of_group(local.store.jobs.extras_at(job))
         {
@@ -305,7 +300,7 @@ fn move_some(local: &mut Local, replicator: &mut Replicator, task: &mut Task, ou
         if task.refusal.is_some() {
             return task.matches.iter_mut().for_each(|matches| matches.put_back(order));
         }
-        task.in_transit.extend(is_replicating(&local.store, &successor).then_some(successor));
+        task.in_transit.extend(handoff::is_in_transit(local, &source).then_some(source));
         task.next_job_at += task.nanos_apart;
         local.store.agenda.effort.add_jobs(1);
         (task.moved, task.left) = (task.moved + 1, task.left - 1);

@@ -70,8 +70,8 @@ pub(crate) fn collect(local: &mut Local, index: JobIndex, out: &mut Effects) {
 /// Tells some nodes that the job is over, and wants to hear that they know. A node on a new link is told when it has said which
 /// protocol it speaks.
 pub(crate) fn ask(local: &mut Local, index: JobIndex, nodes: NodeSet, out: &mut Effects) {
-    let (keepers, unserved) = handoff::send_successor_ahead(local, index, nodes, out);
-    let (nodes, job) = (nodes.without(unserved), &local.store.jobs[index]);
+    let notify = handoff::send_successor_ahead(local, index, nodes, out);
+    let (nodes, job) = (nodes.without(notify.not_yet), &local.store.jobs[index]);
     let (id, reason) = (job.id, job.end_reason());
     let digest = digest_of(local, job.holders());
     let end = End {
@@ -86,7 +86,7 @@ pub(crate) fn ask(local: &mut Local, index: JobIndex, nodes: NodeSet, out: &mut 
     // First, on the same link: who confirms the end knows the result.
     outcome::tell_outcome(local, nodes, id, out);
     for node in nodes.intersection(local.nodes.current()).iter() {
-        let end = End { has_successor: keepers.contains(node), ..end };
+        let end = End { has_successor: notify.must_keep_source.contains(node), ..end };
         local.nodes.send(node, Outgoing::End { job: id, end }, out);
     }
     legacy::tell_end(local, nodes.intersection(local.nodes.legacy()), index, digest, out);

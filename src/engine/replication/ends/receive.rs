@@ -131,9 +131,7 @@ impl Replicator {
                 return Taken::Answered;
             }
         }
-        if end.has_successor {
-            self.keep_rival_successor(local, &id, out);
-        }
+
         if end.has_successor && handoff::keep_until_replaced(local, sender, index)
             || handoff::is_kept_for_another(local, sender, index, end.reason)
         {

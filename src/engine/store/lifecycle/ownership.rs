@@ -313,6 +313,13 @@ impl Store {
         job.set_requeue_at(due);
     }
 
+    /// Keeps the source of a hand-off without delivering it, because this node lacks the successor that `sender` has created.
+    /// At `ask_at` this node bids for the source, which makes the sender offer the successor again.
+    pub(crate) fn await_successor(&mut self, source: JobIndex, sender: NodeIndex, ask_at: UnixMillis) {
+        debug_assert!(self.jobs[source].phase != Phase::Ended && !self.jobs[source].is_at_most_once());
+        self.follow_legacy(source, Some(sender), Stage::HandingOff, ask_at);
+    }
+
     /// Makes a replica of a job. Any stage but `Prepared` proves its commit. Returns the stage that agrees with its extras.
     fn step_down(&mut self, index: JobIndex, stage: Stage) -> Stage {
         self.take_out_of_queue(index);
