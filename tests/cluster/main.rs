@@ -41,6 +41,7 @@ mod policy_space;
 mod prepared;
 mod promises;
 mod repair;
+mod replacing;
 mod replay;
 mod rest;
 mod scaling;

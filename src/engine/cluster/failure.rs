@@ -73,7 +73,9 @@ impl Cluster {
         {
             return self.move_node(node, elsewhere, turn);
         }
-        let suspect = owes_since > Some(timeout) && !row.pfail && !row.fail;
+        // A node that has lost its address to another one will not restart there, so nothing is gained by waiting for it.
+        let is_replaced = row.address.is_none() && row.absence.has_exited(turn.now);
+        let suspect = (owes_since > Some(timeout) || is_replaced) && !row.pfail && !row.fail;
         if self.is_link_spent(node, turn) {
             self.close_link(node, turn);
         }
@@ -89,6 +91,7 @@ impl Cluster {
                 self.consequence()
             );
             self.seeds.look_again(turn.now);
+            self.events.push(Event::Suspected(node));
             self.judge(node, turn);
             if self.table[node].pfail {
                 // Heartbeats carry the suspicion, and the node's jobs wait until a majority shares it.
@@ -242,15 +245,20 @@ impl Cluster {
         }
     }
 
-    /// Takes a node for failing if this node suspects it and a majority does.
+    /// Marks a node as failed if this node suspects it and a majority does.
+    ///
+    /// Members that have failed before do not count: they cannot vote, and replaced nodes stay members until they are removed.
     fn judge(&mut self, node: NodeIndex, turn: &mut Turn<'_>) {
         let row = &self.table[node];
         if !row.pfail || row.fail {
             return;
         }
         let life = report_life(turn);
-        let fresh = row.reports.iter().filter(|(_, at)| turn.now.since(*at) <= life).count() as u64;
-        if fresh + 1 < self.size() / 2 + 1 {
+        let counts = |(reporter, at): &&(NodeIndex, UnixMillis)| {
+            turn.now.since(*at) <= life && !self.table[*reporter].fail
+        };
+        let votes = 1 + row.reports.iter().filter(counts).count() as u32;
+        if votes <= self.alive().len() / 2 {
             return;
         }
         let id = row.id;

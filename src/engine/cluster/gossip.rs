@@ -17,7 +17,7 @@ use crate::bus::{Features, Gossip, Header, NodeFlags};
 use crate::engine::api::effect::SendTo;
 use crate::engine::api::input::Via;
 use crate::engine::api::{Effect, Outgoing};
-use crate::types::{NodeIndex, NodeSet};
+use crate::types::{NodeId, NodeIndex, NodeSet};
 
 /// Which of the three messages that look alike.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -202,8 +202,11 @@ impl Cluster {
         self.table.update(node, |row| {
             row.address = elsewhere;
             row.answered_at = None;
-            // It is suspected like others that do not answer.
             row.ping_sent.get_or_insert(now);
+            if elsewhere.is_none() {
+                // Its process has left that address as surely as if the port refused connections.
+                row.absence.note_refusal(now);
+            }
         });
         self.seeds.look_again(turn.now);
         self.unsaved = true;
@@ -375,12 +378,17 @@ impl Cluster {
                     self.take_report(source, node, failing, turn);
                     self.look_elsewhere(node, about, address, turn);
                 }
-                (None, Some(address)) if !is_lost && !self.forgotten.contains(&about.node, turn.now) => {
-                    self.unmet.note(about.node, turn);
-                    // A node that there is no room for is mentioned again.
-                    let _ = self.invite(address, Origin::Gossip, turn);
+                (None, _)
+                    if about.flags.has(NodeFlags::HANDSHAKE)
+                        || self.forgotten.contains(&about.node, turn.now) => {}
+                (None, address) => {
+                    let address = address.filter(|_| !is_lost);
+                    self.unmet.note(about, address.is_some(), turn);
+                    if let Some(address) = address {
+                        // A node that there is no room for is mentioned again.
+                        let _ = self.invite(address, Origin::Gossip, turn);
+                    }
                 }
-                (None, _) => {}
             }
         }
     }
@@ -445,14 +453,17 @@ impl Cluster {
                 drawn += 1;
             }
         }
-        chosen.iter().filter_map(|node| self.gossip_about(node)).collect()
+        chosen
+            .iter()
+            .map(|node| self.gossip_about(node))
+            .chain(self.unmet_suspects(turn.now).take(MAX_SUSPECTS))
+            .collect()
     }
 
-    /// `None` if the node has no address.
-    fn gossip_about(&self, node: NodeIndex) -> Option<Gossip> {
+    fn gossip_about(&self, node: NodeIndex) -> Gossip {
         let row = &self.table[node];
-        let address = row.address?;
-        Some(Gossip {
+        let Some(address) = row.address else { return without_address(row.id, row.flags()) };
+        Gossip {
             node: row.id,
             ping_sent: row.ping_sent.unwrap_or_default().0 as u32,
             pong_received: row.pong_received.unwrap_or_default().0 as u32,
@@ -460,6 +471,11 @@ impl Cluster {
             port: address.port,
             bus_port: address.unusual_bus_port(),
             flags: row.flags(),
-        })
+        }
     }
+}
+
+/// A gossip entry that says no more about a node than these flags.
+pub(super) fn without_address(node: NodeId, flags: NodeFlags) -> Gossip {
+    Gossip { node, ping_sent: 0, pong_received: 0, ip: None, port: 0, bus_port: None, flags }
 }

@@ -205,6 +205,7 @@ impl Cluster {
         member.link = handshake.link;
         self.table.update(row, |node| *node = member);
         self.forgotten.pardon(&id);
+        self.unmet.remove(id);
         self.unsaved = true;
         tracing::info!("node {} is a member now", self.table[row].name());
         true

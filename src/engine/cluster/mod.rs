@@ -50,6 +50,8 @@ pub(in crate::engine) enum Event {
     Answers(NodeIndex),
     /// It introduces itself as strangers do: it had forgotten this node, with all that this node said meanwhile.
     MeetsAgain(NodeIndex),
+    /// This node suspects it.
+    Suspected(NodeIndex),
     /// It is failing by majority.
     Failed(NodeIndex),
     /// It was forgotten. Its row stays until the job half releases it.
@@ -277,6 +279,11 @@ impl Cluster {
     pub(in crate::engine) fn alive(&self) -> NodeSet {
         let alive = self.table.members().iter().filter(|node| !self.table[*node].fail);
         alive.fold(NodeSet::only(NodeIndex::MYSELF), |set, node| set.union(NodeSet::only(node)))
+    }
+
+    /// This node and the members that it does not suspect: those whose replicas count.
+    pub(in crate::engine) fn trusted(&self) -> NodeSet {
+        self.table.trusted().union(NodeSet::only(NodeIndex::MYSELF))
     }
 
     /// These nodes without the other nodes that leave: those give their copies away, although jobs go on naming them.

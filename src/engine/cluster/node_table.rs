@@ -269,6 +269,7 @@ pub(super) struct NodeTable {
     linked: NodeSet,
     acquainted: NodeSet,
     reachable: NodeSet,
+    trusted: NodeSet,
     extended: NodeSet,
     current: NodeSet,
     legacy: NodeSet,
@@ -286,6 +287,7 @@ impl NodeTable {
             linked: NodeSet::EMPTY,
             acquainted: NodeSet::EMPTY,
             reachable: NodeSet::EMPTY,
+            trusted: NodeSet::EMPTY,
             extended: NodeSet::EMPTY,
             current: NodeSet::EMPTY,
             legacy: NodeSet::EMPTY,
@@ -320,6 +322,11 @@ impl NodeTable {
     /// Other members that can be counted on to keep copies, now or as soon as their link is up.
     pub(super) fn reachable(&self) -> NodeSet {
         self.reachable
+    }
+
+    /// Other members that are neither suspected nor failed.
+    pub(super) fn trusted(&self) -> NodeSet {
+        self.trusted
     }
 
     /// Members that know more than RC1's protocol ([`Features::BATCH`]).
@@ -474,6 +481,7 @@ impl NodeTable {
         self.linked.set(node, linked);
         self.acquainted.set(node, linked && row.is_some_and(|row| !row.introduce));
         self.reachable.set(node, reachable);
+        self.trusted.set(node, member && row.is_some_and(|row| !row.pfail && !row.fail));
         self.extended.set(node, extended);
         let is_current = member && row.is_some_and(|row| row.knows(Features::OWNERSHIP));
         self.current.set(node, is_current);
@@ -491,7 +499,7 @@ impl NodeTable {
             }
         }
         let sets = |table: &NodeTable| {
-            [table.members, table.linked, table.acquainted, table.reachable, table.extended]
+            [table.members, table.linked, table.acquainted, table.reachable, table.trusted, table.extended]
         };
         if sets(&again) != sets(self) || self.by_id.len() != self.iter().count() {
             return Err(format!("sets of nodes: {:?} kept, {:?} exist", sets(self), sets(&again)));

@@ -13,7 +13,7 @@ const LAST_WORDS: Millis = Millis(2000);
 /// The evidence that a member's process has ended.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Absence {
-    /// Since when its port refuses connections.
+    /// Since when its port refuses connections, or another node answers there.
     refused_since: Option<UnixMillis>,
     /// When it said that it stops.
     stopped_at: Option<UnixMillis>,
@@ -25,8 +25,12 @@ impl Absence {
         self.stopped_at.or(self.refused_since.map(|since| since + REFUSED_FOR).filter(|at| *at <= now))
     }
 
-    fn has_exited(&self, now: UnixMillis) -> bool {
+    pub(super) fn has_exited(&self, now: UnixMillis) -> bool {
         self.exited_at(now).is_some()
+    }
+
+    pub(super) fn note_refusal(&mut self, now: UnixMillis) {
+        self.refused_since.get_or_insert(now);
     }
 
     pub(super) fn note_pong(&mut self, is_new_link: bool, now: UnixMillis) {
@@ -44,7 +48,7 @@ impl Cluster {
     /// Nothing listens at the address of a link.
     pub(in crate::engine) fn link_refused(&mut self, link: LinkId, turn: &mut Turn<'_>) {
         if let Some(Owner::Node(node)) = self.owner(link) {
-            self.table.update(node, |row| _ = row.absence.refused_since.get_or_insert(turn.now));
+            self.table.update(node, |row| row.absence.note_refusal(turn.now));
         }
         self.link_closed(link, turn);
     }

@@ -1,33 +1,84 @@
-//! Members that this node has only heard of. A node that joins during a partition cannot meet them, yet they may hold jobs.
+//! Members that this node has only heard of.
+//!
+//! A node that joins during a partition cannot meet them, yet they may hold jobs. And a node that joins after another has died
+//! counts towards the majority that must agree on the failure, so it has to vote on a node that it has never met.
 
 use super::{Cluster, Turn};
+use crate::bus::{Gossip, NodeFlags};
 use crate::types::{Millis, NodeId, UnixMillis};
 
 /// A cluster has no more nodes than this.
 const MAX_UNMET: usize = 64;
-/// Gossip names a node at random, so it counts for this long and two node timeouts after each mention.
-const PATIENCE: Millis = Millis(10_000);
 
-/// The nodes that gossip has named, each with the time until which that counts.
+/// Gossip names a node at random, so it counts for this long and two node timeouts after each mention.
+const MENTION_LIFETIME: Millis = Millis(10_000);
+
+/// How long this node tries to meet a suspect before it reports that it cannot reach it either.
+const TIME_TO_MEET: Millis = Millis(1000);
+
+/// The flags of such a report. HANDSHAKE says that the suspect is no member here, so that other newcomers do not repeat it.
+const UNMET_SUSPECT: NodeFlags =
+    NodeFlags::from_bits(NodeFlags::PFAIL.bits() | NodeFlags::NOADDR.bits() | NodeFlags::HANDSHAKE.bits());
+
+#[derive(Debug)]
+struct Mention {
+    node: NodeId,
+    first_at: UnixMillis,
+    expires_at: UnixMillis,
+    /// What the last member that named the node has said about it.
+    has_address: bool,
+    is_suspected: bool,
+}
+
+/// The nodes that gossip has named lately, and that were no members then.
 #[derive(Debug, Default)]
-pub(super) struct Unmet(Vec<(NodeId, UnixMillis)>);
+pub(super) struct Unmet(Vec<Mention>);
 
 impl Unmet {
-    pub(super) fn note(&mut self, node: NodeId, turn: &Turn<'_>) {
-        self.0.retain(|(other, until)| *other != node && *until > turn.now);
+    /// Notes what a member says about a node that this one does not know.
+    pub(super) fn note(&mut self, about: &Gossip, has_address: bool, turn: &Turn<'_>) {
+        self.0.retain(|mention| mention.expires_at > turn.now);
+        let earlier =
+            self.0.iter().position(|mention| mention.node == about.node).map(|at| self.0.remove(at));
         if self.0.len() < MAX_UNMET {
             let timeout = turn.settings.node_timeout;
-            self.0.push((node, turn.now + PATIENCE + timeout + timeout));
+            self.0.push(Mention {
+                node: about.node,
+                first_at: earlier.map_or(turn.now, |mention| mention.first_at),
+                expires_at: turn.now + MENTION_LIFETIME + timeout + timeout,
+                has_address,
+                is_suspected: about.flags.has(NodeFlags::PFAIL) || about.flags.has(NodeFlags::FAIL),
+            });
         }
+    }
+
+    /// The node has become a member.
+    pub(super) fn remove(&mut self, node: NodeId) {
+        self.0.retain(|mention| mention.node != node);
     }
 }
 
 impl Cluster {
+    fn unmet_members(&self, now: UnixMillis) -> impl Iterator<Item = &Mention> {
+        self.unmet
+            .0
+            .iter()
+            .filter(move |mention| mention.expires_at > now && !self.forgotten.contains(&mention.node, now))
+    }
+
     /// Whether the cluster may have members that are missing from this node's table.
     pub(in crate::engine) fn has_unmet_members(&self, now: UnixMillis) -> bool {
-        let is_missing = |node| self.table.find_member(node).is_none() && !self.forgotten.contains(node, now);
         // After the first meeting, gossip tells which seeds are still members.
         (self.is_alone() && self.unmet_seeds() > 0)
-            || self.unmet.0.iter().any(|(node, until)| *until > now && is_missing(node))
+            || self.unmet_members(now).any(|mention| mention.has_address)
+    }
+
+    /// This node's failure reports about the suspects of other members that it cannot meet.
+    pub(super) fn unmet_suspects(&self, now: UnixMillis) -> impl Iterator<Item = Gossip> {
+        let is_unreachable =
+            move |mention: &&Mention| mention.is_suspected && now.since(mention.first_at) >= TIME_TO_MEET;
+        self.unmet_members(now)
+            .filter(is_unreachable)
+            .map(|mention| super::gossip::without_address(mention.node, UNMET_SUSPECT))
     }
 }

@@ -29,6 +29,7 @@ impl Delivery {
             Lifecycle::NodeBack(_)
             | Lifecycle::NodeAnswers(_)
             | Lifecycle::NodeMeetsAgain(_)
+            | Lifecycle::NodeSuspected(_)
             | Lifecycle::NodeFailed(_)
             | Lifecycle::Leaving(false)
             | Lifecycle::PolicyChanged

@@ -43,6 +43,7 @@ impl FeatureSet {
             Lifecycle::NodeBack(_)
             | Lifecycle::NodeAnswers(_)
             | Lifecycle::NodeMeetsAgain(_)
+            | Lifecycle::NodeSuspected(_)
             | Lifecycle::NodeFailed(_)
             | Lifecycle::CatchingUp(_)
             | Lifecycle::CoordinatorsChanged

@@ -24,6 +24,7 @@ impl Replicator {
                 self.link_can_be_used(local, node, out);
             }
             Lifecycle::NodeMeetsAgain(node) => self.member_meets_again(&mut local.store, node),
+            Lifecycle::NodeSuspected(node) => self.peer_has_failed(&mut local.store, node),
             Lifecycle::NodeFailed(node) => {
                 self.takeovers.look_now(&mut local.store);
                 self.peer_has_failed(&mut local.store, node);

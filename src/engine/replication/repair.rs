@@ -94,7 +94,7 @@ fn missing(local: &Local, job: &Job) -> Option<u32> {
     if matches!(job.phase, Phase::Ended | Phase::Replicating) || job.is_at_most_once() {
         return None;
     }
-    let live = job.replicas().confirmed().intersection(local.nodes.alive());
+    let live = job.replicas().confirmed().intersection(local.nodes.trusted());
     let missing = u32::from(job.replicate()).checked_sub(live.len()).filter(|missing| *missing > 0)?;
     // Legacy nodes leave it to the holder that wins the comparison.
     let is_responsible = job.is_owned() || !job.has_announcing_owner() && is_first_of(local, live, job.id);

@@ -101,7 +101,7 @@ impl Replicator {
         self.begin_resync(store);
     }
 
-    /// A member is failing: its copies do not count.
+    /// A member is suspected or has failed: its replicas do not count. Repair needs no majority, since a surplus replica is harmless.
     pub(super) fn peer_has_failed(&mut self, store: &mut Store, node: NodeIndex) {
         self.resync.next.failed.insert(node);
         self.begin_resync(store);

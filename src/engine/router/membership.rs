@@ -31,6 +31,7 @@ impl Engine {
                 cluster::Event::Back(node) => Lifecycle::NodeBack(node),
                 cluster::Event::Answers(node) => Lifecycle::NodeAnswers(node),
                 cluster::Event::MeetsAgain(node) => Lifecycle::NodeMeetsAgain(node),
+                cluster::Event::Suspected(node) => Lifecycle::NodeSuspected(node),
                 cluster::Event::Failed(node) => Lifecycle::NodeFailed(node),
                 cluster::Event::Forgotten(node) => Lifecycle::NodeForgotten(node),
             };

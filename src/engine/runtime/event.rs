@@ -96,6 +96,8 @@ pub(crate) enum Lifecycle {
     NodeAnswers(NodeIndex),
     /// A member had forgotten this node, with all that this node said meanwhile, and introduces itself again.
     NodeMeetsAgain(NodeIndex),
+    /// A member has been silent for the node timeout, or was replaced. Its replicas no longer count.
+    NodeSuspected(NodeIndex),
     /// A majority takes a member for failing.
     NodeFailed(NodeIndex),
     /// Owners must drop their references to the node. The repair scan frees its row afterwards.
@@ -124,7 +126,8 @@ impl Lifecycle {
             | Lifecycle::NodeFailed(_)
             | Lifecycle::NodeForgotten(_)
             | Lifecycle::CoordinatorsChanged => true,
-            Lifecycle::CatchingUp(_)
+            Lifecycle::NodeSuspected(_)
+            | Lifecycle::CatchingUp(_)
             | Lifecycle::Leaving(_)
             | Lifecycle::PolicyChanged
             | Lifecycle::Restored

@@ -419,6 +419,7 @@ impl Searches {
             Lifecycle::Restored
             | Lifecycle::NodeAnswers(_)
             | Lifecycle::NodeMeetsAgain(_)
+            | Lifecycle::NodeSuspected(_)
             | Lifecycle::NodeFailed(_)
             | Lifecycle::CatchingUp(_)
             | Lifecycle::CoordinatorsChanged
