@@ -18,7 +18,7 @@ use super::table::{Change, Group, SettingSet, parameters};
 use super::tls::{TlsAuthClients, TlsCluster, TlsProtocols};
 use crate::engine::EvictionPolicy;
 use crate::types::Millis;
-use crate::types::limits::{DEFAULT_REPLICATE_MAX, MAX_CLIENT_PORT};
+use crate::types::limits::{DEFAULT_REPLICATE_MAX, DEFAULT_RESTART_HOLD, MAX_CLIENT_PORT};
 use crate::types::value::{ByteSize, Seconds, Value, ValueError, check_range};
 
 /// The largest value of plain numbers: what RC1 held in its integers.
@@ -302,6 +302,11 @@ parameters! {
         /// Take over the waiting jobs of a node as soon as it has stopped, refuses connections or has failed.
         /// A job that it delivered in its last second may then run twice. With "no", its jobs wait for their RETRY time.
         ClusterFastTakeover = "cluster-fast-takeover", cluster_fast_takeover: bool = true, AtRunTime;
+
+        /// How many milliseconds a restarted node holds back its replicated jobs while it reaches no other node.
+        /// The others may have finished those jobs meanwhile. After this time the node delivers them anyway.
+        ClusterRestartHold = "cluster-restart-hold", cluster_restart_hold: Millis = DEFAULT_RESTART_HOLD, AtRunTime,
+            in 0..=MAX_INTEGER;
 
         /// Close a bus link when this many bytes wait to be sent on it; 0 means no limit.
         /// The node reconnects and resends missing replicas.

@@ -43,3 +43,6 @@ pub fn is_client_name(name: &[u8]) -> bool {
 
 /// For how long ACKJOB … THEN can be repeated although the next job is over.
 pub(crate) const THEN_REPEATABLE: Millis = Millis(600_000);
+
+/// The default of `cluster-restart-hold`.
+pub(crate) const DEFAULT_RESTART_HOLD: Millis = Millis(60_000);

@@ -129,6 +129,8 @@ pub enum Control {
     Persist(Persistence),
     /// Whether the jobs of a node that is gone are taken over at once, and not only after their retry time.
     FastTakeover(bool),
+    /// How long a restarted node that reaches no other member holds back its replicated jobs.
+    RestartHold(Millis),
     /// The append-only file that was loaded lacks records: other nodes are asked what this one is to hold.
     RecordsLost,
     /// The append-only file cannot be written, or can again. While it cannot, no copies are taken in.

@@ -53,6 +53,7 @@ impl Cluster {
         self.seeds.stop_counting();
         self.unsaved = true;
         self.events.push(Event::Forgotten(node));
+        self.review_acceptance(turn);
         Ok(())
     }
 
@@ -81,6 +82,7 @@ impl Cluster {
         }
         self.forgotten.clear();
         self.seeds = Seeds::none();
+        self.review_acceptance(turn);
         if let Some(me) = me {
             self.table.rename_me(me);
         }

@@ -100,7 +100,7 @@ impl Cluster {
             known_nodes: self.known(),
             reachable_nodes: self.reachable().len().into(),
             size: self.size(),
-            refused: self.refused,
+            refused: self.is_refused(),
             translated_nodes: self.table.iter().filter(|(_, node)| node.is_translated).count() as u64,
             messages_sent: self.messages_sent,
             messages_received: self.messages_received,

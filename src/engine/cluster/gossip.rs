@@ -77,7 +77,10 @@ impl Cluster {
             heartbeat == Heartbeat::Pong && self.table[sender].link.is_some_and(|link| !link.answered);
         match via {
             Via::Peer { from, .. } if heartbeat != Heartbeat::Pong => self.heard(sender, header, from, turn),
-            Via::Own(_) if heartbeat == Heartbeat::Pong => self.answered(sender, header, turn),
+            Via::Own(_) if heartbeat == Heartbeat::Pong => {
+                self.read_removal_notice(sender, gossip);
+                self.answered(sender, header, turn)
+            }
             _ => {}
         }
         if heartbeat == Heartbeat::Meet {
@@ -87,7 +90,11 @@ impl Cluster {
         if answers_first && matches!(via, Via::Own(_)) {
             self.events.push(Event::Answers(sender));
         }
-        self.take_gossip(sender, gossip, turn);
+        self.review_acceptance(turn);
+        // The nodes that it names are members of a cluster to which this one no longer belongs.
+        if !self.table[sender].has_forgotten_me {
+            self.take_gossip(sender, gossip, turn);
+        }
     }
 
     /// Says PING, PONG or MEET on a link that is up, to a node that has announced these features on it.
@@ -98,7 +105,18 @@ impl Cluster {
         features: Option<Features>,
         turn: &mut Turn<'_>,
     ) {
-        let mut gossip = self.gossip(turn);
+        let gossip = self.gossip(turn);
+        self.send_heartbeat(to, heartbeat, gossip, features, turn);
+    }
+
+    fn send_heartbeat(
+        &mut self,
+        to: SendTo,
+        heartbeat: Heartbeat,
+        mut gossip: Vec<Gossip>,
+        features: Option<Features>,
+        turn: &mut Turn<'_>,
+    ) {
         if features.is_none() {
             // The bus port of others is told only to nodes that understand it. They would call at the usual one in vain.
             gossip.retain(|about| about.bus_port.is_none());
@@ -153,7 +171,9 @@ impl Cluster {
                 SendTo::Peer(link)
             }
         };
-        self.say(to, Heartbeat::Pong, header.features, turn);
+        let mut gossip = self.gossip(turn);
+        gossip.extend(header.features.and_then(|_| self.removal_notice(header.sender, turn.now)));
+        self.send_heartbeat(to, Heartbeat::Pong, gossip, header.features, turn);
     }
 
     fn asked_to_meet(&mut self, header: &Header, from: IpAddr, turn: &mut Turn<'_>) {

@@ -108,6 +108,7 @@ impl Cluster {
         self.drop_old_handshakes(turn);
         self.watch_nodes(turn);
         self.notice_refusal(turn);
+        self.review_acceptance(turn);
         self.open_links(turn);
         self.repeat_greetings(turn);
         // Last, since the links that the steps above wake the tick for are open by now.

@@ -5,6 +5,7 @@
 //! neither jobs nor queues, and the job half knows of the cluster only sets of nodes and these events. `router/membership.rs`
 //! is where the two meet; `tests/docs/layers.rs` holds the direction.
 
+mod acceptance;
 pub(super) mod capabilities;
 mod commands;
 mod description;
@@ -56,6 +57,8 @@ pub(in crate::engine) enum Event {
     Failed(NodeIndex),
     /// It was forgotten. Its row stays until the job half releases it.
     Forgotten(NodeIndex),
+    /// The other members have removed this node.
+    Removed,
 }
 
 /// What the cluster half gets with everything that happens: the time, the settings, chance, and where its effects go.
@@ -78,6 +81,7 @@ pub(in crate::engine) struct Cluster {
     seeds: Seeds,
     forgotten: Forgotten,
     unmet: unmet::Unmet,
+    acceptance: acceptance::Acceptance,
     /// This node's own address, as others see it; not known until one of them connects.
     ip: Option<IpAddr>,
     /// When somebody used it last.
@@ -150,6 +154,7 @@ impl Cluster {
             seeds: Seeds::of_last_run(myself, is_new, now),
             forgotten: Forgotten::new(&conf.forgotten, now),
             unmet: unmet::Unmet::default(),
+            acceptance: acceptance::Acceptance::default(),
             ip: None,
             ip_used: now,
             leaving: myself.flags.has(NodeFlags::LEAVING),
@@ -197,7 +202,7 @@ impl Cluster {
 
     /// Whether other nodes answer, and none of them takes this one for a member. Nobody would fetch jobs from it.
     pub(in crate::engine) fn is_refused(&self) -> bool {
-        self.refused
+        self.refused || self.is_removed()
     }
 
     /// Whether a member is missing: it has no address, or does not answer.

@@ -136,6 +136,8 @@ pub(super) struct Node {
     pub(super) absence: Absence,
     /// Whether it is greeted with MEET, since it may not know that this node is a member (see `links.rs`).
     pub(super) introduce: bool,
+    /// Its last PONG said that it was told to forget this node.
+    pub(super) has_forgotten_me: bool,
 }
 
 impl Node {
@@ -163,6 +165,7 @@ impl Node {
             dial: Dial::now(now),
             absence: Absence::default(),
             introduce: false,
+            has_forgotten_me: false,
         }
     }
 

@@ -163,7 +163,9 @@ impl Cluster {
             return;
         }
         // What is refused now is tried again. A full table has no room for another node, but one of its own may be there.
-        let origin = if self.table.is_full() { Origin::Search } else { Origin::Seed };
+        // A node with outdated jobs must not introduce itself to a newcomer, which would take it for a member.
+        let origin =
+            if self.table.is_full() || self.holds_back_shared_jobs() { Origin::Search } else { Origin::Seed };
         for address in open {
             let _ = self.begin_handshake(address, origin, turn);
         }

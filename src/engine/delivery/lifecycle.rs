@@ -30,6 +30,7 @@ impl Delivery {
             | Lifecycle::NodeAnswers(_)
             | Lifecycle::NodeMeetsAgain(_)
             | Lifecycle::NodeSuspected(_)
+            | Lifecycle::Removed
             | Lifecycle::NodeFailed(_)
             | Lifecycle::Leaving(false)
             | Lifecycle::PolicyChanged

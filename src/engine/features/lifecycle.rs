@@ -44,6 +44,7 @@ impl FeatureSet {
             | Lifecycle::NodeAnswers(_)
             | Lifecycle::NodeMeetsAgain(_)
             | Lifecycle::NodeSuspected(_)
+            | Lifecycle::Removed
             | Lifecycle::NodeFailed(_)
             | Lifecycle::CatchingUp(_)
             | Lifecycle::CoordinatorsChanged

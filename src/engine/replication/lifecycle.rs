@@ -42,7 +42,11 @@ impl Replicator {
                 }
             }
             Lifecycle::Leaving(true) => self.begin_drain(&mut local.store),
+            Lifecycle::Removed => self.resignation.begin(&mut local.store),
             Lifecycle::Restored => {
+                if local.store.jobs.iter().any(|(_, job)| job.is_shared() && job.phase != Phase::Ended) {
+                    local.nodes.begin_restart_hold(local.store.now);
+                }
                 self.takeovers.restored(&mut local.store);
                 if local.nodes.is_leaving() {
                     self.begin_drain(&mut local.store);
@@ -95,6 +99,7 @@ impl Replicator {
             self.places.next_deadline(),
             self.bids.next_deadline(),
             self.takeovers.next_deadline(),
+            self.resignation.next_deadline(),
             self.batch_parts.next_deadline(),
             self.numbering.next_deadline(),
         ];
@@ -105,6 +110,7 @@ impl Replicator {
         self.numbering.go_on(local, out);
         self.time_out_bids(local, out);
         self.continue_takeovers(local, out);
+        self.continue_resigning(local);
         self.continue_resync(local, out);
         self.continue_repairs(local, out);
         self.continue_drain(local, out);

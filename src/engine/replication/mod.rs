@@ -39,6 +39,7 @@ use drain::Drain;
 use ends::numbering::Numbering;
 use outcome_transfer::OutcomeTransfer;
 use ownership::bids::Bids;
+use ownership::resign::Resignation;
 use ownership::takeover::Takeovers;
 use pending::Pending;
 use recovery::Recovery;
@@ -55,6 +56,7 @@ pub(crate) struct Replicator {
     batch_parts: BatchParts,
     bids: Bids,
     takeovers: Takeovers,
+    resignation: Resignation,
     places: Places,
     repairs: Repairs,
     resync: Resync,

@@ -34,6 +34,7 @@ impl Engine {
                 cluster::Event::Suspected(node) => Lifecycle::NodeSuspected(node),
                 cluster::Event::Failed(node) => Lifecycle::NodeFailed(node),
                 cluster::Event::Forgotten(node) => Lifecycle::NodeForgotten(node),
+                cluster::Event::Removed => Lifecycle::Removed,
             };
             self.broadcast(&event, out);
         }

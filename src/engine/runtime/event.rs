@@ -102,6 +102,8 @@ pub(crate) enum Lifecycle {
     NodeFailed(NodeIndex),
     /// Owners must drop their references to the node. The repair scan frees its row afterwards.
     NodeForgotten(NodeIndex),
+    /// The other members have removed this node from their cluster.
+    Removed,
     /// The repair scan begins to tell these members what they missed.
     CatchingUp(NodeSet),
     /// The set of nodes that can coordinate queues has changed.
@@ -130,6 +132,7 @@ impl Lifecycle {
             | Lifecycle::CatchingUp(_)
             | Lifecycle::Leaving(_)
             | Lifecycle::PolicyChanged
+            | Lifecycle::Removed
             | Lifecycle::Restored
             | Lifecycle::Flushed => false,
         }

@@ -116,14 +116,19 @@ impl Server {
             self.password_changed();
         }
         self.storage.change_sync_policy(&self.config);
-        if parameter == Setting::ClusterFastTakeover {
-            self.step(Input::Control(Control::FastTakeover(self.config.cluster_fast_takeover)));
+        if matches!(parameter, Setting::ClusterFastTakeover | Setting::ClusterRestartHold) {
+            self.configure_takeovers();
         }
         if tell_engine {
             self.step(Input::Control(Control::Settings(engine)));
         }
         tracing::info!(parameter = parameter.name(), "configuration changed");
         Ok(())
+    }
+
+    fn configure_takeovers(&mut self) {
+        self.step(Input::Control(Control::FastTakeover(self.config.cluster_fast_takeover)));
+        self.step(Input::Control(Control::RestartHold(self.config.cluster_restart_hold)));
     }
 
     /// The changes that the system may refuse.
@@ -367,7 +372,7 @@ impl Server {
             self.submit_users(edits)?;
         }
         self.security.warn_of_earlier_categories();
-        self.step(Input::Control(Control::FastTakeover(self.config.cluster_fast_takeover)));
+        self.configure_takeovers();
         self.follow_barrier();
         self.http.iter().for_each(Mailbox::open);
         Ok(())

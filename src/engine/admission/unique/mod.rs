@@ -420,6 +420,7 @@ impl Searches {
             | Lifecycle::NodeAnswers(_)
             | Lifecycle::NodeMeetsAgain(_)
             | Lifecycle::NodeSuspected(_)
+            | Lifecycle::Removed
             | Lifecycle::NodeFailed(_)
             | Lifecycle::CatchingUp(_)
             | Lifecycle::CoordinatorsChanged

@@ -7,6 +7,7 @@ pub(super) mod bids;
 #[cfg(test)]
 mod model;
 mod recheck;
+pub(super) mod resign;
 pub(crate) mod rules;
 pub(super) mod takeover;
 pub(crate) mod transfer;

@@ -327,13 +327,16 @@ impl Replicator {
             }
         }
         // Before the start barrier opens, the links on which objections would come may not be up.
-        let room = if local.rt.is_joining { 0 } else { self.bids.room(now).min(BIDS_AT_ONCE) };
+        let is_held_back = local.nodes.holds_back_shared_jobs();
+        let room =
+            if local.rt.is_joining || is_held_back { 0 } else { self.bids.room(now).min(BIDS_AT_ONCE) };
         for _ in 0..room {
             let Some(index) = self.takeovers.pop(now) else { break };
             self.bid_if_due(local, index, out);
         }
         if room == 0 && !self.takeovers.scan.is_running() {
-            self.takeovers.go_on_at = now + Millis(1);
+            self.takeovers.go_on_at =
+                now + if is_held_back && !local.rt.is_joining { TICK } else { Millis(1) };
         }
         if self.takeovers.second.is_empty() {
             self.takeovers.second = Vec::new();

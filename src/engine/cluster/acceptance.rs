@@ -1,0 +1,124 @@
+//! Whether the other members still accept this node, and so whether its replicas are current enough to be delivered.
+//!
+//! While a node is away, other holders take over its jobs and finish them. A member learns of those ends when it reconnects.
+//! Two kinds of node do not, and must not deliver the jobs that they share with others:
+//!
+//! * A **removed** node. Members that were told to forget it say so in each PONG.
+//! * A **restarted** node that no member has called back yet. It waits for as long as any member answers its pings, and
+//!   otherwise for `cluster-restart-hold`: the others may be gone for good.
+
+use super::gossip::without_address;
+use super::{Cluster, Event, Turn};
+use crate::bus::{Gossip, NodeFlags};
+use crate::types::limits::DEFAULT_RESTART_HOLD;
+use crate::types::{Millis, NodeId, NodeIndex, UnixMillis};
+
+/// A restarted node logs its hold after this time. Members that are up call back much sooner.
+const LOG_HOLD_AFTER: Millis = Millis(1000);
+
+/// The flags of the gossip entry by which a PONG tells its receiver that it was forgotten. Earlier releases ignore gossip about
+/// themselves.
+const FORGOTTEN: NodeFlags =
+    NodeFlags::from_bits(NodeFlags::HANDSHAKE.bits() | NodeFlags::NOADDR.bits() | NodeFlags::LEAVING.bits());
+
+#[derive(Debug)]
+pub(super) struct Acceptance {
+    /// Most members that answer were told to forget this node.
+    is_removed: bool,
+    hold: Option<Hold>,
+    longest_hold: Millis,
+}
+
+/// The wait of a restarted node for its first member.
+#[derive(Debug)]
+struct Hold {
+    since: UnixMillis,
+    is_logged: bool,
+}
+
+impl Default for Acceptance {
+    fn default() -> Acceptance {
+        Acceptance { is_removed: false, hold: None, longest_hold: DEFAULT_RESTART_HOLD }
+    }
+}
+
+impl Cluster {
+    /// Whether the other members have removed this node from their cluster.
+    pub(in crate::engine) fn is_removed(&self) -> bool {
+        self.acceptance.is_removed
+    }
+
+    /// Whether this node must not take ownership of shared jobs, since they may have ended without its knowledge.
+    pub(in crate::engine) fn holds_back_shared_jobs(&self) -> bool {
+        self.acceptance.is_removed || self.acceptance.hold.is_some()
+    }
+
+    /// Begins the hold of a node that has loaded shared jobs.
+    pub(in crate::engine) fn begin_restart_hold(&mut self, now: UnixMillis) {
+        self.acceptance.hold = (!self.is_alone()).then_some(Hold { since: now, is_logged: false });
+    }
+
+    pub(in crate::engine) fn set_restart_hold(&mut self, longest: Millis) {
+        self.acceptance.longest_hold = longest;
+    }
+
+    /// The gossip entry for a node that this one was told to forget.
+    pub(super) fn removal_notice(&self, node: NodeId, now: UnixMillis) -> Option<Gossip> {
+        self.forgotten.contains(&node, now).then(|| without_address(node, FORGOTTEN))
+    }
+
+    /// Notes whether the gossip in a member's PONG says that the member has forgotten this node.
+    pub(super) fn read_removal_notice(&mut self, sender: NodeIndex, gossip: &[Gossip]) {
+        let has_notice = gossip.iter().any(|about| about.node == self.me() && about.flags == FORGOTTEN);
+        self.table.update(sender, |row| row.has_forgotten_me = has_notice);
+    }
+
+    /// Decides anew whether this node is removed, and whether its hold is over.
+    pub(super) fn review_acceptance(&mut self, turn: &Turn<'_>) {
+        self.review_removal();
+        self.review_hold(turn);
+    }
+
+    fn review_removal(&mut self) {
+        let (mut banning, mut accepting) = (0, 0);
+        for row in self.table.members().iter().map(|node| &self.table[node]) {
+            // A member that has forgotten this node counts even while it is down.
+            banning += u32::from(row.has_forgotten_me);
+            accepting += u32::from(!row.has_forgotten_me && row.answers());
+        }
+        let is_removed = banning > accepting;
+        if is_removed != std::mem::replace(&mut self.acceptance.is_removed, is_removed) && is_removed {
+            self.events.push(Event::Removed);
+        }
+    }
+
+    fn review_hold(&mut self, turn: &Turn<'_>) {
+        let Some(hold) = &mut self.acceptance.hold else { return };
+        let rows = || self.table.members().iter().map(|node| &self.table[node]);
+        let is_accepted = rows().any(|row| row.heard.is_some() && row.answers() && !row.has_forgotten_me);
+        let waited = turn.now.since(hold.since);
+        let has_timed_out =
+            waited >= self.acceptance.longest_hold && !rows().any(|row| row.answers() && !row.pfail);
+        if is_accepted || self.table.is_alone() {
+            if hold.is_logged {
+                tracing::info!("this node delivers its replicated jobs again");
+            }
+        } else if has_timed_out {
+            if hold.is_logged {
+                tracing::warn!(
+                    "no other node has answered; this node delivers its replicated jobs, which may have run before"
+                );
+            }
+        } else {
+            if waited >= LOG_HOLD_AFTER && !std::mem::replace(&mut hold.is_logged, true) {
+                tracing::warn!(
+                    cluster_restart_hold_ms = self.acceptance.longest_hold.0,
+                    "this node holds back its replicated jobs until it reaches another node, which may have finished them"
+                );
+            }
+            return;
+        }
+        self.acceptance.hold = None;
+        self.seeds.look_again(turn.now);
+    }
+}

@@ -1,0 +1,67 @@
+//! A node that was removed from its cluster gives up the ownership of its shared jobs, since the other holders take them over.
+//!
+//! It keeps them as replicas, and bids for them if it becomes a member again or an operator makes it a cluster of its own.
+
+use super::super::Replicator;
+use crate::engine::local::Local;
+use crate::engine::store::{Job, JobScan, Phase, Store};
+use crate::types::{Millis, NodeIndex, NodeSet, UnixMillis};
+
+/// The pause between two passes. A command such as NACK makes this node the owner of a job again.
+const PASS_PAUSE: Millis = Millis(5000);
+const JOBS_AT_ONCE: usize = 1000;
+
+/// The passes over the jobs of a removed node.
+#[derive(Debug, Default)]
+pub(crate) struct Resignation {
+    scan: JobScan,
+    /// `None` while this node is a member.
+    next_at: Option<UnixMillis>,
+}
+
+impl Resignation {
+    pub(in crate::engine::replication) fn next_deadline(&self) -> Option<UnixMillis> {
+        self.next_at
+    }
+
+    pub(in crate::engine::replication) fn begin(&mut self, store: &mut Store) {
+        *self = Resignation { scan: JobScan::START, next_at: Some(store.now) };
+        store.agenda.work_by(store.now);
+    }
+}
+
+/// Whether this node owns a job that another holder can take over.
+fn is_to_resign(job: &Job) -> bool {
+    let others = job.replicas().confirmed().without(NodeSet::only(NodeIndex::MYSELF));
+    job.is_owned()
+        && !matches!(job.phase, Phase::Ended | Phase::Replicating)
+        && !job.is_at_most_once()
+        && !others.is_empty()
+}
+
+impl Replicator {
+    pub(in crate::engine::replication) fn continue_resigning(&mut self, local: &mut Local) {
+        let (pass, now) = (&mut self.resignation, local.store.now);
+        if pass.next_at.is_none_or(|at| at > now) {
+            return;
+        }
+        if !local.nodes.is_removed() {
+            pass.next_at = None;
+            return;
+        }
+        let owned = pass.scan.next(
+            &local.store.jobs,
+            local.store.agenda.scan_slots.take(),
+            JOBS_AT_ONCE,
+            is_to_resign,
+        );
+        if !pass.scan.is_running() {
+            *pass = Resignation { scan: JobScan::START, next_at: Some(now + PASS_PAUSE) };
+        }
+        for index in owned {
+            let job = &local.store.jobs[index];
+            local.store.doubt_ownership(index, job.stage(), job.requeue_at());
+            self.watch(local, index);
+        }
+    }
+}
