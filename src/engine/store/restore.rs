@@ -89,11 +89,8 @@ impl Restoring {
             image.extras.remove(SPILLED);
         }
         let name = store.queues.find(&image.queue);
-        // The timer makes a dead letter of a job that has expired meanwhile, if its queue wants that.
-        let is_over = image.expires_at <= store.now
-            && !store.queues.policy_by_name(name, &image.queue).may_dead_letter_expired(&image.extras);
-        if is_over
-            || store.queues.is_image_purged(&image, name)
+        // A job that has expired meanwhile is restored too. Its timer then counts and logs it, or makes its dead letter.
+        if store.queues.is_image_purged(&image, name)
             || spilled.is_some_and(|at| store.memory.segments.is_emptied(at))
         {
             spilled.into_iter().for_each(|at| store.memory.segments.skip(at));
