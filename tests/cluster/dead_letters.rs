@@ -33,7 +33,7 @@ fn a_dead_letter_has_as_many_copies_as_its_job_which_is_gone_everywhere() {
 }
 
 #[test]
-fn the_job_stays_until_its_letter_has_its_copies() {
+fn the_other_holders_keep_a_job_until_they_have_its_letter() {
     let mut net = Net::cluster(3);
     let job = net.add_job(0, "ADDJOB q hello 1000 REPLICATE 3 RETRY 60");
     assert_eq!(net.take(0, "q"), Some(job.clone()));
@@ -41,7 +41,7 @@ fn the_job_stays_until_its_letter_has_its_copies() {
     net.cut(0, 2);
     bury(&mut net, 0, &job);
     net.run(Millis(100));
-    assert_eq!(net.states(&job), ["active"; 3]);
+    assert_eq!(net.states(&job), ["acked", "active", "active"]);
     // The node is lost, and with it the letter that nobody else has.
     net.kill(0);
     net.heal();

@@ -73,7 +73,7 @@ pub(crate) fn admit(
     let policy = local.store.queues.policy_by_name(name, job.queue);
     let spilled = source.and_then(|source| local.store.jobs[source].body().spilled());
     let mut terms = terms(local, &job, &policy, source);
-    let kept_here = origin == Origin::FanOut || !create::keeps_no_copies(local, terms.replicate);
+    let kept_here = origin.replaces_source() || !create::keeps_no_copies(local, terms.replicate);
     if source.is_none() {
         check_options(local, &job, &terms)?;
         check_cluster(local, &job, &policy, &terms, kept_here)?;

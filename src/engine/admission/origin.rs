@@ -32,6 +32,15 @@ impl Origin {
         }
     }
 
+    /// Whether the job takes the place of another one on this node. The node then keeps it even if it is leaving or short of memory.
+    #[inline]
+    pub(crate) const fn replaces_source(self) -> bool {
+        match self {
+            Origin::Move | Origin::DeadLetter | Origin::FanOut => true,
+            Origin::Client | Origin::Replacement | Origin::Replay | Origin::StatusCheck => false,
+        }
+    }
+
     /// Whether the job waits at a full queue whatever its `overflow` says.
     #[inline]
     pub(crate) const fn waits_for_room(self) -> bool {

@@ -152,7 +152,7 @@ pub(super) fn dead_letter_expired(
     } else if is_recent {
         let confirmed = job.replicas().confirmed();
         let letter = admit_letter(local, replicator, index, Death::Expired);
-        let letter = local.make(Draft { kept_here: true, ..letter });
+        let letter = local.make(letter);
         let holders = confirmed.intersection(local.store.jobs[letter].holders());
         local.store.confirm_replicas(letter, holders.union(NodeSet::only(NodeIndex::MYSELF)));
         local.store.follow_legacy(letter, None, Stage::Dequeued, local.store.now + TAKEOVER);

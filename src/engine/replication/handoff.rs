@@ -79,15 +79,14 @@ impl Replicator {
 
     /// Creates a dead letter or a moved job, which can be delivered at once.
     ///
-    /// This node keeps it even if it is leaving or short of memory, since it takes the place of its source. The holders of the
-    /// source get their replicas from [`send_successor_ahead`], or from repair.
+    /// The holders of the source get their replicas from [`send_successor_ahead`], or from repair.
     pub(crate) fn create_successor(
         &mut self,
         local: &mut Local,
-        mut successor: Draft,
+        successor: Draft,
         out: &mut Effects,
     ) -> JobIndex {
-        successor.kept_here = true;
+        debug_assert!(successor.kept_here);
         let replicate = successor.replicate;
         let index = local.make(successor);
         self.begin(local, index, replicate, true, out);
@@ -172,6 +171,7 @@ pub(super) fn send_successor_ahead(
 
 /// Sends the jobs into which a successor has fanned out. Returns the nodes that have yet to confirm one of them.
 fn send_bound_jobs_ahead(local: &mut Local, index: JobIndex, nodes: NodeSet, out: &mut Effects) -> NodeSet {
+    find_bound_jobs(&mut local.store, index);
     let store = &mut local.store;
     let (jobs, new) = store.outcomes.topic_successors.bound(&store.jobs, &{ store.jobs[index].id }, nodes);
     let mut lacking = NodeSet::EMPTY;
@@ -194,17 +194,17 @@ fn send_bound_jobs_ahead(local: &mut Local, index: JobIndex, nodes: NodeSet, out
     lacking
 }
 
-/// Another node has ended the job. This one may pass that on, and must then send the bound jobs ahead as well, also those of a
-/// successor that has fanned out without it.
-#[inline]
-pub(super) fn find_bound_jobs(store: &mut Store, id: JobId, why: Option<EndReason>) {
-    let why = match why {
+/// Looks for the jobs into which the successor of an ended job has fanned out. This node has not noted them if another node
+/// ended the job, if the fan-out came first, or if it has restarted since.
+fn find_bound_jobs(store: &mut Store, index: JobIndex) {
+    let id = store.jobs[index].id;
+    let why = match store.jobs[index].end_reason() {
         Some(EndReason::Dead) => Derivation::DeadLetter,
         Some(EndReason::Moved) => Derivation::Move,
         _ => return,
     };
     let next = successor_of(&id, why);
-    if !store.remembers(&next) || known_end(store, &next) == Some(EndReason::Distributed) {
+    if known_end(store, &next).is_none_or(|why| why == EndReason::Distributed) {
         let queues = store.queues.policies.bound_queues().take(MOST_QUEUES_TRIED);
         store.outcomes.topic_successors.search(&store.jobs, id, why, queues);
     }
@@ -251,6 +251,13 @@ fn lacks_successor(local: &Local, job: &Job) -> bool {
                 local.store.remembers(next) && known_end(&local.store, next) != Some(EndReason::Distributed)
             },
         )
+}
+
+/// Ends a source for which another holder bids, if this node has its successor. The bidder may have no room for the successor,
+/// and would deliver the source as well. False if there is none.
+pub(super) fn end_if_replaced(local: &mut Local, index: JobIndex, out: &mut Effects) -> bool {
+    let job = &local.store.jobs[index];
+    job.stage() == Stage::HandingOff && !job.is_at_most_once() && follow_successor(local, index, out)
 }
 
 /// Ends a job if it has a successor, or had one a moment ago. False if there is none.

@@ -174,7 +174,8 @@ impl Case {
                 (1..3).for_each(|to| net.cut_link(OWNER, to));
                 net.heal();
             }
-            Event::TtlEnds => net.skip(Millis::from_secs(TTL_SECONDS)),
+            // A replica that was in transit during the first TTL lasts for a second one.
+            Event::TtlEnds => (0..2).for_each(|_| net.skip_seconds(TTL_SECONDS + 2)),
             Event::Cancel => _ = net.tell(1, &format!("CANCEL {}", self.source)),
         }
     }
@@ -239,10 +240,10 @@ fn check_outcome(case: &mut Case, event: Event, step: usize) {
     run_checked(&mut case.net, Millis(100));
 
     let (net, queues) = (&mut case.net, [case.worker_queue, "q", "q.dead"]);
-    let mut is_settled = false;
+    let (mut is_settled, mut counts) = (false, Vec::new());
     for _ in 0..14 {
         run_checked(net, Millis(3000));
-        let counts: Vec<u64> = net.living().into_iter().map(|place| open_jobs(net, place)).collect();
+        counts = net.living().into_iter().map(|place| open_jobs(net, place)).collect();
         let is_waiting = queues.iter().any(|queue| net.bodies(queue) == ["x"]);
         is_settled = counts.iter().all(|jobs| *jobs == 1) && is_waiting
             || may_end && counts.iter().all(|jobs| *jobs == 0);
@@ -250,7 +251,7 @@ fn check_outcome(case: &mut Case, event: Event, step: usize) {
             break;
         }
     }
-    assert!(is_settled, "after step {step}, one job waits and every node has it");
+    assert!(is_settled, "after step {step}, one job waits and every node has it: {counts:?}");
 }
 
 #[test]

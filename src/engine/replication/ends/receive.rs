@@ -142,9 +142,7 @@ impl Replicator {
         }
         let is_news = local.store.acknowledged_elsewhere(index, end.reason);
         self.bids.settle(&mut local.store, &id);
-        if is_news {
-            handoff::find_bound_jobs(&mut local.store, id, end.reason);
-        }
+
         if is_holder {
             local.store.add_holders(index, NodeSet::only(sender));
         }

@@ -4,7 +4,7 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
-use super::super::{Replicator, legacy, repair};
+use super::super::{Replicator, handoff, legacy, repair};
 use super::rules::{self, Answer, Rank};
 use super::{live_job, report_back, transfer};
 use crate::bus::Counts;
@@ -180,6 +180,9 @@ impl Replicator {
         let Some(index) = live_job(local, sender, id, out) else { return };
         if id.is_at_least_once() {
             local.store.add_holders(index, NodeSet::only(sender));
+        }
+        if handoff::end_if_replaced(local, index, out) {
+            return self.bids.settle(&mut local.store, &id);
         }
         let merged = self.merge_report(local, sender, index, &bid.report);
         let job = &local.store.jobs[index];
