@@ -63,10 +63,17 @@ fn guarantees_hold_with_every_body_spilled() {
 fn the_regression_scripts_show_no_violation() {
     let paths =
         fs::read_dir(scripts()).expect("it exists").map(|entry| entry.expect("it is readable").path());
-    for path in paths {
-        let jobs = assert_no_violation(&read_script(&path), &format!("--script {}", path.display()));
-        assert!(jobs > 0, "{} adds no job", path.display());
-    }
+    let fails = |path: &PathBuf| {
+        let check = || {
+            assert!(
+                assert_no_violation(&read_script(path), &format!("--script {}", path.display())) > 0,
+                "it adds no job"
+            )
+        };
+        std::panic::catch_unwind(check).is_err()
+    };
+    let failed: Vec<PathBuf> = paths.filter(fails).collect();
+    assert!(failed.is_empty(), "failed scripts, in the order of the messages above: {failed:#?}");
 }
 
 #[test]

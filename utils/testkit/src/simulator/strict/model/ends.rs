@@ -515,8 +515,10 @@ impl<'a> Model<'a> {
                     true
                 }
                 // "With `dead-expired`, a holder that missed the acknowledgement can leave a needless one", or the fan-out or move.
+                // The end of a moved job withdraws such a letter once the job's TTL is over, whatever has caused the letter.
                 Origin::DeadLetter
-                    if source.gone() >= source.expires && (self.is_distributed(source) || is_moved()) =>
+                    if (source.gone() >= source.expires || (source.expires..u64::MAX).contains(&at))
+                        && (self.is_distributed(source) || is_moved()) =>
                 {
                     true
                 }

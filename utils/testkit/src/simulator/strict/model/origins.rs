@@ -228,13 +228,10 @@ impl<'a> Model<'a> {
             self.policies.routes(&job.queue, &job.attributes, self.family(job).sent, job.born() + SKEW);
         let is_successor = |next: &Tracked<'_>| {
             let is_later = next.index > job.index && next.born() <= by.min(job.gone()).saturating_add(SECOND);
-            // With one replica the successor fans out before any node has shown it. One "created while holders are down lacks
-            // replicas until they return".
+            // The successor fans out in the step that creates it, so its own node never shows it.
             let at = next.born();
-            let is_alone = job.replicate == 1 || self.timeline.has_fault(job.holders(at), at, at);
             let has_left = job.at(at - 1).held & !job.at(at + SKEW).held & next.at(at).held != 0;
-            let is_bound = is_alone
-                && routes.may.contains(next.queue.as_str())
+            let is_bound = routes.may.contains(next.queue.as_str())
                 && (has_left || job.replicate == 1 && (at..=at + SKEW).contains(&job.gone()));
             is_later && (is_bound || (next.queue == job.queue && next.id != job.id && !next.was_queued()))
         };
@@ -247,8 +244,7 @@ impl<'a> Model<'a> {
             self.timeline.during(sent, sent).any(|entry| entry.kind == Kind::Join && entry.node == node)
                 && self.timeline.has_fault(ALL_NODES, sent, job.born());
         // `drop-oldest` and its like can drop the job of a bound queue before any node has shown it.
-        let is_dropped = job.replicate == 1
-            && job.gone() <= by
+        let is_dropped = job.gone() <= by
             && !routes.may.is_empty()
             && routes.may.iter().all(|queue| {
                 self.may_overflow(
@@ -258,8 +254,8 @@ impl<'a> Model<'a> {
                     &["drop-oldest", "drop-newest", "drop-expiring"],
                 )
             });
-        // "A job that matches no binding is discarded", with one replica before any node has shown the successor.
-        let is_discarded = job.replicate == 1 && job.gone() <= by && routes.may.is_empty();
+        // "A job that matches no binding is discarded", before any node has shown the successor.
+        let is_discarded = job.gone() <= by && routes.may.is_empty();
         routes.may_be_topic
             && ((routes.may_stay || may_wait || is_cut_off) && self.members(job.family).any(is_successor)
                 || routes.may_stay && (is_dropped || is_discarded) && job.gone() != u64::MAX
