@@ -39,7 +39,7 @@ struct Finals {
 }
 
 /// How many bytes are gathered before they are written.
-const PIECE: usize = 1 << 20;
+pub(super) const PIECE: usize = 1 << 20;
 
 impl Finals {
     fn new() -> Finals {

@@ -227,6 +227,14 @@ impl Jobs {
         totals
     }
 
+    /// How many unfinished jobs have a TTL that ends after `from`, and no later than `to`.
+    pub(super) fn expiring_between(&self, from: UnixMillis, to: UnixMillis) -> u64 {
+        self.known
+            .values()
+            .filter(|job| job.state != State::Acked && from < job.expires_at && job.expires_at <= to)
+            .count() as u64
+    }
+
     /// Numbers about the jobs of each queue, by its name.
     pub(super) fn by_queue(&self, now: UnixMillis) -> BTreeMap<&[u8], Counts> {
         let mut queues: BTreeMap<&[u8], Counts> = BTreeMap::new();

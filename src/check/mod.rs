@@ -7,6 +7,7 @@
 
 mod backup;
 mod convert;
+mod extend;
 mod files;
 mod jobs;
 mod manifest;
@@ -61,9 +62,7 @@ fn act(options: &Options, terminal: &mut Terminal<'_>) -> io::Result<u8> {
         Action::Help(text) => say(terminal, text).map(|()| VALID),
         Action::Backup { output, locations } => backup::backup(locations, output, terminal),
         Action::VerifyBackups(dirs) => verify::verify(dirs, terminal),
-        Action::Restore { backup, separate } => {
-            restore::restore(backup, &options.file, separate.as_deref(), terminal)
-        }
+        Action::Restore { backup, changes } => restore::restore(backup, &options.file, changes, terminal),
         Action::ToRc1 { output } => convert::to_rc1(&options.file, output, terminal),
         Action::Inline { output } => convert::inline(&options.file, output, terminal),
         Action::FromRc1 { output } => convert::from_rc1(&options.file, output, terminal),

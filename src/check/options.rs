@@ -6,6 +6,7 @@ use std::io::{self, Read as _};
 use std::path::{Path, PathBuf};
 
 use super::backup::Locations;
+use super::restore::Changes;
 
 /// What is to be done with which file.
 #[derive(Debug, PartialEq, Eq)]
@@ -21,7 +22,7 @@ pub(super) enum Action {
     Verify,
     Backup { output: PathBuf, locations: Locations },
     VerifyBackups(Vec<PathBuf>),
-    Restore { backup: PathBuf, separate: Option<String> },
+    Restore { backup: PathBuf, changes: Changes },
     ToRc1 { output: PathBuf },
     FromRc1 { output: PathBuf },
     Inline { output: PathBuf },
@@ -41,8 +42,9 @@ disque-check-aof: verifies, repairs and converts append-only files; makes and re
       back up a node, even while it runs; NODES is nodes.conf beside FILE by default
   disque-check-aof --verify DIR...
       verify backups; several must cover exactly one cluster
-  disque-check-aof --restore DIR TARGET [--separate CLUSTER]
-      make a data directory from a backup; --separate isolates it from the original cluster
+  disque-check-aof --restore DIR TARGET [--separate CLUSTER] [--extend-ttl]
+      make a data directory from a backup; --separate isolates it from the original cluster,
+      and --extend-ttl gives each job the time to live that it had left at the backup
 
 FILE is one file (disque.aof.3.log), or an appendfilename (disque.aof) for all its files.
 NAME is an appendfilename that no running server uses.
@@ -56,7 +58,7 @@ pub(super) fn parse(arguments: impl IntoIterator<Item = OsString>) -> Result<Opt
     let program = program.unwrap_or_else(|| "disque-check-aof".to_owned());
     let mut options = Options { action: Action::Verify, file: PathBuf::new(), fix: false, json: false };
     let mut files = Vec::new();
-    let (mut count, mut locations, mut separate) = (0, Locations::default(), None);
+    let (mut count, mut locations, mut changes) = (0, Locations::default(), Changes::default());
     while let Some(argument) = arguments.next() {
         count += 1;
         let mut output = || arguments.next().map(PathBuf::from).ok_or(usage(&program));
@@ -70,8 +72,11 @@ pub(super) fn parse(arguments: impl IntoIterator<Item = OsString>) -> Result<Opt
             Some("--nodes") => locations.nodes = Some(output()?),
             Some("--aclfile") => locations.acl = Some(output()?),
             Some("--verify") => options.action = Action::VerifyBackups(Vec::new()),
-            Some("--restore") => options.action = Action::Restore { backup: output()?, separate: None },
-            Some("--separate") => separate = Some(cluster_name(&output()?)?),
+            Some("--restore") => {
+                options.action = Action::Restore { backup: output()?, changes: Changes::default() }
+            }
+            Some("--separate") => changes.separate = Some(cluster_name(&output()?)?),
+            Some("--extend-ttl") => changes.extends_ttl = true,
             Some("--to-rc1") => options.action = Action::ToRc1 { output: output()? },
             Some("--from-rc1") => options.action = Action::FromRc1 { output: output()? },
             Some("--inline") => options.action = Action::Inline { output: output()? },
@@ -86,16 +91,17 @@ pub(super) fn parse(arguments: impl IntoIterator<Item = OsString>) -> Result<Opt
     let has_locations = locations != Locations::default();
     let needs_file = match &mut options.action {
         Action::Help(_) => return Ok(options),
-        Action::Backup { locations: known, .. } if separate.is_none() => {
+        Action::Backup { locations: known, .. } if changes == Changes::default() => {
             *known = Locations { aof: files.first().cloned(), ..locations };
             known.config.is_none() || !files.is_empty()
         }
-        Action::Restore { separate: known, .. } if !has_locations => {
-            *known = separate;
+        Action::Restore { changes: known, .. } if !has_locations => {
+            *known = changes;
             true
         }
         _ if has_locations => return Err("--config, --nodes and --aclfile go with --backup".to_owned()),
-        _ if separate.is_some() => return Err("--separate goes with --restore".to_owned()),
+        _ if changes.separate.is_some() => return Err("--separate goes with --restore".to_owned()),
+        _ if changes.extends_ttl => return Err("--extend-ttl goes with --restore".to_owned()),
         Action::VerifyBackups(dirs) => {
             *dirs = std::mem::take(&mut files);
             dirs.is_empty()
@@ -112,11 +118,16 @@ pub(super) fn parse(arguments: impl IntoIterator<Item = OsString>) -> Result<Opt
         Err(_) if options.action == Action::Verify => return Err(usage(&program)),
         Err(_) => return Err(HELP.to_owned()),
     }
+    check_flags(&options).map(|()| options)
+}
+
+/// Refuses `--fix` and `--json` with an action that has no use for them.
+fn check_flags(options: &Options) -> Result<(), String> {
     let has_no_json = matches!(options.action, Action::VerifyBackups(_) | Action::Restore { .. });
     if (options.fix && options.action != Action::Verify) || (options.json && has_no_json) {
         return Err("Invalid arguments".to_owned());
     }
-    Ok(options)
+    Ok(())
 }
 
 fn cluster_name(word: &Path) -> Result<String, String> {

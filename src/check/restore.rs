@@ -9,26 +9,37 @@ use std::os::unix::fs::{MetadataExt as _, OpenOptionsExt as _, chown};
 use std::path::Path;
 
 use super::backup::copy;
+use super::extend::extend_ttls;
 use super::manifest::Role;
 use super::verify::Backup;
 use super::{Terminal, VALID, say, shown};
 use crate::aof::{FileLayer as _, Names};
 use crate::bus::{EXCLUSIVE_NAME_PREFIX, NodeFlags, NodesConf, cluster_name_file, restored_file};
 use crate::disk::OsFiles;
+use crate::types::counted;
 
 /// The directory inside the target in which the files are prepared.
 const STAGING: &str = "restore.tmp";
 
-/// Verifies a backup and restores it into `to`; with `separate`, as a node of a new cluster with that name.
+/// How the restored node is to differ from its backup.
+#[derive(Debug, Default, PartialEq, Eq)]
+pub(super) struct Changes {
+    /// It belongs to a new cluster with this name.
+    pub(super) separate: Option<String>,
+    /// The time since the backup does not count against the TTLs of its jobs.
+    pub(super) extends_ttl: bool,
+}
+
+/// Verifies a backup and restores it into `to`.
 pub(super) fn restore(
     from: &Path,
     to: &Path,
-    separate: Option<&str>,
+    changes: &Changes,
     terminal: &mut Terminal<'_>,
 ) -> io::Result<u8> {
     let backup = Backup::open(from, terminal)?;
     let name_file = shown(&cluster_name_file(Path::new(&backup.nodes_name)));
-    let cluster_name = separate.map(|name| format!("{EXCLUSIVE_NAME_PREFIX}{name}"));
+    let cluster_name = changes.separate.as_ref().map(|name| format!("{EXCLUSIVE_NAME_PREFIX}{name}"));
     if cluster_name.is_some()
         && fs::read_to_string(from.join(&name_file)).ok().as_deref().map(str::trim) == cluster_name.as_deref()
     {
@@ -52,8 +63,31 @@ pub(super) fn restore(
     } else if backup.nodes.nodes.len() > 1 {
         write(&restored_file(&staging.join(&backup.nodes_name)), "")?;
     }
+    let age = super::files::now().since(backup.manifest.created);
+    if changes.extends_ttl {
+        extend_ttls(&staging, &backup.manifest.aof_name, age)?;
+    }
     install(&staging, to, &backup.nodes_name)?;
-    say(terminal, &advice(&backup, to, cluster_name.as_deref())).map(|()| VALID)
+    say(terminal, &advice(&backup, to, cluster_name.as_deref()))?;
+    let expired = counted(backup.expired_jobs, "job", "jobs");
+    if changes.extends_ttl {
+        say(
+            terminal,
+            &format!(
+                "All TTLs are extended by {} s, which saves {expired} from expiring at once.",
+                age.0 / 1000
+            ),
+        )?;
+    } else if backup.expired_jobs > 0 {
+        let remedy = format!("To keep them, empty {} and restore again with --extend-ttl", shown(to));
+        say(
+            terminal,
+            &format!(
+                "WARNING: {expired} will expire when the node starts, since their TTL has ended. {remedy}."
+            ),
+        )?;
+    }
+    Ok(VALID)
 }
 
 /// Refuses a directory that holds the data of a node. An ACL file that equals the backup's may be there.

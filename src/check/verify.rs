@@ -14,6 +14,8 @@ pub(super) struct Backup {
     pub(super) manifest: Manifest,
     pub(super) nodes_name: String,
     pub(super) nodes: NodesConf,
+    /// The unfinished jobs whose TTL has ended since the backup was made.
+    pub(super) expired_jobs: u64,
 }
 
 impl Backup {
@@ -27,12 +29,15 @@ impl Backup {
         let nodes = read_nodes(&dir.join(&nodes_name))?;
         let age = files::now().since(manifest.created).0 / 1000;
         say(terminal, &format!("{}: made {age} s ago\n{}", shown(dir), summary(&nodes)))?;
-        match files::read(&dir.join(&manifest.aof_name), terminal)? {
-            Some(report) if report.is_valid() => say(terminal, &report.summary().join("\n"))?,
+        let expired_jobs = match files::read(&dir.join(&manifest.aof_name), terminal)? {
+            Some(report) if report.is_valid() => {
+                say(terminal, &report.summary().join("\n"))?;
+                report.jobs.expiring_between(manifest.created, report.now)
+            }
             Some(report) => return Err(io::Error::other(report.text())),
             None => return Err(io::Error::other(format!("{} has no append-only file", shown(dir)))),
-        }
-        Ok(Backup { manifest, nodes_name, nodes })
+        };
+        Ok(Backup { manifest, nodes_name, nodes, expired_jobs })
     }
 
     pub(super) fn id(&self) -> NodeId {

@@ -405,3 +405,33 @@ fn a_relative_dir_is_explained_and_a_conversion_makes_its_directory() {
         succeed(home.path(), &output);
     }
 }
+
+#[test]
+fn a_restore_says_how_many_jobs_have_expired_and_can_extend_their_ttls() {
+    let scratch = Scratch::new();
+    let root = scratch.path();
+    fs::create_dir(root.join("live")).unwrap();
+    let server = start(&root.join("live"), "");
+    let mut client = server.connect();
+    let done = text(&client.run("ADDJOB q done 0 TTL 1h"));
+    client.run(&format!("ACKJOB {done}"));
+    client.run("ADDJOB q lasting 0 TTL 1d");
+    client.run("ADDJOB q short 0 TTL 3s");
+    succeed(root, "--backup backup live/disque.aof");
+    wait_until("the job has expired", || info_number(&mut client, "jobs_ended_expired") == 1);
+    // The backup is an hour older than it was made, so that the extended job outlasts a slow start.
+    let manifest = fs::read_to_string(root.join("backup/backup.json")).unwrap();
+    let created = manifest.split("\"created_ms\": ").nth(1).unwrap().split(',').next().unwrap();
+    let earlier = (created.parse::<u64>().unwrap() - 3_600_000).to_string();
+    fs::write(root.join("backup/backup.json"), manifest.replace(created, &earlier)).unwrap();
+
+    assert!(succeed(root, "--restore backup plain").contains("WARNING: 1 job will expire"));
+    let plain = start(&root.join("plain"), "");
+    wait_until("the expiry is logged", || log(&root.join("plain")).contains("jobs expired before a worker"));
+    assert_eq!(info_number(&mut plain.connect(), "jobs_ended_expired"), 1);
+
+    assert!(succeed(root, "--restore backup extended --extend-ttl").contains("saves 1 job"));
+    let extended = start(&root.join("extended"), "");
+    assert_eq!(bodies(&extended.connect().run("QPEEK q 10")), ["lasting", "short"]);
+    assert_fails(root, "--verify backup --extend-ttl", "goes with --restore");
+}

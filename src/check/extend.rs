@@ -1,0 +1,46 @@
+//! `--restore --extend-ttl`: gives the jobs of a backup the time to live that they had left when it was made.
+
+use std::io;
+use std::path::Path;
+
+use super::convert::{PIECE, failed, origin};
+use crate::aof::internal::Entry;
+use crate::aof::{BaseFrames, FileLayer as _, Loader, Names, Record, Rewriter, Step};
+use crate::disk::OsFiles;
+use crate::types::Millis;
+
+/// Replaces the AOF in `dir` by one whose jobs expire later by `extension`. Segments stay as they are.
+pub(super) fn extend_ttls(dir: &Path, aof_name: &str, extension: Millis) -> io::Result<()> {
+    let (mut files, names) = (OsFiles::new(dir)?, Names::new(aof_name));
+    let listed = files.list()?;
+    let chain = names.chain(&listed).map_err(|missing| io::Error::other(format!("{missing} is missing")))?;
+    let number = chain.logs.last().map_or(1, |last| last + 1);
+    let mut loader = Loader::new(files.clone().read_only(), names.clone()).map_err(io::Error::other)?;
+
+    let mut rewriter = Rewriter::new(files, names, &chain);
+    rewriter.allow_references(true);
+    rewriter.share_bodies(true);
+    let base = origin()?;
+    rewriter.make_log(number, origin()?).map_err(failed)?;
+    rewriter.begin(number, base).map_err(failed)?;
+    let (mut frames, mut bytes) = (BaseFrames::new(base.salt).sharing_bodies(true), Vec::new());
+    let mut step = Step::More;
+    while step == Step::More {
+        let mut copy = |entry: Entry<'_>| frames.add_entry(&extended(entry, extension), &mut bytes);
+        step = loader.step_entries(PIECE, &mut copy).map_err(io::Error::other)?;
+        rewriter.write(&std::mem::take(&mut bytes)).map_err(failed)?;
+    }
+    frames.end(&mut bytes);
+    rewriter.write(&bytes).map_err(failed)?;
+    rewriter.finish().map(drop).map_err(failed)
+}
+
+/// An end is extended like its job: another node's backup may hold that job as unfinished.
+fn extended(mut entry: Entry<'_>, extension: Millis) -> Entry<'_> {
+    match &mut entry {
+        Entry::Record(Record::Job(job)) => job.image.expires_at += extension,
+        Entry::Record(Record::Acked(acked)) => acked.expires_at += extension,
+        _ => {}
+    }
+    entry
+}
