@@ -3,10 +3,13 @@
 //! Sections, fields and their order are RC1's. Fields that RC1 does not have stand at the end of a section.
 //! No value holds a `#`, because there are clients that split the text at every one.
 
+mod health;
+
 use std::fmt::{Display, Write};
 
 use super::bus_traffic::BusTraffic;
 use super::command_stats::CommandUse;
+use super::conditions::HealthFacts;
 use super::histogram::Histogram;
 use super::reserve::ReserveFacts;
 use super::traffic::Traffic;
@@ -55,6 +58,8 @@ pub(crate) struct InfoSource<'a> {
     pub(crate) reserve: Option<ReserveFacts>,
     /// How many seeds a new node has yet to meet, if known.
     pub(crate) unmet_seeds: Option<u16>,
+    /// What is wrong with the node, if known.
+    pub(crate) health: Option<HealthFacts<'a>>,
 }
 
 /// Schedules and unique jobs: what has a name of its own.
@@ -294,7 +299,7 @@ pub(crate) fn render<'a>(source: &InfoSource<'_>, sections: impl Iterator<Item =
 type WriteSection = fn(&InfoSource<'_>, &mut Page);
 
 /// Name, whether it belongs to `default`, and what writes it.
-const SECTIONS: [(&str, bool, WriteSection); 11] = [
+const SECTIONS: [(&str, bool, WriteSection); 12] = [
     ("server", true, server),
     ("clients", true, clients),
     ("memory", true, memory),
@@ -305,6 +310,7 @@ const SECTIONS: [(&str, bool, WriteSection); 11] = [
     ("replication", true, replication),
     ("cpu", true, cpu),
     ("cluster", true, cluster),
+    ("health", true, health::write),
     ("commandstats", false, command_stats),
 ];
 

@@ -12,7 +12,7 @@ pub(super) struct Section {
 }
 
 /// All sections but `commandstats`, whose fields are named after commands.
-pub(super) const SECTIONS: [Section; 10] = [
+pub(super) const SECTIONS: [Section; 11] = [
     Section {
         name: "server",
         when: "",
@@ -229,6 +229,19 @@ pub(super) const SECTIONS: [Section; 10] = [
                 "cluster_unmet_seeds",
                 "seeds that a new node has not met, while it lacks nodes for three replicas",
             ),
+        ],
+    },
+    Section {
+        name: "health",
+        when: "Each active [condition](../operations/monitoring.md#conditions) adds a field such as `condition_disk_full`, with its start \
+               (`since`, in Unix seconds), `cause` and `remedy`.",
+        fields: &[
+            ("health_conditions", "number of active conditions"),
+            (
+                "under_replicated_jobs",
+                "jobs with too few replicas; each counts at one node, so add up all nodes",
+            ),
+            ("counting_replicas", "1 while that number may be too low, just after a node has come or gone"),
         ],
     },
 ];

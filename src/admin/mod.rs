@@ -8,6 +8,7 @@
 mod bus_traffic;
 mod client_list;
 mod command_stats;
+mod conditions;
 mod histogram;
 mod info;
 mod info_fields;
@@ -45,6 +46,7 @@ pub use traffic::Traffic;
 
 /// The core's own types, which may grow, and the functions that name them.
 pub(crate) mod internal {
+    pub(crate) use super::conditions::{Condition, ConditionCode, Conditions, HealthFacts};
     pub(crate) use super::info::{InfoSource, render};
     pub(crate) use super::metrics::{MetricsSource, node_metrics};
     pub(crate) use super::reserve::ReserveFacts;

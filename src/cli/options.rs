@@ -131,7 +131,7 @@ pub(super) struct Options {
     #[arg(long, value_name = "ACTION", value_enum, conflicts_with_all = ["raw", "no_raw", "csv", "delimiter", "repeat", "last_from_stdin"])]
     pub(super) cluster: Option<Action>,
 
-    /// Timeout for --cluster [default: 60; none for draining]
+    /// Timeout for --cluster [default: 60; none for drain, remove and wait]
     #[arg(long, value_name = "SECONDS", value_parser = positive_seconds, requires = "cluster")]
     pub(super) wait: Option<Duration>,
 

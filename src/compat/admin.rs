@@ -77,6 +77,7 @@ impl<'a> InfoSource<'a> {
             commands: self.commands.clone(),
             memory_parts: None,
             unmet_seeds: None,
+            health: None,
             spill: None,
             reserve: None,
         }

@@ -3,11 +3,35 @@
 use super::admission::admit;
 use super::api::input::HandedJob;
 use super::local::Local;
-use crate::types::{JobDurations, MemoryParts};
+use super::replication::Replicator;
+use super::replication::census::ReplicaShortage;
+use crate::types::{JobDurations, MemoryParts, NodeId};
 
 /// A view of the engine for monitoring.
 #[derive(Clone, Copy)]
-pub(crate) struct Monitoring<'a>(pub(super) &'a Local);
+pub struct Monitoring<'a>(pub(super) &'a Local, pub(super) &'a Replicator);
+
+/// A member that this node has trouble with.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct TroubledPeer {
+    /// Its identity.
+    pub id: NodeId,
+    /// Its address and the start of its ID.
+    pub name: String,
+    /// What is wrong.
+    pub trouble: PeerTrouble,
+}
+
+/// What can be wrong with a member.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum PeerTrouble {
+    /// Its process has ended, or it has been silent for the node timeout.
+    Failed,
+    /// Another node has its address now.
+    Replaced,
+}
 
 impl Monitoring<'_> {
     /// Accounted bytes in detail.
@@ -30,6 +54,28 @@ impl Monitoring<'_> {
     /// Whether too few nodes are reachable for a job with the default replication.
     pub(crate) fn lacks_nodes(self) -> bool {
         admit::lacks_nodes(self.0)
+    }
+
+    /// How many of this node's jobs have too few replicas.
+    pub fn replica_shortage(self) -> ReplicaShortage {
+        self.1.census.shortage(self.0)
+    }
+
+    /// Whether the other members have removed this node from their cluster.
+    pub fn is_removed(self) -> bool {
+        self.0.nodes.is_removed()
+    }
+
+    /// The members that this node has trouble with.
+    pub fn troubled_peers(self) -> Vec<TroubledPeer> {
+        let nodes = &self.0.nodes;
+        let failed = nodes.members().without(nodes.trusted()).union(nodes.exited(self.0.store.now));
+        let describe = |node| {
+            let trouble =
+                if nodes.replaced().contains(node) { PeerTrouble::Replaced } else { PeerTrouble::Failed };
+            TroubledPeer { id: nodes.id(node), name: nodes.name(node), trouble }
+        };
+        failed.iter().map(describe).collect()
     }
 
     /// Whether the lease of this delivery is still running.

@@ -133,8 +133,8 @@ impl Engine {
 
     /// What metrics and health checks ask.
     #[inline]
-    pub(crate) fn monitoring(&self) -> Monitoring<'_> {
-        Monitoring(&self.local)
+    pub fn monitoring(&self) -> Monitoring<'_> {
+        Monitoring(&self.local, &self.replicator)
     }
 
     /// From now on, the engine measures how long jobs wait and run.

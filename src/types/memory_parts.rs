@@ -19,6 +19,11 @@ pub(crate) struct MemoryParts {
 }
 
 impl MemoryParts {
+    /// The largest part, with its name.
+    pub(crate) fn largest(&self) -> (&'static str, u64) {
+        self.named().into_iter().max_by_key(|(_, bytes)| *bytes).expect("there are parts")
+    }
+
     /// Each part with its name in INFO and in the metrics.
     pub(crate) fn named(&self) -> [(&'static str, u64); 11] {
         [

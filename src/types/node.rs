@@ -154,6 +154,13 @@ impl NodeSet {
         self.0 == 0
     }
 
+    /// The nodes of this set that `keep` accepts.
+    pub(crate) fn filter(self, mut keep: impl FnMut(NodeIndex) -> bool) -> NodeSet {
+        self.iter()
+            .filter(|node| keep(*node))
+            .fold(NodeSet::EMPTY, |set, node| set.union(NodeSet::only(node)))
+    }
+
     /// The nodes in the order of their rows.
     pub fn iter(self) -> impl Iterator<Item = NodeIndex> {
         let mut rest = self.0;

@@ -64,8 +64,9 @@ fn a_forgotten_holder_is_replaced() {
 fn a_node_that_is_back_changes_nothing_about_jobs_with_enough_copies() {
     let mut net = Net::cluster(3);
     let job = net.add_job(0, "ADDJOB q hello 1000 REPLICATE 2 RETRY 600");
-    net.cut(0, 2);
-    net.cut(2, 0);
+    let bystander = net.states(&job).iter().position(|state| state == "-").expect("one node has no replica");
+    net.cut(0, bystander);
+    net.cut(bystander, 0);
     net.run(Millis(30_000));
     net.heal();
     net.run(Millis(30_000));

@@ -102,6 +102,30 @@ fn the_last_holder_repairs_its_jobs_without_a_majority() {
 }
 
 #[test]
+fn each_job_that_lacks_a_replica_is_counted_once_until_it_is_repaired() {
+    fn shortage(net: &Net) -> (u64, bool) {
+        let each =
+            net.living().into_iter().map(|place| net.nodes[place].engine.monitoring().replica_shortage());
+        each.fold((0, false), |(jobs, is_outdated), of_node| {
+            (jobs + of_node.jobs, is_outdated || of_node.is_outdated)
+        })
+    }
+    each([0, 1], |lost| {
+        let mut net = cluster_with_jobs(3);
+        net.run(Millis(5000));
+        assert_eq!(shortage(&net), (0, false));
+        net.kill(lost);
+        net.run(Millis(4000));
+        assert_eq!(shortage(&net), (JOBS as u64, false));
+
+        // The node comes back without its jobs. The count must not look clean before they are there again.
+        let back = net.restart(lost);
+        net.run_until(Millis(10_000), |net| shortage(net) == (0, false)).expect("the jobs are repaired");
+        assert_eq!(net.nodes[back].engine.job_count(), JOBS);
+    });
+}
+
+#[test]
 fn a_removed_node_that_boots_again_delivers_no_replicated_job() {
     each([false, true], |has_replacement| {
         let mut net = cluster_with_jobs(3);

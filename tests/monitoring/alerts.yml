@@ -28,6 +28,20 @@ tests:
           - { labels: '{alertname="DisqueQueueStands",queue="mail"}', value: 1 }
           - { labels: '{alertname="DisqueQueueLate",queue="mail"}', value: 1 }
 
+  - name: missing replicas are summed over the nodes, and a removed node is named
+    interval: 1m
+    input_series:
+      - { series: 'disque_jobs_under_replicated{instance="a"}', values: 0x90 }
+      - { series: 'disque_jobs_under_replicated{instance="b"}', values: 5x90 }
+      - { series: 'disque_condition{instance="a",code="removed"}', values: 0x90 }
+      - { series: 'disque_condition{instance="c",code="removed"}', values: 1x90 }
+    promql_expr_test:
+      - expr: *firing
+        eval_time: 80m
+        exp_samples:
+          - { labels: '{alertname="DisqueJobsUnderReplicated"}', value: 1 }
+          - { labels: '{alertname="DisqueNodeRemoved"}', value: 1 }
+
   - name: the records of a healthy Celery are no backlog
     interval: 1m
     input_series:

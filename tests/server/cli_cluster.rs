@@ -75,6 +75,33 @@ fn check_notes_a_node_that_takes_no_replicas() {
 }
 
 #[test]
+fn check_and_wait_count_the_jobs_that_lack_replicas_until_they_are_repaired() {
+    let servers: [Server; 2] = start();
+    created(&servers);
+    let mut producer = servers[0].connect();
+    servers[1].connect().run("CONFIG SET maxmemory 1mb");
+    let filler = servers[1].connect().run(&format!("ADDJOB filler {} 0 REPLICATE 1", "x".repeat(850_000)));
+    (0..5).for_each(|_| _ = producer.run("ADDJOB q x 0 REPLICATE 2 ASYNC"));
+    let first = address(&servers[0]);
+    wait_until("the jobs are counted", || {
+        text(&servers[0], "INFO health").contains("under_replicated_jobs:5")
+    });
+    let (code, output) = cluster(&["check", &first]);
+    assert!(
+        code == Some(1) && output.contains("has 5 jobs with too few replicas [under-replicated]"),
+        "{output}"
+    );
+    let (code, output) = cluster(&["wait", "--wait", "0.2", &first]);
+    assert!(code == Some(1) && output.contains("5 jobs have too few replicas"), "{output}");
+
+    servers[1].connect().run(&format!("ACKJOB {}", crate::tools::text(&filler)));
+    let (code, output) = cluster(&["wait", "--wait", "60", &first]);
+    assert!(code == Some(0) && output.ends_with("One node can be taken away.\n"), "{output}");
+    assert!(text(&servers[1], "INFO jobs").contains("jobs_active:5"));
+    assert_eq!(cluster(&["check", &first]).0, Some(0));
+}
+
+#[test]
 fn check_of_a_lone_node_says_that_it_is_alone() {
     let server = Server::start(&[]);
     let (code, output) = cluster(&["check", &address(&server)]);

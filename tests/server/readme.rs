@@ -1,11 +1,12 @@
 //! The README's cluster, started with the README's own commands. Only hosts and ports differ.
 
+use std::collections::BTreeSet;
 use std::path::Path;
 use std::process::Command;
 
 use disque::resp::Value;
 
-use crate::support::{Scratch, Server, free_port};
+use crate::support::{Connection, Scratch, Server, free_port};
 use crate::tools::{Outcome, finish, info_number, launch_at, text, wait_until, words};
 
 /// The lines of the README's cluster section that begin so.
@@ -33,18 +34,21 @@ fn shell(dir: &Path, lines: &[&str]) -> Outcome {
     finish(command, b"")
 }
 
+/// Starts the node at `port` in a new directory, with the secrets in `home`.
+fn start_empty_node(home: &Path, port: u16, ports: [u16; 3]) -> (Server, Scratch) {
+    let dir = Scratch::new();
+    for name in ["password", "secret"] {
+        std::fs::copy(home.join(name), dir.path().join(name)).expect("it was generated");
+    }
+    let line = format!("{} --port {port} --bind 127.0.0.1", local(commands("disque-server ")[0], ports));
+    (launch_at(port, dir.path(), &words(&line)[1..], b"").expect("it starts"), dir)
+}
+
 #[test]
 fn three_nodes_started_as_the_readme_says_add_deliver_and_acknowledge_jobs() {
     let (home, ports) = (Scratch::new(), std::array::from_fn(|_| free_port()));
     assert_eq!(shell(home.path(), &commands("openssl ")).code, Some(0));
-    let nodes: [(Server, Scratch); 3] = ports.map(|port| {
-        let dir = Scratch::new();
-        for name in ["password", "secret"] {
-            std::fs::copy(home.path().join(name), dir.path().join(name)).expect("it was generated");
-        }
-        let line = format!("{} --port {port} --bind 127.0.0.1", local(commands("disque-server ")[0], ports));
-        (launch_at(port, dir.path(), &words(&line)[1..], b"").expect("it starts"), dir)
-    });
+    let nodes = ports.map(|port| start_empty_node(home.path(), port, ports));
     let run = |line: &str| shell(home.path(), &[commands("export ")[0], &local(line, ports)]);
     let password = std::fs::read_to_string(home.path().join("password")).expect("it was generated");
     let mut operators = nodes.each_ref().map(|(server, _)| server.connect());
@@ -71,4 +75,51 @@ fn three_nodes_started_as_the_readme_says_add_deliver_and_acknowledge_jobs() {
     for operator in &mut operators {
         wait_until("the jobs are deleted", || info_number(operator, "registered_jobs") == 0);
     }
+}
+
+#[test]
+fn three_nodes_started_as_the_readme_says_lose_no_job_while_each_is_replaced_by_an_empty_one() {
+    let (home, ports) = (Scratch::new(), std::array::from_fn(|_| free_port()));
+    assert_eq!(shell(home.path(), &commands("openssl ")).code, Some(0));
+    let mut nodes = ports.map(|port| Some(start_empty_node(home.path(), port, ports)));
+    let run = |line: &str| shell(home.path(), &[commands("export ")[0], &local(line, ports)]);
+    let password = std::fs::read_to_string(home.path().join("password")).expect("it was generated");
+    let connect = |place: usize| {
+        let mut client = Connection::open(ports[place]);
+        assert_eq!(client.run(&format!("AUTH {}", password.trim())), Value::ok());
+        client
+    };
+    let await_replicas = || {
+        let waited = run("disque --cluster wait queue-1:7711 --wait 60");
+        assert_eq!(waited.code, Some(0), "{waited:?}");
+    };
+    let (mut added, mut done) = (BTreeSet::new(), BTreeSet::new());
+    let mut finish_job = |client: &mut Connection| {
+        let Value::Array(jobs) = client.run("GETJOB TIMEOUT 20000 FROM q") else { panic!("a job is lost") };
+        let Value::Array(job) = &jobs[0] else { panic!("no job: {jobs:?}") };
+        client.run(&format!("ACKJOB {}", text(&job[1])));
+        done.insert(text(&job[2]));
+        done.len()
+    };
+    await_replicas();
+    for place in 0..3 {
+        let mut producer = connect(place);
+        for body in (0..100).map(|job| format!("{place}-{job}")) {
+            assert!(text(&producer.run(&format!("ADDJOB q {body} 0"))).starts_with("D-"));
+            added.insert(body);
+        }
+        nodes[place] = None;
+        nodes[place] = Some(start_empty_node(home.path(), ports[place], ports));
+        let mut worker = connect((place + 1) % 3);
+        (0..20).for_each(|_| _ = finish_job(&mut worker));
+        await_replicas();
+    }
+    let check = run("disque --cluster check --json queue-1:7711").stdout;
+    assert!(
+        check.contains(r#""code":"peer-replaced""#) && check.contains(r#""under_replicated_jobs":0"#),
+        "{check}"
+    );
+    let mut worker = connect(0);
+    while finish_job(&mut worker) < added.len() {}
+    assert_eq!(done, added);
 }

@@ -75,6 +75,22 @@ groups:
           summary: "{{ $labels.instance }} found corrupt or unreadable bodies on its disk."
           description: "The log names the jobs. Those with other replicas are restored. Check the disk, and replace the node if it is failing."
 
+      - alert: DisqueJobsUnderReplicated
+        expr: sum without (instance) (disque_jobs_under_replicated) > 0
+        for: 2m
+        labels: { severity: critical }
+        annotations:
+          summary: "{{ $value }} jobs have fewer replicas than they should."
+          description: "disque --cluster check says which node is down or full. Take no node away until disque --cluster wait returns."
+
+      - alert: DisqueNodeRemoved
+        expr: disque_condition{code="removed"} == 1
+        for: 1m
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.instance }} was removed from its cluster, but is still running."
+          description: "It refuses new jobs and holds back its replicated ones. Stop it."
+
       - alert: DisqueNodeFailing
         expr: max without (instance) (disque_cluster_nodes{state="failing"}) > 0
         for: 1m

@@ -85,6 +85,7 @@ fn info(edit: impl FnOnce(&mut InfoSource<'_>), section: Option<&str>) -> String
         commands: vec![CommandUse { name: "ping", calls: 2, nanos: 3_000 }],
         memory_parts: Some(MemoryParts { results: 5, ..MemoryParts::default() }),
         unmet_seeds: Some(0),
+        health: Some(Default::default()),
         spill: Some(SpillFacts::default()),
         reserve: None,
     };

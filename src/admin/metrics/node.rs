@@ -2,6 +2,7 @@
 
 use super::text::Samples;
 use super::{Metric, MetricKind, MetricsSource, family};
+use crate::admin::conditions::ConditionCode;
 use crate::admin::info::AofState;
 use crate::types::{SpillFacts, SpillState};
 
@@ -256,6 +257,17 @@ pub(super) const FAMILIES: &[Family] = &[
     family!(Gauge "disque_aof_disk_low" [""]
         "Whether only that reserve is left, so new jobs are refused.",
         |source, out| out.flag(source.info.reserve.unwrap_or_default().is_low)),
+    family!(Gauge "disque_condition" ["code"]
+    "1 while the node has the condition with this code. `INFO health` has its cause and remedy.",
+    |source, out| {
+        let active = source.info.health.unwrap_or_default().conditions;
+        for code in ConditionCode::ALL {
+            out.labelled(&[("code", code.word())], u8::from(active.iter().any(|found| found.code == code)));
+        }
+    }),
+    family!(Gauge "disque_jobs_under_replicated" [""]
+        "Jobs with too few replicas. Each job counts at one node.",
+        |source, out| out.int(source.info.health.unwrap_or_default().under_replicated_jobs)),
 ];
 
 fn spill(source: &MetricsSource<'_>) -> SpillFacts {

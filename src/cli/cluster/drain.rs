@@ -66,7 +66,7 @@ pub(super) fn remove(cluster: &Cluster, which: &str) -> Result<Exit, Fault> {
             if left > 0 {
                 let (name, jobs) = (gone.name(), counted(left, "job", "jobs"));
                 return Err(Fault::Refused(format!(
-                    "{name} is forgotten by {others}, but got {jobs} meanwhile. Let workers empty it before you stop it"
+                    "{name} is forgotten by {others}, but got {jobs} meanwhile. The others deliver those with replicas. Let workers empty its queues before you stop it"
                 )));
             }
             writeln!(io::stdout(), "{} is forgotten by {others}. Stop it now.", gone.name())?;

@@ -2,9 +2,11 @@
 
 use std::collections::BTreeMap;
 use std::io::{self, Write};
+use std::time::{Duration, Instant};
 
 use serde_json::json;
 
+use super::health::Condition;
 use super::node::{self, Member, Node, short};
 use super::{Cluster, Exit, Fault};
 use crate::types::counted;
@@ -12,19 +14,16 @@ use crate::types::counted;
 /// Clocks that differ by more put the jobs of a queue in a wrong order, and end lives early.
 const CLOCKS_APART_MAX_MS: i64 = 1000;
 
+/// How long a check waits for nodes that are counting their replicas.
+const COUNTING_TIMEOUT: Duration = Duration::from_secs(3);
+
 /// Compares the views of all nodes that can be found from one.
 pub(super) fn check(cluster: &Cluster, address: Option<&String>) -> Result<Exit, Fault> {
     let (mut nodes, missing) = node::all(cluster, cluster.node(address)?);
-    let mut faults = Vec::new();
-    faults.extend(missing.iter().map(|(member, reason)| unreachable(&nodes[0], member, reason)));
-    nodes.iter().for_each(|node| views(node, &nodes, &mut faults));
-    faults.extend(nodes.iter().filter_map(refused));
-    faults.extend(nodes.iter().filter_map(unmet_seeds));
-    faults.extend(nodes.iter().filter_map(disk_trouble));
-    faults.extend(all_full(&nodes));
-    clocks(&mut nodes, &mut faults)?;
+    let faults = find_faults(&mut nodes, &missing)?;
     let mut stdout = io::stdout().lock();
-    let notes = versions(&nodes).into_iter().chain(translated(&nodes)).chain(some_full(&nodes));
+    let noted = nodes.iter().flat_map(Node::conditions).filter(Condition::is_note).map(|found| found.text());
+    let notes = versions(&nodes).into_iter().chain(translated(&nodes)).chain(some_full(&nodes)).chain(noted);
     if cluster.json {
         let leaving = nodes.iter().filter(|node| node.own().is_some_and(|own| own.has("leaving")));
         let found = json!({
@@ -34,6 +33,8 @@ pub(super) fn check(cluster: &Cluster, address: Option<&String>) -> Result<Exit,
             "leaving": leaving.map(|node| node.id.clone()).collect::<Vec<_>>(),
             "note": versions(&nodes),
             "notes": notes.collect::<Vec<_>>(),
+            "conditions": nodes.iter().flat_map(Node::conditions).map(|found| found.json()).collect::<Vec<_>>(),
+            "under_replicated_jobs": nodes.iter().map(Node::under_replicated_jobs).sum::<u64>(),
         });
         writeln!(stdout, "{found}")?;
         return Ok(if faults.is_empty() { Exit::Success } else { Exit::Refused });
@@ -64,6 +65,40 @@ pub(super) fn check(cluster: &Cluster, address: Option<&String>) -> Result<Exit,
     let nodes = counted(nodes.len() + missing.len(), "node", "nodes");
     writeln!(stdout, "{faults} found at {nodes}.")?;
     Ok(Exit::Refused)
+}
+
+fn find_faults(nodes: &mut [Node], missing: &[(Member, String)]) -> Result<Vec<String>, Fault> {
+    await_replica_counts(nodes)?;
+    let mut faults =
+        Vec::from_iter(missing.iter().map(|(member, reason)| unreachable(&nodes[0], member, reason)));
+    nodes.iter().for_each(|node| views(node, nodes, &mut faults));
+    // Absent nodes are listed above, once each.
+    let conditions = nodes
+        .iter()
+        .flat_map(Node::conditions)
+        .filter(|found| !found.is_about_absent_peer() && !found.is_note());
+    faults.extend(conditions.map(|found| found.text()));
+    faults.extend(nodes.iter().filter(|node| node.is_counting_replicas() && node.under_replicated_jobs() == 0).map(|node| {
+        format!("{} is still counting its replicas after a node has come or gone. Use disque --cluster wait", node.name())
+    }));
+    faults.extend(nodes.iter().filter_map(refused));
+    faults.extend(nodes.iter().filter_map(unmet_seeds));
+    faults.extend(nodes.iter().filter(|node| !node.reports_health()).filter_map(disk_trouble));
+    faults.extend(all_full(nodes));
+    clocks(nodes, &mut faults)?;
+    Ok(faults)
+}
+
+/// Gives the nodes a moment to finish counting their replicas, so that a check just after a restart can be clean.
+fn await_replica_counts(nodes: &mut [Node]) -> Result<(), Fault> {
+    let deadline = Instant::now() + COUNTING_TIMEOUT;
+    for node in nodes {
+        while node.is_counting_replicas() && Instant::now() < deadline {
+            std::thread::sleep(Duration::from_millis(50));
+            node.look()?;
+        }
+    }
+    Ok(())
 }
 
 fn unreachable(node: &Node, member: &Member, reason: &str) -> String {
@@ -125,7 +160,7 @@ fn refused(node: &Node) -> Option<String> {
     })
 }
 
-/// A node that returns MISCONF.
+/// A node before 0.6 that returns MISCONF. Later ones list that among their conditions.
 fn disk_trouble(node: &Node) -> Option<String> {
     let (why, remedy) = if node.field("aof_last_write_status") == Some("err") {
         ("it cannot write its AOF", "Its log says why")
@@ -141,11 +176,16 @@ fn is_full(node: &Node) -> bool {
     (1..=node.number("used_memory") / 3 * 4).contains(&node.number("maxmemory"))
 }
 
-/// The nodes that take no replicas while others do.
+/// The nodes before 0.6 that take no replicas while others do.
 fn some_full(nodes: &[Node]) -> impl Iterator<Item = String> {
-    nodes.iter().filter(|node| is_full(node) && !nodes.iter().all(is_full)).map(|node| {
-        format!("{} uses over 75% of maxmemory and takes no replicas, so new jobs may get fewer", node.name())
-    })
+    nodes.iter().filter(|node| !node.reports_health() && is_full(node) && !nodes.iter().all(is_full)).map(
+        |node| {
+            format!(
+                "{} uses over 75% of maxmemory and takes no replicas, so new jobs may get fewer",
+                node.name()
+            )
+        },
+    )
 }
 
 /// A cluster in which no node takes replicas.

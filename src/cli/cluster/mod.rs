@@ -5,6 +5,7 @@
 
 mod change;
 mod drain;
+mod health;
 mod hint;
 mod info;
 mod inspect;
@@ -12,6 +13,7 @@ mod node;
 mod progress;
 mod split;
 mod trouble;
+mod wait;
 
 use std::fmt;
 use std::io;
@@ -51,6 +53,8 @@ pub(super) enum Action {
     Drain,
     /// ADDRESS...: separates these nodes from an accidentally merged cluster
     Split,
+    /// [ADDRESS]: waits until every job has its replicas, so that one more node can be taken away
+    Wait,
 }
 
 impl Action {
@@ -123,6 +127,8 @@ pub(super) fn run(cluster: &Cluster, action: Action, words: &[String]) -> io::Re
         (Action::Failed, [] | [_]) => trouble::failed(cluster, words.first()),
         (Action::Drain, [] | [_]) => drain::drain(cluster, words.first()),
         (Action::Split, [_, ..]) => split::split(cluster, words),
+        (Action::Wait, [] | [_]) => wait::wait(cluster, words.first()),
+        (Action::Wait, _) => Err(Fault::Usage("--cluster wait [ADDRESS]".into())),
         (Action::Split, _) => Err(Fault::Usage("--cluster split ADDRESS...".into())),
         (Action::Create, _) => Err(Fault::Usage("--cluster create ADDRESS ADDRESS...".into())),
         (Action::Add, _) => Err(Fault::Usage("--cluster add NEW EXISTING".into())),

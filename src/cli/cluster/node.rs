@@ -67,6 +67,11 @@ impl Member {
         self.flags.iter().any(|known| known == flag)
     }
 
+    /// Whether it is suspected or has failed.
+    pub(super) fn is_failing(&self) -> bool {
+        self.flags.iter().any(|flag| flag.starts_with("fail"))
+    }
+
     fn port(&self) -> Option<u16> {
         self.address.rsplit_once(':')?.1.parse().ok()
     }
@@ -195,10 +200,7 @@ impl Node {
 
     /// Whether it knows exactly these as working, and itself.
     pub(super) fn agrees(&self, ids: &[String]) -> bool {
-        let good = |member: &Member| {
-            member.id == self.id
-                || (member.connected && !member.flags.iter().any(|flag| flag.starts_with("fail")))
-        };
+        let good = |member: &Member| member.id == self.id || (member.connected && !member.is_failing());
         let complete =
             ids.iter().all(|id| self.members.iter().any(|member| member.id == *id && good(member)));
         complete && self.members.len() == ids.len()

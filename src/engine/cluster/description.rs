@@ -7,7 +7,7 @@ use super::node_table::Node;
 use crate::bus::{Features, Header, NodeFlags, NodeLine, NodesConf};
 use crate::engine::api::EngineSettings;
 use crate::engine::api::reply::{ClusterInfo, HelloNode};
-use crate::types::{UnixMillis, limits};
+use crate::types::{NodeIndex, UnixMillis, limits};
 
 /// HELLO's numbers: a node that should be used, one without a link, one that is suspected, and one
 /// that is failing or leaving.
@@ -108,6 +108,11 @@ impl Cluster {
             jobs_came: 0,
             jobs_went: 0,
         }
+    }
+
+    /// How the log names a member: by its address and the start of its ID.
+    pub(in crate::engine) fn name(&self, node: NodeIndex) -> String {
+        self.table[node].name()
     }
 
     /// What HELLO tells: this node first.

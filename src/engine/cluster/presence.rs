@@ -86,6 +86,11 @@ impl Cluster {
         exited.fold(NodeSet::EMPTY, |nodes, node| nodes.union(NodeSet::only(node)))
     }
 
+    /// The members whose address another node has taken, and that have not been found elsewhere.
+    pub(in crate::engine) fn replaced(&self) -> NodeSet {
+        self.members().without(self.table.trusted()).filter(|node| self.table[node].address.is_none())
+    }
+
     /// When the last of them became one.
     pub(in crate::engine) fn last_exit(&self, now: UnixMillis) -> Option<UnixMillis> {
         self.members().iter().filter_map(|node| self.table[node].absence.exited_at(now)).max()

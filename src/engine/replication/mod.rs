@@ -7,6 +7,7 @@ pub(crate) mod batch;
 pub(crate) mod batch_parts;
 pub(crate) mod body_reference;
 pub(crate) mod cancel;
+pub(crate) mod census;
 pub(crate) mod copy;
 pub(crate) mod corrupt;
 pub(crate) mod create;
@@ -35,6 +36,7 @@ pub(crate) mod unreadable;
 use crate::types::UnixMillis;
 use batch::Batches;
 use batch_parts::BatchParts;
+use census::Census;
 use drain::Drain;
 use ends::numbering::Numbering;
 use outcome_transfer::OutcomeTransfer;
@@ -59,6 +61,7 @@ pub(crate) struct Replicator {
     resignation: Resignation,
     places: Places,
     repairs: Repairs,
+    pub(super) census: Census,
     resync: Resync,
     recovery: Recovery,
     body_requests: BodyRequests,

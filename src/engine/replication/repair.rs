@@ -152,6 +152,7 @@ impl Replicator {
             if local.store.jobs.get(index).is_some()
                 && local.store.jobs.marks(index).set_todo(Todo::Repair, false)
             {
+                self.census.notice(local, index);
                 copied += usize::from(self.repair(local, index, out));
             }
         }

@@ -77,6 +77,11 @@ impl Resync {
     pub(crate) fn next_deadline(&self) -> Option<UnixMillis> {
         self.go_on_at
     }
+
+    /// Whether a pass is running or planned because something has happened to a node.
+    pub(super) fn follows_node_change(&self) -> bool {
+        self.running.into_iter().chain([self.next]).any(|events| !events.nodes().is_empty())
+    }
 }
 
 impl Replicator {

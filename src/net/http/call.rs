@@ -8,7 +8,7 @@ use serde_json::Value;
 use tokio::sync::oneshot;
 
 use super::gather::Overview;
-use super::health::Condition;
+use super::health::Readiness;
 use super::policy::{Row, Table};
 use super::reports::Report;
 use crate::engine::HandedJob;
@@ -35,7 +35,7 @@ pub(in crate::net) enum Call {
         search: Option<JobSearch<'static>>,
         to: Responder<Pages>,
     },
-    Condition(Responder<Condition>),
+    Readiness(Responder<Readiness>),
     Overview(Responder<Overview>),
     /// The node's metrics as text, and its start time.
     Metrics(Responder<(String, UnixMillis)>),

@@ -5,7 +5,7 @@ use std::fs;
 use nix::sys::resource::{Resource, getrlimit};
 
 use super::call::Call;
-use super::health::Condition;
+use super::health::Readiness;
 use super::mailbox::{Mailbox, Unavailable};
 use super::{App, durations, policy};
 use crate::admin::internal::{InfoSource, MetricsSource};
@@ -37,13 +37,13 @@ pub(in crate::net) struct Overview {
     pub(super) commands: u64,
     pub(super) aof_enabled: bool,
     pub(super) aof_bytes: u64,
-    pub(super) condition: Condition,
+    pub(super) readiness: Readiness,
     pub(super) nodes: NodesConf,
 }
 
 impl Overview {
     pub(in crate::net) fn new(
-        condition: Condition,
+        readiness: Readiness,
         engine: &Engine,
         config: &Configuration,
         storage: &Storage,
@@ -63,7 +63,7 @@ impl Overview {
             commands: telemetry.commands_run(),
             aof_enabled: storage.has_aof(),
             aof_bytes: aof.details.current_size,
-            condition,
+            readiness,
             nodes: engine.known_nodes(),
         }
     }

@@ -13,7 +13,7 @@ use crate::types::Millis;
 
 /// What may keep a node from accepting jobs.
 #[derive(Clone, Debug, Default)]
-pub(in crate::net) struct Condition {
+pub(in crate::net) struct Readiness {
     pub(super) loading: Option<Loading>,
     pub(super) leaving: bool,
     /// No other node accepts this one as a member.
@@ -50,22 +50,22 @@ pub(super) async fn respond(request: &Request, app: &App) -> Result<Response, Re
         Some(b"memory") => false,
         Some(_) => return Err(Response::text(400, "exclude=… can only be memory\n")),
     };
-    let mut condition = app.event_loop.call(Call::Condition).await?;
-    condition.out_of_memory &= is_for_producers;
-    condition.lacks_nodes &= is_for_producers;
-    condition.aof_failure.take_if(|_| condition.is_disk_low && !is_for_producers);
-    let why = why_not_ready(&condition);
+    let mut readiness = app.event_loop.call(Call::Readiness).await?;
+    readiness.out_of_memory &= is_for_producers;
+    readiness.lacks_nodes &= is_for_producers;
+    readiness.aof_failure.take_if(|_| readiness.is_disk_low && !is_for_producers);
+    let why = why_not_ready(&readiness);
     if why.is_empty() { Ok(Response::text(200, "ready\n")) } else { Err(Response::unavailable(why)) }
 }
 
-impl Condition {
+impl Readiness {
     pub(in crate::net) fn new(
         engine: &Engine,
         storage: &Storage,
         connections: &Connections,
         is_starting: bool,
-    ) -> Condition {
-        Condition {
+    ) -> Readiness {
+        Readiness {
             loading: storage.loading(),
             leaving: engine.is_leaving(),
             refused: engine.cluster_info().refused,
@@ -80,36 +80,36 @@ impl Condition {
     }
 }
 
-fn why_not_ready(condition: &Condition) -> String {
+fn why_not_ready(readiness: &Readiness) -> String {
     let mut why = String::new();
-    if let Some(loading) = condition.loading {
+    if let Some(loading) = readiness.loading {
         let (loaded, total) = (loading.loaded_bytes, loading.total_bytes);
         why.push_str(&format!("loading the append-only file: {loaded} of {total} bytes\n"));
     }
-    if condition.leaving {
+    if readiness.leaving {
         why.push_str("leaving the cluster\n");
     }
-    if condition.refused {
+    if readiness.refused {
         why.push_str("no other node accepts this one as a member of the cluster; the log says why\n");
     }
-    if condition.starting {
+    if readiness.starting {
         why.push_str("catching up with the other nodes\n");
     }
-    if condition.lacks_seeds {
+    if readiness.lacks_seeds {
         why.push_str("no other node of cluster-seeds has answered yet\n");
     }
-    if let Some(left) = condition.paused {
+    if let Some(left) = readiness.paused {
         let seconds = left.0.div_ceil(1000);
         why.push_str(&format!("clients are paused for {seconds} more seconds; CLIENT UNPAUSE ends it\n"));
     }
-    if let Some(reason) = &condition.aof_failure {
+    if let Some(reason) = &readiness.aof_failure {
         why.push_str(&format!("the append-only file cannot be written: {reason}\n"));
     }
-    if condition.out_of_memory {
+    if readiness.out_of_memory {
         why.push_str("out of memory: more than 95% of maxmemory is in use\n");
     }
     // The other reasons explain more, and most of them bring this one with them.
-    if condition.lacks_nodes && why.is_empty() {
+    if readiness.lacks_nodes && why.is_empty() {
         why.push_str(
             "too few nodes are reachable to replicate a job (default-replicate-min), or they are full\n",
         );
@@ -124,9 +124,9 @@ mod tests {
 
     #[test]
     fn every_reason_is_listed() {
-        assert_eq!(why_not_ready(&Condition::default()), "");
+        assert_eq!(why_not_ready(&Readiness::default()), "");
         let loading = Loading { started: UnixMillis(0), total_bytes: 10, loaded_bytes: 4 };
-        let all = Condition {
+        let all = Readiness {
             loading: Some(loading),
             leaving: true,
             refused: true,

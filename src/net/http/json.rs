@@ -27,8 +27,8 @@ pub(super) fn overview(overview: &Overview) -> Value {
         .zip(overview.jobs)
         .map(|(state, count)| (state.to_owned(), count.into()))
         .collect();
-    let condition = &overview.condition;
-    let loading = condition
+    let readiness = &overview.readiness;
+    let loading = readiness
         .loading
         .map(|loading| json!({ "loaded": loading.loaded_bytes, "total": loading.total_bytes }));
     json!({
@@ -41,9 +41,9 @@ pub(super) fn overview(overview: &Overview) -> Value {
         "blocked": overview.blocked,
         "memory": { "used": overview.memory_used, "max": overview.memory_max },
         "commands": overview.commands,
-        "aof": { "enabled": overview.aof_enabled, "bytes": overview.aof_bytes, "failure": condition.aof_failure },
+        "aof": { "enabled": overview.aof_enabled, "bytes": overview.aof_bytes, "failure": readiness.aof_failure },
         "loading": loading,
-        "leaving": condition.leaving,
+        "leaving": readiness.leaving,
         "nodes": overview.nodes.nodes.iter().map(|line| node(line, overview.now)).collect::<Vec<_>>(),
     })
 }

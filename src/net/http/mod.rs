@@ -62,7 +62,7 @@ use request::Request;
 
 pub(super) use call::Call;
 pub(super) use gather::Overview;
-pub(super) use health::Condition;
+pub(super) use health::Readiness;
 pub(crate) use mailbox::Mailbox;
 pub(super) use policy::Table;
 pub(super) use reports::Report;

@@ -10,11 +10,13 @@ use super::caller::Caller;
 use super::mailbox::Unavailable;
 use super::response::Response;
 use super::{App, json};
+use crate::admin::internal::Condition;
 use crate::bus::internal::Message;
 use crate::config::Configuration;
 use crate::engine::internal::Engine;
 use crate::net::connections::{Client, Connections, MAX_NAME_LEN};
 use crate::net::storage::Storage;
+use crate::net::telemetry::Telemetry;
 use crate::types::{NodeId, Piece, QueueFigures, UnixMillis};
 
 /// The most workers in one node's report, and in one response.
@@ -57,7 +59,7 @@ impl Report {
         config: &Configuration,
         storage: &Storage,
         connections: &Connections,
-        started: UnixMillis,
+        telemetry: &Telemetry,
     ) -> Value {
         let now = connections.now();
         match self {
@@ -65,10 +67,11 @@ impl Report {
                 let spill = storage.spill_facts(engine, config);
                 json!({
                     "version": env!("CARGO_PKG_VERSION"),
-                    "uptime": now.since(started).0,
+                    "uptime": now.since(telemetry.started()).0,
                     "memory": { "used": engine.memory_use().total(), "max": config.maxmemory.0 },
                     "jobs": engine.job_count(),
                     "clients": connections.len(),
+                    "conditions": telemetry.conditions().active().iter().map(condition).collect::<Value>(),
                     "aof": {
                         "enabled": storage.has_aof(),
                         "bytes": storage.aof_facts(now).details.current_size,
@@ -107,6 +110,10 @@ impl App {
         let silent = (sources.nodes + sources.silent).saturating_sub(reports.len() as u64);
         Ok((reports, silent))
     }
+}
+
+fn condition(Condition { code, cause, remedy, since }: &Condition) -> Value {
+    json!({ "code": code.word(), "cause": cause, "remedy": remedy, "since": since.0 })
 }
 
 fn with_id(mut report: Value, node: NodeId) -> Value {

@@ -9,9 +9,9 @@ use crate::command::internal::{CommandError, integer};
 use crate::config::{Configuration, SetError, Setting, SettingSet};
 use crate::engine::DiskBudget;
 use crate::engine::internal::{Control, Input, Reply, Request, UnresolvedSeeds};
-use crate::engine::{MemoryLevel, Persistence, UsersChange};
+use crate::engine::{Persistence, UsersChange};
 use crate::net::connections::{Cause, Closing, client_budget};
-use crate::net::http::{Call, Condition, Mailbox, Overview, Report, Table};
+use crate::net::http::{Call, Mailbox, Overview, Readiness, Report, Table};
 use crate::net::process::{self, os_text};
 use crate::net::reactor::Ending;
 use crate::net::security::{AclChange, SaveStep, secrets};
@@ -385,6 +385,7 @@ impl Server {
     }
 
     pub(in crate::net) fn info(&mut self, args: &Args<'_>) -> Value {
+        self.update_conditions();
         self.telemetry.refresh(&self.engine, self.reactor.now());
         self.telemetry.info(
             self.info_source(),
@@ -510,11 +511,11 @@ impl Server {
                     let request = mailbox.request_pages(cursors, search, to);
                     self.query(request);
                 }
-                Call::Condition(to) => to.answer(|| self.condition()),
+                Call::Readiness(to) => to.answer(|| self.readiness()),
                 Call::Overview(to) => to.answer(|| {
-                    let condition = self.condition();
+                    let readiness = self.readiness();
                     Overview::new(
-                        condition,
+                        readiness,
                         &self.engine,
                         &self.config,
                         &self.storage,
@@ -523,6 +524,7 @@ impl Server {
                     )
                 }),
                 Call::Metrics(to) => to.answer(|| {
+                    self.update_conditions();
                     self.telemetry.refresh(&self.engine, self.reactor.now());
                     let mailbox = self.http.as_ref().expect("the call came from it");
                     let expiry = self.security.certificate_expiry();
@@ -540,17 +542,13 @@ impl Server {
     }
 
     /// What may keep this node from accepting jobs.
-    fn condition(&mut self) -> Condition {
-        if !self.storage.is_loading() && self.engine.memory_level() == MemoryLevel::Critical {
-            // ENQUEUE without jobs runs the eviction that may make room for ADDJOB.
-            let mut no_args = [];
-            self.query(Request::Enqueue { ids: Args::new(&[], &[], &mut no_args).list_from(0) });
-        }
-        Condition::new(&self.engine, &self.storage, &self.connections, self.is_starting())
+    fn readiness(&mut self) -> Readiness {
+        self.update_conditions();
+        Readiness::new(&self.engine, &self.storage, &self.connections, self.is_starting())
     }
 
     pub(super) fn report(&self, report: Report) -> serde_json::Value {
-        report.build(&self.engine, &self.config, &self.storage, &self.connections, self.telemetry.started())
+        report.build(&self.engine, &self.config, &self.storage, &self.connections, &self.telemetry)
     }
 
     fn update_http_logins(&self, changed: &[Box<[u8]>]) {

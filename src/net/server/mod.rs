@@ -5,9 +5,11 @@
 //!
 //! * `requests.rs`: from a client's bytes to the engine;
 //! * `step.rs`: effects, and the inputs from links and disks;
-//! * `admin.rs`: commands and HTTP calls that concern several owners.
+//! * `admin.rs`: commands and HTTP calls that concern several owners;
+//! * `diagnosis.rs`: what is wrong with this node.
 
 mod admin;
+mod diagnosis;
 mod requests;
 mod step;
 
@@ -203,6 +205,7 @@ impl Server {
             self.peers.next_deadline(),
             self.storage.next_deadline(&self.engine),
             self.security.next_deadline(&self.config),
+            self.telemetry.conditions().next_deadline(),
         ];
         let until = deadlines.into_iter().flatten().min().map(|next| self.reactor.time_until(next));
         [until, self.storage.time_to_rewrite(), self.slack.pause()].into_iter().flatten().min()
@@ -312,7 +315,13 @@ impl Server {
         if self.storage.next_rewrite().is_some_and(|at| at <= self.reactor.now()) {
             self.storage.consider_rewrite(&self.engine, &self.config, self.reactor.now());
         }
-        if self.telemetry.is_memory_report_due(self.reactor.now()) {
+        let is_report_due = self.telemetry.is_memory_report_due(self.reactor.now());
+        if is_report_due
+            || self.telemetry.conditions().next_deadline().is_some_and(|at| at <= self.reactor.now())
+        {
+            self.update_conditions();
+        }
+        if is_report_due {
             self.connections.count_all_held();
             self.step(Input::Control(Control::ShellMemory(self.peers.heap_bytes() as u64)));
             self.telemetry.saw_memory(self.engine.memory_use().total());

@@ -3,6 +3,7 @@
 use std::path::Path;
 
 use super::Telemetry;
+use crate::admin::internal::HealthFacts;
 use crate::admin::internal::InfoSource;
 use crate::admin::internal::ReserveFacts;
 use crate::admin::{
@@ -83,7 +84,7 @@ impl Telemetry {
     ) -> InfoSource<'a> {
         let (sys_micros, user_micros) = process::cpu_micros();
         let names: Vec<&str> = COMMANDS.iter().map(|spec| spec.name).collect();
-        let counts = engine.job_counts();
+        let (counts, shortage) = (engine.job_counts(), engine.monitoring().replica_shortage());
         InfoSource {
             now,
             server: ServerFacts { started: self.started, ..ServerFacts::default() },
@@ -116,6 +117,11 @@ impl Telemetry {
             spill: Some(owners.spill),
             reserve: owners.reserve,
             unmet_seeds: Some(engine.unmet_seeds()),
+            health: Some(HealthFacts {
+                conditions: self.conditions.active(),
+                under_replicated_jobs: shortage.jobs,
+                is_counting_replicas: shortage.is_outdated,
+            }),
         }
     }
 }

@@ -7,6 +7,7 @@ pub(super) mod notify;
 
 use std::time::{Duration, Instant};
 
+use crate::admin::internal::Conditions;
 use crate::admin::{CommandStats, Histogram, KeptArgs, Latency, LatencyEvent, Slowlog, Traffic};
 use crate::command::Flags;
 use crate::command::internal::{COMMANDS, CommandSpec};
@@ -27,6 +28,7 @@ pub(crate) struct Telemetry {
     turns: Histogram,
     loop_cpu: LoopCpu,
     log: LogFile,
+    conditions: Conditions,
     run_id: String,
     started: UnixMillis,
     used_memory_peak: u64,
@@ -71,6 +73,7 @@ impl Telemetry {
             turns: Histogram::new(),
             loop_cpu: LoopCpu::default(),
             log,
+            conditions: Conditions::default(),
             run_id,
             started: now,
             used_memory_peak: 0,
@@ -174,6 +177,15 @@ impl Telemetry {
 
     pub(in crate::net) fn log(&self) -> &LogFile {
         &self.log
+    }
+
+    /// What is wrong with this node, as of the last update.
+    pub(in crate::net) fn conditions(&self) -> &Conditions {
+        &self.conditions
+    }
+
+    pub(in crate::net) fn conditions_mut(&mut self) -> &mut Conditions {
+        &mut self.conditions
     }
 
     /// True once in [`MEMORY_REPORT`].

@@ -8,7 +8,7 @@ pub(crate) mod purge;
 pub(crate) mod values;
 
 use super::request::PauseState;
-use crate::types::extras::{BARRIER, DEAD_LETTER, KEEP, MAX_DELIVERIES};
+use crate::types::extras::{BARRIER, KEEP};
 use crate::types::value::{ByteSize, Value, ValueError, one};
 use crate::types::{Extras, Millis, Span32, UnixMillis, limits};
 use binding::Binding;
@@ -294,12 +294,6 @@ impl Policy {
     #[inline]
     pub(crate) fn has_length_limit(&self) -> bool {
         self.max_length > 0 || self.max_bytes.0 > 0
-    }
-
-    /// Whether a job with these extras may get a dead letter when it expires. Then a start must not drop it unseen.
-    pub(crate) fn may_dead_letter_expired(&self, extras: &Extras<'_>) -> bool {
-        let max_deliveries = extras.number(MAX_DELIVERIES).unwrap_or(self.max_deliveries.into());
-        (self.dead_letters_expired(extras) || max_deliveries > 0) && extras.get(DEAD_LETTER).is_none()
     }
 
     /// Whether such a job is dead-lettered at its expiry even if it has never failed.

@@ -6,7 +6,8 @@ import { count, make, size, span } from './words.js';
 /** @typedef {{ id: string, address: string | null, port: number, myself: boolean, state: keyof typeof STATES, leaving: boolean, linked: boolean, heard: number | null }} Member */
 /** @typedef {{ used: number, max: number }} Memory */
 /** @typedef {{ status: string, bodies: number, bytes: number, max: number }} Spill */
-/** @typedef {{ id: string, version: string, uptime: number, memory: Memory, jobs: number, clients: number, aof: { enabled: boolean, bytes: number, failure: string | null }, spill?: Spill }} Report */
+/** @typedef {{ code: string, cause: string, remedy: string, since: number }} Condition */
+/** @typedef {{ id: string, version: string, uptime: number, memory: Memory, jobs: number, clients: number, aof: { enabled: boolean, bytes: number, failure: string | null }, spill?: Spill, conditions?: Condition[] }} Report */
 
 export const path = 'api/nodes';
 
@@ -64,4 +65,23 @@ export function draw(members, reports) {
       cell('uptime', 'number', report ? span(report.uptime) : '–'),
       cell('last seen', 'number', member.myself || member.heard === null ? '–' : `${span(member.heard)} ago`));
   }));
+}
+
+/** The conditions under which a node still accepts jobs. */
+const WARNINGS = ['refusing-replicas', 'rewrite-failing', 'spill-failing', 'peer-lagging', 'peer-replaced', 'under-replicated'];
+
+/**
+ * Describes the conditions of all nodes. Nodes that are down are left out, since the page names each of them once.
+ * @param {Member[]} members
+ * @param {Report[]} reports
+ * @returns {{ kind: string, text: string }[]}
+ */
+export function conditions(members, reports) {
+  return reports.flatMap((report) => {
+    const name = `${members.find((member) => member.id === report.id)?.address ?? 'with the ID'} (${report.id.slice(0, 8)})`;
+    return (report.conditions ?? []).filter(({ code }) => code !== 'peer-failed').map(({ code, cause, remedy, since }) => ({
+      kind: WARNINGS.includes(code) ? 'warn' : 'bad',
+      text: `Node ${name} ${cause}. ${remedy}. Since ${new Date(since).toLocaleTimeString()}.`,
+    }));
+  });
 }

@@ -62,12 +62,11 @@ function drawTabs(figures) {
 
 // ---- The nodes --------------------------------------------------------------------------------------------------------
 
-function drawNotices(now, silent) {
+function drawNotices(now, silent, reports) {
   const notices = [];
   const say = (kind, text) => notices.push(make('p', { class: 'notice ' + kind }, text));
   if (now.loading) say('warn', `This node is loading its AOF: ${size(now.loading.loaded)} of ${size(now.loading.total)}. It refuses commands until then.`);
   if (now.leaving) say('warn', 'This node is leaving the cluster: it stores no new jobs and still delivers those it has.');
-  if (now.aof.failure) say('bad', `The AOF cannot be written: ${now.aof.failure}. New jobs are refused.`);
   const away = now.nodes.filter((node) => node.state === 'failing' || node.state === 'suspected');
   for (const node of away) {
     const name = `${node.address ?? 'address unknown'} (${node.id.slice(0, 8)})`;
@@ -75,8 +74,7 @@ function drawNotices(now, silent) {
     else say('warn', `Node ${name} is unreachable from this node.`);
   }
   if (silent > away.length) say('warn', `${counted(silent, 'node')} did not respond. The numbers cover the other nodes.`);
-  if (now.memory.max > 0 && now.memory.used > now.memory.max * 0.95) say('bad', 'Memory is above 95 % of maxmemory: new jobs are refused unless something can be evicted.');
-  else if (now.memory.max > 0 && now.memory.used > now.memory.max * 0.75) say('warn', 'Memory is above 75 % of maxmemory: new jobs are stored on other nodes.');
+  nodes.conditions(now.nodes, reports).forEach(({ kind, text }) => say(kind, text));
   el('notices').replaceChildren(...notices);
 }
 
@@ -101,17 +99,17 @@ async function look() {
     const path = inQueue ? `api/queue?name=${jobs.view.queue}` : place === 'queues' ? queues.path() : 'api/queues?limit=0';
     const drawn = (inQueue && place === 'jobs') || place === 'queues' ? lines(inQueue ? jobs.view.queue : null) : null;
     const wanted = {
-      jobs: jobs.path(), schedules: schedules.path, nodes: nodes.path, topics: policy.topicsPath,
+      jobs: jobs.path(), schedules: schedules.path, topics: policy.topicsPath,
       workers: workers.path(jobs.view.queue), policy: policy.path(jobs.view.queue),
     }[place];
-    const [figures, list, back] = overview.loading ? [null] : await Promise.all([ask(path), wanted ? ask(wanted) : null, drawn]);
+    const [figures, list, back, reports] = overview.loading ? [null] : await Promise.all([ask(path), wanted ? ask(wanted) : null, drawn, ask(nodes.path)]);
     if (mine !== looking) return; // a later look is under way
     seen.overview = overview;
     const me = overview.nodes.find((node) => node.myself);
     el('about').textContent = `${counted(overview.nodes.length, 'node')} · version ${overview.version}${overview.user === 'default' ? '' : ` · user ${shown(overview.user)}`}`;
     document.title = `disque ${me.address ?? me.port}`;
-    drawNotices(overview, figures?.silent ?? 0);
-    if (place === 'nodes') nodes.draw(overview.nodes, list?.nodes ?? []);
+    drawNotices(overview, figures?.silent ?? 0, reports?.nodes ?? []);
+    if (place === 'nodes') nodes.draw(overview.nodes, reports?.nodes ?? []);
     if (figures !== null) {
       drawTabs(inQueue ? figures.queue : figures.totals);
       if (place === 'queues') queues.draw(figures, back);

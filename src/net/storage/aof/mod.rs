@@ -324,6 +324,11 @@ impl Storage {
         self.aof_failure().or_else(|| self.lack_of_space().filter(|_| spec.takes_in()))
     }
 
+    /// Whether the last rewrite of the AOF has failed.
+    pub(in crate::net) fn has_rewrite_failed(&self) -> bool {
+        self.aof.file.as_ref().is_some_and(|file| file.rewrites.has_failed())
+    }
+
     /// When a rewrite is to be considered again.
     pub(in crate::net) fn next_rewrite(&self) -> Option<UnixMillis> {
         self.aof.file.as_ref().and_then(|file| file.rewrites.next_try(file.size()))

@@ -145,6 +145,10 @@ impl Rewrites {
         }
     }
 
+    pub(super) fn has_failed(&self) -> bool {
+        self.last_failed
+    }
+
     /// Whether the file has grown enough since the last time, or is mostly dead. `live` is the accounted bytes of the jobs.
     fn is_due(&self, size: u64, live: u64, percentage: u64) -> bool {
         let exceeds = |base: u64, percent: u64| size.saturating_mul(100) / base.max(1) >= percent;

@@ -151,7 +151,7 @@ impl Storage {
         .min()
     }
 
-    fn spill_state(&self, engine: &Engine, config: &Configuration) -> SpillState {
+    pub(in crate::net) fn spill_state(&self, engine: &Engine, config: &Configuration) -> SpillState {
         let is_on = config.appendonly && config.spill_max_bytes.0 > 0 && config.maxmemory.0 > 0;
         match self.spill.writes.trouble {
             _ if !is_on => SpillState::Off,

@@ -1,0 +1,18 @@
+//! The section `health` of INFO.
+
+use super::{InfoSource, Page};
+use crate::admin::conditions::Condition;
+
+pub(super) fn write(source: &InfoSource<'_>, page: &mut Page) {
+    let Some(health) = source.health else { return };
+    page.section("Health");
+    page.field("health_conditions", health.conditions.len());
+    page.field("under_replicated_jobs", health.under_replicated_jobs);
+    page.flag("counting_replicas", health.is_counting_replicas);
+    for Condition { code, cause, remedy, since } in health.conditions {
+        // Clients split such a value at each comma and equals sign.
+        let [cause, remedy] = [cause, remedy].map(|text| text.replace(',', "").replace('=', " "));
+        let name = format!("condition_{}", code.word().replace('-', "_"));
+        page.field(&name, format_args!("since={},cause={cause},remedy={remedy}", since.secs()));
+    }
+}

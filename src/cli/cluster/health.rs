@@ -1,0 +1,65 @@
+//! What a node says about its own health in INFO: its conditions, and its jobs with too few replicas.
+
+use serde_json::{Value, json};
+
+use super::node::Node;
+
+/// Something that is wrong with a node, in its own words.
+pub(super) struct Condition<'a> {
+    node: &'a Node,
+    code: String,
+    since: u64,
+    cause: &'a str,
+    remedy: &'a str,
+}
+
+impl Condition<'_> {
+    /// Whether it is about another node that is down, of which every running node would say the same.
+    pub(super) fn is_about_absent_peer(&self) -> bool {
+        matches!(self.code.as_str(), "peer-failed" | "peer-replaced")
+    }
+
+    /// Whether the cluster works as it should in spite of it. Jobs that lack replicas because of it are a condition of their own.
+    pub(super) fn is_note(&self) -> bool {
+        self.code == "refusing-replicas"
+    }
+
+    pub(super) fn text(&self) -> String {
+        format!("{} {} [{}]. {}", self.node.name(), self.cause, self.code, self.remedy)
+    }
+
+    pub(super) fn json(&self) -> Value {
+        json!({ "node": self.node.id, "code": self.code, "cause": self.cause, "since": self.since, "remedy": self.remedy })
+    }
+}
+
+impl Node {
+    /// False for a node before 0.6, which lists no conditions and counts no replicas.
+    pub(super) fn reports_health(&self) -> bool {
+        self.field("health_conditions").is_some()
+    }
+
+    pub(super) fn conditions(&self) -> impl Iterator<Item = Condition<'_>> {
+        self.info().lines().filter_map(|line| {
+            let (name, value) = line.strip_prefix("condition_")?.split_once(':')?;
+            let part =
+                |name: &str| value.split(',').find_map(|part| part.strip_prefix(name)?.strip_prefix('='));
+            Some(Condition {
+                node: self,
+                code: name.replace('_', "-"),
+                since: part("since")?.parse().ok()?,
+                cause: part("cause")?,
+                remedy: part("remedy")?,
+            })
+        })
+    }
+
+    pub(super) fn under_replicated_jobs(&self) -> u64 {
+        self.number("under_replicated_jobs")
+    }
+
+    /// Whether [`Node::under_replicated_jobs`] may be too low, since a node has just come or gone.
+    pub(super) fn is_counting_replicas(&self) -> bool {
+        self.number("counting_replicas") == 1
+    }
+}

@@ -1,0 +1,90 @@
+//! `wait`: blocks until one more node can be stopped or replaced without risk to jobs.
+
+use std::io::{self, Write};
+use std::time::{Duration, Instant};
+
+use super::node::{self, Member, Node, short};
+use super::progress::{self, Look};
+use super::{Cluster, Exit, Fault};
+use crate::types::counted;
+use crate::types::limits::DEFAULT_REPLICATE_MAX;
+
+/// The cluster must look safe for this long. A node that has just returned may not have said yet which replicas it has lost.
+const STEADY_FOR: Duration = Duration::from_secs(1);
+
+/// Waits, without limit unless one is given, until all members are linked and every job has its replicas.
+pub(super) fn wait(cluster: &Cluster, address: Option<&String>) -> Result<Exit, Fault> {
+    let (mut safe_since, mut nodes) = (None, Vec::new());
+    progress::wait(cluster.patience, || {
+        let obstacle = match cluster.node(address) {
+            Ok(first) => {
+                let missing;
+                (nodes, missing) = node::all(cluster, first);
+                obstacle(&nodes, &missing)
+            }
+            // A script may have started that node a moment ago.
+            Err(Fault::Unreachable(text)) => Some(text.lines().next().unwrap_or_default().to_owned()),
+            Err(Fault::Refused(text)) if text.contains("LOADING") => Some(text),
+            Err(fault) => return Err(fault),
+        };
+        if let Some(text) = obstacle {
+            safe_since = None;
+            return Ok(Look::Waiting(text));
+        }
+        let is_steady = safe_since.get_or_insert_with(Instant::now).elapsed() >= STEADY_FOR;
+        Ok(if is_steady { Look::Done } else { Look::Waiting("Making sure that nothing changes".to_owned()) })
+    })?;
+    let mut stdout = io::stdout();
+    for node in nodes.iter().filter(|node| !node.reports_health()) {
+        writeln!(
+            stdout,
+            "Note: {} is older than 0.6 and cannot say whether its own jobs have their replicas",
+            node.name()
+        )?;
+    }
+    writeln!(
+        stdout,
+        "{} are up, and every job has its replicas. One node can be taken away.",
+        counted(nodes.len(), "node", "nodes")
+    )?;
+    Ok(Exit::Success)
+}
+
+/// Why no node should be taken away now.
+fn obstacle(nodes: &[Node], missing: &[(Member, String)]) -> Option<String> {
+    if let Some((member, reason)) = missing.iter().find(|(member, _)| !is_written_off(member, nodes)) {
+        return Some(format!("{} ({}) cannot be reached: {reason}", member.address, short(&member.id)));
+    }
+    if let [only] = nodes {
+        return Some(format!("{} is alone", only.name()));
+    }
+    for node in nodes {
+        if node.number("loading") == 1 {
+            return Some(format!("{} is loading its AOF", node.name()));
+        }
+        let is_linked = |other: &Node| {
+            other.id == node.id
+                || node.others().any(|row| row.id == other.id && row.connected && !row.is_failing())
+        };
+        if let Some(other) = nodes.iter().find(|other| !is_linked(other)) {
+            return Some(format!("{} has no link to {} yet", node.name(), other.name()));
+        }
+        if node.field("cluster_state") == Some("fail") {
+            return Some(format!("no other node accepts {} as a member", node.name()));
+        }
+    }
+    match nodes.iter().map(Node::under_replicated_jobs).sum() {
+        0 => nodes
+            .iter()
+            .find(|node| node.is_counting_replicas())
+            .map(|node| format!("{} is counting its replicas", node.name())),
+        jobs => Some(format!("{} too few replicas", counted::<u64>(jobs, "job has", "jobs have"))),
+    }
+}
+
+/// Whether the cluster has stopped counting on a member that cannot be reached, and has enough nodes without it.
+fn is_written_off(member: &Member, nodes: &[Node]) -> bool {
+    let rows = || nodes.iter().flat_map(Node::others).filter(|row| row.id == member.id);
+    rows().all(Member::is_failing)
+        && (nodes.len() >= DEFAULT_REPLICATE_MAX.into() || rows().all(|row| row.has("noaddr")))
+}

@@ -1,0 +1,126 @@
+//! Counts the jobs that have fewer replicas than they should, for operators. No decision of the engine depends on it.
+//!
+//! The count comes from a paced scan of the job table, so that jobs need no counter of their own. A scan runs after a node has
+//! come or gone, when repair meets such a job, and again for as long as there are any. A healthy cluster runs none.
+
+use super::acting::is_first_of;
+use crate::engine::local::Local;
+use crate::engine::runtime::JobIndex;
+use crate::engine::store::{Job, JobScan, Phase};
+use crate::types::{Millis, NodeIndex, NodeSet, UnixMillis};
+
+/// The pause between two steps of a scan. It limits a scan to a few percent of the time, and 800,000 jobs per second.
+const STEP_PAUSE: Millis = Millis(5);
+
+/// The pause before a scan. It lets the answers to the last reports about jobs arrive.
+const SCAN_PAUSE: Millis = Millis(300);
+
+/// For this long after a job's creation, a holder that has not confirmed it yet is expected to.
+const TIME_TO_CONFIRM: Millis = Millis(3000);
+
+/// The result of the last scan.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct ReplicaShortage {
+    /// The jobs of this node with too few replicas. Each job counts at one node, so the numbers of all nodes add up.
+    pub jobs: u64,
+    /// A node has come or gone since, and `jobs` may be too low.
+    pub is_outdated: bool,
+}
+
+/// The nodes against which replicas are counted.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+struct Nodes {
+    /// The nodes whose replicas count.
+    live: NodeSet,
+    /// How many nodes could hold a replica if all members were up. No job is expected to have more.
+    most: u32,
+}
+
+impl Nodes {
+    fn of(local: &Local) -> Nodes {
+        let cluster = &local.nodes;
+        let staying = cluster.without_leaving(cluster.members()).without(cluster.replaced());
+        Nodes {
+            live: cluster.trusted().without(cluster.exited(local.store.now)),
+            most: staying.len() + u32::from(!cluster.is_leaving()),
+        }
+    }
+
+    /// Whether a job has too few replicas, and this node is the one that counts it.
+    fn counts(self, local: &Local, job: &Job) -> bool {
+        if matches!(job.phase, Phase::Ended | Phase::Replicating) || job.is_at_most_once() {
+            return false;
+        }
+        let is_new = local.store.now.since(job.ctime.millis()) < TIME_TO_CONFIRM;
+        let replicas =
+            if is_new { job.holders() } else { job.replicas().confirmed() }.intersection(self.live);
+        replicas.len() < self.most.min(job.replicate().into())
+            && match job.owner().filter(|owner| self.live.contains(*owner)) {
+                Some(owner) => owner == NodeIndex::MYSELF,
+                None => is_first_of(local, replicas, job.id),
+            }
+    }
+}
+
+#[derive(Debug, Default)]
+pub(crate) struct Census {
+    last: ReplicaShortage,
+    nodes: Nodes,
+    scan: JobScan,
+    found: u64,
+    /// Whether another scan must follow the running one.
+    is_requested: bool,
+    next_at: Option<UnixMillis>,
+}
+
+impl Census {
+    pub(super) fn next_deadline(&self) -> Option<UnixMillis> {
+        self.next_at
+    }
+
+    pub(crate) fn shortage(&self, local: &Local) -> ReplicaShortage {
+        if local.store.jobs.len() == 0 || local.nodes.is_alone() {
+            return ReplicaShortage::default();
+        }
+        ReplicaShortage { is_outdated: self.last.is_outdated || self.nodes != Nodes::of(local), ..self.last }
+    }
+
+    /// Does the next step if it is due. While the repair scan `is_resyncing`, holders may still turn out to lack their replicas.
+    pub(super) fn go_on(&mut self, local: &mut Local, is_resyncing: bool) {
+        let (now, nodes) = (local.store.now, Nodes::of(local));
+        if local.store.jobs.len() == 0 || local.nodes.is_alone() {
+            *self = Census { nodes, ..Census::default() };
+            return;
+        }
+        if nodes != self.nodes || is_resyncing {
+            (self.nodes, self.last.is_outdated, self.scan) = (nodes, true, JobScan::default());
+            self.next_at = Some(now + SCAN_PAUSE);
+        }
+        if self.next_at.is_none_or(|at| at > now) {
+            return;
+        }
+        if !self.scan.is_running() {
+            (self.scan, self.found, self.is_requested) = (JobScan::START, 0, false);
+        }
+        let slots = local.store.agenda.scan_slots.take();
+        self.scan.visit(&local.store.jobs, slots, |_, job| {
+            self.found += u64::from(nodes.counts(local, job));
+            true
+        });
+        self.next_at = if self.scan.is_running() {
+            Some(now + STEP_PAUSE)
+        } else {
+            self.last = ReplicaShortage { jobs: self.found, is_outdated: false };
+            (self.found > 0 || self.is_requested).then_some(now + SCAN_PAUSE)
+        };
+    }
+
+    /// Requests a scan if this job has too few replicas, and none is planned.
+    pub(super) fn notice(&mut self, local: &mut Local, index: JobIndex) {
+        if !self.is_requested && Nodes::of(local).counts(local, &local.store.jobs[index]) {
+            self.is_requested = true;
+            local.store.agenda.work_by(*self.next_at.get_or_insert(local.store.now + SCAN_PAUSE));
+        }
+    }
+}

@@ -1,0 +1,130 @@
+//! Finds the conditions of this node in the state of the engine and the disk. `admin/conditions.rs` keeps the list.
+
+use super::Server;
+use crate::admin::internal::{Condition, ConditionCode};
+use crate::engine::MemoryLevel;
+use crate::engine::internal::{PeerTrouble, Request, TroubledPeer};
+
+use crate::types::{Args, SpillState, UnixMillis, counted, size_text};
+
+/// The conditions that one diagnosis has found.
+struct Findings {
+    now: UnixMillis,
+    list: Vec<Condition>,
+}
+
+impl Findings {
+    fn add(&mut self, code: ConditionCode, cause: impl Into<String>, remedy: impl Into<String>) {
+        self.list.push(Condition { code, cause: cause.into(), remedy: remedy.into(), since: self.now });
+    }
+}
+
+impl Server {
+    /// Brings the list of conditions up to date. Allocates nothing while the node is well.
+    pub(super) fn update_conditions(&mut self) {
+        let mut findings = Findings { now: self.reactor.now(), list: Vec::new() };
+        if !self.storage.is_loading() {
+            if self.engine.memory_level() == MemoryLevel::Critical {
+                // ENQUEUE without jobs runs the eviction that may make room for ADDJOB.
+                self.query(Request::Enqueue { ids: Args::new(&[], &[], &mut []).list_from(0) });
+            }
+            self.diagnose_memory(&mut findings);
+            self.diagnose_disk(&mut findings);
+            self.diagnose_cluster(&mut findings);
+        }
+        self.telemetry.conditions_mut().update(findings.list, findings.now);
+    }
+
+    fn diagnose_memory(&self, findings: &mut Findings) {
+        let (code, effect) = match self.engine.memory_level() {
+            MemoryLevel::Critical => (ConditionCode::MemoryFull, "takes no jobs, since it uses over 95%"),
+            MemoryLevel::High if !self.engine.is_alone() => {
+                (ConditionCode::RefusingReplicas, "takes no replicas, since it uses over 75%")
+            }
+            _ => return,
+        };
+        let (part, bytes) = self.engine.monitoring().memory_parts().largest();
+        let (limit, bytes) = (size_text(self.config.maxmemory.0), size_text(bytes));
+        findings.add(
+            code,
+            format!("{effect} of maxmemory ({limit}); the largest part is {part} with {bytes}"),
+            "Add workers, or raise maxmemory with CONFIG SET",
+        );
+    }
+
+    fn diagnose_disk(&self, findings: &mut Findings) {
+        let storage = &self.storage;
+        if let Some(reason) = storage.aof_failure() {
+            let cause = format!("takes no jobs, since it cannot write its AOF: {reason}");
+            findings.add(
+                ConditionCode::DiskFailing,
+                cause,
+                "Repair the disk, or drain the node and replace it",
+            );
+        } else if storage.lack_of_space().is_some() {
+            let cause = "takes no jobs, since its disk is nearly full";
+            findings.add(ConditionCode::DiskFull, cause, "Free some space, or add workers");
+        }
+        if storage.has_rewrite_failed() {
+            let remedy = "Remove the cause that its log names, and retry with BGREWRITEAOF";
+            findings.add(
+                ConditionCode::RewriteFailing,
+                "cannot rewrite its AOF, which keeps growing",
+                remedy,
+            );
+        }
+        let (reason, remedy) = match storage.spill_state(&self.engine, &self.config) {
+            SpillState::Off | SpillState::Ok => return,
+            SpillState::Full => {
+                ("they have reached spill-max-bytes", "Add workers, or raise spill-max-bytes")
+            }
+            SpillState::DiskFull => ("the disk is too full", "Free some space, or add workers"),
+            SpillState::Error => ("writes fail", "Remove the cause that its log names"),
+        };
+        findings.add(
+            ConditionCode::SpillFailing,
+            format!("cannot move more bodies to disk: {reason}"),
+            remedy,
+        );
+    }
+
+    fn diagnose_cluster(&self, findings: &mut Findings) {
+        let monitoring = self.engine.monitoring();
+        if monitoring.is_removed() {
+            return findings.add(
+                ConditionCode::Removed,
+                "was removed from its cluster, and neither takes jobs nor delivers replicated ones",
+                "Stop it. To use it again, empty its directory and add it with disque --cluster add",
+            );
+        }
+        let peers = monitoring.troubled_peers();
+        let with = |trouble| peers.iter().filter(move |peer| peer.trouble == trouble);
+        if let Some(first) = with(PeerTrouble::Failed).next() {
+            findings.add(
+                ConditionCode::PeerFailed,
+                format!("cannot reach node {}", names(with(PeerTrouble::Failed))),
+                format!("Start that node, or if it is gone for good: disque --cluster remove {}", first.id),
+            );
+        }
+        if let Some(first) = with(PeerTrouble::Replaced).next() {
+            let ids = Vec::from_iter(with(PeerTrouble::Replaced).map(|peer| peer.id.to_string()));
+            findings.add(
+                ConditionCode::PeerReplaced,
+                format!("still counts the replaced node {} as a member", ids.join(" and ")),
+                format!("If that node is gone for good: disque --cluster remove {}", first.id),
+            );
+        }
+        let jobs = monitoring.replica_shortage().jobs;
+        if jobs > 0 {
+            findings.add(
+                ConditionCode::UnderReplicated,
+                format!("has {} with too few replicas", counted(jobs, "job", "jobs")),
+                "Repair needs enough nodes that are up and have room. Take no node away until disque --cluster wait returns",
+            );
+        }
+    }
+}
+
+fn names<'a>(peers: impl Iterator<Item = &'a TroubledPeer>) -> String {
+    Vec::from_iter(peers.map(|peer| peer.name.as_str())).join(" and ")
+}
