@@ -90,7 +90,7 @@ fn three_nodes_started_as_the_readme_says_lose_no_job_while_each_is_replaced_by_
         client
     };
     let await_replicas = || {
-        let waited = run("disque --cluster wait queue-1:7711 --wait 60");
+        let waited = run("disque --wait 60 --cluster wait queue-1:7711");
         assert_eq!(waited.code, Some(0), "{waited:?}");
     };
     let (mut added, mut done) = (BTreeSet::new(), BTreeSet::new());

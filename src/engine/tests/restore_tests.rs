@@ -384,8 +384,9 @@ fn what_was_forgotten_or_flushed_or_is_expired_stays_away() {
         Record::Job(expired),
         delivered(7, 100),
     ];
-    let engine = restored(records, Requeueing::All);
-    assert_eq!((engine.job_count(), engine.queue_count()), (0, 0));
+    let mut engine = restored(records, Requeueing::All);
+    assert_eq!(queued_after(&mut engine, 0), 0);
+    assert_eq!(engine.job_count(), 0);
     let records = vec![
         Record::Job(job(1, 100, &[ME])),
         Record::Pause { queue: Cow::Borrowed(b"p"), input: true, output: false },

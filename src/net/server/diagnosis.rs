@@ -1,11 +1,12 @@
 //! Finds the conditions of this node in the state of the engine and the disk. `admin/conditions.rs` keeps the list.
 
-use super::Server;
 use crate::admin::internal::{Condition, ConditionCode};
-use crate::engine::MemoryLevel;
-use crate::engine::internal::{PeerTrouble, Request, TroubledPeer};
+use crate::config::Configuration;
+use crate::engine::internal::{PeerTrouble, TroubledPeer};
+use crate::engine::{Engine, MemoryLevel};
+use crate::net::storage::Storage;
 
-use crate::types::{Args, SpillState, UnixMillis, counted, size_text};
+use crate::types::{SpillState, UnixMillis, counted, size_text};
 
 /// The conditions that one diagnosis has found.
 struct Findings {
@@ -19,22 +20,31 @@ impl Findings {
     }
 }
 
-impl Server {
-    /// Brings the list of conditions up to date. Allocates nothing while the node is well.
-    pub(super) fn update_conditions(&mut self) {
-        let mut findings = Findings { now: self.reactor.now(), list: Vec::new() };
-        if !self.storage.is_loading() {
-            if self.engine.memory_level() == MemoryLevel::Critical {
-                // ENQUEUE without jobs runs the eviction that may make room for ADDJOB.
-                self.query(Request::Enqueue { ids: Args::new(&[], &[], &mut []).list_from(0) });
-            }
-            self.diagnose_memory(&mut findings);
-            self.diagnose_disk(&mut findings);
-            self.diagnose_cluster(&mut findings);
-        }
-        self.telemetry.conditions_mut().update(findings.list, findings.now);
+/// The conditions of this node at `now`. Allocates nothing while the node is well.
+pub(super) fn diagnose(
+    engine: &Engine,
+    storage: &Storage,
+    config: &Configuration,
+    now: UnixMillis,
+) -> Vec<Condition> {
+    let mut findings = Findings { now, list: Vec::new() };
+    if !storage.is_loading() {
+        let node = Node { engine, storage, config };
+        node.diagnose_memory(&mut findings);
+        node.diagnose_disk(&mut findings);
+        node.diagnose_cluster(&mut findings);
     }
+    findings.list
+}
 
+/// What a diagnosis looks at.
+struct Node<'a> {
+    engine: &'a Engine,
+    storage: &'a Storage,
+    config: &'a Configuration,
+}
+
+impl Node<'_> {
     fn diagnose_memory(&self, findings: &mut Findings) {
         let (code, effect) = match self.engine.memory_level() {
             MemoryLevel::Critical => (ConditionCode::MemoryFull, "takes no jobs, since it uses over 95%"),
@@ -53,7 +63,7 @@ impl Server {
     }
 
     fn diagnose_disk(&self, findings: &mut Findings) {
-        let storage = &self.storage;
+        let storage = self.storage;
         if let Some(reason) = storage.aof_failure() {
             let cause = format!("takes no jobs, since it cannot write its AOF: {reason}");
             findings.add(
@@ -73,7 +83,7 @@ impl Server {
                 remedy,
             );
         }
-        let (reason, remedy) = match storage.spill_state(&self.engine, &self.config) {
+        let (reason, remedy) = match storage.spill_state(self.engine, self.config) {
             SpillState::Off | SpillState::Ok => return,
             SpillState::Full => {
                 ("they have reached spill-max-bytes", "Add workers, or raise spill-max-bytes")

@@ -30,7 +30,10 @@ use super::storage::{AofError, Storage};
 use super::telemetry::{Telemetry, notify};
 
 use crate::config::Configuration;
-use crate::engine::internal::{Control, Effects, Engine, Input, SpillInput};
+use crate::engine::MemoryLevel;
+use crate::engine::internal::{Control, Effects, Engine, Input, Request, SpillInput};
+
+use crate::types::Args;
 
 /// Everything that runs on the loop's thread. It passes inputs and effects between the engine and the owners.
 pub(in crate::net) struct Server {
@@ -329,6 +332,17 @@ impl Server {
             self.storage.consider_rewrite(&self.engine, &self.config, self.reactor.now());
         }
         self.connections.timed_out(&self.config).into_iter().for_each(|slot| self.close_now(slot));
+    }
+
+    /// Brings the list of conditions up to date.
+    fn update_conditions(&mut self) {
+        if !self.storage.is_loading() && self.engine.memory_level() == MemoryLevel::Critical {
+            // ENQUEUE without jobs runs the eviction that may make room for ADDJOB.
+            self.query(Request::Enqueue { ids: Args::new(&[], &[], &mut []).list_from(0) });
+        }
+        let now = self.reactor.now();
+        let found = diagnosis::diagnose(&self.engine, &self.storage, &self.config, now);
+        self.telemetry.conditions_mut().update(found, now);
     }
 
     /// Tells the log and the service manager whether the server is ready.
