@@ -1,4 +1,4 @@
-//! Data directories that released versions wrote (`tests/releases/record`) open whole.
+//! Data directories that released versions wrote (`tests/releases/record` and `record-cluster`) open whole.
 
 use std::path::Path;
 use std::process::Command;
@@ -9,8 +9,8 @@ use crate::acl::{all_text, is_denied, log_in};
 use crate::aof::kill;
 use crate::spill;
 use crate::spill_faults::tool;
-use crate::support::{Connection, Scratch, Server};
-use crate::tools::{bodies, info_number, launch, text, wait_until, words};
+use crate::support::{Connection, Scratch, Server, free_port};
+use crate::tools::{bodies, info_number, launch, launch_at, text, wait_until, words};
 
 fn copy_of(commit: &str) -> Scratch {
     let dir = Scratch::new();
@@ -123,6 +123,72 @@ fn open_with_segments(commit: &str) {
         has_extensions(server, operator, part);
         has_spilled_bodies(operator, part);
     });
+}
+
+#[test]
+fn data_of_b4779a2d_opens_whole_with_its_shared_bodies() {
+    let recorded = copy_of("b4779a2d");
+    assert_eq!(spill::major_version(recorded.path()), 4);
+    assert_eq!(tool(recorded.path(), "disque.aof", "").code, Some(0));
+    open("b4779a2d", "--appendonly yes", 40, |server, operator, part| {
+        assert_eq!(info_number(operator, "spill_bodies"), 18);
+        has_extensions(server, operator, part);
+        has_spilled_bodies(operator, part);
+        for reader in 1..=8 {
+            let waiting = bodies(&operator.run(&format!("QPEEK {part}.reader{reader} 9")));
+            assert_eq!(waiting, [format!("{part}-shared-{:060}", 0)]);
+        }
+    });
+}
+
+/// Starts the recorded nodes on free ports, which replace `old_ports` in their node tables.
+fn start_pair(dirs: &[Scratch; 2], old_ports: [u16; 2]) -> [Server; 2] {
+    let ports = [free_port(), free_port()];
+    [0, 1].map(|node| {
+        let path = dirs[node].path().join("nodes.conf");
+        let mut table = std::fs::read_to_string(&path).expect("there is a node table");
+        for (old, new) in old_ports.into_iter().zip(ports) {
+            table = table.replace(&format!("127.0.0.1:{old}"), &format!("127.0.0.1:{new}"));
+        }
+        std::fs::write(&path, table).expect("it is writable");
+        let options = format!("--port {} --bind 127.0.0.1 --appendonly yes --logfile log", ports[node]);
+        launch_at(ports[node], dirs[node].path(), &words(&options), b"").expect("the node starts")
+    })
+}
+
+#[test]
+fn a_cluster_of_b4779a2d_opens_whole_and_each_job_keeps_its_owner() {
+    let dirs = ["first", "second"].map(|node| copy_of(&format!("b4779a2d/cluster/{node}")));
+    let mut ports = [7711, 7712];
+    // The second round loads what this version has written.
+    for _ in 0..2 {
+        let servers = start_pair(&dirs, ports);
+        ports = servers.each_ref().map(|server| server.port);
+        let mut operators = servers.each_ref().map(Server::connect);
+        for operator in &mut operators {
+            wait_until("the file is loaded", || info_number(operator, "loading") == 0);
+            wait_until("the nodes are one cluster", || info_number(operator, "cluster_reachable_nodes") == 1);
+        }
+        for (operator, owned) in operators.iter_mut().zip(["stayed", "moved"]) {
+            wait_until("only the unfinished jobs are left", || info_number(operator, "registered_jobs") == 6);
+            for (part, job) in ["base", "log"]
+                .into_iter()
+                .flat_map(|part| ["stayed", "moved", "leased"].map(|job| (part, job)))
+            {
+                shows(
+                    operator,
+                    &format!("JSCAN BUSYLOOP QUEUE {part}.{job} REPLY all"),
+                    &format!("body {job}"),
+                );
+                let length = Value::Int((job == owned).into());
+                wait_until(&format!("{part}.{job} has the length {length:?} beside {owned}"), || {
+                    operator.run(&format!("QLEN {part}.{job}")) == length
+                });
+            }
+            spill::rewrite(operator);
+        }
+        servers.into_iter().for_each(kill);
+    }
 }
 
 #[test]
