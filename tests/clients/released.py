@@ -1,7 +1,8 @@
-"""Runs the last release's own package tests, from git history, against today's packages and DISQUE_SERVER.
+"""Runs a release's own package tests, from git history, against today's packages and DISQUE_SERVER.
 
-A module is not run a second time if today's suites run the same bytes: the module, its support files, and the examples
-in the documents that it reads. Cases are reported as lines that begin with ok or not ok, as in the other suites.
+`changed` lists the modules that need a run. A module needs none if today's suites run the same bytes: the module, its
+support files, and the examples in the documents that it reads. `run` runs one module, with this interpreter or Node, and
+reports its cases as lines that begin with ok or not ok, as in the other suites.
 """
 
 import argparse
@@ -11,21 +12,24 @@ import shutil
 import subprocess
 import sys
 import tempfile
-from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
-RELEASE = "b9bbd65"
-#: Tests of the release that assert a result which has since been corrected, each with the reason. The key is the name
-#: in the report: `module.Class.test` for Python, the title for Node. An entry whose test does not fail is an error.
-EXCEPTIONS: dict[str, str] = dict.fromkeys(
-    ["test_worker.Threads.test_what_is_not_done_in_time_is_given_back", "what is not done in time is given back"],
-    "it expects a shutdown to count as a failure, in `nacks`",
-)
+SHUTDOWN_IS_NO_FAILURE = "it expects a shutdown to count as a failure, in `nacks`"
+#: By release and module, the tests that assert a result which has since been corrected, each with the reason. The key is
+#: the name in the report: `module.Class.test` for Python, the title for Node. An entry whose test passes is an error.
+EXCEPTIONS: dict[tuple[str, str], dict[str, str]] = {
+    ("b9bbd65", "test_worker.py"): {
+        "test_worker.Threads.test_what_is_not_done_in_time_is_given_back": SHUTDOWN_IS_NO_FAILURE,
+    },
+    ("b9bbd65", "worker.test.js"): {"what is not done in time is given back": SHUTDOWN_IS_NO_FAILURE},
+}
 #: The same for tests whose failure depends on chance, and which may therefore pass.
-CHANCE_EXCEPTIONS: dict[str, str] = {
-    "test_pool.FrozenNode.test_a_lease_survives_a_node_that_forwards_its_renewal_to_a_frozen_holder": (
-        "it looks for a wrong `STALE` until the jobs of the frozen node have failed over"
-    ),
+CHANCE_EXCEPTIONS: dict[tuple[str, str], dict[str, str]] = {
+    ("b9bbd65", "test_pool.py"): {
+        "test_pool.FrozenNode.test_a_lease_survives_a_node_that_forwards_its_renewal_to_a_frozen_holder": (
+            "it looks for a wrong `STALE` until the jobs of the frozen node have failed over"
+        ),
+    },
 }
 
 HERE = Path(__file__).resolve().parent
@@ -65,25 +69,30 @@ def is_unchanged(old, module):
     )
 
 
-def unpack(old, node_package):
-    """Lay out the release's tests and documents around today's packages."""
+def unpack(release, old):
+    """Lay out the release's tests and the documents that they read."""
     readmes = [tests.parent / "README.md" for tests in (PYTHON_TESTS, NODE_TESTS)]
     paths = [PYTHON_TESTS, NODE_TESTS, *readmes, MANUAL, CERTIFICATES]
-    archive = subprocess.run(["git", "archive", RELEASE, *paths], cwd=ROOT, stdout=subprocess.PIPE, check=True).stdout
+    archive = subprocess.run(["git", "archive", release, *paths], cwd=ROOT, stdout=subprocess.PIPE, check=True).stdout
     subprocess.run(["tar", "--extract", "--directory", old], input=archive, check=True)
+
+
+def add_node_package(old, node_package):
+    """Put today's Node package beside the release's tests."""
     package = old / NODE_TESTS.parent
     shutil.copytree(node_package / "src", package / "src")
     shutil.copy(node_package / "package.json", package)
     (package / "node_modules").symlink_to(node_package / "node_modules")
 
 
-def run(old, module, python):
-    """Return the status and name of each case."""
+def run(release, old, module):
+    """Return the status and name of each case, and the whole output."""
     if module.suffix == ".py":
-        command = [python, HERE / "disque_client.py", module.stem]
+        command = [sys.executable, HERE / "disque_client.py", module.stem]
     else:
-        # The release's tests name its entry point for `import` by its path.
-        (old / module).write_text((old / module).read_text().replace("/src/index.js", "/src/index.mjs"))
+        if release == "b9bbd65":
+            # Its tests name its entry point for `import` by a path that has since changed.
+            (old / module).write_text((old / module).read_text().replace("/src/index.js", "/src/index.mjs"))
         command = ["node", "--test", "--test-reporter=tap", old / module]
     paths = {"DISQUE_PYTHON_TESTS": PYTHON_TESTS, "DISQUE_MANUAL": MANUAL.parent, "DISQUE_CERTIFICATES": CERTIFICATES}
     environment = {**os.environ, **{name: str(old / path) for name, path in paths.items()}}
@@ -91,41 +100,43 @@ def run(old, module, python):
     cases = [("skip" if "# SKIP" in name else status, name) for status, name in CASE.findall(result.stdout)]
     if not cases or (result.returncode and all(status != "not ok" for status, _ in cases)):
         cases.append(("not ok", f"{module.name} ended with status {result.returncode} after {len(cases)} cases"))
-    if any(status == "not ok" and name not in EXCEPTIONS | CHANCE_EXCEPTIONS for status, name in cases):
-        print(f"== {module} of {RELEASE}", result.stdout, result.stderr, sep="\n", file=sys.stderr)
-    return cases
+    return cases, result.stdout + result.stderr
 
 
-def report(cases):
-    reasons = EXCEPTIONS | CHANCE_EXCEPTIONS
+def report(release, module, cases, output):
+    expected = EXCEPTIONS.get((release, module.name), {})
+    reasons = expected | CHANCE_EXCEPTIONS.get((release, module.name), {})
+    failed = {name for status, name in cases if status == "not ok"}
+    if failed - reasons.keys():
+        print(output, file=sys.stderr)
     for status, name in cases:
         if status == "not ok" and name in reasons:
-            print(f"excluded {RELEASE}: {name}: {reasons[name]}")
+            print(f"excluded {release}: {name}: {reasons[name]}")
         else:
-            print(f"{status} {RELEASE}: {name}")
-    for name in EXCEPTIONS.keys() - {name for status, name in cases if status == "not ok"}:
-        print(f"not ok {RELEASE}: {name} is listed as an exception, but did not fail")
+            print(f"{status} {release}: {name}")
+    for name in expected.keys() - failed:
+        print(f"not ok {release}: {name} is listed as an exception, but did not fail")
 
 
 def main():
     parser = argparse.ArgumentParser(description=__doc__)
-    parser.add_argument("--python", required=True, help="an interpreter with today's package, Celery and pytest")
-    parser.add_argument("--node-package", required=True, type=Path, help="today's package, with its node_modules")
-    parser.add_argument("--all", action="store_true", help="run unchanged modules too")
-    parser.add_argument("covered", nargs="*", help="the Python modules that today's suites run; they run all of Node's")
+    parser.add_argument("release", help="the commit of the release")
+    actions = parser.add_subparsers(dest="action", required=True)
+    actions.add_parser("changed")
+    runner = actions.add_parser("run")
+    runner.add_argument("module", type=Path, help="its path in the repository")
+    runner.add_argument("--node-package", type=Path, default=ROOT / NODE_TESTS.parent, help="with its node_modules")
     options = parser.parse_args()
-    with tempfile.TemporaryDirectory(prefix="disque-released-") as directory, ThreadPoolExecutor(2) as threads:
+    with tempfile.TemporaryDirectory(prefix="disque-released-") as directory:
         old = Path(directory)
-        unpack(old, options.node_package.resolve())
-        runs = []
-        for path in filter(is_module, sorted([*(old / PYTHON_TESTS).iterdir(), *(old / NODE_TESTS).iterdir()])):
-            module = path.relative_to(old)
-            is_covered = module.suffix == ".js" or module.stem in options.covered
-            if is_covered and not options.all and is_unchanged(old, module):
-                print(f"# {RELEASE}: {module} is unchanged, and runs in today's suites")
-            else:
-                runs.append(threads.submit(run, old, module, options.python))
-        report([case for each in runs for case in each.result()])
+        unpack(options.release, old)
+        if options.action == "changed":
+            for path in filter(is_module, sorted([*(old / PYTHON_TESTS).iterdir(), *(old / NODE_TESTS).iterdir()])):
+                if not is_unchanged(old, path.relative_to(old)):
+                    print(path.relative_to(old))
+        else:
+            add_node_package(old, options.node_package.resolve())
+            report(options.release, options.module, *run(options.release, old, options.module))
 
 
 if __name__ == "__main__":

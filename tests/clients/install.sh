@@ -1,0 +1,135 @@
+# Installs what the suites of tests/clients/run need. That script sources this file.
+
+# What old programs need may become impossible to install; all others must be there.
+readonly DISPENSABLE=" django-q django cargo "
+mkdir "$work/missing"
+
+# provide NEED REASON COMMAND...: if the command fails, records the reason for the suites that name this need.
+provide() {
+    "${@:3}" >&2 || echo "$2" >"$work/missing/$1"
+}
+
+apt_install() {
+    local as_root
+    as_root=$([ "$(id -u)" = 0 ] || echo sudo)
+    # A new machine has no list of packages yet.
+    $as_root apt-get update --quiet >&2 &&
+        $as_root env DEBIAN_FRONTEND=noninteractive apt-get install --yes --quiet --no-install-recommends "$@" >&2
+}
+
+is_excluded() { [[ " ${DISQUE_EXCLUDE_EXAMPLES:-} " == *" $1 "* ]]; }
+
+example_languages() {
+    local packages=()
+    {
+        command -v npm || packages+=(nodejs npm)
+        python3 -c 'import ensurepip' || packages+=(python3-venv)
+        is_excluded ruby || ruby -e "require 'redis'" || packages+=(ruby ruby-redis)
+        is_excluded php || php -r 'new Redis();' || packages+=(php-cli php-redis)
+        is_excluded go || GO111MODULE=off GOPATH=/usr/share/gocode go list github.com/gomodule/redigo/redis ||
+            packages+=(golang-go golang-github-gomodule-redigo-dev)
+        is_excluded java || { javac -version && mvn --version; } || packages+=(default-jdk-headless maven)
+    } >/dev/null 2>&1
+    # If this fails, so do the suites that need the packages.
+    [ ${#packages[@]} -eq 0 ] || apt_install "${packages[@]}" || echo "cannot install ${packages[*]}" >&2
+}
+
+# Installs one set of Python packages into a directory of its own, unless it is there. The sets cannot share one:
+# they have different versions of the same package.
+python_set() {
+    local name=$1 dir=.venv/sets/$1
+    [ -x .venv/bin/python ] || python3 -m venv .venv
+    cmp --silent "requirements/$name.txt" "$dir/installed.txt" && return
+    rm -rf "$dir"
+    .venv/bin/pip install --quiet --disable-pip-version-check --no-deps --target "$dir" \
+        --requirement "requirements/$name.txt" >&2 || return 1
+    cp "requirements/$name.txt" "$dir/installed.txt"
+}
+
+python_sets() {
+    local name
+    for name; do
+        provide "$name" "pip cannot install requirements/$name.txt" python_set "$name"
+    done
+}
+
+# Our own package is installed as its README says, from a copy: building leaves files in the source.
+own_python_package() {
+    local dir=.venv/disque-client copy=$work/python
+    [ -x "$dir/bin/python" ] || python3 -m venv "$dir"
+    cp -r ../../clients/python "$copy"
+    "$dir/bin/pip" install --quiet --disable-pip-version-check \
+        --constraint requirements/disque-client.txt "$copy[celery,opentelemetry]" opentelemetry-sdk pytest uvicorn >&2
+}
+
+# django.tasks needs Python 3.12, which comes from conda-forge if the machine's is older.
+own_django_package() {
+    local dir=.venv/django
+    if [ ! -x "$dir/bin/python" ]; then
+        if python3 -c 'import sys; sys.exit(sys.version_info < (3, 12))'; then
+            python3 -m venv "$dir"
+        else
+            micromamba create --quiet --yes --prefix "$here/$dir" -c conda-forge python=3.12 pip >&2 || return 1
+        fi
+    fi
+    cp -r ../../clients/python "$work/django"
+    "$dir/bin/python" -m pip install --quiet --disable-pip-version-check \
+        --constraint requirements/disque-client.txt "$work/django[django]" >&2
+}
+
+# An application outside the checkout, with the Node package as `npm pack` ships it.
+node_application() {
+    cp -r node-application "$work/application"
+    (cd "$work/application" && npm ci --silent &&
+        npm install --silent --no-save "$(npm pack --silent "$work/node")" "@redis/client@$REDIS_CLIENT") >&2
+}
+
+# Only the source package of Kombu has its tests.
+kombu_tests() {
+    .venv/bin/pip download --quiet --disable-pip-version-check --no-deps --no-binary kombu --dest "$work/kombu" \
+        --constraint requirements/disque-client.txt kombu >&2 &&
+        tar --extract --file "$work"/kombu/kombu-*.tar.gz --directory "$work/kombu" --strip-components 1 --wildcards '*/t/*'
+}
+
+own_node_package() {
+    cp -r ../../clients/node "$work/$1"
+    (cd "$work/$1" && npm install --silent --no-save --no-package-lock "${@:3}" "@redis/client@$2") >&2
+}
+
+node_clients() {
+    cmp --silent package-lock.json node_modules/installed.json && return
+    npm ci --silent && cp package-lock.json node_modules/installed.json
+}
+
+install_our_packages() {
+    provide django "Django cannot be installed: it needs Python 3.12, or micromamba" own_django_package &
+    provide disque-client "pip cannot install clients/python" own_python_package &
+    provide disque-client-node "npm cannot install clients/node" own_node_package node "$REDIS_CLIENT"
+    if is_selected packages; then
+        provide node-application "npm cannot install node-application" node_application
+    fi
+    wait
+}
+
+install_extended() {
+    python_sets oldest
+    # The rest is not kept between runs, or would wait for another build.
+    ! "$only_installs" || return 0
+    provide kombu-tests "pip cannot download the source of Kombu" kombu_tests
+    provide node-oldest "npm cannot install clients/node" own_node_package node-oldest "$OLDEST_REDIS_CLIENT" --omit=dev
+    # After `cargo test` there is nothing to compile.
+    provide faults-worker "cargo cannot build the example faults-worker" \
+        env --chdir ../.. cargo build --quiet --locked --profile test --example faults-worker
+}
+
+install_third_party() {
+    local rust=(--quiet --locked --manifest-path rust/Cargo.toml --target-dir rust/target)
+    if ! command -v redis-cli >/dev/null || ! command -v redis-benchmark >/dev/null; then
+        provide redis-tools "apt-get cannot install redis-tools" apt_install redis-tools
+    fi
+    [ "${CI:-}" != true ] || example_languages
+    python_sets redis8 redis7 hiredis pydisque django-q prometheus hosted-redis
+    provide node "npm cannot install package-lock.json" node_clients
+    provide cargo "cargo cannot build rust" cargo build "${rust[@]}"
+    provide redis-rs "cargo cannot build the tests of rust" cargo test --no-run "${rust[@]}"
+}
