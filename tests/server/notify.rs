@@ -1,8 +1,7 @@
 //! What a service manager is told over the socket that `NOTIFY_SOCKET` names.
 
 use std::io::ErrorKind;
-use std::os::linux::net::SocketAddrExt as _;
-use std::os::unix::net::{SocketAddr, UnixDatagram};
+use std::os::unix::net::UnixDatagram;
 use std::path::Path;
 use std::process::{Command, Stdio};
 
@@ -24,8 +23,10 @@ impl Manager {
         Manager::of(socket, path.to_str().expect("it is text").to_owned())
     }
 
+    #[cfg(target_os = "linux")]
     fn at_abstract_name(name: &str) -> Manager {
-        let address = SocketAddr::from_abstract_name(name).expect("a short name");
+        use std::os::linux::net::SocketAddrExt as _;
+        let address = std::os::unix::net::SocketAddr::from_abstract_name(name).expect("a short name");
         Manager::of(UnixDatagram::bind_addr(&address).expect("nobody else has this name"), format!("@{name}"))
     }
 
@@ -86,8 +87,12 @@ const READY: &str = "READY=1\nSTATUS=Accepting connections";
 #[test]
 fn a_service_manager_is_told_that_the_server_is_ready_and_that_it_stops() {
     let dir = Scratch::new();
-    let name = format!("disque-test-notify-{}", std::process::id());
-    for manager in [Manager::at_path(dir.path()), Manager::at_abstract_name(&name)] {
+    let managers = [
+        Manager::at_path(dir.path()),
+        #[cfg(target_os = "linux")]
+        Manager::at_abstract_name(&format!("disque-test-notify-{}", std::process::id())),
+    ];
+    for manager in managers {
         let (mut server, first) = manager.start(dir.path(), "");
         assert_eq!(first, READY);
         assert!(answers(server.child.id(), server.port), "who is ready answers");

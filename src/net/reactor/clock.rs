@@ -141,12 +141,18 @@ mod tests {
     }
 
     #[test]
-    fn time_goes_on_while_the_machine_sleeps() {
+    #[cfg(target_os = "linux")]
+    fn on_linux_the_clock_that_counts_sleep_is_read() {
         let boottime = || Duration::from(clock_gettime(ClockId::CLOCK_BOOTTIME).unwrap());
         let mut clock = Clock::new();
         let before = boottime();
         clock.tick();
-        assert!((before..=boottime()).contains(&clock.latest), "it reads the clock that counts sleep");
+        assert!((before..=boottime()).contains(&clock.latest));
+    }
+
+    #[test]
+    fn time_goes_on_while_the_machine_sleeps() {
+        let mut clock = Clock::new();
         let begin = clock.now();
         clock.latest += Duration::from_secs(8 * 3600);
         clock.slew(clock.base_us + 8 * 3_600_000_000);
