@@ -1,7 +1,7 @@
 //! Instructions that the hot paths take, counted by valgrind and compared with the table beside this file.
 //!
-//!     cargo run --release --example instructions             # compare; fails if a count is off by more than 3 %
-//!     cargo run --release --example instructions -- --update # write the table anew
+//!     cargo run --profile dist --example instructions             # compare; fails if a count is off by more than 3 %
+//!     cargo run --profile dist --example instructions -- --update # write the table anew
 //!
 //! Instructions do not depend on what else the machine does, unlike times, so a regression of a few percent is seen
 //! wherever the tests run. They are not the whole truth: a cache miss costs a hundred of them. docs/performance.md has

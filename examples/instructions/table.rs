@@ -39,7 +39,7 @@ pub(crate) fn read() -> Result<Table, String> {
 
 pub(crate) fn write(table: &Table) -> Result<(), String> {
     let mut text = "# Instructions per item; see main.rs beside this file. Written by:\n\
-                    # cargo run --release --example instructions -- --update\n"
+                    # cargo run --profile dist --example instructions -- --update\n"
         .to_string();
     text.push_str(&format!("{}\n", table.rustc));
     for (name, count) in &table.counts {

@@ -60,7 +60,7 @@ def status(host, port, path, headers=None):
 
 
 def build():
-    stage = SCRATCH / "stage/source/target/release"
+    stage = SCRATCH / "stage/source/target/dist"
     stage.mkdir(parents=True)
     for program in ["disque-server", "disque", "disque-check-aof"]:
         run("strip", "-o", stage / program, PROGRAMS / program)

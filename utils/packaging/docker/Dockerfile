@@ -12,12 +12,12 @@ COPY examples examples
 COPY utils utils
 COPY docs/guides docs/guides
 RUN --mount=type=cache,target=/usr/local/cargo/registry \
-    cargo build --release --locked --bins
+    cargo build --profile dist --locked --bins
 
 FROM debian:bookworm-slim
 RUN useradd --system --uid 10001 --home-dir /var/lib/disque --create-home disque
-COPY --from=build /source/target/release/disque-server /source/target/release/disque \
-    /source/target/release/disque-check-aof /usr/local/bin/
+COPY --from=build /source/target/dist/disque-server /source/target/dist/disque \
+    /source/target/dist/disque-check-aof /usr/local/bin/
 COPY utils/packaging/docker/healthcheck /usr/local/bin/disque-healthcheck
 COPY utils/packaging/docker/entrypoint /usr/local/bin/disque-entrypoint
 COPY utils/packaging/docker/rejoin /usr/local/bin/disque-rejoin
