@@ -1,6 +1,6 @@
 //! How much the tests try that could go on for ever: seeds, random histories, mutations, places to be killed at.
 //!
-//! People wait for `cargo test`, so it tries a tenth. `DISQUE_TESTS=full cargo test`, as in `.ci/run`, tries everything.
+//! People wait for `cargo test`, so it tries a tenth. `DISQUE_TESTS=full cargo test`, as in `.ci/release`, tries everything.
 
 /// Whether everything is tried.
 pub fn is_full() -> bool {

@@ -1,0 +1,53 @@
+# Settings and functions that .ci/run and .ci/release share. Both source this file in the root of the repository.
+
+# Users may run any of these commits. .ci/run checks against the latest, and .ci/release against the others.
+readonly LATEST_RELEASE=b4779a2d EARLIER_RELEASES=(3518359 b9bbd65 fe59a12)
+
+# A test that lacks a program fails instead of being skipped.
+export CI=true
+CARGO_TARGET_DIR=$(realpath -m "${CARGO_TARGET_DIR:-target}")
+export CARGO_TARGET_DIR
+# Nothing is compiled twice or debugged, so incremental state and debug information would only cost time.
+export CARGO_INCREMENTAL=0 CARGO_PROFILE_DEV_DEBUG=false CARGO_PROFILE_DIST_DEBUG=false
+mkdir -p "$CARGO_TARGET_DIR"
+
+step() { printf '\n== %s (at %d s)\n' "$*" "$SECONDS"; }
+
+declare -A pids
+# begin NAME COMMAND...: starts a command in the background. Meant for work that reads no clock, which can use the
+# processor while tests wait. It gets its own process group, so that it can be stopped together with its children.
+begin() {
+    set -m
+    "${@:2}" >"$CARGO_TARGET_DIR/$1.log" 2>&1 </dev/null &
+    pids[$1]=$!
+    set +m
+}
+
+# finish NAME: waits for that command, prints its output, and returns its status.
+finish() {
+    local status=0
+    wait "${pids[$1]}" || status=$?
+    unset "pids[$1]"
+    cat "$CARGO_TARGET_DIR/$1.log"
+    return "$status"
+}
+
+stop_background_work() {
+    local pid
+    for pid in "${pids[@]}"; do
+        kill -- "-$pid" 2>/dev/null || true
+    done
+}
+trap stop_background_work EXIT
+
+# Installs the programs that `cargo test` and the lints need, and any further ones given as PROGRAM:DEBIAN-PACKAGE.
+install_programs() {
+    local pair as_root missing=()
+    for pair in chromium:chromium nginx:nginx-light node:nodejs npm:npm tmux:tmux python3:python3-venv g++:g++ "$@"; do
+        command -v "${pair%%:*}" >/dev/null || missing+=("${pair##*:}")
+    done
+    [ ${#missing[@]} -gt 0 ] || return 0
+    as_root=$([ "$(id -u)" = 0 ] || echo sudo)
+    $as_root apt-get update --quiet
+    $as_root env DEBIAN_FRONTEND=noninteractive apt-get install --yes --quiet --no-install-recommends "${missing[@]}"
+}
