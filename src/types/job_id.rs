@@ -16,7 +16,7 @@ pub struct JobId([u8; 24]);
 pub enum JobIdError {
     /// Not 40 bytes with `D` and the dashes in their places.
     BadShape,
-    /// Well-shaped, but printing the parsed form would give another text: no job can have this ID.
+    /// Well-shaped, but with a character that is no digit: no job can have this ID.
     Unknowable,
 }
 
@@ -92,7 +92,7 @@ impl JobId {
             && text[35] == b'-'
     }
 
-    /// Reads the text form.
+    /// Reads the text form. `-` and `_` may stand for `+` and `/`, as in base64url, so that an ID can be part of a URL.
     pub fn parse(text: &[u8]) -> Result<JobId, JobIdError> {
         if !JobId::is_well_shaped(text) {
             return Err(JobIdError::BadShape);
@@ -170,7 +170,7 @@ const NO_DIGIT: u32 = 1 << 31;
 /// The values of digits for each place of a group: shifted to where they belong, so that they need only be put together.
 /// Workers send an ID for every job.
 static BASE64_VALUES: [[u32; 256]; 4] =
-    [digit_values(BASE64, 18), digit_values(BASE64, 12), digit_values(BASE64, 6), digit_values(BASE64, 0)];
+    [base64_values(18), base64_values(12), base64_values(6), base64_values(0)];
 static HEX_VALUES: [[u32; 256]; 2] = [digit_values(HEX, 4), digit_values(HEX, 0)];
 
 /// The value of each byte as a digit, shifted; [`NO_DIGIT`] if it is none.
@@ -181,6 +181,14 @@ const fn digit_values(digits: &[u8], shift: u32) -> [u32; 256] {
         values[digits[i] as usize] = (i as u32) << shift;
         i += 1;
     }
+    values
+}
+
+/// The values of the digits of base64 and of base64url, shifted.
+const fn base64_values(shift: u32) -> [u32; 256] {
+    let mut values = digit_values(BASE64, shift);
+    values[b'-' as usize] = values[b'+' as usize];
+    values[b'_' as usize] = values[b'/' as usize];
     values
 }
 
@@ -211,7 +219,13 @@ mod tests {
         assert_eq!(id.to_string().as_bytes(), text);
     }
 
-    #[test]
+        #[test]
+    fn the_form_for_urls_names_the_same_job() {
+        let id = JobId::parse(b"D-da584d4c-nITAwKSg4Lm-fvdj4_V9fZLS-05a1").expect("an ID in base64url");
+        assert_eq!(id.to_string(), "D-da584d4c-nITAwKSg4Lm+fvdj4/V9fZLS-05a1");
+    }
+
+#[test]
     fn shape_and_knowability_are_told_apart() {
         for bad in
             ["", "D", "X-da584d4c-nITAwKSg4Lm+fvdj4/V9fZLS-05a1", "D-da584d4c-nITAwKSg4Lm+fvdj4/V9fZLS-05a"]
