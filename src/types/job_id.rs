@@ -219,13 +219,13 @@ mod tests {
         assert_eq!(id.to_string().as_bytes(), text);
     }
 
-        #[test]
+    #[test]
     fn the_form_for_urls_names_the_same_job() {
         let id = JobId::parse(b"D-da584d4c-nITAwKSg4Lm-fvdj4_V9fZLS-05a1").expect("an ID in base64url");
         assert_eq!(id.to_string(), "D-da584d4c-nITAwKSg4Lm+fvdj4/V9fZLS-05a1");
     }
 
-#[test]
+    #[test]
     fn shape_and_knowability_are_told_apart() {
         for bad in
             ["", "D", "X-da584d4c-nITAwKSg4Lm+fvdj4/V9fZLS-05a1", "D-da584d4c-nITAwKSg4Lm+fvdj4/V9fZLS-05a"]

@@ -2,8 +2,8 @@
 
 use crate::admin::internal::{Condition, ConditionCode};
 use crate::config::Configuration;
-use crate::engine::internal::{PeerTrouble, TroubledPeer};
-use crate::engine::{Engine, MemoryLevel};
+use crate::engine::internal::{Engine, PeerTrouble, TroubledPeer};
+use crate::engine::MemoryLevel;
 use crate::net::storage::Storage;
 
 use crate::types::{SpillState, UnixMillis, counted, size_text};
