@@ -18,7 +18,7 @@ pub(crate) const CARRIER: u64 = 0;
 const NO_JOB: JobId = JobId::from_bytes([0; 24]);
 
 const DIGEST: Tag = Tag(1000);
-/// The field of a message that names a node.
+/// The field of a message that names nodes.
 const NODE: Tag = Tag(1100);
 const CAUSE: Tag = Tag(1101);
 const OTHER_JOB: Tag = Tag(1102);
@@ -68,6 +68,9 @@ fn row_of(message: &Message<'_>) -> Option<(JobId, Vec<u8>)> {
         Message::LacksReplicas { job } => (job, plain(35, 0)),
         Message::AskForgotten { node } => (NO_JOB, with(36, 0, NODE, node.bytes())),
         Message::Forgotten { node } => (NO_JOB, with(37, 0, NODE, node.bytes())),
+        Message::Silent { ref nodes } => {
+            (NO_JOB, with(38, 0, NODE, &nodes.iter().flat_map(|id| *id.bytes()).collect::<Vec<_>>()))
+        }
         Message::DeletionsStored { until, digest } => {
             (NO_JOB, with(40, until.0, DIGEST, &digest.to_le_bytes()))
         }
@@ -126,6 +129,10 @@ fn parse(job: JobId, row: &[u8]) -> Option<Message<'_>> {
         35 => Message::LacksReplicas { job },
         36 => Message::AskForgotten { node: node()? },
         37 => Message::Forgotten { node: node()? },
+        38 => {
+            let nodes = extras.get(NODE)?.as_chunks().0.iter().copied().map(NodeId::from_bytes);
+            Message::Silent { nodes: nodes.collect() }
+        }
         40 => Message::DeletionsStored { until: HybridClock(number), digest: extras.number(DIGEST)? },
         _ => return None,
     })
@@ -160,6 +167,8 @@ mod tests {
             Message::NeedBody { job, lacking: Some(NO_JOB) },
             Message::AskForgotten { node },
             Message::Forgotten { node },
+            Message::Silent { nodes: vec![node, NodeId::from_bytes([8; 20])] },
+            Message::Silent { nodes: vec![] },
             Message::Ended { job, reason: EndReason::Unanswered },
             Message::Outcome { job, left: Millis(5), extras: extras.clone() },
             Message::OutcomeStored { job, is_new: true },

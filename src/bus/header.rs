@@ -102,9 +102,11 @@ impl Features {
     pub(crate) const FULL: Features = Features(1 << 21);
     /// Reads replicas that name another job in place of their body. The bit before it belonged to an encoding of 0.5.
     pub(crate) const BODY_REFERENCES: Features = Features(1 << 23);
+    /// Reports silent members, and moves their coordinators before the node timeout.
+    pub(crate) const SILENCE: Features = Features(1 << 24);
     /// What this version announces in any case.
     pub const OURS: Features =
-        Features(1 | 2 | 4 | 16 | 32 | 64 | 128 | 1024 | 4096 | 1 << 16 | 1 << 20 | 1 << 23);
+        Features(1 | 2 | 4 | 16 | 32 | 64 | 128 | 1024 | 4096 | 1 << 16 | 1 << 20 | 1 << 23 | 1 << 24);
     /// All that this version knows.
     pub const ALL: Features = Features(Features::OURS.0 | Features::DISK.0);
 

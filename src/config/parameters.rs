@@ -18,7 +18,9 @@ use super::table::{Change, Group, SettingSet, parameters};
 use super::tls::{TlsAuthClients, TlsCluster, TlsProtocols};
 use crate::engine::EvictionPolicy;
 use crate::types::Millis;
-use crate::types::limits::{DEFAULT_REPLICATE_MAX, DEFAULT_RESTART_HOLD, MAX_CLIENT_PORT};
+use crate::types::limits::{
+    DEFAULT_REPLICATE_MAX, DEFAULT_RESTART_HOLD, DEFAULT_TAKEOVER_TIMEOUT, MAX_CLIENT_PORT,
+};
 use crate::types::value::{ByteSize, Seconds, Value, ValueError, check_range};
 
 /// The largest value of plain numbers: what RC1 held in its integers.
@@ -303,7 +305,13 @@ parameters! {
         /// A job that it delivered in its last second may then run twice. With "no", its jobs wait for their RETRY time.
         ClusterFastTakeover = "cluster-fast-takeover", cluster_fast_takeover: bool = true, AtRunTime;
 
-        /// How many milliseconds a restarted node holds back its replicated jobs while it reaches no other node.
+                /// How many milliseconds a node may leave a ping unanswered before other nodes coordinate its queues.
+        /// If a majority finds it silent, they take its jobs over too. Set the same value on all nodes.
+        /// `cluster-node-timeout` applies if it is shorter.
+        ClusterTakeoverTimeout = "cluster-takeover-timeout", cluster_takeover_timeout: Millis = DEFAULT_TAKEOVER_TIMEOUT, AtRunTime,
+            in 500..=MAX_INTEGER;
+
+/// How many milliseconds a restarted node holds back its replicated jobs while it reaches no other node.
         /// The others may have finished those jobs meanwhile. After this time the node delivers them anyway.
         ClusterRestartHold = "cluster-restart-hold", cluster_restart_hold: Millis = DEFAULT_RESTART_HOLD, AtRunTime,
             in 0..=MAX_INTEGER;

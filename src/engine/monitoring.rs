@@ -31,6 +31,8 @@ pub enum PeerTrouble {
     Failed,
     /// Another node has its address now.
     Replaced,
+    /// It answers too late, or confirms replicas too late.
+    Lagging,
 }
 
 impl Monitoring<'_> {
@@ -71,11 +73,14 @@ impl Monitoring<'_> {
         let nodes = &self.0.nodes;
         let failed = nodes.members().without(nodes.trusted()).union(nodes.exited(self.0.store.now));
         let describe = |node| {
-            let trouble =
-                if nodes.replaced().contains(node) { PeerTrouble::Replaced } else { PeerTrouble::Failed };
+            let trouble = match failed.contains(node) {
+                true if nodes.replaced().contains(node) => PeerTrouble::Replaced,
+                true => PeerTrouble::Failed,
+                false => PeerTrouble::Lagging,
+            };
             TroubledPeer { id: nodes.id(node), name: nodes.name(node), trouble }
         };
-        failed.iter().map(describe).collect()
+        failed.union(nodes.avoided()).iter().map(describe).collect()
     }
 
     /// Whether the lease of this delivery is still running.

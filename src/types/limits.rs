@@ -46,3 +46,6 @@ pub(crate) const THEN_REPEATABLE: Millis = Millis(600_000);
 
 /// The default of `cluster-restart-hold`.
 pub(crate) const DEFAULT_RESTART_HOLD: Millis = Millis(60_000);
+
+/// The default of `cluster-takeover-timeout`.
+pub(crate) const DEFAULT_TAKEOVER_TIMEOUT: Millis = Millis(2000);

@@ -3,6 +3,7 @@
 use disque::types::Millis;
 
 use crate::net::Net;
+use disque::internals::Control;
 
 /// Three nodes; at each wait 1,200 jobs for `us`, and behind them 150 for `eu`.
 fn two_regions() -> Net {
@@ -31,6 +32,7 @@ fn move_takes_the_matches_of_all_nodes() {
 #[test]
 fn a_purge_with_a_filter_reaches_a_node_that_was_away_and_spares_later_jobs() {
     let mut net = two_regions();
+    (0..3).for_each(|place| net.control(place, Control::TakeoverTimeout(Millis(15_000))));
     net.freeze(2);
     assert_eq!(net.say(0, "QPURGE q WHERE \"region = eu\""), "+OK");
     net.add_job(0, "ADDJOB q later 1000 REPLICATE 1 ATTR region eu");

@@ -46,6 +46,7 @@ mod replay;
 mod rest;
 mod scaling;
 mod schedules;
+mod sick;
 mod talk;
 mod topics;
 mod uncounted;

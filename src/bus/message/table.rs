@@ -23,6 +23,7 @@ const KEYS: Option<Features> = Some(Features::BATCH.and(Features::KEYS));
 const EXTENSIONS: Option<Features> = Some(Features::BATCH.and(Features::SKIPS).and(Features::EXTENSIONS));
 const OWNERSHIP: Option<Features> = Some(Features::BATCH.and(Features::SKIPS).and(Features::OWNERSHIP));
 
+const SILENCE: Option<Features> = Some(Features::BATCH.and(Features::SKIPS).and(Features::SILENCE));
 macro_rules! messages {
     ($(
         $(#[$doc:meta])* $variant:ident
@@ -414,6 +415,11 @@ messages! {
         /// How many other nodes the sender reaches.
         reached: u32,
     } = "PROBEREPLY", EXTENSIONS, Immediate;
+    /// These members have not answered the sender for the takeover timeout. Replaces its earlier list.
+    Silent {
+        /// The members.
+        nodes: Vec<NodeId>,
+    } = "SILENT", SILENCE, Immediate;
     /// The sender has given up an at-most-once job: the receiver is to queue its replica.
     Release {
         /// The job.

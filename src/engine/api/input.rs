@@ -131,6 +131,8 @@ pub enum Control {
     FastTakeover(bool),
     /// How long a restarted node that reaches no other member holds back its replicated jobs.
     RestartHold(Millis),
+    /// How long a member may leave a ping unanswered before a majority takes its jobs over.
+    TakeoverTimeout(Millis),
     /// The append-only file that was loaded lacks records: other nodes are asked what this one is to hold.
     RecordsLost,
     /// The append-only file cannot be written, or can again. While it cannot, no copies are taken in.

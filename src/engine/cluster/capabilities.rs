@@ -17,6 +17,11 @@ impl Cluster {
         self.those_with(Features::SKIPS).intersection(self.linked())
     }
 
+    /// The other members that can be asked now, and are expected to answer in time.
+    pub(crate) fn prompt(&self) -> NodeSet {
+        self.responsive().without(self.lagging())
+    }
+
     /// The other members that have no link, or are suspected.
     pub(crate) fn unresponsive(&self) -> NodeSet {
         let unlinked = self.members().without(self.linked());

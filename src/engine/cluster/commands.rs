@@ -53,6 +53,7 @@ impl Cluster {
         self.seeds.stop_counting();
         self.unsaved = true;
         self.events.push(Event::Forgotten(node));
+        self.review_lag(turn);
         self.review_acceptance(turn);
         Ok(())
     }
@@ -82,6 +83,7 @@ impl Cluster {
         }
         self.forgotten.clear();
         self.seeds = Seeds::none();
+        self.review_lag(turn);
         self.review_acceptance(turn);
         if let Some(me) = me {
             self.table.rename_me(me);

@@ -51,6 +51,8 @@ impl Cluster {
         for node in self.table.members().iter() {
             self.watch(node, turn);
         }
+        self.end_ping_round();
+        self.review_lag(turn);
     }
 
     fn watch(&mut self, node: NodeIndex, turn: &mut Turn<'_>) {
@@ -59,9 +61,10 @@ impl Cluster {
         let owes_since = row.ping_sent.map(|ping| turn.now.since(ping));
         if owes_since.is_none() {
             let (watched, interval) = self.watched;
+            let interval = if watched.contains(node) { interval } else { self.ping_interval() };
             let quiet = row.pong_received.is_none_or(|pong| turn.now.since(pong) > Millis(timeout.0 / 2))
-                || watched.contains(node)
-                    && row.last_exchange().is_none_or(|at| turn.now.since(at) >= interval);
+                || row.last_exchange().is_none_or(|at| turn.now.since(at) >= interval)
+                || self.lag.wants_ping(node);
             if quiet {
                 self.ping(node, turn);
             }
@@ -186,14 +189,16 @@ impl Cluster {
 
     /// This node did not run for a while, and may not have read the answers yet.
     pub(super) fn restart_ping_clocks(&mut self, now: UnixMillis) {
+        self.lag.note_resumption(now);
         for node in self.table.members().iter() {
             self.table.update(node, |row| row.ping_sent = row.ping_sent.map(|_| now));
         }
     }
 
     /// A PONG came on the link to a member.
-    pub(super) fn pong(&mut self, node: NodeIndex, turn: &Turn<'_>) {
+    pub(super) fn pong(&mut self, node: NodeIndex, turn: &mut Turn<'_>) {
         let now = turn.now;
+        self.measure_round_trip(node, now);
         let (first, pfail, fail) = self.table.update(node, |row| {
             let before = (row.link.is_some_and(|link| !link.answered), row.pfail, row.fail);
             row.pong_received = Some(now);
@@ -217,6 +222,13 @@ impl Cluster {
         }
         if first || pfail || fail {
             self.events.push(Event::Back(node));
+        }
+        if self.lagging().contains(node) {
+            self.review_lag(turn);
+        }
+        // A late answer does not show that the node answers in time again.
+        if self.lagging().contains(node) {
+            self.ping(node, turn);
         }
     }
 
@@ -325,6 +337,8 @@ impl Cluster {
     /// This node, and the members whose last word about a suspect was that they cannot reach it either.
     pub(in crate::engine) fn cut_off_from(&self, suspect: NodeIndex) -> NodeSet {
         let reporters = self.table[suspect].reports.iter().map(|(reporter, _)| NodeSet::only(*reporter));
-        reporters.fold(NodeSet::only(NodeIndex::MYSELF), NodeSet::union)
+        reporters
+            .fold(NodeSet::only(NodeIndex::MYSELF), NodeSet::union)
+            .union(self.reporters_of_silence(suspect))
     }
 }

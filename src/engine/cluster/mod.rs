@@ -13,6 +13,7 @@ mod failure;
 mod forgotten_nodes;
 mod gossip;
 mod handshake;
+mod lag;
 mod links;
 mod node_table;
 pub(super) mod placement;
@@ -82,6 +83,7 @@ pub(in crate::engine) struct Cluster {
     forgotten: Forgotten,
     unmet: unmet::Unmet,
     acceptance: acceptance::Acceptance,
+    lag: lag::Lag,
     /// This node's own address, as others see it; not known until one of them connects.
     ip: Option<IpAddr>,
     /// When somebody used it last.
@@ -155,6 +157,7 @@ impl Cluster {
             forgotten: Forgotten::new(&conf.forgotten, now),
             unmet: unmet::Unmet::default(),
             acceptance: acceptance::Acceptance::default(),
+            lag: lag::Lag::default(),
             ip: None,
             ip_used: now,
             leaving: myself.flags.has(NodeFlags::LEAVING),
@@ -442,7 +445,7 @@ impl Cluster {
 
     /// The member that sent a message which is not about membership.
     pub(in crate::engine) fn sender(&mut self, id: &NodeId) -> Option<NodeIndex> {
-        self.table.sender(id)
+        self.table.sender(id).inspect(|sender| self.lag.note_message(*sender))
     }
 
     /// What happened since the last call.

@@ -12,6 +12,7 @@ use std::net::{IpAddr, SocketAddr};
 use foldhash::fast::FixedState;
 use hashbrown::HashMap;
 
+use super::lag::PeerLag;
 use super::presence::Absence;
 use crate::bus::{Features, Header, NodeFlags, NodeLine};
 use crate::engine::api::input::LinkId;
@@ -134,6 +135,7 @@ pub(super) struct Node {
     pub(super) reports: Vec<(NodeIndex, UnixMillis)>,
     pub(super) dial: Dial,
     pub(super) absence: Absence,
+    pub(super) lag: PeerLag,
     /// Whether it is greeted with MEET, since it may not know that this node is a member (see `links.rs`).
     pub(super) introduce: bool,
     /// Its last PONG said that it was told to forget this node.
@@ -164,6 +166,7 @@ impl Node {
             reports: Vec::new(),
             dial: Dial::now(now),
             absence: Absence::default(),
+            lag: PeerLag::default(),
             introduce: false,
             has_forgotten_me: false,
         }
@@ -469,6 +472,12 @@ impl NodeTable {
         assert_eq!(row.id, id, "the identity of a row stays");
         self.recount(node);
         result
+    }
+
+    /// When the unanswered ping to a member was sent, and its record of answers, on which no cached set depends.
+    pub(super) fn lag_mut(&mut self, node: NodeIndex) -> (Option<UnixMillis>, &mut PeerLag) {
+        let row = self.rows[usize::from(node.0)].as_mut().expect("the row is in use");
+        (row.ping_sent, &mut row.lag)
     }
 
     /// Brings the cached sets up to date with a row.

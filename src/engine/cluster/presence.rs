@@ -73,11 +73,11 @@ impl Cluster {
         self.table.get(node)?.absence.stopped_at
     }
 
-    /// Whether a node has stopped, refuses connections, has failed for a majority, or is forgotten.
+    /// Whether a node has stopped, refuses connections, is silent for a majority, or is forgotten.
     pub(in crate::engine) fn is_gone(&self, node: NodeIndex, now: UnixMillis) -> bool {
-        self.table
-            .get(node)
-            .is_some_and(|row| row.fail || row.absence.has_exited(now) || self.is_forgotten(node))
+        self.table.get(node).is_some_and(|row| {
+            row.fail || self.down().contains(node) || row.absence.has_exited(now) || self.is_forgotten(node)
+        })
     }
 
     /// The members whose process has ended: they have stopped, or refuse connections.
@@ -91,9 +91,13 @@ impl Cluster {
         self.members().without(self.table.trusted()).filter(|node| self.table[node].address.is_none())
     }
 
-    /// When the last of them became one.
+    /// When a member last exited, or became silent for a majority.
     pub(in crate::engine) fn last_exit(&self, now: UnixMillis) -> Option<UnixMillis> {
-        self.members().iter().filter_map(|node| self.table[node].absence.exited_at(now)).max()
+        self.members()
+            .iter()
+            .filter_map(|node| self.table[node].absence.exited_at(now))
+            .max()
+            .max(self.last_down_at())
     }
 
     /// When a member last answered, if a ping has been unanswered for longer than `patience` since.

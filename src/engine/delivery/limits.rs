@@ -7,7 +7,8 @@
 //! While the network is cut, each side has a home, and a share of the limits that follows from the number of its nodes. Since
 //! nodes do not learn of a cut at the same moment:
 //!
-//! * a node that becomes the home after others have fallen silent waits for a node timeout. The former one may be alive;
+//! * a node that becomes the home after others have fallen silent waits until they have noticed that too. The former home
+//!   may be alive;
 //! * a home whose side grows keeps its smaller share for [`SETTLING`]. The other side may have a home still.
 //!
 //! A node that leaves or stops gives no more permits, so the next home goes on as soon as it can know the leases of all nodes.
@@ -202,7 +203,12 @@ impl Delivery {
             return;
         }
         // A leaving node keeps its leases.
-        let here = local.nodes.members().without(suspects(local)).without(local.nodes.exited(now));
+        let here = local
+            .nodes
+            .members()
+            .without(suspects(local))
+            .without(local.nodes.exited(now))
+            .without(local.nodes.down());
         let is_here = |node: &NodeId, said_at| {
             // A node that has restarted reports its leases once, perhaps before it has answered a ping.
             let is_back = |node| local.nodes.stopped_at(node).is_some_and(|at| at < said_at);
@@ -342,14 +348,16 @@ fn budget_of(local: &Local, name: QueueId) -> Result<Budget, UnixMillis> {
     let retired = members.iter().filter(|node| leaving.contains(*node) || local.nodes.has_stopped(*node));
     let all = members.len() + 1
         - retired.filter(|node| !side.union(suspects(local)).contains(*node)).count() as u32;
-    let better_homes =
-        local.nodes.out_of_reach().filter(|node| !is_home_among(local, name, NodeSet::only(*node)));
+    let lost = suspects(local).union(local.nodes.silent_coordinators());
+    let better_homes = lost.iter().filter(|node| !is_home_among(local, name, NodeSet::only(*node)));
     let mut here =
         better_homes.fold(side, |side, home| side.intersection(local.nodes.cut_off_from(home))).len();
     let is_new = !queue.and_then(Queue::limiter).is_some_and(|limiter| limiter.allocator.has_given());
     let needs_pace = is_new || pace_record_id(&local.store, name).is_some();
     let mut waits_until = UnixMillis(0);
-    for Side { nodes, until } in local.coordinators.former_sides().iter().filter(|_| !members.is_empty()) {
+    for Side { nodes, until, loss_is_mutual_at } in
+        local.coordinators.former_sides().iter().filter(|_| !members.is_empty())
+    {
         if now.since(*until) < SETTLING {
             here = here.min(nodes.len() + 1);
         }
@@ -357,8 +365,9 @@ fn budget_of(local: &Local, name: QueueId) -> Result<Budget, UnixMillis> {
         // The home before may not know yet of a node that has come.
         let has_gained_some = !nodes.contains_all(local.coordinators.peers());
         if has_lost_some && !is_home_among(local, name, *nodes) {
-            waits_until = waits_until.max(*until + local.rt.settings.node_timeout);
-        } else if limits.limits_in_flight() || needs_pace && has_gained_some {
+            waits_until = waits_until.max(*loss_is_mutual_at);
+        }
+        if limits.limits_in_flight() || needs_pace && has_gained_some {
             waits_until = waits_until.max(*until + REPORT_TIME);
         }
     }

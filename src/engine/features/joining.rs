@@ -102,7 +102,9 @@ impl Joining {
 
     /// The process has not run for some time.
     pub(crate) fn node_stalled(&mut self, local: &mut Local, time: Millis) {
-        if time >= LONG_STALL.min(local.rt.settings.node_timeout) && !local.nodes.is_alone() {
+        if time >= LONG_STALL.min(local.nodes.takeover_timeout(local.rt.settings.node_timeout))
+            && !local.nodes.is_alone()
+        {
             self.begin(local, self.wait.as_ref().is_some_and(|wait| wait.is_new_member));
         }
     }

@@ -61,7 +61,10 @@ struct Wait {
     polled_to: Option<JobId>,
     /// When the current poll began, and from when on a poll asks about the jobs that other nodes are known to hold.
     polled_at: UnixMillis,
+
     asks_holders_at: UnixMillis,
+    /// When the poll before the current one began.
+    last_polled_at: UnixMillis,
     /// How many jobs the current poll has asked about.
     asked: u64,
     reservation: Reservation,
@@ -150,6 +153,7 @@ impl EndWaits {
             polls: 0,
             polled_to: None,
             polled_at: now,
+            last_polled_at: now,
             asks_holders_at: now,
             asked: 0,
             reservation,
@@ -171,10 +175,13 @@ impl EndWaits {
         let Some(wait) = self.by_client.get_mut(&client) else { return 0 };
         self.polls.remove(&(wait.poll_at, client));
         if wait.polled_to.is_none() {
-            (wait.polled_at, wait.asked) = (local.store.now, 0);
+            (wait.last_polled_at, wait.polled_at, wait.asked) = (wait.polled_at, local.store.now, 0);
         }
         let asks_holders = wait.polled_at >= wait.asks_holders_at;
         let rest = (wait.polled_to.map_or(Bound::Unbounded, Bound::Excluded), Bound::Unbounded);
+        // A node that does not know a job says nothing, and so does a frozen holder. A PONG tells them apart.
+        let members = local.nodes.members().intersection(local.nodes.alive());
+        let have_all_listened = local.nodes.answered_since(wait.last_polled_at).contains_all(members);
         let (mut polled, mut ended, mut closed) = (0, Vec::new(), Vec::new());
         for (id, answers) in wait.open.range_mut(rest).take(most) {
             (polled, wait.polled_to) = (polled + 1, Some(*id));
@@ -182,13 +189,22 @@ impl EndWaits {
             match end {
                 JobEnd::Open => {}
                 JobEnd::Ended(_) => ended.push(*id),
-                JobEnd::Unknown if local.nodes.is_alone() || answers.unanswered >= MOST_UNANSWERED => {
+                JobEnd::Unknown
+                    if local.nodes.is_alone()
+                        || answers.unanswered >= MOST_UNANSWERED && have_all_listened =>
+                {
                     closed.push(*id)
                 }
                 JobEnd::Unknown if answers.is_held && !asks_holders => {}
                 JobEnd::Unknown => {
-                    let unanswered =
-                        if may_be_held_out_of_reach(local, id) { 0 } else { answers.unanswered + 1 };
+                    let unanswered = if may_be_held_out_of_reach(local, id) {
+                        0
+                    } else {
+                        answers.unanswered.saturating_add(1)
+                    };
+                    if unanswered >= MOST_UNANSWERED {
+                        local.nodes.ping_soon(members);
+                    }
                     *answers = Answers { unanswered, is_held: false, ..*answers };
                     if !answers.is_hidden {
                         wait.asked += 1;

@@ -18,6 +18,8 @@ const LATE: Millis = Millis(1500);
 pub(crate) struct Side {
     pub(crate) nodes: NodeSet,
     pub(crate) until: UnixMillis,
+    /// By when the nodes that were lost then know it, and give no more than their share of a limit.
+    pub(crate) loss_is_mutual_at: UnixMillis,
 }
 
 /// Which nodes can coordinate queues.
@@ -93,7 +95,11 @@ impl Local {
     /// Something has happened to nodes. Notes which can take part; if they are others than before, queues may have another
     /// coordinator.
     pub(super) fn note_able_nodes(&mut self) {
-        let others = self.nodes.acquainted().intersection(self.nodes.reachable());
+        let others = self
+            .nodes
+            .acquainted()
+            .intersection(self.nodes.reachable())
+            .without(self.nodes.silent_coordinators());
         self.coordinators.old = self.nodes.those_known_without(Features::MATCHES);
         // What a node can do changes with its link only.
         let seen = (others.intersection(self.nodes.extended()), !self.nodes.is_leaving());
@@ -101,7 +107,10 @@ impl Local {
             self.coordinators.seen = seen;
             let (now, sides) = (self.store.now, &mut self.coordinators.former_sides);
             sides.retain(|side| now.since(side.until) < self.rt.settings.node_timeout);
-            sides.push(Side { nodes: self.coordinators.able.0, until: now });
+            let nodes = self.coordinators.able.0;
+            let loss_is_mutual_at =
+                self.nodes.loss_is_mutual_at(nodes.without(seen.0), now, self.rt.settings.node_timeout);
+            sides.push(Side { nodes, until: now, loss_is_mutual_at });
             self.coordinators.able = (seen.0.intersection(self.nodes.those_with(Features::MATCHES)), seen.1);
             self.store.emit(Event::Lifecycle(Lifecycle::CoordinatorsChanged));
         }

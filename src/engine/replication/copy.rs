@@ -110,7 +110,8 @@ impl Replicator {
         if resend == Resend::No && !placement::needs_able_holders(&local.store, index) {
             self.offer_by_copy(local, index);
         }
-        send_copies(local, index, wanted, resend, NodeSet::EMPTY, out);
+        let needed = needed_copies(local, index, waiting, local.store.jobs[index].holders());
+        send_copies(local, index, Demand { wanted, needed }, resend, NodeSet::EMPTY, out);
         if self.has_copies(local, index) {
             self.replicated(local, index, out);
         } else {
@@ -137,7 +138,7 @@ impl Replicator {
             return true;
         }
         let silent = placement::candidates(local, replication_of(&local.store, index))
-            .without(job.replicas().confirmed());
+            .without(job.replicas().confirmed().union(not_awaited(local, index)));
         // In the usual way others are about to confirm, and the producer's wishes need not be looked up.
         if !silent.is_empty() && job.flags.tries() <= 1 {
             return false;
@@ -186,7 +187,7 @@ impl Replicator {
     pub(super) fn copy_in_background(&mut self, local: &mut Local, index: JobIndex, out: &mut Effects) {
         let wanted = u32::from(local.store.jobs[index].replicate())
             .saturating_sub(local.store.jobs[index].holders().len());
-        send_copies(local, index, wanted, Resend::No, NodeSet::EMPTY, out);
+        send_copies(local, index, Demand { wanted, needed: wanted.min(1) }, Resend::No, NodeSet::EMPTY, out);
         self.verify_copies_later(local, index);
     }
 
@@ -203,6 +204,8 @@ impl Replicator {
             self.hurry_batch(local, batch);
         }
         keep_after_all(local, index, waiting, out);
+        note_slow_holders(local, index, waiting);
+
         let is_late = waiting.deadline <= local.store.now;
         let is_enough = waiting.then == Then::Nothing
             || local.store.jobs[index].replicas().confirmed().len() >= waiting.fewest;
@@ -218,8 +221,15 @@ impl Replicator {
         }
         let missing = u32::from(local.store.jobs[index].replicate())
             .saturating_sub(local.store.jobs[index].holders().len());
-        self.note_silence(&mut local.store, index);
-        send_copies(local, index, missing.max(1), Resend::Unconfirmed, NodeSet::EMPTY, out);
+        let needed = needed_copies(local, index, waiting, local.store.jobs[index].replicas().confirmed());
+        send_copies(
+            local,
+            index,
+            Demand { wanted: missing.max(1), needed },
+            Resend::Unconfirmed,
+            NodeSet::EMPTY,
+            out,
+        );
         plan_next_try(local, index, waiting);
     }
 
@@ -349,13 +359,27 @@ pub(crate) fn replication_deadline(store: &Store, timeout: Millis) -> UnixMillis
 /// Acknowledgements of RC1 compare how many holders there are and not who they are. New holders must therefore make
 /// themselves known to those that speak only its dialect, which one that speaks only that itself does not do.
 pub(super) fn copy_to_more(local: &mut Local, index: JobIndex, missing: u32, out: &mut Effects) {
-    send_copies(local, index, missing, resend_of_existing(local, index), NodeSet::EMPTY, out);
+    send_copies(
+        local,
+        index,
+        Demand { wanted: missing, needed: missing },
+        resend_of_existing(local, index),
+        NodeSet::EMPTY,
+        out,
+    );
 }
 
 /// The same, and all other holders must confirm their copies again.
 pub(super) fn verify_and_copy_to_more(local: &mut Local, index: JobIndex, missing: u32, out: &mut Effects) {
     let doubted = local.store.jobs.reset_confirmations(index);
-    send_copies(local, index, missing, resend_of_existing(local, index), doubted, out);
+    send_copies(
+        local,
+        index,
+        Demand { wanted: missing, needed: missing },
+        resend_of_existing(local, index),
+        doubted,
+        out,
+    );
 }
 
 fn resend_of_existing(local: &Local, index: JobIndex) -> Resend {
@@ -373,12 +397,49 @@ pub(super) fn send_copy_again(local: &mut Local, index: JobIndex, node: NodeInde
     send_to(local, index, NodeSet::only(node), round, out);
 }
 
+/// How many more holders a job should get, and how many of them it cannot do without.
+#[derive(Clone, Copy)]
+struct Demand {
+    wanted: u32,
+    needed: u32,
+}
+
+/// How many replicas a job needs beside those at these nodes before its producer can be answered.
+#[inline]
+fn needed_copies(local: &Local, index: JobIndex, waiting: Waiting, counted: NodeSet) -> u32 {
+    let job = &local.store.jobs[index];
+    let fewest = if job.waits_for_disks() { job.replicate().into() } else { waiting.fewest };
+    fewest.saturating_sub(counted.len())
+}
+
+/// The nodes that a job does not wait for if it may do with fewer replicas. A job with SYNC waits for all.
+#[inline]
+fn not_awaited(local: &Local, index: JobIndex) -> NodeSet {
+    if local.store.jobs[index].waits_for_disks() {
+        NodeSet::EMPTY
+    } else {
+        local.nodes.avoided().union(local.nodes.full())
+    }
+}
+
+/// Tells the cluster which holders have let a job wait in vain, so that the next jobs do not wait for them.
+fn note_slow_holders(local: &mut Local, index: JobIndex, waiting: Waiting) {
+    /// After fewer attempts the job has spent its time on something else, such as its place in its group.
+    const FEWEST_TRIES: u8 = 4;
+    let (job, now) = (&local.store.jobs[index], local.store.now);
+    let is_over = waiting.settles_at.min(waiting.deadline) <= now;
+    if is_over && job.flags.tries() >= FEWEST_TRIES && !job.waits_for_disks() {
+        let slow = job.holders().without(job.replicas().confirmed()).without(waiting.full);
+        local.nodes.note_unconfirmed(slow, waiting.settles_at - SETTLING, now);
+    }
+}
+
 /// Asks so many more nodes to keep a copy, as far as there are any, and tells all holders about them. `doubted` are as in
 /// [`Round`].
 fn send_copies(
     local: &mut Local,
     index: JobIndex,
-    wanted: u32,
+    Demand { wanted, needed }: Demand,
     resend: Resend,
     doubted: NodeSet,
     out: &mut Effects,
@@ -389,11 +450,12 @@ fn send_copies(
         Resend::ToExtended => candidates.intersection(local.nodes.extended()),
         Resend::Unconfirmed | Resend::No => candidates,
     };
-    let free = candidates.without(local.store.jobs[index].holders());
+    let unasked = candidates.without(local.store.jobs[index].holders());
+    let free = placement::prefer_healthy(local, unasked, wanted, needed);
     let offered_to = offers::told_by_copy(local, index).intersection(free);
     let chosen = match offered_to.is_empty() || wanted == 0 {
         _ if let Some(holders) = batch_parts::holders_of_first(&local.store, index) => {
-            holders.intersection(free)
+            holders.intersection(unasked)
         }
         true if placement::needs_able_holders(&local.store, index) => {
             placement::choose_holders(local, index, free, wanted)

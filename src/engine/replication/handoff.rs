@@ -16,7 +16,7 @@ use super::images::takers_of;
 use super::outcome::known_end;
 
 use super::{Replicator, copy, ownership, send, unreadable};
-use crate::bus::{Counts, Features};
+use crate::bus::Counts;
 use crate::engine::api::{Effects, JobState};
 use crate::engine::local::Local;
 use crate::engine::runtime::{Event, JobIndex};
@@ -102,14 +102,14 @@ fn end_source(local: &mut Local, source: JobIndex, why: EndReason, out: &mut Eff
 
 /// Whether a holder that can take the successor of this source has yet to confirm the end of the source.
 ///
-/// Bulk commands bound the number of such sources, and with it the replicas in transit. A holder that is down or full
+/// Bulk commands bound the number of such sources, and with it the replicas in transit. A holder that is down, slow or full
 /// keeps its sources, and does not hold up the command.
 pub(crate) fn is_in_transit(local: &Local, source: &JobId) -> bool {
     local.store.jobs.find_ended(source).is_some_and(|index| {
         let job = &local.store.jobs[index];
         let awaited = job.holders().without(job.replicas().acknowledged());
         let able = local.nodes.reachable().intersection(local.nodes.linked());
-        !awaited.intersection(able).without(local.nodes.those_with(Features::FULL)).is_empty()
+        !awaited.intersection(able).without(local.nodes.full()).without(local.nodes.avoided()).is_empty()
     })
 }
 

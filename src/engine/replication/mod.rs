@@ -33,7 +33,6 @@ pub(crate) mod send;
 pub(crate) mod sequence;
 pub(crate) mod unreadable;
 
-use crate::types::UnixMillis;
 use batch::Batches;
 use batch_parts::BatchParts;
 use census::Census;
@@ -68,6 +67,4 @@ pub(crate) struct Replicator {
     numbering: Numbering,
     drain: Drain,
     outcome_transfer: OutcomeTransfer,
-    /// Until when replicas do not double as offers.
-    offers_paused_until: UnixMillis,
 }

@@ -5,10 +5,7 @@ use crate::engine::api::PauseState;
 use crate::engine::local::Local;
 use crate::engine::runtime::{Event, JobIndex};
 use crate::engine::store::{JobFlags, Store};
-use crate::types::{Millis, NodeIndex, NodeSet};
-
-/// How long jobs are not offered by their copies after one was not confirmed at once.
-const SHYNESS: Millis = Millis(10_000);
+use crate::types::{NodeIndex, NodeSet};
 
 impl Replicator {
     /// A new job waits for its copies. If nobody here waits for it, one of them goes to the coordinator of its queue,
@@ -16,7 +13,6 @@ impl Replicator {
     pub(super) fn offer_by_copy(&mut self, local: &mut Local, index: JobIndex) {
         let (now, job) = (local.store.now, &local.store.jobs[index]);
         if !local.coordinators.can_poll(&local.nodes)
-            || self.offers_paused_until > now
             || job.is_at_most_once()
             || !job.delay().is_zero()
             || !job.holders().contains(NodeIndex::MYSELF)
@@ -25,6 +21,10 @@ impl Replicator {
         }
         let name = job.queue;
         let place = local.coordinator(name);
+        let unable = local.nodes.avoided().union(local.nodes.full());
+        if unable.iter().any(|node| place == Some(local.nodes.id(node))) {
+            return;
+        }
         let queue = local.store.queues.open(name, now);
         let waiting = queue.len() as u32;
         if place != Some(local.nodes.me())
@@ -34,14 +34,6 @@ impl Replicator {
         {
             queue.traffic_mut(now).demand.told = place;
             local.store.jobs.marks(index).flags_mut().insert(JobFlags::OFFERED);
-        }
-    }
-
-    /// Not all copies of a job are confirmed yet. The coordinator may be short of memory, and must not hold up all jobs of
-    /// its queues.
-    pub(crate) fn note_silence(&mut self, store: &mut Store, index: JobIndex) {
-        if store.jobs[index].flags.contains(JobFlags::OFFERED) {
-            self.offers_paused_until = store.now + SHYNESS;
         }
     }
 }

@@ -45,6 +45,20 @@ pub(crate) fn candidates(local: &Local, replication: Replication) -> NodeSet {
     }
 }
 
+/// Those of these nodes from which `wanted` new holders are chosen. Nodes that are full make up for a lack of healthy ones, since
+/// they refuse at once. Nodes that are slow do so only for the `needed` replicas that the job cannot do without.
+#[inline]
+pub(super) fn prefer_healthy(local: &mut Local, nodes: NodeSet, wanted: u32, needed: u32) -> NodeSet {
+    let slow = nodes.intersection(local.nodes.avoided());
+    let full = nodes.intersection(local.nodes.full()).without(slow);
+    if slow.union(full).is_empty() {
+        return nodes;
+    }
+    let healthy = nodes.without(slow).without(full);
+    let slow = choose(local, slow, needed.saturating_sub(healthy.len()));
+    healthy.union(slow).union(choose(local, full, wanted.saturating_sub(healthy.len() + slow.len())))
+}
+
 /// So many of the nodes, by chance.
 pub(crate) fn choose(local: &mut Local, mut nodes: NodeSet, wanted: u32) -> NodeSet {
     while nodes.len() > wanted {

@@ -19,7 +19,10 @@ pub(crate) fn voters(local: &Local) -> NodeSet {
 pub(crate) fn is_quorum(local: &Local, answered: NodeSet, since: UnixMillis, order: GroupOrder) -> bool {
     let members = local.nodes.members();
     let silent = members.without(answered).without(local.nodes.those_known_without(Features::KEYS));
-    let expected = silent.intersection(local.nodes.linked()).intersection(local.nodes.alive());
+    let expected = silent
+        .intersection(local.nodes.linked())
+        .intersection(local.nodes.alive())
+        .without(local.nodes.lagging());
     if !expected.is_empty() && local.store.now < since + QUORUM_TIMEOUT {
         return false;
     }
@@ -28,6 +31,13 @@ pub(crate) fn is_quorum(local: &Local, answered: NodeSet, since: UnixMillis, ord
     let is_cut_off =
         silent.intersection(local.nodes.reachable()).without(local.nodes.exited(local.store.now)).is_empty();
     is_majority || (order == GroupOrder::Soft && is_cut_off)
+}
+
+/// Marks the nodes as lagging that have not answered a question from `asked_at` in time.
+pub(crate) fn note_timeouts(local: &mut Local, answered: NodeSet, asked_at: UnixMillis) {
+    if asked_at + QUORUM_TIMEOUT <= local.store.now {
+        local.nodes.note_timeout(voters(local).without(answered), asked_at, local.store.now);
+    }
 }
 
 pub(crate) fn say_of_groups(local: &mut Local, nodes: NodeSet, word: &GroupWord, out: &mut Effects) {

@@ -171,6 +171,11 @@ impl Replicator {
             self.repairs.list(local, index, VERIFY_AFTER);
             return false;
         }
+        if local.nodes.lagging().contains_all(local.nodes.reachable().without(job.replicas().confirmed())) {
+            // The replicas would only pile up in the buffer of a link.
+            self.repairs.list(local, index, RETRY.delay(0u8));
+            return false;
+        }
         // The holders without a replica are asked first, so that a job gains no more holders than it needs.
         let lacking = job.holders().without(job.replicas().confirmed()).intersection(local.nodes.reachable());
         let others = if tries == 0 { missing.saturating_sub(lacking.len()) } else { missing };

@@ -258,11 +258,10 @@ fn needs_no_room(local: &Local, image: &JobImage<'_>) -> bool {
             .is_some_and(|index| matches!(local.store.jobs[index].phase, Phase::Standby | Phase::Queued))
 }
 
-/// A node without room says that it lacks a new job, whose producer would otherwise wait for it.
+/// A node that refuses a new job says that it lacks it. The producer would otherwise wait, and its node take this one for slow.
 #[cold]
 pub(super) fn spare_producer(local: &mut Local, sender: NodeIndex, image: &JobImage<'_>) {
     if image.state == JobState::WaitReplication as u8
-        && !has_room_for_replicas(&local.store)
         && local.nodes.current().contains(sender)
         && local.store.jobs.find(&image.id).is_none()
     {

@@ -111,10 +111,12 @@ impl Replicator {
                 let index = local.store.jobs.find(&job).filter(|index| {
                     self.pending.is_waited_for(*index) && local.store.jobs.lacks_place(*index)
                 });
-                if index.is_some()
-                    && !quorum::is_quorum(local, self.nodes_that_answered(local, question), since, order)
-                {
-                    break;
+                if index.is_some() {
+                    let answered = self.nodes_that_answered(local, question);
+                    quorum::note_timeouts(local, answered, since);
+                    if !quorum::is_quorum(local, answered, since, order) {
+                        break;
+                    }
                 }
                 self.places.jobs[order as usize].pop_front();
                 if let Some(index) = index {

@@ -181,6 +181,9 @@ impl Engine {
             Message::AskForgotten { node } => {
                 local.nodes.ask_forgotten_message(sender, node, local.store.now, out)
             }
+            Message::Silent { nodes: silent } => {
+                self.in_cluster(out, |nodes, turn| nodes.silent_message(sender, &silent, turn))
+            }
             Message::Forgotten { node } => {
                 self.in_cluster(out, |nodes, turn| nodes.forget_stranger(node, turn))
             }

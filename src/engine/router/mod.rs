@@ -219,6 +219,9 @@ impl Engine {
             Input::Control(Control::FastTakeover(is_fast)) => {
                 self.replicator.set_fast_takeover(&mut self.local.store, is_fast)
             }
+            Input::Control(Control::TakeoverTimeout(timeout)) => {
+                self.local.nodes.set_takeover_timeout(timeout)
+            }
             Input::Control(Control::RestartHold(longest)) => self.local.nodes.set_restart_hold(longest),
             Input::Control(Control::Settings(settings)) => {
                 self.local.store.memory.set_limit(&settings);

@@ -116,7 +116,10 @@ impl Server {
             self.password_changed();
         }
         self.storage.change_sync_policy(&self.config);
-        if matches!(parameter, Setting::ClusterFastTakeover | Setting::ClusterRestartHold) {
+        if matches!(
+            parameter,
+            Setting::ClusterFastTakeover | Setting::ClusterTakeoverTimeout | Setting::ClusterRestartHold
+        ) {
             self.configure_takeovers();
         }
         if tell_engine {
@@ -128,6 +131,7 @@ impl Server {
 
     fn configure_takeovers(&mut self) {
         self.step(Input::Control(Control::FastTakeover(self.config.cluster_fast_takeover)));
+        self.step(Input::Control(Control::TakeoverTimeout(self.config.cluster_takeover_timeout)));
         self.step(Input::Control(Control::RestartHold(self.config.cluster_restart_hold)));
     }
 

@@ -2,8 +2,8 @@
 
 use crate::admin::internal::{Condition, ConditionCode};
 use crate::config::Configuration;
-use crate::engine::internal::{Engine, PeerTrouble, TroubledPeer};
 use crate::engine::MemoryLevel;
+use crate::engine::internal::{Engine, PeerTrouble, TroubledPeer};
 use crate::net::storage::Storage;
 
 use crate::types::{SpillState, UnixMillis, counted, size_text};
@@ -109,6 +109,16 @@ impl Node<'_> {
         }
         let peers = monitoring.troubled_peers();
         let with = |trouble| peers.iter().filter(move |peer| peer.trouble == trouble);
+        if with(PeerTrouble::Lagging).next().is_some() {
+            findings.add(
+                ConditionCode::PeerLagging,
+                format!(
+                    "gets no answers in time from node {}, and does not wait for it",
+                    names(with(PeerTrouble::Lagging))
+                ),
+                "Look at the load, the disk and the network of that node",
+            );
+        }
         if let Some(first) = with(PeerTrouble::Failed).next() {
             findings.add(
                 ConditionCode::PeerFailed,

@@ -14,8 +14,8 @@ use crate::types::extras::PREPARED;
 use crate::types::{JobId, JobImage, KeyMark, Millis, NodeIndex, NodeSet};
 
 /// How long a node that is asked may be silent, or one that should be there may lack its link. Then it counts as one that does
-/// not know the key, and the next searches do not wait for it until it has answered.
-const ANSWER_TIME: Millis = Millis(500);
+/// not know the key, and as lagging, so that the next searches do not wait for it.
+pub(super) const ANSWER_TIME: Millis = Millis(500);
 /// How often it is looked whether there is a link.
 const LINK_CHECK: Millis = Millis(20);
 /// How many nodes are asked first.
@@ -44,20 +44,21 @@ impl Searches {
         let able = rest.intersection(local.nodes.linked()).intersection(local.nodes.holders_of_keys());
         if able.is_empty() {
             // A node that has just been started finds the others in a moment.
-            let missing = rest.without(self.unheard);
+            let missing = rest.without(local.nodes.lagging());
             if !missing.is_empty() && local.store.now.since(search.began) < ANSWER_TIME {
                 return self.plan_search(local, key, local.store.now + LINK_CHECK);
             }
-            self.unheard = self.unheard.union(missing);
+            local.nodes.note_timeout(missing, search.began, local.store.now);
             return self.key_is_free(local, replicator, key, out);
         }
         let place = PlaceName::within_queue(&search.queue, &search.key);
         let asked =
             if search.asked.is_empty() { local.nodes.nearest_to(place, able, FIRST_ASKED) } else { able };
-        let unheard = self.unheard;
+
         let search = self.by_key.get_mut(&key).expect("it was there a moment ago");
         search.asked = search.asked.union(asked);
-        search.silent = asked.without(unheard);
+        search.silent = asked.without(local.nodes.lagging());
+        search.unheard = search.unheard.union(asked.without(search.silent));
         let is_answered = search.silent.is_empty();
         let adds = search.askers.front().is_some_and(|asker| asker.wish.takes_key());
         let job = search.derived_id.unwrap_or(NO_JOB);
@@ -127,7 +128,6 @@ impl Searches {
         (answer, job): (KeyAnswer, Option<&JobImage<'_>>),
         out: &mut Effects,
     ) {
-        self.unheard.remove(sender);
         let Some(search) = self.by_key.get_mut(&key) else { return };
         if search.stage != SearchStage::Asking
             || search.question != question

@@ -124,6 +124,9 @@ pub(super) struct Search {
     /// Tells answers to this question from late ones to an earlier one.
     question: u64,
     asked: NodeSet,
+    /// Those of them that were waited for in vain, or not at all because they lag.
+    unheard: NodeSet,
+
     /// Those of them that have not answered.
     silent: NodeSet,
     /// The ID that the job must have, if it follows from another one.
@@ -155,8 +158,7 @@ pub(crate) struct Searches {
     times: BTreeSet<(UnixMillis, KeyMark)>,
     ready: Vec<KeyMark>,
     last_question: u64,
-    /// Nodes that were waited for in vain. They are asked, but nobody waits for them.
-    unheard: NodeSet,
+
     /// How many jobs were added that had a key, and how often there was one already.
     pub(crate) totals: KeyTotals,
 }
@@ -321,6 +323,7 @@ impl Searches {
             stage: SearchStage::Ready,
             question: 0,
             asked: NodeSet::EMPTY,
+            unheard: NodeSet::EMPTY,
             silent: NodeSet::EMPTY,
             derived_id: None,
             is_used: false,
@@ -364,7 +367,8 @@ impl Searches {
             let Some(search) = self.by_key.get_mut(&key) else { continue };
             if search.stage == SearchStage::Asking {
                 let silent = std::mem::take(&mut search.silent);
-                self.unheard = self.unheard.union(silent);
+                search.unheard = search.unheard.union(silent);
+                local.nodes.note_timeout(silent, local.store.now - asking::ANSWER_TIME, local.store.now);
                 self.ask_on(local, replicator, key, out);
             } else {
                 self.begin_search(local, replicator, key, out);
@@ -401,7 +405,7 @@ impl Searches {
         self.last_question += 1;
         let question = self.last_question;
         let search = self.by_key.get_mut(&key).expect("it was there a moment ago");
-        (search.asked, search.silent) = (NodeSet::EMPTY, NodeSet::EMPTY);
+        (search.asked, search.silent, search.unheard) = (NodeSet::EMPTY, NodeSet::EMPTY, NodeSet::EMPTY);
         (search.derived_id, search.is_used, search.replaced) = (derived_id, is_used, None);
         (search.question, search.stage, search.began) = (question, SearchStage::Asking, local.store.now);
         (search.ended, search.is_inherited, search.suspension) = (None, false, None);
@@ -414,9 +418,10 @@ impl Searches {
 
     pub(crate) fn admission_hears(&mut self, event: &Lifecycle) {
         match *event {
-            Lifecycle::NodeForgotten(node) | Lifecycle::NodeBack(node) => self.unheard.remove(node),
             Lifecycle::Flushed => self.clear(),
             Lifecycle::Restored
+            | Lifecycle::NodeForgotten(_)
+            | Lifecycle::NodeBack(_)
             | Lifecycle::NodeAnswers(_)
             | Lifecycle::NodeMeetsAgain(_)
             | Lifecycle::NodeSuspected(_)

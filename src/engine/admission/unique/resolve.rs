@@ -152,7 +152,7 @@ impl Searches {
         }
         let may_hold_it = local.nodes.members().intersection(local.nodes.those_maybe_with(KEYS));
         let (silent, replaced) =
-            (may_hold_it.without(search.asked.without(self.unheard)).len(), search.replaced);
+            (may_hold_it.without(search.asked.without(search.unheard)).len(), search.replaced);
         match self.pop_front(local, key) {
             (_, Wish::Commit { job, client, .. }) => {
                 if let Some(old) = replaced.filter(|_| is_prepared(&local.store, &job)) {

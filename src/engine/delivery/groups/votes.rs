@@ -234,6 +234,7 @@ impl Delivery {
         if until <= local.store.now {
             return set_stage(&mut local.store, job, Stage::Ready);
         }
+        quorum::note_timeouts(local, vote.answered, vote.asked_at);
         if !quorum::is_quorum(local, vote.answered, vote.attempt.since, order) {
             let due = if vote.due > local.store.now { vote.due } else { until };
             return self.keep_vote(local, token, vote, due);

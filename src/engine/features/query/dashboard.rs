@@ -80,14 +80,14 @@ impl Sieve<'_> {
 
 /// The nodes that can be asked, this one included, and how many members cannot.
 pub(crate) fn nodes_to_ask(local: &Local) -> (Vec<NodeId>, u64) {
-    let able = local.nodes.responsive();
+    let able = local.nodes.prompt();
     let silent = local.nodes.members().without(able).len();
     (able.iter().chain([NodeIndex::MYSELF]).map(|node| local.nodes.id(node)).collect(), u64::from(silent))
 }
 
 /// The row of a node that can be asked, which may be this one.
 pub(crate) fn answering_row(local: &Local, id: &NodeId) -> Option<NodeIndex> {
-    local.nodes.responsive().iter().chain([NodeIndex::MYSELF]).find(|node| local.nodes.id(*node) == *id)
+    local.nodes.prompt().iter().chain([NodeIndex::MYSELF]).find(|node| local.nodes.id(*node) == *id)
 }
 
 /// A request for a page: its ID, the cursor and the search.
@@ -181,7 +181,7 @@ fn piece_of_queues(store: &Store, first: u64) -> Piece<'static> {
 fn piece_of_tallies(local: &Local, cursor: u64) -> Piece<'static> {
     let mut tallies: BTreeMap<u32, QueueFigures> = BTreeMap::new();
     let mut dead: BTreeMap<&[u8], u64> = BTreeMap::new();
-    let reachable = local.nodes.responsive();
+    let reachable = local.nodes.prompt();
     let next = local.store.jobs.scan(cursor, JOBS, |_, job| {
         let part = part_of(&local.store, job);
         let letter = dead_letter_source(local.store.jobs.extras(job));
@@ -382,7 +382,7 @@ pub(crate) fn sieve<'a>(local: &Local, search: &'a JobSearch<'a>, reads: &'a Bod
         search,
         states: JobStates::from_bits(search.states),
         queue: queue.map(|name| local.store.queues.find(name).unwrap_or(QueueId::NONE)),
-        reachable: local.nodes.responsive(),
+        reachable: local.nodes.prompt(),
         text: if JobId::parse(&search.text).is_ok() { b"" } else { &search.text },
         equals: search.text.iter().position(|byte| *byte == b'='),
         reads,

@@ -1,0 +1,213 @@
+//! Nodes that are frozen, full or behind a hung disk. All nodes have default settings.
+
+use disque::engine::Persistence;
+use disque::internals::Control;
+use disque::types::Millis;
+
+use crate::combined::support::{each, field, pairs};
+use crate::net::{Net, Place};
+use crate::talk::job_in;
+
+const SICK: Place = 2;
+
+#[derive(Clone, Copy, Debug, PartialEq)]
+enum Fault {
+    Frozen,
+    HungDisk,
+    Full,
+}
+
+fn cluster(nodes: usize) -> Net {
+    let mut net = Net::cluster(nodes);
+    (0..nodes).for_each(|place| net.control(place, Control::Persist(Persistence::On)));
+    net.run(Millis(2000));
+    net
+}
+
+fn set_fault(net: &mut Net, fault: Fault, is_on: bool) {
+    match fault {
+        Fault::Frozen if is_on => net.freeze(SICK),
+        Fault::Frozen => net.thaw(SICK),
+        Fault::HungDisk => net.let_disk_hang(SICK, is_on),
+        Fault::Full => net.set_short_of_memory(SICK, is_on),
+    }
+}
+
+/// The answer to a command, and how long it took.
+fn timed(net: &mut Net, place: Place, line: &str) -> (String, Millis) {
+    let (start, client) = (net.now, net.tell(place, line));
+    let answer = net.await_answer(place, client, Millis(60_000)).expect("an answer");
+    (answer, net.now.since(start))
+}
+
+#[test]
+fn only_the_first_request_waits_for_a_sick_node() {
+    let options = ["", "KEY %", "GROUP g", "KEY % GROUP g"];
+    for nodes in [3, 5] {
+        each(pairs(&[Fault::Frozen, Fault::HungDisk, Fault::Full], &options), |(fault, options)| {
+            let mut net = cluster(nodes);
+            let mut number = 0;
+            let mut add = |net: &mut Net| {
+                number += 1;
+                let (answer, took) = timed(net, 0, &format!("ADDJOB q x 5000 {}", options.replace('%', &number.to_string())));
+                assert!(job_in(&answer).is_some(), "{answer}");
+                took
+            };
+            let calm = add(&mut net);
+            set_fault(&mut net, fault, true);
+            let start = net.now;
+            let mut slow = Vec::new();
+            while net.now.since(start) < Millis(4000) {
+                slow.extend(Some(add(&mut net)).filter(|took| took.0 > 2 * calm.0 + 100));
+                net.run(Millis(50));
+            }
+            assert!(slow.len() <= 1, "{nodes} nodes: {slow:?}, and {calm:?} before");
+        });
+    }
+}
+
+#[test]
+fn jobs_get_their_third_replica_when_the_sick_node_is_well_again() {
+    each([Fault::Frozen, Fault::HungDisk, Fault::Full], |fault| {
+        let mut net = cluster(3);
+        set_fault(&mut net, fault, true);
+        let jobs = [(); 5].map(|()| job_in(&timed(&mut net, 0, "ADDJOB q x 5000").0).expect("a job"));
+        set_fault(&mut net, fault, false);
+        net.run(Millis(6000));
+        assert_eq!(jobs.map(|job| net.holders(&job)), [3; 5]);
+        let job = net.add_job(0, "ADDJOB q x 5000");
+        assert_eq!(net.holders(&job), 3);
+    });
+}
+
+#[test]
+fn a_producer_that_demands_all_replicas_waits_for_a_lagging_node() {
+    each(pairs(&[Fault::Frozen, Fault::HungDisk], &["REPLICATE 3", "REPLICATE 3 SYNC"]), |(fault, options)| {
+        let mut net = cluster(3);
+        set_fault(&mut net, fault, true);
+        timed(&mut net, 0, "ADDJOB q x 5000");
+        let producer = net.tell(0, &format!("ADDJOB q x 0 {options}"));
+        assert_eq!(net.await_answer(0, producer, Millis(3000)), None);
+        set_fault(&mut net, fault, false);
+        let job = job_in(&net.await_answer(0, producer, Millis(2000)).expect("an answer")).expect("a job");
+        assert_eq!(net.holders(&job), 3);
+    });
+}
+
+#[test]
+fn a_node_that_was_slow_takes_the_second_replica_when_no_other_can() {
+    let mut net = cluster(3);
+    net.let_disk_hang(SICK, true);
+    timed(&mut net, 0, "ADDJOB q x 5000");
+    net.let_disk_hang(SICK, false);
+    net.freeze(1);
+    assert!(job_in(&timed(&mut net, 0, "ADDJOB q x 500").0).is_some());
+}
+
+#[test]
+fn a_node_that_is_paused_for_one_queue_keeps_getting_the_replicas_of_others() {
+    let mut net = cluster(3);
+    net.say(SICK, "PAUSE paused in");
+    timed(&mut net, 0, "ADDJOB paused x 5000");
+    let job = net.add_job(0, "ADDJOB q x 5000");
+    assert_eq!(net.holders(&job), 3);
+}
+
+/// Each queue has another coordinator, so some are the frozen node's.
+const QUEUES: [&str; 8] = ["a", "b", "c", "d", "e", "f", "g", "h"];
+
+#[test]
+fn the_jobs_of_a_frozen_node_reach_other_workers_within_four_seconds() {
+    each(pairs(&[3, 5], &QUEUES), |(nodes, queue)| {
+        let mut net = cluster(nodes);
+        let job = net.add_job(SICK, &format!("ADDJOB {queue} x 1000"));
+        net.run(Millis(1000));
+        net.freeze(SICK);
+        let (answer, took) = timed(&mut net, 0, &format!("GETJOB FROM {queue}"));
+        assert_eq!(job_in(&answer), Some(job.clone()));
+        assert!(took <= Millis(4000), "{took:?}");
+        net.say(0, &format!("ACKJOB {job}"));
+        net.thaw(SICK);
+        net.run(Millis(5000));
+        assert_eq!(net.jobs(), 0);
+    });
+}
+
+#[test]
+fn a_pause_of_less_than_two_seconds_moves_no_job() {
+    let mut net = cluster(3);
+    net.add_job(SICK, "ADDJOB q x 1000");
+    for pause in [700, 1300, 1900, 1900, 1900] {
+        net.freeze(SICK);
+        net.run(Millis(pause));
+        net.thaw(SICK);
+        net.run(Millis(330));
+    }
+    assert_eq!([0, 1, SICK].map(|place| net.say(place, "QLEN q")), [":0", ":0", ":1"]);
+}
+
+#[test]
+fn a_node_that_is_silent_for_a_minority_keeps_its_jobs() {
+    let mut net = cluster(3);
+    net.add_job(SICK, "ADDJOB q x 1000");
+    net.cut(0, SICK);
+    net.cut(SICK, 0);
+    net.run(Millis(10_000));
+    assert_eq!([0, 1, SICK].map(|place| net.say(place, "QLEN q")), [":0", ":0", ":1"]);
+}
+
+#[test]
+fn a_limited_queue_goes_on_soon_after_its_coordinator_has_frozen() {
+    each(pairs(&["rate 100/s", "in-flight 10"], &QUEUES), |(limit, queue)| {
+        let mut net = cluster(3);
+        net.must(0, &format!("QCONF SET {queue} {limit}"));
+        (0..2).for_each(|_| _ = net.add_job(0, &format!("ADDJOB {queue} x 1000")));
+        net.fetch(0, &format!("FROM {queue}"));
+        net.freeze(SICK);
+        net.run(Millis(100));
+        let (_, took) = timed(&mut net, 0, &format!("GETJOB FROM {queue}"));
+        assert!(took <= Millis(5000), "{took:?}");
+    });
+}
+
+#[test]
+fn both_sides_of_a_cut_together_keep_to_a_rate() {
+    each(QUEUES, |queue| {
+        let mut net = cluster(3);
+        net.must(0, &format!("QCONF SET {queue} rate 9/s"));
+        for place in [0, SICK] {
+            (0..150).for_each(|_| _ = net.add_job(place, &format!("ADDJOB {queue} x 1000 REPLICATE 1")));
+        }
+        for other in [0, 1] {
+            net.cut(other, SICK);
+            net.cut(SICK, other);
+        }
+        let workers: Vec<_> = (0..300).map(|n| n % 2 * SICK).map(|place| (place, net.tell(place, &format!("GETJOB FROM {queue}")))).collect();
+        let mut served = |net: &mut Net| workers.iter().filter(|(place, worker)| net.answer(*place, *worker).is_some()).count();
+        let seconds = [(); 12].map(|()| {
+            net.run(Millis(1000));
+            served(&mut net)
+        });
+        assert!(seconds[1..].iter().all(|jobs| *jobs <= 11) && seconds[11] >= 7, "{seconds:?}");
+    });
+}
+
+#[test]
+fn waitjob_keeps_waiting_while_the_only_holder_is_frozen() {
+    let mut net = cluster(3);
+    let job = net.add_job(SICK, "ADDJOB q x 1000 REPLICATE 1");
+    net.freeze(SICK);
+    let (answer, took) = timed(&mut net, 0, &format!("WAITJOB TIMEOUT 8000 {job}"));
+    assert!(answer.contains("open") && took >= Millis(8000), "{answer} after {took:?}");
+}
+
+#[test]
+fn a_global_query_does_not_wait_for_a_lagging_node() {
+    let mut net = cluster(3);
+    net.add_job(0, "ADDJOB q x 1000");
+    net.freeze(SICK);
+    net.run(Millis(2500));
+    let (answer, took) = timed(&mut net, 0, "QSTAT q GLOBAL");
+    assert!(took < Millis(100), "{took:?}");
+    assert_eq!(field(&answer, "silent-nodes").as_deref(), Some("1"), "{answer}");
+}
