@@ -229,7 +229,7 @@ fn assemble(
     };
     let engine = Engine::new(config.engine(), &nodes, Seed(seed), now);
     // Even if nothing has changed: that it cannot be saved is better known now than when something has.
-    match nodes_file.save_loaded(&nodes, now) {
+    match nodes_file.save_loaded(&nodes) {
         // Only a running node can free its disk. The file has all that was loaded, and is written again later.
         Err(error) if has_identity && durable::is_full(&error) => {
             tracing::error!(%error, "cannot save the node table")
@@ -239,7 +239,7 @@ fn assemble(
     let peers = Peers::start(bus_listeners, resolver, &engine.stored().node_table(), &config, now);
     let run_id = identity[20..].iter().map(|byte| format!("{byte:02x}")).collect();
     let http = http::start(&config, waker).map_err(ServeError::Listen)?;
-    let storage = Storage::open(nodes_file, &config, now).map_err(ServeError::Aof)?;
+    let storage = Storage::open(nodes_file, &config, &reactor).map_err(ServeError::Aof)?;
     let security = Security::new(commands, tls.clone());
     let connections = Connections::new(listeners, tls, &config, &reactor).map_err(ServeError::Loop)?;
     let (telemetry, config_file) = (Telemetry::new(&config, now, log, run_id), ConfigFile::new(config_path));
@@ -336,6 +336,8 @@ fn run_loop(mut server: Server, start_dir: &Path) -> Result<ExitCode, ServeError
     if ending != Ending::NoSave {
         server.close_aof();
     }
+    server.finish_saving_nodes();
+server.release_held();
     server.flush_dirty();
     if let Some(path) = &pidfile {
         tracing::info!("Removing the pid file.");

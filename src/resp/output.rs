@@ -178,6 +178,18 @@ impl Output {
         blocks.flatten().skip(self.sent).copied().collect()
     }
 
+    /// Whether the last write may have ended in the middle of a reply.
+    pub(crate) fn may_be_partly_sent(&self) -> bool {
+        self.sent > 0 || !self.blocks.is_empty()
+    }
+
+    /// Replaces a range of the bytes that are still to be sent. False if it does not lie behind all large bodies.
+    pub(crate) fn replace(&mut self, range: std::ops::Range<usize>, bytes: &[u8]) -> bool {
+        let (from_end, len) = (self.len().saturating_sub(range.start), range.len());
+        let start = self.tail.len().checked_sub(from_end).filter(|_| len <= from_end);
+        start.map(|start| drop(self.tail.splice(start..start + len, bytes.iter().copied()))).is_some()
+    }
+
     /// Forgets everything, sent or not.
     pub fn clear(&mut self) {
         *self = Output::new();

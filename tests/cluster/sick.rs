@@ -49,7 +49,8 @@ fn only_the_first_request_waits_for_a_sick_node() {
             let mut number = 0;
             let mut add = |net: &mut Net| {
                 number += 1;
-                let (answer, took) = timed(net, 0, &format!("ADDJOB q x 5000 {}", options.replace('%', &number.to_string())));
+                let (answer, took) =
+                    timed(net, 0, &format!("ADDJOB q x 5000 {}", options.replace('%', &number.to_string())));
                 assert!(job_in(&answer).is_some(), "{answer}");
                 took
             };
@@ -82,16 +83,20 @@ fn jobs_get_their_third_replica_when_the_sick_node_is_well_again() {
 
 #[test]
 fn a_producer_that_demands_all_replicas_waits_for_a_lagging_node() {
-    each(pairs(&[Fault::Frozen, Fault::HungDisk], &["REPLICATE 3", "REPLICATE 3 SYNC"]), |(fault, options)| {
-        let mut net = cluster(3);
-        set_fault(&mut net, fault, true);
-        timed(&mut net, 0, "ADDJOB q x 5000");
-        let producer = net.tell(0, &format!("ADDJOB q x 0 {options}"));
-        assert_eq!(net.await_answer(0, producer, Millis(3000)), None);
-        set_fault(&mut net, fault, false);
-        let job = job_in(&net.await_answer(0, producer, Millis(2000)).expect("an answer")).expect("a job");
-        assert_eq!(net.holders(&job), 3);
-    });
+    each(
+        pairs(&[Fault::Frozen, Fault::HungDisk], &["REPLICATE 3", "REPLICATE 3 SYNC"]),
+        |(fault, options)| {
+            let mut net = cluster(3);
+            set_fault(&mut net, fault, true);
+            timed(&mut net, 0, "ADDJOB q x 5000");
+            let producer = net.tell(0, &format!("ADDJOB q x 0 {options}"));
+            assert_eq!(net.await_answer(0, producer, Millis(3000)), None);
+            set_fault(&mut net, fault, false);
+            let job =
+                job_in(&net.await_answer(0, producer, Millis(2000)).expect("an answer")).expect("a job");
+            assert_eq!(net.holders(&job), 3);
+        },
+    );
 }
 
 #[test]
@@ -182,8 +187,13 @@ fn both_sides_of_a_cut_together_keep_to_a_rate() {
             net.cut(other, SICK);
             net.cut(SICK, other);
         }
-        let workers: Vec<_> = (0..300).map(|n| n % 2 * SICK).map(|place| (place, net.tell(place, &format!("GETJOB FROM {queue}")))).collect();
-        let mut served = |net: &mut Net| workers.iter().filter(|(place, worker)| net.answer(*place, *worker).is_some()).count();
+        let workers: Vec<_> = (0..300)
+            .map(|n| n % 2 * SICK)
+            .map(|place| (place, net.tell(place, &format!("GETJOB FROM {queue}"))))
+            .collect();
+        let mut served = |net: &mut Net| {
+            workers.iter().filter(|(place, worker)| net.answer(*place, *worker).is_some()).count()
+        };
         let seconds = [(); 12].map(|()| {
             net.run(Millis(1000));
             served(&mut net)
@@ -209,5 +219,5 @@ fn a_global_query_does_not_wait_for_a_lagging_node() {
     net.run(Millis(2500));
     let (answer, took) = timed(&mut net, 0, "QSTAT q GLOBAL");
     assert!(took < Millis(100), "{took:?}");
-    assert_eq!(field(&answer, "silent-nodes").as_deref(), Some("1"), "{answer}");
+    assert_eq!(field(&answer, "silent").as_deref(), Some("1"), "{answer}");
 }

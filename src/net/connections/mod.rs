@@ -4,6 +4,7 @@
 //! * `client.rs` is the state of one;
 //! * `commands.rs`, `transaction.rs` and `monitor.rs` have CLIENT, MULTI, MONITOR and their like;
 //! * `limits.rs` and `pause.rs` close clients or make them wait;
+//! * `unsaved.rs` replaces the replies that a disk has made untrue;
 //! * `handed.rs` and `deliveries.rs` track the jobs that may not have reached their worker.
 //!
 //! Nothing here runs a request. Methods return the next bytes to run, an [`Action`], or what the engine must be told.
@@ -20,6 +21,7 @@ mod output;
 mod pause;
 mod teardown;
 mod transaction;
+mod unsaved;
 
 use std::collections::BTreeSet;
 use std::io;
@@ -83,8 +85,10 @@ pub(crate) struct Connections {
     resume: Vec<u32>,
     /// The time of the turn at hand.
     now: UnixMillis,
-    /// Slots whose output waits for the AOF.
+    /// Slots whose output waits for the AOF or the node table.
     awaiting_aof: Vec<u32>,
+    /// The replies that wait for the node table.
+    unsaved: Vec<unsaved::UnsavedReply>,
     /// Slots whose output waits for a spilled body, and when the leases of their jobs are renewed.
     awaiting_bodies: BTreeSet<u32>,
     renew_at: UnixMillis,
@@ -126,6 +130,12 @@ pub(in crate::net) enum Action {
 
 const SLOT_BITS: u32 = 24;
 const READ_BUFFER: usize = 64 * 1024;
+
+/// The slot of the connection that a request belongs to.
+#[inline]
+pub(in crate::net) fn slot_of(id: ClientId) -> u32 {
+    (id.0 & ((1 << SLOT_BITS) - 1)) as u32
+}
 
 impl Connections {
     pub(in crate::net) fn new(
@@ -235,7 +245,7 @@ impl Connections {
 
     /// The user as whom a client has logged in.
     pub(in crate::net) fn user(&self, id: ClientId) -> Option<&Arc<User>> {
-        self.get((id.0 & ((1 << SLOT_BITS) - 1)) as u32)?.about.user.as_ref()
+        self.get(slot_of(id))?.about.user.as_ref()
     }
 
     /// The client whose command is being run: it is there until the turn ends.
@@ -356,7 +366,7 @@ impl Connections {
     /// Notes which jobs GETJOB has handed to a client. QPEEK shows jobs as well, and hands over none.
     fn note_handed(&mut self, id: ClientId, rows: &[JobRow]) {
         let now = self.now;
-        let Some(client) = self.get_mut((id.0 & ((1 << SLOT_BITS) - 1)) as u32) else { return };
+        let Some(client) = self.get_mut(slot_of(id)) else { return };
         if client.last_command.is_some_and(CommandSpec::fetches_jobs) {
             client.handed.hand(rows, client.output.len(), now);
             if let Some(relayed) = &client.about.relayed {
@@ -377,7 +387,7 @@ impl Connections {
         cause: Cause,
         writer: impl FnOnce(&Client) -> W,
     ) {
-        let slot = (id.0 & ((1 << SLOT_BITS) - 1)) as u32;
+        let slot = slot_of(id);
         let Some(client) = self.get_mut(slot) else { return };
         client.output_state.wait_for(cause.hold);
         let write = writer(client);

@@ -275,7 +275,9 @@ impl Server {
         if let Some(AclChange { change, reply, user }) = change {
             match self.submit_users(change) {
                 Ok(()) => {
-                    self.connections.reply(slot, reply);
+                    self.connections.reply_when_saved(slot, self.storage.nodes_hold(), |connections| {
+                        connections.reply(slot, reply)
+                    });
                     if let Some(user) = user {
                         tracing::info!(user = %String::from_utf8_lossy(&user), "a user was changed");
                     }
@@ -283,7 +285,6 @@ impl Server {
                 Err(text) => self.connections.refuse(slot, format!("ERR {text}").as_bytes()),
             }
         }
-        self.storage.await_nodes_sync(slot);
     }
 
     /// Changes the users in the engine, and takes them from there as after a change on another node.
@@ -301,10 +302,11 @@ impl Server {
         self.step(Input::Control(Control::Users(Box::new(change))));
         // Even without a changed user: the file may have become empty, or ceased to be.
         self.adopt_users();
-        if self.storage.is_nodes_file_behind() {
-            return Err(TABLE_NOT_SAVED.to_owned());
-        }
-        if records_file && self.storage.try_sync_nodes_file(&self.engine, self.reactor.now()) {
+        if records_file {
+            // The file of users was read from the disk a moment ago, so this is not expected to wait long.
+            if !self.finish_saving_nodes() {
+                return Err(TABLE_NOT_SAVED.to_owned());
+            }
             self.security.remove_copy_of_saved_users(&self.config);
         }
         Ok(())
@@ -318,8 +320,7 @@ impl Server {
             Some(SaveStep::Answer(clients, result)) => {
                 // The file is no longer empty.
                 self.adopt_users();
-                let is_stored = self.storage.try_sync_nodes_file(&self.engine, self.reactor.now())
-                    && !self.storage.is_nodes_file_behind();
+                let is_stored = self.finish_saving_nodes();
                 if is_stored {
                     self.security.remove_copy_of_saved_users(&self.config);
                 }

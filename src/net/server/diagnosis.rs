@@ -4,7 +4,7 @@ use crate::admin::internal::{Condition, ConditionCode};
 use crate::config::Configuration;
 use crate::engine::MemoryLevel;
 use crate::engine::internal::{Engine, PeerTrouble, TroubledPeer};
-use crate::net::storage::Storage;
+use crate::net::storage::{Stall, Storage};
 
 use crate::types::{SpillState, UnixMillis, counted, size_text};
 
@@ -64,7 +64,17 @@ impl Node<'_> {
 
     fn diagnose_disk(&self, findings: &mut Findings) {
         let storage = self.storage;
-        if let Some(reason) = storage.aof_failure() {
+        if let Some(stall) = storage.stall() {
+            let cause = match stall {
+                Stall::Writes => "takes no jobs, since its disk does not answer",
+                Stall::Syncs => "cannot sync its AOF, since its disk does not answer",
+            };
+            findings.add(
+                ConditionCode::DiskStalled,
+                cause,
+                "Repair the disk, or drain the node and replace it",
+            );
+        } else if let Some(reason) = storage.aof_failure() {
             let cause = format!("takes no jobs, since it cannot write its AOF: {reason}");
             findings.add(
                 ConditionCode::DiskFailing,
@@ -74,6 +84,13 @@ impl Node<'_> {
         } else if storage.lack_of_space().is_some() {
             let cause = "takes no jobs, since its disk is nearly full";
             findings.add(ConditionCode::DiskFull, cause, "Free some space, or add workers");
+        } else if let Some(reason) = storage.nodes_file_failure() {
+            let cause = format!("cannot save its node table: {reason}");
+            findings.add(
+                ConditionCode::DiskFailing,
+                cause,
+                "Repair the disk, or drain the node and replace it",
+            );
         }
         if storage.has_rewrite_failed() {
             let remedy = "Remove the cause that its log names, and retry with BGREWRITEAOF";

@@ -20,7 +20,7 @@ use mio::Events;
 
 use super::allocator::Slack;
 use super::config_file::ConfigFile;
-use super::connections::{Action, Closing, Connections, client_budget};
+use super::connections::{Action, Connections, client_budget};
 use super::http::Mailbox;
 use super::peers::{Carrier, Peers};
 use super::reactor::tokens::{self, Source};
@@ -177,7 +177,7 @@ impl Server {
         if self.security.watch_certificates(&self.config, &mut self.peers, &self.reactor) {
             self.http.iter().for_each(|http| http.encrypt_with(self.security.http_tls()));
         }
-        self.storage.maintain_nodes_file(&self.engine, self.reactor.now());
+        self.storage.compact_nodes_file(&self.engine);
         self.connections.end_pause();
         self.follow_barrier();
         self.security.answer_failed_logins(&mut self.connections);
@@ -192,6 +192,8 @@ impl Server {
             }
         }
         self.storage.submit_records();
+        self.check_writer();
+        self.save_nodes(Duration::ZERO);
         self.flush_dirty();
         self.release_held();
     }
@@ -288,9 +290,6 @@ impl Server {
     /// Writes all output, and closes who is to be closed: the one place where anything leaves. Other nodes come first,
     /// since clients wait for what these answer.
     pub(in crate::net) fn flush_dirty(&mut self) {
-        if let Err(slots) = self.storage.sync_nodes_file(&self.engine, self.reactor.now()) {
-            slots.into_iter().for_each(|slot| self.connections.close(slot, Closing::Now));
-        }
         self.peers.flush(&self.reactor);
         while let Some(dirty) = self.connections.take_dirty() {
             for slot in dirty {

@@ -8,16 +8,22 @@ use crate::config::Setting;
 use crate::engine::internal::{Control, Effect, Input, Outgoing, Refusal, Reply, Request, SpillInput};
 use crate::engine::{ClientId, Persistence, Via};
 use crate::net::connections::Cause;
+use crate::net::connections::slot_of;
 use crate::net::http::Report;
 use crate::net::peers::Carrier;
 use crate::net::security::filter;
 use crate::net::storage::AofError;
+use crate::net::storage::{Hold, Stall};
 use crate::types::JobId;
+use std::time::Duration;
 
 /// How many messages a row of policies counts as.
 const CHANGE_COST: usize = 8;
 /// Most notices that the engine takes in at once. Their jobs and effects must stay in the processor's first cache.
 const NOTICES_AT_ONCE: usize = 64;
+
+/// What a client gets in place of the replies that wait for a hung disk.
+const DISK_HANGS: &str = "MISCONF The disk of this node does not answer. The unanswered commands may have taken effect; repeat them at another node";
 
 /// The client whose request a step runs.
 #[derive(Clone, Copy)]
@@ -74,44 +80,45 @@ impl Server {
     fn perform_each(&mut self, cause: Cause, listing: Option<Right>) {
         let Self { reactor, engine, effects, config, connections, peers, storage, security, http, .. } = self;
         let (now, port, hold) = (reactor.now(), config.client_port(), cause.hold);
-        let (mut header, mut has_saved, mut unsaved) = (None, false, None::<String>);
+        let (mut header, mut table) = (None, Hold::NONE);
         let by = Carrier::new(reactor, config);
         for effect in effects.iter() {
-            match (effect, &unsaved) {
+            match effect {
                 // Nobody is told OK about a change that a restart would forget.
-                (Effect::Reply { client, reply: Reply::Ok }, Some(why)) => {
-                    connections.reply_failure(*client, why.as_bytes(), cause);
+                Effect::Reply { client, reply: Reply::Ok } if !table.is_none() => {
+                    connections.reply_when_saved(slot_of(*client), table, |connections| {
+                        connections.reply_from_engine(*client, &Reply::Ok, effects, cause, port)
+                    });
                 }
                 // Nor is another node told that tombstones are stored.
-                (Effect::Send { message: Outgoing::Other(message), .. }, _)
-                    if (has_saved && message.durability() == Durability::AfterLogAndNodeTable)
-                        && (unsaved.is_some() || !storage.try_sync_nodes_file(engine, now)) => {}
-                (Effect::Reply { reply: Reply::Pages { ticket, pages }, .. }, _) => {
+                Effect::Send { to, message: Outgoing::Other(message) }
+                    if !table.is_none() && message.durability() == Durability::AfterLogAndNodeTable =>
+                {
+                    storage.hold_message(hold.and(table), *to, message);
+                }
+                Effect::Reply { reply: Reply::Pages { ticket, pages }, .. } => {
                     http.iter_mut().for_each(|mailbox| mailbox.pages_arrived(*ticket, pages));
                 }
-                (Effect::Reply { client, reply: Reply::FoundQueues(found) }, _) => {
+                Effect::Reply { client, reply: Reply::FoundQueues(found) } => {
                     security.queues_found(*client, found)
                 }
-                (Effect::Reply { client, reply: Reply::Refused(Refusal::OutOfMemory) }, _) => {
+                Effect::Reply { client, reply: Reply::Refused(Refusal::OutOfMemory) } => {
                     let text = storage.out_of_memory_text(engine, config);
                     connections.reply_failure(*client, text.as_bytes(), cause);
                 }
-                (Effect::Reply { client, reply: Reply::Hello { me, nodes } }, _) => {
+                Effect::Reply { client, reply: Reply::Hello { me, nodes } } => {
                     connections.reply_hello(*client, (me, nodes), peers.members(), config, cause);
                 }
-                (Effect::Reply { client, reply }, _)
-                    if listing.is_some() || filter::may_tell_of_others(reply) =>
-                {
+                Effect::Reply { client, reply } if listing.is_some() || filter::may_tell_of_others(reply) => {
                     let narrowed = security.filter_reply(reply, connections.user(*client), listing, engine);
                     let reply = narrowed.as_ref().unwrap_or(reply);
                     connections.reply_from_engine(*client, reply, effects, cause, port);
                 }
-                (Effect::Reply { client, reply }, _) => {
+                Effect::Reply { client, reply } => {
                     connections.reply_from_engine(*client, reply, effects, cause, port);
                 }
-                (Effect::Send { to, message }, _)
-                    if storage.defer_message(*to, message, effects, hold, now) => {}
-                (Effect::Send { to, message }, _) => {
+                Effect::Send { to, message } if storage.defer_message(*to, message, effects, hold, now) => {}
+                Effect::Send { to, message } => {
                     let (promises, message) = (message.is_promise(), effects.message(message));
                     let header = header.get_or_insert_with(|| engine.header());
                     if promises && !hold.is_none() {
@@ -120,18 +127,17 @@ impl Server {
                         peers.send(*to, header, &message, by);
                     }
                 }
-                (Effect::OpenLink { link, address }, _) => peers.open_link(*link, *address, by),
-                (Effect::CloseLink { link }, _) => peers.close_link(*link, by),
-                (Effect::PeerFeatures { link, features }, _) => peers.set_features(*link, *features),
-                (Effect::WriteSegment(segment), _) => storage.add_segment(segment),
-                (Effect::CorruptBodyDropped, _) => storage.count_corrupt_body(),
-                (Effect::SaveNodes(conf), _) => {
-                    let saved = storage.store_nodes(conf, engine, now);
-                    cause.requester.into_iter().for_each(|slot| storage.await_nodes_sync(slot));
+                Effect::OpenLink { link, address } => peers.open_link(*link, *address, by),
+                Effect::CloseLink { link } => peers.close_link(*link, by),
+                Effect::PeerFeatures { link, features } => peers.set_features(*link, *features),
+                Effect::WriteSegment(segment) => storage.add_segment(segment),
+                Effect::CorruptBodyDropped => storage.count_corrupt_body(),
+                Effect::SaveNodes(conf) => {
+                    table = storage.store_nodes(conf, engine);
+                    cause.requester.into_iter().for_each(|slot| connections.hold_output(slot, table));
                     if !conf.nodes.is_empty() {
                         peers.update_members(conf);
                     }
-                    (has_saved, unsaved) = (true, saved.err().or(unsaved));
                 }
             }
         }
@@ -142,9 +148,8 @@ impl Server {
         if !self.storage.has_aof() {
             return;
         }
-        if let Some(is_failing) = self.storage.update_health() {
-            self.step(Input::Control(Control::DiskFailing(is_failing)));
-        }
+        self.check_writer();
+
         if self.storage.take_rewrite_events(&self.engine, self.reactor.now()) {
             self.turn_off_aof();
         }
@@ -152,8 +157,44 @@ impl Server {
         self.release_held();
     }
 
+    /// Tells the engine if the AOF has begun or ceased to fail.
+    #[inline]
+    pub(super) fn check_writer(&mut self) {
+        let Some(is_failing) = self.storage.update_health(self.reactor.now()) else { return };
+        self.step(Input::Control(Control::DiskFailing(is_failing)));
+        if self.storage.stall() == Some(Stall::Writes) {
+            let requests = self.connections.fail_held(&self.storage, DISK_HANGS);
+            self.cancel(requests);
+        }
+        self.update_conditions();
+    }
+
+    /// Goes on with saving the node table, and waits for the disk for up to `patience`.
+    #[inline]
+    pub(super) fn save_nodes(&mut self, patience: Duration) {
+        match self.storage.save_nodes(&self.engine, patience, self.reactor.now()) {
+            None => {}
+            Some(Ok(())) => self.connections.confirm_saved(&self.storage),
+            Some(Err(why)) => self.connections.fail_unsaved(&format!(
+                "ERR error saving the cluster node config: {why}. The change holds, but this node forgets it if it restarts before the file is saved"
+            )),
+        }
+    }
+
+    /// Waits until the node table is saved, or until that has failed or timed out. True if it is saved.
+    pub(in crate::net) fn finish_saving_nodes(&mut self) -> bool {
+        while self.storage.is_saving_nodes() {
+            self.save_nodes(Duration::from_millis(100));
+            self.reactor.tick();
+            if self.storage.nodes_file_failure().is_some() && self.storage.nodes_hold().is_none() {
+                break;
+            }
+        }
+        self.storage.nodes_file_failure().is_none()
+    }
+
     /// Sends the replies and messages whose records are safe.
-    pub(super) fn release_held(&mut self) {
+    pub(in crate::net) fn release_held(&mut self) {
         if !self.connections.holds_output() && !self.storage.holds_messages() {
             return;
         }

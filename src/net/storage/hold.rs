@@ -6,7 +6,7 @@
 use crate::aof::{Seq, SyncPolicy};
 use crate::engine;
 
-/// Positions in the append-only file that must be reached before output goes.
+/// Positions in the append-only file, and in the changes to the node table, that must be reached before output goes.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Hold {
     /// As safe as `appendfsync` says.
@@ -15,11 +15,23 @@ pub(crate) struct Hold {
     ended: Seq,
     /// On the disk.
     durable: Seq,
+    /// The number of a change to the node table.
+    table: u64,
 }
 
 impl Hold {
     /// Nothing to wait for.
-    pub(crate) const NONE: Hold = Hold { written: Seq(0), ended: Seq(0), durable: Seq(0) };
+    pub(crate) const NONE: Hold = Hold { written: Seq(0), ended: Seq(0), durable: Seq(0), table: 0 };
+
+    /// What waits for this change to the node table.
+    pub(super) fn of_table(change: u64) -> Hold {
+        Hold { table: change, ..Hold::NONE }
+    }
+
+    /// The change to the node table that it waits for; 0 if there is none.
+    pub(super) fn table(self) -> u64 {
+        self.table
+    }
 
     pub(in crate::net) fn is_none(self) -> bool {
         self == Hold::NONE
@@ -32,6 +44,7 @@ impl Hold {
             written: self.written.max(other.written),
             ended: self.ended.max(other.ended),
             durable: self.durable.max(other.durable),
+            table: self.table.max(other.table),
         }
     }
 
@@ -51,7 +64,7 @@ impl Hold {
     /// The same hold for a step that only ends jobs.
     #[inline]
     pub(super) fn of_ends(self) -> Hold {
-        Hold { written: Seq(0), ended: self.written, ..self }
+        Hold { written: Seq(0), ended: self.written.max(self.ended), ..self }
     }
 
     /// Whether it waits for a sync, whatever the policy.
@@ -70,12 +83,17 @@ pub(super) struct Progress {
 }
 
 impl Progress {
-    /// Whether output with this hold may be sent.
-    pub(super) fn allows(self, hold: Hold) -> bool {
-        let safe = match self.policy {
+    /// How far the log is as safe as `appendfsync` says.
+    pub(super) fn safe(self) -> Seq {
+        match self.policy {
             SyncPolicy::Always => self.durable,
             SyncPolicy::EverySecond | SyncPolicy::No => self.written,
-        };
+        }
+    }
+
+    /// Whether the AOF lets output with this hold be sent.
+    pub(super) fn allows(self, hold: Hold) -> bool {
+        let safe = self.safe();
         let may_lose_ends = self.is_failing && self.policy != SyncPolicy::Always;
         hold.written <= safe && (hold.ended <= safe || may_lose_ends) && hold.durable <= self.durable
     }

@@ -4,24 +4,29 @@
 //! * `hold.rs`: the rule that says when output may leave;
 //! * `reserve.rs`: how much of the disk must stay free;
 //! * `spill/`: segments with the bodies that do not fit into memory;
-//! * `nodes_file.rs`: the node table with policies and users.
+//! * `nodes_file.rs` and `nodes_saver.rs`: the node table with policies and users;
+//! * `worker.rs` and `watchdog.rs`: the threads that wait for the disk in place of the loop, and the check that they get on.
 //!
 //! Methods that have news for the engine return it, and the event loop makes the step.
 
 mod aof;
 mod hold;
 mod nodes_file;
+mod nodes_saver;
 mod reserve;
 mod spill;
+mod watchdog;
+mod worker;
 
 use crate::config::Configuration;
 use crate::engine::internal::Engine;
+use crate::net::reactor::Reactor;
 use crate::types::UnixMillis;
 use aof::{Aof, Load};
 use spill::Spill;
 
 pub use aof::AofError;
-pub(in crate::net) use aof::Purpose;
+pub(in crate::net) use aof::{Purpose, Stall};
 pub(in crate::net) use hold::Hold;
 pub use nodes_file::NodesFileError;
 pub(in crate::net) use nodes_file::{NodesFile, take_cluster_name};
@@ -30,7 +35,7 @@ pub(in crate::net) use nodes_file::{NodesFile, take_cluster_name};
 pub(in crate::net) struct Storage {
     aof: Aof,
     spill: Spill,
-    nodes_file: NodesFile,
+    nodes: nodes_saver::NodesSaver,
 }
 
 impl Storage {
@@ -38,9 +43,12 @@ impl Storage {
     pub(in crate::net) fn open(
         nodes_file: NodesFile,
         config: &Configuration,
-        now: UnixMillis,
+        reactor: &Reactor,
     ) -> Result<Storage, AofError> {
-        Ok(Storage { aof: Aof::loading(Load::open(config, None, now)?), spill: Spill::default(), nodes_file })
+        let now = reactor.now();
+        let nodes = nodes_saver::NodesSaver::start(nodes_file, aof::wake(reactor.waker()), now)
+            .map_err(AofError::Io)?;
+        Ok(Storage { aof: Aof::loading(Load::open(config, None, now)?), spill: Spill::default(), nodes })
     }
 
     /// When there is work that no thread will report.
@@ -48,7 +56,8 @@ impl Storage {
         [
             self.next_rewrite(),
             self.next_measurement(),
-            self.nodes_file.next_work(),
+            self.next_writer_check(),
+            self.nodes.next_deadline(),
             self.next_spill_deadline(engine),
         ]
         .into_iter()

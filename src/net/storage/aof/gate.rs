@@ -1,6 +1,6 @@
 //! Appends the records of each step, and holds messages to other nodes until `hold.rs` allows them.
 //!
-//! A message that waits for a sync does not hold up those that only wait for the policy.
+//! A message that waits for a sync or for the node table does not hold up those that only wait for the policy.
 
 use super::{Aof, OpenFile};
 use crate::aof::SyncPolicy;
@@ -10,6 +10,7 @@ use crate::engine::internal::{Effects, Engine};
 use crate::net::peers::{Carrier, Peers};
 use crate::net::storage::Storage;
 use crate::net::storage::hold::{Hold, Progress};
+use std::collections::VecDeque;
 
 /// A message to another node that waits for a record.
 #[derive(Debug)]
@@ -24,7 +25,22 @@ impl Aof {
     /// it by: a slow disk delays confirmations to other nodes, and makes nobody look dead.
     pub(in crate::net::storage) fn hold_back(&mut self, hold: Hold, to: SendTo, message: &Message<'_>) {
         let held = HeldMessage { hold, to, message: message.to_static() };
-        self.held_messages[usize::from(hold.needs_sync())].push_back(held);
+        self.held_messages[if hold.table() > 0 { 2 } else { usize::from(hold.needs_sync()) }].push_back(held);
+    }
+
+    /// The changes to the node table after this one could not be saved, so no node is told that they are.
+    pub(in crate::net::storage) fn drop_messages_for_table(&mut self, saved: u64) {
+        self.held_messages[2].retain(|held| held.hold.table() <= saved);
+    }
+
+    /// The disk has begun to fail. Jobs on their way to other nodes go on, as later ones will: if their records are lost, they are
+    /// only delivered again.
+    pub(super) fn release_transfers(&mut self) {
+        let is_transfer = |held: &HeldMessage| matches!(&held.message, Message::YourJobs { jobs } if jobs.iter().all(|job| job.id.is_at_least_once()));
+        let (transfers, others): (VecDeque<_>, VecDeque<_>) =
+            self.held_messages[0].drain(..).partition(is_transfer);
+        let released = transfers.into_iter().map(|held| HeldMessage { hold: held.hold.of_ends(), ..held });
+        self.held_messages[0] = released.chain(others).collect();
     }
 }
 
@@ -45,6 +61,7 @@ impl OpenFile {
     pub(super) fn stop(self) -> bool {
         let last = self.submitted;
         let status = self.disk.stop();
+        self.space.stop();
         if let Some(failure) = status.health.failure() {
             tracing::error!(
                 call = failure.call,
@@ -55,7 +72,7 @@ impl OpenFile {
         status.durable >= last
     }
 
-    fn progress(&self) -> Progress {
+    pub(super) fn progress(&self) -> Progress {
         Progress {
             policy: self.policy,
             written: self.disk.written(),
@@ -88,7 +105,8 @@ impl Storage {
 
     /// Whether output with this hold may be sent.
     pub(in crate::net) fn allows(&self, hold: Hold) -> bool {
-        self.aof.file.as_ref().is_none_or(|file| file.progress().allows(hold))
+        hold.table() <= self.nodes.settled()
+            && self.aof.file.as_ref().is_none_or(|file| file.progress().allows(hold))
     }
 
     /// Keeps a message until its hold allows it.
@@ -111,7 +129,10 @@ impl Storage {
     pub(in crate::net) fn release_messages(&mut self, peers: &mut Peers, engine: &Engine, by: Carrier<'_>) {
         let header = engine.header();
         let progress = self.aof.file.as_deref().map(OpenFile::progress);
-        let is_due = |first: &mut HeldMessage| progress.is_none_or(|progress| progress.allows(first.hold));
+        let settled = self.nodes.settled();
+        let is_due = |first: &mut HeldMessage| {
+            first.hold.table() <= settled && progress.is_none_or(|progress| progress.allows(first.hold))
+        };
         for held in &mut self.aof.held_messages {
             while let Some(HeldMessage { to, message, .. }) = held.pop_front_if(is_due) {
                 if !engine.is_withdrawn(&message) {

@@ -1,10 +1,12 @@
 //! The append-only file as the loop sees it: records to append, replies that wait for them, and its state.
 //!
 //! Nothing here waits for the disk but turning the file on and off (BGREWRITEAOF without a file does both), DEBUG LOADAOF,
-//! and the end of the server. `space.rs` asks the file system for its free space, which a local one knows without the disk.
+//! and the end of the server.
 
 mod control;
 mod gate;
+mod gauge;
+mod health;
 mod load;
 mod load_spill;
 mod references;
@@ -40,6 +42,7 @@ use rewrite::Rewrites;
 use space::Space;
 
 pub(in crate::net) use control::Purpose;
+pub(in crate::net) use health::Stall;
 pub(crate) use load::Load;
 pub(in crate::net) use references::References;
 
@@ -49,8 +52,8 @@ pub(crate) struct Aof {
     pub(super) file: Option<Box<OpenFile>>,
     /// What is being loaded.
     pub(super) load: Option<Box<Load>>,
-    /// Messages to other nodes that wait for it: as safe as `appendfsync` says, and on the disk.
-    held_messages: [VecDeque<HeldMessage>; 2],
+    /// Messages to other nodes that wait for it: as safe as `appendfsync` says, on the disk, and with the node table.
+    held_messages: [VecDeque<HeldMessage>; 3],
     /// How many milliseconds the wall clock was ahead of the engine's time when the engine was told.
     wall_ahead: i64,
     /// Files that this process has loaded or written, as it has left them.
@@ -74,6 +77,7 @@ pub(in crate::net) struct OpenFile {
     keeps_segments: bool,
     /// Whether it cannot be written at the moment, and why.
     failure: Option<Failure>,
+    health: health::WriterHealth,
     rewrites: Rewrites,
     /// It was turned on, and the base of the jobs of that moment is not finished yet.
     awaits_base: bool,
@@ -85,7 +89,6 @@ pub(in crate::net) struct OpenFile {
     load_damages: u64,
     load_cut_bytes: u64,
     space: Space,
-    lock: Lock,
 }
 
 /// Why the file cannot be used.
@@ -173,7 +176,7 @@ impl OpenFile {
         let allows_references = FileHeader::allows_references(&header);
         let mut journal = Journal::new(salt, size);
         journal.share_bodies(FileHeader::shares_bodies(&header));
-        let space = Space::new(files.clone());
+        let space = Space::start(files.clone(), lock, wake(waker)).map_err(AofError::Io)?;
         let disk = Disk::start(files, log, rewriter, policy, wake(waker)).map_err(AofError::Io)?;
         Ok(OpenFile {
             disk,
@@ -185,6 +188,7 @@ impl OpenFile {
             allows_references,
             keeps_segments: false,
             failure: None,
+            health: health::WriterHealth::default(),
             rewrites: Rewrites::new(number + 1, total.max(1)),
             awaits_base: false,
             once: false,
@@ -192,7 +196,6 @@ impl OpenFile {
             load_damages: ready.summary.damage_count,
             load_cut_bytes,
             space,
-            lock,
         })
     }
 
@@ -228,29 +231,6 @@ impl OpenFile {
             self.policy = policy;
             self.disk.set_policy(policy);
         }
-    }
-
-    /// Takes over the state of the writer. True if the file became writable, or ceased to be.
-    fn update(&mut self) -> bool {
-        let Some(status) = self.disk.changed_status() else { return false };
-        if status.health.needs_rewrite(self.rewrites.running().is_some()) {
-            self.rewrites.ask();
-        }
-        let failure = status.health.failure().cloned();
-        match (&self.failure, &failure) {
-            (None, Some(Failure { call, reason, .. })) => {
-                tracing::error!(
-                    call,
-                    reason,
-                    "Error writing to the AOF file; new jobs are refused until it can be written"
-                );
-            }
-            (Some(_), None) => tracing::warn!("AOF write error looks solved, new jobs are accepted again"),
-            _ => {}
-        }
-        let changed = self.failure.is_some() != failure.is_some();
-        self.failure = failure;
-        changed
     }
 
     /// How long all files are with what is framed so far. The writer may not have come to the log that was begun last, so it
@@ -332,11 +312,5 @@ impl Storage {
     /// When a rewrite is to be considered again.
     pub(in crate::net) fn next_rewrite(&self) -> Option<UnixMillis> {
         self.aof.file.as_ref().and_then(|file| file.rewrites.next_try(file.size()))
-    }
-
-    /// Takes over the state of the writer. Returns whether it fails, if that has changed.
-    pub(in crate::net) fn update_health(&mut self) -> Option<bool> {
-        let file = self.aof.file.as_mut()?;
-        file.update().then_some(file.failure.is_some())
     }
 }

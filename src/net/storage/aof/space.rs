@@ -1,15 +1,19 @@
-//! Measures the disk, and does what `reserve.rs` decides: refuses jobs, starts rewrites, and frees the ballast.
+//! Has the disk measured, and does what `reserve.rs` decides: refuses jobs, starts rewrites, and frees the ballast.
 //!
 //! The ballast is space that the lock file holds. After another program has filled the disk, it makes room for the small base
 //! of a drained node.
 
+use std::io;
 use std::io::ErrorKind;
+use std::time::Duration;
 
 use super::OpenFile;
+use super::gauge::{self, Ballast, BallastChange, Gauge, Reading};
 use crate::admin::internal::ReserveFacts;
 use crate::aof::{Failure, Seq, SyncPolicy};
 use crate::command::internal::DISK_LOW;
 use crate::disk::{Capacity, OsFiles};
+use crate::disk::{Lock, Wake};
 use crate::engine::DiskBudget;
 use crate::engine::internal::Engine;
 use crate::net::storage::Storage;
@@ -24,6 +28,11 @@ const PERIOD_WHEN_LOW: Millis = Millis(100);
 #[derive(Debug)]
 pub(super) struct Space {
     files: OsFiles,
+    gauge: Gauge,
+    /// The first reading, which is taken when the file is opened.
+    first: Option<Reading>,
+    written: Written,
+    rewrites: u64,
     level: Level,
     reserve: u64,
     /// `None` before the first measurement, and if the file system does not tell.
@@ -32,6 +41,9 @@ pub(super) struct Space {
     measure_at: UnixMillis,
     measure_from: Seq,
     ballast: Ballast,
+    /// What the next measurement does with the ballast.
+    ballast_change: Option<BallastChange>,
+
     /// The measurement at which a rewrite was last asked for, until one succeeds.
     asked_at: Option<Usage>,
     /// The highest estimate of the base since just before the running rewrite.
@@ -40,17 +52,22 @@ pub(super) struct Space {
     underestimate: (u64, u64),
 }
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Ballast {
-    /// An earlier process may have left it.
-    Unknown,
-    Held,
-    Freed,
+/// How much the log and the running rewrite had written when a measurement began.
+#[derive(Clone, Copy, Debug, Default)]
+struct Written {
+    log: Seq,
+    base: u64,
+    /// How many rewrites had finished. A measurement that spans the end of one is void.
+    rewrites: u64,
 }
 
 impl Space {
-    pub(super) fn new(files: OsFiles) -> Space {
-        Space {
+    pub(super) fn start(files: OsFiles, lock: Lock, wake: Wake) -> io::Result<Space> {
+        Ok(Space {
+            first: Some(Reading { capacity: files.capacity(), ballast: Ballast::Unknown }),
+            gauge: gauge::start(files.clone(), lock, wake)?,
+            written: Written::default(),
+            rewrites: 0,
             files,
             level: Level::Ample,
             reserve: 0,
@@ -58,10 +75,16 @@ impl Space {
             measure_at: UnixMillis(0),
             measure_from: Seq(0),
             ballast: Ballast::Unknown,
+            ballast_change: None,
             asked_at: None,
             highest_estimate: 0,
             underestimate: (0, 1),
-        }
+        })
+    }
+
+    /// Gives the lock back. Waits for the disk.
+    pub(super) fn stop(self) {
+        self.gauge.stop();
     }
 
     pub(super) fn files(&self) -> &OsFiles {
@@ -78,7 +101,7 @@ impl Space {
     /// A rewrite has made a base of this size.
     pub(super) fn note_rewrite(&mut self, size: u64) {
         self.underestimate = (size.saturating_sub(self.highest_estimate), self.highest_estimate.max(1));
-        (self.measure_at, self.asked_at) = (UnixMillis(0), None);
+        (self.measure_at, self.asked_at, self.rewrites) = (UnixMillis(0), None, self.rewrites + 1);
     }
 }
 
@@ -101,15 +124,15 @@ impl OpenFile {
         self.space.level == Level::Low
     }
 
-    fn usage(&mut self, engine: &Engine) -> Usage {
+    fn usage(&mut self, engine: &Engine, capacity: Option<Capacity>) -> Usage {
         // A log that fails takes nothing more, and a base replaces what it lacks.
         let unwritten = if self.failure.is_some() {
             0
         } else {
-            self.journal.seq().0.saturating_sub(self.disk.written().0)
+            self.journal.seq().0.saturating_sub(self.space.written.log.0)
         };
-        let unfinished = self.rewrites.handed_over().saturating_sub(self.disk.base_backlog() as u64);
-        let disk = self.space.files.capacity().unwrap_or(Capacity { total: u64::MAX, free: u64::MAX });
+        let unfinished = self.space.written.base;
+        let disk = capacity.unwrap_or(Capacity { total: u64::MAX, free: u64::MAX });
         let free = disk.free.saturating_add(unfinished).saturating_sub(unwritten);
         let segments = engine.segments();
         let mut jobs = segments.footprint();
@@ -122,10 +145,31 @@ impl OpenFile {
         }
     }
 
+    /// Begins a measurement, unless one is running.
     #[cold]
-    fn measure(&mut self, engine: &mut Engine, now: UnixMillis) {
-        let usage = self.usage(engine);
-        let level = usage.level(self.space.level);
+    fn measure(&mut self) {
+        if !self.space.gauge.is_busy() {
+            let base = self.rewrites.handed_over().saturating_sub(self.disk.base_backlog() as u64);
+            self.space.written = Written { log: self.disk.written(), base, rewrites: self.space.rewrites };
+            self.space.gauge.submit(self.space.ballast_change.take());
+        }
+    }
+
+    /// Acts on the measurement that has ended, if one has.
+    #[inline]
+    fn take_reading(&mut self, engine: &mut Engine, now: UnixMillis) {
+        if let Some(reading) = self.space.first.take().or_else(|| self.space.gauge.report(Duration::ZERO)) {
+            self.space.ballast = reading.ballast;
+            if self.space.written.rewrites == self.space.rewrites {
+                self.act_on(reading.capacity, engine, now);
+            }
+        }
+    }
+
+    #[cold]
+    fn act_on(&mut self, capacity: Option<Capacity>, engine: &mut Engine, now: UnixMillis) {
+        let usage = self.usage(engine, capacity);
+        let (level, is_first) = (usage.level(self.space.level), self.space.measure_from == Seq(0));
         match (self.space.level == Level::Low, level == Level::Low) {
             (false, true) => tracing::warn!(
                 free = size_text(usage.disk.free),
@@ -145,33 +189,30 @@ impl OpenFile {
         if self.rewrites.running().is_none() {
             // A new log helps against a limit on the size of files even if no record is dead.
             let is_useful = usage.is_rewrite_useful(urgency) || self.cannot_grow();
-            let freed = self.adjust_ballast(&usage, is_useful || self.rewrites.is_asked());
-            if (is_useful || self.keeps_segments) && usage.fits_base(freed) {
+            self.space.ballast_change = self.ballast_change(&usage, is_useful || self.rewrites.is_asked());
+            if self.space.ballast_change == Some(BallastChange::Free) || is_first {
+                self.space.measure_at = now;
+            }
+            if self.space.ballast_change != Some(BallastChange::Free)
+                && (is_useful || self.keeps_segments)
+                && usage.fits_base(0)
+            {
                 self.ask_for_space(usage);
             }
         }
     }
 
-    /// Returns how many bytes it has freed.
-    fn adjust_ballast(&mut self, usage: &Usage, wants_rewrite: bool) -> u64 {
+    fn ballast_change(&self, usage: &Usage, wants_rewrite: bool) -> Option<BallastChange> {
         let is_lacking = !usage.fits_base(0) || self.is_out_of_space();
         let completes_base = wants_rewrite && is_lacking && usage.fits_base(usage.ballast());
         // Under `always` no worker gets on before the log does.
         let blocks_workers = self.is_out_of_space() && self.policy == SyncPolicy::Always;
         if self.space.ballast != Ballast::Freed && (completes_base || blocks_workers) {
-            self.lock.deallocate();
-            self.space.ballast = Ballast::Freed;
-            return usage.ballast();
+            return Some(BallastChange::Free);
         }
         let has_room = usage.disk.free >= usage.reserve().saturating_add(2 * usage.ballast());
-        if self.space.ballast != Ballast::Held
-            && has_room
-            && self.failure.is_none()
-            && self.lock.allocate(usage.ballast())
-        {
-            self.space.ballast = Ballast::Held;
-        }
-        0
+        let is_wanted = self.space.ballast != Ballast::Held && has_room && self.failure.is_none();
+        is_wanted.then(|| BallastChange::Allocate(usage.ballast()))
     }
 
     /// The pause after a failed rewrite ends early if its chances have become much better.
@@ -193,21 +234,28 @@ impl Storage {
         if let Some(file) =
             self.aof.file.as_mut().filter(|file| file.journal.seq() >= file.space.measure_from)
         {
-            file.measure(engine, now);
+            file.take_reading(engine, now);
+            if file.journal.seq() >= file.space.measure_from {
+                file.measure();
+            }
         }
     }
 
     /// Measures the disk if it is time to.
     pub(in crate::net) fn measure_disk(&mut self, engine: &mut Engine, now: UnixMillis) {
-        if let Some(file) = self.aof.file.as_mut().filter(|file| file.space.measure_at <= now) {
-            file.measure(engine, now);
+        if let Some(file) = &mut self.aof.file {
+            file.take_reading(engine, now);
+            if file.space.measure_at <= now {
+                file.measure();
+            }
         }
     }
 
     /// With enough space, an idle node does not wake up to measure.
     pub(in crate::net::storage) fn next_measurement(&self) -> Option<UnixMillis> {
         let file = self.aof.file.as_ref()?;
-        (file.is_low_on_space() || file.cannot_grow()).then_some(file.space.measure_at)
+        ((file.is_low_on_space() || file.cannot_grow()) && !file.space.gauge.is_busy())
+            .then_some(file.space.measure_at)
     }
 
     /// Why new jobs are refused although the AOF may be writable.

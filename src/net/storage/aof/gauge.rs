@@ -1,0 +1,48 @@
+//! Measures the free space and keeps the ballast, on a thread: both calls wait while a network volume hangs.
+
+use std::io;
+
+use crate::disk::{Capacity, Lock, OsFiles, Wake};
+use crate::net::storage::worker::Worker;
+
+/// Space that the lock file holds.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Ballast {
+    /// An earlier process may have left it.
+    Unknown,
+    Held,
+    Freed,
+}
+
+/// What is done with the ballast before a measurement.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum BallastChange {
+    Allocate(u64),
+    Free,
+}
+
+/// The result of a measurement.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Reading {
+    /// `None` if the file system does not tell.
+    pub(super) capacity: Option<Capacity>,
+    pub(super) ballast: Ballast,
+}
+
+pub(super) type Gauge = Worker<Option<BallastChange>, Reading>;
+
+/// Starts the thread, which holds the lock of the AOF from now on.
+pub(super) fn start(files: OsFiles, lock: Lock, wake: Wake) -> io::Result<Gauge> {
+    let mut ballast = Ballast::Unknown;
+    Worker::start("aof-space", wake, move |change| {
+        match change {
+            Some(BallastChange::Allocate(bytes)) if lock.allocate(bytes) => ballast = Ballast::Held,
+            Some(BallastChange::Free) => {
+                lock.deallocate();
+                ballast = Ballast::Freed;
+            }
+            Some(BallastChange::Allocate(_)) | None => {}
+        }
+        Reading { capacity: files.capacity(), ballast }
+    })
+}

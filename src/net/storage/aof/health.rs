@@ -1,0 +1,105 @@
+//! Whether the AOF can be written. A write that is overdue counts as a failed one: a disk that hangs reports no error.
+
+use super::OpenFile;
+use crate::aof::{Failure, SyncPolicy};
+use crate::net::storage::Storage;
+use crate::net::storage::watchdog::Watchdog;
+use crate::types::{Millis, UnixMillis};
+
+/// How long records may take to become as safe as `appendfsync` says. Large ones get more time, at the slowest rate.
+const WRITE_TIMEOUT: Millis = Millis(3000);
+const SLOWEST_BYTES_PER_MILLI: u64 = 20_000;
+/// After this time a sync of `appendfsync everysec` is reported. Jobs are still accepted: no reply waits for it.
+const SYNC_TIMEOUT: Millis = Millis(6000);
+
+/// What is known of the writer's health.
+#[derive(Debug, Default)]
+pub(super) struct WriterHealth {
+    /// The error that the writer has reported.
+    error: Option<Failure>,
+    writes: Watchdog,
+    syncs: Watchdog,
+}
+
+/// How a disk that reports no error is overdue.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(in crate::net) enum Stall {
+    Writes,
+    Syncs,
+}
+
+impl OpenFile {
+    /// Takes over the state of the writer. True if the file became writable, or ceased to be.
+    #[inline]
+    fn update_health(&mut self, now: UnixMillis) -> bool {
+        let status = self.disk.changed_status();
+        let has_news = status.is_some();
+        if let Some(status) = status {
+            if status.health.needs_rewrite(self.rewrites.running().is_some()) {
+                self.rewrites.ask();
+            }
+            self.health = WriterHealth { error: status.health.failure().cloned(), ..WriterHealth::default() };
+        }
+        let was_stalled = self.health.writes.is_overdue();
+        if self.health.error.is_none() {
+            let progress = self.progress();
+            let (submitted, safe) = (self.submitted.0, progress.safe().0);
+            let allowance =
+                Millis(WRITE_TIMEOUT.0 + submitted.saturating_sub(safe) / SLOWEST_BYTES_PER_MILLI);
+            self.health.writes.check(submitted, safe, allowance, now);
+            let synced =
+                if self.policy == SyncPolicy::EverySecond { progress.durable } else { progress.written };
+            self.health.syncs.check(progress.written.0, synced.0, SYNC_TIMEOUT, now);
+        }
+        (has_news || was_stalled != self.health.writes.is_overdue()) && self.adopt_failure()
+    }
+
+    #[cold]
+    fn adopt_failure(&mut self) -> bool {
+        let timed_out =
+            || Failure { call: "write", reason: "the disk does not answer".to_owned(), code: None };
+        let failure = self.health.error.clone().or_else(|| self.health.writes.is_overdue().then(timed_out));
+        match (&self.failure, &failure) {
+            (None, Some(Failure { call, reason, .. })) => {
+                tracing::error!(
+                    call,
+                    reason,
+                    "Error writing to the AOF file; new jobs are refused until it can be written"
+                );
+            }
+            (Some(_), None) => tracing::warn!("AOF write error looks solved, new jobs are accepted again"),
+            _ => {}
+        }
+        let changed = self.failure.is_some() != failure.is_some();
+        self.failure = failure;
+        changed
+    }
+}
+
+impl Storage {
+    /// Takes over the state of the writer. Returns whether it fails, if that has changed.
+    #[inline]
+    pub(in crate::net) fn update_health(&mut self, now: UnixMillis) -> Option<bool> {
+        let file = self.aof.file.as_mut()?;
+        let is_failing = file.update_health(now).then_some(file.failure.is_some())?;
+        if is_failing {
+            self.aof.release_transfers();
+        }
+        Some(is_failing)
+    }
+
+    /// What the disk of the AOF is overdue with, if anything.
+    pub(in crate::net) fn stall(&self) -> Option<Stall> {
+        let health = &self.aof.file.as_ref()?.health;
+        if health.writes.is_overdue() {
+            Some(Stall::Writes)
+        } else {
+            health.syncs.is_overdue().then_some(Stall::Syncs)
+        }
+    }
+
+    pub(in crate::net::storage) fn next_writer_check(&self) -> Option<UnixMillis> {
+        let health = &self.aof.file.as_ref()?.health;
+        health.writes.next_check().into_iter().chain(health.syncs.next_check()).min()
+    }
+}

@@ -1,0 +1,265 @@
+//! Keeps `nodes.conf` up to date from a thread, so that only the replies that depend on the file wait for the disk.
+//!
+//! Each change gets a number. The changes that gather while the thread is busy are written and synced together. The file is
+//! compacted when they outgrow the table.
+//!
+//! The text of many policies takes too long for one turn of the loop. So a large file is compacted in pieces, and its policies are
+//! copied when only the nodes have changed.
+
+use std::io;
+use std::time::Duration;
+
+use super::nodes_file::{NodesFile, Replacement, Sizes, Update};
+use super::watchdog::Watchdog;
+use super::worker::Worker;
+use super::{Hold, Storage};
+use crate::bus::NodesConf;
+use crate::bus::internal::{CHANGES_FOLLOW, change_lines};
+use crate::disk::Wake;
+use crate::engine::RowWalk;
+use crate::engine::internal::Engine;
+use crate::net::process::os_text;
+use crate::types::{Millis, PolicyRow, UnixMillis};
+
+/// How long after a failure the file is written again.
+const RETRY: Millis = Millis(1000);
+/// After this time, those who wait for an update are told that it has failed.
+const TIMEOUT: Millis = Millis(5000);
+const TIMED_OUT: &str = "the disk does not answer";
+/// So many bytes of changes may follow a table, however small it is.
+const MIN_CHANGES: u64 = 256 << 10;
+/// The length from which a file is large: about a thousand rows, which is what one turn may format.
+const LARGE: u64 = MIN_CHANGES / 2;
+
+#[derive(Debug)]
+pub(super) struct NodesSaver {
+    worker: Worker<Update, io::Result<Sizes>>,
+    sizes: Sizes,
+    /// What has changed since the last update began.
+    next: Update,
+    /// The next update must replace the whole file.
+    needs_whole: bool,
+    /// The running update does.
+    is_writing_whole: bool,
+    /// The running update replaces the table, so `sizes` is out of date.
+    is_replacing_table: bool,
+    /// The numbers of the last change, of the last one that was handed to the thread, of the last one that it has finished, and
+    /// of the last one whose result was reported.
+    changed: u64,
+    submitted: u64,
+    finished: u64,
+    settled: u64,
+    /// Why the file could not be written, and when that is tried again.
+    failure: Option<(String, UnixMillis)>,
+    watchdog: Watchdog,
+    /// What `Stored::replacements` said when the rows were written.
+    replacements: u64,
+    compaction: Option<Compaction>,
+}
+
+/// The rows of the next file, as far as they are collected.
+#[derive(Debug, Default)]
+struct Compaction {
+    walk: RowWalk,
+    rows: String,
+    /// Bytes of the changes since the walk began, which are the end of the file.
+    changes: u64,
+    is_complete: bool,
+}
+
+impl NodesSaver {
+    pub(super) fn start(mut file: NodesFile, wake: Wake, now: UnixMillis) -> io::Result<NodesSaver> {
+        let sizes = file.sizes();
+        let is_unwritten = sizes.file == 0;
+        Ok(NodesSaver {
+            worker: Worker::start("nodes-file", wake, move |update| {
+                file.apply(&update).map(|()| file.sizes())
+            })?,
+            sizes,
+            next: Update::default(),
+            needs_whole: is_unwritten,
+            is_writing_whole: false,
+            is_replacing_table: false,
+            changed: 0,
+            submitted: 0,
+            finished: 0,
+            settled: 0,
+            failure: is_unwritten.then(|| ("the disk is full".to_owned(), now + RETRY)),
+            watchdog: Watchdog::default(),
+            replacements: 0,
+            compaction: None,
+        })
+    }
+
+    /// The number of the last change for which nothing has to wait any more.
+    #[inline]
+    pub(super) fn settled(&self) -> u64 {
+        self.settled
+    }
+
+    /// When there is work that the thread will not report.
+    pub(super) fn next_deadline(&self) -> Option<UnixMillis> {
+        let is_walking = self.compaction.as_ref().is_some_and(|compaction| !compaction.is_complete);
+        if is_walking || !self.worker.is_busy() && self.changed > self.submitted {
+            return Some(UnixMillis(0));
+        }
+        if self.worker.is_busy() {
+            self.watchdog.next_check()
+        } else {
+            self.failure.as_ref().map(|(_, at)| *at)
+        }
+    }
+
+    fn note(&mut self, changes: &NodesConf, engine: &Engine) {
+        self.changed += 1;
+        let most_changes = self.sizes.table.max(MIN_CHANGES);
+        self.needs_whole |= self.replacements != engine.stored().replacements()
+            || !changes.nodes.is_empty() && self.sizes.file < LARGE
+            // Changes must not pile up in memory behind a disk that hangs.
+            || self.watchdog.is_overdue();
+        if self.needs_whole {
+            (self.next, self.compaction) = (Update::default(), None);
+            return;
+        }
+        let text = change_lines(&changes.policies);
+        self.next.changes.push_str(&text);
+        self.next.has_users |= changes.policies.iter().any(PolicyRow::is_of_user);
+        if !changes.nodes.is_empty() {
+            self.next.replacement = Some(Replacement::Nodes(changes.node_lines()));
+        }
+        match &mut self.compaction {
+            Some(compaction) => compaction.changes += text.len() as u64,
+            None if self.sizes.file - self.sizes.table > most_changes && !self.is_replacing_table => {
+                self.compaction = Some(Compaction::default())
+            }
+            None => {}
+        }
+    }
+
+    fn continue_compaction(&mut self, engine: &Engine) {
+        if let Some(Compaction { walk, rows, is_complete: is_complete @ false, .. }) = &mut self.compaction {
+            *is_complete = !walk.go_on(engine.stored(), |row| NodesConf::write_row(rows, &row));
+        }
+    }
+
+    /// Hands the next update to the thread, if there is one and the thread is idle.
+    fn submit(&mut self, engine: &Engine, now: UnixMillis) {
+        if self.worker.is_busy() {
+            return;
+        }
+        let compacted = self.compaction.take_if(|compaction| compaction.is_complete);
+        let is_retry_due = self.failure.as_ref().is_some_and(|(_, at)| *at <= now);
+        if self.changed == self.submitted && compacted.is_none() && !is_retry_due {
+            return;
+        }
+        let mut update = std::mem::take(&mut self.next);
+        self.is_writing_whole = std::mem::take(&mut self.needs_whole);
+        let table = match self.is_writing_whole {
+            true => {
+                self.replacements = engine.stored().replacements();
+                Some((engine.stored().row_lines(), 0))
+            }
+            false => compacted.map(|compaction| (compaction.rows, compaction.changes)),
+        };
+        self.is_replacing_table = table.is_some();
+        if let Some((mut rows, kept)) = table {
+            let (stored, table) = (engine.stored(), engine.stored().node_table());
+            rows.extend([&table.policy_lines(), CHANGES_FOLLOW, "\n"]);
+            update.has_users = stored.knows_users() || !stored.users_in_file().is_empty();
+            update.replacement = Some(Replacement::Table { nodes: table.node_lines(), rows, kept });
+        }
+        // An update without a change needs a number too, so that the watchdog can time it.
+        self.changed = self.changed.max(self.submitted + 1);
+        self.submitted = self.changed;
+        self.worker.submit(update);
+    }
+
+    /// Takes the report of the thread if it comes within `patience`. Returns the result for those who wait.
+    fn collect(&mut self, patience: Duration, now: UnixMillis) -> Option<Result<(), String>> {
+        let report = self.worker.report(patience)?;
+        (self.finished, self.is_replacing_table) = (self.submitted, false);
+        match report {
+            Ok(sizes) => {
+                if self.failure.take().is_some() {
+                    tracing::info!("the node table is saved now");
+                }
+                (self.sizes, self.settled) = (sizes, self.settled.max(self.submitted));
+                Some(Ok(()))
+            }
+            Err(error) => {
+                (self.needs_whole, self.next, self.compaction) = (true, Update::default(), None);
+                // A new file may succeed where the old one was deleted or cannot be synced.
+                if !self.is_writing_whole {
+                    self.changed += 1;
+                    return None;
+                }
+                if self.failure.replace((os_text(&error), now + RETRY)).is_none() {
+                    tracing::error!(%error, "cannot save the node table");
+                }
+                (self.settled, self.submitted, self.finished) = (self.changed, self.changed, self.changed);
+                Some(Err(os_text(&error)))
+            }
+        }
+    }
+
+    fn go_on(&mut self, engine: &Engine, patience: Duration, now: UnixMillis) -> Option<Result<(), String>> {
+        let result = self.collect(patience, now);
+        self.submit(engine, now);
+        self.watchdog.check(self.submitted, self.finished, TIMEOUT, now);
+        if result.is_none() && self.watchdog.is_overdue() && self.settled < self.changed {
+            self.settled = self.changed;
+            return Some(Err(TIMED_OUT.to_owned()));
+        }
+        result
+    }
+}
+
+impl Storage {
+    /// Notes changes to the node table. Returns what must wait for them.
+    pub(in crate::net) fn store_nodes(&mut self, changes: &NodesConf, engine: &Engine) -> Hold {
+        self.nodes.note(changes, engine);
+        self.nodes_hold()
+    }
+
+    /// What waits for all changes to the node table so far.
+    pub(in crate::net) fn nodes_hold(&self) -> Hold {
+        if self.nodes.settled < self.nodes.changed { Hold::of_table(self.nodes.changed) } else { Hold::NONE }
+    }
+
+    /// Does one step of the compaction of the node table, if one is running.
+    pub(in crate::net) fn compact_nodes_file(&mut self, engine: &Engine) {
+        self.nodes.continue_compaction(engine);
+    }
+
+    /// Goes on with saving the node table, and waits for the running update for up to `patience`. Returns a result if changes
+    /// have settled. An error holds for all changes so far.
+    #[inline]
+    pub(in crate::net) fn save_nodes(
+        &mut self,
+        engine: &Engine,
+        patience: Duration,
+        now: UnixMillis,
+    ) -> Option<Result<(), String>> {
+        let nodes = &mut self.nodes;
+        if nodes.finished == nodes.changed && nodes.failure.is_none() && nodes.compaction.is_none() {
+            return None;
+        }
+        let settled = nodes.settled;
+        let result = nodes.go_on(engine, patience, now);
+        if let Some(Err(_)) = result {
+            self.aof.drop_messages_for_table(settled);
+        }
+        result
+    }
+
+    /// Whether the thread has changes to the node table left to write.
+    pub(in crate::net) fn is_saving_nodes(&self) -> bool {
+        self.nodes.finished < self.nodes.changed
+    }
+
+    /// Why the node table on disk lacks something, if it does and that is not about to change.
+    pub(in crate::net) fn nodes_file_failure(&self) -> Option<&str> {
+        let failure = self.nodes.failure.as_ref().map(|(why, _)| why.as_str());
+        self.nodes.watchdog.is_overdue().then_some(TIMED_OUT).or(failure)
+    }
+}

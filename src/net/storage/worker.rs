@@ -1,0 +1,65 @@
+//! A thread that makes calls which may wait for the disk, so that the event loop does not.
+
+use std::io;
+use std::sync::mpsc::{Receiver, Sender, channel};
+use std::thread::{self, JoinHandle};
+use std::time::Duration;
+
+use crate::disk::Wake;
+
+/// The loop's handle to such a thread, which runs one task at a time.
+#[derive(Debug)]
+pub(super) struct Worker<Task, Report> {
+    tasks: Sender<Task>,
+    reports: Receiver<Report>,
+    thread: JoinHandle<()>,
+    is_busy: bool,
+}
+
+impl<Task: Send + 'static, Report: Send + 'static> Worker<Task, Report> {
+    /// Starts a thread that calls `wake` after each task.
+    pub(super) fn start(
+        name: &str,
+        wake: Wake,
+        mut run: impl FnMut(Task) -> Report + Send + 'static,
+    ) -> io::Result<Worker<Task, Report>> {
+        let ((tasks, inbox), (outbox, reports)) = (channel(), channel());
+        let thread = thread::Builder::new().name(name.to_owned()).spawn(move || {
+            for task in inbox {
+                // The handle is gone if the process is ending.
+                _ = outbox.send(run(task));
+                wake();
+            }
+        })?;
+        Ok(Worker { tasks, reports, thread, is_busy: false })
+    }
+
+    /// Whether the report of the last task has yet to be taken.
+    #[inline]
+    pub(super) fn is_busy(&self) -> bool {
+        self.is_busy
+    }
+
+    pub(super) fn submit(&mut self, task: Task) {
+        assert!(!std::mem::replace(&mut self.is_busy, true), "one task after the other");
+        self.tasks.send(task).unwrap_or_else(|_| unreachable!("the thread runs until its tasks end"));
+    }
+
+    /// The report of the running task, if that ends within `patience`.
+    #[inline]
+    pub(super) fn report(&mut self, patience: Duration) -> Option<Report> {
+        let report = match self.is_busy {
+            false => None,
+            true if patience.is_zero() => self.reports.try_recv().ok(),
+            true => self.reports.recv_timeout(patience).ok(),
+        };
+        self.is_busy &= report.is_none();
+        report
+    }
+
+    /// Ends the thread, which drops what it owns. Waits for the running task.
+    pub(super) fn stop(self) {
+        drop(self.tasks);
+        self.thread.join().expect("a panic of a thread ends the process");
+    }
+}
