@@ -1,5 +1,7 @@
-"""Servers on this machine, and plain connections to them, for the scripts beside this file."""
+"""Servers on this machine, and plain connections to them, for the checks and measurements in utils."""
 import contextlib, os, random, socket, subprocess, tempfile, time
+
+from resp import encode
 
 ROOT = os.path.dirname(os.path.dirname(os.path.abspath(__file__)))
 RELEASE = os.path.join(os.environ.get("CARGO_TARGET_DIR", os.path.join(ROOT, "target")), "release")
@@ -114,8 +116,7 @@ def free_port():
 
 
 def command(*words):
-    parts = [f"*{len(words)}\r\n"] + [f"${len(word)}\r\n{word}\r\n" for word in map(str, words)]
-    return "".join(parts).encode()
+    return encode(words)
 
 
 def cpu(nodes):

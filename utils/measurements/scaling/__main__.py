@@ -17,9 +17,10 @@ import os
 import pkgutil
 import sys
 
+from servers import RELEASE
+
 import scaling
 from scaling import frame, report
-from servers import RELEASE
 
 
 def main() -> int:

@@ -22,7 +22,8 @@ from typing import Any
 
 import servers
 
-from .client import Client, ScenarioError
+from resp import Client
+from resp import ServerError as ScenarioError
 
 __all__ = ["EMPTY_FILE", "SCENARIOS", "Client", "Run", "Sample", "ScenarioError", "scenario", "wait_until"]
 

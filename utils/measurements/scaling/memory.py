@@ -6,7 +6,8 @@ In the scenarios that fill a node, N is its limit in kilobytes.
 import itertools
 from collections.abc import Callable, Iterable, Iterator, Sequence
 
-from .client import Word
+from resp import Word
+
 from .frame import Run, ScenarioError, scenario, wait_until
 
 MAX_RESIDENT_SHARE = 1.3

@@ -1,4 +1,4 @@
-"""A blocking RESP client with pipelining."""
+"""The RESP encoder of all scripts in utils, and a blocking client with pipelining."""
 
 import itertools
 import socket
@@ -10,15 +10,15 @@ TIMEOUT_SECONDS = 300
 BATCH = 1000
 
 
-class ScenarioError(Exception):
-    """An error reply, or a state that the servers did not reach."""
+class ServerError(Exception):
+    """An error reply, a closed connection, or a state that the servers did not reach."""
 
 
 class Client:
-    """Replies are bytes, integers, None or lists. Error replies raise ScenarioError."""
+    """Replies are bytes, integers, None or lists. Error replies raise ServerError."""
 
-    def __init__(self, port: int) -> None:
-        self._socket = socket.create_connection(("127.0.0.1", port), TIMEOUT_SECONDS)
+    def __init__(self, port: int, timeout: float = TIMEOUT_SECONDS) -> None:
+        self._socket = socket.create_connection(("127.0.0.1", port), timeout)
         self._socket.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
         self._file = self._socket.makefile("rb")
 
@@ -27,7 +27,7 @@ class Client:
         self._socket.close()
 
     def send(self, *words: Word) -> None:
-        self._socket.sendall(_encode(words))
+        self._socket.sendall(encode(words))
 
     def receive(self) -> Any:
         line = self._file.readline()
@@ -40,7 +40,7 @@ class Client:
             return None if rest == b"-1" else self._file.read(int(rest) + 2)[:-2]
         if kind == b"*":
             return None if rest == b"-1" else [self.receive() for _ in range(int(rest))]
-        raise ScenarioError(rest.decode(errors="replace") or "the server closed the connection")
+        raise ServerError(rest.decode(errors="replace") or "the server closed the connection")
 
     def call(self, *words: Word) -> Any:
         self.send(*words)
@@ -51,7 +51,7 @@ class Client:
         replies: list[Any] = []
         remaining = iter(commands)
         while batch := list(itertools.islice(remaining, depth)):
-            self._socket.sendall(b"".join(map(_encode, batch)))
+            self._socket.sendall(b"".join(map(encode, batch)))
             replies.extend(self.receive() for _ in batch)
         return replies
 
@@ -65,11 +65,11 @@ class Client:
         for start in range(0, count, BATCH):
             size = min(BATCH, count - start)
             if start == 0 or size < BATCH:
-                request = _encode(["ADDJOBS", queue, 0, *options, "BODIES", *[body] * size])
+                request = encode(["ADDJOBS", queue, 0, *options, "BODIES", *[body] * size])
             self._socket.sendall(request)
             header = self._file.readline()
             if not header.startswith(b"*"):
-                raise ScenarioError(header.decode(errors="replace").strip())
+                raise ServerError(header.decode(errors="replace").strip())
             # Each ID takes 47 bytes: its length, 40 characters and two line ends.
             ids += self._file.read(47 * size).split()[1::2]
         return ids
@@ -79,6 +79,6 @@ class Client:
             self.call("ACKJOB", *ids[start : start + BATCH])
 
 
-def _encode(words: Sequence[Word]) -> bytes:
+def encode(words: Sequence[Word]) -> bytes:
     texts = [word if isinstance(word, bytes) else str(word).encode() for word in words]
     return b"*%d\r\n" % len(texts) + b"".join([b"$%d\r\n%s\r\n" % (len(text), text) for text in texts])
