@@ -1,0 +1,107 @@
+"""Plays incidents through on real nodes with the Python and Node.js workers, and reports what users would have seen.
+
+The nodes have default settings and an AOF. Counts fail the run, and times are only reported. The report goes to
+standard output as Markdown; docs/internals/testing.md explains it.
+
+Needs Linux, a release build, python3-venv, node and npm. The drills for disks need root and loop devices, and are
+skipped without them unless CI is set. The comparison needs nats-server; NATS_SERVER chooses another program. The
+packages are installed into target/incidents, and the nodes' files are in TMPDIR.
+
+The exit code is 1 if a drill has a failure that expected.py does not list.
+"""
+
+import argparse
+import contextlib
+import fnmatch
+import os
+import shutil
+import subprocess
+import sys
+from pathlib import Path
+
+from servers import RELEASE, ROOT
+
+from . import packages, report, runner
+from .drills import DRILLS
+from .registry import Drill
+from .run import Settings
+
+SERVERS = ["disque", "nats"]
+NATS_SERVER = os.environ.get("NATS_SERVER", "nats-server")
+SHORT_PARALLEL = 8
+
+
+def make_parser() -> argparse.ArgumentParser:
+    parser = argparse.ArgumentParser(
+        prog="utils/measure incidents", description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter
+    )
+    add = parser.add_argument
+    add("names", nargs="*", metavar="DRILL", help="names, or patterns such as '*disk*' [all but the optional ones]")
+    add("--list", action="store_true", help="lists the drills")
+    add("--short", action="store_true", help="less load for less time; too few adds for a reliable p99")
+    add("--bin", type=Path, default=os.environ.get("DISQUE_BIN", RELEASE), metavar="DIR",
+        help="the folder with disque-server and disque [DISQUE_BIN, or the release build]")
+    add("--clients", type=Path, default=Path(ROOT, "clients"), metavar="DIR",
+        help="the folder with the packages python and node [that of this checkout]")
+    add("--servers", nargs="+", choices=SERVERS, help="[both; with --short, disque]")
+    add("--parallel", type=int, metavar="N", help=f"drills at a time [1; with --short, {SHORT_PARALLEL}]")
+    add("--logs", type=Path, metavar="DIR", help="keeps each drill's logs and ledger there")
+    return parser
+
+
+def select(parser: argparse.ArgumentParser, patterns: list[str]) -> list[Drill]:
+    for pattern in patterns:
+        if not fnmatch.filter([drill.name for drill in DRILLS], pattern):
+            parser.error(f"no drill matches {pattern!r}; --list shows them")
+    if not patterns:
+        return [drill for drill in DRILLS if not drill.is_optional]
+    return [drill for drill in DRILLS if any(fnmatch.fnmatchcase(drill.name, pattern) for pattern in patterns)]
+
+
+def make_plans(parser: argparse.ArgumentParser, options: argparse.Namespace) -> list[runner.Plan]:
+    servers = options.servers or (["disque"] if options.short else SERVERS)
+    chosen = select(parser, options.names)
+    pairs = [(drill, server) for drill in chosen for server in servers if server == "disque" or drill.is_compared]
+    if not pairs:
+        parser.error("none of these drills runs on NATS")
+    programs = {"disque": options.bin.resolve() / "disque-server", "nats": NATS_SERVER}
+    used = [programs[server] for server in servers if any(server == each for _, each in pairs)]
+    tool = [options.bin.resolve() / "disque"] if "disque" in servers else []
+    for program in [*used, *tool, "node", "npm", "setpriv"]:
+        if not shutil.which(program):
+            parser.error(f"{program} is missing")
+    if not all((options.clients / language).is_dir() for language in ("python", "node")):
+        parser.error(f"{options.clients} lacks the folders python and node")
+    for program in used:
+        print(subprocess.check_output([program, "--version"], text=True).strip(), flush=True)
+    nats_server = os.path.abspath(shutil.which(NATS_SERVER) or NATS_SERVER)
+    settings = Settings(options.bin.resolve(), packages.install(options.clients), nats_server, options.short)
+    return [runner.Plan(drill, server, settings, options.logs) for drill, server in pairs]
+
+
+def main() -> int:
+    parser = make_parser()
+    options = parser.parse_args()
+    if options.parallel is not None and options.parallel < 1:
+        parser.error("--parallel must be at least 1")
+    if options.list:
+        for drill in select(parser, options.names or ["*"]):
+            marks = {"NATS too": drill.is_compared, "root": drill.needs_disk, "optional": drill.is_optional}
+            print(f"{drill.name:24}{drill.summary}", *(f"[{mark}]" for mark, applies in marks.items() if applies))
+        return 0
+    runner.exit_on_signals()
+    plans = make_plans(parser, options)
+    parallel = options.parallel or (SHORT_PARALLEL if options.short else 1)
+    print(f"{'short' if options.short else 'full'} form, {parallel} at a time", flush=True)
+    results = {}
+    with contextlib.closing(runner.run_all(plans, parallel)) as finished:
+        for result in finished:
+            results[result.drill, result.server] = result
+            print(f"{result.drill}, {result.server}, {result.seconds:.0f} s: {report.verdict(result)}", file=sys.stderr)
+    report.print_report([results[plan.drill.name, plan.server] for plan in plans])
+    must_not_skip = bool(os.environ.get("CI"))
+    return int(any(report.unexpected_symptoms(each) or (each.skipped and must_not_skip) for each in results.values()))
+
+
+if __name__ == "__main__":
+    sys.exit(main())

@@ -1,0 +1,68 @@
+// The application of the drills for Node.js. tasks.py is the same for Python, and describes it.
+
+'use strict';
+
+const { randomBytes } = require('node:crypto');
+const { existsSync, openSync, writeSync } = require('node:fs');
+const { join } = require('node:path');
+const { setTimeout: sleep } = require('node:timers/promises');
+
+// The package is installed outside the checkout, and found through NODE_PATH, so only its types are imported by path.
+const PACKAGE = 'disque-client';
+/** @type {typeof import('../../../../clients/node/src/index.d.ts')} */
+const { Worker } = require(PACKAGE);
+
+const RESULT_BYTES = 50_000;
+const SERVICE_DOWN_FILE = 'service-down';
+const SERVICE_ERROR = 'the billing service is down';
+
+const { DRILL_FOLDER = '', DRILL_NODES, DRILL_QUEUES = '' } = process.env;
+const ledger = openSync(join(DRILL_FOLDER, 'ledger.jsonl'), 'a');
+const worker = new Worker(DRILL_NODES);
+
+/** @typedef {{ name: string, padding?: string }} Data */
+
+/** @param {Data} data */
+function record({ name }) {
+  const at = Number(process.hrtime.bigint()) / 1e9;
+  writeSync(ledger, `${JSON.stringify({ event: 'run', name, at })}\n`);
+}
+
+/** @type {Record<string, (data: Data) => unknown>} */
+const FUNCTIONS = {
+  first(data) {
+    record(data);
+    return tasks.get('second')?.successor({ ...data, name: data.name.replace('first', 'second') });
+  },
+  report(data) {
+    record(data);
+    return randomBytes(RESULT_BYTES / 2).toString('hex');
+  },
+  call(data) {
+    if (existsSync(join(DRILL_FOLDER, SERVICE_DOWN_FILE))) {
+      throw new Error(`${SERVICE_ERROR} for ${data.name}`, { cause: new Error('the connection was refused') });
+    }
+    record(data);
+  },
+  async slow(data) {
+    await sleep(500);
+    record(data);
+  },
+  hang: () => new Promise(() => {}),
+  async crash() {
+    await sleep(200);
+    process.kill(process.pid, 'SIGKILL');
+  },
+};
+
+/** @type {Record<string, { timeLimit?: number, retry?: number }>} */
+const OPTIONS = { hang: { timeLimit: 1000 }, crash: { retry: 3000 }, slow: { retry: 3000 } };
+
+const tasks = new Map(
+  DRILL_QUEUES.split(',').map((queue) => [queue, worker.task(queue, FUNCTIONS[queue] ?? record, OPTIONS[queue])]),
+);
+
+worker.run().catch((error) => {
+  console.error(error);
+  process.exit(1);
+});

@@ -1,0 +1,69 @@
+"""What a drill has measured, and the ways in which it can fail."""
+
+import enum
+from dataclasses import dataclass, field
+
+
+class Symptom(str, enum.Enum):
+    # A confirmed job never ran, and no node has it.
+    LOST = "lost"
+    # A confirmed job still waits although the incident is over and workers are idle.
+    STALLED = "stalled"
+    # A job that did nothing wrong became a dead letter.
+    DEAD_LETTERED = "dead-lettered"
+    # More jobs ran twice than the guarantees allow for the drill's faults.
+    DUPLICATED = "duplicated"
+    # A healthy node refused an add.
+    REFUSED = "refused"
+    # The check, the metrics, INFO or the log did not name the cause while it lasted.
+    UNNAMED = "unnamed"
+    # They still reported trouble after the incident.
+    NOT_CLEARED = "not-cleared"
+    # A node left a request unanswered for many times its timeout.
+    NO_REPLY = "no-reply"
+    # A reply, an error text or an exit code did not match what had happened.
+    MISLEADING = "misleading"
+    # Jobs still lacked replicas after the incident.
+    UNDER_REPLICATED = "under-replicated"
+    # Jobs were taken from a node that had not failed.
+    TAKEOVER = "takeover"
+    # `disque --cluster wait` or `remove` failed.
+    TOOL_FAILED = "tool-failed"
+    # The drill could not be carried out, or a program exited by itself.
+    ERROR = "error"
+
+
+@dataclass
+class Timing:
+    """The times, in seconds, of one kind of job in the steady load."""
+
+    calm_p99: float
+    incident_p99: float
+    incident_adds: int
+    longest_gap: float
+
+
+@dataclass
+class Result:
+    drill: str
+    server: str
+    seconds: float = 0
+    # Why the drill could not run on this machine.
+    skipped: str | None = None
+    # The counts are None if the drill ended before they were taken.
+    jobs: int | None = None
+    lost: int | None = None
+    duplicates: int | None = None
+    timings: dict[str, Timing] = field(default_factory=dict)
+    # Seconds from the fault until a job that waited at the affected node reached a worker elsewhere.
+    first_job: float | None = None
+    # For each source that named the cause, the seconds that this took. None if the drill has no cause to name.
+    named_after: dict[str, float] | None = None
+    check_failed: bool = False
+    is_clean: bool | None = None
+    notes: list[str] = field(default_factory=list)
+    failures: dict[Symptom, str] = field(default_factory=dict)
+
+    def fail(self, symptom: Symptom, detail: str) -> None:
+        earlier = self.failures.get(symptom)
+        self.failures[symptom] = f"{earlier}; {detail}" if earlier else detail
