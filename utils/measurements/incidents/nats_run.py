@@ -33,15 +33,18 @@ class NatsRun(Run[NatsNode]):
         self.launch(self.python_program("nats_client", WAITING, *ports))
         self.start_producer(self.python_program("nats_client", "produce", *ports, "--rate", self.rate), KINDS)
 
-    def start_cluster(self) -> None:
+    def start_cluster(self) -> list[int]:
+        """Returns the nodes' ports for monitoring."""
+        http_ports = [self.take_port() for _ in self.client_ports]
         routes = [f"nats://{HOST}:{port + BUS_PORT_OFFSET}" for port in self.client_ports]
         for number, port in enumerate(self.client_ports):
             folder = self.node_folder(number)
             words = [self.settings.nats_server, "-a", HOST, "-p", port, "-n", folder.name, "-js", "-sd", folder]
-            words += ["--cluster_name", "drill", "--cluster", routes[number]]
+            words += ["--cluster_name", "drill", "--cluster", routes[number], "--http_port", http_ports[number]]
             words += ["--routes", ",".join(route for route in routes if route != routes[number])]
             self.nodes.append(NatsNode(self.launch(Process(words, folder.with_suffix(".log"))), port, folder))
         self.require(lambda: all(node.is_ready() for node in self.nodes), "the start of the nodes")
+        return http_ports
 
     def fetch_waiting_jobs(self) -> None:
         (self.folder / FETCH_FILE).touch()

@@ -59,7 +59,9 @@ async def create_stream(client: Client, name: str, leader: str) -> None:
 
 async def prepare(ports: list[int], waiting_jobs: int) -> None:
     client, recorder = await connect(ports[-1]), Recorder(drill_folder())
-    await asyncio.gather(create_stream(client, LOAD, "node0"), create_stream(client, WAITING, f"node{len(ports) - 1}"))
+    await create_stream(client, LOAD, "node0")
+    if waiting_jobs:
+        await create_stream(client, WAITING, f"node{len(ports) - 1}")
     for number in range(waiting_jobs):
         name, began = f"{WAITING}-{number}", time.monotonic()
         await client.jetstream().publish(WAITING, name.encode(), timeout=30)
@@ -67,7 +69,7 @@ async def prepare(ports: list[int], waiting_jobs: int) -> None:
     await client.close()
 
 
-async def add_jobs(ports: list[int], rate: float) -> None:
+async def add_jobs(ports: list[int], kinds: list[str], rate: float) -> None:
     streams = {port: (await connect(port)).jetstream() for port in ports}
 
     async def add(port: int, name: str) -> str | None:
@@ -78,7 +80,7 @@ async def add_jobs(ports: list[int], rate: float) -> None:
             return type(error).__name__
         return None
 
-    await produce(add, ports, KINDS, rate)
+    await produce(add, ports, kinds, rate)
 
 
 async def work(port: int, stream: str) -> None:
@@ -103,13 +105,14 @@ def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("role", choices=["prepare", "produce", "work", WAITING])
     parser.add_argument("--ports", type=int, nargs="+", required=True)
+    parser.add_argument("--kinds", nargs="+", choices=KINDS, default=KINDS)
     parser.add_argument("--rate", type=float, default=1, help="jobs per second and kind")
     parser.add_argument("--waiting-jobs", type=int, default=0)
     options = parser.parse_args()
     if options.role == "prepare":
         asyncio.run(prepare(options.ports, options.waiting_jobs))
     elif options.role == "produce":
-        asyncio.run(add_jobs(options.ports, options.rate))
+        asyncio.run(add_jobs(options.ports, options.kinds, options.rate))
     elif options.role == "work":
         asyncio.run(work_at(options.ports))
     else:
