@@ -18,7 +18,7 @@ from .ledger import kind_of
 from .node import BUS_PORT_OFFSET, HOST, REQUEST_ERRORS, DisqueNode, fields
 from .processes import DrillError, Process
 from .result import Symptom
-from .run import WAITING, WAITING_JOBS, Run, describe
+from .run import WAITING, WAITING_JOBS, WORKER_SLOTS, Run, describe
 
 KINDS = ("plain", "keyed", "grouped", "limited")
 LANGUAGES = ("python", "node")
@@ -140,7 +140,6 @@ class DisqueRun(Run[DisqueNode]):
         return lowest <= 0
 
     def wait_until_healthy(self) -> str | None:
-        """Returns the trouble that the cluster still reports after the time that it has to recover."""
         if self.wait(lambda: health.remaining_trouble(self.nodes) is None, self.recovery_seconds, pause=0.5):
             return None
         return health.remaining_trouble(self.nodes)
@@ -214,8 +213,9 @@ class DisqueRun(Run[DisqueNode]):
             if not pending or time.monotonic() - progress_at > self.recovery_seconds:
                 expected = {name for name in places if kind_of(name) == CULPRIT and places[name] is Place.DEAD_LETTERS}
                 return {name: place for name, place in places.items() if name not in expected}
-            if any(node.outages for node in self.nodes):
-                self._end_leases([census.leases[name] for name in pending if name in census.leases])
+            leases = [census.leases[name] for name in pending if name in census.leases]
+            if any(node.outages for node in self.nodes) and len(leases) <= max(WORKER_SLOTS, self.allowed_duplicates):
+                self._end_leases(leases)
         return {}
 
     def _end_leases(self, leases: Sequence[tuple[DisqueNode, bytes]]) -> None:

@@ -189,10 +189,11 @@ class Run(Generic[N]):
 
     @contextlib.contextmanager
     def fault(self, *causes: Condition) -> Iterator[None]:
-        """Marks an incident in which the target is down or sick throughout."""
+        """Marks an incident in which the target is down or sick. Its outage lasts until the cluster has recovered."""
         self.allow_duplicates_of_one_fault()
         self._grace_seconds = REACTION_SECONDS
-        with self.outage(self.target), self.incident(*causes):
+        self.target.outages.append(Period(time.monotonic()))
+        with self.incident(*causes):
             yield
 
     def hold(self, meanwhile: Callable[[], object] = lambda: None) -> None:
@@ -220,10 +221,18 @@ class Run(Generic[N]):
     def _is_named(self) -> bool:
         return True
 
+    def wait_until_healthy(self) -> str | None:
+        """Returns the trouble that the cluster still reports after the time that it has to recover."""
+        return None
+
     def finish(self) -> None:
+        for outage in self.target.outages:
+            if math.isinf(outage.end):
+                self.wait_until_healthy()
+                outage.end = time.monotonic() + REACTION_SECONDS
         if self._producer:
-            # The load goes on for a moment, to meet the cluster while it recovers.
-            self.sleep(self.choose(full=10, short=REACTION_SECONDS))
+            # The load goes on for a moment, to show that every node takes jobs again.
+            self.sleep(REACTION_SECONDS + self.choose(full=10, short=1))
             load_ended = time.monotonic()
             self._producer.stop()
         self._settle()

@@ -59,10 +59,8 @@ def full_disk(run: DisqueRun) -> None:
     """Another program takes all free space on one node's disk."""
     disk = run.mount_disk()
     run.start()
-    with run.outage(run.target):
-        with run.fault(Condition.DISK_FULL), disk.full():
-            run.hold()
-        run.wait_until_healthy()
+    with run.fault(Condition.DISK_FULL), disk.full():
+        run.hold()
 
 
 @drill(disk=True)
@@ -70,17 +68,16 @@ def read_only_disk(run: DisqueRun) -> None:
     """One node's file system turns read-only. The operator drains the node, remounts the disk and restarts it."""
     disk = run.mount_disk()
     run.start()
-    with run.outage(run.target):
-        with run.fault(Condition.DISK_FAILING):
-            disk.turn_read_only()
-            run.hold()
-        check_policy_reply(run)
-        check_drain_exit_code(run)
-        run.allow_duplicates_of_one_fault()
-        run.target.process.kill()
-        disk.remount()
-        run.restart(run.target)
-        run.target.call("CLUSTER", "LEAVING", "no")
+    with run.fault(Condition.DISK_FAILING):
+        disk.turn_read_only()
+        run.hold()
+    check_policy_reply(run)
+    check_drain_exit_code(run)
+    run.allow_duplicates_of_one_fault()
+    run.target.process.kill()
+    disk.remount()
+    run.restart(run.target)
+    run.target.call("CLUSTER", "LEAVING", "no")
 
 
 def check_policy_reply(run: DisqueRun) -> None:

@@ -20,11 +20,11 @@ BALLAST_JOBS = 50_000
 
 @contextlib.contextmanager
 def memory_filled(node: DisqueNode, share: float) -> Iterator[None]:
-    """Fills a node with jobs of its own, and lowers `maxmemory` so that this share of it is in use."""
+    """Fills a node with jobs of its own, and lowers `maxmemory` so that these jobs take this share of it."""
     _, limit = node.call("CONFIG", "GET", "maxmemory")
     with node.connect() as client:
         ids = client.add_jobs("ballast", BALLAST_JOBS, "REPLICATE", 1)
-    node.call("CONFIG", "SET", "maxmemory", int(node.number("used_memory") / share))
+    node.call("CONFIG", "SET", "maxmemory", int(node.number("mem_jobs") / share))
     yield
     node.call("CONFIG", "SET", "maxmemory", limit)
     with node.connect() as client:
@@ -42,7 +42,7 @@ def check_refusal(run: DisqueRun, error: str | None) -> None:
 def full_memory(run: DisqueRun) -> None:
     """One node is out of memory."""
     run.start()
-    with run.outage(run.target), memory_filled(run.target, 1.05), run.fault(Condition.MEMORY_FULL):
+    with run.outage(run.target), memory_filled(run.target, 1), run.fault(Condition.MEMORY_FULL):
         check_refusal(run, run.target.error_of("ADDJOB", "ballast", "x", 1000, "REPLICATE", 3))
         run.hold()
 
@@ -51,7 +51,7 @@ def full_memory(run: DisqueRun) -> None:
 def full_memory_1_node(run: DisqueRun) -> None:
     """A node without a cluster is out of memory."""
     run.start_cluster(size=1)
-    with memory_filled(run.target, 1.05), run.incident(Condition.MEMORY_FULL):
+    with memory_filled(run.target, 1), run.incident(Condition.MEMORY_FULL):
         check_refusal(run, run.target.error_of("ADDJOB", "ballast", "x", 1000))
         run.hold()
 
@@ -110,7 +110,7 @@ def redrive(run: DisqueRun, is_frozen: bool) -> None:
             run.target.process.freeze()
             fault.callback(run.target.process.thaw)
         else:
-            fault.enter_context(memory_filled(run.target, 0.85))
+            fault.enter_context(memory_filled(run.target, 0.8))
             fault.enter_context(run.incident(Condition.REFUSING_REPLICAS))
         began = time.monotonic()
         node.call("MOVE", f"{queue}.dead")
