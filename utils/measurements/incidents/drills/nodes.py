@@ -1,6 +1,7 @@
 """A node stops, dies or freezes."""
 
 import json
+import random
 import time
 
 from ..disque_run import DisqueRun
@@ -50,11 +51,13 @@ def freeze(run: Run[Node]) -> None:
 def crash_loop(run: Run[Node]) -> None:
     """One node is killed again and again, each time just after it has started."""
     run.start()
+    # The times vary, so that the crashes hit different steps of rejoining the cluster.
+    generator = random.Random(1)
 
     def return_and_crash() -> None:
-        run.sleep(1)
+        run.sleep(generator.uniform(0, 1))
         run.restart(run.target)
-        run.sleep(0.1)
+        run.sleep(generator.uniform(0, 0.3))
         run.target.process.kill()
         run.allow_duplicates_of_one_fault()
 
