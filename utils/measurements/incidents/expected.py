@@ -24,6 +24,7 @@ EXPECTED_FAILURES: list[tuple[Symptom, str, str]] = [
     (Symptom.STALLED, "full-of-chains-*", "a full node refuses successors"),
     (Symptom.DUPLICATED, "full-of-chains-*", "a full node refuses successors"),
     (Symptom.DEAD_LETTERED, "full-of-chains-*", "a full node refuses successors"),
+    (Symptom.NOT_CLEARED, "full-of-chains-3-nodes", "a full node refuses successors"),
     (Symptom.MISLEADING, "full-of-chains-3-nodes", "NOREPL does not say that the other nodes are full"),
     (Symptom.DEAD_LETTERED, "rolling-deploy", "an old Python worker rejects a new argument"),
     (Symptom.STALLED, "hung-tasks-python", "hung tasks use up a Python worker's threads"),
