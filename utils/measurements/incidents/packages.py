@@ -58,5 +58,6 @@ def _install(source: Path, packages: Packages) -> None:
         ["npm", "install", "--loglevel=error", "--no-audit", "--no-fund", "--install-links", source / "node"],
     ]
     for words in steps:
-        subprocess.run(words, cwd=packages.folder, stdout=sys.stderr, check=True)
+        if subprocess.run(words, cwd=packages.folder, stdout=sys.stderr).returncode != 0:
+            sys.exit(f"the packages cannot be installed: {Path(words[0]).name} failed")
     (packages.folder / "installed").touch()
