@@ -31,6 +31,8 @@ class Condition(str, enum.Enum):
 
 SOURCES = ("check", "metric", "INFO", "log")
 CHECK_FIELDS = ("node", "code", "cause", "since", "remedy")
+# The check lists these conditions, but they alone do not make it exit with 1.
+CHECK_NOTES = {Condition.REFUSING_REPLICAS.value}
 METRIC = re.compile(r'^disque_condition\{[^}]*\bcode="([a-z-]+)"[^}]*\} 1$', re.MULTILINE)
 INFO_LINE = re.compile(r"^condition_([a-z_-]+):", re.MULTILINE)
 LOG_LINE = re.compile(r'condition started.*\bcode="?([a-z-]+)')
@@ -48,10 +50,11 @@ def wait_until_safe(node: DisqueNode) -> subprocess.CompletedProcess[str]:
 def check(node: DisqueNode) -> tuple[bool, set[str]]:
     """Returns whether `--cluster check` exits with 1, and the codes of the conditions that it describes in full."""
     finished = node.run_tool("--json", "--cluster", "check", node.address, timeout=CHECK_SECONDS)
-    if finished.returncode != 1 or not finished.stdout:
+    if finished.returncode not in (0, 1) or not finished.stdout:
         return False, set()
     conditions = json.loads(finished.stdout).get("conditions", [])
-    return True, {each["code"] for each in conditions if all(each.get(name) for name in CHECK_FIELDS)}
+    codes = {each["code"] for each in conditions if all(each.get(name) for name in CHECK_FIELDS)}
+    return (True, codes) if finished.returncode == 1 else (False, codes & CHECK_NOTES)
 
 
 def metric_codes(node: DisqueNode) -> set[str]:
