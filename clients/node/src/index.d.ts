@@ -343,7 +343,7 @@ export class Disque {
 export type Handler<T = any> = ((job: RunningJob<T>) => unknown) & Function;
 export type Hook = ((job: RunningJob, next: () => Promise<unknown>) => unknown) & Function;
 
-/** By default `maxDeliveries` is 5 and `keep` is an hour. Null leaves them to the queue's policy. */
+/** By default `maxDeliveries` is 5, `keep` is an hour, and `ttl` is 30 days after any delay. Null leaves them to the queue's policy. */
 export type TaskOptions = { [Name in keyof AddOptions]?: AddOptions[Name] | null };
 
 export interface Task<Data, Result> {

@@ -16,6 +16,8 @@ const { jobOptions, queueName } = require('./words.js');
 
 /** A delivery limit makes a job that keeps failing a dead letter. An option that is null leaves it to the queue. */
 const DEFAULTS = { maxDeliveries: 5, keep: 3_600_000 };
+/** How long a job may wait after it is due. With the server's default of one day, a weekend without workers would delete it. */
+const DEFAULT_TTL = 30 * 86_400_000;
 
 class TaskHandle {
   #disque;
@@ -67,7 +69,7 @@ class Task {
    * @param {AddOptions} [options]
    */
   async enqueue(data, options) {
-    return this.handle(await this.#disque.add(this.queue, exactJson(data), merge(this.#options, options)));
+    return this.handle(await this.#disque.add(this.queue, exactJson(data), withTtl(merge(this.#options, options))));
   }
 
   /**
@@ -75,7 +77,7 @@ class Task {
    * @param {AddOptions} [options]
    */
   successor(data, options) {
-    return new Then(this.queue, exactJson(data), merge(this.#options, options));
+    return new Then(this.queue, exactJson(data), withTtl(merge(this.#options, options)));
   }
 
   /** @param {string} id */
@@ -94,6 +96,16 @@ function merge(defaults, options) {
   const merged = { ...defaults, ...Object.fromEntries(Object.entries(options ?? {}).filter(([, value]) => value !== undefined)) };
   // The server accepts retry 0 only with one replica.
   return merged.retry === 0 ? { ...merged, replicate: merged.replicate ?? 1 } : merged;
+}
+
+/**
+ * Adds the default TTL. The server counts a TTL from the command, so the delay is added to it.
+ *
+ * @param {AddOptions} options
+ * @returns {AddOptions}
+ */
+function withTtl(options) {
+  return options.ttl === undefined ? { ...options, ttl: DEFAULT_TTL + Number(options.delay ?? 0) } : options;
 }
 
 /**
