@@ -9,6 +9,7 @@ const { CLUSTER, Disque, STATE } = require('./client.js');
 const { isAuthenticationError, positive } = require('./cluster.js');
 const { Delivery } = require('./delivery.js');
 const { DisqueError, Unreachable } = require('./errors.js');
+const { Fetcher } = require('./fetcher.js');
 const { refuseGenerator } = require('./handlers.js');
 const { isAtLeastOnce } = require('./lease.js');
 const { CLIENT_OPTIONS, checked, given } = require('./options.js');
@@ -34,15 +35,13 @@ const WORKER_OPTIONS = ['concurrency', 'grace', 'timeLimit', 'renewInterval', ..
 
 class Worker extends EventEmitter {
   #handlers = new Map();
-  /** The queues of tasks, which take turns after those of handlers. */
-  #taskQueues = [];
+  #tasks = new Map();
+  #fetcher = new Fetcher();
   #around = [];
   /** The promise of each delivery that occupies a slot. */
   #slots = new Map();
   #deliveriesById = new Map();
   #onFreeSlot = () => {};
-  /** Queues whose jobs failed since the last success. They are served last, so that they cannot starve the others. */
-  #failing = new Set();
   #recent = { since: -Infinity, ids: new Set() };
   #stopping = new AbortController();
   #closing = new AbortController();
@@ -79,7 +78,7 @@ class Worker extends EventEmitter {
     const { timeLimit, ...options } = given(all);
     const task = new Task(this.disque, queue, options);
     this.handle(queue, taskHandler(run, this.#context.report), { timeLimit });
-    this.#taskQueues.push(queue);
+    this.#tasks.set(queue, task);
     return task;
   }
 
@@ -151,7 +150,6 @@ class Worker extends EventEmitter {
     setMaxListeners(Infinity, signal);
     const stopping = this.#stopping.signal;
     let failures = 0;
-    let hasBacklog = false;
     while (!stopping.aborted) {
       const free = Math.min(BATCH, Math.floor(this.concurrency - this.#slots.size));
       if (free <= 0) {
@@ -159,7 +157,7 @@ class Worker extends EventEmitter {
         continue;
       }
       try {
-        hasBacklog = await this.#fetch(free, hasBacklog, signal);
+        await this.#fetcher.next(this.#queues(), free, (queues, count, mode) => this.#fetch(queues, count, mode, signal));
         failures = 0;
       } catch (error) {
         if (signal.aborted) return;
@@ -169,42 +167,29 @@ class Worker extends EventEmitter {
           return this.stop();
         }
         this.#tell(error);
-        hasBacklog = false;
         await sleep(Math.min(LONGEST_PAUSE, SHORTEST_PAUSE * 2 ** failures++), stopping);
       }
     }
   }
 
-  /** Fetches and starts up to `free` jobs. Resolves to whether more are likely to wait. */
-  async #fetch(free, hasBacklog, signal) {
-    const [closing, stopping] = [this.#closing.signal, this.#stopping.signal];
-    const fetch = async (count, timeout) => {
-      const jobs = await this.disque.fetch(this.#fetchOrder(), { count, timeout, signal });
-      const isLate = (job) => closing.aborted || (stopping.aborted && isAtLeastOnce(job.id));
-      jobs.filter((job) => !isLate(job)).forEach((job) => this.#start(job));
-      const late = jobs.filter(isLate);
-      if (late.length > 0) await this.disque[CLUSTER].send(['ENQUEUE', ...late.map(({ id }) => id)], { prefer: late[0][STATE].node });
-      return jobs.length > 0;
-    };
-    if (this.#handlers.size === 1) return fetch(free, WAIT);
-    // With COUNT, queues take turns instead of being served in order. So each job needs a GETJOB of its own.
-    if (!hasBacklog) return fetch(1, WAIT);
-    const results = await Promise.allSettled(Array.from({ length: free }, () => fetch(1, 0)));
-    const failed = results.find(({ status }) => status === 'rejected');
-    if (failed) throw failed.reason;
-    return results.every(({ value }) => value);
+  #queues() {
+    return { handlers: [...this.#handlers.keys()].filter((queue) => !this.#tasks.has(queue)), tasks: [...this.#tasks.keys()] };
   }
 
-  #fetchOrder() {
-    const tasks = this.#taskQueues;
-    if (tasks.length > 1) tasks.push(tasks.shift());
-    const queues = [...this.#handlers.keys()].filter((queue) => !tasks.includes(queue));
-    return [...queues, ...tasks].sort((a, b) => this.#failing.has(a) - this.#failing.has(b));
+  /** Fetches and starts up to `count` jobs, and resolves to them. */
+  async #fetch(queues, count, mode, signal) {
+    const [closing, stopping] = [this.#closing.signal, this.#stopping.signal];
+    const jobs = await this.disque.fetch(queues, { count, timeout: mode === 'block' ? WAIT : 0, signal });
+    const isLate = (job) => closing.aborted || (stopping.aborted && isAtLeastOnce(job.id));
+    jobs.filter((job) => !isLate(job)).forEach((job) => this.#start(job));
+    const late = jobs.filter(isLate);
+    if (late.length > 0) await this.disque[CLUSTER].send(['ENQUEUE', ...late.map(({ id }) => id)], { prefer: late[0][STATE].node });
+    return jobs;
   }
 
   #start(job) {
     if (this.#deliveriesById.get(job.id)?.absorb(job)) return;
-    const delivery = new Delivery(job, this.#context, this.#taskQueues.includes(job.queue));
+    const delivery = new Delivery(job, this.#context, this.#tasks.has(job.queue));
     this.#deliveriesById.set(job.id, delivery);
     this.#slots.set(delivery, this.#work(job, delivery));
   }
@@ -218,12 +203,10 @@ class Worker extends EventEmitter {
     } catch (error) {
       call = () => Promise.reject(error);
     }
-    if (await delivery.run(call, limit)) this.#failing.clear();
-    else {
-      this.#failing.add(job.queue);
-      // Without backoff on the server, a job that always fails would spin.
-      if (this.#failedJustBefore(job) && job.nacks > 1) await sleep(SHORTEST_PAUSE);
-    }
+    const hasSucceeded = await delivery.run(call, limit);
+    this.#fetcher.record(job.queue, hasSucceeded);
+    // Without backoff on the server, a job that always fails would spin.
+    if (!hasSucceeded && this.#failedJustBefore(job) && job.nacks > 1) await sleep(SHORTEST_PAUSE);
     if (this.#deliveriesById.get(job.id) === delivery) this.#deliveriesById.delete(job.id);
     this.#slots.delete(delivery);
     this.#onFreeSlot();
