@@ -2,16 +2,16 @@
 
 'use strict';
 
-const { GiveUp, JobFailed, NoResult, ResultDiscarded, TimedOut } = require('./errors.js');
-const { refuseGenerator } = require('./handlers.js');
-const { exactJson } = require('./json.js');
-const { ADD_OPTIONS, given, refuseUnknown } = require('./options.js');
-const { Then } = require('./then.js');
-const { jobOptions, queueName } = require('./words.js');
+const { GiveUp, JobFailed, NoResult, ResultDiscarded, TimedOut } = require('../errors.js');
+const { refuseGenerator } = require('../handlers.js');
+const { exactJson } = require('../json.js');
+const { ADD_OPTIONS, given, refuseUnknown } = require('../options.js');
+const { Then } = require('../then.js');
+const { jobOptions, queueName } = require('../words.js');
 
 /**
- * @typedef {import('./index.d.ts').AddOptions} AddOptions
- * @typedef {Pick<import('./index.d.ts').Disque, 'add' | 'addMany' | 'wait' | 'cancel'>} Client
+ * @typedef {import('../index.d.ts').AddOptions} AddOptions
+ * @typedef {Pick<import('../index.d.ts').Disque, 'add' | 'addMany' | 'wait' | 'cancel'>} Client
  */
 
 /** A delivery limit makes a job that keeps failing a dead letter. An option that is null leaves it to the queue. */
@@ -111,12 +111,12 @@ function withTtl(options) {
 /**
  * The handler that runs a task's function.
  *
- * @param {(data: any, job: import('./index.d.ts').Job) => unknown} run
- * @param {(error: unknown, job: import('./index.d.ts').Job) => void} report
+ * @param {(data: any, job: import('../index.d.ts').Job) => unknown} run
+ * @param {(error: unknown, job: import('../index.d.ts').Job) => void} report
  */
 function taskHandler(run, report) {
   if (typeof refuseGenerator(run) !== 'function') throw new TypeError('a task needs a function');
-  return async (/** @type {import('./index.d.ts').Job} */ job) => {
+  return async (/** @type {import('../index.d.ts').Job} */ job) => {
     let data;
     try {
       data = job.json();
