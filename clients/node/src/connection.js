@@ -5,6 +5,7 @@
 const { ErrorReply, RESP_TYPES, createClient } = require('@redis/client');
 
 const { Refused } = require('./errors.js');
+const { withServerIds } = require('./ids.js');
 const { tlsOptions } = require('./tls.js');
 
 /**
@@ -117,7 +118,7 @@ class Connection {
    * @returns {Promise<any>}
    */
   async ask(words, timeout) {
-    const encoded = words.map(encode);
+    const encoded = withServerIds(words.map(encode));
     if (this.load++ === 0) this.silence = 0;
     try {
       if (!this.#isReady) await this.greeting;
