@@ -4,23 +4,22 @@
 
 const { StringDecoder } = require('node:string_decoder');
 
+const { attemptNumber } = require('./attempts.js');
 const { Cluster } = require('./cluster.js');
 const { listDeadLetters } = require('./dead-letters.js');
 const { CommitUnconfirmed, DisqueError, JobFailed, Unsupported } = require('./errors.js');
 const { acknowledge, isGrouped, isOutdated } = require('./fencing.js');
 const { findHistory } = require('./history.js');
+const { serverId, urlSafeId } = require('./ids.js');
+const { CLUSTER, IS_TASK, POLICIES, PREPARE, ROUTE, STATE } = require('./internal.js');
 const { exactJson } = require('./json.js');
 const { ADD_OPTIONS, CLIENT_OPTIONS, checked, given, refuseUnknown } = require('./options.js');
+const { PolicyCache } = require('./policies.js');
 const { end, fields, isUnknownForm, schedule } = require('./replies.js');
 const { Task } = require('./tasks/task.js');
 const { TRACE, Then } = require('./then.js');
 const { tracing } = require('./tracing.js');
 const { attributeOptions, duration, encodeBody, jobOptions, policyField, policyName, policyOptions, queueName, textOrBytes } = require('./words.js');
-
-// Keys of what the worker shares with the client. They are not exported from the package.
-const CLUSTER = Symbol('cluster');
-const STATE = Symbol('state');
-const ROUTE = Symbol('route');
 
 /** Longest wait of one GETJOB; who waits longer asks again, and so hears of better nodes. */
 const LONGEST_WAIT = 30_000;
@@ -63,7 +62,7 @@ class Job {
   }
 
   get attempt() {
-    return 1 + this.nacks + this.additionalDeliveries;
+    return attemptNumber(this);
   }
 
   get text() {
@@ -118,11 +117,17 @@ class Job {
 
 class Disque {
   #cluster;
+  #policies;
   /** Options that the servers turned out not to know. */
   #lacking = new Set();
 
   constructor(nodes, options) {
     this.#cluster = new Cluster(nodes ?? 'localhost:7711', checked(options, CLIENT_OPTIONS));
+    this.#policies = new PolicyCache(this.#cluster);
+  }
+
+  get [POLICIES]() {
+    return this.#policies;
   }
 
   get [CLUSTER]() {
@@ -144,7 +149,9 @@ class Disque {
     // The second one with a key finds the first.
     const sending = { lane: 'pipeline', patience: timeout, repeatable: key !== undefined };
     const words = ['ADDJOB', queueName(queue), encodeBody(body), timeout, ...jobOptions(options)];
-    return tracing.tracer.send({ queue, attributes }, (attributes) => this.#add(words, attributeOptions({ attributes }), sending));
+    return tracing.tracer.send({ queue, attributes }, async (attributes) => {
+      return idFor(options, await this.#add(words, attributeOptions({ attributes }), sending));
+    });
   }
 
   async #add(words, extras, sending) {
@@ -259,14 +266,15 @@ class Disque {
     refuseUnknown(options, ['token']);
     if (!(successor instanceof Then)) throw new TypeError('a successor must be made with new Then(queue, body) or task.successor(data)');
     const { token, [ROUTE]: route } = given(options);
-    const { queue, body, result, [TRACE]: parent } = successor;
-    const adding = given(successor.options);
+    const { queue, result, [TRACE]: parent } = successor;
+    const prepared = await successor[PREPARE]?.();
+    const [body, adding] = [prepared?.bodies[0] ?? successor.body, given((prepared ?? successor).options)];
     const { timeout = 5000, attributes } = adding;
     return tracing.tracer.send({ queue, attributes, parent }, async (attributes) => {
       const add = ['ADDJOB', queue, body, timeout, ...jobOptions(adding), ...attributeOptions({ attributes })];
       const words = ['ACKJOB', id, ...fence(token), ...resultOption(result == null ? result : (textOrBytes(result) ?? exactJson(result))), 'THEN', ...add];
       // The server adds one successor however often this is sent.
-      return String(await this.#send(words, { lane: 'pipeline', patience: timeout, repeatable: true, ...route }));
+      return idFor(adding, String(await this.#send(words, { lane: 'pipeline', patience: timeout, repeatable: true, ...route })));
     });
   }
 
@@ -275,13 +283,13 @@ class Disque {
     const names = [ids].flat().map(String);
     const until = performance.now() + timeout;
     const ends = new Map();
-    for (let open = names; open.length > 0; open = open.filter((id) => ends.get(id).state === 'open')) {
+    for (let open = names.map(serverId); open.length > 0; open = open.filter((id) => ends.get(id).state === 'open')) {
       const build = (wait) => ['WAITJOB', 'TIMEOUT', wait, ...open];
       const { reply } = await this.#cluster.block(build, Math.min(until, performance.now() + LONGEST_WAITJOB), signal);
       for (const row of reply.map(end)) ends.set(row.id, row);
       if (!(performance.now() < until)) break;
     }
-    return names.map((id) => ends.get(id));
+    return names.map((id) => ({ ...ends.get(serverId(id)), id }));
   }
 
   async call(queue, body, all) {
@@ -394,6 +402,7 @@ class Disque {
   async setPolicy(queue, policy) {
     const words = policyOptions(given(policy));
     if (words.length > 0) await this.#administer('QCONF', 'SET', queue, ...words);
+    this.#policies.clear();
   }
 
   async policy(queue) {
@@ -402,7 +411,7 @@ class Disque {
   }
 
   deletePolicy(queue, ...names) {
-    return this.#administer('QCONF', 'DEL', queue, ...names.map(policyField));
+    return this.#administer('QCONF', 'DEL', queue, ...names.map(policyField)).finally(() => this.#policies.clear());
   }
 
   async pauseFor(queue, ms, options) {
@@ -437,7 +446,7 @@ class Disque {
 
   redrive(queue, options) {
     const { find } = checked(options, ['find']);
-    const words = ['ENQUEUE', 'IN', queue, 'STATE', 'dead', ...(find === undefined ? [] : ['FIND', find])];
+    const words = ['ENQUEUE', 'IN', queue, 'STATE', 'dead', ...(find === undefined ? [] : ['FIND', serverId(find)])];
     return this.#send(words, { lane: 'pipeline', patience: LONGEST_WAIT });
   }
 
@@ -452,6 +461,10 @@ class Disque {
   [Symbol.dispose ?? Symbol.for('dispose')]() {
     this.close();
   }
+}
+
+function idFor(options, id) {
+  return options[IS_TASK] ? urlSafeId(id) : id;
 }
 
 /** Older servers give tokens only to jobs of groups. */
@@ -470,4 +483,4 @@ function isSyntaxError(error) {
   return error instanceof DisqueError && /syntax error/i.test(error.message);
 }
 
-module.exports = { CLUSTER, STATE, ROUTE, Job, Disque };
+module.exports = { Job, Disque };

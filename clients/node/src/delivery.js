@@ -5,11 +5,12 @@
 const { StringDecoder } = require('node:string_decoder');
 const { inspect } = require('node:util');
 
-const { CLUSTER, ROUTE, STATE } = require('./client.js');
 const { GiveUp, JobAborted, Refused, ReplyLost, ResultDiscarded, Snooze, TryAgain, Unreachable, Unsupported } = require('./errors.js');
 const { acknowledge, isOutdated } = require('./fencing.js');
+const { isAtLeastOnce } = require('./ids.js');
+const { CLUSTER, ROUTE, STATE } = require('./internal.js');
 const { dataJson } = require('./json.js');
-const { Lease, isAtLeastOnce } = require('./lease.js');
+const { Lease } = require('./lease.js');
 const { warnOnce } = require('./options.js');
 const { Then } = require('./then.js');
 const { sleep, startTimer } = require('./timing.js');
@@ -18,6 +19,7 @@ const { textOrBytes } = require('./words.js');
 /**
  * @typedef {import('./client.js').Job} Job
  * @typedef {{ failed: false, result: unknown } | { failed: true, error: unknown }} Outcome
+ * @typedef {{ handler: () => Promise<unknown>, timeLimit?: number }} Attempt
  * @typedef {object} JobState What a `Job` shares with its delivery.
  * @property {import('./connection.js').Address} node
  * @property {boolean} isGrouped
@@ -41,8 +43,12 @@ const ACK_RETRY = 250;
 /** For a `Snooze` without a delay. With none, the job would spin, since no limit ends it. */
 const DEFAULT_SNOOZE = 1000;
 
+/** Dead-letters a job whose last attempt has failed in another process. Its message is the error of that attempt. */
+class NoAttemptLeft extends GiveUp {}
+
 /** One line, and for an unexpected error its stack trace. Handlers can throw any value. @param {any} error */
 function describe(error) {
+  if (error instanceof NoAttemptLeft) return error.message;
   let text;
   let frames = '';
   try {
@@ -71,6 +77,9 @@ class Delivery {
   #state;
   #context;
   #lease;
+  #task;
+  /** @type {NodeJS.Timeout | undefined} For the time limit. */
+  #timer;
   /** A task that cannot run again is dead-lettered however it fails, since a caller may wait for its end. */
   #isLastAttempt;
   /** @type {'cancelled' | 'lease-lost' | undefined} Why the job is no longer this worker's to give back. */
@@ -83,10 +92,12 @@ class Delivery {
   /**
    * @param {Job} job
    * @param {Context} context
-   * @param {boolean} isTask
+   * @param {import('./tasks/runner.js').TaskRunner} [task]
    */
-  constructor(job, context, isTask) {
-    this.#isLastAttempt = isTask && !isAtLeastOnce(job.id);
+  constructor(job, context, task) {
+    this.#task = task;
+    this.#isLastAttempt = task !== undefined && !isAtLeastOnce(job.id);
+    this.preferredLease = task?.leaseOf(job);
     this.id = job.id;
     this.token = job.token;
     this.#job = job;
@@ -108,21 +119,19 @@ class Delivery {
   /**
    * Runs the handler, then acknowledges the job or gives it back. Never rejects.
    *
-   * @param {() => Promise<unknown>} handler
-   * @param {number | undefined} timeLimit
+   * @param {() => Promise<Attempt>} prepare May take long, or throw as a handler does.
    * @returns {Promise<boolean>} Whether the handler succeeded.
    */
-  async run(handler, timeLimit) {
-    const timer = timeLimit === undefined ? undefined : startTimer(() => this.abandon('time-limit'), timeLimit);
+  async run(prepare) {
     /** @type {Outcome} */
     const outcome = await new Promise((finish) => {
       this.#finish = finish;
-      handler().then(
+      this.#attempt(prepare).then(
         (result) => finish({ failed: false, result }),
         (error) => finish({ failed: true, error }),
       );
     });
-    clearTimeout(timer);
+    clearTimeout(this.#timer);
     this.#lease.stop();
     this.#outcome = outcome;
     try {
@@ -131,6 +140,15 @@ class Delivery {
       this.report(error);
     }
     return !outcome.failed;
+  }
+
+  /** @param {() => Promise<Attempt>} prepare */
+  async #attempt(prepare) {
+    const { handler, timeLimit } = await prepare();
+    // A job that was cancelled, lost or given back in the meantime must not begin.
+    this.#state.controller?.signal.throwIfAborted();
+    if (timeLimit !== undefined) this.#timer = startTimer(() => this.abandon('time-limit'), timeLimit);
+    return handler();
   }
 
   /**
@@ -188,7 +206,8 @@ class Delivery {
     try {
       await this.#settle((token) => this.#context.disque.chain(this.id, successor, { ...this.#options(), token }));
     } catch (error) {
-      if (!(error instanceof Refused) || isOutdated(error)) throw error;
+      // A TypeError comes from the schema of the successor's task.
+      if (!(error instanceof Refused || error instanceof TypeError) || isOutdated(error)) throw error;
       // Acknowledging alone would break the chain.
       this.#outcome = { failed: true, error };
       await this.#giveBack(error);
@@ -281,8 +300,10 @@ class Delivery {
     if (error instanceof Snooze && !dead) Object.assign(failure, { count: false, delay: failure.delay ?? DEFAULT_SNOOZE });
     // A shutdown is no failure of the job.
     if (error instanceof JobAborted && error.reason === 'shutdown' && !dead) failure.count = false;
+    const ofTask = dead || failure.count === false ? {} : await this.#task?.afterFailure(this.#job);
+    Object.assign(failure, ofTask?.dead ? { dead: true, delay: undefined } : { dead, delay: failure.delay ?? ofTask?.delay });
     try {
-      const nack = () => disque.nack(this.id, { ...this.#options(), ...failure, dead });
+      const nack = () => disque.nack(this.id, { ...this.#options(), ...failure });
       // Without a token, a second NACK could take the job from its next worker.
       await this.#persist(nack, (refusal) => isOutage(refusal) && (this.token > 0 || !(refusal instanceof ReplyLost)));
     } catch (refusal) {
@@ -293,4 +314,4 @@ class Delivery {
   }
 }
 
-module.exports = { Delivery };
+module.exports = { Delivery, NoAttemptLeft };

@@ -41,10 +41,11 @@ class Snooze extends TryAgain {}
 /** Thrown by a handler: no other try will help. The job goes to the dead ones. */
 class GiveUp extends Error {}
 
-/** The job of `call` ended without being acknowledged. */
+/** The job of `call` or of a task ended without being acknowledged. `error` is the last error of a task's dead letter. */
 class JobFailed extends DisqueError {
-  constructor(id, reason) {
-    super(`job ${id} ended without success: ${reason}`);
+  constructor(id, reason, error) {
+    super(`job ${id} ended without success: ${reason}${error ? `: ${error.split('\n', 1)[0]}` : ''}`);
+    this.error = error;
     this.id = id;
     this.reason = reason;
   }
@@ -71,6 +72,9 @@ class ResultDiscarded extends DisqueError {}
 /** A task has succeeded, but its result was too large, was not JSON, or was evicted. */
 class NoResult extends DisqueError {}
 
+/** No node remembers the job of a task: it has ended longer ago than its `keep` time, or it never existed. */
+class ResultExpired extends NoResult {}
+
 /** The job of a task has not ended within the timeout. It may still run. */
 class TimedOut extends DisqueError {}
 
@@ -96,6 +100,7 @@ module.exports = {
   JobAborted,
   ResultDiscarded,
   NoResult,
+  ResultExpired,
   TimedOut,
   CommitUnconfirmed,
 };

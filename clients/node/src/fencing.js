@@ -5,14 +5,15 @@
 
 'use strict';
 
+const { deliveryNumber } = require('./attempts.js');
 const { Refused } = require('./errors.js');
 
 /**
- * Outside groups the token is the number of the attempt, or 0 from older servers. In a group it counts microseconds.
+ * Outside groups the token is the number of the delivery, or 0 from older servers. In a group it counts microseconds.
  *
- * @param {{ token: number, attempt: number }} job As it was fetched.
+ * @param {{ token: number } & import('./attempts.js').Counters} job As it was fetched.
  */
-const isGrouped = ({ token, attempt }) => token > attempt;
+const isGrouped = (job) => job.token > deliveryNumber(job);
 
 /** Whether the job is over, or with another worker. @param {unknown} error */
 const isOutdated = (error) => error instanceof Refused && ['STALE', 'CANCELLED'].includes(error.code);

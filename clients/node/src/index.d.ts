@@ -1,6 +1,10 @@
 import { EventEmitter } from 'node:events';
 import type { ConnectionOptions } from 'node:tls';
 
+import type { JsonTask, QueueTask, Schema, TaskJob, TaskOptions } from './tasks.js';
+
+export * from './tasks.js';
+
 /** PEM text, or the path of a PEM file. Files are read again for each new connection. */
 export type Pem = string | Buffer | URL;
 /** Text and bytes are sent as they are, and other values as JSON. */
@@ -281,7 +285,8 @@ export class Disque {
   /** Acknowledges a job and adds its successor, in one atomic step. Resolves to the successor's ID. */
   chain(id: string, successor: Then<unknown>, options?: { token?: number }): Promise<string>;
   /** A task that runs elsewhere, for a producer that lacks its code. See `Worker.task`. */
-  task<Data = unknown, Result = unknown>(queue: string, options?: TaskOptions): Task<Data, Result>;
+  task<Data = unknown, Result = unknown>(queue: string, options: TaskOptions & { schema: Schema<Data> }): QueueTask<Data, Result>;
+  task<Data = unknown, Result = unknown>(queue: string, options?: TaskOptions): JsonTask<Data, Result>;
   /** Waits until all these jobs have ended. What must be remembered for longer than a minute was added with `keep`. */
   wait(ids: string | string[], options?: { timeout?: number; signal?: AbortSignal }): Promise<End[]>;
   /** `call` with the result parsed as JSON. */
@@ -339,28 +344,9 @@ export class Disque {
   close(): void;
 }
 
-// The intersections make TypeScript compare these bivariantly, so that an override of `handle` or `around` may name `Job`.
+// The intersections make TypeScript compare these bivariantly, so that an override of `handle`, `task` or `around` may name `Job`.
 export type Handler<T = any> = ((job: RunningJob<T>) => unknown) & Function;
 export type Hook = ((job: RunningJob, next: () => Promise<unknown>) => unknown) & Function;
-
-/** By default `maxDeliveries` is 5, `keep` is an hour, and `ttl` is 30 days after any delay. Null leaves them to the queue's policy. */
-export type TaskOptions = { [Name in keyof AddOptions]?: AddOptions[Name] | null };
-
-export interface Task<Data, Result> {
-  readonly queue: string;
-  enqueue(data: Data, options?: TaskOptions): Promise<TaskHandle<Result>>;
-  /** For a task or handler to return: this task is enqueued as that job is acknowledged. */
-  successor(data: Data, options?: TaskOptions): Then;
-  /** The handle of a job that was enqueued earlier, by any process. */
-  handle(id: string): TaskHandle<Result>;
-}
-
-export interface TaskHandle<Result> {
-  readonly id: string;
-  /** Waits 30 seconds by default. Rejects with `TimedOut`, or with `JobFailed` if the job has failed for good. */
-  result(options?: { timeout?: number; signal?: AbortSignal }): Promise<Result>;
-  cancel(): Promise<void>;
-}
 
 /** Returned by a handler: acknowledge the job and add this successor, in one atomic step. */
 export class Then<Result = null> {
@@ -393,6 +379,8 @@ export interface WorkerOptions extends DisqueOptions, HandlerOptions {
   concurrency?: number;
   /** How long handlers may go on after `stop`; what is under way then is given back. */
   grace?: number;
+  /** How long a job whose data the schema rejects waits for a newer worker before it is dead-lettered; an hour by default. */
+  deployWindow?: number;
 }
 
 /**
@@ -406,12 +394,18 @@ export class Worker extends EventEmitter {
   /** Queues that were named first are served first. The text, buffer or JSON value that the handler returns is the result for whoever waits. */
   handle<T = any>(queues: string | string[], handler: Handler<T>, options?: HandlerOptions): this;
   handle(queues: string | string[], handler: (job: Job) => unknown, options?: HandlerOptions): this;
+  /** A task whose data is validated and converted by a schema, when it is enqueued and before it runs. */
+  task<Input, Data, Result>(
+    queue: string,
+    run: ((data: Data, job: TaskJob<Json<Input>>) => Result) & Function,
+    options: TaskOptions & HandlerOptions & { schema: Schema<Input, Data> },
+  ): QueueTask<Input, ResultOf<Awaited<Result>>>;
   /** Makes `run` the handler of `queue`, with its data and result as JSON. Tasks take turns, after the queues of `handle`. */
   task<Data = void, Result = void>(
     queue: string,
-    run: (data: Data, job: RunningJob<Data>) => Result,
+    run: ((data: Data, job: TaskJob<Data>) => Result) & Function,
     options?: TaskOptions & HandlerOptions,
-  ): Task<Data, ResultOf<Awaited<Result>>>;
+  ): JsonTask<Data, ResultOf<Awaited<Result>>>;
   /** Surrounds each job, for logging, tracing and reports: call and await `next`. */
   around(hook: Hook): this;
   around(hook: (job: Job, next: () => Promise<unknown>) => unknown): this;
@@ -440,11 +434,13 @@ export class TryAgain extends Error {
 export class Snooze extends TryAgain {}
 /** Thrown by a handler: no other try will help. */
 export class GiveUp extends Error {}
-/** The job of `call` ended without being acknowledged. */
+/** The job of `call` or of a task ended without being acknowledged. */
 export class JobFailed extends DisqueError {
   readonly id: string;
   /** `dead`, `expired`, `cancelled` or another reason of WAITJOB; `unknown` if no node knows the job. */
   readonly reason: string;
+  /** For a task that is dead-lettered, its last error: `Type: message`, and the stack trace in further lines. */
+  readonly error?: string;
 }
 export type AbortReason = 'cancelled' | 'lease-lost' | 'time-limit' | 'shutdown';
 /** The `reason` of `job.signal`. */
@@ -455,6 +451,8 @@ export class JobAborted extends DisqueError {
 export class ResultDiscarded extends DisqueError {}
 /** A task has succeeded, but its result was too large, was not JSON, or was evicted. */
 export class NoResult extends DisqueError {}
+/** No node remembers the job of a task: it has ended longer ago than its `keep` time, or it never existed. */
+export class ResultExpired extends NoResult {}
 /** The job of a task has not ended within the timeout. It may still run. */
 export class TimedOut extends DisqueError {}
 /** The transaction of `prepared` committed, but the job could not be enqueued. Call `enqueue(id)`, or leave it to the status check. */

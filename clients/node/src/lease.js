@@ -3,7 +3,9 @@
 'use strict';
 
 const { Refused } = require('./errors.js');
+const { isAtLeastOnce } = require('./ids.js');
 const { fields, isUnknownForm } = require('./replies.js');
+const { SERVER_LEASE } = require('./tasks/options.js');
 const { startTimer } = require('./timing.js');
 
 /** @typedef {import('./connection.js').Address} Address */
@@ -17,9 +19,6 @@ const RETRY = 500;
 /** The lease counts as lost after this time if no node ever confirms its length. */
 const ASSUMED_LEASE = 30_000;
 
-/** The lowest bit of an ID is set if the job can be delivered again. @param {string} id */
-const isAtLeastOnce = (id) => Number.parseInt(id.slice(-1), 16) % 2 === 1;
-
 /**
  * @param {unknown} error
  * @param {string[]} codes
@@ -31,6 +30,7 @@ const hasCode = (error, ...codes) => error instanceof Refused && codes.includes(
  * @property {string} id
  * @property {number} token
  * @property {Address} node The node that last confirmed the lease; renewals update it.
+ * @property {number} [preferredLease] Replaces the lease of a job that has the server's default.
  * @property {(reason: 'cancelled' | 'lease-lost') => void} lose
  * @property {(error: unknown) => void} report
  */
@@ -41,8 +41,8 @@ class Lease {
   #interval;
   /** @type {number | undefined} In milliseconds; 0 for a job that is delivered at most once. */
   #length;
-  /** Plain WORKING is refused after half of the job's TTL; from then on the length must be named. */
-  #isLate = false;
+  /** Whether renewals name the length: for a preferred lease, and after half of the job's TTL, when plain WORKING is refused. */
+  #namesLength = false;
   #isFailing = false;
   #isStopped = false;
   /** @type {string | undefined} The handler's latest report, which every renewal carries. */
@@ -136,20 +136,24 @@ class Lease {
    * @returns {Promise<void>}
    */
   async #renewAt(node) {
-    const { id } = this.#holder;
+    const { id, preferredLease } = this.#holder;
     try {
       const seconds = await this.#working(node);
-      if (!this.#isLate) this.#length = 1000 * Number(seconds);
+      if (!this.#namesLength) this.#length = 1000 * Number(seconds);
       this.#expireIn(this.#length ?? 0);
+      if (!this.#namesLength && this.#length === SERVER_LEASE && preferredLease) {
+        [this.#length, this.#namesLength] = [Math.ceil(preferredLease), true];
+        await this.#renewAt(node);
+      }
     } catch (error) {
-      if (this.#isLate || !hasCode(error, 'TOOLATE') || !isAtLeastOnce(id)) throw error;
+      if (this.#namesLength || !hasCode(error, 'TOOLATE') || !isAtLeastOnce(id)) throw error;
       if (this.#length === undefined) {
         const shown = fields(await this.#cluster.sendTo(node, ['SHOW', id], this.#stopping?.signal).catch(() => null));
         this.#length = shown ? 1000 * Math.max(1, Number(shown.retry)) : ASSUMED_LEASE;
         // A longer time belongs to the lease of another worker.
         this.#expireIn(Math.min(this.#length, shown?.['next-requeue-within'] ?? Infinity));
       }
-      this.#isLate = true;
+      this.#namesLength = true;
       await this.#renewAt(node);
     }
   }
@@ -160,13 +164,13 @@ class Lease {
    */
   async #working(node) {
     const { id, token } = this.#holder;
-    const all = { TOKEN: token || undefined, FOR: this.#isLate ? `${this.#length}ms` : undefined, PROGRESS: this.#progress };
+    const all = { TOKEN: token || undefined, FOR: this.#namesLength ? `${this.#length}ms` : undefined, PROGRESS: this.#progress };
     const options = Object.entries(all).filter(([name, value]) => value !== undefined && !this.#lacking.includes(name));
     try {
       return await this.#cluster.sendTo(node, ['WORKING', id, ...options.flat().map(String)], this.#stopping?.signal);
     } catch (error) {
       // Older servers know no PROGRESS, and do not take TOKEN together with FOR.
-      const dispensable = this.#isLate ? ['PROGRESS', 'TOKEN'] : ['PROGRESS'];
+      const dispensable = this.#namesLength ? ['PROGRESS', 'TOKEN'] : ['PROGRESS'];
       const refused = dispensable.find((name) => options.some(([sent]) => sent === name));
       if (!refused || !isUnknownForm(error)) throw error;
       this.#lacking.push(refused);
@@ -182,4 +186,4 @@ class Lease {
   }
 }
 
-module.exports = { isAtLeastOnce, Lease };
+module.exports = { Lease };

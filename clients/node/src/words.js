@@ -19,6 +19,18 @@ function duration(ms) {
   return ms % 1000 === 0 ? String(ms / 1000) : `${Math.max(1, Math.round(ms))}ms`;
 }
 
+/** @type {Record<string, number>} */
+const UNITS = { ms: 1, s: 1000, '': 1000, m: 60_000, min: 60_000, h: 3_600_000, d: 86_400_000, w: 604_800_000 };
+
+/**
+ * Reads a duration as the server writes it, such as `1h30m`.
+ *
+ * @param {string} text
+ */
+function milliseconds(text) {
+  return [...text.matchAll(/([\d.]+)([a-z]*)/g)].reduce((sum, [, number, unit]) => sum + Number(number) * UNITS[unit], 0);
+}
+
 /**
  * Text or bytes, or undefined if the value is neither.
  *
@@ -103,4 +115,4 @@ function policyOptions(policy) {
   });
 }
 
-module.exports = { duration, textOrBytes, encodeBody, queueName, jobOptions, attributeOptions, policyField, policyName, policyOptions };
+module.exports = { duration, milliseconds, textOrBytes, encodeBody, queueName, jobOptions, attributeOptions, policyField, policyName, policyOptions };

@@ -5,16 +5,21 @@
 const { EventEmitter, setMaxListeners } = require('node:events');
 const { hostname } = require('node:os');
 
-const { CLUSTER, Disque, STATE } = require('./client.js');
+const { deliveryNumber } = require('./attempts.js');
+const { Disque } = require('./client.js');
 const { isAuthenticationError, positive } = require('./cluster.js');
-const { Delivery } = require('./delivery.js');
+const { Delivery, NoAttemptLeft } = require('./delivery.js');
 const { DisqueError, Unreachable } = require('./errors.js');
 const { Fetcher } = require('./fetcher.js');
 const { refuseGenerator } = require('./handlers.js');
-const { isAtLeastOnce } = require('./lease.js');
+const { isAtLeastOnce, urlSafeId } = require('./ids.js');
+const { CLUSTER, DECLARATION, STATE } = require('./internal.js');
+const { Isolation } = require('./isolation.js');
 const { CLIENT_OPTIONS, checked, given } = require('./options.js');
 const { onStopSignal } = require('./signals.js');
-const { Task, taskHandler } = require('./tasks/task.js');
+const { screen } = require('./tasks/limits.js');
+const { TaskRunner } = require('./tasks/runner.js');
+const { Task } = require('./tasks/task.js');
 const { abortable, atMost, sleep } = require('./timing.js');
 const { tracing } = require('./tracing.js');
 const { queueName } = require('./words.js');
@@ -31,12 +36,16 @@ const CLEANUP = 1000;
 const DUPLICATE_SIGNAL = 1000;
 /** How many jobs are fetched at a time at most. */
 const BATCH = 100;
-const WORKER_OPTIONS = ['concurrency', 'grace', 'timeLimit', 'renewInterval', ...CLIENT_OPTIONS];
+const WORKER_OPTIONS = ['concurrency', 'grace', 'timeLimit', 'renewInterval', 'deployWindow', ...CLIENT_OPTIONS];
 
 class Worker extends EventEmitter {
   #handlers = new Map();
+  /** The `TaskRunner` for each queue of a task. */
   #tasks = new Map();
   #fetcher = new Fetcher();
+  /** The fetch that is under way, or was the last. */
+  #fetching;
+  #isolation = new Isolation();
   #around = [];
   /** The promise of each delivery that occupies a slot. */
   #slots = new Map();
@@ -51,7 +60,7 @@ class Worker extends EventEmitter {
 
   constructor(nodes, all) {
     super();
-    const { concurrency = 10, grace = 30_000, timeLimit, renewInterval = 5000, ...rest } = checked(all, WORKER_OPTIONS);
+    const { concurrency = 10, grace = 30_000, timeLimit, renewInterval = 5000, deployWindow = 3_600_000, ...rest } = checked(all, WORKER_OPTIONS);
     const options = Object.fromEntries(CLIENT_OPTIONS.map((name) => [name, rest[name]]));
     this.concurrency = positive('concurrency', concurrency);
     this.grace = grace;
@@ -60,7 +69,8 @@ class Worker extends EventEmitter {
     this.#timeLimit = checkTimeLimit(timeLimit);
     const report = (error, job) => this.#tell(error, job);
     const closing = this.#closing.signal;
-    this.#context = { disque: this.disque, report, closing, renewInterval: positive('renewInterval', renewInterval) };
+    if (!(deployWindow >= 0)) throw new TypeError(`deployWindow must be a number of milliseconds, not ${deployWindow}`);
+    this.#context = { disque: this.disque, report, closing, deployWindow, renewInterval: positive('renewInterval', renewInterval) };
     setMaxListeners(Infinity, closing);
   }
 
@@ -74,11 +84,11 @@ class Worker extends EventEmitter {
     return this;
   }
 
-  task(queue, run, all) {
-    const { timeLimit, ...options } = given(all);
-    const task = new Task(this.disque, queue, options);
-    this.handle(queue, taskHandler(run, this.#context.report), { timeLimit });
-    this.#tasks.set(queue, task);
+  task(queue, run, options) {
+    const task = new Task(this.disque, queue, options, 'worker');
+    const runner = new TaskRunner(run, task[DECLARATION], this.#context);
+    this.handle(queue, (job) => runner.handle(job), { timeLimit: given(options).timeLimit });
+    this.#tasks.set(queue, runner);
     return task;
   }
 
@@ -151,13 +161,14 @@ class Worker extends EventEmitter {
     const stopping = this.#stopping.signal;
     let failures = 0;
     while (!stopping.aborted) {
-      const free = Math.min(BATCH, Math.floor(this.concurrency - this.#slots.size));
+      const free = Math.min(BATCH, this.#isolation.capacity, Math.floor(this.concurrency - this.#slots.size));
       if (free <= 0) {
         await new Promise((resolve) => (this.#onFreeSlot = resolve));
         continue;
       }
       try {
-        await this.#fetcher.next(this.#queues(), free, (queues, count, mode) => this.#fetch(queues, count, mode, signal));
+        this.#fetching = this.#fetcher.next(this.#queues(), free, (queues, count, mode) => this.#fetch(queues, count, mode, signal));
+        await this.#fetching.finally(() => this.#isolation.screened());
         failures = 0;
       } catch (error) {
         if (signal.aborted) return;
@@ -180,6 +191,7 @@ class Worker extends EventEmitter {
   async #fetch(queues, count, mode, signal) {
     const [closing, stopping] = [this.#closing.signal, this.#stopping.signal];
     const jobs = await this.disque.fetch(queues, { count, timeout: mode === 'block' ? WAIT : 0, signal });
+    for (const job of jobs) if (this.#tasks.has(job.queue)) job.id = urlSafeId(job.id);
     const isLate = (job) => closing.aborted || (stopping.aborted && isAtLeastOnce(job.id));
     jobs.filter((job) => !isLate(job)).forEach((job) => this.#start(job));
     const late = jobs.filter(isLate);
@@ -189,27 +201,38 @@ class Worker extends EventEmitter {
 
   #start(job) {
     if (this.#deliveriesById.get(job.id)?.absorb(job)) return;
-    const delivery = new Delivery(job, this.#context, this.#tasks.has(job.queue));
+    const delivery = new Delivery(job, this.#context, this.#tasks.get(job.queue));
     this.#deliveriesById.set(job.id, delivery);
     this.#slots.set(delivery, this.#work(job, delivery));
   }
 
   async #work(job, delivery) {
-    const { handler, timeLimit } = this.#handlers.get(job.queue);
-    let limit;
-    let call = () => tracing.tracer.process(job, () => this.#call(handler, job));
-    try {
-      limit = typeof timeLimit === 'function' ? checkTimeLimit(timeLimit(job) ?? undefined) : timeLimit;
-    } catch (error) {
-      call = () => Promise.reject(error);
-    }
-    const hasSucceeded = await delivery.run(call, limit);
+    const hasSucceeded = await delivery.run(() => this.#prepare(job, delivery));
     this.#fetcher.record(job.queue, hasSucceeded);
     // Without backoff on the server, a job that always fails would spin.
     if (!hasSucceeded && this.#failedJustBefore(job) && job.nacks > 1) await sleep(SHORTEST_PAUSE);
     if (this.#deliveriesById.get(job.id) === delivery) this.#deliveriesById.delete(job.id);
     this.#slots.delete(delivery);
+    this.#isolation.release(job);
     this.#onFreeSlot();
+  }
+
+  /** Resolves to the handler and the time limit when the job may begin. Throws if it is to be given back. */
+  async #prepare(job, delivery) {
+    const task = this.#tasks.get(job.queue);
+    const isScreened = task && deliveryNumber(job) > 1;
+    const { isSuspect, finalError } = isScreened ? await this.#isolation.admit(job, screen(this.disque, job, task.options)) : {};
+    if (finalError) throw new NoAttemptLeft(finalError);
+    if (task && !(await task.open(job))) return { handler: async () => 'null' };
+    if (isSuspect) await this.#waitForOthers(delivery);
+    const { handler, timeLimit: limit } = this.#handlers.get(job.queue);
+    const timeLimit = typeof limit === 'function' ? checkTimeLimit(limit(job) ?? undefined) : limit;
+    return { handler: () => tracing.tracer.process(job, () => this.#call(handler, job)), timeLimit };
+  }
+
+  async #waitForOthers(delivery) {
+    await this.#fetching.catch(() => {});
+    await Promise.all([...this.#slots].filter(([other]) => other !== delivery).map(([, ended]) => ended));
   }
 
   /** Records the failure of a job, and returns whether it is the second within a moment. */

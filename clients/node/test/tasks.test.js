@@ -1,11 +1,19 @@
-// Typed tasks: their default options, data, handles, schedules and batches.
+// Typed tasks: their options, data and handles.
 
 import assert from 'node:assert/strict';
 import { describe, test } from 'node:test';
 
-import { single } from './setup.js';
+import { z } from 'zod';
+
+import { GiveUp, NoResult, Worker } from '../src/index.js';
+import { cluster, eventually } from './servers.js';
+import { client, latch, single } from './setup.js';
+import { serve } from './workers.js';
 
 const DAY = 86_400_000;
+
+const fail = () => Promise.reject(new RangeError('no'));
+const reaches = (handle, state) => eventually(async () => (await handle.status()).state === state, `the job is ${state}`);
 
 describe('tasks', { concurrency: 4, timeout: 120_000 }, () => {
   test('a task waits for 30 days after it is due, unless it has a ttl', async (t) => {
@@ -24,5 +32,213 @@ describe('tasks', { concurrency: 4, timeout: 120_000 }, () => {
       assert.equal(await days((await disque.task('q', options).enqueue(1)).id), expected);
       assert.equal(await days(await disque.chain(await disque.add('first', 'x'), task.successor(1, options))), expected);
     }
+  });
+
+  test("the default lease and TTL give way to the queue's policy and to a short TTL", async (t) => {
+    const { disque } = await single(t);
+    const settings = async (queue, options) => {
+      const { retry, ttl } = await disque.show((await disque.task(queue).enqueue(1, options)).id);
+      return [retry, Math.round(ttl / 3600)];
+    };
+    assert.deepEqual(await settings('q'), [60, 720]);
+    assert.deepEqual(await settings('q', { lease: 7000 }), [7, 720]);
+    assert.deepEqual(await settings('q', { ttl: 20_000 }), [2, 0]);
+    for (const [policy, expected] of [[{ ttl: '90d' }, [60, 2160]], [{ ttl: '1m30s' }, [9, 0]], [{ retry: 0 }, [0, 720]]]) {
+      await disque.deletePolicy('q*');
+      await disque.setPolicy('q*', policy);
+      assert.deepEqual(await settings('q'), expected);
+    }
+  });
+
+  test('a user who may not read policies can enqueue', async (t) => {
+    const { address, disque } = await single(t);
+    await disque.command('ACL', 'SETUSER', 'web', 'on', '>secret', '~*', '+@all', '-qconf');
+    const { id } = await client(t, `disque://web:secret@${address}`).task('q').enqueue(1);
+    assert.equal((await disque.show(id)).retry, 60);
+  });
+
+  test('options have clear names, and the misleading ones cause a warning', async (t) => {
+    const { disque } = await single(t);
+    const warnings = [];
+    process.on('warning', ({ message }) => warnings.push(message));
+    const { id } = await disque.task('clear', { maxDeliveries: 9 }).enqueue(1, { maxAttempts: 2, lease: 900, enqueueTimeout: 9000 });
+    assert.equal((await disque.show(id))['max-deliveries'], 2);
+    assert.throws(() => disque.task('q', { lease: 1, retry: 1 }), /lease and retry are two names/);
+    disque.task('trap', { timeout: 5000, retry: 3 });
+    await eventually(() => /trap: timeout.*timeLimit.*trap: retry.*maxAttempts/.test(warnings), 'both are reported');
+    assert.doesNotMatch(String(warnings), /task clear/);
+  });
+
+  test('an ID is safe in a URL, and both forms find the job', async (t) => {
+    const { address, disque } = await single(t);
+    const worker = new Worker(address);
+    const task = worker.task('q', (_, job) => job.id);
+    const handles = await task.enqueueMany(Array(60).fill(null));
+    for (const { id } of handles) assert.equal(encodeURIComponent(id), id);
+    const [handle, other] = handles.filter(({ id }) => id.includes('_'));
+    const { id: original } = await disque.show(handle.id);
+    assert.match(original, /\//);
+    assert.notEqual(await disque.command('SHOW', handle.id), null);
+    assert.equal(await disque.cancel(other.id), 1);
+    serve(t, worker);
+    assert.deepEqual([await handle.result(), await task.handle(original).result()], [handle.id, handle.id]);
+    assert.deepEqual((await disque.wait([handle.id, original])).map(({ id }) => id), [handle.id, original]);
+    const plain = await disque.add('plain', 'x');
+    await disque.complete(plain, handle.id);
+    assert.equal(String((await disque.wait(plain))[0].result), handle.id);
+  });
+
+  test('a handle at any node has the status, the progress and the error', async (t) => {
+    const nodes = await cluster(t, 3);
+    const worker = new Worker(nodes[0].address);
+    const release = latch();
+    worker.task('q', async (what, job) => {
+      if (what === 'retry') await fail();
+      if (what === 'fail') throw new GiveUp('no such user', { cause: new Error('not found') });
+      job.progress('3 of 10');
+      await release;
+    });
+    const task = client(t, nodes[1].address).task('q', { replicate: 2, backoff: 600_000 });
+    const observed = async (...args) => client(t, nodes[2].address).task('q').handle((await task.enqueue(...args)).id);
+    const [slow, retried, failed, later] = [await observed('slow'), await observed('retry'), await observed('fail'), await observed(1, { delay: DAY })];
+    await reaches(slow, 'waiting');
+    await reaches(later, 'delayed');
+    await later.cancel();
+    await reaches(later, 'cancelled');
+    serve(t, worker);
+    await eventually(async () => (await slow.status()).progress, 'there is progress');
+    await reaches(slow, 'running');
+    assert.equal((await slow.status()).progress, '3 of 10');
+    release.resolve();
+    await reaches(slow, 'succeeded');
+    await eventually(async () => /^RangeError: no\n +at /.test((await retried.status()).error), 'it has failed once');
+    await reaches(retried, 'retrying');
+    await assert.rejects(failed.result(), { name: 'JobFailed', reason: 'dead', message: /no such user$/, error: /Caused by Error: not found/ });
+    await reaches(failed, 'failed');
+    assert.match((await failed.status()).error, /no such user/);
+  });
+
+  test('on three nodes, an expired result is no timeout and no failure, and a dead letter outlasts it', async (t) => {
+    const nodes = await cluster(t, 3);
+    const worker = new Worker(nodes[0].address);
+    const done = await worker.task('done', () => 1, { keep: 200 }).enqueue();
+    const dead = await worker.task('dead', fail, { keep: 200, maxAttempts: 1 }).enqueue();
+    serve(t, worker);
+    const clients = nodes.map((node) => client(t, node.address));
+    const isForgotten = async ({ id }) => (await Promise.all(clients.map((disque) => disque.show(id)))).every((shown) => !shown);
+    await eventually(async () => (await isForgotten(done)) && isForgotten(dead), 'both are forgotten');
+    for (const timeout of [1, 20_000]) {
+      await assert.rejects(done.result({ timeout }), (error) => error.name === 'ResultExpired' && error instanceof NoResult);
+      await assert.rejects(dead.result({ timeout }), { name: 'JobFailed', error: /^RangeError/ });
+    }
+    assert.deepEqual([(await done.status()).state, (await dead.status()).state], ['unknown', 'failed']);
+  });
+
+  test('with a schema, dates arrive as dates, text stays text, and the body is plain JSON', async (t) => {
+    const { address, disque } = await single(t);
+    const worker = new Worker(address);
+    const schema = z.object({ at: z.date(), note: z.string(), list: z.array(z.union([z.object({ on: z.date() }), z.number()])) });
+    const received = [];
+    const task = worker.task('q', (data) => void received.push(data), { schema });
+    const at = new Date('2027-03-01T08:00:00Z');
+    const data = { at, note: at.toISOString(), list: [1, { on: at }] };
+    const handle = await task.enqueue(data);
+    assert.equal((await disque.show(handle.id)).body, JSON.stringify(data));
+    await assert.rejects(task.enqueue({ ...data, note: 1 }), { name: 'TypeError', message: /does not fit the task q: note: [^;]*$/ });
+    serve(t, worker);
+    await handle.result();
+    await disque.call('q', { ...data, at: '2027-03-01T09:00:00.000000+01:00' });
+    assert.deepEqual(received, [data, data]);
+  });
+
+  test('a successor that does not fit its schema fails the job that returns it', async (t) => {
+    const { address } = await single(t);
+    const worker = new Worker(address);
+    const next = worker.task('next', () => {}, { schema: z.number() });
+    const first = worker.task('first', () => next.successor('text'), { maxAttempts: 1 });
+    serve(t, worker);
+    await assert.rejects((await first.enqueue()).result(), /does not fit the task next/);
+  });
+
+  test('a job that an old worker does not understand waits for a new one, and uses no attempt', async (t) => {
+    const { address, disque } = await single(t);
+    const old = new Worker(address);
+    old.task('q', () => 'old', { schema: z.strictObject({}) });
+    const errors = serve(t, old);
+    const handle = await disque.task('q').enqueue({ locale: 'de' }, { maxAttempts: 1 });
+    await eventually(async () => (await disque.show(handle.id))['additional-deliveries'] >= 2, 'it was offered twice');
+    assert.match((await handle.status()).error, /^NeedsNewerWorker: since \d{4}-[\d-]+T[\d:]+Z: .*locale/);
+    const newer = new Worker(address);
+    newer.task('q', ({ locale }) => locale, { schema: z.object({ locale: z.string() }) });
+    serve(t, newer);
+    old.stop();
+    assert.deepEqual([await handle.result(), errors.length], ['de', 1]);
+  });
+
+  test('such a job is dead-lettered after the deploy window, and a raw job at once', async (t) => {
+    const { address, disque } = await single(t);
+    for (const [queue, deployWindow] of [['short', 1500], ['long', DAY]]) {
+      const worker = new Worker(address, { deployWindow });
+      worker.task(queue, () => {}, { schema: z.number() });
+      serve(t, worker);
+    }
+    await assert.rejects((await disque.task('short').enqueue('text')).result(), /does not fit the task short/);
+    await assert.rejects(disque.call('long', '"text"'), { reason: 'dead' });
+  });
+
+  test("a task's attempts hold for other producers, unless they choose their own", async (t) => {
+    const { address, disque } = await single(t);
+    await disque.setPolicy('*', { backoff: 1 });
+    await disque.setPolicy('policy', { maxDeliveries: 7 });
+    const worker = new Worker(address);
+    const runs = new Map();
+    const count = (name) => (runs.set(name, (runs.get(name) ?? 0) + 1), fail());
+    const once = worker.task('once', count, { maxAttempts: 1 });
+    for (const queue of ['plain', 'policy']) worker.task(queue, count);
+    serve(t, worker);
+    const raw = (queue, name, options) => disque.add(queue, JSON.stringify(name), { keep: 60_000, ...options });
+    const ids = [
+      await raw('once', 'raw'),
+      await raw('once', 'own 3', { maxDeliveries: 3 }),
+      (await disque.task('once').enqueue('remote')).id,
+      (await once.enqueue('own 5', { maxAttempts: 5 })).id,
+      await raw('plain', 'default'),
+      await raw('policy', 'policy'),
+    ];
+    assert.deepEqual((await disque.wait(ids)).map(({ reason }) => reason), Array(6).fill('dead'));
+    assert.deepEqual(Object.fromEntries(runs), { raw: 1, 'own 3': 3, remote: 1, 'own 5': 5, default: 5, policy: 7 });
+  });
+
+  test("a task's backoff and lease hold for other producers", async (t) => {
+    const { address, disque } = await single(t);
+    const worker = new Worker(address);
+    worker.task('backoff', fail, { backoff: '1h..2h' });
+    worker.task('lease', () => latch(), { lease: 20_000 });
+    serve(t, worker);
+    const [failing, running] = [await disque.add('backoff', '1'), await disque.add('lease', '1')];
+    await eventually(async () => (await disque.show(failing))['next-requeue-within'] > 3_000_000, 'it waits for an hour');
+    await eventually(async () => (await disque.show(running))['next-requeue-within'] <= 20_000, 'its lease is short');
+  });
+
+  test('a job whose lease has expired runs alone in its last attempt, and not at all after it', async (t) => {
+    const { address, disque } = await single(t);
+    const worker = new Worker(address);
+    let running = 0;
+    const seen = [];
+    const note = async (name) => {
+      seen.push([name, ++running]);
+      await disque.length('q');
+      running--;
+    };
+    worker.task('q', note, { maxAttempts: 2 });
+    worker.task('once', note, { maxAttempts: 1 });
+    const ids = await disque.addMany('q', ['"a"', '"b"', '"c"'], { retry: 600_000, keep: 60_000 });
+    const spent = await disque.add('once', '"spent"', { retry: 600_000, keep: 60_000 });
+    assert.equal((await disque.fetch(['q', 'once'], { count: 4, lease: 100 })).length, 4);
+    await eventually(async () => (await disque.length('q')) + (await disque.length('once')) === 4, 'the leases have expired');
+    serve(t, worker);
+    await disque.wait(ids);
+    await assert.rejects(disque.task('once').handle(spent).result(), /ProcessDied: the lease/);
+    assert.deepEqual(seen.sort(), [['a', 1], ['b', 1], ['c', 1]]);
   });
 });

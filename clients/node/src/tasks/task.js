@@ -1,145 +1,147 @@
-// Typed tasks: a queue whose bodies and results are JSON, with the options of its jobs.
+// A typed task, as producers use it: a queue whose bodies and results are JSON, with the options of its jobs.
 
 'use strict';
 
-const { GiveUp, JobFailed, NoResult, ResultDiscarded, TimedOut } = require('../errors.js');
-const { refuseGenerator } = require('../handlers.js');
+const { urlSafeId } = require('../ids.js');
+const { DECLARATION, IS_TASK, POLICIES, PREPARE } = require('../internal.js');
 const { exactJson } = require('../json.js');
-const { ADD_OPTIONS, given, refuseUnknown } = require('../options.js');
+const { warnOnce } = require('../options.js');
 const { Then } = require('../then.js');
-const { jobOptions, queueName } = require('../words.js');
+const { queueName, textOrBytes } = require('../words.js');
+const { GroupQueues } = require('./batch.js');
+const { BARRIER_BODY, encodeBody, membersOf } = require('./body.js');
+const { TaskHandle } = require('./handle.js');
+const { mergeOptions, readOptions, withDefaults } = require('./options.js');
+const { applySchema, checkSchema } = require('./schema.js');
 
 /**
- * @typedef {import('../index.d.ts').AddOptions} AddOptions
- * @typedef {Pick<import('../index.d.ts').Disque, 'add' | 'addMany' | 'wait' | 'cancel'>} Client
+ * @typedef {import('../client.js').Disque} Disque
+ * @typedef {import('./options.js').Options} Options
+ * @typedef {import('./body.js').Member} Member
+ * @typedef {{ options: Options, schema?: import('../index.d.ts').Schema }} Declaration
+ * @typedef {{ jsons: string[], options: Options, members?: Member[] }} Request What a caller asks to enqueue.
  */
 
-/** A delivery limit makes a job that keeps failing a dead letter. An option that is null leaves it to the queue. */
-const DEFAULTS = { maxDeliveries: 5, keep: 3_600_000 };
-/** How long a job may wait after it is due. With the server's default of one day, a weekend without workers would delete it. */
-const DEFAULT_TTL = 30 * 86_400_000;
-
-class TaskHandle {
-  #disque;
-
-  /**
-   * @param {Client} disque
-   * @param {string} id
-   */
-  constructor(disque, id) {
-    this.#disque = disque;
-    this.id = id;
-  }
-
-  /** @param {{ timeout?: number, signal?: AbortSignal }} [options] */
-  async result(options) {
-    refuseUnknown(options, ['timeout', 'signal']);
-    const [{ state, reason, result }] = await this.#disque.wait(this.id, options);
-    if (state === 'open') throw new TimedOut(`job ${this.id} has not ended yet`);
-    // The queues of a topic have their own copies, each with its own result.
-    if (reason === 'distributed') return null;
-    if (reason !== 'acknowledged') throw new JobFailed(this.id, reason ?? state);
-    if (result === undefined) throw new NoResult(`job ${this.id} is done, but its result was not stored`);
-    return JSON.parse(String(result));
-  }
-
-  async cancel() {
-    await this.#disque.cancel(this.id);
-  }
-}
+/** @type {WeakMap<Disque, GroupQueues>} */
+const groupsByClient = new WeakMap();
 
 class Task {
   #disque;
   #options;
+  #declared;
+  #schema;
 
   /**
-   * @param {Client} disque
+   * @param {Disque} disque
    * @param {string} queue
-   * @param {AddOptions} [options]
+   * @param {Options} [options]
+   * @param {'worker' | 'producer'} [origin] A worker's task has the options that the worker applies to all jobs of its queue.
    */
-  constructor(disque, queue, options) {
+  constructor(disque, queue, options, origin = 'producer') {
     this.#disque = disque;
     this.queue = queueName(queue);
-    this.#options = merge(DEFAULTS, options);
-    jobOptions(given(this.#options));
+    this.#options = readOptions(queue, options, origin === 'worker' ? ['schema', 'timeLimit'] : ['schema']);
+    this.#declared = origin === 'worker' ? this.#options : {};
+    this.#schema = checkSchema(options?.schema ?? undefined);
+  }
+
+  /** @returns {Declaration} */
+  get [DECLARATION]() {
+    return { options: this.#options, schema: this.#schema };
   }
 
   /**
    * @param {unknown} data
-   * @param {AddOptions} [options]
+   * @param {Options} [options]
    */
   async enqueue(data, options) {
-    return this.handle(await this.#disque.add(this.queue, exactJson(data), withTtl(merge(this.#options, options))));
+    const { bodies, options: adding } = await this.#prepare(this.#request([data], options));
+    return this.handle(await this.#disque.add(this.queue, bodies[0], adding));
+  }
+
+  /**
+   * @param {Iterable<unknown>} items
+   * @param {Options} [options]
+   */
+  async enqueueMany(items, options) {
+    if (textOrBytes(items) !== undefined || !(Symbol.iterator in Object(items))) throw new TypeError('enqueueMany needs a list of data');
+    const { bodies, options: adding } = await this.#prepare(this.#request([...items], options));
+    return (await this.#disque.addMany(this.queue, bodies, adding)).map((/** @type {string} */ id) => this.handle(id));
   }
 
   /**
    * @param {unknown} data
-   * @param {AddOptions} [options]
+   * @param {Options} [options]
    */
   successor(data, options) {
-    return new Then(this.queue, exactJson(data), withTtl(merge(this.#options, options)));
+    const request = this.#request([data], options);
+    const then = new Then(this.queue, encodeBody(request.jsons[0], request.members), request.options);
+    return Object.assign(then, { [PREPARE]: () => this.#prepare(request) });
   }
 
   /** @param {string} id */
   handle(id) {
-    return new TaskHandle(this.#disque, id);
+    return new TaskHandle(this.#disque, this.queue, id);
+  }
+
+  /**
+   * Serializes the data at once, since the caller may change it afterwards.
+   *
+   * @param {unknown[]} items
+   * @param {Options} [options]
+   * @returns {Request}
+   */
+  #request(items, options) {
+    return {
+      jsons: items.map((data) => exactJson(data)),
+      options: mergeOptions(this.#options, readOptions(this.queue, options, ['after']), this.#declared),
+      members: options?.after == null ? undefined : membersOf(options.after),
+    };
+  }
+
+  /**
+   * Resolves to the bodies and options for `add`.
+   *
+   * @param {Request} request
+   */
+  async #prepare({ jsons, options, members }) {
+    if (this.#schema) {
+      for (const json of jsons) {
+        const { problem } = await applySchema(this.#schema, JSON.parse(json));
+        if (problem) throw new TypeError(`the data does not fit the task ${this.queue}: ${problem}`);
+      }
+    }
+    const barriers = options.group == null ? [] : await this.#joinGroup(options);
+    const awaited = barriers.length > 0 ? [...(members ?? []), ...barriers] : members;
+    const adding = withDefaults(options, await this.#disque[POLICIES].of(this.queue));
+    return { bodies: jsons.map((json) => encodeBody(json, awaited)), options: { ...adding, [IS_TASK]: true } };
+  }
+
+  /**
+   * Records the queue of a member. For a barrier, adds one to each other queue of its group, and resolves to those.
+   *
+   * @param {Options} options
+   * @returns {Promise<Member[]>}
+   */
+  async #joinGroup({ group, barrier }) {
+    const groups = groupsByClient.get(this.#disque) ?? new GroupQueues();
+    groupsByClient.set(this.#disque, groups);
+    if (!barrier) {
+      groups.add(group, this.queue);
+      return [];
+    }
+    const queues = groups.of(group);
+    if (queues.length === 0) {
+      const text = `task ${this.queue}: a barrier waits only within its own queue. To wait for other tasks, enqueue it with { after: handles }`;
+      warnOnce('DISQUE_MISLEADING_OPTION', text);
+    }
+    /** @type {(queue: string) => Promise<Member>} */
+    const addBarrier = async (queue) => {
+      const options = withDefaults(mergeOptions({}, { group, barrier }, {}), await this.#disque[POLICIES].of(queue));
+      return [queue, urlSafeId(await this.#disque.add(queue, BARRIER_BODY, options))];
+    };
+    return Promise.all(queues.filter((queue) => queue !== this.queue).map(addBarrier));
   }
 }
 
-/**
- * @param {AddOptions} defaults
- * @param {AddOptions} [options]
- * @returns {AddOptions}
- */
-function merge(defaults, options) {
-  refuseUnknown(options, ADD_OPTIONS);
-  const merged = { ...defaults, ...Object.fromEntries(Object.entries(options ?? {}).filter(([, value]) => value !== undefined)) };
-  // The server accepts retry 0 only with one replica.
-  return merged.retry === 0 ? { ...merged, replicate: merged.replicate ?? 1 } : merged;
-}
-
-/**
- * Adds the default TTL. The server counts a TTL from the command, so the delay is added to it.
- *
- * @param {AddOptions} options
- * @returns {AddOptions}
- */
-function withTtl(options) {
-  return options.ttl === undefined ? { ...options, ttl: DEFAULT_TTL + Number(options.delay ?? 0) } : options;
-}
-
-/**
- * The handler that runs a task's function.
- *
- * @param {(data: any, job: import('../index.d.ts').Job) => unknown} run
- * @param {(error: unknown, job: import('../index.d.ts').Job) => void} report
- */
-function taskHandler(run, report) {
-  if (typeof refuseGenerator(run) !== 'function') throw new TypeError('a task needs a function');
-  return async (/** @type {import('../index.d.ts').Job} */ job) => {
-    let data;
-    try {
-      data = job.json();
-    } catch {
-      throw new GiveUp(`the body does not fit the task ${job.queue}: it is not JSON`);
-    }
-    let returned;
-    try {
-      returned = refuseGenerator(await run(data, job));
-    } catch (error) {
-      // A job with retry 0, whose ID ends in an even number, never runs again. Its failure ends it.
-      if (error instanceof GiveUp || Number.parseInt(job.id.slice(-1), 16) % 2) throw error;
-      throw new GiveUp(String(error), { cause: error });
-    }
-    let result;
-    try {
-      result = exactJson(returned instanceof Then ? returned.result : returned);
-    } catch (error) {
-      // The function has done its work, so the job must not run again.
-      report(new ResultDiscarded(`the job is acknowledged without its result: ${/** @type {Error} */ (error).message}`), job);
-    }
-    return returned instanceof Then ? Object.assign(Object.create(Then.prototype), returned, { result }) : result;
-  };
-}
-
-module.exports = { Task, taskHandler };
+module.exports = { Task };

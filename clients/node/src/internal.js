@@ -1,0 +1,20 @@
+// Keys of what the modules of this package share with each other, and hide from applications.
+
+'use strict';
+
+/** The `Cluster` of a client. */
+const CLUSTER = Symbol('cluster');
+/** The `PolicyCache` of a client. */
+const POLICIES = Symbol('policies');
+/** What a job shares with its delivery. */
+const STATE = Symbol('state');
+/** In options: the node to which a command should go. */
+const ROUTE = Symbol('route');
+/** In options: the job belongs to a task, so its ID is returned and traced in the URL-safe form. */
+const IS_TASK = Symbol('isTask');
+/** The options and the schema of a task. */
+const DECLARATION = Symbol('declaration');
+/** A function of a task's successor, which resolves to the body and the options of its job. */
+const PREPARE = Symbol('prepare');
+
+module.exports = { CLUSTER, POLICIES, STATE, ROUTE, IS_TASK, DECLARATION, PREPARE };

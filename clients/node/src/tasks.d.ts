@@ -1,0 +1,115 @@
+import type { AddOptions, RunningJob, Then } from './index.js';
+
+/** The options of `add`, with clearer names for three of them. Null leaves an option to the queue's policy. */
+export type TaskOptions = { [Name in keyof AddOptions]?: AddOptions[Name] | null } & {
+  /** How often a job may fail before it is dead-lettered; 5 by default, and 0 is no limit. The same as `maxDeliveries`. */
+  maxAttempts?: number | null;
+  /** How long the job of a worker that has died waits for another; a minute by default, and 0 is forever. The same as `retry`. */
+  lease?: number | null;
+  /** How long enqueueing may wait for replicas. The same as `timeout`. */
+  enqueueTimeout?: number | null;
+};
+
+export type EnqueueOptions = TaskOptions & {
+  /** Makes the job a callback: it runs when these jobs have ended, however they end, and finds them in `job.batch`. */
+  after?: Iterable<{ readonly queue: string; readonly id: string }>;
+};
+
+/** A [Standard Schema](https://standardschema.dev), such as one of Zod, Valibot or ArkType. */
+export interface Schema<Input = unknown, Output = unknown> {
+  readonly '~standard': {
+    readonly validate: (value: unknown) => Validation<Output> | Promise<Validation<Output>>;
+    readonly types?: { readonly input: Input; readonly output: Output } | undefined;
+  };
+}
+
+type Validation<Output> =
+  | { readonly value: Output; readonly issues?: undefined }
+  | { readonly issues: readonly { readonly message: string; readonly path?: readonly (PropertyKey | { readonly key: PropertyKey })[] | undefined }[] };
+
+/** What a test double of a task needs. Real tasks are `QueueTask`s. */
+export interface Task<Data, Result> {
+  readonly queue: string;
+  enqueue(data: Data, options?: TaskOptions): Promise<TaskHandle<Result>>;
+  successor(data: Data, options?: TaskOptions): Then;
+  handle(id: string): TaskHandle<Result>;
+}
+
+/** What a test double of a handle needs. Real handles are `JobHandle`s. */
+export interface TaskHandle<Result> {
+  /** The job's ID, in a form that is safe in a URL. Every method that takes an ID accepts it. */
+  readonly id: string;
+  /** Waits 30 seconds by default. Rejects with `TimedOut`, `JobFailed`, or `ResultExpired` if no node remembers the job. */
+  result(options?: { timeout?: number; signal?: AbortSignal }): Promise<Result>;
+  cancel(): Promise<void>;
+}
+
+export interface QueueTask<Data, Result> extends Task<Data, Result> {
+  enqueue(data: Data, options?: EnqueueOptions): Promise<JobHandle<Result>>;
+  /** Enqueues up to 10,000 jobs with one command, all or none. */
+  enqueueMany(items: Iterable<Data>, options?: Omit<EnqueueOptions, 'key' | 'window' | 'replace'>): Promise<JobHandle<Result>[]>;
+  /** For a task or handler to return: this task is enqueued as that job is acknowledged. */
+  successor(data: Data, options?: EnqueueOptions): Then;
+  /** The handle of a job that was enqueued earlier, by any process. */
+  handle(id: string): JobHandle<Result>;
+}
+
+export interface JobHandle<Result = unknown> extends TaskHandle<Result> {
+  readonly queue: string;
+  /** Where the job is now. It does not wait for the job. */
+  status(): Promise<TaskStatus>;
+}
+
+export interface TaskStatus {
+  /** `unknown` means that no node remembers the job, usually because it ended longer ago than its `keep` time. */
+  state: 'waiting' | 'delayed' | 'running' | 'retrying' | 'succeeded' | 'failed' | 'cancelled' | 'expired' | 'unknown';
+  /** The latest text of `job.progress`, while the job runs. */
+  progress: string | null;
+  /** The number of the running or next attempt, or the attempts of a job that has failed. */
+  attempt: number | null;
+  /** Why the job was last given back: `Type: message`, and the stack trace in further lines. */
+  error: string | null;
+}
+
+/** A job as the function of a task gets it. */
+export interface TaskJob<T = unknown> extends RunningJob<T> {
+  /** For a callback, the jobs that it was enqueued `after`, in their order. Otherwise it is empty. */
+  readonly batch: JobHandle[];
+}
+
+/** Give either `cron` or `every`. `data` may be left out if the task needs none. */
+export type PeriodicOptions<Data> = {
+  /** Five fields, such as `0 9 * * mon-fri`. */
+  cron?: string;
+  every?: number;
+  /** A time zone such as `Europe/Berlin`; UTC by default. */
+  tz?: string;
+  /** How many jobs make up for runs that were missed; `one` by default. */
+  missed?: 'skip' | 'one' | 'all';
+  /** Tells the schedules of one task apart. */
+  name?: string;
+  /** Whether a job is added although the previous one has not ended; false by default. */
+  overlap?: boolean;
+} & (undefined extends Data ? { data?: Data } : { data: Data });
+
+/** The search ends after six levels, so that it ends for recursive types too. */
+type HasDate<T, Depth extends unknown[] = []> = 0 extends 1 & T
+  ? false
+  : T extends Date
+    ? true
+    : Depth['length'] extends 6
+      ? false
+      : T extends readonly (infer Item)[]
+        ? HasDate<Item, [...Depth, 0]>
+        : T extends object
+          ? { [Key in keyof T]-?: HasDate<T[Key], [...Depth, 0]> }[keyof T]
+          : false;
+
+/** This type is `never`. The compiler's error about a use of it quotes the name of the property. */
+type DateNeedsSchema = { 'a Date arrives as text: give the task a schema': true } & { 'a Date arrives as text: give the task a schema': false };
+
+/** A task without a schema. It cannot be used if its data contains a `Date`, which would arrive as a string. */
+export type JsonTask<Data, Result> = true extends HasDate<Data> ? DateNeedsSchema : QueueTask<Data, Result>;
+
+// Without this, a declaration file exports all of its types.
+export {};

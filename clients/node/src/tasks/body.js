@@ -1,0 +1,51 @@
+// The body of a task's job: its data as plain JSON, or one of two reserved shapes.
+//
+//   {"$after": [[queue, id], …], "$body": data}   a callback, which runs when those jobs have ended
+//   {"$barrier": true}                            marks the end of a group in its queue, and runs no function
+
+'use strict';
+
+const { isJobId } = require('../ids.js');
+const { exactJson } = require('../json.js');
+
+/** @typedef {[queue: string, id: string]} Member */
+
+const BARRIER_BODY = '{"$barrier":true}';
+
+/**
+ * @param {string} json The data.
+ * @param {Member[]} [members]
+ */
+function encodeBody(json, members) {
+  // Data that has a reserved shape is wrapped too, so that it arrives as data.
+  const isReserved = /^\{"\$(after|body|barrier)"/.test(json);
+  return members || isReserved ? `{"$after":${exactJson(members ?? [])},"$body":${json}}` : json;
+}
+
+/**
+ * Throws a `SyntaxError` if the body is not JSON.
+ *
+ * @param {string} text
+ * @returns {{ data?: unknown, members?: Member[], isBarrier?: boolean }}
+ */
+function decodeBody(text) {
+  const data = JSON.parse(text);
+  if (data?.$barrier === true && Object.keys(data).length === 1) return { isBarrier: true };
+  const isEnvelope = Array.isArray(data?.$after) && '$body' in data && Object.keys(data).length === 2 && data.$after.every(isMember);
+  return isEnvelope ? { data: data.$body, members: data.$after } : { data };
+}
+
+/** @param {unknown} value */
+const isMember = (value) => Array.isArray(value) && typeof value[0] === 'string' && isJobId(value[1]);
+
+/**
+ * @param {Iterable<{ queue: string, id: string }>} handles
+ * @returns {Member[]}
+ */
+function membersOf(handles) {
+  const members = Symbol.iterator in Object(handles) ? Array.from(handles, (handle) => [handle?.queue, handle?.id]) : [undefined];
+  if (!members.every(isMember)) throw new TypeError('after must be a list of the handles that enqueue resolves to; is an await missing?');
+  return /** @type {Member[]} */ (members);
+}
+
+module.exports = { BARRIER_BODY, encodeBody, decodeBody, membersOf };

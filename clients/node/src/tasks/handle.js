@@ -1,0 +1,147 @@
+// One job of a task, as its producer sees it: its status, its result and its error.
+
+'use strict';
+
+const { attemptNumber } = require('../attempts.js');
+const { JobFailed, NoResult, ResultExpired, TimedOut } = require('../errors.js');
+const { deadLetterId, urlSafeId } = require('../ids.js');
+const { CLUSTER } = require('../internal.js');
+const { refuseUnknown } = require('../options.js');
+const { fields } = require('../replies.js');
+const { atMost, sleep } = require('../timing.js');
+
+/**
+ * @typedef {import('../index.d.ts').TaskStatus} TaskStatus
+ * @typedef {Record<string, any>} Shown The reply to SHOW.
+ */
+
+/** How long the other nodes get to answer, once the usual one has. */
+const OTHER_NODES = 1000;
+/** A dead letter is added just after its job has ended, so a look for it may have to be repeated after these pauses. */
+const DEAD_LETTER_PAUSES = [20, 200];
+
+/** @type {Record<string, TaskStatus['state']>} By the reason for which a job has ended. Every other reason is a failure. */
+const FINAL_STATES = { acknowledged: 'succeeded', distributed: 'succeeded', cancelled: 'cancelled', expired: 'expired' };
+
+class TaskHandle {
+  #disque;
+
+  /**
+   * @param {import('../client.js').Disque} disque
+   * @param {string} queue
+   * @param {string} id In either form.
+   */
+  constructor(disque, queue, id) {
+    this.#disque = disque;
+    this.id = urlSafeId(id);
+    this.queue = queue;
+  }
+
+  /** @param {{ timeout?: number, signal?: AbortSignal }} [options] */
+  async result(options) {
+    refuseUnknown(options, ['timeout', 'signal']);
+    const [{ state, reason, result }] = await this.#disque.wait(this.id, options);
+    // The queues of a topic have their own copies, each with its own result.
+    if (reason === 'distributed') return null;
+    if (reason === 'acknowledged') {
+      if (result === undefined) throw new NoResult(`job ${this.id} is done, but its result was not stored`);
+      return JSON.parse(String(result));
+    }
+    if (state === 'done') throw new JobFailed(this.id, reason, reason === 'dead' ? errorOf(await this.#awaitDeadLetter()) : undefined);
+    // A cluster needs most of a second to find that no node knows a job, and until then it calls the job open.
+    if (state === 'open') {
+      const { shown, hasAllAnswers } = await showAnywhere(this.#disque[CLUSTER], this.id).catch(() => ({ shown: null, hasAllAnswers: false }));
+      if (shown || !hasAllAnswers) throw new TimedOut(`job ${this.id} has not ended yet`);
+    }
+    const letter = await this.#deadLetter();
+    if (letter) throw new JobFailed(this.id, 'dead', errorOf(letter));
+    throw new ResultExpired(`no node remembers job ${this.id}; a result is stored for the task's keep time`);
+  }
+
+  /** @returns {Promise<TaskStatus>} */
+  async status() {
+    const { shown } = await showAnywhere(this.#disque[CLUSTER], this.id, (job) => hasEnded(job) || job.state === 'queued' || job['in-flight'] === 1);
+    if (shown && !hasEnded(shown)) return openStatus(shown);
+    const reason = shown?.ended;
+    if (reason && reason !== 'dead') return { state: FINAL_STATES[reason] ?? 'failed', progress: null, attempt: null, error: null };
+    const letter = await (reason ? this.#awaitDeadLetter() : this.#deadLetter());
+    const attempt = letter ? Number(fields(letter['dead-letter'] ?? [])?.deliveries) || null : null;
+    return { state: reason || letter ? 'failed' : 'unknown', progress: null, attempt, error: errorOf(letter) ?? null };
+  }
+
+  async cancel() {
+    await this.#disque.cancel(this.id);
+  }
+
+  async #deadLetter() {
+    // A user who may not read the dead-letter queue still learns of the failure.
+    return (await showAnywhere(this.#disque[CLUSTER], deadLetterId(this.id)).catch(() => undefined))?.shown;
+  }
+
+  async #awaitDeadLetter() {
+    let letter = await this.#deadLetter();
+    for (const pause of DEAD_LETTER_PAUSES) letter ??= await sleep(pause).then(() => this.#deadLetter());
+    return letter;
+  }
+}
+
+/** @param {Shown} shown */
+const hasEnded = ({ state }) => state === 'done' || state === 'acked';
+
+/**
+ * @param {Shown | null | undefined} letter
+ * @returns {string | undefined}
+ */
+function errorOf(letter) {
+  if (!letter) return undefined;
+  const isTimeout = fields(letter.history?.at(-1) ?? [])?.cause === 'timeout';
+  return isTimeout ? 'ProcessDied: the lease of the last attempt expired' : letter['last-error'];
+}
+
+/**
+ * @param {Shown} shown A job that has not ended.
+ * @returns {TaskStatus}
+ */
+function openStatus(shown) {
+  const counters = { nacks: shown.nacks, additionalDeliveries: shown['additional-deliveries'] };
+  const isRunning = shown['in-flight'] === 1;
+  /** @type {TaskStatus['state']} */
+  let state = 'waiting';
+  if (isRunning) state = 'running';
+  else if (shown.state === 'active' && (shown.nacks > 0 || shown.history.length > 0)) state = 'retrying';
+  else if (shown.state === 'active' && (shown.delay > 0 || counters.additionalDeliveries > 0)) state = 'delayed';
+  return { state, progress: shown.progress ?? null, attempt: attemptNumber(counters), error: shown['last-error'] ?? null };
+}
+
+/**
+ * Asks the usual node for a job, and then all others, until an answer is conclusive. Only one node knows that a job is
+ * queued or running; to the others it is `active`.
+ *
+ * @param {import('../cluster.js').Cluster} cluster
+ * @param {string} id
+ * @param {(shown: Shown) => boolean} [isConclusive]
+ * @returns {Promise<{ shown: Shown | null, hasAllAnswers: boolean }>}
+ */
+async function showAnywhere(cluster, id, isConclusive = () => true) {
+  const words = ['SHOW', id, 'WORKER', 'HISTORY'];
+  const { reply, node } = await cluster.exchange(() => words, { repeatable: true });
+  let shown = fields(reply);
+  const others = cluster.nodes(node).filter((other) => other !== node);
+  let missing = others.length;
+  const isOver = () => shown !== null && isConclusive(shown);
+  if (!isOver()) {
+    const asked = new Promise((resolve) => {
+      const answers = others.map(async (other) => {
+        const answer = fields(await cluster.sendTo(other, words));
+        missing--;
+        if (answer && !isOver()) shown = answer;
+        if (isOver()) resolve(undefined);
+      });
+      Promise.allSettled(answers).then(resolve);
+    });
+    await atMost(asked, OTHER_NODES);
+  }
+  return { shown, hasAllAnswers: missing === 0 };
+}
+
+module.exports = { TaskHandle, showAnywhere };

@@ -1,0 +1,119 @@
+// Applies a task's attempts and backoff to jobs that do not carry them, such as those of other producers, and recognizes
+// jobs that may have ended a process.
+
+'use strict';
+
+const { deliveryNumber } = require('../attempts.js');
+const { CLUSTER, POLICIES, STATE } = require('../internal.js');
+const { fields } = require('../replies.js');
+const { milliseconds } = require('../words.js');
+const { DEFAULT_ATTEMPTS, OWN_OPTIONS } = require('./options.js');
+
+/**
+ * @typedef {import('../client.js').Disque} Disque
+ * @typedef {import('../client.js').Job} Job
+ * @typedef {import('./handle.js').Shown} Shown
+ * @typedef {import('./options.js').Options} Options
+ */
+
+/** The first word of the error with which jobs are given back when their process has died. */
+const PROCESS_DIED = 'ProcessDied:';
+/** A suspect runs alone from this delivery on. From the second, the jobs of every killed machine would run one by one. */
+const FIRST_DELIVERY_ALONE = 3;
+
+/**
+ * Resolves to what the job's node knows about it, or to null if that cannot be read.
+ *
+ * @param {Disque} disque
+ * @param {Job} job
+ * @returns {Promise<Shown | null>}
+ */
+async function showJob(disque, job) {
+  return fields(await disque[CLUSTER].sendTo(job[STATE].node, ['SHOW', job.id, 'HISTORY']).catch(() => null));
+}
+
+/** Whether the job's producer has chosen its options, even if they look like defaults. @param {Job} job */
+const hasOwnOptions = (job) => job.attributes[OWN_OPTIONS] === 'own';
+
+/**
+ * Reads the failures of a job, and the limits that apply to it.
+ *
+ * @param {Disque} disque
+ * @param {Job} job
+ * @param {Options | undefined} task The options of its task, if it has one.
+ */
+async function readRecord(disque, job, task) {
+  const shown = await showJob(disque, job);
+  const policy = shown && (await disque[POLICIES].of(job.queue).catch(() => null));
+  if (!shown || !policy || shown.state !== 'active') return undefined;
+  /** @type {Record<string, any>[]} A dead letter has the history of its original, and is never dead-lettered again. */
+  const history = shown['dead-letter'] ? [] : shown.history.map(fields);
+  const onServer = Number(shown['max-deliveries'] ?? policy['max-deliveries'] ?? 0) || Infinity;
+  const applies = task && !hasOwnOptions(job) && !shown['dead-letter'];
+  return {
+    shown,
+    history,
+    failures: shown.nacks + history.filter(({ cause }) => cause === 'timeout').length,
+    serverLimit: onServer,
+    workerLimit: (applies && workerLimit(task, shown['max-deliveries'], policy['max-deliveries'])) || Infinity,
+    backoff: applies && shown.backoff === undefined ? task.backoff : undefined,
+  };
+}
+
+/**
+ * Returns the limit on attempts that the server would not apply by itself, or 0.
+ *
+ * @param {Options} task
+ * @param {number | undefined} ofJob
+ * @param {string | undefined} ofQueue
+ */
+function workerLimit(task, ofJob, ofQueue) {
+  if (ofJob !== undefined && ofJob !== DEFAULT_ATTEMPTS) return 0;
+  const declared = task.retry === 0 ? 1 : task.maxDeliveries;
+  if (declared !== undefined) return Number(declared);
+  return ofJob === undefined && ofQueue === undefined ? DEFAULT_ATTEMPTS : 0;
+}
+
+/**
+ * Resolves to the options for the NACK of an attempt that has failed.
+ *
+ * @param {Disque} disque
+ * @param {Job} job
+ * @param {Options} task
+ * @returns {Promise<{ dead?: boolean, delay?: number }>}
+ */
+async function afterFailure(disque, job, task) {
+  const record = await readRecord(disque, job, task);
+  if (!record || record.failures + 1 >= record.serverLimit) return {};
+  if (record.failures + 1 >= record.workerLimit) return { dead: true };
+  if (record.backoff == null) return {};
+  const bounds = typeof record.backoff === 'string' ? record.backoff.split('..').map(milliseconds) : [record.backoff].flat();
+  const delay = Math.min(bounds[0] * 2 ** Math.min(record.failures, 64), bounds[bounds.length - 1]);
+  return { delay: delay * (0.9 + 0.2 * Math.random()) };
+}
+
+/**
+ * Decides how a job that was delivered before may run. A suspect was in a process that died. It runs alone, so that it cannot
+ * use up the attempts of other jobs if it is the cause.
+ *
+ * @param {Disque} disque
+ * @param {Job} job
+ * @param {Options | undefined} task
+ * @returns {Promise<{ isSuspect?: boolean, finalError?: string }>} `finalError` is set if no attempt is left.
+ */
+async function screen(disque, job, task) {
+  const record = await readRecord(disque, job, task);
+  if (!record) return {};
+  const { shown, history, failures, serverLimit, workerLimit } = record;
+  const delivery = deliveryNumber(job);
+  const hasTimedOut = history.at(-1)?.cause === 'timeout' && history.at(-1)?.attempt === delivery - 1;
+  if (failures >= workerLimit && workerLimit < serverLimit) {
+    const isTimeout = history.at(-1)?.cause === 'timeout';
+    return { finalError: isTimeout ? `${PROCESS_DIED} the lease of the last attempt expired` : (shown['last-error'] ?? 'Error: no attempt is left') };
+  }
+  const wasInDeadProcess = hasTimedOut || String(shown['last-error']).startsWith(PROCESS_DIED);
+  const isLastChance = hasTimedOut && failures + 1 >= Math.min(serverLimit, workerLimit);
+  return { isSuspect: isLastChance || (wasInDeadProcess && delivery >= FIRST_DELIVERY_ALONE) };
+}
+
+module.exports = { PROCESS_DIED, showJob, hasOwnOptions, afterFailure, screen };

@@ -1,0 +1,101 @@
+// The options of a task's jobs: their names, their defaults, and warnings about those that are easily misread.
+
+'use strict';
+
+const { ADD_OPTIONS, given, refuseUnknown, warnOnce } = require('../options.js');
+const { jobOptions, milliseconds } = require('../words.js');
+
+/** @typedef {Record<string, any>} Options With the names of `add`. Null leaves an option to the queue's policy. */
+
+/** @type {Record<string, string>} Clearer names for options of `add`. */
+const ALIASES = { lease: 'retry', enqueueTimeout: 'timeout', maxAttempts: 'maxDeliveries' };
+
+/** A delivery limit makes a job that keeps failing a dead letter. */
+const DEFAULT_ATTEMPTS = 5;
+const DEFAULT_KEEP = 3_600_000;
+/** How long a job may wait after it is due. With the server's default of one day, a weekend without workers would delete it. */
+const DEFAULT_TTL = 30 * 86_400_000;
+/** How long the jobs of a worker that has died wait for another. */
+const DEFAULT_LEASE = 60_000;
+/** The lease that the server gives by default: a tenth of the TTL, up to this limit. */
+const SERVER_LEASE = 300_000;
+/** The attribute that tells a worker not to apply its task's options to a job. */
+const OWN_OPTIONS = 'disque-options';
+
+/**
+ * Checks options, and returns those that are given, under the names of `add`.
+ *
+ * @param {string} queue
+ * @param {Options | null | undefined} options
+ * @param {string[]} others Further options that the caller knows. They are left out of the result.
+ * @returns {Options}
+ */
+function readOptions(queue, options, others) {
+  refuseUnknown(options, [...ADD_OPTIONS, ...Object.keys(ALIASES), ...others]);
+  /** @type {Options} */
+  const read = {};
+  for (const [name, value] of Object.entries(options ?? {})) {
+    if (value === undefined || others.includes(name)) continue;
+    const plainName = ALIASES[name] ?? name;
+    if (plainName in read) {
+      const alias = Object.keys(ALIASES).find((each) => ALIASES[each] === plainName);
+      throw new TypeError(`${alias} and ${plainName} are two names of one option; give one of them`);
+    }
+    read[plainName] = value;
+  }
+  warnOfTraps(queue, options ?? {});
+  jobOptions(given(read));
+  return read;
+}
+
+/**
+ * @param {string} queue
+ * @param {Options} options
+ */
+function warnOfTraps(queue, { timeout, retry }) {
+  /** @type {(name: string, text: string) => void} */
+  const warn = (name, text) => warnOnce('DISQUE_MISLEADING_OPTION', `task ${queue}: ${text}`, `${name} ${queue}`);
+  if (timeout != null) warn('timeout', 'timeout limits how long enqueueing takes. Write enqueueTimeout for that, or timeLimit to limit the task');
+  if (retry > 0 && retry < 1000) warn('retry', `retry is a lease of ${retry} ms. Write lease for that, or maxAttempts for the number of attempts`);
+}
+
+/**
+ * Returns the options of one job.
+ *
+ * @param {Options} task The options of the task object.
+ * @param {Options} call The options of this call.
+ * @param {Options} declared The options that the task's worker is known to have.
+ * @returns {Options}
+ */
+function mergeOptions(task, call, declared) {
+  const chosen = { ...task, ...call };
+  /** @type {Options} */
+  const merged = { maxDeliveries: DEFAULT_ATTEMPTS, keep: DEFAULT_KEEP, ...chosen };
+  // The server accepts retry 0 only with one replica.
+  if (merged.retry === 0) merged.replicate ??= 1;
+  // A worker takes these values for a producer's defaults, and would replace them with those of its task.
+  const isMistakable = Object.entries({ maxDeliveries: DEFAULT_ATTEMPTS, retry: SERVER_LEASE }).some(
+    ([name, usual]) => [usual, null].includes(chosen[name]) && chosen[name] !== declared[name],
+  );
+  if (isMistakable) merged.attributes = { ...merged.attributes, [OWN_OPTIONS]: 'own' };
+  return merged;
+}
+
+/**
+ * Adds the default TTL and lease, unless the queue's policy has its own.
+ *
+ * @param {Options} options
+ * @param {import('../policies.js').SetFields} policy
+ * @returns {Options}
+ */
+function withDefaults(options, policy) {
+  const defaults = {};
+  // The server counts a TTL from the command, so the delay is added to it.
+  if (policy.ttl === undefined) defaults.ttl = DEFAULT_TTL + Number(options.delay ?? 0);
+  // A short TTL keeps the server's shorter lease, or the job would expire before it could be retried.
+  const ttl = options.ttl ?? (policy.ttl === undefined ? DEFAULT_TTL : milliseconds(policy.ttl));
+  if (policy.retry === undefined && ttl / 10 > DEFAULT_LEASE) defaults.retry = DEFAULT_LEASE;
+  return { ...defaults, ...options };
+}
+
+module.exports = { DEFAULT_ATTEMPTS, SERVER_LEASE, OWN_OPTIONS, readOptions, mergeOptions, withDefaults };

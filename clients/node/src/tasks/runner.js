@@ -1,0 +1,149 @@
+// A typed task, as a worker runs it: from the body of a job to the function's data, and from its value to the result.
+
+'use strict';
+
+const { DisqueError, GiveUp, ResultDiscarded, Snooze } = require('../errors.js');
+const { refuseGenerator } = require('../handlers.js');
+const { isAtLeastOnce } = require('../ids.js');
+const { exactJson } = require('../json.js');
+const { Then } = require('../then.js');
+const { snoozeUntilEnded } = require('./batch.js');
+const { decodeBody } = require('./body.js');
+const { TaskHandle } = require('./handle.js');
+const { afterFailure, hasOwnOptions, showJob } = require('./limits.js');
+const { applySchema } = require('./schema.js');
+
+/**
+ * @typedef {import('../client.js').Job} Job
+ * @typedef {object} Context
+ * @property {import('../client.js').Disque} disque
+ * @property {(error: unknown, job: Job) => void} report
+ * @property {number} deployWindow How long a job may wait for a worker that understands it.
+ */
+
+const NEEDS_NEWER_WORKER = /^NeedsNewerWorker: since (\S+): /;
+/** The bounds of the pause before such a job is offered again. */
+const SHORTEST_PAUSE = 1000;
+const LONGEST_PAUSE = 30_000;
+/** The server's default TTL, in seconds. */
+const ONE_DAY = 86_400;
+
+class TaskRunner {
+  #run;
+  #schema;
+  #context;
+
+  /**
+   * @param {(data: any, job: Job) => unknown} run
+   * @param {import('./task.js').Declaration} declaration
+   * @param {Context} context
+   */
+  constructor(run, { options, schema }, context) {
+    if (typeof refuseGenerator(run) !== 'function') throw new TypeError('a task needs a function');
+    this.options = options;
+    this.#run = run;
+    this.#schema = schema;
+    this.#context = context;
+  }
+
+  /**
+   * Unwraps the body of a job, and sets `job.batch`. It runs before the hooks and the time limit, which are for the function.
+   * Throws `Snooze` for a callback whose batch has not ended.
+   *
+   * @param {Job} job
+   * @returns {Promise<boolean>} Whether there is a function to run.
+   */
+  async open(job) {
+    const { members, isBarrier } = unwrap(job);
+    const { disque } = this.#context;
+    if (members.length > 0) await snoozeUntilEnded(disque, job, members.map(([, id]) => id));
+    Object.assign(job, { batch: members.map(([queue, id]) => new TaskHandle(disque, queue, id)) });
+    return !isBarrier;
+  }
+
+  /** The task's handler. @param {Job} job */
+  async handle(job) {
+    const data = await this.#data(job);
+    let returned;
+    try {
+      const run = this.#run;
+      returned = refuseGenerator(await run(data, job));
+    } catch (error) {
+      // A job with retry 0 never runs again. Its failure ends it.
+      if (error instanceof GiveUp || isAtLeastOnce(job.id)) throw error;
+      throw new GiveUp(String(error), { cause: error });
+    }
+    let result;
+    try {
+      result = exactJson(returned instanceof Then ? returned.result : returned);
+    } catch (error) {
+      // The function has done its work, so the job must not run again.
+      this.#context.report(new ResultDiscarded(`the job is acknowledged without its result: ${/** @type {Error} */ (error).message}`), job);
+    }
+    return returned instanceof Then ? Object.assign(Object.create(Then.prototype), returned, { result }) : result;
+  }
+
+  /** The lease that replaces the server's default, for a job of another producer. @param {Job} job */
+  leaseOf(job) {
+    return hasOwnOptions(job) ? undefined : Number(this.options.retry) || undefined;
+  }
+
+  /** @param {Job} job */
+  afterFailure(job) {
+    return afterFailure(this.#context.disque, job, this.options);
+  }
+
+  /** @param {Job} job */
+  async #data(job) {
+    let data;
+    try {
+      data = job.json();
+    } catch {
+      throw new GiveUp(`the body does not fit the task ${job.queue}: it is not JSON`);
+    }
+    if (!this.#schema) return data;
+    const { value, problem } = await applySchema(this.#schema, data);
+    if (problem) throw await this.#leaveToNewerWorker(job, `the body does not fit the task ${job.queue}: ${problem}`);
+    return value;
+  }
+
+  /**
+   * Resolves to the error that ends this delivery. During a rolling deploy, new producers enqueue data that only new workers
+   * understand. The job's last error records since when it has waited for one.
+   *
+   * @param {Job} job
+   * @param {string} why
+   */
+  async #leaveToNewerWorker(job, why) {
+    const { disque, deployWindow, report } = this.#context;
+    if (!deployWindow || !isAtLeastOnce(job.id)) return new GiveUp(why);
+    const shown = await showJob(disque, job);
+    if (!shown) return new TypeError(why);
+    const wasEnqueuedAsTask = shown['max-deliveries'] !== undefined || shown.ttl > ONE_DAY;
+    const recorded = Date.parse(NEEDS_NEWER_WORKER.exec(shown['last-error'] ?? '')?.[1] ?? '');
+    const since = recorded || Date.now();
+    const waited = Date.now() - since;
+    if (!wasEnqueuedAsTask || waited >= deployWindow) return new GiveUp(why);
+    if (!recorded) report(new DisqueError(`the job is left for a newer worker, for up to ${deployWindow / 1000} s: ${why}`), job);
+    const reason = `NeedsNewerWorker: since ${new Date(since).toISOString().replace(/\.\d+/, '')}: ${why}`.slice(0, 1000);
+    return new Snooze(reason, { delay: Math.min(LONGEST_PAUSE, Math.max(SHORTEST_PAUSE, waited / 10)) });
+  }
+}
+
+/**
+ * Replaces the body of a callback with its data, which hooks and `job.json()` expect there.
+ *
+ * @param {{ body: Buffer }} job
+ */
+function unwrap(job) {
+  try {
+    const { data, members, isBarrier } = job.body.includes('"$') ? decodeBody(String(job.body)) : {};
+    if (members) job.body = Buffer.from(JSON.stringify(data));
+    return { members: members ?? [], isBarrier };
+  } catch {
+    // The handler reports a body that is not JSON.
+    return { members: [] };
+  }
+}
+
+module.exports = { TaskRunner, unwrap };

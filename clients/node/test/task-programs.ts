@@ -1,0 +1,48 @@
+// Uses of the declarations of tasks. task-types.test.js compiles this file; nothing runs it.
+
+import { z } from 'zod';
+
+import { Disque, type Job, type RunningJob, type Task, type TaskHandle, type TaskOptions, Worker } from '../src/index.js';
+
+const worker = new Worker();
+
+// Without a schema, data that contains a Date cannot be enqueued.
+// @ts-expect-error It would arrive as a string.
+worker.task('a', (data: { at: Date }) => data.at.getTime()).enqueue({ at: new Date() });
+// @ts-expect-error It would arrive as a string.
+worker.task('b', (data: { list?: { at: Date | null }[] }, job) => [data, job.id]).enqueue({});
+// @ts-expect-error It would arrive as a string.
+new Disque().task<Date>('c').enqueue(new Date());
+
+// With a schema, it arrives as a Date.
+const schema = z.object({ at: z.date(), copies: z.number().default(1) });
+const remind = worker.task('remind', ({ at, copies }, job) => at.getTime() + copies + job.json().at.length, { schema, maxAttempts: 3 });
+export const time: number = await (await remind.enqueue({ at: new Date() })).result();
+// @ts-expect-error The schema wants a Date.
+await remind.enqueue({ at: 'today' });
+await new Disque().task('remind', { schema }).enqueue({ at: new Date() });
+
+const report = worker.task('report', (_: void, job) => job.batch.length);
+await report.enqueue(undefined, { after: await remind.enqueueMany([{ at: new Date() }]) });
+export const progress: string | null = (await remind.handle('id').status()).progress;
+
+// What compiled against 0.5.8 still does: generic wrappers, recursive and loose data, test doubles and subclasses.
+export function define<Data>(queue: string, run: (data: Data, job: RunningJob<Data>) => number, options?: TaskOptions): Task<Data, number> {
+  return worker.task(queue, run, options);
+}
+export async function send<Data>(queue: string, data: Data): Promise<TaskHandle<string>> {
+  return new Disque().task<Data, string>(queue).enqueue(data);
+}
+type Tree = string | Tree[] | { [key: string]: Tree };
+await worker.task('tree', (tree: Tree) => typeof tree).enqueue({ a: ['b'] });
+await worker.task('loose', (data: Record<string, unknown>) => data).enqueue({ a: 1 });
+await worker.task('parsed', (data: ReturnType<typeof JSON.parse>) => data).enqueue(1);
+export const literal: { state: 'ok' } = await (await worker.task<number, { state: 'ok' }>('literal', () => ({ state: 'ok' }), {}).enqueue(1)).result();
+await worker.task<number>('explicit', (number, job: Job) => void [number.toFixed(), job], { retry: null }).enqueue(1);
+const handle: TaskHandle<number> = { id: 'D-1', result: async () => 1, cancel: async () => {} };
+export const double: Task<string, number> = { queue: 'q', enqueue: async () => handle, handle: () => handle, successor: () => report.successor() };
+export class LoggingWorker extends Worker {
+  override task<Data = void, Result = void>(queue: string, run: (data: Data, job: RunningJob<Data>) => Result, options?: TaskOptions) {
+    return super.task(queue, run, options);
+  }
+}

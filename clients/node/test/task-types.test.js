@@ -1,0 +1,17 @@
+// The TypeScript declarations of tasks, against the programs in task-programs.ts.
+
+import assert from 'node:assert/strict';
+import { test } from 'node:test';
+import { fileURLToPath } from 'node:url';
+
+import ts from 'typescript';
+
+test('a Date needs a schema, and earlier uses of tasks compile', () => {
+  const path = (name) => fileURLToPath(new URL(name, import.meta.url));
+  const options = { strict: true, noEmit: true, module: ts.ModuleKind.NodeNext, target: ts.ScriptTarget.ES2023, types: ['node'] };
+  const host = { ...ts.createCompilerHost(options), getCurrentDirectory: () => path('..') };
+  const files = [path('task-programs.ts'), path('../src/tasks.d.ts')];
+  const program = ts.createProgram(files, options, host);
+  const errors = files.flatMap((file) => ts.getPreEmitDiagnostics(program, program.getSourceFile(file)));
+  assert.equal(ts.formatDiagnostics(errors, host), '');
+});
