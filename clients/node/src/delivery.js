@@ -5,13 +5,14 @@
 const { StringDecoder } = require('node:string_decoder');
 const { inspect } = require('node:util');
 
-const { GiveUp, JobAborted, Refused, ReplyLost, ResultDiscarded, Snooze, TryAgain, Unreachable, Unsupported } = require('./errors.js');
+const { GiveUp, JobAborted, Refused, ReplyLost, ResultDiscarded, Snooze, TryAgain, Unsupported } = require('./errors.js');
 const { acknowledge, isOutdated } = require('./fencing.js');
 const { isAtLeastOnce } = require('./ids.js');
 const { CLUSTER, ROUTE, STATE } = require('./internal.js');
 const { dataJson } = require('./json.js');
 const { Lease } = require('./lease.js');
 const { warnOnce } = require('./options.js');
+const { isOutage } = require('./replies.js');
 const { Then } = require('./then.js');
 const { sleep, startTimer } = require('./timing.js');
 const { textOrBytes } = require('./words.js');
@@ -63,10 +64,6 @@ function describe(error) {
   }
   return new StringDecoder().write(Buffer.from(text.replaceAll('\n', ' ').slice(0, 500) + frames).subarray(0, MAX_REASON_BYTES));
 }
-
-/** Whether a command may succeed once a node is back. @param {unknown} error */
-const isOutage = (error) =>
-  error instanceof Unreachable || error instanceof ReplyLost || (error instanceof Refused && ['LOADING', 'LEAVING'].includes(error.code));
 
 /** @param {any} error */
 const isAbort = (error) => error instanceof JobAborted || error?.name === 'AbortError';

@@ -1,7 +1,7 @@
 import { EventEmitter } from 'node:events';
 import type { ConnectionOptions } from 'node:tls';
 
-import type { JsonTask, QueueTask, Schema, TaskJob, TaskOptions } from './tasks.js';
+import type { JsonTask, PeriodicOptions, QueueTask, Schema, Task, TaskJob, TaskOptions } from './tasks.js';
 
 export * from './tasks.js';
 
@@ -409,8 +409,14 @@ export class Worker extends EventEmitter {
   /** Surrounds each job, for logging, tracing and reports: call and await `next`. */
   around(hook: Hook): this;
   around(hook: (job: Job, next: () => Promise<unknown>) => unknown): this;
-  /** Works until `stop`, the signal, SIGTERM or SIGINT. It can run again afterwards. */
-  run(options?: { signal?: AbortSignal }): Promise<void>;
+  /** Makes a task of this worker periodic. `run` sets its schedule in the cluster, and deletes those that its tasks no longer have. */
+  schedule<Data>(task: Task<Data, unknown>, options: PeriodicOptions<Data>): this;
+  /** Called and awaited by `run` before it fetches the first job. If the hook rejects, so does `run`. */
+  onStart(hook: () => unknown): this;
+  /** Called and awaited by `run` after its last job. Hooks that were added later run first. */
+  onStop(hook: () => unknown): this;
+  /** Works until `stop`, the signal, SIGTERM or SIGINT. It can run again afterwards. `only` and `exclude` choose among its queues. */
+  run(options?: { signal?: AbortSignal; only?: string[]; exclude?: string[] }): Promise<void>;
   stop(): void;
 }
 

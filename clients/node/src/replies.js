@@ -2,10 +2,14 @@
 
 'use strict';
 
-const { Refused } = require('./errors.js');
+const { Refused, ReplyLost, Unreachable } = require('./errors.js');
 
 /** Whether the server does not know an option of the command. @param {unknown} error */
 const isUnknownForm = (error) => error instanceof Refused && /syntax error|wrong number of arguments/i.test(error.message);
+
+/** Whether a command may succeed once a node is back. @param {unknown} error */
+const isOutage = (error) =>
+  error instanceof Unreachable || error instanceof ReplyLost || (error instanceof Refused && ['LOADING', 'LEAVING'].includes(error.code));
 
 /**
  * @param {any} value
@@ -84,4 +88,4 @@ function deadLetter(reply) {
   };
 }
 
-module.exports = { isUnknownForm, fields, end, schedule, deadLetter };
+module.exports = { isUnknownForm, isOutage, fields, end, schedule, deadLetter };

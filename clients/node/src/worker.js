@@ -16,8 +16,10 @@ const { isAtLeastOnce, urlSafeId } = require('./ids.js');
 const { CLUSTER, DECLARATION, STATE } = require('./internal.js');
 const { Isolation } = require('./isolation.js');
 const { CLIENT_OPTIONS, checked, given } = require('./options.js');
+const { isOutage } = require('./replies.js');
 const { onStopSignal } = require('./signals.js');
 const { screen } = require('./tasks/limits.js');
+const { PeriodicTasks } = require('./tasks/periodic.js');
 const { TaskRunner } = require('./tasks/runner.js');
 const { Task } = require('./tasks/task.js');
 const { abortable, atMost, sleep } = require('./timing.js');
@@ -46,7 +48,12 @@ class Worker extends EventEmitter {
   /** The fetch that is under way, or was the last. */
   #fetching;
   #isolation = new Isolation();
+  #periodic = new PeriodicTasks();
   #around = [];
+  #startHooks = [];
+  #stopHooks = [];
+  /** Whether this run fetches from a queue. */
+  #isChosen;
   /** The promise of each delivery that occupies a slot. */
   #slots = new Map();
   #deliveriesById = new Map();
@@ -97,14 +104,31 @@ class Worker extends EventEmitter {
     return this;
   }
 
+  schedule(task, options) {
+    if (!(task instanceof Task) || !this.#tasks.has(task.queue)) throw new TypeError('schedule needs a task of this worker, as worker.task returns it');
+    this.#periodic.add(task, options);
+    return this;
+  }
+
+  onStart(hook) {
+    this.#startHooks.push(checkHook(hook));
+    return this;
+  }
+
+  onStop(hook) {
+    this.#stopHooks.unshift(checkHook(hook));
+    return this;
+  }
+
   stop() {
     this.#stopping.abort();
     this.#onFreeSlot();
   }
 
   async run(options) {
-    const { signal } = checked(options, ['signal']);
+    const { signal, only, exclude } = checked(options, ['signal', 'only', 'exclude']);
     if (this.#handlers.size === 0) throw new TypeError("there is no handler: register one with worker.handle('queue', …)");
+    this.#isChosen = chooseQueues([...this.#handlers.keys()], only, exclude);
     const stop = () => this.stop();
     signal?.addEventListener('abort', stop, { once: true });
     if (signal?.aborted) stop();
@@ -119,14 +143,9 @@ class Worker extends EventEmitter {
     this.disque[CLUSTER].reopen();
     this.#failure = undefined;
     try {
-      const endFetch = new AbortController();
-      const fetching = this.#loop(endFetch.signal);
-      await abortable(fetching, this.#stopping.signal).catch(() => {});
-      const graceEnd = performance.now() + this.grace;
-      // The last fetch must have ended, or it would take what is given back. Aborting it could drop a job on its way.
-      await atMost(fetching, WAIT + 500);
-      endFetch.abort();
-      await this.#drain(graceEnd - performance.now(), hurry.signal);
+      for (const hook of this.#startHooks) await hook();
+      await this.#serve(hurry.signal);
+      for (const hook of this.#stopHooks) await (async () => hook())().catch((error) => this.#tell(error));
     } finally {
       leaveSignals();
       signal?.removeEventListener('abort', stop);
@@ -137,6 +156,37 @@ class Worker extends EventEmitter {
       this.#reset();
     }
     if (this.#failure) throw this.#failure;
+  }
+
+  async #serve(hurry) {
+    const endFetch = new AbortController();
+    const fetching = this.#loop(endFetch.signal);
+    this.#applySchedules(this.#stopping.signal);
+    await abortable(fetching, this.#stopping.signal).catch(() => {});
+    const graceEnd = performance.now() + this.grace;
+    // The last fetch must have ended, or it would take what is given back. Aborting it could drop a job on its way.
+    await atMost(fetching, WAIT + 500);
+    endFetch.abort();
+    await this.#drain(graceEnd - performance.now(), hurry);
+  }
+
+  /** Keeps trying through an outage, which the fetch loop reports. Any other error stops the worker. Never rejects. */
+  async #applySchedules(stopping) {
+    const { tasks } = this.#queues();
+    while (tasks.length > 0 && !stopping.aborted) {
+      try {
+        return await this.#periodic.apply(this.disque, tasks);
+      } catch (error) {
+        if (!isOutage(error) && !stopping.aborted) return this.#fail(error);
+        await sleep(LONGEST_PAUSE, stopping);
+      }
+    }
+  }
+
+  /** Stops the worker, and makes `run` reject. */
+  #fail(error) {
+    this.#failure = error;
+    this.stop();
   }
 
   /** Prepares for another `run`. What is left of this one keeps the old signals. */
@@ -172,11 +222,8 @@ class Worker extends EventEmitter {
         failures = 0;
       } catch (error) {
         if (signal.aborted) return;
-        if (isAuthenticationError(error)) {
-          // Waiting does not mend this.
-          this.#failure = error;
-          return this.stop();
-        }
+        // Waiting does not mend this.
+        if (isAuthenticationError(error)) return this.#fail(error);
         this.#tell(error);
         await sleep(Math.min(LONGEST_PAUSE, SHORTEST_PAUSE * 2 ** failures++), stopping);
       }
@@ -184,7 +231,8 @@ class Worker extends EventEmitter {
   }
 
   #queues() {
-    return { handlers: [...this.#handlers.keys()].filter((queue) => !this.#tasks.has(queue)), tasks: [...this.#tasks.keys()] };
+    const queues = [...this.#handlers.keys()].filter(this.#isChosen);
+    return { handlers: queues.filter((queue) => !this.#tasks.has(queue)), tasks: queues.filter((queue) => this.#tasks.has(queue)) };
   }
 
   /** Fetches and starts up to `count` jobs, and resolves to them. */
@@ -257,6 +305,21 @@ class Worker extends EventEmitter {
     }
     console.error('disque-client:', job ? `job ${job.id} of ${job.queue}:` : '', error instanceof DisqueError ? error.message : error);
   }
+}
+
+/** Returns a function that tells whether a queue is served. */
+function chooseQueues(known, only, exclude) {
+  const [included, excluded] = [only, exclude].map((names) => (names === undefined ? undefined : [names].flat()));
+  const unknown = [...(included ?? []), ...(excluded ?? [])].find((queue) => !known.includes(queue));
+  if (unknown !== undefined) throw new TypeError(`there is no task or handler for '${unknown}'; the queues are ${known.join(', ')}`);
+  const isChosen = (queue) => (included?.includes(queue) ?? true) && !excluded?.includes(queue);
+  if (!known.some(isChosen)) throw new TypeError('only and exclude leave no queue to serve');
+  return isChosen;
+}
+
+function checkHook(hook) {
+  if (typeof refuseGenerator(hook) !== 'function') throw new TypeError('a hook must be a function');
+  return hook;
 }
 
 function checkTimeLimit(limit) {

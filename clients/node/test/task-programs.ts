@@ -26,6 +26,12 @@ const report = worker.task('report', (_: void, job) => job.batch.length);
 await report.enqueue(undefined, { after: await remind.enqueueMany([{ at: new Date() }]) });
 export const progress: string | null = (await remind.handle('id').status()).progress;
 
+worker.schedule(report, { cron: '@daily' }).schedule(remind, { every: 1000, data: { at: new Date() } });
+// @ts-expect-error The task needs data.
+worker.schedule(remind, { every: 1000 });
+// @ts-expect-error The data has another type.
+worker.schedule(remind, { every: 1000, data: { at: 1 } });
+
 // What compiled against 0.5.8 still does: generic wrappers, recursive and loose data, test doubles and subclasses.
 export function define<Data>(queue: string, run: (data: Data, job: RunningJob<Data>) => number, options?: TaskOptions): Task<Data, number> {
   return worker.task(queue, run, options);
