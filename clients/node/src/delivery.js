@@ -19,8 +19,8 @@ const { textOrBytes } = require('./words.js');
 
 /**
  * @typedef {import('./client.js').Job} Job
- * @typedef {{ failed: false, result: unknown } | { failed: true, error: unknown }} Outcome
- * @typedef {{ handler: () => Promise<unknown>, timeLimit?: number }} Attempt
+ * @typedef {{ failed: false, result: unknown } | { failed: true, error: unknown, isStuck?: boolean }} Outcome
+ * @typedef {{ handler: () => Promise<unknown>, timeLimit?: number, isAlone?: boolean }} Attempt
  * @typedef {object} JobState What a `Job` shares with its delivery.
  * @property {import('./connection.js').Address} node
  * @property {boolean} isGrouped
@@ -33,8 +33,11 @@ const { textOrBytes } = require('./words.js');
  * @property {(error: unknown, job: Job) => void} report
  * @property {AbortSignal} closing Ends the attempts to acknowledge or give back.
  * @property {number} renewInterval
+ * @property {import('./processes/link.js').SupervisorLink} [supervisor]
  */
 
+/** How long a handler has to react to its signal. */
+const CLEANUP = 1000;
 /** The limit of ACKJOB RESULT. */
 const MAX_RESULT_BYTES = 64 * 1024;
 /** The limit of NACK REASON. */
@@ -77,6 +80,7 @@ class Delivery {
   #task;
   /** @type {NodeJS.Timeout | undefined} For the time limit. */
   #timer;
+  #hasReportedBegin = false;
   /** A task that cannot run again is dead-lettered however it fails, since a caller may wait for its end. */
   #isLastAttempt;
   /** @type {'cancelled' | 'lease-lost' | undefined} Why the job is no longer this worker's to give back. */
@@ -129,23 +133,49 @@ class Delivery {
       );
     });
     clearTimeout(this.#timer);
-    this.#lease.stop();
     this.#outcome = outcome;
+    const { supervisor } = this.#context;
+    if (outcome.failed && outcome.isStuck) {
+      // The lease is kept until the process has ended, so that the next attempt cannot run beside this one.
+      this.report(outcome.error);
+      supervisor?.stuck(this);
+      return false;
+    }
+    if (this.#hasReportedBegin) supervisor?.send({ type: 'end', id: this.id });
+    this.#lease.stop();
     try {
       await (outcome.failed ? this.#giveBack(outcome.error) : this.#succeed(outcome.result));
     } catch (error) {
       this.report(error);
     }
+    supervisor?.release(this);
     return !outcome.failed;
   }
 
   /** @param {() => Promise<Attempt>} prepare */
   async #attempt(prepare) {
-    const { handler, timeLimit } = await prepare();
+    const { handler, timeLimit, isAlone = false } = await prepare();
+    const { supervisor } = this.#context;
+    this.#hasReportedBegin = supervisor !== undefined && (timeLimit !== undefined || isAlone);
+    if (this.#hasReportedBegin) await supervisor?.send({ type: 'begin', id: this.id, timeLimit, isAlone });
     // A job that was cancelled, lost or given back in the meantime must not begin.
     this.#state.controller?.signal.throwIfAborted();
-    if (timeLimit !== undefined) this.#timer = startTimer(() => this.abandon('time-limit'), timeLimit);
-    return handler();
+    if (timeLimit === undefined) return handler();
+    let isOverdue = false;
+    this.#timer = startTimer(() => {
+      isOverdue = true;
+      this.#endAtTimeLimit();
+    }, timeLimit);
+    return handler().finally(() => {
+      if (isOverdue) throw new JobAborted('time-limit');
+    });
+  }
+
+  /** Only the end of its process stops a handler that ignores the signal, and that needs a supervisor. */
+  #endAtTimeLimit() {
+    if (!this.#context.supervisor) return this.abandon('time-limit');
+    this.#timer = startTimer(() => this.#finish({ failed: true, error: new JobAborted('time-limit'), isStuck: true }), CLEANUP);
+    this.abort('time-limit');
   }
 
   /**
@@ -311,4 +341,4 @@ class Delivery {
   }
 }
 
-module.exports = { Delivery, NoAttemptLeft };
+module.exports = { CLEANUP, Delivery, NoAttemptLeft };

@@ -16,5 +16,10 @@ const IS_TASK = Symbol('isTask');
 const DECLARATION = Symbol('declaration');
 /** A function of a task's successor, which resolves to the body and the options of its job. */
 const PREPARE = Symbol('prepare');
+/** In the options of `Worker.run`: the link to the supervisor. */
+const SUPERVISOR = Symbol('supervisor');
 
-module.exports = { CLUSTER, POLICIES, STATE, ROUTE, IS_TASK, DECLARATION, PREPARE };
+/** Set while `disque-worker` loads the application, which must not run a worker itself. */
+const SUPERVISED = { isLoading: false };
+
+module.exports = { CLUSTER, POLICIES, STATE, ROUTE, IS_TASK, DECLARATION, PREPARE, SUPERVISOR, SUPERVISED };

@@ -11,6 +11,8 @@ const { constants } = require('node:os');
 const SIGNALS = ['SIGTERM', 'SIGINT'];
 /** How long the application gets to close its servers, after its workers have stopped. */
 const LINGER = 3000;
+/** A SIGINT that comes sooner after the first signal is a copy, forwarded by a parent process such as npm. */
+const DUPLICATE_SIGNAL = 1000;
 
 /** @type {Set<(name: string) => void>} */
 const listeners = new Set();
@@ -55,4 +57,4 @@ function isServing() {
   return process.getActiveResourcesInfo().includes('TCPServerWrap') || handles.some(({ listening }) => listening) || isClusterWorker;
 }
 
-module.exports = { onStopSignal };
+module.exports = { DUPLICATE_SIGNAL, onStopSignal };

@@ -8,21 +8,22 @@ const { hostname } = require('node:os');
 const { deliveryNumber } = require('./attempts.js');
 const { Disque } = require('./client.js');
 const { isAuthenticationError, positive } = require('./cluster.js');
-const { Delivery, NoAttemptLeft } = require('./delivery.js');
+const { CLEANUP, Delivery, NoAttemptLeft } = require('./delivery.js');
 const { DisqueError, Unreachable } = require('./errors.js');
 const { Fetcher } = require('./fetcher.js');
 const { refuseGenerator } = require('./handlers.js');
 const { isAtLeastOnce, urlSafeId } = require('./ids.js');
-const { CLUSTER, DECLARATION, STATE } = require('./internal.js');
+const { CLUSTER, DECLARATION, STATE, SUPERVISED, SUPERVISOR } = require('./internal.js');
 const { Isolation } = require('./isolation.js');
 const { CLIENT_OPTIONS, checked, given } = require('./options.js');
+const { portableConnection } = require('./portable.js');
 const { isOutage } = require('./replies.js');
-const { onStopSignal } = require('./signals.js');
+const { DUPLICATE_SIGNAL, onStopSignal } = require('./signals.js');
 const { screen } = require('./tasks/limits.js');
 const { PeriodicTasks } = require('./tasks/periodic.js');
 const { TaskRunner } = require('./tasks/runner.js');
 const { Task } = require('./tasks/task.js');
-const { abortable, atMost, sleep } = require('./timing.js');
+const { abortable, atMost, sleep, startTimer } = require('./timing.js');
 const { tracing } = require('./tracing.js');
 const { queueName } = require('./words.js');
 
@@ -32,10 +33,8 @@ const SHORTEST_PAUSE = 20;
 const LONGEST_PAUSE = 1000;
 /** A job that fails twice within this time got no backoff from the server. */
 const SPIN_WINDOW = 500;
-/** How long handlers have to react to their signal when the grace period is over. */
-const CLEANUP = 1000;
-/** A SIGINT that comes sooner after the first signal is a copy, forwarded by a parent process such as npm. */
-const DUPLICATE_SIGNAL = 1000;
+/** A process whose suspect has waited this long for other jobs asks for a replacement, since it fetches nothing meanwhile. */
+const SUSPECT_WAIT = 5000;
 /** How many jobs are fetched at a time at most. */
 const BATCH = 100;
 const WORKER_OPTIONS = ['concurrency', 'grace', 'timeLimit', 'renewInterval', 'deployWindow', ...CLIENT_OPTIONS];
@@ -63,6 +62,9 @@ class Worker extends EventEmitter {
   #closing = new AbortController();
   #timeLimit;
   #context;
+  #connection;
+  /** The `SupervisorLink`, in a process of `disque-worker`. */
+  #supervisor;
   #failure;
 
   constructor(nodes, all) {
@@ -72,6 +74,7 @@ class Worker extends EventEmitter {
     this.concurrency = positive('concurrency', concurrency);
     this.grace = grace;
     this.disque = new Disque(nodes, options);
+    this.#connection = portableConnection(nodes, options);
     this.disque[CLUSTER].setName(`${hostname()}:${process.pid}`.replace(/[^!-~]/g, '_'));
     this.#timeLimit = checkTimeLimit(timeLimit);
     const report = (error, job) => this.#tell(error, job);
@@ -126,7 +129,8 @@ class Worker extends EventEmitter {
   }
 
   async run(options) {
-    const { signal, only, exclude } = checked(options, ['signal', 'only', 'exclude']);
+    const { signal, only, exclude, [SUPERVISOR]: supervisor } = checked(options, ['signal', 'only', 'exclude']);
+    if (SUPERVISED.isLoading) throw new TypeError('disque-worker runs the worker itself: export the worker, and do not call run()');
     if (this.#handlers.size === 0) throw new TypeError("there is no handler: register one with worker.handle('queue', …)");
     this.#isChosen = chooseQueues([...this.#handlers.keys()], only, exclude);
     const stop = () => this.stop();
@@ -142,8 +146,10 @@ class Worker extends EventEmitter {
     const leaveSignals = onStopSignal(onSignal);
     this.disque[CLUSTER].reopen();
     this.#failure = undefined;
+    this.#supervisor = this.#context.supervisor = supervisor;
     try {
       for (const hook of this.#startHooks) await hook();
+      supervisor?.send({ type: 'ready', connection: this.#connection, grace: this.grace });
       await this.#serve(hurry.signal);
       for (const hook of this.#stopHooks) await (async () => hook())().catch((error) => this.#tell(error));
     } finally {
@@ -161,7 +167,7 @@ class Worker extends EventEmitter {
   async #serve(hurry) {
     const endFetch = new AbortController();
     const fetching = this.#loop(endFetch.signal);
-    this.#applySchedules(this.#stopping.signal);
+    if (this.#supervisor?.appliesSchedules !== false) this.#applySchedules(this.#stopping.signal);
     await abortable(fetching, this.#stopping.signal).catch(() => {});
     const graceEnd = performance.now() + this.grace;
     // The last fetch must have ended, or it would take what is given back. Aborting it could drop a job on its way.
@@ -175,7 +181,8 @@ class Worker extends EventEmitter {
     const { tasks } = this.#queues();
     while (tasks.length > 0 && !stopping.aborted) {
       try {
-        return await this.#periodic.apply(this.disque, tasks);
+        await this.#periodic.apply(this.disque, tasks);
+        return this.#supervisor?.send({ type: 'scheduled' });
       } catch (error) {
         if (!isOutage(error) && !stopping.aborted) return this.#fail(error);
         await sleep(LONGEST_PAUSE, stopping);
@@ -211,7 +218,9 @@ class Worker extends EventEmitter {
     const stopping = this.#stopping.signal;
     let failures = 0;
     while (!stopping.aborted) {
-      const free = Math.min(BATCH, this.#isolation.capacity, Math.floor(this.concurrency - this.#slots.size));
+      const quota = this.#supervisor?.quota ?? Infinity;
+      if (quota === 0 && this.#slots.size === 0) return this.stop();
+      const free = Math.min(BATCH, quota, this.#isolation.capacity, Math.floor(this.concurrency - this.#slots.size));
       if (free <= 0) {
         await new Promise((resolve) => (this.#onFreeSlot = resolve));
         continue;
@@ -241,8 +250,9 @@ class Worker extends EventEmitter {
     const jobs = await this.disque.fetch(queues, { count, timeout: mode === 'block' ? WAIT : 0, signal });
     for (const job of jobs) if (this.#tasks.has(job.queue)) job.id = urlSafeId(job.id);
     const isLate = (job) => closing.aborted || (stopping.aborted && isAtLeastOnce(job.id));
-    jobs.filter((job) => !isLate(job)).forEach((job) => this.#start(job));
-    const late = jobs.filter(isLate);
+    const [late, timely] = [jobs.filter(isLate), jobs.filter((job) => !isLate(job))];
+    if (this.#supervisor) await this.#supervisor.hold(timely.map(({ id, queue, token }) => ({ id, queue, token, isTask: this.#tasks.has(queue) })));
+    for (const job of timely) this.#start(job);
     if (late.length > 0) await this.disque[CLUSTER].send(['ENQUEUE', ...late.map(({ id }) => id)], { prefer: late[0][STATE].node });
     return jobs;
   }
@@ -268,19 +278,21 @@ class Worker extends EventEmitter {
   /** Resolves to the handler and the time limit when the job may begin. Throws if it is to be given back. */
   async #prepare(job, delivery) {
     const task = this.#tasks.get(job.queue);
-    const isScreened = task && deliveryNumber(job) > 1;
-    const { isSuspect, finalError } = isScreened ? await this.#isolation.admit(job, screen(this.disque, job, task.options)) : {};
+    const isScreened = (task || this.#supervisor) && deliveryNumber(job) > 1;
+    const { isSuspect, finalError } = isScreened ? await this.#isolation.admit(job, screen(this.disque, job, task?.options)) : {};
     if (finalError) throw new NoAttemptLeft(finalError);
     if (task && !(await task.open(job))) return { handler: async () => 'null' };
     if (isSuspect) await this.#waitForOthers(delivery);
     const { handler, timeLimit: limit } = this.#handlers.get(job.queue);
     const timeLimit = typeof limit === 'function' ? checkTimeLimit(limit(job) ?? undefined) : limit;
-    return { handler: () => tracing.tracer.process(job, () => this.#call(handler, job)), timeLimit };
+    return { handler: () => tracing.tracer.process(job, () => this.#call(handler, job)), timeLimit, isAlone: isSuspect === true };
   }
 
   async #waitForOthers(delivery) {
     await this.#fetching.catch(() => {});
+    const timer = startTimer(() => this.#supervisor?.retire(`job ${delivery.id} waits to run alone`), SUSPECT_WAIT).unref();
     await Promise.all([...this.#slots].filter(([other]) => other !== delivery).map(([, ended]) => ended));
+    clearTimeout(timer);
   }
 
   /** Records the failure of a job, and returns whether it is the second within a moment. */

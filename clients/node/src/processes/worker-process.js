@@ -1,0 +1,167 @@
+// One worker process, as its supervisor sees it: which jobs it holds, whether it keeps their time limits, and what becomes
+// of them when it ends.
+
+'use strict';
+
+const { fork } = require('node:child_process');
+
+const { Disque } = require('../client.js');
+const { JobAborted } = require('../errors.js');
+const { isOutdated } = require('../fencing.js');
+const { isAtLeastOnce } = require('../ids.js');
+const { PROCESS_DIED } = require('../tasks/limits.js');
+const { startTimer } = require('../timing.js');
+
+/**
+ * @typedef {import('./link.js').Report} Report
+ * @typedef {import('./link.js').HeldJob & { isAlone?: boolean, isStuck?: boolean, timer?: NodeJS.Timeout }} HeldJob
+ */
+
+/** A process that says nothing about a job for this long after its time limit has a blocked event loop. */
+const BLOCKED = 3000;
+/** How long a process may take to give its jobs back and run its hooks, after the grace period. */
+const EXIT = 15_000;
+
+/** @param {string} text */
+const log = (text) => console.error(`disque-worker: ${text}`);
+
+class WorkerProcess {
+  /** Whether its worker has started. */
+  isReady = false;
+  /** Whether it fetches no more jobs, so that it needs a replacement. */
+  isRetiring = false;
+  /** Whether its worker has ended with an error that a restart does not mend, such as a wrong password. */
+  hasFailed = false;
+  /** Whether it has ended while it held jobs. */
+  hasLeftJobs = false;
+  /** @type {Promise<void>} Resolves when it has ended and its jobs are given back. */
+  ended;
+
+  #child;
+  /** @type {Map<string, HeldJob>} */
+  #jobs = new Map();
+  /** @type {import('../portable.js').Connection | undefined} */
+  #connection;
+  #grace = 0;
+  /** @type {{ why: string, isForShutdown: boolean } | undefined} */
+  #killed;
+  #isClosed = false;
+
+  /**
+   * @param {import('./cli.js').Settings & { appliesSchedules: boolean }} settings
+   * @param {(report: Report) => void} onReport
+   */
+  constructor(settings, onReport) {
+    const execArgv = [...process.execArgv, ...settings.imports.map((name) => `--import=${name}`)];
+    this.#child = fork(require.resolve('./child.js'), [JSON.stringify(settings)], { execArgv, serialization: 'advanced' });
+    this.#child.on('error', (error) => log(`process ${this.#child.pid}: ${error.message}`));
+    this.#child.on('message', (/** @type {{ disque?: Report } | null} */ message) => {
+      // The application may send messages of its own, for a process manager.
+      if (!message?.disque) return;
+      this.#receive(message.disque);
+      onReport(message.disque);
+    });
+    this.ended = new Promise((resolve) => this.#child.on('close', (status, signal) => resolve(this.#onClose(status, signal))));
+  }
+
+  /** Asks the process to finish its jobs and end. It is killed if that takes too long. @param {number} [timeout] */
+  stop(timeout = this.#grace + EXIT) {
+    this.isRetiring = true;
+    this.#child.send({ disque: 'stop' }, () => {});
+    startTimer(() => this.#kill('it did not stop in time', true), timeout);
+  }
+
+  /** @param {Report} report */
+  #receive(report) {
+    const job = 'id' in report ? this.#jobs.get(report.id) : undefined;
+    // Any report about a job shows that the event loop runs.
+    if (job && (report.type !== 'release' || report.token === job.token)) clearTimeout(job.timer);
+    switch (report.type) {
+      case 'ready':
+        [this.isReady, this.#connection, this.#grace] = [true, report.connection, report.grace];
+        return log(`process ${this.#child.pid} has started`);
+      case 'hold':
+        // A job that is fetched again while it runs gets a new token.
+        for (const held of report.jobs) this.#jobs.set(held.id, Object.assign(this.#jobs.get(held.id) ?? {}, held));
+        return;
+      case 'begin':
+        return job && this.#begin(job, report);
+      case 'stuck':
+        if (job) job.isStuck = true;
+        this.#retire(`job ${report.id} of ${job?.queue} ignores its time limit`);
+        return this.stop();
+      case 'release':
+        return job?.token === report.token && this.#jobs.delete(job.id);
+      case 'retire':
+        return this.#retire(report.why);
+      case 'fail':
+        this.hasFailed = true;
+    }
+  }
+
+  /**
+   * @param {HeldJob} job
+   * @param {{ timeLimit?: number, isAlone: boolean }} attempt
+   */
+  #begin(job, { timeLimit, isAlone }) {
+    job.isAlone = isAlone;
+    const why = `its event loop was blocked beyond the time limit of job ${job.id} of ${job.queue}`;
+    if (timeLimit !== undefined) job.timer = startTimer(() => this.#kill(why, false), timeLimit + BLOCKED);
+  }
+
+  /** @param {string} why */
+  #retire(why) {
+    if (!this.isRetiring) log(`process ${this.#child.pid} is ending, since ${why}`);
+    this.isRetiring = true;
+  }
+
+  /**
+   * @param {string} why
+   * @param {boolean} isForShutdown
+   */
+  #kill(why, isForShutdown) {
+    if (this.#isClosed) return;
+    this.#killed ??= { why, isForShutdown };
+    this.#child.kill('SIGKILL');
+  }
+
+  /**
+   * @param {number | null} status
+   * @param {string | null} signal
+   */
+  async #onClose(status, signal) {
+    this.#isClosed = true;
+    const jobs = [...this.#jobs.values()];
+    this.hasLeftJobs = jobs.length > 0;
+    for (const { timer } of jobs) clearTimeout(timer);
+    const how = this.#killed ? `was killed, since ${this.#killed.why}` : `ended with ${signal ?? `status ${status}`}`;
+    if (status !== 0 || !this.isRetiring) log(`process ${this.#child.pid} ${how}; unfinished jobs: ${jobs.length}`);
+    if (jobs.length === 0) return;
+    try {
+      if (!this.#connection) throw new Error('the tls options contain a function or a secure context');
+      const disque = new Disque(this.#connection.nodes, this.#connection.options);
+      const results = await Promise.allSettled(jobs.map((job) => this.#giveBack(disque, job, how)));
+      disque.close();
+      for (const result of results) if (result.status === 'rejected' && !isOutdated(result.reason)) throw result.reason;
+    } catch (error) {
+      log(`the jobs of process ${this.#child.pid} return when their leases expire, since they cannot be given back: ${error}`);
+    }
+  }
+
+  /**
+   * A failure is counted only for a job that is known to be the cause.
+   *
+   * @param {Disque} disque
+   * @param {HeldJob} job
+   * @param {string} how
+   */
+  async #giveBack(disque, { id, token, isTask, isAlone, isStuck }, how) {
+    // A job with retry 0 never runs again. That of a task is dead-lettered, since a caller may wait for its end.
+    if (!isAtLeastOnce(id) && !isTask) return;
+    const reason = isStuck ? String(new JobAborted('time-limit')) : `${PROCESS_DIED} the process ${how}`;
+    const isCause = Boolean(isStuck || (isAlone && !this.#killed?.isForShutdown));
+    await disque.nack(id, { token, reason, count: isCause, dead: !isAtLeastOnce(id) });
+  }
+}
+
+module.exports = { WorkerProcess, log };

@@ -1,0 +1,191 @@
+// The disque-worker command: time limits, crashes, recycling, reloading and shutdown.
+
+import assert from 'node:assert/strict';
+import { spawn } from 'node:child_process';
+import { once } from 'node:events';
+import { mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
+import { tmpdir } from 'node:os';
+import { join } from 'node:path';
+import { describe, test } from 'node:test';
+import { fileURLToPath } from 'node:url';
+
+import { eventually } from './servers.js';
+import { single } from './setup.js';
+
+const COMMAND = fileURLToPath(new URL('../src/processes/cli.js', import.meta.url));
+const PATIENT = { timeout: 100_000 };
+
+/** An application directory. In its code, `note(text)` records the text with the process ID, and `until(text)` waits for a note. */
+async function application(t, code, workerOptions = {}) {
+  const { address, disque } = await single(t);
+  const cwd = mkdtempSync(join(tmpdir(), 'disque-application-'));
+  t.after(() => rmSync(cwd, { recursive: true, force: true, maxRetries: 3 }));
+  const write = (body) => {
+    const start = `
+      import { appendFileSync, readFileSync } from 'node:fs';
+      import { setTimeout as sleep } from 'node:timers/promises';
+      import { Worker } from '${new URL('../src/index.js', import.meta.url)}';
+      export const worker = new Worker('${address}', ${JSON.stringify(workerOptions)});
+      const note = (text) => appendFileSync('notes', text + ' ' + process.pid + '\\n');
+      const until = async (text) => { while (!readFileSync('notes', 'utf8').includes(text)) await sleep(10); };`;
+    writeFileSync(join(cwd, 'tasks.mjs'), start + body);
+  };
+  write(code);
+  writeFileSync(join(cwd, 'notes'), '');
+  const lines = () => readFileSync(join(cwd, 'notes'), 'utf8').split('\n');
+  return {
+    disque,
+    write,
+    note: (text) => writeFileSync(join(cwd, 'notes'), `${text} 0\n`, { flag: 'a' }),
+    /** The processes that have made this note. */
+    pids: (text) => lines().filter((line) => line.startsWith(`${text} `)).map((line) => Number(line.split(' ').at(-1))),
+    start(...args) {
+      const child = spawn(process.execPath, [COMMAND, 'tasks.mjs', ...args], { cwd, detached: true, stdio: ['ignore', 'ignore', 'pipe'] });
+      const command = { child, log: '', status: once(child, 'close').then(([status]) => status) };
+      child.stderr.on('data', (text) => (command.log += text));
+      t.after(() => isAlive(-child.pid) && process.kill(-child.pid, 'SIGKILL'));
+      return command;
+    },
+  };
+}
+
+function isAlive(pid) {
+  try {
+    return process.kill(pid, 0);
+  } catch {
+    return false;
+  }
+}
+
+describe('disque-worker', { concurrency: 4, timeout: 300_000 }, () => {
+  test('a task that ignores its time limit ends with its process, before its next attempt', async (t) => {
+    const app = await application(t, `
+      const isAlive = (pid) => { try { return process.kill(pid, 0); } catch { return false; } };
+      worker.task('hang', () => {
+        if ([...readFileSync('notes', 'utf8').matchAll(/hang (\\d+)/g)].some(([, pid]) => isAlive(Number(pid)))) note('overlap');
+        note('hang');
+        return new Promise(() => {});
+      }, { timeLimit: 100 });
+      worker.task('neighbour', () => (note('neighbour'), until('finish')));`, { grace: 600_000 });
+    const neighbour = await app.disque.task('neighbour').enqueue(null, { maxAttempts: 1 });
+    const hung = await app.disque.task('hang').enqueue(null, { maxAttempts: 2 });
+    const command = app.start();
+    await eventually(() => command.log.match(/has started/g)?.length === 2, 'a replacement has started');
+    app.note('finish');
+    await assert.rejects(hung.result(PATIENT), /JobAborted: the job exceeded its time limit/);
+    await neighbour.result();
+    assert.deepEqual([app.pids('hang').map(isAlive), app.pids('overlap'), app.pids('neighbour').length], [[false, false], [], 1]);
+  });
+
+  test('a task that obeys its signal fails, and keeps its process', async (t) => {
+    const app = await application(t, `
+      worker.task('q', (_, { signal }) => (note('run'), sleep(600_000, 0, { signal }).catch(() => 'partial')), { timeLimit: 50 });`);
+    app.start();
+    await assert.rejects((await app.disque.task('q').enqueue(null, { maxAttempts: 2 })).result(PATIENT), /time limit/);
+    assert.deepEqual(app.pids('run'), Array(2).fill(app.pids('run')[0]));
+  });
+
+  const culprits = {
+    exits: ['process.exit(0)', /ProcessDied: the process ended with status 0/],
+    'leaves a rejection unhandled': ["Promise.reject(new Error('no'))", /ProcessDied: the process ended with status 1/],
+    'blocks the event loop': ['for (;;);', /ProcessDied: .*blocked beyond the time limit/],
+  };
+  for (const [name, [code, error]] of Object.entries(culprits)) {
+    test(`a task that ${name} is dead-lettered without its seven neighbours`, async (t) => {
+      const app = await application(t, `
+        worker.task('culprit', () => { ${code} }, { timeLimit: 50 });
+        worker.task('neighbour', () => sleep(20, 'done'));`);
+      const neighbours = await app.disque.task('neighbour').enqueueMany(Array(7).fill(null), { maxAttempts: 1 });
+      const culprit = await app.disque.task('culprit').enqueue(null, { maxAttempts: 1 });
+      app.start();
+      await assert.rejects(culprit.result(PATIENT), error);
+      assert.deepEqual(await Promise.all(neighbours.map((handle) => handle.result(PATIENT))), Array(7).fill('done'));
+    });
+  }
+
+  test('a handler that kills its process uses up its attempts too', async (t) => {
+    const app = await application(t, `worker.handle('q', () => process.exit(1));`);
+    app.start();
+    await assert.rejects(app.disque.call('q', 'x', { maxDeliveries: 2, ...PATIENT }), { reason: 'dead' });
+  });
+
+  test('the jobs of a killed process return at once, except one that runs at most once', async (t) => {
+    const app = await application(t, `worker.task('q', () => (note('run'), until('finish')));`);
+    const task = app.disque.task('q');
+    const [retried, unretried] = [await task.enqueue(null, { maxAttempts: 1, lease: 600_000 }), await task.enqueue(null, { lease: 0 })];
+    app.start();
+    await eventually(() => app.pids('run').length === 2, 'both run');
+    process.kill(app.pids('run')[0], 'SIGKILL');
+    await assert.rejects(unretried.result(), /ProcessDied/);
+    app.note('finish');
+    await retried.result();
+    assert.equal(app.pids('run').length, 3);
+  });
+
+  for (const [option, value, expected] of [['--max-tasks', '2', [2, 2]], ['--max-memory', '1mb', [1, 1, 1, 1]]]) {
+    test(`${option} replaces processes, each of which runs the hooks`, async (t) => {
+      const app = await application(t, `
+        worker.onStart(() => note('start')).onStop(() => note('stop')).task('q', () => process.pid);`);
+      const handles = await app.disque.task('q').enqueueMany(Array(4).fill(null));
+      const command = app.start(option, value, '--concurrency', '1');
+      const pids = await Promise.all(handles.map((handle) => handle.result(PATIENT)));
+      assert.deepEqual([...new Set(pids)].map((pid) => pids.filter((other) => other === pid).length), expected);
+      command.child.kill();
+      assert.equal(await command.status, 0);
+      assert.deepEqual(app.pids('stop').sort(), app.pids('start').sort());
+      assert.ok(pids.every((pid) => app.pids('stop').includes(pid)));
+    });
+  }
+
+  test('SIGTERM lets the jobs of all processes finish', async (t) => {
+    const app = await application(t, `
+      worker.task('q', () => (note('run'), until('finish')));
+      worker.task('other', () => note('other'));`);
+    await app.disque.task('other').enqueue();
+    const handles = await app.disque.task('q').enqueueMany([1, 2]);
+    const command = app.start('--processes', '2', '--concurrency', '1', '--exclude', 'other');
+    await eventually(() => new Set(app.pids('run')).size === 2, 'each process has a job');
+    command.child.kill();
+    app.note('finish');
+    assert.equal(await command.status, 0);
+    await Promise.all(handles.map((handle) => handle.result()));
+    assert.deepEqual([app.pids('run').map(isAlive), app.pids('other')], [[false, false], []]);
+  });
+
+  test('a process stops when its supervisor is killed', async (t) => {
+    const app = await application(t, `worker.onStart(() => note('start')).onStop(() => note('stop')).task('q', () => {});`);
+    const command = app.start();
+    await eventually(() => app.pids('start').length === 1, 'it has started');
+    command.child.kill('SIGKILL');
+    await eventually(() => app.pids('stop').length === 1, 'it has stopped');
+  });
+
+  test('--reload runs changed code, also after a syntax error', async (t) => {
+    const app = await application(t, `worker.task('q', () => 'old');`);
+    const command = app.start('--reload');
+    const result = async () => (await app.disque.task('q').enqueue()).result(PATIENT);
+    assert.equal(await result(), 'old');
+    app.write('worker.task(');
+    await eventually(() => command.log.includes('waiting for a change'), 'the error is found');
+    app.write(`worker.task('q', () => 'new');`);
+    await eventually(async () => (await result()) === 'new', 'the new code runs');
+  });
+
+  test('a mistake in the arguments or the application ends the command', async (t) => {
+    const app = await application(t, '');
+    const mistakes = [
+      ["worker.task('q', () => {});", ['--processes', '0'], 2, /--processes must be a positive/],
+      ["worker.task('q', () => {});", ['--max-memory', '500'], 2, /such as 500mb/],
+      ["worker.task('q', () => {});", ['--only', 'p'], 1, /no task or handler for 'p'/],
+      ["worker.task('q', () => {}); await worker.run();", [], 1, /do not call run/],
+      ["worker.schedule(worker.task('q', () => {}), { cron: 'daily' });", [], 1, /in the schedule/],
+      ['export const second = new Worker();', [], 1, /several workers/],
+    ];
+    for (const [code, args, status, message] of mistakes) {
+      app.write(code);
+      const command = app.start(...args);
+      assert.equal(await command.status, status);
+      assert.match(command.log, message);
+    }
+  });
+});
