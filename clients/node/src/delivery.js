@@ -33,6 +33,7 @@ const { textOrBytes } = require('./words.js');
  * @property {(error: unknown, job: Job) => void} report
  * @property {AbortSignal} closing Ends the attempts to acknowledge or give back.
  * @property {number} renewInterval
+ * @property {import('./lease-keeper.js').LeaseKeeper} keeper
  * @property {import('./processes/link.js').SupervisorLink} [supervisor]
  */
 
@@ -104,7 +105,7 @@ class Delivery {
     this.#job = job;
     this.#state = job[STATE];
     this.#context = context;
-    this.#lease = new Lease(context.disque[CLUSTER], this, context.renewInterval);
+    this.#lease = new Lease(context.disque[CLUSTER], this, context.renewInterval, task && context.keeper);
     this.#state.onRelease = () => this.#lease.stop();
     this.#state.onProgress = (text) => this.#lease.report(text);
   }
@@ -161,6 +162,7 @@ class Delivery {
     // A job that was cancelled, lost or given back in the meantime must not begin.
     this.#state.controller?.signal.throwIfAborted();
     if (timeLimit === undefined) return handler();
+    this.#context.keeper.limit(this, timeLimit);
     let isOverdue = false;
     this.#timer = startTimer(() => {
       isOverdue = true;
@@ -189,6 +191,7 @@ class Delivery {
     this.token = this.#job.token = job.token;
     this.node = job[STATE].node;
     this.#loss = undefined;
+    this.#lease.updateKeeper();
     return true;
   }
 

@@ -39,6 +39,7 @@ class Lease {
   #cluster;
   #holder;
   #interval;
+  #keeper;
   /** @type {number | undefined} In milliseconds; 0 for a job that is delivered at most once. */
   #length;
   /** Whether renewals name the length: for a preferred lease, and after half of the job's TTL, when plain WORKING is refused. */
@@ -62,12 +63,20 @@ class Lease {
    * @param {import('./cluster.js').Cluster} cluster
    * @param {Holder} holder
    * @param {number} interval The longest time between renewals.
+   * @param {import('./lease-keeper.js').LeaseKeeper} [keeper] Renews the lease while the event loop is blocked.
    */
-  constructor(cluster, holder, interval) {
+  constructor(cluster, holder, interval, keeper) {
     this.#cluster = cluster;
     this.#holder = holder;
     this.#interval = interval;
     this.#renewIn(Math.min(FIRST_RENEWAL, interval));
+    this.#keeper = keeper;
+    this.updateKeeper();
+  }
+
+  /** Tells the keeper the holder's current token. */
+  updateKeeper() {
+    if (!this.#isStopped) this.#keeper?.keep(this.#holder);
   }
 
   /** Brings the next renewal forward, for a progress report. @param {string} text */
@@ -87,6 +96,7 @@ class Lease {
   /** No WORKING is sent after this. One that followed a NACK would take the job out of its queue. */
   stop() {
     this.#isStopped = true;
+    this.#keeper?.drop(this.#holder);
     this.#stopping?.abort();
     clearTimeout(this.#next);
     clearTimeout(this.#expiry);
@@ -182,7 +192,11 @@ class Lease {
   #expireIn(ms) {
     clearTimeout(this.#expiry);
     if (this.#isStopped || !isAtLeastOnce(this.#holder.id)) return;
-    this.#expiry = startTimer(() => this.#holder.lose('lease-lost'), ms);
+    this.#expiry = startTimer(() => {
+      const left = this.#keeper?.leaseLeft(this.#holder) ?? 0;
+      if (left > 0) this.#expireIn(left);
+      else this.#holder.lose('lease-lost');
+    }, ms);
   }
 }
 

@@ -15,6 +15,7 @@ const { refuseGenerator } = require('./handlers.js');
 const { isAtLeastOnce, urlSafeId } = require('./ids.js');
 const { CLUSTER, DECLARATION, STATE, SUPERVISED, SUPERVISOR } = require('./internal.js');
 const { Isolation } = require('./isolation.js');
+const { LeaseKeeper } = require('./lease-keeper.js');
 const { CLIENT_OPTIONS, checked, given } = require('./options.js');
 const { portableConnection } = require('./portable.js');
 const { isOutage } = require('./replies.js');
@@ -80,7 +81,8 @@ class Worker extends EventEmitter {
     const report = (error, job) => this.#tell(error, job);
     const closing = this.#closing.signal;
     if (!(deployWindow >= 0)) throw new TypeError(`deployWindow must be a number of milliseconds, not ${deployWindow}`);
-    this.#context = { disque: this.disque, report, closing, deployWindow, renewInterval: positive('renewInterval', renewInterval) };
+    const keeper = new LeaseKeeper(this.#connection);
+    this.#context = { disque: this.disque, report, closing, keeper, deployWindow, renewInterval: positive('renewInterval', renewInterval) };
     setMaxListeners(Infinity, closing);
   }
 
@@ -157,6 +159,7 @@ class Worker extends EventEmitter {
       signal?.removeEventListener('abort', stop);
       this.#closing.abort(new Unreachable('the worker stopped before a node answered; the job will be delivered again'));
       this.disque.close();
+      this.#context.keeper.close();
       // Outcomes that were not recorded are reported now, since the program may exit as soon as this returns.
       await atMost(Promise.all(this.#slots.values()), CLEANUP);
       this.#reset();

@@ -9,7 +9,7 @@ import { join } from 'node:path';
 import { describe, test } from 'node:test';
 import { fileURLToPath } from 'node:url';
 
-import { eventually } from './servers.js';
+import { eventually, renewals } from './servers.js';
 import { single } from './setup.js';
 
 const COMMAND = fileURLToPath(new URL('../src/processes/cli.js', import.meta.url));
@@ -102,6 +102,24 @@ describe('disque-worker', { concurrency: 4, timeout: 300_000 }, () => {
       assert.deepEqual(await Promise.all(neighbours.map((handle) => handle.result(PATIENT))), Array(7).fill('done'));
     });
   }
+
+  test('a task that blocks the event loop keeps its lease', async (t) => {
+    const app = await application(t, `
+      worker.task('q', async (_, job) => {
+        await until('block');
+        while (!readFileSync('notes', 'utf8').includes('finish')) Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, 10);
+        await sleep(1);
+        return [job.attempt, job.signal.aborted];
+      });`);
+    const handle = await app.disque.task('q').enqueue(null, { lease: 10_000, maxAttempts: 1 });
+    app.start();
+    await eventually(async () => (await renewals(app.disque)) > 0, 'the lease is known');
+    app.note('block');
+    // The keeper renews once a second, so these renewals outlast the lease.
+    for (let count = 2; count <= 13; count++) await eventually(async () => (await renewals(app.disque)) >= count, 'it is renewed');
+    app.note('finish');
+    assert.deepEqual(await handle.result(), [1, false]);
+  });
 
   test('a handler that kills its process uses up its attempts too', async (t) => {
     const app = await application(t, `worker.handle('q', () => process.exit(1));`);
