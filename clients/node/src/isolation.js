@@ -34,6 +34,7 @@ class Isolation {
       this.#suspect = job;
       return verdict;
     });
+    /** @type {Promise<unknown>} */
     const ended = admission.catch(() => {}).then(() => this.#screenings.delete(ended));
     this.#screenings.add(ended);
     return admission;
