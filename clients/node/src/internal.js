@@ -18,8 +18,20 @@ const DECLARATION = Symbol('declaration');
 const PREPARE = Symbol('prepare');
 /** In the options of `Worker.run`: the link to the supervisor. */
 const SUPERVISOR = Symbol('supervisor');
+/** A method of `Worker` that returns a function to run a job without a server. */
+const RUN_HERE = Symbol('runHere');
 
 /** Set while `disque-worker` loads the application, which must not run a worker itself. */
 const SUPERVISED = { isLoading: false };
 
-module.exports = { CLUSTER, POLICIES, STATE, ROUTE, IS_TASK, DECLARATION, PREPARE, SUPERVISOR, SUPERVISED };
+/**
+ * @typedef {object} TaskRecorder Takes the place of the server for all tasks, during a test.
+ * @property {(queue: string, bodies: string[], options: Record<string, any>) => Promise<string[]>} add
+ * @property {(queue: string, id: string) => { id: string, queue: string }} handle
+ * @property {object} owner
+ */
+
+/** @type {{ current?: TaskRecorder }} */
+const CAPTURE = {};
+
+module.exports = { CLUSTER, POLICIES, STATE, ROUTE, IS_TASK, DECLARATION, PREPARE, SUPERVISOR, RUN_HERE, SUPERVISED, CAPTURE };

@@ -1,4 +1,4 @@
-// A temporary server for the tests of an application.
+// For the tests of an application: a temporary server, and tasks without one.
 
 'use strict';
 
@@ -10,6 +10,7 @@ const { tmpdir } = require('node:os');
 const { join } = require('node:path');
 
 const { given } = require('./options.js');
+const { Capture } = require('./tasks/capture.js');
 const { atMost } = require('./timing.js');
 
 const HOST = '127.0.0.1';
@@ -95,4 +96,9 @@ async function startServer(options) {
   }
 }
 
-module.exports = { startServer };
+/** @param {import('./testing.d.ts').CaptureOptions} [options] */
+function capture(options) {
+  return new Capture(options);
+}
+
+module.exports = { startServer, capture };

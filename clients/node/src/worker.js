@@ -13,7 +13,7 @@ const { DisqueError, Unreachable } = require('./errors.js');
 const { Fetcher } = require('./fetcher.js');
 const { refuseGenerator } = require('./handlers.js');
 const { isAtLeastOnce, urlSafeId } = require('./ids.js');
-const { CLUSTER, DECLARATION, STATE, SUPERVISED, SUPERVISOR } = require('./internal.js');
+const { CLUSTER, DECLARATION, RUN_HERE, STATE, SUPERVISED, SUPERVISOR } = require('./internal.js');
 const { Isolation } = require('./isolation.js');
 const { LeaseKeeper } = require('./lease-keeper.js');
 const { CLIENT_OPTIONS, checked, given } = require('./options.js');
@@ -123,6 +123,11 @@ class Worker extends EventEmitter {
   onStop(hook) {
     this.#stopHooks.unshift(checkHook(hook));
     return this;
+  }
+
+  [RUN_HERE](queue) {
+    const task = this.#tasks.get(queue);
+    return task && ((job) => this.#call(() => task.handleInTest(job), job));
   }
 
   stop() {

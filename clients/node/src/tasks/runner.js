@@ -63,7 +63,24 @@ class TaskRunner {
 
   /** The task's handler. @param {Job} job */
   async handle(job) {
-    const data = await this.#data(job);
+    const data = await this.#data(job, (why) => this.#leaveToNewerWorker(job, why));
+    return this.#call(data, job, (error) => this.#context.report(error, job));
+  }
+
+  /** Like `handle`, but without a server. Data that does not fit and a result that is not JSON are thrown. @param {Job} job */
+  async handleInTest(job) {
+    const data = await this.#data(job, async (why) => new TypeError(why));
+    return this.#call(data, job, (error) => {
+      throw error;
+    });
+  }
+
+  /**
+   * @param {unknown} data
+   * @param {Job} job
+   * @param {(error: Error) => void} report
+   */
+  async #call(data, job, report) {
     let returned;
     try {
       const run = this.#run;
@@ -78,7 +95,7 @@ class TaskRunner {
       result = exactJson(returned instanceof Then ? returned.result : returned);
     } catch (error) {
       // The function has done its work, so the job must not run again.
-      this.#context.report(new ResultDiscarded(`the job is acknowledged without its result: ${/** @type {Error} */ (error).message}`), job);
+      report(new ResultDiscarded(`the job is acknowledged without its result: ${/** @type {Error} */ (error).message}`));
     }
     return returned instanceof Then ? Object.assign(Object.create(Then.prototype), returned, { result }) : result;
   }
@@ -93,8 +110,11 @@ class TaskRunner {
     return afterFailure(this.#context.disque, job, this.options);
   }
 
-  /** @param {Job} job */
-  async #data(job) {
+  /**
+   * @param {Job} job
+   * @param {(why: string) => Promise<Error>} onMismatch
+   */
+  async #data(job, onMismatch) {
     let data;
     try {
       data = job.json();
@@ -103,7 +123,7 @@ class TaskRunner {
     }
     if (!this.#schema) return data;
     const { value, problem } = await applySchema(this.#schema, data);
-    if (problem) throw await this.#leaveToNewerWorker(job, `the body does not fit the task ${job.queue}: ${problem}`);
+    if (problem) throw await onMismatch(`the body does not fit the task ${job.queue}: ${problem}`);
     return value;
   }
 

@@ -3,7 +3,7 @@
 'use strict';
 
 const { urlSafeId } = require('../ids.js');
-const { DECLARATION, IS_TASK, POLICIES, PREPARE } = require('../internal.js');
+const { CAPTURE, DECLARATION, IS_TASK, POLICIES, PREPARE } = require('../internal.js');
 const { exactJson } = require('../json.js');
 const { warnOnce } = require('../options.js');
 const { Then } = require('../then.js');
@@ -56,6 +56,7 @@ class Task {
    */
   async enqueue(data, options) {
     const { bodies, options: adding } = await this.#prepare(this.#request([data], options));
+    if (CAPTURE.current) return this.handle((await CAPTURE.current.add(this.queue, bodies, adding))[0]);
     return this.handle(await this.#disque.add(this.queue, bodies[0], adding));
   }
 
@@ -66,7 +67,9 @@ class Task {
   async enqueueMany(items, options) {
     if (textOrBytes(items) !== undefined || !(Symbol.iterator in Object(items))) throw new TypeError('enqueueMany needs a list of data');
     const { bodies, options: adding } = await this.#prepare(this.#request([...items], options));
-    return (await this.#disque.addMany(this.queue, bodies, adding)).map((/** @type {string} */ id) => this.handle(id));
+    /** @type {string[]} */
+    const ids = await (CAPTURE.current?.add(this.queue, bodies, adding) ?? this.#disque.addMany(this.queue, bodies, adding));
+    return ids.map((id) => this.handle(id));
   }
 
   /**
@@ -81,7 +84,7 @@ class Task {
 
   /** @param {string} id */
   handle(id) {
-    return new TaskHandle(this.#disque, this.queue, id);
+    return CAPTURE.current?.handle(this.queue, id) ?? new TaskHandle(this.#disque, this.queue, id);
   }
 
   /**
@@ -111,6 +114,7 @@ class Task {
         if (problem) throw new TypeError(`the data does not fit the task ${this.queue}: ${problem}`);
       }
     }
+    if (CAPTURE.current) return { bodies: jsons.map((json) => encodeBody(json, members)), options };
     const barriers = options.group == null ? [] : await this.#joinGroup(options);
     const awaited = barriers.length > 0 ? [...(members ?? []), ...barriers] : members;
     const adding = withDefaults(options, await this.#disque[POLICIES].of(this.queue));

@@ -1,0 +1,151 @@
+// Tests without a server: records the jobs of tasks, and runs them in the test's process through the real JSON.
+
+'use strict';
+
+const { randomBytes } = require('node:crypto');
+
+const { Job } = require('../client.js');
+const { JobFailed, NoResult, ResultExpired, TimedOut } = require('../errors.js');
+const { urlSafeId } = require('../ids.js');
+const { CAPTURE, PREPARE, RUN_HERE, STATE } = require('../internal.js');
+const { given, refuseUnknown } = require('../options.js');
+const { Then } = require('../then.js');
+const { decodeBody } = require('./body.js');
+const { unwrap } = require('./runner.js');
+
+/**
+ * @typedef {import('../index.d.ts').TaskStatus} TaskStatus
+ * @typedef {import('./options.js').Options} Options
+ * @typedef {object} Entry
+ * @property {import('../testing.d.ts').CapturedJob} job
+ * @property {string} body
+ * @property {TaskStatus} status
+ * @property {unknown} [result]
+ */
+
+class Capture {
+  #workers;
+  #isEager;
+  /** @type {Map<string, Entry>} By ID, oldest first. */
+  #entries = new Map();
+
+  /** @param {import('../testing.d.ts').CaptureOptions} [options] */
+  constructor(options) {
+    refuseUnknown(options, ['worker', 'eager']);
+    const { worker = [], eager = false } = given(options);
+    this.#workers = /** @type {import('../worker.js').Worker[]} */ (/** @type {unknown} */ ([worker].flat()));
+    this.#isEager = eager;
+    if (CAPTURE.current) throw new TypeError('tasks are already captured; call restore() at the end of each test');
+    CAPTURE.current = {
+      add: (queue, bodies, adding) => this.#add(queue, bodies, adding),
+      handle: (queue, id) => new CapturedHandle(queue, id, () => this.#entries.get(id)),
+      owner: this,
+    };
+  }
+
+  get enqueued() {
+    return [...this.#entries.values()].map(({ job }) => job);
+  }
+
+  /** @param {{ queue: string } | string} task */
+  dataOf(task) {
+    return this.enqueued.filter(({ queue }) => queue === (typeof task === 'string' ? task : task.queue)).map(({ data }) => data);
+  }
+
+  async run() {
+    // Iteration also reaches the jobs that these jobs enqueue. A callback is always newer than the members of its batch.
+    for (const entry of this.#entries.values()) if (entry.status.state === 'waiting') await this.#run(entry);
+  }
+
+  restore() {
+    if (CAPTURE.current?.owner === this) CAPTURE.current = undefined;
+  }
+
+  [Symbol.dispose ?? Symbol.for('dispose')]() {
+    this.restore();
+  }
+
+  /**
+   * @param {string} queue
+   * @param {string[]} bodies
+   * @param {Options} options
+   */
+  async #add(queue, bodies, options) {
+    const isUnfinished = (/** @type {Entry} */ { status }) => status.state === 'waiting' || status.state === 'running';
+    const holdsKey = (/** @type {Entry} */ entry) => entry.job.queue === queue && entry.job.options.key === options.key && isUnfinished(entry);
+    const duplicate = options.key == null ? undefined : [...this.#entries.values()].find(holdsKey);
+    if (duplicate && !(options.replace && duplicate.status.state === 'waiting')) return [duplicate.job.id];
+    if (duplicate) this.#entries.delete(duplicate.job.id);
+    const entries = bodies.map((body) => {
+      const id = urlSafeId(`D-00000000-${randomBytes(18).toString('base64')}-ffff`);
+      const job = { id, queue, data: decodeBody(body).data, options: Object.fromEntries(Object.entries(options)) };
+      /** @type {Entry} */
+      const entry = { job, body, status: { state: 'waiting', progress: null, attempt: 1, error: null } };
+      this.#entries.set(id, entry);
+      return entry;
+    });
+    if (this.#isEager) for (const entry of entries) await this.#run(entry);
+    return entries.map(({ job }) => job.id);
+  }
+
+  /** @param {Entry} entry */
+  async #run(entry) {
+    const { id, queue, options } = entry.job;
+    const run = this.#workers.map((worker) => worker[RUN_HERE](queue)).find(Boolean);
+    if (!run) throw new TypeError(`the task ${queue} cannot be run: pass its worker, as in capture({ worker })`);
+    const job = new Job(undefined, [queue, id, Buffer.from(entry.body), 'attributes', Object.entries(options.attributes ?? {}).flat()], undefined);
+    Object.assign(job, { batch: unwrap(job).members.map((member) => CAPTURE.current?.handle(...member)) });
+    Object.assign(job[STATE], { onProgress: (/** @type {string} */ text) => (entry.status.progress = text) });
+    entry.status.state = 'running';
+    let returned;
+    try {
+      returned = await run(job);
+    } catch (error) {
+      Object.assign(entry.status, { state: 'failed', error: error instanceof Error ? error.stack : String(error) });
+      throw error;
+    }
+    entry.status.state = 'succeeded';
+    entry.result = returned instanceof Then ? returned.result : returned;
+    if (!(returned instanceof Then)) return;
+    const successor = await /** @type {any} */ (returned)[PREPARE]?.();
+    await this.#add(returned.queue, successor?.bodies ?? [String(returned.body)], successor?.options ?? returned.options);
+  }
+}
+
+/** Has the methods of `TaskHandle`, but never waits. */
+class CapturedHandle {
+  #find;
+
+  /**
+   * @param {string} queue
+   * @param {string} id
+   * @param {() => Entry | undefined} find
+   */
+  constructor(queue, id, find) {
+    this.id = id;
+    this.queue = queue;
+    this.#find = find;
+  }
+
+  async result() {
+    const { state, error } = await this.status();
+    if (state === 'unknown') throw new ResultExpired(`job ${this.id} was not captured`);
+    if (state === 'failed' || state === 'cancelled') throw new JobFailed(this.id, state === 'failed' ? 'dead' : state, error ?? undefined);
+    if (state !== 'succeeded') throw new TimedOut(`job ${this.id} has not run; await the capture's run() first, or use capture({ eager: true })`);
+    const result = this.#find()?.result;
+    if (result === undefined) throw new NoResult(`job ${this.id} is done, but has no result`);
+    return JSON.parse(String(result));
+  }
+
+  /** @returns {Promise<TaskStatus>} */
+  async status() {
+    return { state: 'unknown', progress: null, attempt: null, error: null, ...this.#find()?.status };
+  }
+
+  async cancel() {
+    const status = this.#find()?.status;
+    if (status?.state === 'waiting') status.state = 'cancelled';
+  }
+}
+
+module.exports = { Capture };

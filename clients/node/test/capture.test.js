@@ -1,0 +1,67 @@
+// Tests of an application's tasks without a server.
+
+import assert from 'node:assert/strict';
+import { test } from 'node:test';
+
+import { z } from 'zod';
+
+import { Worker } from '../src/index.js';
+import { capture } from '../src/testing.js';
+
+function setUp(t, options) {
+  const worker = new Worker('unused.invalid');
+  const tasks = capture({ worker, ...options });
+  t.after(() => tasks.restore());
+  return { worker, tasks };
+}
+
+test('jobs are recorded, and run later through JSON, the schema and the hooks', async (t) => {
+  const { worker, tasks } = setUp(t);
+  const hooked = [];
+  worker.around((job, next) => (hooked.push(job.queue), next()));
+  const remind = worker.task('remind', ({ at }, job) => (job.progress('half'), { at, year: at.getUTCFullYear() }), { schema: z.object({ at: z.date() }) });
+  const at = new Date('2027-03-01T08:00:00Z');
+  const handle = await worker.disque.task('remind').enqueue({ at }, { delay: 5000 });
+  assert.deepEqual([tasks.dataOf(remind), tasks.enqueued[0].options.delay, hooked], [[{ at: at.toISOString() }], 5000, []]);
+  await assert.rejects(handle.result(), /has not run/);
+  await tasks.run();
+  await tasks.run();
+  assert.deepEqual([await remind.handle(handle.id).result(), hooked], [{ at: at.toISOString(), year: 2027 }, ['remind']]);
+  assert.deepEqual(await handle.status(), { state: 'succeeded', progress: 'half', attempt: 1, error: null });
+});
+
+for (const eager of [false, true]) {
+  test(`successors and callbacks run, ${eager ? 'eagerly' : 'on demand'}`, async (t) => {
+    const { worker, tasks } = setUp(t, { eager });
+    const totals = [];
+    const double = worker.task('double', (number) => 2 * number);
+    const sum = worker.task('sum', async (_, job) => void totals.push(await Promise.all(job.batch.map((handle) => handle.result()))));
+    await worker.task('split', async (numbers) => sum.successor(null, { after: await double.enqueueMany(numbers) })).enqueue([1, 2]);
+    if (!eager) await tasks.run();
+    assert.deepEqual([totals, tasks.enqueued.map(({ queue }) => queue)], [[[2, 4]], ['split', 'double', 'double', 'sum']]);
+  });
+}
+
+test('errors reach the test, and nothing is retried', async (t) => {
+  const { worker, tasks } = setUp(t);
+  const handle = await worker.task('fails', () => Promise.reject(new RangeError('no'))).enqueue();
+  await worker.task('opaque', () => new Map()).enqueue();
+  worker.task('strict', () => {}, { schema: z.number() });
+  await worker.disque.task('strict').enqueue('text');
+  await worker.disque.task('elsewhere').enqueue();
+  for (const expected of [RangeError, /Map cannot be sent/, /does not fit/, /pass its worker/]) await assert.rejects(tasks.run(), expected);
+  await assert.rejects(handle.result(), { name: 'JobFailed', error: /^RangeError: no/ });
+  await assert.rejects(worker.disque.task('q').enqueue(new Set()), /Set cannot be sent/);
+});
+
+test('keys deduplicate, a cancelled job does not run, and only one capture is active', async (t) => {
+  const { worker, tasks } = setUp(t);
+  const ran = [];
+  const task = worker.task('q', (name) => void ran.push(name));
+  for (const name of ['first', 'duplicate']) await task.enqueue(name, { key: 'a' });
+  for (const name of ['draft', 'final']) await task.enqueue(name, { key: 'b', replace: true });
+  await (await task.enqueue('cancelled')).cancel();
+  await tasks.run();
+  assert.deepEqual(ran, ['first', 'final']);
+  assert.throws(() => capture(), /already captured/);
+});
