@@ -65,8 +65,8 @@ export interface TaskStatus {
   state: 'waiting' | 'delayed' | 'running' | 'retrying' | 'succeeded' | 'failed' | 'cancelled' | 'expired' | 'unknown';
   /** The latest text of `job.progress`, while the job runs. */
   progress: string | null;
-  /** The number of the running or next attempt, or the attempts of a job that has failed. */
-  attempt: number | null;
+  /** The number of deliveries so far. It is 0 once the job has ended, unless it has failed. */
+  attempt: number;
   /** Why the job was last given back: `Type: message`, and the stack trace in further lines. */
   error: string | null;
 }

@@ -27,7 +27,7 @@ test('jobs are recorded, and run later through JSON, the schema and the hooks', 
   await tasks.run();
   await tasks.run();
   assert.deepEqual([await remind.handle(handle.id).result(), hooked], [{ at: at.toISOString(), year: 2027 }, ['remind']]);
-  assert.deepEqual(await handle.status(), { state: 'succeeded', progress: 'half', attempt: 1, error: null });
+  assert.deepEqual(await handle.status(), { state: 'succeeded', progress: 'half', attempt: 0, error: null });
 });
 
 for (const eager of [false, true]) {

@@ -108,7 +108,7 @@ describe('tasks', { concurrency: 4, timeout: 120_000 }, () => {
     serve(t, worker);
     await eventually(async () => (await slow.status()).progress, 'there is progress');
     await reaches(slow, 'running');
-    assert.equal((await slow.status()).progress, '3 of 10');
+    assert.deepEqual(await slow.status(), { state: 'running', progress: '3 of 10', attempt: 1, error: null });
     release.resolve();
     await reaches(slow, 'succeeded');
     await eventually(async () => /^RangeError: no\n +at /.test((await retried.status()).error), 'it has failed once');

@@ -80,7 +80,7 @@ class Capture {
       const id = urlSafeId(`D-00000000-${randomBytes(18).toString('base64')}-ffff`);
       const job = { id, queue, data: decodeBody(body).data, options: Object.fromEntries(Object.entries(options)) };
       /** @type {Entry} */
-      const entry = { job, body, status: { state: 'waiting', progress: null, attempt: 1, error: null } };
+      const entry = { job, body, status: { state: 'waiting', progress: null, attempt: 0, error: null } };
       this.#entries.set(id, entry);
       return entry;
     });
@@ -96,7 +96,7 @@ class Capture {
     const job = new Job(undefined, [queue, id, Buffer.from(entry.body), 'attributes', Object.entries(options.attributes ?? {}).flat()], undefined);
     Object.assign(job, { batch: unwrap(job).members.map((member) => CAPTURE.current?.handle(...member)) });
     Object.assign(job[STATE], { onProgress: (/** @type {string} */ text) => (entry.status.progress = text) });
-    entry.status.state = 'running';
+    Object.assign(entry.status, { state: 'running', attempt: 1 });
     let returned;
     try {
       returned = await run(job);
@@ -104,7 +104,7 @@ class Capture {
       Object.assign(entry.status, { state: 'failed', error: error instanceof Error ? error.stack : String(error) });
       throw error;
     }
-    entry.status.state = 'succeeded';
+    Object.assign(entry.status, { state: 'succeeded', attempt: 0 });
     entry.result = returned instanceof Then ? returned.result : returned;
     if (!(returned instanceof Then)) return;
     const successor = await /** @type {any} */ (returned)[PREPARE]?.();
@@ -139,7 +139,7 @@ class CapturedHandle {
 
   /** @returns {Promise<TaskStatus>} */
   async status() {
-    return { state: 'unknown', progress: null, attempt: null, error: null, ...this.#find()?.status };
+    return { state: 'unknown', progress: null, attempt: 0, error: null, ...this.#find()?.status };
   }
 
   async cancel() {

@@ -63,9 +63,9 @@ class TaskHandle {
     const { shown } = await showAnywhere(this.#disque[CLUSTER], this.id, (job) => hasEnded(job) || job.state === 'queued' || job['in-flight'] === 1);
     if (shown && !hasEnded(shown)) return openStatus(shown);
     const reason = shown?.ended;
-    if (reason && reason !== 'dead') return { state: FINAL_STATES[reason] ?? 'failed', progress: null, attempt: null, error: null };
+    if (reason && reason !== 'dead') return { state: FINAL_STATES[reason] ?? 'failed', progress: null, attempt: 0, error: null };
     const letter = await (reason ? this.#awaitDeadLetter() : this.#deadLetter());
-    const attempt = letter ? Number(fields(letter['dead-letter'] ?? [])?.deliveries) || null : null;
+    const attempt = Number(fields(letter?.['dead-letter'] ?? [])?.deliveries ?? 0);
     return { state: reason || letter ? 'failed' : 'unknown', progress: null, attempt, error: errorOf(letter) ?? null };
   }
 
@@ -110,7 +110,8 @@ function openStatus(shown) {
   if (isRunning) state = 'running';
   else if (shown.state === 'active' && (shown.nacks > 0 || shown.history.length > 0)) state = 'retrying';
   else if (shown.state === 'active' && (shown.delay > 0 || counters.additionalDeliveries > 0)) state = 'delayed';
-  return { state, progress: shown.progress ?? null, attempt: attemptNumber(counters), error: shown['last-error'] ?? null };
+  const attempt = attemptNumber(counters) - (isRunning ? 0 : 1);
+  return { state, progress: shown.progress ?? null, attempt, error: shown['last-error'] ?? null };
 }
 
 /**
