@@ -5,47 +5,58 @@
 const { writeSync } = require('node:fs');
 const { workerData } = require('node:worker_threads');
 
+const { serverId } = require('./ids.js');
+const { CLUSTER } = require('./internal.js');
 const { BEAT, JobTable } = require('./lease-keeper.js');
+const { connectionName, findLeasedJobs } = require('./leased-jobs.js');
 const { sleep } = require('./timing.js');
 
 /** The event loop counts as blocked after this time without a beat. It is also the time between renewals. */
 const BLOCKED = 1000;
 /** A job without a time limit is kept for this long. An endless loop must not hold jobs forever. */
 const LONGEST_BLOCK = 300_000;
+/** After this time the keeper searches once for jobs that were delivered to the process and not read. */
+const SEARCH_AFTER = 5000;
 
 const table = new JobTable(workerData.memory);
-/** @type {import('./client.js').Disque | undefined} */
-let disque;
 
-/** @param {number} row */
-async function renew(row) {
-  const { Disque } = require('./client.js');
-  disque ??= new Disque(workerData.connection.nodes, workerData.connection.options);
-  // The connection is opened first. A WORKING that followed the job's NACK would take the job out of its queue.
-  await disque.command('PING');
+/**
+ * @param {import('./client.js').Disque} disque
+ * @param {number} row
+ */
+async function renew(disque, row) {
   const [id, token, sentAt] = [table.id(row), table.tokens[row], Date.now()];
-  if (token === 0) return;
   const lease = await disque.working(id, { token });
   if (table.id(row) === id) table.leaseEnds[row] = sentAt + lease;
 }
 
-/** Renews leases until the next beat. @param {number} beat */
+/** Renews leases until the next beat. The main thread reports a lost lease or an outage when it runs again. @param {number} beat */
 async function keepLeases(beat) {
-  const giveUpAt = Date.now() + LONGEST_BLOCK;
+  const { Disque } = require('./client.js');
+  const disque = new Disque(workerData.connection.nodes, workerData.connection.options);
+  disque[CLUSTER].setName(connectionName(process.pid));
+  const since = Date.now();
+  /** @type {string[]} */
+  let unread = [];
+  let search;
   let hasWarned = false;
-  while (Atomics.load(table.beats, 0) === beat) {
+  // It connects before it looks at the jobs, since a WORKING that followed a job's NACK would take the job out of its queue.
+  while (await disque.command('HELLO').catch(() => {}).then(() => Atomics.load(table.beats, 0) === beat)) {
     const held = [...table.tokens.keys()].filter((row) => table.tokens[row] !== 0);
-    const kept = held.filter((row) => Date.now() < (table.deadlines[row] || giveUpAt));
+    const kept = held.filter((row) => Date.now() < (table.deadlines[row] || since + LONGEST_BLOCK));
     if (kept.length < held.length && !hasWarned) {
       hasWarned = true;
       // The console of a thread writes through the main thread.
       writeSync(2, `disque-client: a task blocks the event loop of process ${process.pid} for too long\n`);
     }
-    // The main thread reports a lost lease or an outage when it runs again.
-    await Promise.all([...kept.map((row) => renew(row).catch(() => {})), sleep(BLOCKED)]);
+    if (Date.now() - since > SEARCH_AFTER && kept.length > 0) {
+      const known = new Set(held.map((row) => serverId(table.id(row))));
+      search ??= findLeasedJobs(disque[CLUSTER], process.pid).then((ids) => (unread = ids.filter((id) => !known.has(id))));
+    }
+    const renewals = [...kept.map((row) => renew(disque, row)), ...(kept.length > 0 ? unread : []).map((id) => disque.working(id))];
+    await Promise.allSettled([...renewals, sleep(BLOCKED)]);
   }
-  disque?.close();
-  disque = undefined;
+  disque.close();
 }
 
 async function main() {

@@ -3,7 +3,6 @@
 'use strict';
 
 const { EventEmitter, setMaxListeners } = require('node:events');
-const { hostname } = require('node:os');
 
 const { deliveryNumber } = require('./attempts.js');
 const { Disque } = require('./client.js');
@@ -16,6 +15,7 @@ const { isAtLeastOnce, urlSafeId } = require('./ids.js');
 const { CLUSTER, DECLARATION, RUN_HERE, STATE, SUPERVISED, SUPERVISOR } = require('./internal.js');
 const { Isolation } = require('./isolation.js');
 const { LeaseKeeper } = require('./lease-keeper.js');
+const { connectionName } = require('./leased-jobs.js');
 const { CLIENT_OPTIONS, checked, given } = require('./options.js');
 const { portableConnection } = require('./portable.js');
 const { isOutage } = require('./replies.js');
@@ -76,7 +76,7 @@ class Worker extends EventEmitter {
     this.grace = grace;
     this.disque = new Disque(nodes, options);
     this.#connection = portableConnection(nodes, options);
-    this.disque[CLUSTER].setName(`${hostname()}:${process.pid}`.replace(/[^!-~]/g, '_'));
+    this.disque[CLUSTER].setName(connectionName(process.pid));
     this.#timeLimit = checkTimeLimit(timeLimit);
     const report = (error, job) => this.#tell(error, job);
     const closing = this.#closing.signal;

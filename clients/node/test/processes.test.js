@@ -10,7 +10,7 @@ import { describe, test } from 'node:test';
 import { fileURLToPath } from 'node:url';
 
 import { eventually, renewals } from './servers.js';
-import { single } from './setup.js';
+import { infoNumber, single } from './setup.js';
 
 const COMMAND = fileURLToPath(new URL('../src/processes/cli.js', import.meta.url));
 const PATIENT = { timeout: 100_000 };
@@ -119,6 +119,41 @@ describe('disque-worker', { concurrency: 4, timeout: 300_000 }, () => {
     for (let count = 2; count <= 13; count++) await eventually(async () => (await renewals(app.disque)) >= count, 'it is renewed');
     app.note('finish');
     assert.deepEqual(await handle.result(), [1, false]);
+  });
+
+  /** Blocks the event loop while a GETJOB waits, and resolves to a job that is delivered to that command. */
+  async function deliverUnread(t, blockerOptions) {
+    const app = await application(t, `
+      const fetch = worker.disque.fetch.bind(worker.disque);
+      worker.disque.fetch = (queues, options) => fetch(queues, { ...options, timeout: 30_000 });
+      worker.task('blocker', async () => {
+        await until('block');
+        note('busy');
+        while (!readFileSync('notes', 'utf8').includes('finish')) Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, 10);
+      }, ${JSON.stringify(blockerOptions)});
+      worker.task('unread', () => 'done');`);
+    const blocker = await app.disque.task('blocker').enqueue();
+    app.start();
+    const isWaiting = async () => (await blocker.status()).state === 'running' && (await infoNumber(app.disque, 'blocked_clients')) === 1;
+    await eventually(isWaiting, 'the worker waits for another job');
+    app.note('block');
+    await eventually(() => app.pids('busy').length > 0, 'its loop is blocked');
+    const unread = await app.disque.task('unread').enqueue(null, { maxAttempts: 1, lease: 600_000 });
+    await blocker.cancel();
+    return { app, unread };
+  }
+
+  test('a job that a blocked process has not read returns when the process is killed', async (t) => {
+    const { unread } = await deliverUnread(t, { timeLimit: 5000 });
+    assert.equal(await unread.result({ timeout: 60_000 }), 'done');
+  });
+
+  test('a job that a blocked process has not read keeps its lease', async (t) => {
+    const { app, unread } = await deliverUnread(t, {});
+    let before = Infinity;
+    await eventually(async () => before < (before = (await app.disque.show(unread.id))['next-requeue-within']), 'it is renewed');
+    app.note('finish');
+    assert.equal(await unread.result(), 'done');
   });
 
   test('a handler that kills its process uses up its attempts too', async (t) => {

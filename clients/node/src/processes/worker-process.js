@@ -8,9 +8,11 @@ const { fork } = require('node:child_process');
 const { Disque } = require('../client.js');
 const { JobAborted } = require('../errors.js');
 const { isOutdated } = require('../fencing.js');
-const { isAtLeastOnce } = require('../ids.js');
+const { isAtLeastOnce, urlSafeId } = require('../ids.js');
+const { CLUSTER } = require('../internal.js');
+const { findLeasedJobs } = require('../leased-jobs.js');
 const { PROCESS_DIED } = require('../tasks/limits.js');
-const { startTimer } = require('../timing.js');
+const { atMost, startTimer } = require('../timing.js');
 
 /**
  * @typedef {import('./link.js').Report} Report
@@ -21,6 +23,8 @@ const { startTimer } = require('../timing.js');
 const BLOCKED = 3000;
 /** How long a process may take to give its jobs back and run its hooks, after the grace period. */
 const EXIT = 15_000;
+/** How long a kill waits for the search for jobs that the process has not read. */
+const SEARCH = 3000;
 
 /** @param {string} text */
 const log = (text) => console.error(`disque-worker: ${text}`);
@@ -119,10 +123,24 @@ class WorkerProcess {
    * @param {string} why
    * @param {boolean} isForShutdown
    */
-  #kill(why, isForShutdown) {
-    if (this.#isClosed) return;
-    this.#killed ??= { why, isForShutdown };
+  async #kill(why, isForShutdown) {
+    if (this.#isClosed || this.#killed) return;
+    this.#killed = { why, isForShutdown };
+    // The process must not go on during the search, or a job that is found could be with another worker by the end of it.
+    if (this.#connection && process.platform !== 'win32' && this.#child.kill('SIGSTOP')) await atMost(this.#addUnreadJobs(this.#connection), SEARCH);
     this.#child.kill('SIGKILL');
+  }
+
+  /** @param {import('../portable.js').Connection} connection */
+  async #addUnreadJobs({ nodes, options }) {
+    try {
+      const disque = new Disque(nodes, options);
+      for (const id of await findLeasedJobs(disque[CLUSTER], this.#child.pid).finally(() => disque.close())) {
+        if (!this.#jobs.has(id) && !this.#jobs.has(urlSafeId(id))) this.#jobs.set(id, { id, queue: '', token: 0, isTask: false });
+      }
+    } catch (error) {
+      log(`cannot search for the jobs of process ${this.#child.pid}: ${error}`);
+    }
   }
 
   /**

@@ -1,0 +1,40 @@
+// Finds the jobs that the cluster has leased to a worker process.
+//
+// A process whose event loop is blocked cannot read the reply to its last GETJOB, so only the cluster knows those jobs. The
+// search visits every job of every node, and is meant for that rare case.
+
+'use strict';
+
+const { hostname } = require('node:os');
+
+const { fields } = require('./replies.js');
+
+/** The name that the workers of a process on this machine give to their connections. @param {number | undefined} pid */
+const connectionName = (pid) => `${hostname()}:${pid}`.replace(/[^!-~]/g, '_');
+
+/**
+ * Resolves to the IDs of the jobs, in the server's form. It leaves out nodes that fail or refuse, and never rejects.
+ *
+ * @param {import('./cluster.js').Cluster} cluster
+ * @param {number | undefined} pid The process, whose connections must still be open.
+ */
+async function findLeasedJobs(cluster, pid) {
+  const name = connectionName(pid);
+  /** @type {string[]} */
+  const found = [];
+  /** @param {import('./connection.js').Address} node */
+  async function search(node) {
+    let cursor = '0';
+    do {
+      /** @type {[Buffer, Buffer[]]} */
+      const [next, ids] = await cluster.sendTo(node, ['JSCAN', cursor, 'COUNT', 10_000, 'STATE', 'working']);
+      const replies = await Promise.all(ids.map((id) => cluster.sendTo(node, ['SHOW', id, 'WORKER'])));
+      for (const shown of replies.map(fields)) if (shown?.['worker-name'] === name) found.push(shown.id);
+      cursor = String(next);
+    } while (cursor !== '0');
+  }
+  await Promise.allSettled((await cluster.discover().catch(() => [])).map(search));
+  return found;
+}
+
+module.exports = { connectionName, findLeasedJobs };
