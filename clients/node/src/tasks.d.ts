@@ -4,7 +4,7 @@ import type { AddOptions, RunningJob, Then } from './index.js';
 export type TaskOptions = { [Name in keyof AddOptions]?: AddOptions[Name] | null } & {
   /** How often a job may fail before it is dead-lettered; 5 by default, and 0 is no limit. The same as `maxDeliveries`. */
   maxAttempts?: number | null;
-  /** How long the job of a worker that has died waits for another; a minute by default, and 0 is forever. The same as `retry`. */
+  /** How long the job of a worker that has died waits for another; a minute by default. With 0 it runs at most once. The same as `retry`. */
   lease?: number | null;
   /** How long enqueueing may wait for replicas. The same as `timeout`. */
   enqueueTimeout?: number | null;

@@ -2,9 +2,12 @@
 
 import assert from 'node:assert/strict';
 import { execFile } from 'node:child_process';
-import { copyFileSync } from 'node:fs';
+import { copyFileSync, cpSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { createRequire } from 'node:module';
+import { tmpdir } from 'node:os';
+import { join } from 'node:path';
 import { describe, test } from 'node:test';
+import { fileURLToPath } from 'node:url';
 import { promisify } from 'node:util';
 
 import * as library from 'disque-client';
@@ -28,6 +31,18 @@ describe('the installed package', { concurrency: true }, () => {
     const flags = process.features.require_module ? ['--no-experimental-require-module'] : [];
     const code = "require('./round-trip.js')(require('disque-client'), require('disque-client/testing')).then(JSON.stringify).then(console.log)";
     assert.deepEqual(JSON.parse((await node(...flags, '--eval', code)).stdout), EXPECTED);
+  });
+
+  test("survives the next npm install after the README's command", async (t) => {
+    const [source, project] = ['source', 'project'].map((name) => mkdtempSync(join(tmpdir(), `disque-${name}-`)));
+    t.after(() => [source, project].forEach((path) => rmSync(path, { recursive: true })));
+    cpSync(fileURLToPath(new URL('node_modules/disque-client', cwd)), source, { recursive: true });
+    const [command] = readFileSync(join(source, 'README.md'), 'utf8').match(/^npm install .*$/m);
+    writeFileSync(join(project, 'package.json'), '{}');
+    const script = `${command.replace('/path/to/disque/clients/node', source)} && npm install &&
+      node --eval "require('disque-client')" && node_modules/.bin/disque-worker --help`;
+    const env = { ...process.env, npm_config_prefer_offline: 'true', npm_config_audit: 'false' };
+    assert.match((await promisify(execFile)('sh', ['-c', script], { cwd: project, env })).stdout, /Usage: disque-worker/);
   });
 
   test('works in Jest', () => node('node_modules/jest/bin/jest.js', '--no-cache', '--runInBand'));

@@ -1,7 +1,7 @@
 // check.mjs compiles this as CommonJS and as ESM; nothing runs it.
 
 import { Disque, type Job, Then, Worker } from 'disque-client';
-import { startServer } from 'disque-client/testing';
+import { capture, startServer } from 'disque-client/testing';
 
 export async function main() {
   const worker = new Worker((await startServer()).address);
@@ -24,5 +24,7 @@ export async function main() {
   const sum: number | undefined = await disque.call<number>('sums', [1, 2], { json: true });
   const bytes: Buffer | undefined = await disque.call('sums', [1, 2], { timeout: 1 });
   const length: number = await (await disque.task<string, number>('length').enqueue('x')).result();
-  return [sent, paid, jobs, sum, bytes, length];
+  const mails: { to: string }[] = capture({ worker }).dataOf(send);
+  const { state } = await send.handle('id').status();
+  return [mails, state, sent, paid, jobs, sum, bytes, length];
 }
