@@ -36,6 +36,8 @@ const LONGEST_PAUSE = 1000;
 const SPIN_WINDOW = 500;
 /** A process whose suspect has waited this long for other jobs asks for a replacement, since it fetches nothing meanwhile. */
 const SUSPECT_WAIT = 5000;
+/** After this time a suspect runs beside the other jobs, so that one which hangs cannot stop the worker for good. */
+const LONGEST_SUSPECT_WAIT = 300_000;
 /** How many jobs are fetched at a time at most. */
 const BATCH = 100;
 const WORKER_OPTIONS = ['concurrency', 'grace', 'timeLimit', 'renewInterval', 'deployWindow', ...CLIENT_OPTIONS];
@@ -290,17 +292,20 @@ class Worker extends EventEmitter {
     const { isSuspect, finalError } = isScreened ? await this.#isolation.admit(job, screen(this.disque, job, task?.options)) : {};
     if (finalError) throw new NoAttemptLeft(finalError);
     if (task && !(await task.open(job))) return { handler: async () => 'null' };
-    if (isSuspect) await this.#waitForOthers(delivery);
+    const isAlone = isSuspect === true && (await this.#waitForOthers(delivery));
     const { handler, timeLimit: limit } = this.#handlers.get(job.queue);
     const timeLimit = typeof limit === 'function' ? checkTimeLimit(limit(job) ?? undefined) : limit;
-    return { handler: () => tracing.tracer.process(job, () => this.#call(handler, job)), timeLimit, isAlone: isSuspect === true };
+    return { handler: () => tracing.tracer.process(job, () => this.#call(handler, job)), timeLimit, isAlone };
   }
 
+  /** Resolves to whether all other jobs have ended. */
   async #waitForOthers(delivery) {
     await this.#fetching.catch(() => {});
     const timer = startTimer(() => this.#supervisor?.retire(`job ${delivery.id} waits to run alone`), SUSPECT_WAIT).unref();
-    await Promise.all([...this.#slots].filter(([other]) => other !== delivery).map(([, ended]) => ended));
+    const others = [...this.#slots].filter(([other]) => other !== delivery).map(([, ended]) => ended);
+    await atMost(Promise.all(others), LONGEST_SUSPECT_WAIT, this.#closing.signal);
     clearTimeout(timer);
+    return this.#slots.size === 1;
   }
 
   /** Records the failure of a job, and returns whether it is the second within a moment. */

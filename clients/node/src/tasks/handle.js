@@ -21,7 +21,7 @@ const OTHER_NODES = 1000;
 const DEAD_LETTER_PAUSES = [20, 200];
 
 /** @type {Record<string, TaskStatus['state']>} By the reason for which a job has ended. Every other reason is a failure. */
-const FINAL_STATES = { acknowledged: 'succeeded', distributed: 'succeeded', cancelled: 'cancelled', expired: 'expired' };
+const FINAL_STATES = { acknowledged: 'succeeded', distributed: 'succeeded', cancelled: 'cancelled', replaced: 'cancelled', expired: 'expired' };
 
 class TaskHandle {
   #disque;

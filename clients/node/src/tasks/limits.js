@@ -106,9 +106,10 @@ async function screen(disque, job, task) {
   if (!record) return {};
   const { shown, history, failures, serverLimit, workerLimit } = record;
   const delivery = deliveryNumber(job);
-  const hasTimedOut = history.at(-1)?.cause === 'timeout' && history.at(-1)?.attempt === delivery - 1;
+  const isTimeout = history.at(-1)?.cause === 'timeout';
+  // The job may have been given back once since, for example by a worker that was stopping.
+  const hasTimedOut = isTimeout && history.at(-1)?.attempt >= delivery - 2;
   if (failures >= workerLimit && workerLimit < serverLimit) {
-    const isTimeout = history.at(-1)?.cause === 'timeout';
     return { finalError: isTimeout ? `${PROCESS_DIED} the lease of the last attempt expired` : (shown['last-error'] ?? 'Error: no attempt is left') };
   }
   const wasInDeadProcess = hasTimedOut || String(shown['last-error']).startsWith(PROCESS_DIED);
