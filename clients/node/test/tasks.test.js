@@ -83,6 +83,7 @@ describe('tasks', { concurrency: 4, timeout: 120_000 }, () => {
     serve(t, worker);
     assert.deepEqual([await handle.result(), await task.handle(original).result()], [handle.id, handle.id]);
     assert.deepEqual((await disque.wait([handle.id, original])).map(({ id }) => id), [handle.id, original]);
+    assert.equal((await task.handle('mistyped').status()).state, 'unknown');
     const plain = await disque.add('plain', 'x');
     await disque.complete(plain, handle.id);
     assert.equal(String((await disque.wait(plain))[0].result), handle.id);

@@ -4,7 +4,7 @@
 
 const { attemptNumber } = require('../attempts.js');
 const { JobFailed, NoResult, ResultExpired, TimedOut } = require('../errors.js');
-const { deadLetterId, urlSafeId } = require('../ids.js');
+const { deadLetterId, isJobId, urlSafeId } = require('../ids.js');
 const { CLUSTER } = require('../internal.js');
 const { refuseUnknown } = require('../options.js');
 const { fields } = require('../replies.js');
@@ -60,6 +60,8 @@ class TaskHandle {
 
   /** @returns {Promise<TaskStatus>} */
   async status() {
+    // An ID from a URL can be any text.
+    if (!isJobId(this.id)) return { state: 'unknown', progress: null, attempt: 0, error: null };
     const { shown } = await showAnywhere(this.#disque[CLUSTER], this.id, (job) => hasEnded(job) || job.state === 'queued' || job['in-flight'] === 1);
     if (shown && !hasEnded(shown)) return openStatus(shown);
     const reason = shown?.ended;
