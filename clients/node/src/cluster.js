@@ -102,6 +102,20 @@ class Cluster {
     return this.#gateways.isProxied;
   }
 
+  /** The members according to the last HELLO. */
+  get members() {
+    return this.#members;
+  }
+
+  /**
+   * Adds nodes that another client with the same settings has discovered. They are tried after the other seeds.
+   *
+   * @param {{ host: string, port: number }[]} nodes
+   */
+  addSeeds(nodes) {
+    this.#seeds.push(...nodes.map(({ host, port }) => ({ ...this.#seeds[0], host, port })));
+  }
+
   /** Names the connections that are opened from now on. @param {string} name */
   setName(name) {
     this.#settings.name = name;

@@ -9,6 +9,7 @@ const { serverId } = require('./ids.js');
 const { CLUSTER } = require('./internal.js');
 const { BEAT, JobTable } = require('./lease-keeper.js');
 const { connectionName, findLeasedJobs } = require('./leased-jobs.js');
+const { connect } = require('./portable.js');
 const { sleep } = require('./timing.js');
 
 /** The event loop counts as blocked after this time without a beat. It is also the time between renewals. */
@@ -32,8 +33,7 @@ async function renew(disque, row) {
 
 /** Renews leases until the next beat. The main thread reports a lost lease or an outage when it runs again. @param {number} beat */
 async function keepLeases(beat) {
-  const { Disque } = require('./client.js');
-  const disque = new Disque(workerData.connection.nodes, workerData.connection.options);
+  const disque = connect(workerData.connection, workerData.known);
   disque[CLUSTER].setName(connectionName(process.pid));
   const since = Date.now();
   /** @type {string[]} */

@@ -7,6 +7,7 @@
 const { Worker: Thread } = require('node:worker_threads');
 
 const { warnOnce } = require('./options.js');
+const { knownNodes } = require('./portable.js');
 
 /** How often the main thread shows that its event loop runs, and the keeper checks. */
 const BEAT = 250;
@@ -37,6 +38,7 @@ class JobTable {
 
 class LeaseKeeper {
   #connection;
+  #cluster;
   #table = new JobTable();
   #freeRows = Array.from({ length: ROWS }, (_, row) => row);
   /** @type {Map<object, number>} */
@@ -44,9 +46,13 @@ class LeaseKeeper {
   /** @type {(() => void) | undefined} */
   #stop;
 
-  /** @param {import('./portable.js').Connection | undefined} connection */
-  constructor(connection) {
+  /**
+   * @param {import('./portable.js').Connection | undefined} connection
+   * @param {import('./cluster.js').Cluster} cluster The worker's client.
+   */
+  constructor(connection, cluster) {
     this.#connection = connection;
+    this.#cluster = cluster;
   }
 
   /**
@@ -101,7 +107,7 @@ class LeaseKeeper {
     const warn = (why) => warnOnce('DISQUE_NO_LEASE_KEEPER', `a task that blocks the event loop for longer than its lease will run again: ${why}`);
     try {
       if (!this.#connection) throw new Error('the tls options contain a function or a secure context');
-      const workerData = { connection: this.#connection, memory: this.#table.memory };
+      const workerData = { connection: this.#connection, known: knownNodes(this.#cluster), memory: this.#table.memory };
       // The application's loaders and instrumentation are not for this thread.
       const options = { workerData, execArgv: [], env: { ...process.env, NODE_OPTIONS: '' } };
       const thread = new Thread(`${__dirname}/lease-keeper-thread.js`, options).on('error', warn);

@@ -4,7 +4,12 @@
 
 const { fileURLToPath } = require('node:url');
 
-/** @typedef {{ nodes: string[], options: import('./index.d.ts').DisqueOptions }} Connection */
+const { CLUSTER } = require('./internal.js');
+
+/**
+ * @typedef {{ nodes: string[], options: import('./index.d.ts').DisqueOptions }} Connection
+ * @typedef {{ host: string, port: number }} KnownNode
+ */
 
 /**
  * Returns undefined if the settings cannot be sent, because the TLS options contain a function or a secure context.
@@ -33,4 +38,25 @@ function portablePem(value) {
   return Buffer.isBuffer(value) ? value.toString() : value;
 }
 
-module.exports = { portableConnection };
+/**
+ * The nodes that a client has discovered, without credentials. A new client needs them if the named nodes are down.
+ *
+ * @param {import('./cluster.js').Cluster} cluster
+ * @returns {KnownNode[]}
+ */
+const knownNodes = (cluster) => cluster.members.map(({ host, port }) => ({ host, port }));
+
+/**
+ * Makes a client. Its code is loaded only now, since most supervisors and threads never need it.
+ *
+ * @param {Connection} connection
+ * @param {KnownNode[]} known
+ */
+function connect({ nodes, options }, known) {
+  const { Disque } = require('./client.js');
+  const disque = new Disque(nodes, options);
+  disque[CLUSTER].addSeeds(known);
+  return disque;
+}
+
+module.exports = { portableConnection, knownNodes, connect };

@@ -83,7 +83,7 @@ class Worker extends EventEmitter {
     const report = (error, job) => this.#tell(error, job);
     const closing = this.#closing.signal;
     if (!(deployWindow >= 0)) throw new TypeError(`deployWindow must be a number of milliseconds, not ${deployWindow}`);
-    const keeper = new LeaseKeeper(this.#connection);
+    const keeper = new LeaseKeeper(this.#connection, this.disque[CLUSTER]);
     this.#context = { disque: this.disque, report, closing, keeper, deployWindow, renewInterval: positive('renewInterval', renewInterval) };
     setMaxListeners(Infinity, closing);
   }
@@ -261,6 +261,7 @@ class Worker extends EventEmitter {
     for (const job of jobs) if (this.#tasks.has(job.queue)) job.id = urlSafeId(job.id);
     const isLate = (job) => closing.aborted || (stopping.aborted && isAtLeastOnce(job.id));
     const [late, timely] = [jobs.filter(isLate), jobs.filter((job) => !isLate(job))];
+    this.#supervisor?.shareNodes(this.disque[CLUSTER]);
     if (this.#supervisor) await this.#supervisor.hold(timely.map(({ id, queue, token }) => ({ id, queue, token, isTask: this.#tasks.has(queue) })));
     for (const job of timely) this.#start(job);
     if (late.length > 0) await this.disque[CLUSTER].send(['ENQUEUE', ...late.map(({ id }) => id)], { prefer: late[0][STATE].node });

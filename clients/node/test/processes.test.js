@@ -9,15 +9,15 @@ import { join } from 'node:path';
 import { describe, test } from 'node:test';
 import { fileURLToPath } from 'node:url';
 
-import { eventually, renewals } from './servers.js';
-import { infoNumber, single } from './setup.js';
+import { cluster, eventually, renewals } from './servers.js';
+import { client, infoNumber, single } from './setup.js';
 
 const COMMAND = fileURLToPath(new URL('../src/processes/cli.js', import.meta.url));
 const PATIENT = { timeout: 100_000 };
 
 /** An application directory. In its code, `note(text)` records the text with the process ID, and `until(text)` waits for a note. */
-async function application(t, code, workerOptions = {}) {
-  const { address, disque } = await single(t);
+async function application(t, code, workerOptions = {}, servers = single(t)) {
+  const { address, disque } = await servers;
   const cwd = mkdtempSync(join(tmpdir(), 'disque-application-'));
   t.after(() => rmSync(cwd, { recursive: true, force: true, maxRetries: 3 }));
   const write = (body) => {
@@ -173,6 +173,19 @@ describe('disque-worker', { concurrency: 4, timeout: 300_000 }, () => {
     app.note('finish');
     await retried.result();
     assert.equal(app.pids('run').length, 3);
+  });
+
+  test('a process is replaced and its job returns while the only named node is down', async (t) => {
+    const nodes = await cluster(t, 3);
+    const servers = { address: nodes[0].address, disque: client(t, nodes[1].address) };
+    const app = await application(t, `worker.task('q', () => (note('run'), until('finish')));`, {}, servers);
+    const handle = await app.disque.task('q').enqueue(null, { lease: 600_000 });
+    app.start();
+    await eventually(() => app.pids('run').length === 1, 'it runs');
+    await nodes[0].kill();
+    process.kill(app.pids('run')[0], 'SIGKILL');
+    app.note('finish');
+    await handle.result({ timeout: 60_000 });
   });
 
   for (const [option, value, expected] of [['--max-tasks', '2', [2, 2]], ['--max-memory', '1mb', [1, 1, 1, 1]]]) {

@@ -6,11 +6,11 @@ const { resolve } = require('node:path');
 const { pathToFileURL } = require('node:url');
 
 const { DisqueError } = require('../errors.js');
-const { SUPERVISOR, SUPERVISED } = require('../internal.js');
+const { CLUSTER, SUPERVISED, SUPERVISOR } = require('../internal.js');
 const { Worker } = require('../worker.js');
 const { SupervisorLink } = require('./link.js');
 
-/** @type {import('./cli.js').Settings & { appliesSchedules: boolean }} */
+/** @type {import('./worker-process.js').ProcessSettings} */
 const settings = JSON.parse(process.argv.splice(2)[0]);
 const link = new SupervisorLink(settings);
 /** @type {Worker | undefined} */
@@ -43,6 +43,7 @@ async function main() {
   try {
     worker = await loadWorker();
     worker.concurrency = settings.concurrency ?? worker.concurrency;
+    worker.disque[CLUSTER].addSeeds(settings.known);
     await worker.run({ only: settings.only, exclude: settings.exclude, [SUPERVISOR]: link });
   } catch (error) {
     console.error('disque-worker:', error instanceof DisqueError ? error.message : error);

@@ -4,11 +4,14 @@
 
 'use strict';
 
+const { knownNodes } = require('../portable.js');
+
 /**
  * @typedef {{ id: string, queue: string, token: number, isTask: boolean }} HeldJob
  * @typedef {(
  *   | { type: 'ready', connection?: import('../portable.js').Connection, grace: number }
  *   | { type: 'scheduled' }
+ *   | { type: 'nodes', known: import('../portable.js').KnownNode[] }
  *   | { type: 'hold', jobs: HeldJob[] }
  *   | { type: 'begin', id: string, timeLimit?: number, isAlone: boolean }
  *   | { type: 'end', id: string }
@@ -26,6 +29,8 @@ class SupervisorLink {
   quota;
   #maxTasks;
   #maxMemory;
+  /** @type {unknown} The list of members that was last reported. The client replaces it whenever it asks the cluster. */
+  #members;
 
   /** @param {{ maxTasks?: number, maxMemory?: number, appliesSchedules: boolean }} settings */
   constructor({ maxTasks = Infinity, maxMemory, appliesSchedules }) {
@@ -42,6 +47,12 @@ class SupervisorLink {
    */
   send(report) {
     return new Promise((resolve) => process.send?.({ disque: report }, resolve));
+  }
+
+  /** @param {import('../cluster.js').Cluster} cluster */
+  shareNodes(cluster) {
+    if (cluster.members !== this.#members) this.send({ type: 'nodes', known: knownNodes(cluster) });
+    this.#members = cluster.members;
   }
 
   /** @param {HeldJob[]} jobs */

@@ -15,6 +15,8 @@ class Supervisor {
   #settings;
   /** @type {Set<WorkerProcess>} */
   #processes = new Set();
+  /** @type {import('../portable.js').KnownNode[]} */
+  #known = [];
   /** Whether any worker has started. Until then, a process that ends shows a mistake in the application. */
   #hasStarted = false;
   /** Replacement processes do not set schedules, since newer workers elsewhere may have changed them. */
@@ -52,6 +54,8 @@ class Supervisor {
     log(`restarting, since ${file} has changed`);
     for (const each of this.#processes) each.stop();
     this.#hasStarted = this.#hasScheduled = this.#isPaused = false;
+    // The new code may name another cluster.
+    this.#known = [];
     this.#update();
   }
 
@@ -78,7 +82,9 @@ class Supervisor {
   }
 
   #spawn() {
-    const child = new WorkerProcess({ ...this.#settings, appliesSchedules: !this.#hasScheduled }, ({ type }) => {
+    const child = new WorkerProcess({ ...this.#settings, appliesSchedules: !this.#hasScheduled, known: this.#known }, (report) => {
+      const { type } = report;
+      if (type === 'nodes' && !child.isRetiring) this.#known = report.known;
       if (type === 'ready') this.#hasStarted = true;
       if (type === 'scheduled' && !child.isRetiring) this.#hasScheduled = true;
       if (type === 'retire' || type === 'stuck') this.#update();

@@ -5,16 +5,17 @@
 
 const { fork } = require('node:child_process');
 
-const { Disque } = require('../client.js');
 const { JobAborted } = require('../errors.js');
 const { isOutdated } = require('../fencing.js');
 const { isAtLeastOnce, urlSafeId } = require('../ids.js');
 const { CLUSTER } = require('../internal.js');
 const { findLeasedJobs } = require('../leased-jobs.js');
+const { connect } = require('../portable.js');
 const { PROCESS_DIED } = require('../tasks/limits.js');
 const { atMost, startTimer } = require('../timing.js');
 
 /**
+ * @typedef {import('./cli.js').Settings & { appliesSchedules: boolean, known: import('../portable.js').KnownNode[] }} ProcessSettings
  * @typedef {import('./link.js').Report} Report
  * @typedef {import('./link.js').HeldJob & { isAlone?: boolean, isStuck?: boolean, timer?: NodeJS.Timeout }} HeldJob
  */
@@ -46,16 +47,18 @@ class WorkerProcess {
   #jobs = new Map();
   /** @type {import('../portable.js').Connection | undefined} */
   #connection;
+  #known;
   #grace = 0;
   /** @type {{ why: string, isForShutdown: boolean } | undefined} */
   #killed;
   #isClosed = false;
 
   /**
-   * @param {import('./cli.js').Settings & { appliesSchedules: boolean }} settings
+   * @param {ProcessSettings} settings
    * @param {(report: Report) => void} onReport
    */
   constructor(settings, onReport) {
+    this.#known = settings.known;
     const execArgv = [...process.execArgv, ...settings.imports.map((name) => `--import=${name}`)];
     this.#child = fork(require.resolve('./child.js'), [JSON.stringify(settings)], { execArgv, serialization: 'advanced' });
     this.#child.on('error', (error) => log(`process ${this.#child.pid}: ${error.message}`));
@@ -84,6 +87,9 @@ class WorkerProcess {
       case 'ready':
         [this.isReady, this.#connection, this.#grace] = [true, report.connection, report.grace];
         return log(`process ${this.#child.pid} has started`);
+      case 'nodes':
+        this.#known = report.known;
+        return;
       case 'hold':
         // A job that is fetched again while it runs gets a new token.
         for (const held of report.jobs) this.#jobs.set(held.id, Object.assign(this.#jobs.get(held.id) ?? {}, held));
@@ -132,9 +138,9 @@ class WorkerProcess {
   }
 
   /** @param {import('../portable.js').Connection} connection */
-  async #addUnreadJobs({ nodes, options }) {
+  async #addUnreadJobs(connection) {
     try {
-      const disque = new Disque(nodes, options);
+      const disque = connect(connection, this.#known);
       for (const id of await findLeasedJobs(disque[CLUSTER], this.#child.pid).finally(() => disque.close())) {
         if (!this.#jobs.has(id) && !this.#jobs.has(urlSafeId(id))) this.#jobs.set(id, { id, queue: '', token: 0, isTask: false });
       }
@@ -157,7 +163,7 @@ class WorkerProcess {
     if (jobs.length === 0) return;
     try {
       if (!this.#connection) throw new Error('the tls options contain a function or a secure context');
-      const disque = new Disque(this.#connection.nodes, this.#connection.options);
+      const disque = connect(this.#connection, this.#known);
       const results = await Promise.allSettled(jobs.map((job) => this.#giveBack(disque, job, how)));
       disque.close();
       for (const result of results) if (result.status === 'rejected' && !isOutdated(result.reason)) throw result.reason;
@@ -169,7 +175,7 @@ class WorkerProcess {
   /**
    * A failure is counted only for a job that is known to be the cause.
    *
-   * @param {Disque} disque
+   * @param {import('../client.js').Disque} disque
    * @param {HeldJob} job
    * @param {string} how
    */
