@@ -3,6 +3,7 @@
 'use strict';
 
 const { Refused } = require('./errors.js');
+const { isOutage } = require('./replies.js');
 
 /** @typedef {Record<string, string | undefined>} SetFields */
 
@@ -43,7 +44,7 @@ class PolicyCache {
       return Object.fromEntries(rows.map((row) => row.map(String)).filter(([, , origin]) => origin !== 'default'));
     } catch (error) {
       // The user may not read policies, or the server has none.
-      if (error instanceof Refused && ['NOPERM', 'ERR'].includes(error.code)) return {};
+      if (error instanceof Refused && !isOutage(error)) return {};
       this.#policies.delete(queue);
       throw error;
     }

@@ -186,7 +186,7 @@ class Worker extends EventEmitter {
     await this.#drain(graceEnd - performance.now(), hurry);
   }
 
-  /** Keeps trying through an outage, which the fetch loop reports. Any other error stops the worker. Never rejects. */
+  /** Keeps trying through an outage, which the fetch loop reports, and while a node lacks disk space or memory. Never rejects. */
   async #applySchedules(stopping) {
     const { tasks } = this.#queues();
     while (tasks.length > 0 && !stopping.aborted) {
@@ -194,7 +194,8 @@ class Worker extends EventEmitter {
         await this.#periodic.apply(this.disque, tasks);
         return this.#supervisor?.send({ type: 'scheduled' });
       } catch (error) {
-        if (!isOutage(error) && !stopping.aborted) return this.#fail(error);
+        if (['MISCONF', 'OOM'].includes(error?.code)) this.#tell(error);
+        else if (!isOutage(error) && !stopping.aborted) return this.#fail(error);
         await sleep(LONGEST_PAUSE, stopping);
       }
     }

@@ -50,11 +50,14 @@ describe('tasks', { concurrency: 4, timeout: 120_000 }, () => {
     }
   });
 
-  test('a user who may not read policies can enqueue', async (t) => {
+  test('a user who may not read policies or schedules can enqueue and run tasks', async (t) => {
     const { address, disque } = await single(t);
-    await disque.command('ACL', 'SETUSER', 'web', 'on', '>secret', '~*', '+@all', '-qconf');
-    const { id } = await client(t, `disque://web:secret@${address}`).task('q').enqueue(1);
-    assert.equal((await disque.show(id)).retry, 60);
+    await disque.command('ACL', 'SETUSER', 'web', 'on', '>secret', '~*', '+@all', '-qconf', '-cron');
+    const worker = new Worker(`disque://web:secret@${address}`);
+    const handle = await worker.task('q', () => 'done').enqueue();
+    assert.equal((await disque.show(handle.id)).retry, 60);
+    const errors = serve(t, worker);
+    assert.deepEqual([await handle.result(), errors], ['done', []]);
   });
 
   test('options have clear names, and the misleading ones cause a warning', async (t) => {

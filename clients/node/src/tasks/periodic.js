@@ -5,6 +5,7 @@
 const { Refused } = require('../errors.js');
 const { PREPARE } = require('../internal.js');
 const { given, refuseUnknown } = require('../options.js');
+const { isOutage } = require('../replies.js');
 const { duration } = require('../words.js');
 
 /** Marks the schedules that belong to workers. Others are never changed. */
@@ -51,7 +52,7 @@ class PeriodicTasks {
       }
     } catch (error) {
       // A worker without schedules must not need the permission to manage them.
-      if (!(error instanceof Refused && ['NOPERM', 'ERR'].includes(error.code))) throw error;
+      if (!(error instanceof Refused) || isOutage(error)) throw error;
     }
   }
 }
