@@ -291,7 +291,8 @@ class Worker extends EventEmitter {
   async #prepare(job, delivery) {
     const task = this.#tasks.get(job.queue);
     const isScreened = (task || this.#supervisor) && deliveryNumber(job) > 1;
-    const { isSuspect, finalError } = isScreened ? await this.#isolation.admit(job, screen(this.disque, job, task?.options)) : {};
+    const mode = this.#supervisor ? 'supervised' : 'standalone';
+    const { isSuspect, finalError } = isScreened ? await this.#isolation.admit(job, screen(this.disque, job, task?.options, mode)) : {};
     if (finalError) throw new NoAttemptLeft(finalError);
     if (task && !(await task.open(job))) return { handler: async () => 'null' };
     const isAlone = isSuspect === true && (await this.#waitForOthers(delivery));

@@ -162,6 +162,14 @@ describe('disque-worker', { concurrency: 4, timeout: 300_000 }, () => {
     await assert.rejects(app.disque.call('q', 'x', { maxDeliveries: 2, ...PATIENT }), { reason: 'dead' });
   });
 
+  test('a task that kills its process uses up its attempts also if the worker may not use SHOW', async (t) => {
+    const { address, disque } = await single(t);
+    await disque.command('ACL', 'SETUSER', 'worker', 'on', '>secret', '~*', '+@consume', '+@connection');
+    const app = await application(t, `worker.task('q', () => process.exit(1));`, {}, { address: `disque://worker:secret@${address}`, disque });
+    app.start();
+    await assert.rejects((await disque.task('q').enqueue(null, { maxAttempts: 1 })).result(PATIENT), /ProcessDied/);
+  });
+
   test('the jobs of a killed process return at once, except one that runs at most once', async (t) => {
     const app = await application(t, `worker.task('q', () => (note('run'), until('finish')));`);
     const task = app.disque.task('q');

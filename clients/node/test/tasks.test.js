@@ -190,6 +190,21 @@ describe('tasks', { concurrency: 4, timeout: 120_000 }, () => {
     await assert.rejects(disque.call('long', '"text"'), { reason: 'dead' });
   });
 
+  test('without SHOW, such a job waits too, and a callback still runs', async (t) => {
+    const { address, disque } = await single(t);
+    await disque.command('ACL', 'SETUSER', 'worker', 'on', '>secret', '~*', '+@consume', '+@connection', '+waitjob');
+    const worker = new Worker(`disque://worker:secret@${address}`);
+    worker.task('q', (number) => number, { schema: z.number() });
+    serve(t, worker);
+    const task = disque.task('q', { maxAttempts: 1 });
+    const misfit = await task.enqueue('text');
+    const callback = await task.enqueue(1, { after: [misfit] });
+    await eventually(async () => /^NeedsNewerWorker/.test((await misfit.status()).error), 'it waits');
+    await reaches(callback, 'delayed');
+    await misfit.cancel();
+    assert.equal(await callback.result(), 1);
+  });
+
   test("a task's attempts hold for other producers, unless they choose their own", async (t) => {
     const { address, disque } = await single(t);
     await disque.setPolicy('*', { backoff: 1 });

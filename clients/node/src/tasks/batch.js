@@ -4,8 +4,7 @@
 
 const { deliveryNumber } = require('../attempts.js');
 const { Snooze } = require('../errors.js');
-const { CLUSTER } = require('../internal.js');
-const { fields } = require('../replies.js');
+const { isOutage } = require('../replies.js');
 
 /** How many members one WAITJOB names. */
 const CHUNK = 500;
@@ -35,11 +34,12 @@ async function snoozeUntilEnded(disque, job, ids) {
     for (let end = ids.length; end > 0 && open.length === 0; end -= CHUNK) {
       open = await stillOpen(ids.slice(Math.max(0, end - CHUNK), end), SHORT_WAIT);
       if (open.length === 0) continue;
-      const isKnown = fields(await disque[CLUSTER].send(['SHOW', open[open.length - 1]], { repeatable: true })) !== null;
-      if (!isKnown) open = await stillOpen(open, LONG_WAIT);
+      const shown = await disque.show(open[open.length - 1]).catch(() => null);
+      if (!shown) open = await stillOpen(open, LONG_WAIT);
     }
     if (open.length === 0) return;
   } catch (error) {
+    if (!isOutage(error)) throw error;
     // An outage is no failure of the callback.
     why += `, and cannot check it: ${error}`;
   }

@@ -99,11 +99,13 @@ async function afterFailure(disque, job, task) {
  * @param {Disque} disque
  * @param {Job} job
  * @param {Options | undefined} task
+ * @param {'supervised' | 'standalone'} mode
  * @returns {Promise<{ isSuspect?: boolean, finalError?: string }>} `finalError` is set if no attempt is left.
  */
-async function screen(disque, job, task) {
+async function screen(disque, job, task, mode) {
   const record = await readRecord(disque, job, task);
-  if (!record) return {};
+  // A supervisor counts a crash only for a job that runs alone. Without this, a worker that may not use SHOW would crash forever.
+  if (!record) return { isSuspect: mode === 'supervised' && 1 + job.additionalDeliveries >= FIRST_DELIVERY_ALONE };
   const { shown, history, failures, serverLimit, workerLimit } = record;
   const delivery = deliveryNumber(job);
   const isTimeout = history.at(-1)?.cause === 'timeout';

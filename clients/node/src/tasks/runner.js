@@ -138,15 +138,15 @@ class TaskRunner {
     const { disque, deployWindow, report } = this.#context;
     if (!deployWindow || !isAtLeastOnce(job.id)) return new GiveUp(why);
     const shown = await showJob(disque, job);
-    if (!shown) return new TypeError(why);
-    const wasEnqueuedAsTask = shown['max-deliveries'] !== undefined || shown.ttl > ONE_DAY;
-    const recorded = Date.parse(NEEDS_NEWER_WORKER.exec(shown['last-error'] ?? '')?.[1] ?? '');
-    const since = recorded || Date.now();
+    const wasEnqueuedAsTask = !shown || shown['max-deliveries'] !== undefined || shown.ttl > ONE_DAY;
+    const recorded = Date.parse(NEEDS_NEWER_WORKER.exec(shown?.['last-error'] ?? '')?.[1] ?? '');
+    // A worker that may not use SHOW always pauses for the longest time, and can therefore count the pauses.
+    const since = recorded || Date.now() - (shown ? 0 : job.additionalDeliveries * LONGEST_PAUSE);
     const waited = Date.now() - since;
     if (!wasEnqueuedAsTask || waited >= deployWindow) return new GiveUp(why);
     if (!recorded) report(new DisqueError(`the job is left for a newer worker, for up to ${deployWindow / 1000} s: ${why}`), job);
     const reason = `NeedsNewerWorker: since ${new Date(since).toISOString().replace(/\.\d+/, '')}: ${why}`.slice(0, 1000);
-    return new Snooze(reason, { delay: Math.min(LONGEST_PAUSE, Math.max(SHORTEST_PAUSE, waited / 10)) });
+    return new Snooze(reason, { delay: shown ? Math.min(LONGEST_PAUSE, Math.max(SHORTEST_PAUSE, waited / 10)) : LONGEST_PAUSE });
   }
 }
 
