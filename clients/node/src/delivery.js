@@ -5,19 +5,22 @@
 const { StringDecoder } = require('node:string_decoder');
 const { inspect } = require('node:util');
 
-const { CLUSTER, ROUTE, STATE } = require('./client.js');
-const { GiveUp, JobAborted, Refused, ReplyLost, ResultDiscarded, Snooze, TryAgain, Unreachable, Unsupported } = require('./errors.js');
+const { GiveUp, JobAborted, Refused, ReplyLost, ResultDiscarded, Snooze, TryAgain, Unsupported } = require('./errors.js');
 const { acknowledge, isOutdated } = require('./fencing.js');
+const { isAtLeastOnce } = require('./ids.js');
+const { CLUSTER, ROUTE, STATE } = require('./internal.js');
 const { dataJson } = require('./json.js');
-const { Lease, isAtLeastOnce } = require('./lease.js');
+const { Lease } = require('./lease.js');
 const { warnOnce } = require('./options.js');
+const { isOutage } = require('./replies.js');
 const { Then } = require('./then.js');
 const { sleep, startTimer } = require('./timing.js');
 const { textOrBytes } = require('./words.js');
 
 /**
  * @typedef {import('./client.js').Job} Job
- * @typedef {{ failed: false, result: unknown } | { failed: true, error: unknown }} Outcome
+ * @typedef {{ failed: false, result: unknown } | { failed: true, error: unknown, isStuck?: boolean }} Outcome
+ * @typedef {{ handler: () => Promise<unknown>, timeLimit?: number, isAlone?: boolean }} Attempt
  * @typedef {object} JobState What a `Job` shares with its delivery.
  * @property {import('./connection.js').Address} node
  * @property {boolean} isGrouped
@@ -30,8 +33,12 @@ const { textOrBytes } = require('./words.js');
  * @property {(error: unknown, job: Job) => void} report
  * @property {AbortSignal} closing Ends the attempts to acknowledge or give back.
  * @property {number} renewInterval
+ * @property {import('./lease-keeper.js').LeaseKeeper} keeper
+ * @property {import('./processes/link.js').SupervisorLink} [supervisor]
  */
 
+/** How long a handler has to react to its signal. */
+const CLEANUP = 1000;
 /** The limit of ACKJOB RESULT. */
 const MAX_RESULT_BYTES = 64 * 1024;
 /** The limit of NACK REASON. */
@@ -41,8 +48,12 @@ const ACK_RETRY = 250;
 /** For a `Snooze` without a delay. With none, the job would spin, since no limit ends it. */
 const DEFAULT_SNOOZE = 1000;
 
+/** Dead-letters a job whose last attempt has failed in another process. Its message is the error of that attempt. */
+class NoAttemptLeft extends GiveUp {}
+
 /** One line, and for an unexpected error its stack trace. Handlers can throw any value. @param {any} error */
 function describe(error) {
+  if (error instanceof NoAttemptLeft) return error.message;
   let text;
   let frames = '';
   try {
@@ -58,10 +69,6 @@ function describe(error) {
   return new StringDecoder().write(Buffer.from(text.replaceAll('\n', ' ').slice(0, 500) + frames).subarray(0, MAX_REASON_BYTES));
 }
 
-/** Whether a command may succeed once a node is back. @param {unknown} error */
-const isOutage = (error) =>
-  error instanceof Unreachable || error instanceof ReplyLost || (error instanceof Refused && ['LOADING', 'LEAVING'].includes(error.code));
-
 /** @param {any} error */
 const isAbort = (error) => error instanceof JobAborted || error?.name === 'AbortError';
 
@@ -71,6 +78,10 @@ class Delivery {
   #state;
   #context;
   #lease;
+  #task;
+  /** @type {NodeJS.Timeout | undefined} For the time limit. */
+  #timer;
+  #hasReportedBegin = false;
   /** A task that cannot run again is dead-lettered however it fails, since a caller may wait for its end. */
   #isLastAttempt;
   /** @type {'cancelled' | 'lease-lost' | undefined} Why the job is no longer this worker's to give back. */
@@ -83,16 +94,18 @@ class Delivery {
   /**
    * @param {Job} job
    * @param {Context} context
-   * @param {boolean} isTask
+   * @param {import('./tasks/runner.js').TaskRunner} [task]
    */
-  constructor(job, context, isTask) {
-    this.#isLastAttempt = isTask && !isAtLeastOnce(job.id);
+  constructor(job, context, task) {
+    this.#task = task;
+    this.#isLastAttempt = task !== undefined && !isAtLeastOnce(job.id);
+    this.preferredLease = task?.leaseOf(job);
     this.id = job.id;
     this.token = job.token;
     this.#job = job;
     this.#state = job[STATE];
     this.#context = context;
-    this.#lease = new Lease(context.disque[CLUSTER], this, context.renewInterval);
+    this.#lease = new Lease(context.disque[CLUSTER], this, context.renewInterval, task && context.keeper);
     this.#state.onRelease = () => this.#lease.stop();
     this.#state.onProgress = (text) => this.#lease.report(text);
   }
@@ -108,29 +121,63 @@ class Delivery {
   /**
    * Runs the handler, then acknowledges the job or gives it back. Never rejects.
    *
-   * @param {() => Promise<unknown>} handler
-   * @param {number | undefined} timeLimit
+   * @param {() => Promise<Attempt>} prepare May take long, or throw as a handler does.
    * @returns {Promise<boolean>} Whether the handler succeeded.
    */
-  async run(handler, timeLimit) {
-    const timer = timeLimit === undefined ? undefined : startTimer(() => this.abandon('time-limit'), timeLimit);
+  async run(prepare) {
     /** @type {Outcome} */
     const outcome = await new Promise((finish) => {
       this.#finish = finish;
-      handler().then(
+      this.#attempt(prepare).then(
         (result) => finish({ failed: false, result }),
         (error) => finish({ failed: true, error }),
       );
     });
-    clearTimeout(timer);
-    this.#lease.stop();
+    clearTimeout(this.#timer);
     this.#outcome = outcome;
+    const { supervisor } = this.#context;
+    if (outcome.failed && outcome.isStuck) {
+      // The lease is kept until the process has ended, so that the next attempt cannot run beside this one.
+      this.report(outcome.error);
+      supervisor?.stuck(this);
+      return false;
+    }
+    if (this.#hasReportedBegin) supervisor?.send({ type: 'end', id: this.id });
+    this.#lease.stop();
     try {
       await (outcome.failed ? this.#giveBack(outcome.error) : this.#succeed(outcome.result));
     } catch (error) {
       this.report(error);
     }
+    supervisor?.release(this);
     return !outcome.failed;
+  }
+
+  /** @param {() => Promise<Attempt>} prepare */
+  async #attempt(prepare) {
+    const { handler, timeLimit, isAlone = false } = await prepare();
+    const { supervisor } = this.#context;
+    this.#hasReportedBegin = supervisor !== undefined && (timeLimit !== undefined || isAlone);
+    if (this.#hasReportedBegin) await supervisor?.send({ type: 'begin', id: this.id, timeLimit, isAlone });
+    // A job that was cancelled, lost or given back in the meantime must not begin.
+    this.#state.controller?.signal.throwIfAborted();
+    if (timeLimit === undefined) return handler();
+    this.#context.keeper.limit(this, timeLimit);
+    let isOverdue = false;
+    this.#timer = startTimer(() => {
+      isOverdue = true;
+      this.#endAtTimeLimit();
+    }, timeLimit);
+    return handler().finally(() => {
+      if (isOverdue) throw new JobAborted('time-limit');
+    });
+  }
+
+  /** Only the end of its process stops a handler that ignores the signal, and that needs a supervisor. */
+  #endAtTimeLimit() {
+    if (!this.#context.supervisor) return this.abandon('time-limit');
+    this.#timer = startTimer(() => this.#finish({ failed: true, error: new JobAborted('time-limit'), isStuck: true }), CLEANUP);
+    this.abort('time-limit');
   }
 
   /**
@@ -144,6 +191,7 @@ class Delivery {
     this.token = this.#job.token = job.token;
     this.node = job[STATE].node;
     this.#loss = undefined;
+    this.#lease.updateKeeper();
     return true;
   }
 
@@ -188,7 +236,8 @@ class Delivery {
     try {
       await this.#settle((token) => this.#context.disque.chain(this.id, successor, { ...this.#options(), token }));
     } catch (error) {
-      if (!(error instanceof Refused) || isOutdated(error)) throw error;
+      // A TypeError comes from the schema of the successor's task.
+      if (!(error instanceof Refused || error instanceof TypeError) || isOutdated(error)) throw error;
       // Acknowledging alone would break the chain.
       this.#outcome = { failed: true, error };
       await this.#giveBack(error);
@@ -281,8 +330,10 @@ class Delivery {
     if (error instanceof Snooze && !dead) Object.assign(failure, { count: false, delay: failure.delay ?? DEFAULT_SNOOZE });
     // A shutdown is no failure of the job.
     if (error instanceof JobAborted && error.reason === 'shutdown' && !dead) failure.count = false;
+    const ofTask = dead || failure.count === false ? {} : await this.#task?.afterFailure(this.#job);
+    Object.assign(failure, ofTask?.dead ? { dead: true, delay: undefined } : { dead, delay: failure.delay ?? ofTask?.delay });
     try {
-      const nack = () => disque.nack(this.id, { ...this.#options(), ...failure, dead });
+      const nack = () => disque.nack(this.id, { ...this.#options(), ...failure });
       // Without a token, a second NACK could take the job from its next worker.
       await this.#persist(nack, (refusal) => isOutage(refusal) && (this.token > 0 || !(refusal instanceof ReplyLost)));
     } catch (refusal) {
@@ -293,4 +344,4 @@ class Delivery {
   }
 }
 
-module.exports = { Delivery };
+module.exports = { CLEANUP, Delivery, NoAttemptLeft };

@@ -3,7 +3,9 @@
 'use strict';
 
 const { Refused } = require('./errors.js');
+const { isAtLeastOnce } = require('./ids.js');
 const { fields, isUnknownForm } = require('./replies.js');
+const { SERVER_LEASE } = require('./tasks/options.js');
 const { startTimer } = require('./timing.js');
 
 /** @typedef {import('./connection.js').Address} Address */
@@ -17,9 +19,6 @@ const RETRY = 500;
 /** The lease counts as lost after this time if no node ever confirms its length. */
 const ASSUMED_LEASE = 30_000;
 
-/** The lowest bit of an ID is set if the job can be delivered again. @param {string} id */
-const isAtLeastOnce = (id) => Number.parseInt(id.slice(-1), 16) % 2 === 1;
-
 /**
  * @param {unknown} error
  * @param {string[]} codes
@@ -31,6 +30,7 @@ const hasCode = (error, ...codes) => error instanceof Refused && codes.includes(
  * @property {string} id
  * @property {number} token
  * @property {Address} node The node that last confirmed the lease; renewals update it.
+ * @property {number} [preferredLease] Replaces the lease of a job that has the server's default.
  * @property {(reason: 'cancelled' | 'lease-lost') => void} lose
  * @property {(error: unknown) => void} report
  */
@@ -39,10 +39,11 @@ class Lease {
   #cluster;
   #holder;
   #interval;
+  #keeper;
   /** @type {number | undefined} In milliseconds; 0 for a job that is delivered at most once. */
   #length;
-  /** Plain WORKING is refused after half of the job's TTL; from then on the length must be named. */
-  #isLate = false;
+  /** Whether renewals name the length: for a preferred lease, and after half of the job's TTL, when plain WORKING is refused. */
+  #namesLength = false;
   #isFailing = false;
   #isStopped = false;
   /** @type {string | undefined} The handler's latest report, which every renewal carries. */
@@ -62,12 +63,20 @@ class Lease {
    * @param {import('./cluster.js').Cluster} cluster
    * @param {Holder} holder
    * @param {number} interval The longest time between renewals.
+   * @param {import('./lease-keeper.js').LeaseKeeper} [keeper] Renews the lease while the event loop is blocked.
    */
-  constructor(cluster, holder, interval) {
+  constructor(cluster, holder, interval, keeper) {
     this.#cluster = cluster;
     this.#holder = holder;
     this.#interval = interval;
     this.#renewIn(Math.min(FIRST_RENEWAL, interval));
+    this.#keeper = keeper;
+    this.updateKeeper();
+  }
+
+  /** Tells the keeper the holder's current token. */
+  updateKeeper() {
+    if (!this.#isStopped) this.#keeper?.keep(this.#holder);
   }
 
   /** Brings the next renewal forward, for a progress report. @param {string} text */
@@ -87,6 +96,7 @@ class Lease {
   /** No WORKING is sent after this. One that followed a NACK would take the job out of its queue. */
   stop() {
     this.#isStopped = true;
+    this.#keeper?.drop(this.#holder);
     this.#stopping?.abort();
     clearTimeout(this.#next);
     clearTimeout(this.#expiry);
@@ -136,20 +146,24 @@ class Lease {
    * @returns {Promise<void>}
    */
   async #renewAt(node) {
-    const { id } = this.#holder;
+    const { id, preferredLease } = this.#holder;
     try {
       const seconds = await this.#working(node);
-      if (!this.#isLate) this.#length = 1000 * Number(seconds);
+      if (!this.#namesLength) this.#length = 1000 * Number(seconds);
       this.#expireIn(this.#length ?? 0);
+      if (!this.#namesLength && this.#length === SERVER_LEASE && preferredLease) {
+        [this.#length, this.#namesLength] = [Math.ceil(preferredLease), true];
+        await this.#renewAt(node);
+      }
     } catch (error) {
-      if (this.#isLate || !hasCode(error, 'TOOLATE') || !isAtLeastOnce(id)) throw error;
+      if (this.#namesLength || !hasCode(error, 'TOOLATE') || !isAtLeastOnce(id)) throw error;
       if (this.#length === undefined) {
         const shown = fields(await this.#cluster.sendTo(node, ['SHOW', id], this.#stopping?.signal).catch(() => null));
         this.#length = shown ? 1000 * Math.max(1, Number(shown.retry)) : ASSUMED_LEASE;
         // A longer time belongs to the lease of another worker.
         this.#expireIn(Math.min(this.#length, shown?.['next-requeue-within'] ?? Infinity));
       }
-      this.#isLate = true;
+      this.#namesLength = true;
       await this.#renewAt(node);
     }
   }
@@ -160,13 +174,13 @@ class Lease {
    */
   async #working(node) {
     const { id, token } = this.#holder;
-    const all = { TOKEN: token || undefined, FOR: this.#isLate ? `${this.#length}ms` : undefined, PROGRESS: this.#progress };
+    const all = { TOKEN: token || undefined, FOR: this.#namesLength ? `${this.#length}ms` : undefined, PROGRESS: this.#progress };
     const options = Object.entries(all).filter(([name, value]) => value !== undefined && !this.#lacking.includes(name));
     try {
       return await this.#cluster.sendTo(node, ['WORKING', id, ...options.flat().map(String)], this.#stopping?.signal);
     } catch (error) {
       // Older servers know no PROGRESS, and do not take TOKEN together with FOR.
-      const dispensable = this.#isLate ? ['PROGRESS', 'TOKEN'] : ['PROGRESS'];
+      const dispensable = this.#namesLength ? ['PROGRESS', 'TOKEN'] : ['PROGRESS'];
       const refused = dispensable.find((name) => options.some(([sent]) => sent === name));
       if (!refused || !isUnknownForm(error)) throw error;
       this.#lacking.push(refused);
@@ -178,8 +192,12 @@ class Lease {
   #expireIn(ms) {
     clearTimeout(this.#expiry);
     if (this.#isStopped || !isAtLeastOnce(this.#holder.id)) return;
-    this.#expiry = startTimer(() => this.#holder.lose('lease-lost'), ms);
+    this.#expiry = startTimer(() => {
+      const left = this.#keeper?.leaseLeft(this.#holder) ?? 0;
+      if (left > 0) this.#expireIn(left);
+      else this.#holder.lose('lease-lost');
+    }, ms);
   }
 }
 
-module.exports = { isAtLeastOnce, Lease };
+module.exports = { Lease };

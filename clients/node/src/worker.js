@@ -3,18 +3,28 @@
 'use strict';
 
 const { EventEmitter, setMaxListeners } = require('node:events');
-const { hostname } = require('node:os');
 
-const { CLUSTER, Disque, STATE } = require('./client.js');
+const { deliveryNumber } = require('./attempts.js');
+const { Disque } = require('./client.js');
 const { isAuthenticationError, positive } = require('./cluster.js');
-const { Delivery } = require('./delivery.js');
+const { CLEANUP, Delivery, NoAttemptLeft } = require('./delivery.js');
 const { DisqueError, Unreachable } = require('./errors.js');
+const { Fetcher } = require('./fetcher.js');
 const { refuseGenerator } = require('./handlers.js');
-const { isAtLeastOnce } = require('./lease.js');
+const { isAtLeastOnce, urlSafeId } = require('./ids.js');
+const { CLUSTER, DECLARATION, RUN_HERE, STATE, SUPERVISED, SUPERVISOR } = require('./internal.js');
+const { Isolation } = require('./isolation.js');
+const { LeaseKeeper } = require('./lease-keeper.js');
+const { connectionName } = require('./leased-jobs.js');
 const { CLIENT_OPTIONS, checked, given } = require('./options.js');
-const { onStopSignal } = require('./signals.js');
-const { Task, taskHandler } = require('./task.js');
-const { abortable, atMost, sleep } = require('./timing.js');
+const { portableConnection } = require('./portable.js');
+const { isOutage } = require('./replies.js');
+const { DUPLICATE_SIGNAL, onStopSignal } = require('./signals.js');
+const { screen } = require('./tasks/limits.js');
+const { PeriodicTasks } = require('./tasks/periodic.js');
+const { TaskRunner } = require('./tasks/runner.js');
+const { Task } = require('./tasks/task.js');
+const { abortable, atMost, sleep, startTimer } = require('./timing.js');
 const { tracing } = require('./tracing.js');
 const { queueName } = require('./words.js');
 
@@ -24,44 +34,57 @@ const SHORTEST_PAUSE = 20;
 const LONGEST_PAUSE = 1000;
 /** A job that fails twice within this time got no backoff from the server. */
 const SPIN_WINDOW = 500;
-/** How long handlers have to react to their signal when the grace period is over. */
-const CLEANUP = 1000;
-/** A SIGINT that comes sooner after the first signal is a copy, forwarded by a parent process such as npm. */
-const DUPLICATE_SIGNAL = 1000;
+/** A process whose suspect has waited this long for other jobs asks for a replacement, since it fetches nothing meanwhile. */
+const SUSPECT_WAIT = 5000;
+/** After this time a suspect runs beside the other jobs, so that one which hangs cannot stop the worker for good. */
+const LONGEST_SUSPECT_WAIT = 300_000;
 /** How many jobs are fetched at a time at most. */
 const BATCH = 100;
-const WORKER_OPTIONS = ['concurrency', 'grace', 'timeLimit', 'renewInterval', ...CLIENT_OPTIONS];
+const WORKER_OPTIONS = ['concurrency', 'grace', 'timeLimit', 'renewInterval', 'deployWindow', ...CLIENT_OPTIONS];
 
 class Worker extends EventEmitter {
   #handlers = new Map();
-  /** The queues of tasks, which take turns after those of handlers. */
-  #taskQueues = [];
+  /** The `TaskRunner` for each queue of a task. */
+  #tasks = new Map();
+  #fetcher = new Fetcher();
+  /** The fetch that is under way, or was the last. */
+  #fetching;
+  #isolation = new Isolation();
+  #periodic = new PeriodicTasks();
   #around = [];
+  #startHooks = [];
+  #stopHooks = [];
+  /** Whether this run fetches from a queue. */
+  #isChosen;
   /** The promise of each delivery that occupies a slot. */
   #slots = new Map();
   #deliveriesById = new Map();
   #onFreeSlot = () => {};
-  /** Queues whose jobs failed since the last success. They are served last, so that they cannot starve the others. */
-  #failing = new Set();
   #recent = { since: -Infinity, ids: new Set() };
   #stopping = new AbortController();
   #closing = new AbortController();
   #timeLimit;
   #context;
+  #connection;
+  /** The `SupervisorLink`, in a process of `disque-worker`. */
+  #supervisor;
   #failure;
 
   constructor(nodes, all) {
     super();
-    const { concurrency = 10, grace = 30_000, timeLimit, renewInterval = 5000, ...rest } = checked(all, WORKER_OPTIONS);
+    const { concurrency = 10, grace = 30_000, timeLimit, renewInterval = 5000, deployWindow = 3_600_000, ...rest } = checked(all, WORKER_OPTIONS);
     const options = Object.fromEntries(CLIENT_OPTIONS.map((name) => [name, rest[name]]));
     this.concurrency = positive('concurrency', concurrency);
     this.grace = grace;
     this.disque = new Disque(nodes, options);
-    this.disque[CLUSTER].setName(`${hostname()}:${process.pid}`.replace(/[^!-~]/g, '_'));
+    this.#connection = portableConnection(nodes, options);
+    this.disque[CLUSTER].setName(connectionName(process.pid));
     this.#timeLimit = checkTimeLimit(timeLimit);
     const report = (error, job) => this.#tell(error, job);
     const closing = this.#closing.signal;
-    this.#context = { disque: this.disque, report, closing, renewInterval: positive('renewInterval', renewInterval) };
+    if (!(deployWindow >= 0)) throw new TypeError(`deployWindow must be a number of milliseconds, not ${deployWindow}`);
+    const keeper = new LeaseKeeper(this.#connection, this.disque[CLUSTER]);
+    this.#context = { disque: this.disque, report, closing, keeper, deployWindow, renewInterval: positive('renewInterval', renewInterval) };
     setMaxListeners(Infinity, closing);
   }
 
@@ -75,11 +98,11 @@ class Worker extends EventEmitter {
     return this;
   }
 
-  task(queue, run, all) {
-    const { timeLimit, ...options } = given(all);
-    const task = new Task(this.disque, queue, options);
-    this.handle(queue, taskHandler(run, this.#context.report), { timeLimit });
-    this.#taskQueues.push(queue);
+  task(queue, run, options) {
+    const task = new Task(this.disque, queue, options, 'worker');
+    const runner = new TaskRunner(run, task[DECLARATION], this.#context);
+    this.handle(queue, (job) => runner.handle(job), { timeLimit: given(options).timeLimit });
+    this.#tasks.set(queue, runner);
     return task;
   }
 
@@ -88,14 +111,37 @@ class Worker extends EventEmitter {
     return this;
   }
 
+  schedule(task, options) {
+    if (!(task instanceof Task) || !this.#tasks.has(task.queue)) throw new TypeError('schedule needs a task of this worker, as worker.task returns it');
+    this.#periodic.add(task, options);
+    return this;
+  }
+
+  onStart(hook) {
+    this.#startHooks.push(checkHook(hook));
+    return this;
+  }
+
+  onStop(hook) {
+    this.#stopHooks.unshift(checkHook(hook));
+    return this;
+  }
+
+  [RUN_HERE](queue) {
+    const task = this.#tasks.get(queue);
+    return task && ((job) => this.#call(() => task.handleInTest(job), job));
+  }
+
   stop() {
     this.#stopping.abort();
     this.#onFreeSlot();
   }
 
   async run(options) {
-    const { signal } = checked(options, ['signal']);
+    const { signal, only, exclude, [SUPERVISOR]: supervisor } = checked(options, ['signal', 'only', 'exclude']);
+    if (SUPERVISED.isLoading) throw new TypeError('disque-worker runs the worker itself: export the worker, and do not call run()');
     if (this.#handlers.size === 0) throw new TypeError("there is no handler: register one with worker.handle('queue', …)");
+    this.#isChosen = chooseQueues([...this.#handlers.keys()], only, exclude);
     const stop = () => this.stop();
     signal?.addEventListener('abort', stop, { once: true });
     if (signal?.aborted) stop();
@@ -109,25 +155,56 @@ class Worker extends EventEmitter {
     const leaveSignals = onStopSignal(onSignal);
     this.disque[CLUSTER].reopen();
     this.#failure = undefined;
+    this.#supervisor = this.#context.supervisor = supervisor;
     try {
-      const endFetch = new AbortController();
-      const fetching = this.#loop(endFetch.signal);
-      await abortable(fetching, this.#stopping.signal).catch(() => {});
-      const graceEnd = performance.now() + this.grace;
-      // The last fetch must have ended, or it would take what is given back. Aborting it could drop a job on its way.
-      await atMost(fetching, WAIT + 500);
-      endFetch.abort();
-      await this.#drain(graceEnd - performance.now(), hurry.signal);
+      for (const hook of this.#startHooks) await hook();
+      supervisor?.send({ type: 'ready', connection: this.#connection, grace: this.grace });
+      await this.#serve(hurry.signal);
+      for (const hook of this.#stopHooks) await (async () => hook())().catch((error) => this.#tell(error));
     } finally {
       leaveSignals();
       signal?.removeEventListener('abort', stop);
       this.#closing.abort(new Unreachable('the worker stopped before a node answered; the job will be delivered again'));
       this.disque.close();
+      this.#context.keeper.close();
       // Outcomes that were not recorded are reported now, since the program may exit as soon as this returns.
       await atMost(Promise.all(this.#slots.values()), CLEANUP);
       this.#reset();
     }
     if (this.#failure) throw this.#failure;
+  }
+
+  async #serve(hurry) {
+    const endFetch = new AbortController();
+    const fetching = this.#loop(endFetch.signal);
+    if (this.#supervisor?.appliesSchedules !== false) this.#applySchedules(this.#stopping.signal);
+    await abortable(fetching, this.#stopping.signal).catch(() => {});
+    const graceEnd = performance.now() + this.grace;
+    // The last fetch must have ended, or it would take what is given back. Aborting it could drop a job on its way.
+    await atMost(fetching, WAIT + 500);
+    endFetch.abort();
+    await this.#drain(graceEnd - performance.now(), hurry);
+  }
+
+  /** Keeps trying through an outage, which the fetch loop reports, and while a node lacks disk space or memory. Never rejects. */
+  async #applySchedules(stopping) {
+    const { tasks } = this.#queues();
+    while (tasks.length > 0 && !stopping.aborted) {
+      try {
+        await this.#periodic.apply(this.disque, tasks);
+        return this.#supervisor?.send({ type: 'scheduled' });
+      } catch (error) {
+        if (['MISCONF', 'OOM'].includes(error?.code)) this.#tell(error);
+        else if (!isOutage(error) && !stopping.aborted) return this.#fail(error);
+        await sleep(LONGEST_PAUSE, stopping);
+      }
+    }
+  }
+
+  /** Stops the worker, and makes `run` reject. */
+  #fail(error) {
+    this.#failure = error;
+    this.stop();
   }
 
   /** Prepares for another `run`. What is left of this one keeps the old signals. */
@@ -151,82 +228,87 @@ class Worker extends EventEmitter {
     setMaxListeners(Infinity, signal);
     const stopping = this.#stopping.signal;
     let failures = 0;
-    let hasBacklog = false;
     while (!stopping.aborted) {
-      const free = Math.min(BATCH, Math.floor(this.concurrency - this.#slots.size));
+      const quota = this.#supervisor?.quota ?? Infinity;
+      if (quota === 0 && this.#slots.size === 0) return this.stop();
+      const free = Math.min(BATCH, quota, this.#isolation.capacity, Math.floor(this.concurrency - this.#slots.size));
       if (free <= 0) {
         await new Promise((resolve) => (this.#onFreeSlot = resolve));
         continue;
       }
       try {
-        hasBacklog = await this.#fetch(free, hasBacklog, signal);
+        this.#fetching = this.#fetcher.next(this.#queues(), free, (queues, count, mode) => this.#fetch(queues, count, mode, signal));
+        await this.#fetching.finally(() => this.#isolation.screened());
         failures = 0;
       } catch (error) {
         if (signal.aborted) return;
-        if (isAuthenticationError(error)) {
-          // Waiting does not mend this.
-          this.#failure = error;
-          return this.stop();
-        }
+        // Waiting does not mend this.
+        if (isAuthenticationError(error)) return this.#fail(error);
         this.#tell(error);
-        hasBacklog = false;
         await sleep(Math.min(LONGEST_PAUSE, SHORTEST_PAUSE * 2 ** failures++), stopping);
       }
     }
   }
 
-  /** Fetches and starts up to `free` jobs. Resolves to whether more are likely to wait. */
-  async #fetch(free, hasBacklog, signal) {
-    const [closing, stopping] = [this.#closing.signal, this.#stopping.signal];
-    const fetch = async (count, timeout) => {
-      const jobs = await this.disque.fetch(this.#fetchOrder(), { count, timeout, signal });
-      const isLate = (job) => closing.aborted || (stopping.aborted && isAtLeastOnce(job.id));
-      jobs.filter((job) => !isLate(job)).forEach((job) => this.#start(job));
-      const late = jobs.filter(isLate);
-      if (late.length > 0) await this.disque[CLUSTER].send(['ENQUEUE', ...late.map(({ id }) => id)], { prefer: late[0][STATE].node });
-      return jobs.length > 0;
-    };
-    if (this.#handlers.size === 1) return fetch(free, WAIT);
-    // With COUNT, queues take turns instead of being served in order. So each job needs a GETJOB of its own.
-    if (!hasBacklog) return fetch(1, WAIT);
-    const results = await Promise.allSettled(Array.from({ length: free }, () => fetch(1, 0)));
-    const failed = results.find(({ status }) => status === 'rejected');
-    if (failed) throw failed.reason;
-    return results.every(({ value }) => value);
+  #queues() {
+    const queues = [...this.#handlers.keys()].filter(this.#isChosen);
+    return { handlers: queues.filter((queue) => !this.#tasks.has(queue)), tasks: queues.filter((queue) => this.#tasks.has(queue)) };
   }
 
-  #fetchOrder() {
-    const tasks = this.#taskQueues;
-    if (tasks.length > 1) tasks.push(tasks.shift());
-    const queues = [...this.#handlers.keys()].filter((queue) => !tasks.includes(queue));
-    return [...queues, ...tasks].sort((a, b) => this.#failing.has(a) - this.#failing.has(b));
+  /** Fetches and starts up to `count` jobs, and resolves to them. */
+  async #fetch(queues, count, mode, signal) {
+    const [closing, stopping] = [this.#closing.signal, this.#stopping.signal];
+    const jobs = await this.disque.fetch(queues, { count, timeout: mode === 'block' ? WAIT : 0, signal });
+    for (const job of jobs) if (this.#tasks.has(job.queue)) job.id = urlSafeId(job.id);
+    const isLate = (job) => closing.aborted || (stopping.aborted && isAtLeastOnce(job.id));
+    const [late, timely] = [jobs.filter(isLate), jobs.filter((job) => !isLate(job))];
+    this.#supervisor?.shareNodes(this.disque[CLUSTER]);
+    if (this.#supervisor) await this.#supervisor.hold(timely.map(({ id, queue, token }) => ({ id, queue, token, isTask: this.#tasks.has(queue) })));
+    for (const job of timely) this.#start(job);
+    if (late.length > 0) await this.disque[CLUSTER].send(['ENQUEUE', ...late.map(({ id }) => id)], { prefer: late[0][STATE].node });
+    return jobs;
   }
 
   #start(job) {
     if (this.#deliveriesById.get(job.id)?.absorb(job)) return;
-    const delivery = new Delivery(job, this.#context, this.#taskQueues.includes(job.queue));
+    const delivery = new Delivery(job, this.#context, this.#tasks.get(job.queue));
     this.#deliveriesById.set(job.id, delivery);
     this.#slots.set(delivery, this.#work(job, delivery));
   }
 
   async #work(job, delivery) {
-    const { handler, timeLimit } = this.#handlers.get(job.queue);
-    let limit;
-    let call = () => tracing.tracer.process(job, () => this.#call(handler, job));
-    try {
-      limit = typeof timeLimit === 'function' ? checkTimeLimit(timeLimit(job) ?? undefined) : timeLimit;
-    } catch (error) {
-      call = () => Promise.reject(error);
-    }
-    if (await delivery.run(call, limit)) this.#failing.clear();
-    else {
-      this.#failing.add(job.queue);
-      // Without backoff on the server, a job that always fails would spin.
-      if (this.#failedJustBefore(job) && job.nacks > 1) await sleep(SHORTEST_PAUSE);
-    }
+    const hasSucceeded = await delivery.run(() => this.#prepare(job, delivery));
+    this.#fetcher.record(job.queue, hasSucceeded);
+    // Without backoff on the server, a job that always fails would spin.
+    if (!hasSucceeded && this.#failedJustBefore(job) && job.nacks > 1) await sleep(SHORTEST_PAUSE);
     if (this.#deliveriesById.get(job.id) === delivery) this.#deliveriesById.delete(job.id);
     this.#slots.delete(delivery);
+    this.#isolation.release(job);
     this.#onFreeSlot();
+  }
+
+  /** Resolves to the handler and the time limit when the job may begin. Throws if it is to be given back. */
+  async #prepare(job, delivery) {
+    const task = this.#tasks.get(job.queue);
+    const isScreened = (task || this.#supervisor) && deliveryNumber(job) > 1;
+    const mode = this.#supervisor ? 'supervised' : 'standalone';
+    const { isSuspect, finalError } = isScreened ? await this.#isolation.admit(job, screen(this.disque, job, task?.options, mode)) : {};
+    if (finalError) throw new NoAttemptLeft(finalError);
+    if (task && !(await task.open(job))) return { handler: async () => 'null' };
+    const isAlone = isSuspect === true && (await this.#waitForOthers(delivery));
+    const { handler, timeLimit: limit } = this.#handlers.get(job.queue);
+    const timeLimit = typeof limit === 'function' ? checkTimeLimit(limit(job) ?? undefined) : limit;
+    return { handler: () => tracing.tracer.process(job, () => this.#call(handler, job)), timeLimit, isAlone };
+  }
+
+  /** Resolves to whether all other jobs have ended. */
+  async #waitForOthers(delivery) {
+    await this.#fetching.catch(() => {});
+    const timer = startTimer(() => this.#supervisor?.retire(`job ${delivery.id} waits to run alone`), SUSPECT_WAIT).unref();
+    const others = [...this.#slots].filter(([other]) => other !== delivery).map(([, ended]) => ended);
+    await atMost(Promise.all(others), LONGEST_SUSPECT_WAIT, this.#closing.signal);
+    clearTimeout(timer);
+    return this.#slots.size === 1;
   }
 
   /** Records the failure of a job, and returns whether it is the second within a moment. */
@@ -251,6 +333,21 @@ class Worker extends EventEmitter {
     }
     console.error('disque-client:', job ? `job ${job.id} of ${job.queue}:` : '', error instanceof DisqueError ? error.message : error);
   }
+}
+
+/** Returns a function that tells whether a queue is served. */
+function chooseQueues(known, only, exclude) {
+  const [included, excluded] = [only, exclude].map((names) => (names === undefined ? undefined : [names].flat()));
+  const unknown = [...(included ?? []), ...(excluded ?? [])].find((queue) => !known.includes(queue));
+  if (unknown !== undefined) throw new TypeError(`there is no task or handler for '${unknown}'; the queues are ${known.join(', ')}`);
+  const isChosen = (queue) => (included?.includes(queue) ?? true) && !excluded?.includes(queue);
+  if (!known.some(isChosen)) throw new TypeError('only and exclude leave no queue to serve');
+  return isChosen;
+}
+
+function checkHook(hook) {
+  if (typeof refuseGenerator(hook) !== 'function') throw new TypeError('a hook must be a function');
+  return hook;
 }
 
 function checkTimeLimit(limit) {

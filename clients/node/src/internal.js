@@ -1,0 +1,37 @@
+// Keys of what the modules of this package share with each other, and hide from applications.
+
+'use strict';
+
+/** The `Cluster` of a client. */
+const CLUSTER = Symbol('cluster');
+/** The `PolicyCache` of a client. */
+const POLICIES = Symbol('policies');
+/** What a job shares with its delivery. */
+const STATE = Symbol('state');
+/** In options: the node to which a command should go. */
+const ROUTE = Symbol('route');
+/** In options: the job belongs to a task, so its ID is returned and traced in the URL-safe form. */
+const IS_TASK = Symbol('isTask');
+/** The options and the schema of a task. */
+const DECLARATION = Symbol('declaration');
+/** A function of a task's successor, which resolves to the body and the options of its job. */
+const PREPARE = Symbol('prepare');
+/** In the options of `Worker.run`: the link to the supervisor. */
+const SUPERVISOR = Symbol('supervisor');
+/** A method of `Worker` that returns a function to run a job without a server. */
+const RUN_HERE = Symbol('runHere');
+
+/** Set while `disque-worker` loads the application, which must not run a worker itself. */
+const SUPERVISED = { isLoading: false };
+
+/**
+ * @typedef {object} TaskRecorder Takes the place of the server for all tasks, during a test.
+ * @property {(queue: string, bodies: string[], options: Record<string, any>) => Promise<string[]>} add
+ * @property {(queue: string, id: string) => { id: string, queue: string }} handle
+ * @property {object} owner
+ */
+
+/** @type {{ current?: TaskRecorder }} */
+const CAPTURE = {};
+
+module.exports = { CLUSTER, POLICIES, STATE, ROUTE, IS_TASK, DECLARATION, PREPARE, SUPERVISOR, RUN_HERE, SUPERVISED, CAPTURE };

@@ -1,0 +1,151 @@
+// A typed task, as producers use it: a queue whose bodies and results are JSON, with the options of its jobs.
+
+'use strict';
+
+const { urlSafeId } = require('../ids.js');
+const { CAPTURE, DECLARATION, IS_TASK, POLICIES, PREPARE } = require('../internal.js');
+const { exactJson } = require('../json.js');
+const { warnOnce } = require('../options.js');
+const { Then } = require('../then.js');
+const { queueName, textOrBytes } = require('../words.js');
+const { GroupQueues } = require('./batch.js');
+const { BARRIER_BODY, encodeBody, membersOf } = require('./body.js');
+const { TaskHandle } = require('./handle.js');
+const { mergeOptions, readOptions, withDefaults } = require('./options.js');
+const { applySchema, checkSchema } = require('./schema.js');
+
+/**
+ * @typedef {import('../client.js').Disque} Disque
+ * @typedef {import('./options.js').Options} Options
+ * @typedef {import('./body.js').Member} Member
+ * @typedef {{ options: Options, schema?: import('../index.d.ts').Schema }} Declaration
+ * @typedef {{ jsons: string[], options: Options, members?: Member[] }} Request What a caller asks to enqueue.
+ */
+
+/** @type {WeakMap<Disque, GroupQueues>} */
+const groupsByClient = new WeakMap();
+
+class Task {
+  #disque;
+  #options;
+  #declared;
+  #schema;
+
+  /**
+   * @param {Disque} disque
+   * @param {string} queue
+   * @param {Options} [options]
+   * @param {'worker' | 'producer'} [origin] A worker's task has the options that the worker applies to all jobs of its queue.
+   */
+  constructor(disque, queue, options, origin = 'producer') {
+    this.#disque = disque;
+    this.queue = queueName(queue);
+    this.#options = readOptions(queue, options, origin === 'worker' ? ['schema', 'timeLimit'] : ['schema']);
+    this.#declared = origin === 'worker' ? this.#options : {};
+    this.#schema = checkSchema(options?.schema ?? undefined);
+  }
+
+  /** @returns {Declaration} */
+  get [DECLARATION]() {
+    return { options: this.#options, schema: this.#schema };
+  }
+
+  /**
+   * @param {unknown} data
+   * @param {Options} [options]
+   */
+  async enqueue(data, options) {
+    const { bodies, options: adding } = await this.#prepare(this.#request([data], options));
+    if (CAPTURE.current) return this.handle((await CAPTURE.current.add(this.queue, bodies, adding))[0]);
+    return this.handle(await this.#disque.add(this.queue, bodies[0], adding));
+  }
+
+  /**
+   * @param {Iterable<unknown>} items
+   * @param {Options} [options]
+   */
+  async enqueueMany(items, options) {
+    if (textOrBytes(items) !== undefined || !(Symbol.iterator in Object(items))) throw new TypeError('enqueueMany needs a list of data');
+    const { bodies, options: adding } = await this.#prepare(this.#request([...items], options));
+    /** @type {string[]} */
+    const ids = await (CAPTURE.current?.add(this.queue, bodies, adding) ?? this.#disque.addMany(this.queue, bodies, adding));
+    return ids.map((id) => this.handle(id));
+  }
+
+  /**
+   * @param {unknown} data
+   * @param {Options} [options]
+   */
+  successor(data, options) {
+    const request = this.#request([data], options);
+    const then = new Then(this.queue, encodeBody(request.jsons[0], request.members), request.options);
+    return Object.assign(then, { [PREPARE]: () => this.#prepare(request) });
+  }
+
+  /** @param {string} id */
+  handle(id) {
+    return CAPTURE.current?.handle(this.queue, id) ?? new TaskHandle(this.#disque, this.queue, id);
+  }
+
+  /**
+   * Serializes the data at once, since the caller may change it afterwards.
+   *
+   * @param {unknown[]} items
+   * @param {Options} [options]
+   * @returns {Request}
+   */
+  #request(items, options) {
+    return {
+      jsons: items.map((data) => exactJson(data)),
+      options: mergeOptions(this.#options, readOptions(this.queue, options, ['after']), this.#declared),
+      members: options?.after == null ? undefined : membersOf(options.after),
+    };
+  }
+
+  /**
+   * Resolves to the bodies and options for `add`.
+   *
+   * @param {Request} request
+   */
+  async #prepare({ jsons, options, members }) {
+    if (this.#schema) {
+      for (const json of jsons) {
+        const { problem } = await applySchema(this.#schema, JSON.parse(json));
+        if (problem) throw new TypeError(`the data does not fit the task ${this.queue}: ${problem}`);
+      }
+    }
+    if (CAPTURE.current) return { bodies: jsons.map((json) => encodeBody(json, members)), options };
+    const barriers = options.group == null ? [] : await this.#joinGroup(options);
+    const awaited = barriers.length > 0 ? [...(members ?? []), ...barriers] : members;
+    const adding = withDefaults(options, await this.#disque[POLICIES].of(this.queue));
+    return { bodies: jsons.map((json) => encodeBody(json, awaited)), options: { ...adding, [IS_TASK]: true } };
+  }
+
+  /**
+   * Records the queue of a member. For a barrier, adds one to each other queue of its group, and resolves to those.
+   *
+   * @param {Options} options
+   * @returns {Promise<Member[]>}
+   */
+  async #joinGroup({ group, barrier }) {
+    const groups = groupsByClient.get(this.#disque) ?? new GroupQueues();
+    groupsByClient.set(this.#disque, groups);
+    if (!barrier) {
+      groups.add(group, this.queue);
+      return [];
+    }
+    const queues = groups.of(group);
+    if (queues.length === 0) {
+      const text = `task ${this.queue}: a barrier waits only within its own queue. To wait for other tasks, enqueue it with { after: handles }`;
+      warnOnce('DISQUE_MISLEADING_OPTION', text);
+    }
+    /** @type {(queue: string) => Promise<Member>} */
+    const addBarrier = async (queue) => {
+      const options = withDefaults(mergeOptions({}, { group, barrier }, {}), await this.#disque[POLICIES].of(queue));
+      return [queue, urlSafeId(await this.#disque.add(queue, BARRIER_BODY, options))];
+    };
+    return Promise.all(queues.filter((queue) => queue !== this.queue).map(addBarrier));
+  }
+}
+
+module.exports = { Task };
