@@ -55,6 +55,11 @@ def abandon(connection: object) -> None:
             os.dup2(placeholder.fileno(), descriptor, inheritable=False)
 
 
+def descriptors() -> set[int]:
+    """The file descriptors of this package's connections."""
+    return {_descriptor(connection) for connection in list(_connections)}
+
+
 def _descriptor(connection: object) -> int:
     stream: socket.socket | None = getattr(connection, "_sock", None)
     writer = getattr(connection, "_writer", None)

@@ -14,7 +14,7 @@ from types import FrameType
 from typing import Any
 
 from . import _fork
-from ._supervisor import StopRequests
+from ._child import StopRequests
 
 #: Seconds that an application without a signal handler gets to close its servers, after its workers have stopped.
 LINGER = 3.0

@@ -9,9 +9,10 @@ from contextlib import ExitStack, asynccontextmanager
 from types import TracebackType
 from typing import TYPE_CHECKING, Any
 
-from . import _features, _fork, _handlers, _results, _signals
+from . import _features, _fork, _handlers, _results, _signals, _starters
 from ._async_slots import AsyncSlots
 from ._async_wire import AsyncWire
+from ._child import StopRequests
 from ._core import AddOptions, Core, Duration
 from ._delivery import Outcome
 from ._loops import LoopCores
@@ -19,7 +20,7 @@ from ._nodes import Tls, Topology, addresses, with_tls
 from ._overrides import WorkerCore
 from ._protocol import Word, to_text
 from ._results import Then
-from ._supervisor import StopRequests, supervise
+from ._supervisor import Supervisor
 from ._work import POLL, Functions, GiveUp, Snooze, TryAgain, log
 from .jobs import End, Job
 from .records import Binding, DeadLetter, FailedAttempt, Missed, PauseDirection, Policy, Schedule
@@ -305,9 +306,12 @@ class Worker(Functions[Callable[[Job], Awaitable[Any]]]):
         """Blocks, and runs the worker in child processes with an event loop each. One that dies is replaced."""
         self._check()
         try:
-            supervise(lambda requests: asyncio.run(self._work(requests)), processes, self._poll)
+            Supervisor(_starters.forking(self._serve), processes, self._poll).run()
         finally:
             self._stopping = asyncio.Event()
+
+    def _serve(self, requests: StopRequests) -> None:
+        asyncio.run(self._work(requests))
 
     def _check(self) -> None:
         self._queues()

@@ -9,6 +9,7 @@ import logging
 import os
 import sys
 
+from . import _child, _command
 from . import asyncio as disque_asyncio
 from .errors import DisqueError
 from .worker import Worker
@@ -18,13 +19,16 @@ def main(arguments: list[str] | None = None) -> int:
     """The command."""
     parser = argparse.ArgumentParser(prog="disque-worker", description="Runs a worker until SIGTERM or Ctrl-C.")
     parser.add_argument("app", metavar="MODULE:NAME", help="where the worker is, as in tasks:worker")
-    parser.add_argument("--processes", type=int, default=1, metavar="N", help="how many processes (1)")
+    _command.add_arguments(parser)
     parser.add_argument("--threads", "--tasks", type=int, metavar="N", help="jobs at a time in each process, instead of the worker's setting")
     parser.add_argument("--log-level", default="info", choices=["debug", "info", "warning", "error"])
     options = parser.parse_args(arguments)
-    logging.basicConfig(
-        level=options.log_level.upper(), format="%(asctime)s %(levelname)s %(process)d %(name)s: %(message)s"
-    )
+    requests, directory = _child.spawned(), os.getcwd()
+    # A program that calls this function with arguments cannot be started again.
+    can_spawn = arguments is None and not requests and hasattr(os, "fork")
+    if can_spawn and options.start_method == "spawn":
+        _command.become_supervisor(vars(options), directory)
+    logging.basicConfig(level=options.log_level.upper(), format=_command.LOG_FORMAT)
     module, colon, name = options.app.partition(":")
     # As with `python -m`, modules of the current directory are found.
     sys.path.insert(0, os.getcwd())
@@ -36,18 +40,23 @@ def main(arguments: list[str] | None = None) -> int:
         parser.error(f"there is no module {module} here")
     if (worker := getattr(application, name or "worker", None)) is None:
         parser.error(f"{module} has no {name or 'worker'}")
+    if isinstance(worker, disque_asyncio.Worker):
+        worker.tasks = options.threads or worker.tasks
+    elif isinstance(worker, Worker):
+        worker.threads = options.threads or worker.threads
+    else:
+        parser.error(f"{options.app} is no worker, but of type {type(worker).__name__}")
+    if requests:
+        return _child.serve(worker._serve, requests)
+    if can_spawn and _command.should_spawn(vars(options)):
+        _command.become_supervisor(vars(options), directory)
     try:
-        if isinstance(worker, disque_asyncio.Worker):
-            worker.tasks = options.threads or worker.tasks
-            if options.processes > 1:
-                worker.run_processes(options.processes)
-            else:
-                asyncio.run(worker.run())
-        elif isinstance(worker, Worker):
-            worker.threads = options.threads or worker.threads
+        if isinstance(worker, Worker):
             worker.run(processes=options.processes)
+        elif options.processes > 1:
+            worker.run_processes(options.processes)
         else:
-            parser.error(f"{options.app} is no worker, but of type {type(worker).__name__}")
+            asyncio.run(worker.run())
     except (DisqueError, ValueError) as error:
         print(f"disque-worker: {error}", file=sys.stderr)
         return 1

@@ -9,11 +9,12 @@ from collections.abc import Callable, Iterable
 from contextlib import ExitStack
 from typing import Any
 
-from . import _fork, _handlers
+from . import _fork, _handlers, _starters
+from ._child import StopRequests
 from ._delivery import Outcome
 from ._nodes import Tls
 from ._slots import Slots
-from ._supervisor import StopRequests, supervise
+from ._supervisor import Supervisor
 from ._work import CLEANUP, POLL, Functions, GiveUp, Snooze, TryAgain, log
 from .client import Disque
 from .jobs import Job
@@ -69,14 +70,20 @@ class Worker(Functions[Callable[[Job], Any]]):
 
     def run(self, processes: int = 1) -> None:
         """Works until it is stopped. With several processes each has all the threads; one that dies is replaced."""
-        self._queues()
-        if self.threads < 1:
-            raise ValueError("threads must be at least 1")
+        self._check()
         try:
-            supervise(self._work, processes, self._poll) if processes > 1 else self._work(StopRequests())
+            if processes > 1:
+                Supervisor(_starters.forking(self._serve), processes, self._poll).run()
+            else:
+                self._serve(StopRequests())
         finally:
             # Threads that were left to their handlers keep the old events.
             self._stopping, self._hurry = threading.Event(), threading.Event()
+
+    def _check(self) -> None:
+        self._queues()
+        if self.threads < 1:
+            raise ValueError("threads must be at least 1")
 
     def _poll(self, requests: StopRequests) -> None:
         requests.check_supervisor()
@@ -86,7 +93,8 @@ class Worker(Functions[Callable[[Job], Any]]):
         if self._hurry.is_set():
             requests.force = True
 
-    def _work(self, requests: StopRequests) -> None:
+    def _serve(self, requests: StopRequests) -> None:
+        self._check()
         with self._open() as disque, ExitStack() as cleanup:
             if threading.current_thread() is threading.main_thread():
                 for number in requests.signals:

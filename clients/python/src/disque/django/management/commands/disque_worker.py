@@ -2,14 +2,16 @@
 
 from __future__ import annotations
 
+import os
+import sys
 from argparse import ArgumentParser
 from typing import Any
 
 from django.core.management.base import BaseCommand, CommandError
-from django.db import connections
 from django.tasks import DEFAULT_TASK_BACKEND_ALIAS, task_backends
 from django.tasks.exceptions import InvalidTaskBackend
 
+from .... import _child, _command
 from ....errors import DisqueError
 from ... import DisqueBackend
 
@@ -20,7 +22,7 @@ class Command(BaseCommand):  # type: ignore[misc]
     def add_arguments(self, parser: ArgumentParser) -> None:
         parser.add_argument("queues", nargs="*", help="served in this order; default: all of QUEUES, in turns")
         parser.add_argument("--backend", default=DEFAULT_TASK_BACKEND_ALIAS, help="an alias in TASKS")
-        parser.add_argument("--processes", type=int, default=1, metavar="N", help="how many processes (1)")
+        _command.add_arguments(parser)
         parser.add_argument("--threads", type=int, default=10, metavar="N", help="tasks at a time in each (10)")
         parser.add_argument("--grace", type=float, default=30, metavar="SECONDS", help="for tasks after SIGTERM (30)")
         parser.add_argument("--time-limit", type=float, metavar="SECONDS", help="for each task (none)")
@@ -32,7 +34,10 @@ class Command(BaseCommand):  # type: ignore[misc]
                 raise CommandError(f"the task backend {options['backend']!r} is not disque.django.DisqueBackend")
             settings = {name: options[name] for name in ("threads", "grace", "time_limit")}
             worker = backend.worker(options["queues"], **settings)
-            connections.close_all()  # Child processes must not share them.
+            if requests := _child.spawned():
+                sys.exit(_child.serve(worker._serve, requests))
+            if self._called_from_command_line and hasattr(os, "fork") and _command.should_spawn(options):
+                _command.become_supervisor(options, os.getcwd())
             worker.run(options["processes"])
         except (DisqueError, InvalidTaskBackend, ValueError) as error:
             raise CommandError(error) from error

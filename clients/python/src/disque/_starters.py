@@ -1,0 +1,66 @@
+"""The two ways in which a supervisor starts a worker process. Each returns its PID."""
+
+from __future__ import annotations
+
+import os
+import signal
+import sys
+import weakref
+from collections.abc import Callable, Sequence
+
+from . import _child, _inherited
+from ._child import Channel, StopRequests, log
+
+Starter = Callable[[Channel], int]
+
+
+def spawning(command: Sequence[str]) -> Starter:
+    """Each process runs the command anew, and so imports the application and opens its connections itself."""
+
+    def start(channel: Channel) -> int:
+        for descriptor in (channel.reader, channel.writer):
+            os.set_inheritable(descriptor, True)
+        environment = {**os.environ, _child.SUPERVISOR_VARIABLE: f"{os.getpid()},{channel.reader},{channel.writer}"}
+        return os.posix_spawn(command[0], list(command), environment)
+
+    return start
+
+
+def forking(work: Callable[[StopRequests], None]) -> Starter:
+    """Each process is a copy of this one, without the application's connections."""
+    _inherited.close_django_connections()
+    if peers := _inherited.connections():
+        log.warning(
+            "worker processes cannot use the connections that are open now (to %s); each must open its own",
+            ", ".join(sorted({str(peer) for peer in peers.values()})),
+        )
+
+    def start(channel: Channel) -> int:
+        requests = StopRequests(os.getpid(), channel)
+        _child.flush()
+        # A signal that arrives before the child has its own handlers must not be lost.
+        mask = signal.pthread_sigmask(signal.SIG_BLOCK, requests.signals)
+        try:
+            if child := os.fork():
+                return child
+            status = 1
+            try:
+                status = _child.serve(work_alone, requests)
+            finally:
+                _child.exit_now(status)  # Returning would run the rest of the supervisor's program.
+        finally:
+            signal.pthread_sigmask(signal.SIG_SETMASK, mask)
+
+    def work_alone(requests: StopRequests) -> None:
+        _disown_inherited_resources()
+        _inherited.disconnect()
+        work(requests)
+
+    return start
+
+
+def _disown_inherited_resources() -> None:
+    """At a child's exit, the standard library must not remove the supervisor's temporary files or end its processes."""
+    for finalizer in list(getattr(weakref.finalize, "_registry", ())):
+        finalizer.atexit = False
+    getattr(sys.modules.get("multiprocessing.process"), "_children", set()).clear()
