@@ -14,6 +14,7 @@ from functools import partial
 from typing import TYPE_CHECKING, Any, TypedDict
 
 from . import _tracing
+from ._defaults import QueuePolicies
 from ._nodes import Address, Topology
 from ._pool import Pool, Wire
 from ._protocol import Call, ConnectionFailed, Request, Word, to_text as _text
@@ -86,6 +87,7 @@ class Core:
         self._exclusive_waits: set[object] = set()
         #: Options that the servers turned out not to know.
         self.lacking: set[str] = set()
+        self.policies = QueuePolicies(self.command)
 
     def __reduce__(self) -> tuple[object, ...]:
         """A pickled or deep-copied client has the same settings and nodes, and opens its own connections."""
@@ -135,7 +137,7 @@ class Core:
         raise AssertionError("the last sending returns")
 
     def add(self, queue: str, body: str | bytes, timeout: float, options: AddOptions, extra: Sequence[Word] = ()) -> Call[str]:
-        timeout, others = add_timeout(timeout), options.copy()
+        timeout, others = add_timeout(timeout), (yield from self.policies.apply(queue, options)).copy()
         attributes = others.pop("attributes", None)
         words: list[Word] = ["ADDJOB", queue, body, milliseconds(timeout), *extra, *option_words(**others)]
         with _tracing.tracer.send(queue, attributes) as sending:
@@ -195,7 +197,7 @@ class Core:
         words: list[Word] = ["ACKJOB", id, *_fence(token)]
         words += ["RESULT", result] if result is not None else []
         with _tracing.tracer.send(then.queue, then.options.get("attributes"), parent=then._trace) as sending:
-            options: AddOptions = {**then.options, "attributes": sending.attributes}
+            options: AddOptions = {**(yield from self.policies.apply(then.queue, then.options)), "attributes": sending.attributes}
             words += ["THEN", "ADDJOB", then.queue, then.body, milliseconds(then.timeout), *option_words(**options)]
             sending.id = successor = _text((yield from self.command(words, patience=then.timeout, repeatable=True)))
         return successor

@@ -12,6 +12,7 @@ from collections.abc import Callable, Coroutine, Iterator
 from typing import TYPE_CHECKING, Any, Generic, ParamSpec, Protocol, TypeVar, cast, overload
 
 from ._core import Duration, JobOptions, add_timeout, check_options, seconds
+from ._defaults import Fallback
 from ._results import Then, exact_json
 from ._work import GiveUp, is_at_most_once, log
 from .errors import JobFailed, NoResult
@@ -30,6 +31,8 @@ R_co = TypeVar("R_co", covariant=True)
 
 #: A delivery limit makes a job that keeps failing a dead letter. An option that is `None` leaves it to the queue.
 DEFAULTS: JobOptions = {"max_deliveries": 5, "keep": 3600}
+#: Seconds that a job may wait after its delay, unless the task or the queue's policy sets `ttl`.
+DEFAULT_TTL = 30 * 86_400
 
 
 class TaskHandle(Generic[R_co]):
@@ -103,7 +106,7 @@ class Task(Generic[P, R_co]):
 
     def successor(self, /, *args: P.args, **kwargs: P.kwargs) -> Then:
         """For a task or handler to return: this task is enqueued as that job is acknowledged."""
-        return Then(self.queue, self._body(args, kwargs), **self.options)
+        return Then(self.queue, self._body(args, kwargs), **self._add_options())
 
     def handle(self, id: str) -> TaskHandle[R_co]:
         return TaskHandle(self._producer, id, is_kept=bool(self.options.get("keep")))
@@ -111,7 +114,8 @@ class Task(Generic[P, R_co]):
     def _add_options(self) -> dict[str, Any]:
         """`add` declares its timeout as a number."""
         timeout = {"timeout": add_timeout(self.options["timeout"])} if "timeout" in self.options else {}
-        return {**self.options, **timeout}
+        ttl = Fallback(DEFAULT_TTL + seconds(self.options.get("delay") or 0))
+        return {"ttl": ttl, **self.options, **timeout}
 
     def _body(self, args: tuple[Any, ...], kwargs: dict[str, Any]) -> str:
         arguments = self._signature.bind(*args, **kwargs).arguments

@@ -1,0 +1,52 @@
+"""Defaults of tasks that give way to the queue's policy."""
+
+from __future__ import annotations
+
+import math
+import time
+from collections.abc import Callable, Mapping
+from typing import Any, TypeVar, cast
+
+from ._protocol import Call, to_text
+from .errors import Refused, ReplyLost
+
+Options = TypeVar("Options", bound=Mapping[str, Any])
+
+#: Seconds for which a queue's policy is cached.
+POLICY_CACHE = 60.0
+
+
+class Fallback(float):
+    """The value of a job option that is sent only if the queue's policy does not set the field of the same name."""
+
+
+class QueuePolicies:
+    """Caches the policy fields that are set for each queue."""
+
+    def __init__(self, command: Callable[..., Call[Any]]) -> None:
+        self._command = command
+        self._cached: dict[str, tuple[float, dict[str, str]]] = {}
+
+    def of(self, queue: str) -> Call[dict[str, str]]:
+        until, fields = self._cached.get(queue, (0.0, {}))
+        if time.monotonic() < until:
+            return fields
+        try:
+            rows = yield from self._command(["QCONF", "GET", queue], repeatable=True)
+        except ReplyLost:
+            return fields
+        except Refused as error:
+            # The user may not read policies, or the server has none.
+            if error.code in ("ERR", "NOPERM"):
+                self._cached[queue] = math.inf, {}
+            return fields
+        fields = {to_text(name): to_text(value) for name, value, origin in rows if origin != b"default"}
+        self._cached[queue] = time.monotonic() + POLICY_CACHE, fields
+        return fields
+
+    def apply(self, queue: str, options: Options) -> Call[Options]:
+        """Remove each `Fallback` for which the queue has a value of its own."""
+        if not (fallbacks := {name for name, value in options.items() if isinstance(value, Fallback)}):
+            return options
+        overridden = fallbacks & (yield from self.of(queue)).keys()
+        return cast(Options, {name: value for name, value in options.items() if name not in overridden})
