@@ -11,7 +11,8 @@ from typing import Any
 from ._async_wire import AsyncWire
 from ._core import Core
 from ._delivery import Delivery, Outcome
-from ._work import CLEANUP, WAIT, Functions, is_at_most_once, log, next_pause
+from ._registry import Functions
+from ._work import CLEANUP, WAIT, is_at_most_once, log, next_pause
 from .cancellation import JobAborted, Reason
 from .errors import AccessDenied, DisqueError
 from .jobs import Job

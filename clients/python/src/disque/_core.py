@@ -9,20 +9,18 @@ from __future__ import annotations
 import time
 from collections.abc import Mapping, Sequence
 from contextvars import ContextVar
-from datetime import datetime, timedelta
 from functools import partial
-from typing import TYPE_CHECKING, Any, TypedDict
+from typing import Any
 
 from . import _tracing
 from ._defaults import QueuePolicies
 from ._nodes import Address, Topology
+from ._options import ADD_TIMEOUT, AddOptions, Duration, add_timeout, duration, milliseconds, option_words
 from ._pool import Pool, Wire
 from ._protocol import Call, ConnectionFailed, Request, Word, to_text as _text
+from ._results import Then
 from .errors import BadJobId, JobFailed, Leaving, Loading, Refused, ReplyLost, Unsupported
 from .jobs import End, Job
-
-if TYPE_CHECKING:
-    from ._results import Then
 
 #: How often a command is sent at most when nodes turn out to be leaving, loading or gone.
 SENDINGS = 3
@@ -30,8 +28,6 @@ SENDINGS = 3
 LONGEST_WAIT = 30.0
 #: Longest wait of a WAITJOB on a shared connection.
 SHARED_WAIT = 1.0
-#: How long the replication of a new job may take by default.
-ADD_TIMEOUT = 5.0
 #: How many concurrent `wait` calls get a connection each.
 EXCLUSIVE_WAITS = 64
 
@@ -41,38 +37,6 @@ renewal: ContextVar[tuple[str, int, Address | None, str | None] | None] = Contex
 completion: ContextVar[tuple[str, bytes] | None] = ContextVar("completion", default=None)
 #: The jobs whose NACK is to count no failure, which an override of `Disque.nack` does not pass on.
 uncounted: ContextVar[Sequence[str]] = ContextVar("uncounted", default=())
-
-#: Seconds, or a `timedelta`.
-Duration = float | timedelta
-
-
-class AddOptions(TypedDict, total=False):
-    """What may be said about a job when it is added. `Disque.add` explains it."""
-
-    delay: Duration | None
-    at: datetime | None
-    retry: Duration | None
-    ttl: Duration | None
-    replicate: int | None
-    max_len: int | None
-    asynchronous: bool
-    sync: bool
-    attributes: Mapping[str, str] | None
-    key: str | None
-    window: Duration | None
-    replace: bool
-    keep: Duration | None
-    priority: int | None
-    group: str | None
-    barrier: bool
-    max_deliveries: int | None
-    backoff: tuple[Duration, Duration] | Duration | str | None
-
-
-class JobOptions(AddOptions, total=False):
-    """All options of `Disque.add`."""
-
-    timeout: Duration | None
 
 
 class Core:
@@ -318,49 +282,6 @@ def _fence(token: int) -> list[Word]:
     return ["TOKEN", token] if token else []
 
 
-def option_words(
-    *,
-    delay: Duration | None = None,
-    at: datetime | None = None,
-    retry: Duration | None = None,
-    ttl: Duration | None = None,
-    replicate: int | None = None,
-    max_len: int | None = None,
-    asynchronous: bool = False,
-    sync: bool = False,
-    attributes: Mapping[str, str] | None = None,
-    key: str | None = None,
-    window: Duration | None = None,
-    replace: bool = False,
-    keep: Duration | None = None,
-    priority: int | None = None,
-    group: str | None = None,
-    barrier: bool = False,
-    max_deliveries: int | None = None,
-    backoff: tuple[Duration, Duration] | Duration | str | None = None,
-) -> list[Word]:
-    """`AddOptions` as ADDJOB, ADDJOBS and CRON SET take them."""
-    words: list[Word] = ["DEDUP", key] if key is not None else []
-    words += ["REPLACE"] if replace else []
-    words += ["GROUP", group] if group is not None else []
-    words += ["BARRIER"] if barrier else []
-    words += ["AT", _instant(at)] if at is not None else []
-    for name, value in (("DELAY", delay), ("RETRY", retry), ("TTL", ttl), ("WINDOW", window), ("KEEP", keep)):
-        if value is not None:
-            words += [name, duration(value)]
-    for name, number in (("REPLICATE", replicate), ("MAXLEN", max_len), ("PRIORITY", priority), ("MAXDELIVERIES", max_deliveries)):
-        if number is not None:
-            words += [name, number]
-    if backoff is not None:
-        spans = backoff if isinstance(backoff, (tuple, list)) else [backoff]
-        words += ["BACKOFF", "..".join(span if isinstance(span, str) else duration(span) for span in spans)]
-    words += ["ASYNC"] if asynchronous else []
-    words += ["SYNC"] if sync else []
-    for name, text in (attributes or {}).items():
-        words += ["ATTR", name, text] if text is not None else []
-    return words
-
-
 def to_job(row: list[Any]) -> Job:
     queue, id, body, *rest = row
     told = {_text(name): value for name, value in zip(rest[::2], rest[1::2], strict=True)}
@@ -374,37 +295,6 @@ def to_job(row: list[Any]) -> Job:
         dict(zip(attributes[::2], attributes[1::2], strict=True)),
         int(told.get("token", 0)),
     )
-
-
-def seconds(span: Duration) -> float:
-    return span.total_seconds() if isinstance(span, timedelta) else span
-
-
-def add_timeout(timeout: Duration | None) -> float:
-    return ADD_TIMEOUT if timeout is None else seconds(timeout)
-
-
-def check_options(*, timeout: Duration | None = None, **options: Any) -> None:
-    """Raise the mistakes in `JobOptions` that need no server to find."""
-    duration(add_timeout(timeout))
-    option_words(**options)
-
-
-def duration(span: Duration) -> str:
-    """Seconds as the server reads them: whole ones without a unit, as old servers want them."""
-    if (length := seconds(span)) < 0:
-        raise ValueError(f"{length} is no duration")
-    return str(int(length)) if length == int(length) else f"{milliseconds(length)}ms"
-
-
-def _instant(at: datetime) -> str:
-    if not isinstance(at, datetime) or at.utcoffset() is None:
-        raise ValueError("at must be a datetime with a time zone")
-    return at.isoformat()
-
-
-def milliseconds(seconds: float) -> int:
-    return 0 if seconds == 0 else max(1, round(seconds * 1000))
 
 
 def plain(value: Any) -> Any:

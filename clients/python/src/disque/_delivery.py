@@ -13,11 +13,13 @@ from functools import partial
 from typing import Any
 
 from . import _results
-from ._core import Core, seconds
+from ._core import Core
 from ._lease import Lease
+from ._options import seconds
 from ._protocol import Call
+from ._registry import Functions
 from ._results import Then
-from ._work import Functions, GiveUp, Snooze, TryAgain, is_at_most_once, log
+from ._work import GiveUp, Snooze, TryAgain, is_at_most_once, log
 from .cancellation import JobAborted
 from .errors import OUTAGES, Cancelled, DisqueError, Refused, ReplyLost, Stale, Unsupported
 from .jobs import Job

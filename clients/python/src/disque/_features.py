@@ -8,8 +8,9 @@ from datetime import datetime, timedelta, timezone
 from typing import Any
 
 from . import _tracing
-from ._core import AddOptions, Core, Duration, add_timeout, duration, milliseconds, option_words, plain
+from ._core import Core, plain
 from ._nodes import Address
+from ._options import AddOptions, Duration, add_timeout, duration, milliseconds, option_words
 from ._protocol import Call, Word, to_fields, to_text
 from .errors import CommitUnconfirmed, DisqueError, Loading, Refused, ReplyLost, Unreachable
 from .records import Binding, DeadLetter, FailedAttempt, Missed, PauseDirection, Schedule

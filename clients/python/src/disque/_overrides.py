@@ -7,8 +7,9 @@ from collections.abc import Sequence
 from functools import partial
 from typing import Any
 
-from ._core import AddOptions, Core, Duration, completion, renewal
+from ._core import Core, completion, renewal
 from ._nodes import Address
+from ._options import AddOptions, Duration
 from ._pool import process_name
 from ._protocol import Call, T, Word
 from ._results import JsonResult

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import Any, TypeVar
 
-from . import asyncio as aio
+from . import _async_client as aio
 from . import client
 
 C = TypeVar("C", client.Disque, aio.Disque)

@@ -8,7 +8,7 @@ from collections.abc import Mapping
 from typing import TYPE_CHECKING, Any
 
 from . import _tracing
-from ._core import AddOptions, Duration, add_timeout, check_options
+from ._options import AddOptions, Duration, add_timeout, check_options
 
 if TYPE_CHECKING:
     from typing_extensions import Unpack

@@ -9,7 +9,8 @@ from typing import Any
 
 from ._delivery import Delivery, Outcome
 from ._overrides import WorkerCore
-from ._work import WAIT, Functions, is_at_most_once, log, next_pause
+from ._registry import Functions
+from ._work import WAIT, is_at_most_once, log, next_pause
 from .cancellation import JobAborted, Reason
 from .client import Disque
 from .errors import AccessDenied, DisqueError

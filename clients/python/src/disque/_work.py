@@ -1,22 +1,12 @@
-"""What the workers have in common: functions by queue, hooks, and what follows from how a function ends."""
+"""What a running function sees of its worker: its job, and the exceptions that decide what becomes of it."""
 
 from __future__ import annotations
 
 import logging
-from collections.abc import Callable, Coroutine
-from contextlib import AbstractContextManager, ExitStack
 from contextvars import ContextVar
-from typing import TYPE_CHECKING, Any, Generic, ParamSpec, TypeVar, overload
 
-from . import _handlers, _tracing
-from ._core import Duration, JobOptions, seconds
+from ._options import Duration
 from .jobs import Job
-
-if TYPE_CHECKING:
-    from typing_extensions import Unpack
-
-    from ._producer import Producer
-    from .tasks import Task, TaskDecorator
 
 log = logging.getLogger("disque.worker")
 
@@ -29,11 +19,6 @@ CLEANUP = 1.0
 #: Pauses after failed fetches in a row double between these two.
 SHORTEST_PAUSE = 0.02
 LONGEST_PAUSE = 5.0
-
-F = TypeVar("F", bound=Callable[[Job], Any])
-P = ParamSpec("P")
-R = TypeVar("R")
-Around = Callable[[Job], AbstractContextManager[Any]]
 
 _current_job: ContextVar[Job] = ContextVar("current_job")
 
@@ -57,112 +42,6 @@ class Snooze(TryAgain):
 
 class GiveUp(Exception):
     """Raised by a function: no other try will help. The job goes to the dead ones."""
-
-
-class Functions(Generic[F]):
-    """Which function does the jobs of which queue."""
-
-    _open: Callable[[], Any]
-    #: The method of `Task` that is a handler for this kind of worker.
-    _task_handler = "_run"
-
-    def __init__(self, time_limit: float | None = None) -> None:
-        _check_time_limit(time_limit)
-        self.time_limit = time_limit
-        self._time_limits: dict[str, float | None] = {}
-        self.by_queue: dict[str, F] = {}
-        self._around: list[Around] = []
-        self._task_queues: list[str] = []
-        #: The queues of typed tasks and of Django's, whether or not they take turns.
-        self._tasks: set[str] = set()
-        self._task_turn = 0
-        self._task_producer: Producer | None = None
-
-    def on(self, *queues: str, time_limit: float | None = None) -> Callable[[F], F]:
-        """Makes the function below do the jobs of these queues. Queues that were named first are served first.
-
-        `time_limit` overrides the worker's.
-        """
-        _check_time_limit(time_limit)
-
-        def register(function: F) -> F:
-            _handlers.check(function)
-            for queue in queues:
-                if queue in self.by_queue:
-                    raise ValueError(f"two functions for the queue {queue!r}")
-                self.by_queue[queue] = function
-                self._time_limits[queue] = time_limit
-            return function
-
-        return register
-
-    @overload
-    def task(self, function: Callable[P, Coroutine[Any, Any, R]], /) -> Task[P, R]: ...
-
-    @overload
-    def task(self, function: Callable[P, R], /) -> Task[P, R]: ...
-
-    @overload
-    def task(
-        self, *, queue: str | None = None, time_limit: Duration | None = None, **options: Unpack[JobOptions]
-    ) -> TaskDecorator: ...
-
-    def task(self, function: Any = None, /, *, queue: str | None = None, time_limit: Duration | None = None, **options: Any) -> Any:
-        """Makes the function below a `Task`, with a queue of its own that has the function's name unless `queue` is given.
-
-        `options` are those of `Disque.add`. By default a job is dead-lettered after five attempts, and its result is kept for an hour.
-        """
-        # These modules import this one.
-        from ._producer import Producer
-        from .tasks import Task
-
-        def register(function: Callable[..., Any]) -> Task[..., Any]:
-            if not callable(function):
-                raise TypeError("a task must be a function; name its queue with queue=")
-            _handlers.check(function)
-            self._task_producer = self._task_producer or Producer(self._open)
-            task: Task[..., Any] = Task(function, queue or function.__name__, self._task_producer, options)  # type: ignore[arg-type]
-            self.on(task.queue, time_limit=None if time_limit is None else seconds(time_limit))(getattr(task, self._task_handler))
-            self._task_queues.append(task.queue)
-            self._tasks.add(task.queue)
-            return task
-
-        return register if function is None else register(function)
-
-    def around(self, hook: Around) -> Around:
-        """Enters what `hook(job)` returns around each job: for logging, tracing and reporting of errors, which it sees.
-
-        If it suppresses an exception, the job is acknowledged.
-        """
-        self._around.append(hook)
-        return hook
-
-    def _enter_hooks(self, stack: ExitStack, job: Job) -> None:
-        stack.callback(_current_job.reset, _current_job.set(job))
-        stack.enter_context(_tracing.tracer.process(job))
-        for hook in self._around:
-            stack.enter_context(hook(job))
-
-    def _fetch_order(self) -> list[str]:
-        """Handlers have their order. After them the tasks take turns, so that none starves."""
-        if not (tasks := self._task_queues):
-            return self._queues()
-        self._task_turn = turn = (self._task_turn + 1) % len(tasks)
-        shared = set(tasks)
-        return [*(queue for queue in self._queues() if queue not in shared), *tasks[turn:], *tasks[:turn]]
-
-    def _time_limit(self, queue: str) -> float | None:
-        return self._time_limits.get(queue) or self.time_limit
-
-    def _queues(self) -> list[str]:
-        if not self.by_queue:
-            raise ValueError("there is no function: register one with @worker.on(queue)")
-        return list(self.by_queue)
-
-
-def _check_time_limit(seconds: float | None) -> None:
-    if seconds is not None and not seconds > 0:
-        raise ValueError("time_limit must be a positive number of seconds")
 
 
 def is_at_most_once(job: Job) -> bool:

@@ -8,7 +8,8 @@ from types import TracebackType
 from typing import TYPE_CHECKING, Any
 
 from . import _features, _results
-from ._core import AddOptions, Core, Duration
+from ._core import Core
+from ._options import AddOptions, Duration
 from ._nodes import Tls, Topology, addresses, with_tls
 from ._protocol import Word, to_text
 from ._results import Then

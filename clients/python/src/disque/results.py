@@ -23,7 +23,7 @@ from kombu.utils.functional import retry_over_time
 from . import _celery_settings, _urls
 from ._celery_chords import Chord
 from ._celery_cluster import log, open_client, replication_timeout
-from ._core import duration, milliseconds
+from ._options import duration, milliseconds
 from ._protocol import Word, to_fields
 from .errors import Leaving, Loading, NotEnoughCopies, OutOfMemory, ReplyLost, Unreachable
 

@@ -11,8 +11,9 @@ import json
 from collections.abc import Callable, Coroutine, Iterator
 from typing import TYPE_CHECKING, Any, Generic, ParamSpec, Protocol, TypeVar, cast, overload
 
-from ._core import Duration, JobOptions, add_timeout, check_options, seconds
 from ._defaults import Fallback
+from ._options import Duration, JobOptions, add_timeout, check_options, seconds
+from ._producer import Producer
 from ._results import Then, exact_json
 from ._work import GiveUp, is_at_most_once, log
 from .errors import JobFailed, NoResult
@@ -20,8 +21,6 @@ from .jobs import End, Job
 
 if TYPE_CHECKING:
     from typing_extensions import Unpack
-
-    from ._producer import Producer
 
 __all__ = ["Task", "TaskHandle"]
 

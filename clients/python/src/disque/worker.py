@@ -15,7 +15,8 @@ from ._delivery import Outcome
 from ._nodes import Tls
 from ._slots import Slots
 from ._supervisor import Supervisor
-from ._work import CLEANUP, POLL, Functions, GiveUp, Snooze, TryAgain, log
+from ._registry import Functions
+from ._work import CLEANUP, POLL, GiveUp, Snooze, TryAgain, log
 from .client import Disque
 from .jobs import Job
 

@@ -20,8 +20,8 @@ from django.tasks.signals import task_enqueued, task_finished, task_started
 from django.utils import timezone
 from django.utils.json import normalize_json
 
-from .._core import Duration, option_words, seconds
 from .._nodes import Tls
+from .._options import Duration, option_words, seconds
 from .._pool import process_name
 from .._work import GiveUp, TryAgain, log
 from ..cancellation import JobAborted

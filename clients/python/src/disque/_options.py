@@ -1,0 +1,123 @@
+"""The options of a job, and how they are sent."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from datetime import datetime, timedelta
+from typing import Any, TypedDict
+
+from ._protocol import Word
+
+#: How long the replication of a new job may take by default.
+ADD_TIMEOUT = 5.0
+
+#: Seconds, or a `timedelta`.
+Duration = float | timedelta
+
+
+class AddOptions(TypedDict, total=False):
+    """What may be said about a job when it is added. `Disque.add` explains it."""
+
+    delay: Duration | None
+    at: datetime | None
+    retry: Duration | None
+    ttl: Duration | None
+    replicate: int | None
+    max_len: int | None
+    asynchronous: bool
+    sync: bool
+    attributes: Mapping[str, str] | None
+    key: str | None
+    window: Duration | None
+    replace: bool
+    keep: Duration | None
+    priority: int | None
+    group: str | None
+    barrier: bool
+    max_deliveries: int | None
+    backoff: tuple[Duration, Duration] | Duration | str | None
+
+
+class JobOptions(AddOptions, total=False):
+    """All options of `Disque.add`."""
+
+    timeout: Duration | None
+
+
+def option_words(
+    *,
+    delay: Duration | None = None,
+    at: datetime | None = None,
+    retry: Duration | None = None,
+    ttl: Duration | None = None,
+    replicate: int | None = None,
+    max_len: int | None = None,
+    asynchronous: bool = False,
+    sync: bool = False,
+    attributes: Mapping[str, str] | None = None,
+    key: str | None = None,
+    window: Duration | None = None,
+    replace: bool = False,
+    keep: Duration | None = None,
+    priority: int | None = None,
+    group: str | None = None,
+    barrier: bool = False,
+    max_deliveries: int | None = None,
+    backoff: tuple[Duration, Duration] | Duration | str | None = None,
+) -> list[Word]:
+    """`AddOptions` as ADDJOB, ADDJOBS and CRON SET take them."""
+    words: list[Word] = ["DEDUP", key] if key is not None else []
+    words += ["REPLACE"] if replace else []
+    words += ["GROUP", group] if group is not None else []
+    words += ["BARRIER"] if barrier else []
+    words += ["AT", _instant(at)] if at is not None else []
+    for name, value in (("DELAY", delay), ("RETRY", retry), ("TTL", ttl), ("WINDOW", window), ("KEEP", keep)):
+        if value is not None:
+            words += [name, duration(value)]
+    for name, number in (
+        ("REPLICATE", replicate),
+        ("MAXLEN", max_len),
+        ("PRIORITY", priority),
+        ("MAXDELIVERIES", max_deliveries),
+    ):
+        if number is not None:
+            words += [name, number]
+    if backoff is not None:
+        spans = backoff if isinstance(backoff, (tuple, list)) else [backoff]
+        words += ["BACKOFF", "..".join(span if isinstance(span, str) else duration(span) for span in spans)]
+    words += ["ASYNC"] if asynchronous else []
+    words += ["SYNC"] if sync else []
+    for name, text in (attributes or {}).items():
+        words += ["ATTR", name, text] if text is not None else []
+    return words
+
+
+def seconds(span: Duration) -> float:
+    return span.total_seconds() if isinstance(span, timedelta) else span
+
+
+def add_timeout(timeout: Duration | None) -> float:
+    return ADD_TIMEOUT if timeout is None else seconds(timeout)
+
+
+def check_options(*, timeout: Duration | None = None, **options: Any) -> None:
+    """Raise the mistakes in `JobOptions` that need no server to find."""
+    duration(add_timeout(timeout))
+    option_words(**options)
+
+
+def duration(span: Duration) -> str:
+    """Seconds as the server reads them: whole ones without a unit, as old servers want them."""
+    if (length := seconds(span)) < 0:
+        raise ValueError(f"{length} is no duration")
+    return str(int(length)) if length == int(length) else f"{milliseconds(length)}ms"
+
+
+def _instant(at: datetime) -> str:
+    if not isinstance(at, datetime) or at.utcoffset() is None:
+        raise ValueError("at must be a datetime with a time zone")
+    return at.isoformat()
+
+
+def milliseconds(seconds: float) -> int:
+    return 0 if seconds == 0 else max(1, round(seconds * 1000))
