@@ -107,7 +107,7 @@ class AsyncSlots:
                 log.warning("no jobs can be fetched: %s", error)
                 failures += 1
                 await asyncio.sleep(next_pause(failures))
-            if not (jobs and await self._begin(jobs[0])):
+            if not (jobs and await self._begin(self._functions._receive(jobs[0]))):
                 self._free.release()
 
     async def _begin(self, job: Job) -> bool:

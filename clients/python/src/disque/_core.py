@@ -144,7 +144,8 @@ class Core:
                     self.lacking.add("WITHATTRS")
                     continue
                 raise
-            if rows or wait <= 0:
+            # A last GETJOB NOHANG would poll the coordinator of every queue, over the cluster bus.
+            if rows or (until is not None and wait < LONGEST_WAIT):
                 return [to_job(row) for row in rows or []]
 
     def ack(self, ids: Sequence[str], token: int, result: str | bytes | None = None) -> Call[int]:

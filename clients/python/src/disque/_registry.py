@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import time
 from collections.abc import Callable, Coroutine
 from contextlib import AbstractContextManager, ExitStack
 from typing import TYPE_CHECKING, Any, Generic, ParamSpec, TypeVar, overload
@@ -35,10 +36,10 @@ class Functions(Generic[F]):
         self._time_limits: dict[str, float | None] = {}
         self.by_queue: dict[str, F] = {}
         self._around: list[Around] = []
-        self._task_queues: list[str] = []
+        #: The queues that take turns, each with the time of its last turn.
+        self._turns: dict[str, float] = {}
         #: The queues of typed tasks and of Django's, whether or not they take turns.
         self._tasks: set[str] = set()
-        self._task_turn = 0
         self._task_producer: Producer | None = None
 
     def on(self, *queues: str, time_limit: float | None = None) -> Callable[[F], F]:
@@ -88,7 +89,7 @@ class Functions(Generic[F]):
             self.on(task.queue, time_limit=None if time_limit is None else seconds(time_limit))(
                 getattr(task, self._task_handler)
             )
-            self._task_queues.append(task.queue)
+            self._turns[task.queue] = 0
             self._tasks.add(task.queue)
             return task
 
@@ -109,12 +110,15 @@ class Functions(Generic[F]):
             stack.enter_context(hook(job))
 
     def _fetch_order(self) -> list[str]:
-        """Handlers have their order. After them the tasks take turns, so that none starves."""
-        if not (tasks := self._task_queues):
-            return self._queues()
-        self._task_turn = turn = (self._task_turn + 1) % len(tasks)
-        shared = set(tasks)
-        return [*(queue for queue in self._queues() if queue not in shared), *tasks[turn:], *tasks[:turn]]
+        """Handlers have their order. Tasks follow, beginning with the one whose last turn is longest ago."""
+        turns = self._turns.copy()
+        return sorted(self._queues(), key=lambda queue: turns.get(queue, -1))
+
+    def _receive(self, job: Job) -> Job:
+        """Note that the job's queue has had its turn. Return the job as its handler sees it."""
+        if job.queue in self._turns:
+            self._turns[job.queue] = time.monotonic()
+        return job
 
     def _time_limit(self, queue: str) -> float | None:
         return self._time_limits.get(queue) or self.time_limit

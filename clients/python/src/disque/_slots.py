@@ -122,7 +122,7 @@ class Slots:
                 self._stopping.wait(next_pause(failures))
                 continue
             failures = 0
-            if jobs and not self._process(jobs[0]):
+            if jobs and not self._process(self._functions._receive(jobs[0])):
                 return
 
     def _process(self, job: Job) -> bool:

@@ -142,7 +142,7 @@ class DisqueBackend(BaseTaskBackend):  # type: ignore[misc]
         worker.on(*prefixed)(self._handle)
         worker._tasks.update(prefixed)
         if not list(queues):
-            worker._task_queues += prefixed  # QUEUES has no order, so they take turns.
+            worker._turns.update(dict.fromkeys(prefixed, 0))  # QUEUES has no order, so they take turns.
         return worker
 
     def _load(self, id: str) -> TaskResult:
