@@ -24,6 +24,9 @@ from ._wire import take_batch
 
 T = TypeVar("T")
 
+#: A timer that fires so many seconds late shows that the event loop was blocked.
+BLOCKED_LOOP = 0.1
+
 
 @dataclass
 class Waiter:
@@ -62,6 +65,42 @@ class Pipeline:
                     waiter.request.finish(error=failure)
                     if not waiter.finished.done():
                         waiter.finished.set_result(None)
+
+
+class ReplyTimer:
+    """Aborts a connection that has been silent for `limit` seconds, which ends a stalled write as well as a read.
+
+    A reply that is still arriving gets more time, since a busy event loop reads a large one slowly.
+    """
+
+    def __init__(self, connection: Connection, limit: float) -> None:
+        assert connection._writer is not None and connection._reader is not None
+        self._transport, self._reader = connection._writer.transport, connection._reader
+        self._limit = limit
+        self._loop = asyncio.get_running_loop()
+        self._has_received = False
+        self._was_late = False
+        self.has_expired = False
+        vars(self._reader)["feed_data"] = self._feed_data
+        self._timer = self._loop.call_later(limit, self._check)
+
+    def cancel(self) -> None:
+        self._timer.cancel()
+        del vars(self._reader)["feed_data"]
+
+    def _feed_data(self, data: bytes) -> None:
+        self._has_received = True
+        type(self._reader).feed_data(self._reader, data)
+
+    def _check(self) -> None:
+        # A blocked loop may not even have sent the request. That excuses the node once.
+        is_excused = not self._was_late and self._loop.time() > self._timer.when() + BLOCKED_LOOP
+        if self._has_received or is_excused:
+            self._has_received, self._was_late = False, self._was_late or is_excused
+            self._timer = self._loop.call_later(self._limit, self._check)
+        else:
+            self.has_expired = True
+            self._transport.abort()
 
 
 class AsyncWire:
@@ -109,12 +148,8 @@ class AsyncWire:
         return connection
 
     async def exchange(self, connection: Connection, requests: Sequence[Request]) -> None:
-        loop = asyncio.get_running_loop()
-        assert connection._writer is not None
-        abort = connection._writer.transport.abort
         for request in requests:
-            # Aborting ends a stalled write as well as a read.
-            deadline = loop.call_later(request.limit, abort)
+            timer = ReplyTimer(connection, request.limit)
             try:
                 if request is requests[0]:
                     await connection.send_packed_command(b"".join(each.payload for each in requests), False)
@@ -122,10 +157,10 @@ class AsyncWire:
             except ERROR_REPLIES as error:
                 request.finish(error=translate(error))
             except (redis.RedisError, OSError) as error:
-                is_late = loop.time() >= deadline.when()
-                raise ConnectionFailed(f"no reply in {request.limit:g} s" if is_late else str(error)) from None
+                reason = f"no reply in {request.limit:g} s" if timer.has_expired else str(error)
+                raise ConnectionFailed(reason) from None
             finally:
-                deadline.cancel()
+                timer.cancel()
 
     async def call(self, function: Callable[[], object]) -> object:
         result = function()
