@@ -21,14 +21,13 @@ def main(arguments: list[str] | None = None) -> int:
     parser.add_argument("app", metavar="MODULE:NAME", help="where the worker is, as in tasks:worker")
     _command.add_arguments(parser)
     parser.add_argument("--threads", "--tasks", type=int, metavar="N", help="jobs at a time in each process, instead of the worker's setting")
-    parser.add_argument("--log-level", default="info", choices=["debug", "info", "warning", "error"])
+    parser.add_argument("--log-level", choices=["debug", "info", "warning", "error"], help="by default info, unless the application configures logging")
     options = parser.parse_args(arguments)
     requests, directory = _child.spawned(), os.getcwd()
     # A program that calls this function with arguments cannot be started again.
     can_spawn = arguments is None and not requests and hasattr(os, "fork")
     if can_spawn and options.start_method == "spawn":
         _command.become_supervisor(vars(options), directory)
-    logging.basicConfig(level=options.log_level.upper(), format=_command.LOG_FORMAT)
     module, colon, name = options.app.partition(":")
     # As with `python -m`, modules of the current directory are found.
     sys.path.insert(0, os.getcwd())
@@ -38,6 +37,10 @@ def main(arguments: list[str] | None = None) -> int:
         if not f"{module}.".startswith(f"{error.name}."):
             raise
         parser.error(f"there is no module {module} here")
+    # This does nothing if the application has configured logging, so it must follow the import.
+    logging.basicConfig(level="INFO", format=_command.LOG_FORMAT)
+    if options.log_level:
+        logging.getLogger().setLevel(options.log_level.upper())
     if (worker := getattr(application, name or "worker", None)) is None:
         parser.error(f"{module} has no {name or 'worker'}")
     if isinstance(worker, disque_asyncio.Worker):
