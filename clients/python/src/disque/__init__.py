@@ -25,14 +25,16 @@ from .errors import (
     QueuePaused,
     Refused,
     ReplyLost,
+    ResultExpired,
     Stale,
     TooLate,
     Unreachable,
     Unsupported,
 )
+from .handles import TaskHandle, TaskStatus
 from .jobs import End, Job
 from .records import Binding, DeadLetter, FailedAttempt, PauseDirection, Policy, Schedule
-from .tasks import Task, TaskHandle
+from .tasks import Task
 from .worker import GiveUp, Snooze, TryAgain, Worker
 
 __all__ = [
@@ -63,11 +65,13 @@ __all__ = [
     "QueuePaused",
     "Refused",
     "ReplyLost",
+    "ResultExpired",
     "Schedule",
     "Snooze",
     "Stale",
     "Task",
     "TaskHandle",
+    "TaskStatus",
     "Then",
     "Tls",
     "TooLate",

@@ -2,11 +2,12 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Mapping
 from typing import Any, TypeVar
 
 from . import _async_client as aio
 from . import client
+from ._core import adds_task
 
 C = TypeVar("C", client.Disque, aio.Disque)
 
@@ -23,6 +24,20 @@ class Producer:
 
     def asyncio(self) -> aio.Disque:
         return self._client(aio.Disque)
+
+    def add(self, queue: str, body: str, options: Mapping[str, Any]) -> str:
+        previous = adds_task.set(True)
+        try:
+            return self.blocking().add(queue, body, **options)
+        finally:
+            adds_task.reset(previous)
+
+    async def aadd(self, queue: str, body: str, options: Mapping[str, Any]) -> str:
+        previous = adds_task.set(True)
+        try:
+            return await self.asyncio().add(queue, body, **options)
+        finally:
+            adds_task.reset(previous)
 
     def _client(self, kind: type[C]) -> C:
         own = self._clients.get(None) or self._clients.setdefault(None, self._open())

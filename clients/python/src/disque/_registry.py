@@ -5,9 +5,10 @@ from __future__ import annotations
 import time
 from collections.abc import Callable, Coroutine
 from contextlib import AbstractContextManager, ExitStack
+from dataclasses import replace
 from typing import TYPE_CHECKING, Any, Generic, ParamSpec, TypeVar, overload
 
-from . import _handlers, _tracing
+from . import _handlers, _ids, _tracing
 from ._options import Duration, JobOptions, seconds
 from ._producer import Producer
 from ._work import _current_job
@@ -115,10 +116,10 @@ class Functions(Generic[F]):
         return sorted(self._queues(), key=lambda queue: turns.get(queue, -1))
 
     def _receive(self, job: Job) -> Job:
-        """Note that the job's queue has had its turn. Return the job as its handler sees it."""
+        """Note that the job's queue has had its turn. Return the job, for a task with the ID of its handle."""
         if job.queue in self._turns:
             self._turns[job.queue] = time.monotonic()
-        return job
+        return replace(job, id=_ids.url_safe(job.id)) if job.queue in self._tasks else job
 
     def _time_limit(self, queue: str) -> float | None:
         return self._time_limits.get(queue) or self.time_limit

@@ -20,6 +20,8 @@ class Then:
     It takes the options of `Disque.add`. `result` is the result of the job that ends.
     """
 
+    _is_task = False
+
     def __init__(
         self,
         queue: str,

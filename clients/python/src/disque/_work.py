@@ -5,6 +5,7 @@ from __future__ import annotations
 import logging
 from contextvars import ContextVar
 
+from . import _ids
 from ._options import Duration
 from .jobs import Job
 
@@ -45,8 +46,8 @@ class GiveUp(Exception):
 
 
 def is_at_most_once(job: Job) -> bool:
-    """A job with `retry=0`, whose ID ends in an even number, is never delivered again."""
-    return int(job.id[-1], 16) % 2 == 0
+    """A job with `retry=0` is never delivered again."""
+    return _ids.is_at_most_once(job.id)
 
 
 def next_pause(failures: int) -> float:

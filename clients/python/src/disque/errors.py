@@ -110,17 +110,24 @@ class Unsupported(DisqueError):
 class JobFailed(DisqueError):
     """The job of a `call` ended without being acknowledged. `reason` is `dead`, `expired`, `cancelled` or the like."""
 
-    def __init__(self, id: str, reason: str) -> None:
+    def __init__(self, id: str, reason: str, error: str | None = None) -> None:
         super().__init__(id, reason)
+        #: For a task, why its last attempt failed: `Type: message`, followed by the stack trace.
+        self.error = error
         self.id = id
         self.reason = reason
 
     def __str__(self) -> str:
-        return f"job {self.id} ended without a result: {self.reason}"
+        cause = f" ({self.error.splitlines()[0]})" if self.error else ""
+        return f"job {self.id} ended without a result: {self.reason}{cause}"
 
 
 class NoResult(DisqueError):
     """A task has succeeded, but its result was too large, was not JSON, or was evicted."""
+
+
+class ResultExpired(NoResult):
+    """No node remembers how a task ended: the time of its `keep` option has passed, or the ID is wrong."""
 
 
 class CommitUnconfirmed(DisqueError):

@@ -7,17 +7,16 @@ import contextlib
 import copy
 import functools
 import inspect
-import json
 from collections.abc import Callable, Coroutine, Iterator
-from typing import TYPE_CHECKING, Any, Generic, ParamSpec, Protocol, TypeVar, cast, overload
+from typing import TYPE_CHECKING, Any, Generic, ParamSpec, Protocol, TypeVar, overload
 
 from ._defaults import Fallback
-from ._options import Duration, JobOptions, add_timeout, check_options, seconds
+from ._options import JobOptions, add_timeout, check_options, seconds
 from ._producer import Producer
 from ._results import Then, exact_json
 from ._work import GiveUp, is_at_most_once, log
-from .errors import JobFailed, NoResult
-from .jobs import End, Job
+from .handles import TaskHandle
+from .jobs import Job
 
 if TYPE_CHECKING:
     from typing_extensions import Unpack
@@ -32,45 +31,6 @@ R_co = TypeVar("R_co", covariant=True)
 DEFAULTS: JobOptions = {"max_deliveries": 5, "keep": 3600}
 #: Seconds that a job may wait after its delay, unless the task or the queue's policy sets `ttl`.
 DEFAULT_TTL = 30 * 86_400
-
-
-class TaskHandle(Generic[R_co]):
-    """One job of a task. Any process can get it from `Task.handle(id)`."""
-
-    def __init__(self, producer: Producer, id: str, *, is_kept: bool) -> None:
-        self.id = id
-        self._producer = producer
-        self._is_kept = is_kept
-
-    def __repr__(self) -> str:
-        return f"TaskHandle({self.id!r})"
-
-    def result(self, timeout: Duration = 30.0) -> R_co:
-        """Wait for what the function returns. Raises `TimeoutError`, or `JobFailed` if the job has failed for good."""
-        client = self._producer.blocking()
-        return self._decode(*client._run(client._core.wait([self.id], seconds(timeout), kept=self._is_kept)))
-
-    async def aresult(self, timeout: Duration = 30.0) -> R_co:
-        client = self._producer.asyncio()
-        return self._decode(*await client._run(client._core.wait([self.id], seconds(timeout), kept=self._is_kept)))
-
-    def cancel(self) -> None:
-        self._producer.blocking().cancel(self.id)
-
-    async def acancel(self) -> None:
-        await self._producer.asyncio().cancel(self.id)
-
-    def _decode(self, end: End) -> R_co:
-        if end.state == "open":
-            raise TimeoutError(f"job {self.id} has not ended yet")
-        if end.reason == "distributed":  # The queues of a topic have their own copies, each with its own result.
-            return cast(R_co, None)
-        if end.reason != "acknowledged":
-            raise JobFailed(self.id, end.reason or end.state)
-        if end.result is None:
-            raise NoResult(f"job {self.id} is done, but its result was not stored; the worker's log may say why")
-        result: R_co = json.loads(end.result)
-        return result
 
 
 class Task(Generic[P, R_co]):
@@ -97,18 +57,20 @@ class Task(Generic[P, R_co]):
         return task
 
     def enqueue(self, /, *args: P.args, **kwargs: P.kwargs) -> TaskHandle[R_co]:
-        return self.handle(self._producer.blocking().add(self.queue, self._body(args, kwargs), **self._add_options()))
+        return self.handle(self._producer.add(self.queue, self._body(args, kwargs), self._add_options()))
 
     async def aenqueue(self, /, *args: P.args, **kwargs: P.kwargs) -> TaskHandle[R_co]:
         body = self._body(args, kwargs)
-        return self.handle(await self._producer.asyncio().add(self.queue, body, **self._add_options()))
+        return self.handle(await self._producer.aadd(self.queue, body, self._add_options()))
 
     def successor(self, /, *args: P.args, **kwargs: P.kwargs) -> Then:
         """For a task or handler to return: this task is enqueued as that job is acknowledged."""
-        return Then(self.queue, self._body(args, kwargs), **self._add_options())
+        then = Then(self.queue, self._body(args, kwargs), **self._add_options())
+        then._is_task = True
+        return then
 
     def handle(self, id: str) -> TaskHandle[R_co]:
-        return TaskHandle(self._producer, id, is_kept=bool(self.options.get("keep")))
+        return TaskHandle(self._producer, id, is_kept=bool(self.options.get("keep")), queue=self.queue)
 
     def _add_options(self) -> dict[str, Any]:
         """`add` declares its timeout as a number."""

@@ -20,6 +20,7 @@ from django.tasks.signals import task_enqueued, task_finished, task_started
 from django.utils import timezone
 from django.utils.json import normalize_json
 
+from .. import _ids
 from .._nodes import Tls
 from .._options import Duration, option_words, seconds
 from .._pool import process_name
@@ -104,7 +105,7 @@ class DisqueBackend(BaseTaskBackend):  # type: ignore[misc]
             backoff=settings.backoff,
             max_deliveries=settings.attempts + SPARE_DELIVERIES,
         )
-        _records.update(result, id=id)
+        _records.update(result, id=_ids.url_safe(id))
         # A worker may have written a later state already.
         self._store(result, replace=False)
         task_enqueued.send(type(self), task_result=result)

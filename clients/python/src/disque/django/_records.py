@@ -10,6 +10,7 @@ from django.tasks import Task, TaskResult, TaskResultStatus
 from django.tasks.base import TaskError
 from django.utils.module_loading import import_string
 
+from .. import _ids
 from .._protocol import to_fields
 from ..client import Disque
 
@@ -67,9 +68,11 @@ class Records:
         self._queue = queue
 
     def put(self, result: TaskResult, ttl: float, *, replace: bool = True) -> None:
+        key = _ids.for_server(result.id)
         # It is delayed for its whole life, so that it is not a backlog.
-        self._disque.add(self._queue, encode(result), key=result.id, replace=replace, delay=ttl, ttl=ttl + 1)
+        self._disque.add(self._queue, encode(result), key=key, replace=replace, delay=ttl, ttl=ttl + 1)
 
     def get(self, id: str) -> bytes | None:
-        reply = self._disque._run(self._disque._core.command(["SHOW", "KEY", self._queue, id], repeatable=True))
+        words = ["SHOW", "KEY", self._queue, _ids.for_server(id)]
+        reply = self._disque._run(self._disque._core.command(words, repeatable=True))
         return to_fields(reply).get("body")

@@ -1,0 +1,144 @@
+"""Finds out where a job stands. SHOW reports one node's view, so the nodes are asked in turn."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping
+from dataclasses import dataclass, replace
+from typing import Any, Literal
+
+from . import _ids
+from ._core import Core
+from ._nodes import Address
+from ._protocol import Call, to_fields, to_text
+from .errors import OUTAGES, AccessDenied
+from .jobs import End
+
+State = Literal["waiting", "delayed", "running", "retrying", "succeeded", "failed", "cancelled", "expired", "unknown"]
+
+#: Seconds that WAITJOB needs to conclude that no node of a cluster knows a job.
+UNKNOWN_AFTER = 2.0
+_END_STATES: Mapping[str, State] = {
+    "acknowledged": "succeeded",
+    "distributed": "succeeded",
+    "cancelled": "cancelled",
+    "replaced": "cancelled",
+    "expired": "expired",
+}
+
+
+@dataclass(frozen=True)
+class Snapshot:
+    """What is known about a job at one moment."""
+
+    state: State
+    #: How it ended, in the words of WAITJOB.
+    reason: str = ""
+    result: bytes | None = None
+    error: str | None = None
+    progress: str | None = None
+    attempt: int = 0
+    body: bytes | None = None
+    key: str | None = None
+    worker: str | None = None
+    #: Unix seconds.
+    delivered_at: float | None = None
+    ended_at: float | None = None
+
+
+def look(core: Core, id: str) -> Call[Snapshot]:
+    if not _ids.is_id(id):
+        return Snapshot("unknown")
+    fields, have_all_answered = yield from find(core, id)
+    if fields and fields["state"] not in (b"done", b"acked"):
+        return _of_unfinished(fields)
+    if reason := fields.get("ended"):
+        end = End(id, "done", to_text(reason), fields.get("result"))
+    elif have_all_answered and not fields and not _ids.is_at_most_once(id):
+        end = End(id, "unknown")
+    else:
+        # A holder may be out of this client's reach, and an at-most-once job may be between two nodes.
+        [end] = yield from core.wait([id], 0.001 if fields else UNKNOWN_AFTER, kept=True)
+    if end.state == "open":
+        return Snapshot("waiting")
+    ended_at = fields.get("ended-at")
+    return replace((yield from _of_end(core, end)), key=_text(fields, "key"), ended_at=ended_at and ended_at / 1000)
+
+
+def wait(core: Core, id: str, timeout: float, *, kept: bool) -> Call[Snapshot]:
+    """Wait until the job has ended, or the time is over."""
+    [end] = yield from core.wait([id], timeout, kept=kept)
+    if end.state != "open":
+        return (yield from _of_end(core, end))
+    if timeout < UNKNOWN_AFTER:
+        try:
+            return (yield from look(core, id))
+        except AccessDenied:  # The user may not run SHOW.
+            pass
+    return Snapshot("waiting")
+
+
+def find(core: Core, id: str, *, any_replica: bool = False) -> Call[tuple[dict[str, Any], bool]]:
+    """Return the fields of SHOW from the node that knows best, and whether every node that was asked has answered."""
+    best: dict[str, Any] = {}
+    have_all_answered = True
+    for node in _nodes(core):
+        try:
+            if node and core.pool.topology.is_avoided(node):
+                have_all_answered = False
+                continue
+            fields = to_fields((yield from core.command(["SHOW", id, "WORKER"], repeatable=True, node=node)))
+        except OUTAGES:
+            if node is None:
+                raise
+            have_all_answered = False
+            continue
+        # A node that merely has a replica does not know whether the job is queued or with a worker.
+        if fields and (any_replica or fields["state"] in (b"queued", b"done") or fields.get("in-flight")):
+            return fields, have_all_answered
+        best = best or fields
+    return best, have_all_answered
+
+
+def _nodes(core: Core) -> Iterator[Address | None]:
+    yield None
+    # The first command has connected, and so learned of the others.
+    yield from filter(None, core.pool.topology.holders())
+
+
+def _of_unfinished(fields: Mapping[str, Any]) -> Snapshot:
+    earlier = fields["nacks"] + fields["additional-deliveries"]
+    state: State = "waiting"
+    if fields.get("in-flight"):
+        state = "running"
+    elif fields["nacks"]:
+        state = "retrying"
+    elif fields["state"] == b"active" and fields["delay"] and not earlier:
+        state = "delayed"
+    return Snapshot(
+        state,
+        error=_text(fields, "last-error"),
+        progress=_text(fields, "progress"),
+        attempt=earlier + (state == "running"),
+        body=fields["body"],
+        worker=_text(fields, "worker-name"),
+        delivered_at=fields.get("delivered-at") and fields["delivered-at"] / 1000,
+    )
+
+
+def _of_end(core: Core, end: End) -> Call[Snapshot]:
+    """A dead letter has the error of a failed job, and outlives its outcome."""
+    snapshot = Snapshot(_END_STATES.get(end.reason, "failed" if end.reason else "unknown"), end.reason, end.result)
+    if end.reason not in ("dead", "") or not _ids.is_id(end.id):
+        return snapshot
+    try:
+        letter, _ = yield from find(core, _ids.of_dead_letter(end.id), any_replica=True)
+    except AccessDenied:
+        return snapshot
+    if not (origin := to_fields(letter.get("dead-letter"))):
+        return snapshot
+    error = _text(letter, "last-error") or f"dead-lettered: {to_text(origin['reason'])}"
+    return replace(snapshot, state="failed", error=error, attempt=int(origin["deliveries"]), body=letter["body"])
+
+
+def _text(fields: Mapping[str, Any], name: str) -> str | None:
+    return fields[name].decode(errors="replace") if fields.get(name) else None

@@ -1,0 +1,97 @@
+"""The handle of an enqueued task: its status, its result and its error."""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Callable
+from dataclasses import dataclass
+from typing import Any, Generic, TypeVar, cast
+
+from . import _ids, _status
+from ._options import Duration, seconds
+from ._producer import Producer
+from ._status import Snapshot, State
+from .errors import JobFailed, NoResult, ResultExpired
+
+__all__ = ["TaskHandle", "TaskStatus"]
+
+R_co = TypeVar("R_co", covariant=True)
+
+
+@dataclass(frozen=True)
+class TaskStatus:
+    #: `unknown` means that no node remembers the job: its `keep` has passed, or the ID is wrong.
+    state: State
+    #: The text that the running attempt last gave to `job.progress`.
+    progress: str | None = None
+    #: The number of deliveries so far. It is 0 once the job has ended, unless it has failed.
+    attempt: int = 0
+    #: Why the last attempt failed: `Type: message`, followed by the stack trace.
+    error: str | None = None
+
+    @property
+    def is_finished(self) -> bool:
+        return self.state not in ("waiting", "delayed", "running", "retrying")
+
+
+class TaskHandle(Generic[R_co]):
+    """One job of a task. Any process can get it from `Task.handle(id)`."""
+
+    def __init__(
+        self, producer: Producer, id: str, *, is_kept: bool, queue: str = "", load: Callable[[Any], Any] | None = None
+    ) -> None:
+        #: The job's ID, in a form that is safe in a URL.
+        self.id = _ids.url_safe(id)
+        self.queue = queue
+        self._producer = producer
+        self._is_kept = is_kept
+        self._load = load
+
+    def __repr__(self) -> str:
+        return f"TaskHandle({self.id!r})"
+
+    def result(self, timeout: Duration = 30.0) -> R_co:
+        """Wait for what the function returns.
+
+        Raises `TimeoutError`, `JobFailed` if the job has failed for good, or `ResultExpired` if it ended too long ago.
+        """
+        client = self._producer.blocking()
+        return self._result(client._run(_status.wait(client._core, self.id, seconds(timeout), kept=self._is_kept)))
+
+    async def aresult(self, timeout: Duration = 30.0) -> R_co:
+        client = self._producer.asyncio()
+        waiting = _status.wait(client._core, self.id, seconds(timeout), kept=self._is_kept)
+        return self._result(await client._run(waiting))
+
+    def status(self) -> TaskStatus:
+        """Where the job stands now. It does not wait for the job."""
+        client = self._producer.blocking()
+        return _public(client._run(_status.look(client._core, self.id)))
+
+    async def astatus(self) -> TaskStatus:
+        client = self._producer.asyncio()
+        return _public(await client._run(_status.look(client._core, self.id)))
+
+    def cancel(self) -> None:
+        self._producer.blocking().cancel(self.id)
+
+    async def acancel(self) -> None:
+        await self._producer.asyncio().cancel(self.id)
+
+    def _result(self, job: Snapshot) -> R_co:
+        if not _public(job).is_finished:
+            raise TimeoutError(f"job {self.id} has not ended yet")
+        if job.state == "unknown":
+            raise ResultExpired(f"no node remembers job {self.id}: the time for which its result is kept has passed")
+        if job.state != "succeeded":
+            raise JobFailed(self.id, job.reason or "dead", job.error)
+        if job.reason == "distributed":  # The queues of a topic have their own copies, each with its own result.
+            return cast(R_co, None)
+        if job.result is None:
+            raise NoResult(f"job {self.id} is done, but its result was not stored; the worker's log may say why")
+        value = json.loads(job.result)
+        return cast(R_co, self._load(value) if self._load else value)
+
+
+def _public(job: Snapshot) -> TaskStatus:
+    return TaskStatus(job.state, job.progress, job.attempt, job.error)
