@@ -10,6 +10,7 @@ import inspect
 from collections.abc import Callable, Coroutine, Iterator
 from typing import TYPE_CHECKING, Any, Generic, ParamSpec, Protocol, TypeVar, overload
 
+from ._conversion import Conversion
 from ._defaults import Fallback
 from ._options import JobOptions, add_timeout, check_options, seconds
 from ._producer import Producer
@@ -43,7 +44,8 @@ class Task(Generic[P, R_co]):
         self.queue = queue
         self.options: JobOptions = _merged(DEFAULTS, options)
         self._producer = producer
-        self._signature = inspect.signature(function)
+        self._conversion = Conversion(function)
+        self._signature = self._conversion.signature
 
     def __call__(self, *args: P.args, **kwargs: P.kwargs) -> Any:
         """Run the function here and now."""
@@ -70,7 +72,8 @@ class Task(Generic[P, R_co]):
         return then
 
     def handle(self, id: str) -> TaskHandle[R_co]:
-        return TaskHandle(self._producer, id, is_kept=bool(self.options.get("keep")), queue=self.queue)
+        load = functools.partial(self._conversion.result, "load")
+        return TaskHandle(self._producer, id, is_kept=bool(self.options.get("keep")), queue=self.queue, load=load)
 
     def _add_options(self) -> dict[str, Any]:
         """`add` declares its timeout as a number."""
@@ -79,11 +82,12 @@ class Task(Generic[P, R_co]):
         return {"ttl": ttl, **self.options, **timeout}
 
     def _body(self, args: tuple[Any, ...], kwargs: dict[str, Any]) -> str:
-        arguments = self._signature.bind(*args, **kwargs).arguments
+        arguments = self._conversion.arguments("dump", self._signature.bind(*args, **kwargs).arguments)
         try:
             return exact_json(arguments)
         except (TypeError, ValueError) as error:
-            raise TypeError(f"the arguments of the task {self.queue} must be JSON: {error}") from None
+            rule = "must be JSON, or be annotated with a type that pydantic supports"
+            raise TypeError(f"the arguments of the task {self.queue} {rule}: {error}") from None
 
     def _arguments(self, job: Job) -> inspect.BoundArguments:
         try:
@@ -92,6 +96,7 @@ class Task(Generic[P, R_co]):
                 raise TypeError("it is not a JSON object")
             if unknown := named.keys() - self._signature.parameters.keys():
                 raise TypeError(f"unexpected argument {min(unknown)!r}")
+            named = self._conversion.arguments("load", named)
             given = inspect.BoundArguments(self._signature, named)  # type: ignore[arg-type, unused-ignore]
             given.apply_defaults()
             return self._signature.bind(*given.args, **given.kwargs)
@@ -103,7 +108,7 @@ class Task(Generic[P, R_co]):
         arguments = self._arguments(job)
         with _final_if_not_retried(job):
             returned = self.function(*arguments.args, **arguments.kwargs)
-        return self._finish(job, returned) if inspect.isawaitable(returned) else _encode(job, returned)
+        return self._finish(job, returned) if inspect.isawaitable(returned) else self._encode(job, returned)
 
     async def _run_async(self, job: Job) -> object:
         """The handler in an asyncio worker, whose event loop a plain function would block."""
@@ -114,7 +119,23 @@ class Task(Generic[P, R_co]):
         with _final_if_not_retried(job):
             while inspect.isawaitable(returned):
                 returned = await returned
-        return _encode(job, returned)
+        return self._encode(job, returned)
+
+    def _encode(self, job: Job, returned: object) -> object:
+        if inspect.isgenerator(returned) or inspect.isasyncgen(returned):
+            return returned  # The worker refuses it.
+        try:
+            value = returned.result if isinstance(returned, Then) else returned
+            result = exact_json(self._conversion.result("dump", value))
+        except (TypeError, ValueError) as error:
+            # The function has done its work, so the job must not run again.
+            log.error("the result of job %s of %s is discarded: %s", job.id, job.queue, error)
+            result = None
+        if not isinstance(returned, Then):
+            return result
+        then = copy.copy(returned)
+        then.result = result
+        return then
 
 
 class TaskDecorator(Protocol):
@@ -123,22 +144,6 @@ class TaskDecorator(Protocol):
 
     @overload
     def __call__(self, function: Callable[P, R], /) -> Task[P, R]: ...
-
-
-def _encode(job: Job, returned: object) -> object:
-    if inspect.isgenerator(returned) or inspect.isasyncgen(returned):
-        return returned  # The worker refuses it.
-    try:
-        result = exact_json(returned.result if isinstance(returned, Then) else returned)
-    except (TypeError, ValueError) as error:
-        # The function has done its work, so the job must not run again.
-        log.error("the result of job %s of %s is discarded: %s", job.id, job.queue, error)
-        result = None
-    if not isinstance(returned, Then):
-        return result
-    then = copy.copy(returned)
-    then.result = result
-    return then
 
 
 @contextlib.contextmanager

@@ -1,0 +1,128 @@
+"""Converts the arguments and results of tasks to plain JSON and back, by their annotations.
+
+A value whose annotation is missing, unknown or a JSON type is neither converted nor validated. Pydantic does the rest.
+"""
+
+from __future__ import annotations
+
+import collections.abc
+import functools
+import inspect
+import json
+import types
+import typing
+from collections.abc import Callable, Mapping
+from typing import Any, Literal
+
+Direction = Literal["dump", "load"]
+
+_JSON_SCALARS = (type(None), bool, int, float, str)
+_JSON_ARRAYS = (list, collections.abc.Sequence, collections.abc.Iterable, collections.abc.Collection)
+_JSON_OBJECTS = (dict, collections.abc.Mapping, collections.abc.MutableMapping)
+#: What pydantic writes instead of a `SecretStr`.
+_MASKED = b'"**********"'
+
+
+class Converter:
+    """For one annotation. `None` always passes. Both methods raise `ValueError` for a value that does not fit."""
+
+    def __init__(self, annotation: object) -> None:
+        # Importing it takes a tenth of a second, which tasks with only JSON types are spared.
+        import pydantic  # type: ignore[import-not-found, unused-ignore]
+
+        self._adapter: Any = pydantic.TypeAdapter(annotation)
+
+    def dump(self, value: Any) -> Any:
+        if value is None:
+            return None
+        valid = _briefly(self._adapter.validate_python, value)
+        data = self._adapter.dump_json(valid, by_alias=True, round_trip=True, warnings="error")
+        # A value that the receiver could not read is refused here, where the caller sees the error.
+        copy = _briefly(self._adapter.validate_json, data)
+        if _MASKED in data and copy != valid:
+            raise ValueError("a secret would arrive as asterisks")
+        return json.loads(data)
+
+    def load(self, value: Any) -> Any:
+        return None if value is None else _briefly(self._adapter.validate_json, json.dumps(value))
+
+
+class Conversion:
+    """For one function. Annotations are read at first use, when the names that they refer to are defined."""
+
+    def __init__(self, function: Callable[..., object]) -> None:
+        self.signature = inspect.signature(function)
+        self._function = function
+
+    def arguments(self, direction: Direction, named: Mapping[str, Any]) -> dict[str, Any]:
+        """Convert `BoundArguments.arguments`, or raise `TypeError`."""
+        converted = dict(named)
+        for name in self._converters.keys() & named.keys():
+            kind, value = self.signature.parameters[name].kind, named[name]
+            convert = functools.partial(self._convert, direction, name)
+            if kind is inspect.Parameter.VAR_POSITIONAL:
+                converted[name] = [convert(each) for each in value]
+            elif kind is inspect.Parameter.VAR_KEYWORD:
+                converted[name] = {key: convert(each) for key, each in dict(value).items()}
+            else:
+                converted[name] = convert(value)
+        return converted
+
+    def result(self, direction: Direction, value: Any) -> Any:
+        """A result that does not fit its annotation stays as it is, since the task has done its work."""
+        try:
+            return self._convert(direction, "return", value) if "return" in self._converters else value
+        except TypeError:
+            return value
+
+    def _convert(self, direction: Direction, name: str, value: Any) -> Any:
+        try:
+            return getattr(self._converters[name], direction)(value)
+        except ValueError as error:
+            raise TypeError(f"the argument {name!r} does not fit its annotation: {error}") from None
+
+    @functools.cached_property
+    def _converters(self) -> dict[str, Converter]:
+        annotations = {name: parameter.annotation for name, parameter in self.signature.parameters.items()}
+        annotations["return"] = self.signature.return_annotation
+        namespace = getattr(inspect.unwrap(self._function), "__globals__", {})
+        return {name: found for name, each in annotations.items() if (found := _converter(each, namespace))}
+
+
+def _converter(annotation: object, namespace: dict[str, Any]) -> Converter | None:
+    try:
+        holder: Any = types.SimpleNamespace(__annotations__={"value": annotation})
+        resolved = typing.get_type_hints(holder, namespace, include_extras=True)["value"]
+        return None if _is_json(resolved, frozenset()) else Converter(resolved)
+    except (AttributeError, NameError, RuntimeError, SyntaxError, TypeError):
+        return None  # Its name exists only for type checkers, or pydantic does not support the type.
+
+
+def _is_json(annotation: Any, enclosing: frozenset[int]) -> bool:
+    if annotation in (Any, object, inspect.Parameter.empty, *_JSON_SCALARS) or id(annotation) in enclosing:
+        return True
+    origin, parts = typing.get_origin(annotation) or annotation, typing.get_args(annotation)
+    if origin is Literal:
+        return all(type(part) in _JSON_SCALARS for part in parts)
+    if origin in _JSON_OBJECTS and parts and parts[0] not in (str, Any):
+        return False
+    if origin is typing.Annotated:
+        parts = parts[:1]
+    elif inspect.isclass(origin) and issubclass(origin, dict) and hasattr(origin, "__total__"):  # A TypedDict.
+        parts = tuple(typing.get_type_hints(origin).values())
+    elif aliased := getattr(origin, "__supertype__", None) or getattr(origin, "__value__", None):
+        parts = (aliased, *parts)  # A NewType, or an alias of the `type` statement.
+    elif origin not in (typing.Union, types.UnionType, *_JSON_ARRAYS, *_JSON_OBJECTS):
+        return isinstance(origin, (typing.TypeVar, typing.ForwardRef))
+    return all(_is_json(part, enclosing | {id(annotation)}) for part in parts)
+
+
+def _briefly(validate: Callable[[Any], Any], value: object) -> Any:
+    """Pydantic's messages have several lines, and quote the value, which may be confidential."""
+    try:
+        return validate(value)
+    except ValueError as error:
+        if not hasattr(error, "errors"):
+            raise
+        first = error.errors()[0]
+        raise ValueError(": ".join([*map(str, first["loc"]), first["msg"]])) from None
