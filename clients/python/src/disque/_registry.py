@@ -9,8 +9,9 @@ from dataclasses import replace
 from typing import TYPE_CHECKING, Any, Generic, ParamSpec, TypeVar, overload
 
 from . import _handlers, _ids, _tracing
-from ._options import Duration, JobOptions, seconds
+from ._options import Duration, seconds
 from ._producer import Producer
+from ._task_options import TaskOptions
 from ._work import _current_job
 from .jobs import Job
 from .tasks import Task, TaskDecorator
@@ -69,7 +70,7 @@ class Functions(Generic[F]):
 
     @overload
     def task(
-        self, *, queue: str | None = None, time_limit: Duration | None = None, **options: Unpack[JobOptions]
+        self, *, queue: str | None = None, time_limit: Duration | None = None, **options: Unpack[TaskOptions]
     ) -> TaskDecorator: ...
 
     def task(  # type: ignore[misc]

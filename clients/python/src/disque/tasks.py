@@ -10,11 +10,12 @@ import inspect
 from collections.abc import Callable, Coroutine, Iterator
 from typing import TYPE_CHECKING, Any, Generic, ParamSpec, Protocol, TypeVar, overload
 
+from . import _task_options
 from ._conversion import Conversion
-from ._defaults import Fallback
-from ._options import JobOptions, add_timeout, check_options, seconds
+from ._options import JobOptions
 from ._producer import Producer
 from ._results import Then, exact_json
+from ._task_options import DEFAULTS, TaskOptions
 from ._work import GiveUp, is_at_most_once, log
 from .handles import TaskHandle
 from .jobs import Job
@@ -28,21 +29,16 @@ P = ParamSpec("P")
 R = TypeVar("R")
 R_co = TypeVar("R_co", covariant=True)
 
-#: A delivery limit makes a job that keeps failing a dead letter. An option that is `None` leaves it to the queue.
-DEFAULTS: JobOptions = {"max_deliveries": 5, "keep": 3600}
-#: Seconds that a job may wait after its delay, unless the task or the queue's policy sets `ttl`.
-DEFAULT_TTL = 30 * 86_400
-
 
 class Task(Generic[P, R_co]):
     """What `@worker.task` makes of a function. A job's body is a JSON object with the arguments by name."""
 
-    def __init__(self, function: Callable[P, Any], queue: str, producer: Producer, options: JobOptions) -> None:
+    def __init__(self, function: Callable[P, Any], queue: str, producer: Producer, options: TaskOptions) -> None:
         functools.update_wrapper(self, function)
-        check_options(**options)
         self.function = function
         self.queue = queue
-        self.options: JobOptions = _merged(DEFAULTS, options)
+        self._declared = _task_options.normalize(queue, options)
+        self.options: JobOptions = _task_options.merge(DEFAULTS, self._declared)
         self._producer = producer
         self._conversion = Conversion(function)
         self._signature = self._conversion.signature
@@ -51,11 +47,10 @@ class Task(Generic[P, R_co]):
         """Run the function here and now."""
         return self.function(*args, **kwargs)
 
-    def using(self, **options: Unpack[JobOptions]) -> Task[P, R_co]:
+    def using(self, **options: Unpack[TaskOptions]) -> Task[P, R_co]:
         """The same task with other options of `Disque.add`, such as `delay` or `at`."""
-        check_options(**options)
         task = copy.copy(self)
-        task.options = _merged(self.options, options)
+        task.options = _task_options.merge(self.options, _task_options.normalize(self.queue, options))
         return task
 
     def enqueue(self, /, *args: P.args, **kwargs: P.kwargs) -> TaskHandle[R_co]:
@@ -76,10 +71,7 @@ class Task(Generic[P, R_co]):
         return TaskHandle(self._producer, id, is_kept=bool(self.options.get("keep")), queue=self.queue, load=load)
 
     def _add_options(self) -> dict[str, Any]:
-        """`add` declares its timeout as a number."""
-        timeout = {"timeout": add_timeout(self.options["timeout"])} if "timeout" in self.options else {}
-        ttl = Fallback(DEFAULT_TTL + seconds(self.options.get("delay") or 0))
-        return {"ttl": ttl, **self.options, **timeout}
+        return _task_options.for_add(self.options, self._declared)
 
     def _body(self, args: tuple[Any, ...], kwargs: dict[str, Any]) -> str:
         arguments = self._conversion.arguments("dump", self._signature.bind(*args, **kwargs).arguments)
@@ -155,12 +147,3 @@ def _final_if_not_retried(job: Job) -> Iterator[None]:
         if isinstance(error, GiveUp) or not is_at_most_once(job):
             raise
         raise GiveUp(f"{type(error).__name__}: {error}") from error
-
-
-def _merged(defaults: JobOptions, options: JobOptions) -> JobOptions:
-    """The server accepts `retry=0` only with one replica."""
-    merged: JobOptions = {**defaults, **options}
-    retry = merged.get("retry")
-    if retry is not None and not retry and merged.get("replicate") is None:
-        merged["replicate"] = 1
-    return merged
