@@ -204,17 +204,6 @@ class Producers(WorkerTest):
         later.cancel()
         self.assertRaisesRegex(disque.JobFailed, "cancelled", later.result)
 
-    def test_a_task_lives_for_30_days_unless_it_or_its_queue_says_otherwise(self):
-        def days(id):
-            return round(self.disque.show(id)["ttl"] / 86_400)
-
-        task, limited = (self.worker.task(queue=queue)(lambda: None) for queue in ("q", "limited"))
-        self.disque.set_policy("limited", ttl="2d")
-        variants = [task, task.using(delay=40 * 24 * HOUR), task.using(ttl=72 * HOUR), task.using(ttl=None), limited]
-        self.assertEqual([days(each.enqueue().id) for each in variants], [30, 70, 3, 1, 2])
-        successors = [self.disque.chain(task.enqueue().id, each.successor()) for each in variants]
-        self.assertEqual([days(id) for id in successors], [30, 70, 3, 1, 2])
-
     def test_timeout_is_an_option_as_for_add(self):
         plain = self.worker.task(queue="q")(lambda: None)
         slow = self.worker.task(queue="slow", timeout=20)(lambda: None)

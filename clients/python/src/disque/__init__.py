@@ -5,7 +5,7 @@
 
 from ._nodes import Tls
 from ._results import Then
-from ._work import current_job
+from ._work import NeedsNewerWorker, current_job
 from .cancellation import Cancellation, JobAborted
 from .client import Disque
 from .errors import (
@@ -21,6 +21,7 @@ from .errors import (
     NoSuchJob,
     NotEnoughCopies,
     OutOfMemory,
+    ProcessDied,
     QueueFull,
     QueuePaused,
     Refused,
@@ -30,11 +31,12 @@ from .errors import (
     TooLate,
     Unreachable,
     Unsupported,
+    WorkerStuck,
 )
 from .handles import TaskHandle, TaskStatus
 from .jobs import End, Job
 from .records import Binding, DeadLetter, FailedAttempt, PauseDirection, Policy, Schedule
-from .tasks import Task
+from .tasks import Task, current_batch
 from .worker import GiveUp, Snooze, TryAgain, Worker
 
 __all__ = [
@@ -55,12 +57,14 @@ __all__ = [
     "JobFailed",
     "Leaving",
     "Loading",
+    "NeedsNewerWorker",
     "NoResult",
     "NoSuchJob",
     "NotEnoughCopies",
     "OutOfMemory",
     "PauseDirection",
     "Policy",
+    "ProcessDied",
     "QueueFull",
     "QueuePaused",
     "Refused",
@@ -79,5 +83,7 @@ __all__ = [
     "Unreachable",
     "Unsupported",
     "Worker",
+    "WorkerStuck",
+    "current_batch",
     "current_job",
 ]

@@ -87,6 +87,10 @@ class StopRequests:
         self.force |= is_repeat or number in QUIT_SIGNALS
         self.stop = True
 
+    @property
+    def is_signalled(self) -> bool:
+        return self._first < math.inf
+
     def unblock(self) -> None:
         """Call this once the handlers are installed. The supervisor blocks the signals while it forks."""
         if self._supervisor:

@@ -2,17 +2,25 @@
 
 from __future__ import annotations
 
+import asyncio
 import json
 import logging
 import os
+import re
+import signal
 import sys
-from argparse import ArgumentParser
-from collections.abc import Mapping
+import threading
+from argparse import ArgumentParser, ArgumentTypeError
+from collections.abc import Iterator, Mapping
+from contextlib import contextmanager, nullcontext
 from typing import Any, NoReturn
 
 from . import _child, _inherited, _starters
+from . import asyncio as aio
+from ._registry import Functions
 from ._supervisor import Supervisor
 from .errors import DisqueError
+from .worker import Worker
 
 LOG_FORMAT = "%(asctime)s %(levelname)s %(process)d %(name)s: %(message)s"
 _SETTINGS_VARIABLE = "DISQUE_SUPERVISOR_SETTINGS"
@@ -23,20 +31,44 @@ _SUPERVISOR_PROGRAM = (
 
 
 def add_arguments(parser: ArgumentParser) -> None:
-    parser.add_argument("--processes", type=int, default=1, metavar="N", help="how many processes (1)")
-    parser.add_argument(
+    add = parser.add_argument
+    add("--processes", type=int, default=1, metavar="N", help="how many processes (1)")
+    add("--max-tasks", type=_positive, metavar="N", help="replace a process after so many jobs")
+    add("--max-memory", type=_size, metavar="SIZE", help="replace a process that uses more, such as 500mb")
+    add("--reload", action="store_true", help="restart when a Python file changes; for development")
+    add(
         "--start-method",
         choices=["fork", "spawn"],
         help="whether processes are copies of one that has imported the application, or each import it; "
-        "by default they are forked unless the import has opened connections",
+        "by default several are forked, unless the import has opened connections",
     )
+
+
+def configure(worker: Functions[Any], options: Mapping[str, Any]) -> None:
+    worker.max_tasks = options["max_tasks"] or worker.max_tasks
+    worker.max_memory = options["max_memory"] or worker.max_memory
+
+
+def always_spawns(options: Mapping[str, Any]) -> bool:
+    """A single process imports the application itself, so that it has the threads that the import starts."""
+    method = options["start_method"]
+    return bool(options["reload"] or method == "spawn" or (method is None and options["processes"] <= 1))
 
 
 def should_spawn(options: Mapping[str, Any]) -> bool:
     """Call this after the application is imported."""
-    if method := options["start_method"]:
-        return bool(method == "spawn")
-    return options["processes"] > 1 and _inherited.needs_fresh_processes()
+    return always_spawns(options) or (options["start_method"] is None and _inherited.needs_fresh_processes())
+
+
+def run(worker: Worker | aio.Worker, options: Mapping[str, Any]) -> None:
+    """Run the worker in forked processes, or else in this one."""
+    if options["processes"] > 1 or options["start_method"] == "fork":
+        worker._check()
+        Supervisor(_starters.forking(worker._serve), max(1, options["processes"]), worker._poll).run()
+    elif isinstance(worker, Worker):
+        worker.run()
+    else:
+        asyncio.run(worker.run())
 
 
 def become_supervisor(options: Mapping[str, Any], directory: str) -> NoReturn:
@@ -48,6 +80,7 @@ def become_supervisor(options: Mapping[str, Any], directory: str) -> NoReturn:
         "path": [os.path.abspath(entry) for entry in sys.path],
         "processes": max(1, options["processes"]),
         "log_level": options.get("log_level") or "info",
+        "reload": options["reload"],
     }
     _child.run_exit_handlers()
     _inherited.disconnect()
@@ -59,7 +92,48 @@ def become_supervisor(options: Mapping[str, Any], directory: str) -> NoReturn:
 def supervise(settings: Mapping[str, Any]) -> None:
     """The program that `become_supervisor` starts."""
     logging.basicConfig(level=settings["log_level"].upper(), format=LOG_FORMAT)
+    supervisor = Supervisor(_starters.spawning([sys.executable, *sys.argv[1:]]), settings["processes"])
+    for number in (signal.SIGHUP, signal.SIGUSR1, signal.SIGUSR2):
+        if signal.getsignal(number) is not signal.SIG_IGN:
+            signal.signal(number, supervisor.forward)
     try:
-        Supervisor(_starters.spawning([sys.executable, *sys.argv[1:]]), settings["processes"]).run()
+        with _watching_code(supervisor) if settings["reload"] else nullcontext():
+            supervisor.run()
     except (DisqueError, ValueError, TypeError) as error:
         sys.exit(f"disque-worker: {error}")
+
+
+@contextmanager
+def _watching_code(supervisor: Supervisor) -> Iterator[None]:
+    try:
+        import watchfiles  # type: ignore[import-not-found, unused-ignore]
+    except ImportError:
+        raise ValueError("--reload needs watchfiles: install disque-client[reload]") from None
+    logging.getLogger("watchfiles").setLevel(logging.WARNING)
+    supervisor.has_code_changed = False
+    stop = threading.Event()
+
+    def watch() -> None:
+        for _ in watchfiles.watch(".", watch_filter=watchfiles.PythonFilter(), stop_event=stop):
+            supervisor.has_code_changed = True
+
+    thread = threading.Thread(target=watch, name="disque-reload")
+    thread.start()
+    try:
+        yield
+    finally:
+        stop.set()
+        thread.join()
+
+
+def _positive(text: str) -> int:
+    if not text.isdigit() or not int(text):
+        raise ArgumentTypeError(f"{text!r} is not a positive number")
+    return int(text)
+
+
+def _size(text: str) -> int:
+    """A unit is required, since other task queues read a bare number as kilobytes or as bytes."""
+    if not (match := re.fullmatch(r"(\d+(?:\.\d+)?) ?([kmg])i?b?", text.lower())) or not float(match[1]):
+        raise ArgumentTypeError(f"{text!r} is not a size such as 500mb or 2gb")
+    return int(float(match[1]) * {"k": 1 << 10, "m": 1 << 20, "g": 1 << 30}[match[2]])

@@ -169,7 +169,7 @@ class Core:
             options: AddOptions = {**(yield from self.policies.apply(then.queue, then.options)), "attributes": sending.attributes}
             words += ["THEN", "ADDJOB", then.queue, then.body, milliseconds(then.timeout), *option_words(**options)]
             successor = _text((yield from self.command(words, patience=then.timeout, repeatable=True)))
-            sending.id = _ids.url_safe(successor) if then._is_task else successor
+            sending.id = _ids.url_safe(successor) if then._task else successor
         return successor
 
     def wait(self, ids: Sequence[str], timeout: float, *, kept: bool = False) -> Call[list[End]]:

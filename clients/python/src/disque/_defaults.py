@@ -3,11 +3,11 @@
 from __future__ import annotations
 
 import math
-import re
 import time
 from collections.abc import Callable, Mapping
 from typing import Any, TypeVar, cast
 
+from ._options import parse_duration
 from ._protocol import Call, to_text
 from .errors import Refused, ReplyLost
 
@@ -15,8 +15,6 @@ Options = TypeVar("Options", bound=Mapping[str, Any])
 
 #: Seconds for which a queue's policy is cached.
 POLICY_CACHE = 60.0
-#: Seconds per unit of the durations in QCONF GET that can be short.
-_UNITS = {"ms": 0.001, "s": 1, "m": 60}
 
 
 class Fallback(float):
@@ -53,11 +51,10 @@ class QueuePolicies:
             return options
         policy = yield from self.of(queue)
         overridden = fallbacks & policy.keys()
-        if "ttl" in overridden and "retry" in fallbacks and _seconds(policy["ttl"]) < 10 * options.get("retry", 0):
+        if (
+            "ttl" in overridden
+            and "retry" in fallbacks
+            and parse_duration(policy["ttl"]) < 10 * options.get("retry", 0)
+        ):
             overridden = fallbacks  # The server's lease, a tenth of the TTL, leaves time for another attempt.
         return cast(Options, {name: value for name, value in options.items() if name not in overridden})
-
-
-def _seconds(duration: str) -> float:
-    match = re.fullmatch(r"(\d+)(ms|s|m)", duration)
-    return int(match[1]) * _UNITS[match[2]] if match else math.inf

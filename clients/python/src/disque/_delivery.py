@@ -10,18 +10,18 @@ from collections.abc import Callable
 from contextlib import suppress
 from dataclasses import dataclass
 from functools import partial
-from typing import Any
+from typing import Any, Literal, NamedTuple
 
-from . import _results
+from . import _batches, _results, _rules
 from ._core import Core
 from ._lease import Lease
 from ._options import seconds
 from ._protocol import Call
 from ._registry import Functions
 from ._results import Then
-from ._work import GiveUp, Snooze, TryAgain, is_at_most_once, log
+from ._work import GiveUp, NeedsNewerWorker, Snooze, TryAgain, is_at_most_once, log
 from .cancellation import JobAborted
-from .errors import OUTAGES, Cancelled, DisqueError, Refused, ReplyLost, Stale, Unsupported
+from .errors import OUTAGES, Cancelled, DisqueError, ProcessDied, Refused, ReplyLost, Stale, Unsupported
 from .jobs import Job
 
 #: Shorter jobs need no renewal.
@@ -38,6 +38,9 @@ LONGEST_REASON = 4096
 SETTLE_RETRY = 0.25
 #: Seconds for a `Snooze` without a delay. With none, the job would spin, since no limit ends it.
 DEFAULT_SNOOZE = 1.0
+#: Seconds before a job of a dead process starts again. The others of that process arrive meanwhile, so that the
+#: supervisor knows of them if it dies again.
+CRASH_PAUSE = 0.5
 
 _discarded_types: set[type] = set()
 
@@ -50,17 +53,67 @@ class Outcome:
     error: BaseException | None = None
 
 
+class Nack(NamedTuple):
+    """How a job is given back."""
+
+    kind: Literal["failure", "uncounted", "dead"]
+    reason: str | None
+    delay: float | None = None
+
+
 class Delivery:
     """The caller must not let `renew` overlap or follow `settle`: WORKING would take a job out of its queue again."""
 
     def __init__(self, job: Job, functions: Functions[Any]) -> None:
         self.job = job
-        self.lease = Lease(job, FIRST_RENEWAL, RENEWAL_INTERVAL)
-        self.deadline = time.monotonic() + (functions._time_limit(job.queue) or math.inf)
+        self._functions = functions
+        self._rules = functions._rules.get(job.queue)
+        wanted = self._rules.lease(job) if self._rules else None
+        self.lease = Lease(job, FIRST_RENEWAL, RENEWAL_INTERVAL, wanted=wanted)
+        #: When the time limit passes, on the monotonic clock.
+        self.deadline = math.inf
+        #: The stack of the job's code at that time.
+        self.hung_at = ""
+        #: Whether no other job may run beside it, and whether the death of its process would count as its failure.
+        self.runs_alone = self.is_suspect = False
         self._last_renewal = time.monotonic()
-        #: A task that cannot run again is dead-lettered however it fails, since a caller may wait for its end.
-        self._is_last_attempt = job.queue in functions._tasks and is_at_most_once(job)
+        self._has_judged = self._has_logged = False
+        self._nack: Nack | None = None
         self._has_warned = False
+
+    def inspect(self, core: Core) -> Call[Outcome | None]:
+        """Return an outcome if the job's code is not to run now."""
+        job = self.job
+        if self._rules and _batches.is_barrier(job.body):
+            return Outcome("null")
+        members = _batches.unwrap(job.body)[0] if self._rules else None
+        try:
+            if members and not (yield from _batches.have_ended(core, members)):
+                return Outcome(error=Snooze(delay=_batches.pause(job._turn)))
+            if job.additional_deliveries:
+                return (yield from self._inspect_redelivery(core))
+        except DisqueError as error:
+            if members:
+                return Outcome(error=Snooze(delay=_batches.pause(job._turn)) if isinstance(error, OUTAGES) else error)
+        return None
+
+    def _inspect_redelivery(self, core: Core) -> Call[Outcome | None]:
+        job, shown = self.job, (yield from _rules.show(core, self.job))
+        left = (yield from self._rules.attempts_left(core, job, shown)) if self._rules and shown else None
+        has_lost_lease = _rules.has_lost_its_lease(job, shown)
+        if left is not None and left <= 0 and has_lost_lease:
+            return Outcome(error=GiveUp("the worker of its last attempt fell silent"))
+        # After one crash, most of the process's jobs are innocent, and running them one by one would be slow.
+        is_repeat = job._turn >= 3 and (has_lost_lease or _rules.has_lost_its_process(shown))
+        self.runs_alone = is_repeat or (has_lost_lease and left == 1)
+        if _rules.has_lost_its_process(shown) and not self.runs_alone:
+            yield "sleep", CRASH_PAUSE
+        # Without SHOW the job cannot be singled out, and uncounted crashes would repeat forever.
+        self.is_suspect = self.runs_alone or (job._turn >= 3 and not shown)
+        return None
+
+    def start(self) -> None:
+        self.deadline = time.monotonic() + (self._functions._time_limit(self.job) or math.inf)
 
     @property
     def due(self) -> float:
@@ -80,7 +133,9 @@ class Delivery:
             try:
                 if outcome.error is None:
                     return (yield from self._succeed(core, outcome.result))
-                return (yield from self._fail(core, outcome.error, is_repeat=attempt > 0))
+                return (yield from self._fail(core, outcome.error))
+            except Cancelled:
+                return log.info("the outcome of job %s is discarded, since the job was cancelled", self.job.id)
             except Exception as error:
                 # Without a token, a second NACK could take the job from its next worker.
                 is_safe = outcome.error is None or self.lease.token or not isinstance(error, ReplyLost)
@@ -105,8 +160,13 @@ class Delivery:
             log.warning("job %s waits for its retry time: %s", self.job.id, error)
 
     def _succeed(self, core: Core, returned: object) -> Call[None]:
+        if self._rules and not (yield from self._rules.may_succeed(core, self.job)):
+            return
         if not isinstance(returned, Then):
-            return (yield from self._acknowledge(core, returned))
+            yield from self._acknowledge(core, returned)
+            if self._rules:
+                yield from self._rules.on_success(self.job)
+            return
         result = self._result(returned.result)
         try:
             yield from self._complete(partial(core.chain, self.job.id, result=result, then=returned))
@@ -120,7 +180,7 @@ class Delivery:
         if (result := self._result(returned)) is not None:
             try:
                 return (yield from self._complete(partial(core.ack, [self.job.id], result=result)))
-            except (Stale, *OUTAGES):
+            except (Cancelled, Stale, *OUTAGES):
                 raise
             except Refused as error:
                 log.error("the result of job %s of %s is discarded: %s", self.job.id, self.job.queue, error)
@@ -147,31 +207,51 @@ class Delivery:
             yield from send(self.lease.token)
         except Stale:
             # A group needs the refusal to keep its order. Only there is the token more than the number of the attempt.
-            if self.job.token > self.job.attempt:
+            if self.job.token > self.job._turn:
                 raise
             yield from send(0)
 
-    def _fail(self, core: Core, error: BaseException, *, is_repeat: bool = False) -> Call[None]:
-        job = self.job
-        if not is_repeat:
-            _log_failure(job, error)
-        delay, reason = None, _describe(error)
-        if isinstance(error, GiveUp) or (self._is_last_attempt and job.cancellation.reason != "cancelled"):
-            return (yield from self._dead_letter(core, reason))
-        if isinstance(error, TryAgain):
-            delay, reason = _delay(job, error), _one_line(str(error))
-        # NACK would take the job from the worker that has it now.
-        if job.cancellation.reason in ("cancelled", "lease-lost"):
+    def _fail(self, core: Core, error: BaseException) -> Call[None]:
+        # During an outage this is called again, and only the command is repeated.
+        if not self._has_judged:
+            self._nack = yield from self._judge(core, error)
+            self._has_judged = True
+        if (nack := self._nack) is None:
             return
-        # A shutdown is no failure of the job.
-        is_shutdown = isinstance(error, JobAborted) and error.reason == "shutdown"
-        if is_shutdown or isinstance(error, Snooze):
-            pause = 0 if is_shutdown else DEFAULT_SNOOZE if delay is None else delay
-            yield from core.snooze([job.id], pause, reason or None, self.lease.token)
+        if nack.kind == "dead":
+            return (yield from self._dead_letter(core, nack.reason or ""))
+        if nack.kind == "uncounted":
+            yield from core.snooze([self.job.id], nack.delay or 0, nack.reason, self.lease.token)
         else:
-            yield from core.nack([job.id], delay, reason or None, False, self.lease.token)
+            yield from core.nack([self.job.id], nack.delay, nack.reason, False, self.lease.token)
         if "NACK" in core.lacking:
             yield "sleep", 0.1  # This server has no backoff, and delivers the job again at once.
+
+    def _judge(self, core: Core, error: BaseException) -> Call[Nack | None]:
+        job = self.job
+        if isinstance(error, NeedsNewerWorker):
+            error = yield from _rules.leave_for_newer_worker(core, job, error, self._functions.deploy_window)
+        if not self._has_logged:
+            self._has_logged = True
+            _log_failure(job, error)
+        reason = _describe(error, self.hung_at)
+        # A task that cannot run again is dead-lettered however it fails, since a caller may wait for its end.
+        is_only_attempt = bool(self._rules) and is_at_most_once(job) and job.cancellation.reason != "cancelled"
+        verdict = _rules.Verdict(is_final=isinstance(error, GiveUp) or is_only_attempt)
+        if job.cancellation.reason in ("cancelled", "lease-lost"):
+            # NACK would take the job from the worker that has it now.
+            return Nack("dead", reason) if verdict.is_final else None
+        if isinstance(error, JobAborted) and error.reason == "shutdown" and not verdict.is_final:
+            return Nack("uncounted", reason)
+        if self._rules:
+            verdict = yield from self._rules.on_failure(core, job, error, is_final=verdict.is_final)
+        if verdict.is_final:
+            return Nack("dead", reason)
+        delay = _delay(job, error) if isinstance(error, TryAgain) else None
+        text = _one_line(str(error)) or None if isinstance(error, TryAgain) else reason
+        if _rules.is_counted(error):
+            return Nack("failure", text, verdict.delay if delay is None else delay)
+        return Nack("uncounted", text, DEFAULT_SNOOZE if delay is None and isinstance(error, Snooze) else delay)
 
     def _dead_letter(self, core: Core, reason: str) -> Call[None]:
         job = self.job
@@ -187,6 +267,8 @@ def _log_failure(job: Job, error: BaseException) -> None:
         log.error("job %s of %s is dead-lettered: %s", job.id, job.queue, error)
     elif isinstance(error, JobAborted):
         log.warning("job %s of %s was aborted: %s", job.id, job.queue, error.reason)
+    elif isinstance(error, ProcessDied):
+        log.warning("job %s of %s was interrupted: %s", job.id, job.queue, error)
     elif not isinstance(error, TryAgain):
         log.error("job %s of %s failed at attempt %d", job.id, job.queue, job.attempt, exc_info=error)
 
@@ -202,12 +284,12 @@ def _delay(job: Job, again: TryAgain) -> float | None:
     return None
 
 
-def _describe(error: BaseException) -> str:
+def _describe(error: BaseException, hung_at: str) -> str:
     """One line, and for an unexpected error the end of its stack trace."""
     summary = _one_line(f"{type(error).__name__}: {error}")
-    if isinstance(error, (GiveUp, JobAborted, TryAgain)):
+    if isinstance(error, (GiveUp, JobAborted, ProcessDied, TryAgain)):
         if error.__cause__ is None:
-            return summary
+            return f"{summary}\n{hung_at}".rstrip("\n")
         error = error.__cause__
     # The first frame is the worker's.
     frames = error.__traceback__ and (error.__traceback__.tb_next or error.__traceback__)

@@ -9,6 +9,7 @@ import time
 from ._core import Core
 from ._nodes import Address
 from ._protocol import Call
+from ._task_options import SERVER_LEASE
 from .cancellation import Reason
 from .errors import Cancelled, DisqueError, NoSuchJob, Refused, ReplyLost, Stale, TooLate, Unreachable
 from .jobs import Job
@@ -17,14 +18,18 @@ log = logging.getLogger("disque.worker")
 
 
 class Lease:
-    def __init__(self, job: Job, first_renewal: float, longest_interval: float = math.inf) -> None:
+    def __init__(
+        self, job: Job, first_renewal: float, longest_interval: float = math.inf, *, wanted: float | None = None
+    ) -> None:
+        """`wanted`: the seconds to renew it by, if the job has only the server's default."""
+        self._wanted = wanted
         self._id = job.id
         self._longest_interval = longest_interval
         self._renewed = time.monotonic()
         #: The job's RETRY, once a node has reported it. 0 means that it is delivered at most once.
         self._seconds: float | None = None
-        #: Past half of the job's TTL, only `WORKING id FOR seconds` can renew it.
-        self._is_late = False
+        #: Whether it is renewed with `WORKING id FOR seconds`, as it must be past half of the job's TTL.
+        self._names_duration = False
         #: The node that knows the job, if the client's usual one does not.
         self._holder: Address | None = None
         self._has_warned = False
@@ -34,13 +39,13 @@ class Lease:
         self.progress: str | None = None
         self.token = job.token
         #: The token, also if GETJOB was not asked for it. Outside groups it is the number of the attempt.
-        self.fence = job.token or job.attempt
+        self.fence = job.token or job._turn
         #: When to call `renew`, on the monotonic clock.
         self.due = self._renewed + first_renewal
 
     def redelivered(self, job: Job) -> None:
         """The same worker has fetched the job again, which starts a new lease."""
-        self.token, self.fence = job.token, job.token or job.attempt
+        self.token, self.fence = job.token, job.token or job._turn
         self.due = self._renewed = time.monotonic()
 
     def remaining(self, assumed_retry: float) -> float:
@@ -85,11 +90,14 @@ class Lease:
         try:
             seconds = yield from self._working(core, node)
         except TooLate:
-            if self._is_late:
+            if self._names_duration:
                 raise
             if not self._seconds:
                 self._seconds = yield from self._retry_time(core)
-            self._is_late = True
+            self._names_duration = True
+            return (yield from self._request_at(core, node))
+        if seconds == SERVER_LEASE and self._wanted and not self._names_duration:
+            self._seconds, self._names_duration = self._wanted, True
             return (yield from self._request_at(core, node))
         self._holder = node
         return seconds
@@ -98,10 +106,14 @@ class Lease:
         progress = None if "PROGRESS" in self._lacking else self.progress
         token = 0 if "TOKEN" in self._lacking else self.token
         try:
-            return (yield from core.working(self._id, self._seconds if self._is_late else None, token, node, progress))
+            return (
+                yield from core.working(
+                    self._id, self._seconds if self._names_duration else None, token, node, progress
+                )
+            )
         except Refused as error:
             # Older servers know no PROGRESS, and do not take TOKEN together with FOR.
-            option = "PROGRESS" if progress is not None else "TOKEN" if token and self._is_late else None
+            option = "PROGRESS" if progress is not None else "TOKEN" if token and self._names_duration else None
             if not option or not any(text in str(error) for text in ("syntax error", "wrong number of arguments")):
                 raise
             self._lacking.add(option)

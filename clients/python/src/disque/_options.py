@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Mapping
 from datetime import datetime, timedelta
 from typing import Any, TypedDict
@@ -10,6 +11,7 @@ from ._protocol import Word
 
 #: How long the replication of a new job may take by default.
 ADD_TIMEOUT = 5.0
+_UNITS = {"m": 60, "h": 3600, "d": 86_400, "w": 7 * 86_400}
 
 #: Seconds, or a `timedelta`.
 Duration = float | timedelta
@@ -121,3 +123,9 @@ def _instant(at: datetime) -> str:
 
 def milliseconds(seconds: float) -> int:
     return 0 if seconds == 0 else max(1, round(seconds * 1000))
+
+
+def parse_duration(text: str) -> float:
+    """The seconds of a duration as the server writes it, such as `90`, `250ms` or `1h30m`."""
+    parts = re.findall(r"([\d.]+)([a-z]*)", text.lower())
+    return sum(float(number) * (0.001 if unit == "ms" else _UNITS.get(unit[:1], 1)) for number, unit in parts)

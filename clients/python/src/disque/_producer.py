@@ -2,14 +2,20 @@
 
 from __future__ import annotations
 
+import functools
 from collections.abc import Callable, Mapping
 from typing import Any, TypeVar
 
 from . import _async_client as aio
-from . import client
+from . import _capture, client
+from ._capture import Runnable
 from ._core import adds_task
+from ._task_options import warn
 
 C = TypeVar("C", client.Disque, aio.Disque)
+
+#: For so many recent groups, a producer remembers in which queues they have jobs.
+GROUPS = 1000
 
 
 class Producer:
@@ -18,6 +24,7 @@ class Producer:
     def __init__(self, open: Callable[[], Any]) -> None:
         self._open = open
         self._clients: dict[type | None, Any] = {}
+        self._queues_of_group: Callable[[str], set[str]] = functools.lru_cache(GROUPS)(lambda group: set())
 
     def blocking(self) -> client.Disque:
         return self._client(client.Disque)
@@ -25,19 +32,41 @@ class Producer:
     def asyncio(self) -> aio.Disque:
         return self._client(aio.Disque)
 
-    def add(self, queue: str, body: str, options: Mapping[str, Any]) -> str:
+    def add(self, task: Runnable, queue: str, body: str, options: Mapping[str, Any]) -> str:
+        if capture := _capture.active:
+            id = capture._add(task, queue, body, options)
+            if capture._eager:
+                capture.run()
+            return id
         previous = adds_task.set(True)
         try:
             return self.blocking().add(queue, body, **options)
         finally:
             adds_task.reset(previous)
 
-    async def aadd(self, queue: str, body: str, options: Mapping[str, Any]) -> str:
+    async def aadd(self, task: Runnable, queue: str, body: str, options: Mapping[str, Any]) -> str:
+        if capture := _capture.active:
+            id = capture._add(task, queue, body, options)
+            if capture._eager:
+                await capture.arun()
+            return id
         previous = adds_task.set(True)
         try:
             return await self.asyncio().add(queue, body, **options)
         finally:
             adds_task.reset(previous)
+
+    def other_queues_of_group(self, queue: str, options: Mapping[str, Any]) -> list[str]:
+        """Note the group of a job. For a barrier, return the other queues in which its group has been used."""
+        if (group := options.get("group")) is None or _capture.active:
+            return []
+        queues = self._queues_of_group(group)
+        if not options.get("barrier"):
+            queues.add(queue)
+            return []
+        if not queues:
+            warn(queue, "a barrier does not wait for other tasks that another process has enqueued. Use after()")
+        return sorted(queues - {queue})
 
     def _client(self, kind: type[C]) -> C:
         own = self._clients.get(None) or self._clients.setdefault(None, self._open())

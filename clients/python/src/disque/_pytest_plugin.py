@@ -7,7 +7,14 @@ from collections.abc import Iterator
 import pytest
 
 from .client import Disque
-from .testing import TemporaryServer
+from .testing import Capture, TemporaryServer, capture
+
+
+@pytest.fixture
+def disque_tasks() -> Iterator[Capture]:
+    """Keeps the tasks that the test enqueues in memory, without a server."""
+    with capture() as tasks:
+        yield tasks
 
 
 @pytest.fixture

@@ -3,22 +3,29 @@
 from __future__ import annotations
 
 import time
-from collections.abc import Callable, Coroutine
+from collections.abc import Callable, Collection, Coroutine, Mapping, Sequence
 from contextlib import AbstractContextManager, ExitStack
 from dataclasses import replace
 from typing import TYPE_CHECKING, Any, Generic, ParamSpec, TypeVar, overload
 
-from . import _handlers, _ids, _tracing
+from . import _handlers, _ids, _periodic, _tracing
 from ._options import Duration, seconds
+from ._periodic import Periodic
 from ._producer import Producer
+from ._rules import TaskRules
 from ._task_options import TaskOptions
 from ._work import _current_job
 from .jobs import Job
+from .records import Missed
 from .tasks import Task, TaskDecorator
 
 if TYPE_CHECKING:
     from typing_extensions import Unpack
 
+#: Seconds that a job waits for a worker that knows its task and arguments.
+DEPLOY_WINDOW = 3600.0
+
+Hook = TypeVar("Hook", bound=Callable[[], object])
 F = TypeVar("F", bound=Callable[[Job], Any])
 P = ParamSpec("P")
 R = TypeVar("R")
@@ -32,16 +39,35 @@ class Functions(Generic[F]):
     #: The method of `Task` that is a handler for this kind of worker.
     _task_handler = "_run"
 
-    def __init__(self, time_limit: float | None = None) -> None:
+    def __init__(
+        self,
+        time_limit: float | None = None,
+        *,
+        grace: float = 30.0,
+        max_tasks: int | None = None,
+        max_memory: int | None = None,
+        deploy_window: Duration = DEPLOY_WINDOW,
+    ) -> None:
         _check_time_limit(time_limit)
+        if any(limit is not None and limit < 1 for limit in (max_tasks, max_memory)):
+            raise ValueError("max_tasks and max_memory must be at least 1")
         self.time_limit = time_limit
+        self.grace = grace
+        self.max_tasks = max_tasks
+        self.max_memory = max_memory
+        self.deploy_window = seconds(deploy_window)
         self._time_limits: dict[str, float | None] = {}
         self.by_queue: dict[str, F] = {}
         self._around: list[Around] = []
+        self._start_hooks: list[Callable[[], object]] = []
+        self._stop_hooks: list[Callable[[], object]] = []
         #: The queues that take turns, each with the time of its last turn.
         self._turns: dict[str, float] = {}
-        #: The queues of typed tasks and of Django's, whether or not they take turns.
-        self._tasks: set[str] = set()
+        #: By the queues of typed tasks and of Django's.
+        self._rules: dict[str, TaskRules] = {}
+        self._tasks: dict[str, Task[..., Any]] = {}
+        self._schedules: dict[str, Periodic] = {}
+        self._excluded: set[str] = set()
         self._task_producer: Producer | None = None
 
     def on(self, *queues: str, time_limit: float | None = None) -> Callable[[F], F]:
@@ -92,7 +118,9 @@ class Functions(Generic[F]):
                 getattr(task, self._task_handler)
             )
             self._turns[task.queue] = 0
-            self._tasks.add(task.queue)
+            self._rules[task.queue] = TaskRules(task._declared)
+            self._tasks[task.queue] = task
+            task._siblings = self._tasks
             return task
 
         return register if function is None else register(function)
@@ -104,6 +132,45 @@ class Functions(Generic[F]):
         """
         self._around.append(hook)
         return hook
+
+    def on_start(self, hook: Hook) -> Hook:
+        """Calls the function below in each worker process, before its first job. Open connections there."""
+        self._start_hooks.append(hook)
+        return hook
+
+    def on_stop(self, hook: Hook) -> Hook:
+        """Calls the function below in each worker process, after its last job. The last one registered is first."""
+        self._stop_hooks.insert(0, hook)
+        return hook
+
+    def schedule(
+        self,
+        task: Task[..., Any],
+        *,
+        cron: str | None = None,
+        every: Duration | None = None,
+        tz: str | None = None,
+        args: Sequence[object] = (),
+        kwargs: Mapping[str, object] | None = None,
+        name: str | None = None,
+        missed: Missed | None = None,
+        overlap: bool = False,
+    ) -> None:
+        """Declares a periodic task. Give `cron`, such as `"0 9 * * mon-fri"`, or `every`.
+
+        The worker sets the schedule in the server when it starts. `name` tells several schedules of one task apart.
+        Unless `overlap` is true, a tick is skipped while the job of the previous one is unfinished.
+        """
+        if not isinstance(task, Task) or task.queue not in self._tasks:
+            raise TypeError("only a task of this worker can be scheduled")
+        body, options = task._body(tuple(args), dict(kwargs or {})), task._add_options()
+        _periodic.declare(self._schedules, Periodic(task.queue, body, options, name, cron, every, tz, missed, overlap))
+
+    def select(self, only: Collection[str] = (), *, exclude: Collection[str] = ()) -> None:
+        """Restricts the worker to some of its tasks and queues, by name."""
+        if unknown := {*only, *exclude} - self.by_queue.keys():
+            raise ValueError(f"there is no task or queue {min(unknown)!r}, only {', '.join(self.by_queue)}")
+        self._excluded = {queue for queue in self.by_queue if queue in exclude or (only and queue not in only)}
 
     def _enter_hooks(self, stack: ExitStack, job: Job) -> None:
         stack.callback(_current_job.reset, _current_job.set(job))
@@ -120,15 +187,18 @@ class Functions(Generic[F]):
         """Note that the job's queue has had its turn. Return the job, for a task with the ID of its handle."""
         if job.queue in self._turns:
             self._turns[job.queue] = time.monotonic()
-        return replace(job, id=_ids.url_safe(job.id)) if job.queue in self._tasks else job
+        return replace(job, id=_ids.url_safe(job.id)) if job.queue in self._rules else job
 
-    def _time_limit(self, queue: str) -> float | None:
-        return self._time_limits.get(queue) or self.time_limit
+    def _time_limit(self, job: Job) -> float | None:
+        own = rules.time_limit(job) if (rules := self._rules.get(job.queue)) else None
+        return own or self._time_limits.get(job.queue) or self.time_limit
 
     def _queues(self) -> list[str]:
         if not self.by_queue:
             raise ValueError("there is no function: register one with @worker.on(queue)")
-        return list(self.by_queue)
+        if not (queues := [queue for queue in self.by_queue if queue not in self._excluded]):
+            raise ValueError("every task and queue is excluded")
+        return queues
 
 
 def _check_time_limit(seconds: float | None) -> None:

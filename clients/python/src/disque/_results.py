@@ -20,7 +20,8 @@ class Then:
     It takes the options of `Disque.add`. `result` is the result of the job that ends.
     """
 
-    _is_task = False
+    #: The task, if `Task.successor` has made this.
+    _task: Any = None
 
     def __init__(
         self,

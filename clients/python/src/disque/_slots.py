@@ -5,12 +5,16 @@ from __future__ import annotations
 import threading
 import time
 from collections.abc import Callable
+from functools import partial
 from typing import Any
 
 from ._delivery import Delivery, Outcome
 from ._overrides import WorkerCore
+from ._process import WorkerProcess
+from ._protocol import Call
 from ._registry import Functions
-from ._work import WAIT, is_at_most_once, log, next_pause
+from ._threads import stack_of
+from ._work import POLL, WAIT, is_at_most_once, log, next_pause
 from .cancellation import JobAborted, Reason
 from .client import Disque
 from .errors import AccessDenied, DisqueError
@@ -23,19 +27,26 @@ class LockedDelivery(Delivery):
         #: Held while the lease is renewed.
         self.lock = threading.Lock()
         self.thread = threading.current_thread()
+        self.is_overdue = False
 
 
 class Slots:
     """Each slot is a thread that fetches one job at a time. Whoever removes a job from `_running` settles it."""
 
     def __init__(
-        self, disque: Disque, functions: Functions[Any], invoke: Callable[[Job], Outcome], stopping: threading.Event
+        self,
+        disque: Disque,
+        functions: Functions[Any],
+        invoke: Callable[[Job], Outcome],
+        stopping: threading.Event,
+        process: WorkerProcess | None = None,
     ) -> None:
         self._disque = disque
         self._core = WorkerCore(disque)
         self._functions = functions
         self._invoke = invoke
         self._stopping = stopping
+        self._process = process or WorkerProcess(functions)
         self._lock = threading.Lock()
         self._running: dict[str, LockedDelivery] = {}
         #: Removed from `_running`, while the server has not confirmed the outcome.
@@ -53,12 +64,16 @@ class Slots:
         """Enforce time limits and start missing threads. Up to `size` overdue threads are replaced."""
         now = time.monotonic()
         for delivery in list(self._running.values()):
-            if delivery.deadline <= now:
-                self._abandon(delivery, "time-limit")
+            if delivery.deadline <= now and not delivery.is_overdue:
+                self._on_time_limit(delivery)
+            if self._process.is_hung(delivery):
+                self._threads.discard(delivery.thread)
+        for chore in self._process.poll(self._core, size):
+            self._start("disque-chore", partial(self._run_chore, chore))
         self._threads = {thread for thread in self._threads if thread.is_alive()}
         self._overdue = {thread for thread in self._overdue if thread.is_alive()}
         self._slots &= self._threads
-        if not self._stopping.is_set():
+        if self._is_fetching():
             for _ in range(min(size, 2 * size - len(self._overdue)) - len(self._slots)):
                 self._slots.add(self._start("disque-slot", self._fetch))
 
@@ -76,7 +91,8 @@ class Slots:
         with self._lock:  # From here on, no slot starts a job.
             running = list(self._running.values())
         for delivery in running:
-            self._abandon(delivery, "shutdown")
+            if not self._process.leaves_to_supervisor(delivery):
+                self._abandon(delivery, "time-limit" if delivery.is_overdue else "shutdown")
         # A thread may still be fetching or settling. If its node does not answer, the job's lease runs out.
         until = time.monotonic() + WAIT + 2 * self._core.pool.reply_timeout
         for thread in self._threads:
@@ -84,16 +100,36 @@ class Slots:
         for delivery in self._settling.copy():
             delivery.warn_unrecorded()
 
+    def _is_fetching(self) -> bool:
+        return not (self._stopping.is_set() or self._process.is_retiring)
+
     def _start(self, name: str, target: Callable[[], None]) -> threading.Thread:
         thread = threading.Thread(target=target, name=name, daemon=True)
         thread.start()
         self._threads.add(thread)
         return thread
 
+    def _run_chore(self, chore: Call[None]) -> None:
+        try:
+            self._disque._run(chore)
+        except Exception as error:
+            self.failure = error
+            self._stopping.set()
+
+    def _on_time_limit(self, delivery: LockedDelivery) -> None:
+        """Under a supervisor the job keeps its lease until its code has stopped, if need be with the process."""
+        delivery.is_overdue = True
+        delivery.hung_at = stack_of(delivery.thread)
+        if self._process.is_supervised:
+            delivery.job.cancellation.set("time-limit")
+        else:
+            self._abandon(delivery, "time-limit")
+
     def _abandon(self, delivery: LockedDelivery, reason: Reason) -> None:
         """A thread cannot be killed, so it is left to its handler."""
         if self._remove(delivery):
             delivery.job.cancellation.set(reason)
+            self._process.has_aborted = True
             self._threads.discard(delivery.thread)
             self._overdue.add(delivery.thread)
             self._start("disque-give-back", lambda: self._settle(delivery, Outcome(error=JobAborted(reason))))
@@ -107,12 +143,18 @@ class Slots:
         with delivery.lock:
             self._disque._run(delivery.settle(self._core, outcome, self._closed.is_set))
         self._settling.discard(delivery)
+        self._process.settled(delivery.job)
 
     def _fetch(self) -> None:
         failures = 0
-        while not self._stopping.is_set():
+        while self._is_fetching():
+            if not self._process.begin_fetch():
+                self._stopping.wait(POLL)
+                continue
+            jobs: list[Job] = []
             try:
                 jobs = self._disque.fetch(*self._functions._fetch_order(), timeout=WAIT)
+                failures = 0
             except AccessDenied as error:
                 self.failure = error
                 return self._stopping.set()
@@ -120,29 +162,37 @@ class Slots:
                 log.warning("no jobs can be fetched: %s", error)
                 failures += 1
                 self._stopping.wait(next_pause(failures))
-                continue
-            failures = 0
-            if jobs and not self._process(self._functions._receive(jobs[0])):
+            finally:
+                job = self._process.end_fetch(jobs)
+            if job and not self._handle(job):
                 return
 
-    def _process(self, job: Job) -> bool:
+    def _handle(self, job: Job) -> bool:
         """Return whether this thread is still a slot."""
         delivery = LockedDelivery(job, self._functions)
         with self._lock:
             if running := self._running.get(job.id):
                 running.lease.redelivered(job)
+                self._process.settled(job)
                 return True
             # A job that cannot be given back gets the rest of the grace period.
             if not (self._closed if is_at_most_once(job) else self._stopping).is_set():
                 running = self._running[job.id] = delivery
         if running is None:
             self._disque._run(delivery.put_back(self._core))
+            self._process.settled(job)
             return False
-        outcome = self._invoke(job)
+        outcome = self._disque._run(self._process.prepare(self._core, delivery)) or self._run(delivery)
         if not self._remove(delivery):
             return False
         self._settle(delivery, outcome)
         return True
+
+    def _run(self, delivery: LockedDelivery) -> Outcome:
+        # The worker may have closed, and given the job back, while it was being prepared.
+        outcome = Outcome(error=JobAborted("shutdown")) if self._closed.is_set() else self._invoke(delivery.job)
+        self._process.release(delivery)
+        return Outcome(error=JobAborted("time-limit")) if delivery.is_overdue else outcome
 
     def _renew(self) -> None:
         while not self._closed.wait(0.1):

@@ -77,7 +77,9 @@ def wait(core: Core, id: str, timeout: float, *, kept: bool) -> Call[Snapshot]:
     return Snapshot("waiting")
 
 
-def find(core: Core, id: str, *, any_replica: bool = False) -> Call[tuple[dict[str, Any], bool]]:
+def find(
+    core: Core, id: str, *, detail: str = "WORKER", any_replica: bool = False
+) -> Call[tuple[dict[str, Any], bool]]:
     """Return the fields of SHOW from the node that knows best, and whether every node that was asked has answered."""
     best: dict[str, Any] = {}
     have_all_answered = True
@@ -86,7 +88,7 @@ def find(core: Core, id: str, *, any_replica: bool = False) -> Call[tuple[dict[s
             if node and core.pool.topology.is_avoided(node):
                 have_all_answered = False
                 continue
-            fields = to_fields((yield from core.command(["SHOW", id, "WORKER"], repeatable=True, node=node)))
+            fields = to_fields((yield from core.command(["SHOW", id, detail], repeatable=True, node=node)))
         except OUTAGES:
             if node is None:
                 raise

@@ -41,6 +41,10 @@ class Snooze(TryAgain):
     """Like `TryAgain`, but no failure is counted towards `max_deliveries`, and the default delay is one second."""
 
 
+class NeedsNewerWorker(Snooze):
+    """This version of the task cannot do the job. It waits for a deploy, without using up attempts, for a bounded time."""
+
+
 class GiveUp(Exception):
     """Raised by a function: no other try will help. The job goes to the dead ones."""
 

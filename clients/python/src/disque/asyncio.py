@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 import time
 from collections.abc import Awaitable, Callable, Iterable
-from contextlib import ExitStack
+from contextlib import AsyncExitStack, ExitStack
 from typing import Any
 
 from . import _fork, _handlers, _signals, _starters
@@ -14,8 +14,10 @@ from ._async_slots import AsyncSlots
 from ._child import StopRequests
 from ._delivery import Outcome
 from ._nodes import Tls
+from ._options import Duration
 from ._overrides import WorkerCore
-from ._registry import Functions
+from ._process import WorkerProcess
+from ._registry import DEPLOY_WINDOW, Functions
 from ._supervisor import Supervisor
 from ._work import POLL, GiveUp, Snooze, TryAgain, log
 from .jobs import Job
@@ -37,13 +39,22 @@ class Worker(Functions[Callable[[Job], Awaitable[Any]]]):
         client: Callable[[], Disque] | None = None,
         time_limit: float | None = None,
         tls: Tls | None = None,
+        max_tasks: int | None = None,
+        max_memory: int | None = None,
+        deploy_window: Duration = DEPLOY_WINDOW,
+        threads: int = 32,
     ) -> None:
-        """`client`: makes the client, if it needs more options than `nodes` and `tls`. `time_limit`: seconds per job."""
-        super().__init__(time_limit)
+        """`client`: makes the client, if it needs more options than `nodes` and `tls`. `time_limit`: seconds per job.
+
+        A process is replaced after `max_tasks` jobs, or once it uses `max_memory` bytes; without a supervisor, `run` returns then.
+        `deploy_window`: how long a job whose task or arguments this worker does not know waits for a newer worker.
+        `threads`: how many of the `tasks` jobs may be plain functions, each in a thread.
+        """
+        super().__init__(time_limit, grace=grace, max_tasks=max_tasks, max_memory=max_memory, deploy_window=deploy_window)
         if client and tls:
             raise ValueError("give tls to the client that `client` makes")
         self.tasks = tasks
-        self.grace = grace
+        self.threads = threads
         self._open = client or (lambda: Disque(nodes, tls=tls))
         self._stopping = asyncio.Event()
         _fork.reset_in_child(self)
@@ -76,8 +87,8 @@ class Worker(Functions[Callable[[Job], Awaitable[Any]]]):
 
     def _check(self) -> None:
         self._queues()
-        if self.tasks < 1:
-            raise ValueError("tasks must be at least 1")
+        if self.tasks < 1 or self.threads < 1:
+            raise ValueError("tasks and threads must be at least 1")
 
     def _poll(self, requests: StopRequests) -> None:
         requests.check_supervisor()
@@ -86,25 +97,33 @@ class Worker(Functions[Callable[[Job], Awaitable[Any]]]):
 
     async def _work(self, requests: StopRequests) -> None:
         self._check()
+        process = WorkerProcess(self, requests)
         with _signals.shared(requests):
-            async with self._open() as disque:
-                slots = AsyncSlots(disque._wire, WorkerCore(disque), self, self._invoke, self._stopping, self.tasks)
-                log.info("%d tasks wait for jobs of %s", self.tasks, ", ".join(self.by_queue))
-                try:
-                    await self._until_drained(slots, requests)
-                finally:
-                    await slots.close()
+            async with self._open() as disque, AsyncExitStack() as cleanup:
+                for hook in self._start_hooks:
+                    await _handlers.resolve(hook())
+                for hook in reversed(self._stop_hooks):
+                    cleanup.push_async_callback(lambda hook: _handlers.resolve(hook()), hook)
+                slots = AsyncSlots(disque._wire, WorkerCore(disque), self, self._invoke, self._stopping, process)
+                cleanup.push_async_callback(slots.close)
+                slots.start(self.tasks, self.threads)
+                log.info("%d tasks wait for jobs of %s", self.tasks, ", ".join(self._queues()))
+                await self._until_drained(slots, requests, process)
         if slots.failure:
             raise slots.failure
+        process.exit_if_aborted()
 
-    async def _until_drained(self, slots: AsyncSlots, requests: StopRequests) -> None:
-        while not requests.stop:
+    async def _until_drained(self, slots: AsyncSlots, requests: StopRequests, process: WorkerProcess) -> None:
+        while not (requests.stop or process.must_exit or (process.is_retiring and slots.is_idle())):
+            slots.maintain(self.tasks)
             await asyncio.sleep(POLL)
             self._poll(requests)
         self._stopping.set()
         until = time.monotonic() + self.grace
         while not (slots.is_idle() or requests.force) and time.monotonic() < until:
+            slots.maintain(self.tasks)
             await asyncio.sleep(POLL)
+            self._poll(requests)
 
     async def _invoke(self, job: Job) -> Outcome:
         result = None

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import argparse
-import asyncio
 import importlib
 import logging
 import os
@@ -21,12 +20,14 @@ def main(arguments: list[str] | None = None) -> int:
     parser.add_argument("app", metavar="MODULE:NAME", help="where the worker is, as in tasks:worker")
     _command.add_arguments(parser)
     parser.add_argument("--threads", "--tasks", type=int, metavar="N", help="jobs at a time in each process, instead of the worker's setting")
+    for flag, meaning in (("--only", "run only these tasks or queues"), ("--exclude", "run all but these")):
+        parser.add_argument(flag, action="extend", type=lambda text: text.split(","), default=[], metavar="A,B", help=meaning)
     parser.add_argument("--log-level", choices=["debug", "info", "warning", "error"], help="by default info, unless the application configures logging")
     options = parser.parse_args(arguments)
     requests, directory = _child.spawned(), os.getcwd()
     # A program that calls this function with arguments cannot be started again.
     can_spawn = arguments is None and not requests and hasattr(os, "fork")
-    if can_spawn and options.start_method == "spawn":
+    if can_spawn and _command.always_spawns(vars(options)):
         _command.become_supervisor(vars(options), directory)
     module, colon, name = options.app.partition(":")
     # As with `python -m`, modules of the current directory are found.
@@ -49,17 +50,15 @@ def main(arguments: list[str] | None = None) -> int:
         worker.threads = options.threads or worker.threads
     else:
         parser.error(f"{options.app} is no worker, but of type {type(worker).__name__}")
-    if requests:
-        return _child.serve(worker._serve, requests)
-    if can_spawn and _command.should_spawn(vars(options)):
-        _command.become_supervisor(vars(options), directory)
+    _command.configure(worker, vars(options))
     try:
-        if isinstance(worker, Worker):
-            worker.run(processes=options.processes)
-        elif options.processes > 1:
-            worker.run_processes(options.processes)
-        else:
-            asyncio.run(worker.run())
+        if options.only or options.exclude:
+            worker.select(options.only, exclude=options.exclude)
+        if requests:
+            return _child.serve(worker._serve, requests)
+        if can_spawn and _command.should_spawn(vars(options)):
+            _command.become_supervisor(vars(options), directory)
+        _command.run(worker, vars(options))
     except (DisqueError, ValueError) as error:
         print(f"disque-worker: {error}", file=sys.stderr)
         return 1

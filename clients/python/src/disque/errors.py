@@ -130,6 +130,18 @@ class ResultExpired(NoResult):
     """No node remembers how a task ended: the time of its `keep` option has passed, or the ID is wrong."""
 
 
+class ProcessDied(DisqueError):
+    """The worker process ended while it held the job. This uses up an attempt only if the job ran alone in it."""
+
+    def __init__(self, text: str, *, is_counted: bool = True) -> None:
+        super().__init__(text)
+        self.is_counted = is_counted
+
+
+class WorkerStuck(DisqueError):
+    """Raised by `run`: the worker's threads are used up by jobs that run on after their time limit."""
+
+
 class CommitUnconfirmed(DisqueError):
     """The block of `prepared` succeeded, but its job may not be queued. Call `enqueue(id)`, or leave it to the status check."""
 

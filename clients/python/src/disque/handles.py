@@ -7,7 +7,7 @@ from collections.abc import Callable
 from dataclasses import dataclass
 from typing import Any, Generic, TypeVar, cast
 
-from . import _ids, _status
+from . import _capture, _ids, _status
 from ._options import Duration, seconds
 from ._producer import Producer
 from ._status import Snapshot, State
@@ -46,6 +46,7 @@ class TaskHandle(Generic[R_co]):
         self._producer = producer
         self._is_kept = is_kept
         self._load = load
+        self._capture = _capture.active
 
     def __repr__(self) -> str:
         return f"TaskHandle({self.id!r})"
@@ -55,27 +56,39 @@ class TaskHandle(Generic[R_co]):
 
         Raises `TimeoutError`, `JobFailed` if the job has failed for good, or `ResultExpired` if it ended too long ago.
         """
+        if self._capture:
+            return self._result(self._capture._look(self.id))
         client = self._producer.blocking()
         return self._result(client._run(_status.wait(client._core, self.id, seconds(timeout), kept=self._is_kept)))
 
     async def aresult(self, timeout: Duration = 30.0) -> R_co:
+        if self._capture:
+            return self.result()
         client = self._producer.asyncio()
         waiting = _status.wait(client._core, self.id, seconds(timeout), kept=self._is_kept)
         return self._result(await client._run(waiting))
 
     def status(self) -> TaskStatus:
         """Where the job stands now. It does not wait for the job."""
+        if self._capture:
+            return _public(self._capture._look(self.id))
         client = self._producer.blocking()
         return _public(client._run(_status.look(client._core, self.id)))
 
     async def astatus(self) -> TaskStatus:
+        if self._capture:
+            return self.status()
         client = self._producer.asyncio()
         return _public(await client._run(_status.look(client._core, self.id)))
 
     def cancel(self) -> None:
+        if self._capture:
+            return self._capture._cancel(self.id)
         self._producer.blocking().cancel(self.id)
 
     async def acancel(self) -> None:
+        if self._capture:
+            return self.cancel()
         await self._producer.asyncio().cancel(self.id)
 
     def _result(self, job: Snapshot) -> R_co:

@@ -45,6 +45,11 @@ class Job:
     @property
     def attempt(self) -> int:
         """1 when it is delivered for the first time."""
+        return self._turn
+
+    @property
+    def _turn(self) -> int:
+        """1, plus every requeue, whether or not a worker had the job. Outside groups this is also the token."""
         return 1 + self.nacks + self.additional_deliveries
 
     @property

@@ -2,32 +2,39 @@
 
 from __future__ import annotations
 
-import asyncio
 import contextlib
 import copy
 import functools
 import inspect
-from collections.abc import Callable, Coroutine, Iterator
+import json
+from collections.abc import Callable, Coroutine, Iterable, Iterator, Mapping, Sequence
 from typing import TYPE_CHECKING, Any, Generic, ParamSpec, Protocol, TypeVar, overload
+from weakref import WeakKeyDictionary
 
-from . import _task_options
+from . import _batches, _task_options
+from ._batches import Member
 from ._conversion import Conversion
 from ._options import JobOptions
 from ._producer import Producer
 from ._results import Then, exact_json
 from ._task_options import DEFAULTS, TaskOptions
-from ._work import GiveUp, is_at_most_once, log
+from ._threads import threads
+from ._work import GiveUp, NeedsNewerWorker, current_job, is_at_most_once, log
+from .cancellation import Cancellation
 from .handles import TaskHandle
 from .jobs import Job
 
 if TYPE_CHECKING:
     from typing_extensions import Unpack
 
-__all__ = ["Task", "TaskHandle"]
+__all__ = ["Task", "TaskHandle", "current_batch"]
 
 P = ParamSpec("P")
 R = TypeVar("R")
 R_co = TypeVar("R_co", covariant=True)
+
+#: The task that runs each job. A job is not hashable, so its cancellation signal stands for it.
+_running_tasks: WeakKeyDictionary[Cancellation, Task[..., Any]] = WeakKeyDictionary()
 
 
 class Task(Generic[P, R_co]):
@@ -42,6 +49,10 @@ class Task(Generic[P, R_co]):
         self._producer = producer
         self._conversion = Conversion(function)
         self._signature = self._conversion.signature
+        self._needs_thread = not inspect.iscoroutinefunction(function)
+        self._batch: list[Member] | None = None
+        #: All tasks of its worker, by queue.
+        self._siblings: Mapping[str, Task[..., Any]] = {}
 
     def __call__(self, *args: P.args, **kwargs: P.kwargs) -> Any:
         """Run the function here and now."""
@@ -53,17 +64,38 @@ class Task(Generic[P, R_co]):
         task.options = _task_options.merge(self.options, _task_options.normalize(self.queue, options))
         return task
 
+    def after(self, batch: Iterable[TaskHandle[Any]]) -> Task[P, R_co]:
+        """The same task as the callback of a batch: it runs once all these jobs have ended, however they end.
+
+        `current_batch` gives it their handles.
+        """
+        handles = list(batch)
+        if not all(isinstance(handle, TaskHandle) for handle in handles):
+            raise TypeError("a batch is a list of the handles that enqueue returns")
+        task = copy.copy(self)
+        task._batch = [*(self._batch or ()), *(Member(handle.queue, handle.id) for handle in handles)]
+        return task
+
     def enqueue(self, /, *args: P.args, **kwargs: P.kwargs) -> TaskHandle[R_co]:
-        return self.handle(self._producer.add(self.queue, self._body(args, kwargs), self._add_options()))
+        body, options = self._body(args, kwargs), self._add_options()
+        barriers = [
+            Member(queue, self._producer.add(self, queue, _batches.BARRIER, self._barrier_options()))
+            for queue in self._producer.other_queues_of_group(self.queue, options)
+        ]
+        return self.handle(self._producer.add(self, self.queue, self._wrap(body, barriers), options))
 
     async def aenqueue(self, /, *args: P.args, **kwargs: P.kwargs) -> TaskHandle[R_co]:
-        body = self._body(args, kwargs)
-        return self.handle(await self._producer.aadd(self.queue, body, self._add_options()))
+        body, options = self._body(args, kwargs), self._add_options()
+        barriers = [
+            Member(queue, await self._producer.aadd(self, queue, _batches.BARRIER, self._barrier_options()))
+            for queue in self._producer.other_queues_of_group(self.queue, options)
+        ]
+        return self.handle(await self._producer.aadd(self, self.queue, self._wrap(body, barriers), options))
 
     def successor(self, /, *args: P.args, **kwargs: P.kwargs) -> Then:
         """For a task or handler to return: this task is enqueued as that job is acknowledged."""
-        then = Then(self.queue, self._body(args, kwargs), **self._add_options())
-        then._is_task = True
+        then = Then(self.queue, self._wrap(self._body(args, kwargs)), **self._add_options())
+        then._task = self
         return then
 
     def handle(self, id: str) -> TaskHandle[R_co]:
@@ -81,31 +113,56 @@ class Task(Generic[P, R_co]):
             rule = "must be JSON, or be annotated with a type that pydantic supports"
             raise TypeError(f"the arguments of the task {self.queue} {rule}: {error}") from None
 
-    def _arguments(self, job: Job) -> inspect.BoundArguments:
+    def _wrap(self, body: str, barriers: Sequence[Member] = ()) -> str:
+        return _batches.wrap([*(self._batch or ()), *barriers] if barriers else self._batch, body)
+
+    def _barrier_options(self) -> dict[str, Any]:
+        """A barrier waits only within its queue. So this task waits for one in each other queue of its group."""
+        return {"group": self.options["group"], "barrier": True, "keep": 3600, "ttl": _task_options.DEFAULT_TTL}
+
+    def _named_arguments(self, job: Job) -> dict[str, Any]:
         try:
-            named = job.json()
+            named = json.loads(_batches.unwrap(job.body)[1])
             if not isinstance(named, dict):
-                raise TypeError("it is not a JSON object")
+                raise ValueError("it is not a JSON object")
+        except ValueError as error:
+            raise GiveUp(f"the body does not fit the task {self.queue}: {error}") from None
+        with self._fitting():
             if unknown := named.keys() - self._signature.parameters.keys():
                 raise TypeError(f"unexpected argument {min(unknown)!r}")
-            named = self._conversion.arguments("load", named)
+            return self._conversion.arguments("load", named)
+
+    def _arguments(self, job: Job) -> inspect.BoundArguments:
+        named = self._named_arguments(job)
+        with self._fitting():
             given = inspect.BoundArguments(self._signature, named)  # type: ignore[arg-type, unused-ignore]
             given.apply_defaults()
             return self._signature.bind(*given.args, **given.kwargs)
+
+    @contextlib.contextmanager
+    def _fitting(self) -> Iterator[None]:
+        """Arguments that do not fit may be meant for a newer version of the task."""
+        try:
+            yield
         except (TypeError, ValueError) as error:
-            raise GiveUp(f"the body does not fit the task {self.queue}: {error}") from None
+            raise NeedsNewerWorker(f"the body does not fit the task {self.queue}: {error}") from None
+
+    def _member(self, member: Member) -> TaskHandle[Any]:
+        if task := self._siblings.get(member.queue):
+            return task.handle(member.id)
+        return TaskHandle(self._producer, member.id, is_kept=True, queue=member.queue)
 
     def _run(self, job: Job) -> object:
         """The handler in a thread worker."""
         arguments = self._arguments(job)
+        _running_tasks[job.cancellation] = self
         with _final_if_not_retried(job):
             returned = self.function(*arguments.args, **arguments.kwargs)
         return self._finish(job, returned) if inspect.isawaitable(returned) else self._encode(job, returned)
 
     async def _run_async(self, job: Job) -> object:
         """The handler in an asyncio worker, whose event loop a plain function would block."""
-        is_async = inspect.iscoroutinefunction(self.function)
-        return self._run(job) if is_async else await asyncio.to_thread(self._run, job)
+        return await threads.run(lambda: self._run(job)) if self._needs_thread else self._run(job)
 
     async def _finish(self, job: Job, returned: object) -> object:
         with _final_if_not_retried(job):
@@ -128,6 +185,14 @@ class Task(Generic[P, R_co]):
         then = copy.copy(returned)
         then.result = result
         return then
+
+
+def current_batch() -> list[TaskHandle[Any]]:
+    """In a task that was enqueued with `after`, the handles of its batch, in order. In any other task, none."""
+    job = current_job()
+    if (task := _running_tasks.get(job.cancellation)) is None:
+        raise LookupError("this is no typed task; in a Django task, use disque.django.current_batch")
+    return [task._member(member) for member in _batches.unwrap(job.body)[0] or ()]
 
 
 class TaskDecorator(Protocol):

@@ -1,4 +1,4 @@
-"""A temporary server for tests. The pytest fixtures `disque_server` and `disque_client` use it."""
+"""For an application's tests: `capture` runs tasks without a server, and `TemporaryServer` starts a real one."""
 
 from __future__ import annotations
 
@@ -13,7 +13,9 @@ import time
 from contextlib import suppress
 from pathlib import Path
 
-__all__ = ["TemporaryServer"]
+from ._capture import Capture, EnqueuedTask, capture
+
+__all__ = ["Capture", "EnqueuedTask", "TemporaryServer", "capture"]
 
 _START_TIMEOUT = 60.0
 _BUS_PORT_OFFSET = 10_000

@@ -13,9 +13,11 @@ from . import _fork, _handlers, _starters
 from ._child import StopRequests
 from ._delivery import Outcome
 from ._nodes import Tls
+from ._options import Duration
 from ._slots import Slots
 from ._supervisor import Supervisor
-from ._registry import Functions
+from ._process import WorkerProcess
+from ._registry import DEPLOY_WINDOW, Functions
 from ._work import CLEANUP, POLL, GiveUp, Snooze, TryAgain, log
 from .client import Disque
 from .jobs import Job
@@ -46,13 +48,19 @@ class Worker(Functions[Callable[[Job], Any]]):
         client: Callable[[], Disque] | None = None,
         time_limit: float | None = None,
         tls: Tls | None = None,
+        max_tasks: int | None = None,
+        max_memory: int | None = None,
+        deploy_window: Duration = DEPLOY_WINDOW,
     ) -> None:
-        """`client`: makes the client, if it needs more options than `nodes` and `tls`. `time_limit`: seconds per job."""
-        super().__init__(time_limit)
+        """`client`: makes the client, if it needs more options than `nodes` and `tls`. `time_limit`: seconds per job.
+
+        A process is replaced after `max_tasks` jobs, or once it uses `max_memory` bytes; without a supervisor, `run` returns then.
+        `deploy_window`: how long a job whose task or arguments this worker does not know waits for a newer worker.
+        """
+        super().__init__(time_limit, grace=grace, max_tasks=max_tasks, max_memory=max_memory, deploy_window=deploy_window)
         if client and tls:
             raise ValueError("give tls to the client that `client` makes")
         self.threads = threads
-        self.grace = grace
         self._open = client or (lambda: Disque(nodes, tls=tls))
         self._stopping = threading.Event()
         self._hurry = threading.Event()
@@ -96,6 +104,7 @@ class Worker(Functions[Callable[[Job], Any]]):
 
     def _serve(self, requests: StopRequests) -> None:
         self._check()
+        process = WorkerProcess(self, requests)
         with self._open() as disque, ExitStack() as cleanup:
             if threading.current_thread() is threading.main_thread():
                 for number in requests.signals:
@@ -103,10 +112,14 @@ class Worker(Functions[Callable[[Job], Any]]):
                     cleanup.callback(signal.signal, number, previous or signal.SIG_DFL)
                     _fork.reset_signal_in_child(number)
                 requests.unblock()
-            slots = Slots(disque, self, self._invoke, self._stopping)
+            for hook in self._start_hooks:
+                _handlers.resolve_blocking(hook())
+            for hook in reversed(self._stop_hooks):
+                cleanup.callback(lambda hook: _handlers.resolve_blocking(hook()), hook)
+            slots = Slots(disque, self, self._invoke, self._stopping, process)
             cleanup.callback(slots.close)
-            log.info("%d threads wait for jobs of %s", self.threads, ", ".join(self.by_queue))
-            while not requests.stop:
+            log.info("%d threads wait for jobs of %s", self.threads, ", ".join(self._queues()))
+            while not (requests.stop or process.must_exit or (process.is_retiring and slots.is_idle())):
                 slots.maintain(self.threads)
                 self._stopping.wait(POLL)
                 self._poll(requests)
@@ -116,6 +129,7 @@ class Worker(Functions[Callable[[Job], Any]]):
             self._drain(slots, requests, CLEANUP)
         if slots.failure:
             raise slots.failure
+        process.exit_if_aborted()
 
     def _drain(self, slots: Slots, requests: StopRequests, seconds: float) -> None:
         until = time.monotonic() + seconds

@@ -24,6 +24,7 @@ from .. import _ids
 from .._nodes import Tls
 from .._options import Duration, option_words, seconds
 from .._pool import process_name
+from .._rules import TaskRules
 from .._work import GiveUp, TryAgain, log
 from ..cancellation import JobAborted
 from ..client import Disque
@@ -141,7 +142,7 @@ class DisqueBackend(BaseTaskBackend):  # type: ignore[misc]
         worker = Worker(self._settings.url, tls=self._settings.tls, **options)
         prefixed = [self._settings.queue_prefix + name for name in names]
         worker.on(*prefixed)(self._handle)
-        worker._tasks.update(prefixed)
+        worker._rules.update(dict.fromkeys(prefixed, TaskRules({})))
         if not list(queues):
             worker._turns.update(dict.fromkeys(prefixed, 0))  # QUEUES has no order, so they take turns.
         return worker

@@ -1,0 +1,150 @@
+"""What a worker enforces for every job of a task, whoever has added it."""
+
+from __future__ import annotations
+
+import random
+import re
+from collections.abc import Mapping
+from datetime import datetime, timezone
+from typing import Any, NamedTuple
+
+from . import _status
+from ._core import Core
+from ._options import JobOptions, parse_duration, seconds
+from ._protocol import Call, to_fields
+from ._task_options import DEFAULT_ATTEMPTS, OWN_OPTIONS
+from ._work import GiveUp, NeedsNewerWorker, Snooze, is_at_most_once, log
+from .errors import OUTAGES, AccessDenied, ProcessDied, Refused
+from .jobs import Job
+
+#: The fields of SHOW. Empty if the job could not be shown.
+Shown = Mapping[str, Any]
+
+#: The shortest and the longest pause of a job that waits for a newer worker.
+DEPLOY_PAUSES = (1.0, 30.0)
+_WAITING_SINCE = re.compile(rb"NeedsNewerWorker: since (\d{4}-\d\d-\d\dT\d\d:\d\d:\d\d)")
+
+
+class Verdict(NamedTuple):
+    """What follows from a failed attempt."""
+
+    is_final: bool
+    #: Seconds until the next attempt. `None` leaves them to the server.
+    delay: float | None = None
+
+
+class TaskRules:
+    def __init__(self, declared: JobOptions) -> None:
+        self._declared = declared
+
+    def time_limit(self, job: Job) -> float | None:
+        """A limit for this job that takes precedence over the queue's and the worker's."""
+        return None
+
+    def lease(self, job: Job) -> float | None:
+        """The lease for a job that has only the server's default."""
+        lease = None if OWN_OPTIONS in job.attributes else self._declared.get("retry")
+        return seconds(lease) if lease else None
+
+    def attempts_left(self, core: Core, job: Job, shown: Shown) -> Call[int | None]:
+        """How many attempts the job may still have, with the current one. `None` is no limit."""
+        limit = yield from self._attempt_limit(core, job, shown)
+        return limit - job.nacks - expired_leases(shown) if limit else None
+
+    def on_failure(self, core: Core, job: Job, error: BaseException, *, is_final: bool) -> Call[Verdict]:
+        """Called once for an attempt that has raised, passed its time limit, or lost its process."""
+        if is_final or not is_counted(error):
+            return Verdict(is_final)
+        if not (shown := (yield from show(core, job))):
+            return Verdict(False)
+        left = yield from self.attempts_left(core, job, shown)
+        has_backoff = "backoff" in shown or OWN_OPTIONS in job.attributes
+        return Verdict(left is not None and left <= 1, None if has_backoff else self._backoff(job.nacks))
+
+    def may_succeed(self, core: Core, job: Job) -> Call[bool]:
+        """Whether to acknowledge a job whose function has returned."""
+        yield from ()
+        return True
+
+    def on_success(self, job: Job) -> Call[None]:
+        """Called after the acknowledgement."""
+        yield from ()
+
+    def _attempt_limit(self, core: Core, job: Job, shown: Shown) -> Call[int]:
+        own = int(shown["max-deliveries"]) if "max-deliveries" in shown else None
+        if OWN_OPTIONS in job.attributes or own not in (None, DEFAULT_ATTEMPTS):
+            return own or 0
+        if (lease := self._declared.get("retry")) is not None and not lease:
+            return 1
+        if "max_deliveries" in self._declared:
+            declared = self._declared["max_deliveries"] or 0
+            return min(own or declared, declared)
+        if own:
+            return own
+        return int((yield from core.policies.of(job.queue)).get("max-deliveries", DEFAULT_ATTEMPTS))
+
+    def _backoff(self, earlier_failures: int) -> float | None:
+        """The delay that the server would compute from the task's `backoff`."""
+        if (backoff := self._declared.get("backoff")) in (None, "default"):
+            return None
+        spans: Any = backoff.split("..") if isinstance(backoff, str) else backoff
+        spans = spans if isinstance(spans, (list, tuple)) else [spans]
+        first, longest = (
+            parse_duration(each) if isinstance(each, str) else seconds(each) for each in (spans[0], spans[-1])
+        )
+        return min(longest, first * 2.0 ** min(earlier_failures, 40)) * random.uniform(0.9, 1.1)
+
+
+def is_counted(error: BaseException) -> bool:
+    """Whether the failure uses up an attempt."""
+    return error.is_counted if isinstance(error, ProcessDied) else not isinstance(error, Snooze)
+
+
+def show(core: Core, job: Job) -> Call[Shown]:
+    """The job with its history, if the user may see it."""
+    if "SHOW" in core.lacking:
+        return {}
+    try:
+        fields, _ = yield from _status.find(core, job.id, detail="HISTORY", any_replica=True)
+    except AccessDenied:
+        core.lacking.add("SHOW")
+        return {}
+    except OUTAGES:
+        raise
+    except Refused:  # An old server has no history.
+        return {}
+    return fields
+
+
+def expired_leases(shown: Shown) -> int:
+    return sum(to_fields(entry)["cause"] == b"timeout" for entry in shown.get("history", ()))
+
+
+def has_lost_its_process(shown: Shown) -> bool:
+    """Whether a supervisor has reported that the job's process died."""
+    return bool(shown.get("last-error", b"").startswith(b"ProcessDied:"))
+
+
+def has_lost_its_lease(job: Job, shown: Shown) -> bool:
+    """Whether the worker of the previous attempt fell silent."""
+    history = [to_fields(entry) for entry in shown.get("history", ())]
+    return bool(history and history[-1]["cause"] == b"timeout" and history[-1]["attempt"] >= job._turn - 2)
+
+
+def leave_for_newer_worker(core: Core, job: Job, error: NeedsNewerWorker, window: float) -> Call[BaseException]:
+    """Return what to treat the error as: a snooze, or a final failure once the job has waited for `window` seconds."""
+    if is_at_most_once(job) or not window:
+        return GiveUp(str(error))
+    if not (shown := (yield from show(core, job))):
+        return TypeError(str(error))  # Nothing would bound the wait, so the attempt is counted.
+    now = datetime.now(timezone.utc)
+    match = _WAITING_SINCE.match(shown.get("last-error", b""))
+    since = datetime.fromisoformat(f"{match[1].decode()}+00:00") if match else now
+    waited = (now - since).total_seconds()
+    # A job that no task has enqueued comes from no newer version of that task.
+    if waited >= window or not ("max-deliveries" in shown or shown["ttl"] > 86_400):
+        return GiveUp(str(error))
+    if not match:
+        log.warning("job %s of %s waits up to %g s for a newer worker: %s", job.id, job.queue, window, error)
+    delay = max(DEPLOY_PAUSES[0], min(waited / 10, DEPLOY_PAUSES[1]))
+    return Snooze(f"NeedsNewerWorker: since {since:%Y-%m-%dT%H:%M:%S}Z: {error}", delay=delay)

@@ -1,0 +1,74 @@
+"""Runs the plain functions of an asyncio worker in threads, and shows where a thread hangs.
+
+The event loop's default executor would not do: it has few threads, which the application and name resolution need
+too, and the program cannot exit while one of them runs.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextvars
+import queue
+import sys
+import threading
+import traceback
+from collections.abc import Callable
+from contextlib import suppress
+from typing import Any, TypeVar
+
+from . import _fork
+
+T = TypeVar("T")
+
+
+class DaemonThreads:
+    """Every call starts at once, in an idle thread or in a new one."""
+
+    def __init__(self) -> None:
+        self._after_fork()
+        _fork.reset_in_child(self)
+
+    def _after_fork(self) -> None:
+        self._calls: queue.SimpleQueue[Callable[[], None]] = queue.SimpleQueue()
+        self._idle = threading.Semaphore(0)
+
+    async def run(self, function: Callable[[], T]) -> T:
+        """A thread cannot be cancelled, so the first cancellation takes effect only when the function has ended."""
+        loop, context = asyncio.get_running_loop(), contextvars.copy_context()
+        ended: asyncio.Future[tuple[Any, BaseException | None]] = loop.create_future()
+
+        def call() -> None:
+            try:
+                outcome: tuple[Any, BaseException | None] = context.run(function), None
+            except BaseException as error:
+                outcome = None, error
+            self._idle.release()
+            with suppress(RuntimeError):  # The loop is closed.
+                loop.call_soon_threadsafe(ended.set_result, outcome)
+
+        if not self._idle.acquire(blocking=False):
+            threading.Thread(target=self._work, name="disque-task", daemon=True).start()
+        self._calls.put(call)
+        try:
+            result, error = await asyncio.shield(ended)
+        except asyncio.CancelledError:
+            await asyncio.shield(ended)
+            raise
+        if error:
+            raise error
+        returned: T = result
+        return returned
+
+    def _work(self) -> None:
+        while True:
+            self._calls.get()()
+
+
+threads = DaemonThreads()
+
+
+def stack_of(thread: threading.Thread) -> str:
+    """The innermost frames, short enough for a job's error."""
+    frame = sys._current_frames().get(thread.ident or 0)
+    text = "".join(traceback.format_stack(frame, limit=8)) if frame else ""
+    return text.encode(errors="backslashreplace")[-2000:].decode(errors="ignore").rstrip()
