@@ -1,8 +1,9 @@
-"""A `TaskResult` as JSON, in a keyed job that every node can find."""
+"""A `TaskResult` as JSON, and the records that hold what a task's own job and outcome cannot."""
 
 from __future__ import annotations
 
 import json
+import secrets
 from datetime import datetime
 from typing import Any
 
@@ -10,50 +11,74 @@ from django.tasks import Task, TaskResult, TaskResultStatus
 from django.tasks.base import TaskError
 from django.utils.module_loading import import_string
 
-from .. import _ids
+from .. import _batches, _capture, _ids
+from .._delivery import LONGEST_RESULT
 from .._protocol import to_fields
 from ..client import Disque
 
+#: Bodies without this `format` come from a release that reads every state of a result from a keyed job.
+FORMAT = 2
+#: The server's limit for a DEDUP key.
+LONGEST_KEY = 1024
 _TIMES = ("enqueued_at", "started_at", "last_attempted_at", "finished_at")
 
 
 def encode(result: TaskResult) -> str:
-    """The body of a task's job is the first state of its result."""
+    """The body of a task's job is the first state of its result, and the job's result is the last."""
     task = result.task
     times = {name: getattr(result, name) for name in _TIMES} | {"run_after": task.run_after}
     fields = {
         "task": task.module_path,
-        "queue_name": task.queue_name,
-        "priority": task.priority,
         "args": result.args,
         "kwargs": result.kwargs,
+        "queue_name": task.queue_name,
+        "priority": task.priority,
         "status": result.status,
         "errors": [[error.exception_class_path, error.traceback] for error in result.errors],
         "worker_ids": result.worker_ids,
         "return_value": result._return_value,
+        "format": FORMAT,
     }
-    return json.dumps(fields | {name: time and time.isoformat() for name, time in times.items()})
+    return json.dumps(fields | {name: time and time.isoformat() for name, time in times.items()}, separators=(",", ":"))
 
 
-def decode(data: bytes, id: str, alias: str) -> TaskResult:
-    fields = json.loads(data)
-    times = {name: fields[name] and datetime.fromisoformat(fields[name]) for name in (*_TIMES, "run_after")}
-    if not isinstance(task := import_string(fields["task"]), Task):
-        raise TypeError(f"{fields['task']} is not a task")
-    task = task.using(backend=alias, queue_name=fields["queue_name"])
+def fields_of(data: bytes) -> dict[str, Any]:
+    fields: dict[str, Any] = json.loads(_batches.unwrap(data)[1])
+    return fields
+
+
+def find_task(path: str) -> Task:
+    if not isinstance(task := import_string(path), Task):
+        raise ImportError(f"{path} is not a task")
+    return task
+
+
+def decode(fields: dict[str, Any], id: str, alias: str) -> TaskResult:
+    """Only `task` and `queue_name` are required. Raises `ImportError` if the task is unknown."""
+    times = {name: fields.get(name) and datetime.fromisoformat(fields[name]) for name in (*_TIMES, "run_after")}
+    task = find_task(fields["task"]).using(backend=alias, queue_name=fields["queue_name"])
     result = TaskResult(
-        task=task.using(priority=fields["priority"], run_after=times.pop("run_after")),
+        task=task.using(priority=fields.get("priority"), run_after=times.pop("run_after")),
         id=id,
-        status=TaskResultStatus(fields["status"]),
-        args=fields["args"],
-        kwargs=fields["kwargs"],
+        status=TaskResultStatus(fields.get("status", "READY")),
+        args=fields.get("args", []),
+        kwargs=fields.get("kwargs", {}),
         backend=alias,
-        errors=[TaskError(exception_class_path=path, traceback=text) for path, text in fields["errors"]],
-        worker_ids=fields["worker_ids"],
+        errors=[TaskError(exception_class_path=path, traceback=text) for path, text in fields.get("errors", ())],
+        worker_ids=list(fields.get("worker_ids", ())),
         **times,
     )
-    update(result, _return_value=fields["return_value"])
+    update(result, _return_value=fields.get("return_value"))
     return result
+
+
+def summary(body: str) -> str:
+    """A unique key for the job that names its task. The outcome of a cancelled job keeps the key, but not the body."""
+    fields = {name: value for name, value in json.loads(body).items() if value and name not in ("status", "format")}
+    fields["nonce"] = secrets.token_urlsafe(9)
+    if len(key := json.dumps(fields, separators=(",", ":"))) <= LONGEST_KEY:
+        return key
+    return json.dumps({name: fields[name] for name in fields if name not in ("args", "kwargs")}, separators=(",", ":"))
 
 
 def update(result: TaskResult, **changes: Any) -> None:
@@ -63,16 +88,34 @@ def update(result: TaskResult, **changes: Any) -> None:
 
 
 class Records:
+    """Results by the ID of their task, which every node can find. A task that succeeds at once needs no record."""
+
     def __init__(self, disque: Disque, queue: str) -> None:
         self._disque = disque
         self._queue = queue
 
-    def put(self, result: TaskResult, ttl: float, *, replace: bool = True) -> None:
-        key = _ids.for_server(result.id)
-        # It is delayed for its whole life, so that it is not a backlog.
-        self._disque.add(self._queue, encode(result), key=key, replace=replace, delay=ttl, ttl=ttl + 1)
+    def put(self, result: TaskResult, ttl: float, *, as_outcome: bool) -> None:
+        """An outcome is no unfinished job, so it takes nothing of `tenant-max-jobs`. It cannot be replaced."""
+        key, data = _ids.for_server(result.id), encode(result)
+        if _capture.active:
+            _capture.active._records[key] = data.encode()
+            return
+        # The job is delayed for its whole life, so that it is not a backlog.
+        options: dict[str, Any] = {"key": key, "replace": True, "delay": ttl, "ttl": ttl + 1}
+        if as_outcome and len(data) <= LONGEST_RESULT:
+            self._disque.complete(self._disque.add(self._queue, data, window=ttl, keep=ttl, **options), data)
+        else:
+            self._disque.add(self._queue, data, **options)
 
     def get(self, id: str) -> bytes | None:
-        words = ["SHOW", "KEY", self._queue, _ids.for_server(id)]
-        reply = self._disque._run(self._disque._core.command(words, repeatable=True))
-        return to_fields(reply).get("body")
+        if _capture.active:
+            return _capture.active._records.get(_ids.for_server(id))
+        fields = to_fields(self._by_key("SHOW", id))
+        return fields.get("body") or fields.get("result")
+
+    def delete(self, id: str) -> None:
+        self._by_key("CANCEL", id)
+
+    def _by_key(self, command: str, id: str) -> Any:
+        words = [command, "KEY", self._queue, _ids.for_server(id)]
+        return self._disque._run(self._disque._core.command(words, repeatable=True))

@@ -1,0 +1,45 @@
+"""Converts the positional and keyword arguments of a Django task by its annotations."""
+
+from __future__ import annotations
+
+import functools
+import inspect
+from collections.abc import Callable, Mapping, Sequence
+from typing import Any
+
+from django.tasks import Task
+
+from .._conversion import Conversion, Direction
+
+Arguments = tuple[list[Any], dict[str, Any]]
+
+
+@functools.cache
+def conversion(function: Callable[..., Any]) -> Conversion:
+    return Conversion(function)
+
+
+def check(task: Task, args: Sequence[Any], kwargs: Mapping[str, Any]) -> None:
+    """Raise `TypeError` if the call is sure to fail. A decorator may take other arguments than its function."""
+    inspect.signature(task.func, follow_wrapped=False).bind(*_context(task), *args, **kwargs)
+
+
+def bind(task: Task, args: Sequence[Any], kwargs: Mapping[str, Any]) -> inspect.BoundArguments | None:
+    """`None` if they do not fit the function within the decorators."""
+    try:
+        return conversion(task.func).signature.bind(*_context(task), *args, **kwargs)
+    except TypeError:
+        return None
+
+
+def convert(direction: Direction, task: Task, args: Sequence[Any], kwargs: Mapping[str, Any]) -> Arguments:
+    """Each argument stays positional or named, as it was given."""
+    if (bound := bind(task, args, kwargs)) is None:
+        return list(args), dict(kwargs)
+    bound.arguments.update(conversion(task.func).arguments(direction, bound.arguments))
+    named = {**bound.arguments, **bound.kwargs}
+    return list(bound.args[task.takes_context :][: len(args)]), {name: named[name] for name in kwargs}
+
+
+def _context(task: Task) -> list[None]:
+    return [None] if task.takes_context else []

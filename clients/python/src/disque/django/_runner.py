@@ -1,0 +1,264 @@
+"""Runs Django's tasks in a worker, and records how their attempts end."""
+
+from __future__ import annotations
+
+import time
+import traceback
+from collections.abc import Callable
+from contextlib import suppress
+from dataclasses import dataclass
+from typing import Any
+from weakref import WeakKeyDictionary
+
+from django.db import close_old_connections, reset_queries
+from django.tasks import Task, TaskContext, TaskResult, TaskResultStatus
+from django.tasks.base import TaskError
+from django.tasks.signals import task_finished, task_started
+from django.utils import timezone
+from django.utils.json import normalize_json
+
+from .. import _rules
+from .._core import Core
+from .._delivery import LONGEST_RESULT
+from .._options import seconds
+from .._pool import process_name
+from .._protocol import Call
+from .._rules import Shown, TaskRules, Verdict
+from .._work import GiveUp, NeedsNewerWorker, TryAgain, log
+from ..cancellation import Cancellation
+from ..errors import DisqueError
+from ..jobs import Job
+from . import _arguments, _records
+from ._settings import Options, own_options
+
+#: Deliveries beyond `attempts`, for workers that die during a task.
+SPARE_DELIVERIES = 4
+#: In `worker_ids`, for an attempt whose worker could not record itself.
+UNKNOWN_WORKER = "unknown"
+
+
+@dataclass
+class Attempt:
+    expired_leases: int = 0
+    #: Set once the task has started.
+    result: TaskResult | None = None
+    #: Whether an earlier state is on record, which the final one makes obsolete.
+    has_record: bool = False
+    #: Failures that the server has counted, and whose record could not be stored.
+    unrecorded: int = 0
+
+
+#: A job is not hashable, so its cancellation signal stands for it.
+_attempts: WeakKeyDictionary[Cancellation, Attempt] = WeakKeyDictionary()
+
+
+class Runner(TaskRules):
+    """The handler stores nothing. What it returns or raises is recorded only if the worker accepts it as the outcome.
+
+    So a thread that runs on after its time limit cannot change the result.
+    """
+
+    def __init__(self, sender: type, alias: str, settings: Options, records: _records.Records) -> None:
+        super().__init__({})
+        self._sender = sender
+        self._alias = alias
+        self._settings = settings
+        self._records = records
+
+    def handle(self, job: Job) -> str | None:
+        reset_queries()
+        close_old_connections()
+        try:
+            return self.run(job)
+        finally:
+            close_old_connections()
+
+    def run(self, job: Job) -> str | None:
+        """Return the final state, which becomes the job's result."""
+        result = self._load(job)
+        if result.status == TaskResultStatus.SUCCESSFUL:
+            return None  # Only its acknowledgement was lost.
+        if result.status == TaskResultStatus.FAILED:
+            raise GiveUp("it has failed before")
+        try:
+            _arguments.check(result.task, result.args, result.kwargs)
+            args, kwargs = _arguments.convert("load", result.task, result.args, result.kwargs)
+        except TypeError as error:
+            raise NeedsNewerWorker(f"the arguments do not fit {result.task.module_path}: {error}") from None
+        self._begin(result, process_name())
+        self._attempt(job).result = result
+        task_started.send(self._sender, task_result=result)
+        value = _arguments.conversion(result.task.func).result("dump", _call(result, args, kwargs))
+        _records.update(result, _return_value=normalize_json(value), finished_at=timezone.now())
+        _records.update(result, status=TaskResultStatus.SUCCESSFUL)
+        return data if len(data := _records.encode(result)) <= LONGEST_RESULT else None
+
+    def time_limit(self, job: Job) -> float | None:
+        # The handler reports a body or a module that is broken.
+        with suppress(Exception):
+            limit = own_options(_records.find_task(_records.fields_of(job.body)["task"])).get("time_limit")
+            return None if limit is None else seconds(limit)
+        return None
+
+    def attempts_left(self, core: Core, job: Job, shown: Shown) -> Call[int | None]:
+        self._attempt(job).expired_leases = _rules.expired_leases(shown)
+        return super().attempts_left(core, job, shown)
+
+    def on_failure(self, core: Core, job: Job, error: BaseException, *, is_final: bool) -> Call[Verdict]:
+        return Verdict((yield "call", lambda: self.record_failure(job, error, is_final=is_final)))
+
+    def may_succeed(self, core: Core, job: Job) -> Call[bool]:
+        # A late acknowledgement would turn a task that has failed into a success.
+        if job.cancellation.reason in ("cancelled", "lease-lost"):
+            [end] = yield from core.wait([job.id], 0.001)
+            if end.state == "done":
+                return False
+        result = self._attempt(job).result
+        if result and (_is_legacy(job) or len(_records.encode(result)) > LONGEST_RESULT):
+            yield "call", lambda: self._store(job, result)
+            self._attempt(job).has_record = False
+        return True
+
+    def on_success(self, job: Job) -> Call[None]:
+        yield "call", lambda: self.announce_success(job)
+
+    def announce_success(self, job: Job) -> None:
+        attempt = self._attempt(job)
+        if attempt.result:
+            self._announce(attempt.result)
+        if attempt.result and attempt.has_record:
+            with suppress(DisqueError):  # It expires anyway.
+                self._records.delete(job.id)
+
+    def record_failure(self, job: Job, error: BaseException, *, is_final: bool) -> bool:
+        """Return whether the task has failed for good."""
+        attempt = self._attempt(job)
+        if isinstance(error, TryAgain) and not (attempt.result or is_final):
+            return False
+        if (running := attempt.result) is not None:
+            # The task's thread may still be running, and changing its own copy.
+            result = _records.decode(_records.fields_of(_records.encode(running).encode()), job.id, self._alias)
+        else:
+            try:
+                result = self._load(job)
+            except (GiveUp, NeedsNewerWorker):
+                return is_final
+            if result.is_finished:
+                return bool(result.status == TaskResultStatus.FAILED)
+            if not isinstance(error, GiveUp):
+                self._begin(result, UNKNOWN_WORKER)
+        if is_final or (_rules.is_counted(error) and not isinstance(error, TryAgain)):
+            result.errors.append(task_error(error))
+            is_final |= len(result.errors) + attempt.unrecorded >= self._settings.of(result.task).attempts
+        status = TaskResultStatus.FAILED if is_final else TaskResultStatus.READY
+        _records.update(result, status=status, finished_at=timezone.now() if is_final else None, _return_value=None)
+        self._store(job, result)
+        if is_final:
+            try:
+                raise error  # Receivers read it from `sys.exc_info`.
+            except BaseException:
+                self._announce(result)
+        return is_final
+
+    def _attempt(self, job: Job) -> Attempt:
+        return _attempts.setdefault(job.cancellation, Attempt())
+
+    def _load(self, job: Job) -> TaskResult:
+        attempt = self._attempt(job)
+        record = self._records.get(job.id) if job._turn > 1 else None
+        try:
+            fields = _records.fields_of(record or job.body)
+            path = fields["task"]
+        except (KeyError, TypeError, ValueError) as error:
+            raise GiveUp(f"the body is not that of a Django task: {error!r}") from None
+        try:
+            result = _records.decode(fields, job.id, self._alias)
+        except Exception as error:  # Its module may be missing, or broken in this version.
+            raise NeedsNewerWorker(f"the task {path} cannot be loaded: {type(error).__name__}: {error}") from None
+        attempt.has_record, attempt.unrecorded = record is not None, 0 if record else job.nacks
+        missing = job.nacks + attempt.expired_leases - len(result.worker_ids)
+        result.worker_ids.extend([UNKNOWN_WORKER] * missing)
+        return result
+
+    def _begin(self, result: TaskResult, worker: str) -> None:
+        now = timezone.now()
+        _records.update(result, started_at=result.started_at or now, last_attempted_at=now)
+        _records.update(result, status=TaskResultStatus.RUNNING, enqueued_at=result.enqueued_at or now)
+        result.worker_ids.append(worker)
+
+    def _store(self, job: Job, result: TaskResult) -> None:
+        """The job matters more than its record, so a failure is only logged."""
+        settings = self._settings.of(result.task)
+        ttl = seconds(settings.result_ttl)
+        if not result.is_finished:
+            run_after = result.task.run_after
+            ttl += seconds(settings.ttl) + (max(0, run_after.timestamp() - time.time()) if run_after else 0)
+        try:
+            self._records.put(result, ttl, as_outcome=result.is_finished and not _is_legacy(job))
+        except DisqueError as error:
+            log.warning("the state %s of task %s was not stored: %s", result.status, result.id, error)
+
+    def _announce(self, result: TaskResult) -> None:
+        _records.update(
+            result, _return_value=_arguments.conversion(result.task.func).result("load", result._return_value)
+        )
+        task_finished.send_robust(self._sender, task_result=result)
+
+
+class CapturedTask:
+    """Runs a task for `disque.testing.capture`, where the test owns the database connection."""
+
+    def __init__(self, task: Task, runner: Runner) -> None:
+        self._task = task
+        self._runner = runner
+
+    @property
+    def function(self) -> Callable[..., Any]:
+        function: Callable[..., Any] = self._task.func
+        return function
+
+    def _named_arguments(self, job: Job) -> dict[str, Any]:
+        fields = _records.fields_of(job.body)
+        args, kwargs = _arguments.convert("load", self._task, fields["args"], fields["kwargs"])
+        if (bound := _arguments.bind(self._task, args, kwargs)) is None:
+            return {"args": args, **kwargs}
+        return dict(list(bound.arguments.items())[self._task.takes_context :])
+
+    def _run(self, job: Job) -> object:
+        try:
+            data = self._runner.run(job)
+        except Exception as error:
+            self._runner.record_failure(job, error, is_final=True)
+            raise
+        if data is None and (result := self._runner._attempt(job).result):
+            data = _records.encode(result)
+        self._runner.announce_success(job)
+        return data
+
+
+def backend_of(job: Job) -> str:
+    """The alias of the backend that is running the job."""
+    if (result := _attempts.get(job.cancellation, Attempt()).result) is None:
+        raise LookupError("this is no Django task")
+    return str(result.backend)
+
+
+def task_error(error: BaseException) -> TaskError:
+    path = f"{type(error).__module__}.{type(error).__qualname__}"
+    return TaskError(exception_class_path=path, traceback="".join(traceback.format_exception(error)))
+
+
+def _call(result: TaskResult, args: list[Any], kwargs: dict[str, Any]) -> object:
+    context = [TaskContext(task_result=result)] if result.task.takes_context else []
+    try:
+        return result.task.call(*context, *args, **kwargs)
+    except TypeError as error:
+        # A decorator has passed on arguments that its function does not take.
+        if _arguments.bind(result.task, args, kwargs) is None and f"{result.task.func.__qualname__}()" in str(error):
+            raise NeedsNewerWorker(f"the arguments do not fit {result.task.module_path}: {error}") from None
+        raise
+
+
+def _is_legacy(job: Job) -> bool:
+    """The producer of an older release looks for the result only in a keyed job."""
+    return "format" not in _records.fields_of(job.body)

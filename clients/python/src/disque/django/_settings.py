@@ -1,0 +1,86 @@
+"""The options of a backend, and those that a task sets for itself."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Mapping
+from dataclasses import dataclass, replace
+from datetime import timedelta
+from typing import Any, TypeVar
+
+from django.tasks import Task
+
+from .._nodes import Tls
+from .._options import Duration, option_words, seconds
+from .._task_options import DEFAULT_LEASE, warn_of_retry
+
+F = TypeVar("F")
+Backoff = tuple[Duration, Duration] | Duration | str
+
+
+@dataclass(frozen=True)
+class Options:
+    """The backend's `OPTIONS`."""
+
+    url: str = "localhost:7711"
+    tls: Tls | None = None
+    queue_prefix: str = ""
+    #: How often a task may raise, or pass its time limit, before it has failed.
+    attempts: int = 1
+    backoff: Backoff | None = None
+    time_limit: Duration | None = None
+    #: After this time, the tasks of a dead worker go to another. `retry` is its older name.
+    lease: Duration = DEFAULT_LEASE
+    ttl: Duration = timedelta(days=30)
+    result_ttl: Duration = timedelta(days=1)
+    #: How long a job whose task or arguments a worker does not know waits for a newer worker.
+    deploy_window: Duration = timedelta(hours=1)
+
+    def __post_init__(self) -> None:
+        option_words(backoff=self.backoff, retry=self.lease, ttl=self.ttl, keep=self.result_ttl)
+        if self.attempts < 1:
+            raise ValueError("attempts must be at least 1")
+        if self.time_limit is not None and not seconds(self.time_limit) > 0:
+            raise ValueError("time_limit must be a positive number of seconds")
+
+    @classmethod
+    def parse(cls, alias: str, settings: Mapping[str, Any]) -> Options:
+        given = {name: value for name, value in settings.items() if value is not None}
+        if "retry" in given:
+            if "lease" in given:
+                raise ValueError("lease and retry are the same option")
+            warn_of_retry(f"backend {alias!r}", given["retry"], "attempts")
+            given["lease"] = given.pop("retry")
+        return cls(**given)
+
+    def of(self, task: Task) -> Options:
+        return replace(self, **own) if (own := own_options(task)) else self
+
+
+def options(
+    *,
+    attempts: int | None = None,
+    backoff: Backoff | None = None,
+    time_limit: Duration | None = None,
+    lease: Duration | None = None,
+    result_ttl: Duration | None = None,
+) -> Callable[[F], F]:
+    """A decorator that overrides the backend's `OPTIONS` for one task. Put it above or below `@task`."""
+    named = {
+        "attempts": attempts,
+        "backoff": backoff,
+        "time_limit": time_limit,
+        "lease": lease,
+        "result_ttl": result_ttl,
+    }
+    given: dict[str, Any] = {name: value for name, value in named.items() if value is not None}
+    Options(**given)
+
+    def decorate(task: F) -> F:
+        vars(getattr(task, "func", task))["_disque_options"] = given
+        return task
+
+    return decorate
+
+
+def own_options(task: Task) -> Mapping[str, Any]:
+    return getattr(task.func, "_disque_options", {})

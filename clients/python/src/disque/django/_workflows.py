@@ -1,0 +1,80 @@
+"""What `django.tasks` lacks: periodic tasks, and batches with a callback."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Mapping, Sequence
+from typing import Any
+
+from asgiref.sync import sync_to_async  # type: ignore[import-not-found, unused-ignore]
+from django.conf import settings
+from django.tasks import Task, TaskResult, task_backends
+
+from .. import _batches, _periodic
+from .._batches import Member
+from .._options import Duration
+from .._periodic import Periodic
+from .._work import current_job
+from ..records import Missed
+from . import _records
+from ._backend import DisqueBackend, schedules
+from ._runner import backend_of
+
+
+def schedule(
+    task: Task,
+    *,
+    cron: str | None = None,
+    every: Duration | None = None,
+    tz: str | None = None,
+    args: Sequence[object] = (),
+    kwargs: Mapping[str, object] | None = None,
+    name: str | None = None,
+    missed: Missed | None = None,
+    overlap: bool = False,
+) -> None:
+    """Declare a periodic task, in an app's `tasks` module. See `disque.Worker.schedule`.
+
+    `tz` is Django's `TIME_ZONE` by default. With another backend, as in test settings, this does nothing.
+    """
+    if not isinstance(task, Task):
+        raise TypeError("only a Django task can be scheduled")
+    if not isinstance(backend := task.get_backend(), DisqueBackend):
+        return
+    body = _records.encode(backend._new_result(task, args, kwargs or {}, None))
+    name = f"{task.module_path}:{name}" if name else task.module_path
+    options = backend._job_options(task)
+    periodic = Periodic(
+        backend._queue(task), body, options, name, cron, every, tz or settings.TIME_ZONE, missed, overlap
+    )
+    _periodic.declare(schedules.setdefault(backend.alias, {}), periodic)
+
+
+class Callback:
+    """A task that runs after a batch. Enqueue it as any other."""
+
+    def __init__(self, task: Task, batch: list[Member]) -> None:
+        self._task = task
+        self._batch = batch
+
+    def enqueue(self, /, *args: Any, **kwargs: Any) -> TaskResult:
+        return self._task.get_backend()._enqueue(self._task, args, kwargs, self._batch)
+
+    async def aenqueue(self, /, *args: Any, **kwargs: Any) -> TaskResult:
+        return await sync_to_async(self.enqueue)(*args, **kwargs)
+
+
+def after(batch: Iterable[TaskResult], task: Task) -> Callback:
+    """Make `task` the callback of a batch: it runs once all these tasks have ended, however they end."""
+    results = list(batch)
+    if not isinstance(task, Task) or not all(isinstance(result, TaskResult) for result in results):
+        raise TypeError("after takes a list of the results that enqueue returns, and a task")
+    if not isinstance(task.get_backend(), DisqueBackend) or any(each.backend != task.backend for each in results):
+        raise ValueError("a batch and its callback must use one backend, which is disque.django.DisqueBackend")
+    return Callback(task, [Member(result.task.queue_name, result.id) for result in results])
+
+
+def current_batch() -> list[TaskResult]:
+    """In a task that was enqueued with `after`, the results of its batch, in order. In any other task, none."""
+    job = current_job()
+    backend = task_backends[backend_of(job)]
+    return [backend.get_result(member.id) for member in _batches.unwrap(job.body)[0] or ()]

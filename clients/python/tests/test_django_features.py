@@ -1,0 +1,175 @@
+"""Django: quotas, old results, argument types, time limits, deploys, batches and schedules. Needs Python 3.12."""
+
+import datetime
+import decimal
+import json
+import threading
+import uuid
+from unittest import mock
+
+import disque
+import disque.django
+import django
+from disque import _ids
+from disque.django import signals
+from disque.testing import capture
+from django.conf import settings
+from django.tasks import task, task_backends
+from django.tasks.exceptions import TaskResultDoesNotExist
+from django.test import override_settings
+from servers import PATIENCE, eventually
+from workers import WorkerTest
+
+if not settings.configured:
+    settings.configure(INSTALLED_APPS=["disque.django"], USE_TZ=True)
+    django.setup()
+
+release = threading.Event()
+returned = threading.Event()
+ID = uuid.UUID(int=7)
+
+
+@task
+def price(id: uuid.UUID, factor: decimal.Decimal = decimal.Decimal(1)) -> decimal.Decimal:
+    return id.int * factor
+
+
+@task
+def repeat(text, times):
+    return text * times
+
+
+@task
+def wait():
+    disque.current_job().progress("waiting")
+    release.wait()
+
+
+@task
+@disque.django.options(time_limit=0.05)
+def slow():
+    release.wait()
+    returned.set()
+
+
+@disque.django.options(attempts=2, backoff=0.01)
+@task
+def fail():
+    raise KeyError("k")
+
+
+@task
+def summarize():
+    return [each.status for each in disque.django.current_batch()]
+
+
+def finished(result):
+    eventually(lambda: result.refresh() or result.is_finished, "the task has finished")
+    return result
+
+
+class Backend(WorkerTest):
+    def setUp(self):
+        super().setUp()
+        self.configure()
+        release.clear()
+        self.enter(mock.patch.dict(disque.django._backend.schedules, clear=True))
+
+    def configure(self, **options):
+        backend = {"BACKEND": "disque.django.DisqueBackend", "OPTIONS": {"url": self.node.address, **options}}
+        self.enter(override_settings(TASKS={"default": backend}))
+        self.backend = task_backends["default"]
+
+    def start(self):
+        self.worker = self.backend.worker(threads=3)
+        stop = super().start()
+        self.addCleanup(release.set)
+        return stop
+
+    def test_results_are_no_unfinished_jobs(self):
+        self.configure(queue_prefix="shop.")
+        self.disque.set_policy("shop.*", tenant_max_jobs=5)
+        self.start()
+        for _ in range(10):
+            self.assertEqual(finished(repeat.enqueue("a", 2)).return_value, "aa")
+            self.assertEqual(len(finished(fail.enqueue()).errors), 2)
+            eventually(lambda: self.disque.length("shop.default.dead"), "it is dead-lettered")
+            self.disque.cancel(self.disque.dead_letters("shop.default")[0].id)
+
+    def test_a_result_may_be_larger_than_an_outcome(self):
+        self.start()
+        self.assertEqual(finished(repeat.enqueue("a", 100_000)).return_value, "a" * 100_000)
+
+    def test_jobs_and_results_of_an_earlier_release(self):
+        fields = dict.fromkeys(["enqueued_at", "started_at", "last_attempted_at", "finished_at", "run_after"])
+        fields |= {"task": repeat.module_path, "queue_name": "default", "priority": 0, "args": ["a", 2], "kwargs": {}}
+        fields |= {"status": "READY", "errors": [], "worker_ids": [], "return_value": None}
+        old = "D-00000000-" + "/+" * 12 + "-0001"
+        done = json.dumps(fields | {"status": "SUCCESSFUL", "return_value": "old"})
+        self.disque.add("django.results", done, key=old, delay=600)
+        self.assertEqual([repeat.get_result(id).return_value for id in (old, _ids.url_safe(old))], ["old"] * 2)
+        id = self.disque.add("default", json.dumps(fields), keep=60)
+        self.disque.add("django.results", json.dumps(fields), key=id, delay=600)
+        self.start()
+        self.assertEqual(finished(repeat.get_result(id)).return_value, "aa")
+        record = self.disque.command("SHOW", "KEY", "django.results", id)
+        self.assertEqual(json.loads(record[record.index(b"body") + 1])["status"], "SUCCESSFUL")
+
+    def test_a_running_task_and_its_progress(self):
+        self.start()
+        result = wait.enqueue()
+        self.assertRegex(result.id, r"^[\w-]+$")
+        eventually(lambda: self.backend.status(result.id).progress == "waiting", "it reports progress")
+        result.refresh()
+        self.assertEqual((result.status, result.attempts, bool(result.started_at)), ("RUNNING", 1, True))
+
+    def test_a_cancelled_task_has_failed_until_it_is_forgotten(self):
+        result = repeat.enqueue("a", 2)
+        self.backend.cancel(result.id)
+        self.assertEqual((finished(result).status, repeat.get_result(result.id).args), ("FAILED", ["a", 2]))
+        self.configure(result_ttl=0.05)
+        self.backend.cancel(id := repeat.enqueue("a", 2).id)
+        eventually(lambda: self.backend.status(id).state == "unknown", "its outcome has expired")
+        self.assertRaises(TaskResultDoesNotExist, repeat.get_result, id)
+
+    def test_a_time_limit_is_an_attempt_and_its_failure_is_final(self):
+        stop = self.start()
+        result = finished(slow.enqueue())
+        release.set()
+        self.assertTrue(returned.wait(PATIENCE))
+        stop()
+        self.assertEqual((finished(result).status, result.attempts), ("FAILED", 1))
+        self.assertEqual([error.exception_class for error in result.errors], [disque.JobAborted])
+
+    def test_an_unknown_task_waits_for_a_newer_worker(self):
+        self.enter(mock.patch("disque._rules.DEPLOY_PAUSES", (0.01, 0.01)))
+        result = repeat.enqueue("a", 2)
+        with mock.patch.dict(globals(), repeat=None):
+            self.start()
+            eventually(lambda: self.backend.status(result.id).attempt > 7, "it has been left several times")
+        self.assertEqual((finished(result).return_value, result.attempts), ("aa", 1))
+
+    def test_a_batch_a_schedule_and_typed_values(self):
+        disque.django.schedule(price, cron="0 0 1 1 *", args=[ID], kwargs={"factor": decimal.Decimal("0.5")})
+        started = mock.Mock()
+        signals.worker_started.connect(receiver := lambda **details: started(details["backend"].alias))
+        self.addCleanup(signals.worker_started.disconnect, receiver)
+        callback = disque.django.after([fail.enqueue(), price.enqueue(ID)], summarize).enqueue()
+        self.start()
+        self.assertEqual(finished(callback).return_value, ["FAILED", "SUCCESSFUL"])
+        eventually(self.disque.schedules, "the schedule is set")
+        tick = finished(price.get_result(self.disque.run_schedule(self.disque.schedules()[0].name)))
+        self.assertEqual((tick.return_value, type(tick.enqueued_at)), (decimal.Decimal("3.5"), datetime.datetime))
+        started.assert_called_once_with("default")
+
+    def test_without_a_server(self):
+        self.node.kill()
+        with capture() as tasks:
+            result = price.enqueue(ID, factor=decimal.Decimal(2))
+            failure = fail.enqueue()
+            self.assertEqual(tasks.calls(price), [{"id": ID, "factor": 2}])
+            self.assertRaises(KeyError, tasks.run)
+            self.assertEqual((finished(result).return_value, finished(failure).status), (14, "FAILED"))
+            self.assertRaises(TypeError, price.enqueue, ID, colour="red")
+        with capture(eager=True):
+            self.assertEqual(price.enqueue(ID).return_value, decimal.Decimal(7))
