@@ -1,0 +1,26 @@
+"""Tasks that misbehave, for the drills."""
+
+import os
+import pathlib
+import signal
+import time
+
+from disque.django import options
+from django.tasks import task
+
+
+@task
+@options(time_limit=0.2)
+def hang():
+    time.sleep(600)
+
+
+@task
+def crash():
+    os.kill(os.getpid(), signal.SIGKILL)
+
+
+@task
+def wait_for_file(path):
+    while not pathlib.Path(path).exists():
+        time.sleep(0.01)
