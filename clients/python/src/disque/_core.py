@@ -26,6 +26,8 @@ from .jobs import End, Job
 SENDINGS = 3
 #: Longest wait of one GETJOB; who waits longer asks again, and so hears of better nodes.
 LONGEST_WAIT = 30.0
+#: How much earlier than the client's clock a server may end a wait.
+TIMER_SLACK = 0.01
 #: Longest wait of a WAITJOB on a shared connection.
 SHARED_WAIT = 1.0
 #: How many concurrent `wait` calls get a connection each.
@@ -149,7 +151,7 @@ class Core:
                     continue
                 raise
             # A last GETJOB NOHANG would poll the coordinator of every queue, over the cluster bus.
-            if rows or (until is not None and wait < LONGEST_WAIT):
+            if rows or (until is not None and until - time.monotonic() < TIMER_SLACK):
                 return [to_job(row) for row in rows or []]
 
     def ack(self, ids: Sequence[str], token: int, result: str | bytes | None = None) -> Call[int]:
