@@ -10,7 +10,7 @@ from . import _ids
 from ._core import Core
 from ._nodes import Address
 from ._protocol import Call, to_fields, to_text
-from .errors import OUTAGES, AccessDenied
+from .errors import OUTAGES, Refused
 from .jobs import End
 
 State = Literal["waiting", "delayed", "running", "retrying", "succeeded", "failed", "cancelled", "expired", "unknown"]
@@ -45,10 +45,11 @@ class Snapshot:
     ended_at: float | None = None
 
 
-def look(core: Core, id: str) -> Call[Snapshot]:
+def look(core: Core, id: str, *, any_replica: bool = False) -> Call[Snapshot]:
+    """`any_replica`: it is enough to know whether the job has ended."""
     if not _ids.is_id(id):
         return Snapshot("unknown")
-    fields, have_all_answered = yield from find(core, id)
+    fields, have_all_answered = yield from find(core, id, any_replica=any_replica)
     if fields and fields["state"] not in (b"done", b"acked"):
         return _of_unfinished(fields)
     if reason := fields.get("ended"):
@@ -71,8 +72,8 @@ def wait(core: Core, id: str, timeout: float, *, kept: bool) -> Call[Snapshot]:
         return (yield from _of_end(core, end))
     if timeout < UNKNOWN_AFTER:
         try:
-            return (yield from look(core, id))
-        except AccessDenied:  # The user may not run SHOW.
+            return (yield from look(core, id, any_replica=True))
+        except Refused:  # The user may not run SHOW, or the server is too old.
             pass
     return Snapshot("waiting")
 
@@ -134,7 +135,7 @@ def _of_end(core: Core, end: End) -> Call[Snapshot]:
         return snapshot
     try:
         letter, _ = yield from find(core, _ids.of_dead_letter(end.id), any_replica=True)
-    except AccessDenied:
+    except Refused:
         return snapshot
     if not (origin := to_fields(letter.get("dead-letter"))):
         return snapshot
