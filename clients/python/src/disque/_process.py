@@ -119,7 +119,7 @@ class WorkerProcess:
         self._check_hung(concurrency)
         if time.monotonic() >= self._next_heartbeat:
             self._next_heartbeat = time.monotonic() + HEARTBEAT
-            self._send("heartbeat")
+            self._send("heartbeat", grace=self._functions.grace)
         for message in self._requests.channel.receive() if self._requests.channel else ():
             if message["kind"] == "orphan":
                 yield self._give_back_orphan(core, message)

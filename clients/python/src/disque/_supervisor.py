@@ -21,6 +21,8 @@ BATCH = 0.005
 RESTART_DELAY = 1.0
 #: A process that is silent for so many seconds after a job's time limit is killed: the job may never release the GIL.
 FROZEN_AFTER = 5.0
+#: More seconds after the grace period, in which a process is silent because it gives its jobs back.
+CLOSING = 10.0
 
 
 @dataclass(eq=False)
@@ -35,6 +37,9 @@ class Child:
     is_retiring: bool = False
     #: The last stop signal that it was sent.
     signalled: int | None = None
+    grace: float = math.inf
+    #: When its grace period ends, once it has been told to stop.
+    grace_ends_at: float = math.inf
 
 
 class Supervisor:
@@ -123,6 +128,8 @@ class Supervisor:
                 child.jobs.setdefault((message["id"], message["token"]), identity).update(message["details"])
             case "settled":
                 child.jobs.pop((message["id"], message["token"]), None)
+            case "heartbeat":
+                child.grace = message["grace"]
             case "loaded":
                 child.has_loaded = self._has_loaded = True
             case "retiring":
@@ -141,10 +148,12 @@ class Supervisor:
             # Where several jobs were running, any of them may have held up the others.
             if len(child.jobs) == 1 or job["is_suspect"]:
                 job.setdefault("hung_at", "")
-        if overdue:
-            log.error("worker process %d is killed, since it is frozen after a job's time limit", child.pid)
-            self._signal(child, signal.SIGKILL)
-        return bool(overdue)
+        if not (overdue or (child.jobs and child.grace_ends_at + CLOSING < limit)):
+            return False
+        missed = "a job's time limit" if overdue else "its grace period"
+        log.error("worker process %d is killed, since it is frozen after %s", child.pid, missed)
+        self._signal(child, signal.SIGKILL)
+        return True
 
     def _on_exit(self, child: Child, code: int) -> None:
         self._channels.unregister(child.channel.reader)
@@ -175,6 +184,7 @@ class Supervisor:
     def _signal(self, child: Child, number: int) -> None:
         if child.signalled != number:
             child.signalled = number
+            child.grace_ends_at = time.monotonic() + (child.grace if number == signal.SIGTERM else 0)
             os.kill(child.pid, number)
 
     def _fail(self, failure: BaseException) -> None:
