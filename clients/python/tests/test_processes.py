@@ -173,6 +173,17 @@ signal.signal(signal.SIGUSR1, lambda *_: print("signalled"))"""
         process.send_signal(signal.SIGUSR1)
         self.assertEqual(process.stdout.readline(), "signalled\n")
 
+    def test_a_new_process_knows_the_nodes_that_an_earlier_one_has_discovered(self):
+        self.node, survivor, _ = self.cluster()
+        self.command("--max-tasks", "2", code="import disque._process\ndisque._process.HEARTBEAT = 0")
+        first = self.enqueue("pid").result(PATIENCE)
+        self.node.kill()
+        self.node = survivor
+        eventually(lambda: self.enqueue_with_two_replicas().result(PATIENCE) != first, "a new process works")
+
+    def enqueue_with_two_replicas(self):
+        return disque.Worker(self.node.address).task(queue="pid", replicate=2)(lambda: None).enqueue()
+
     def test_mistakes_in_the_options(self):
         for options, text in [(["--only", "nothing"], "no task or queue 'nothing'"), (["--max-memory", "5"], "500mb")]:
             process = self.command(*options)

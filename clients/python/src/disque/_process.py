@@ -19,6 +19,7 @@ from . import _child, _periodic, _rules
 from ._child import Message, StopRequests
 from ._core import Core
 from ._delivery import Delivery, Outcome
+from ._nodes import Node
 from ._protocol import Call, to_fields, to_text
 from ._registry import Functions
 from ._work import CLEANUP, POLL, log
@@ -119,10 +120,13 @@ class WorkerProcess:
         self._check_hung(concurrency)
         if time.monotonic() >= self._next_heartbeat:
             self._next_heartbeat = time.monotonic() + HEARTBEAT
-            self._send("heartbeat", grace=self._functions.grace)
+            nodes = [[node.id, node.address.host, node.address.port] for node in core.pool.topology.nodes]
+            self._send("heartbeat", grace=self._functions.grace, nodes=nodes)
         for message in self._requests.channel.receive() if self._requests.channel else ():
             if message["kind"] == "orphan":
                 yield self._give_back_orphan(core, message)
+            elif message["kind"] == "nodes" and not (topology := core.pool.topology).nodes:
+                topology.nodes = [Node(id, topology.seeds[0].at(host, port), 1) for id, host, port in message["nodes"]]
             self._should_set_schedules |= message["kind"] == "set-schedules"
         if self._should_set_schedules:
             self._should_set_schedules = False

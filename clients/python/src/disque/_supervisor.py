@@ -58,6 +58,8 @@ class Supervisor:
         self._failure: BaseException | None = None
         self._has_loaded = False
         self._are_schedules_set = False
+        #: The nodes that the processes have discovered. A new one needs them if the configured node is down.
+        self._nodes: list[object] = []
         self._next_start = 0.0
         self._forwarded: set[int] = set()
         #: Set it, from any thread, to replace all processes. `None` if the code is not reloaded.
@@ -105,6 +107,7 @@ class Supervisor:
             self._children.append(Child(self._start(theirs), ours))
             theirs.close()
             self._channels.register(ours.reader, selectors.EVENT_READ)
+            ours.send("nodes", nodes=self._nodes)
             # A later replacement must not undo what a newer version of the application has set meanwhile.
             if not self._are_schedules_set:
                 ours.send("set-schedules")
@@ -129,7 +132,7 @@ class Supervisor:
             case "settled":
                 child.jobs.pop((message["id"], message["token"]), None)
             case "heartbeat":
-                child.grace = message["grace"]
+                child.grace, self._nodes = message["grace"], message["nodes"] or self._nodes
             case "loaded":
                 child.has_loaded = self._has_loaded = True
             case "retiring":
