@@ -140,7 +140,7 @@ class AsyncSlots:
                 self.failure = error
                 self._stopping.set()
             except DisqueError as error:
-                log.warning("no jobs can be fetched: %s", error)
+                self._process.log_fetch_error(error)
                 failures += 1
                 await asyncio.sleep(next_pause(failures))
             if not (job and await self._begin(job, slots)):

@@ -29,6 +29,7 @@ from .jobs import Job
 
 #: Seconds between the messages that show the supervisor that this process is not frozen.
 HEARTBEAT = 1.0
+FETCH_WARNING_INTERVAL = 10.0
 #: Seconds that a job which is to run alone waits for the other jobs of its process. Then it runs beside them.
 LONGEST_WAIT_TO_RUN_ALONE = 300.0
 
@@ -53,7 +54,7 @@ class WorkerProcess:
         #: A job was given up while its code, or a thread that the code has started, may still be running.
         self.has_aborted = False
         self._stuck_since = math.inf
-        self._next_heartbeat = 0.0
+        self._next_heartbeat = self._next_fetch_warning = 0.0
         self._should_set_schedules = not self.is_supervised
 
     def begin_fetch(self) -> bool:
@@ -76,6 +77,12 @@ class WorkerProcess:
         if self._fetched >= (self._functions.max_tasks or math.inf):
             self._retire(f"it has fetched {self._fetched} jobs")
         return job
+
+    def log_fetch_error(self, error: Exception) -> None:
+        """Every fetching thread or task meets the same outage, so most repeats are left out."""
+        if time.monotonic() >= self._next_fetch_warning:
+            self._next_fetch_warning = time.monotonic() + FETCH_WARNING_INTERVAL
+            log.warning("no jobs can be fetched: %s", error)
 
     def prepare(self, core: Core, delivery: Delivery) -> Call[Outcome | None]:
         """Wait until the job's code may run, and call `release` when it has. Or return an outcome instead."""

@@ -159,7 +159,7 @@ class Slots:
                 self.failure = error
                 return self._stopping.set()
             except DisqueError as error:
-                log.warning("no jobs can be fetched: %s", error)
+                self._process.log_fetch_error(error)
                 failures += 1
                 self._stopping.wait(next_pause(failures))
             finally:

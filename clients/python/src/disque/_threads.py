@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import asyncio
 import contextvars
+import os
 import queue
 import sys
 import threading
@@ -68,7 +69,9 @@ threads = DaemonThreads()
 
 
 def stack_of(thread: threading.Thread) -> str:
-    """The innermost frames, short enough for a job's error."""
+    """The innermost frames without the worker's own, short enough for a job's error."""
     frame = sys._current_frames().get(thread.ident or 0)
-    text = "".join(traceback.format_stack(frame, limit=8)) if frame else ""
+    frames = traceback.extract_stack(frame) if frame else []
+    own = [each for each in frames if not each.filename.startswith((os.path.dirname(__file__), threading.__file__))]
+    text = "".join(traceback.format_list(own[-12:]))
     return text.encode(errors="backslashreplace")[-2000:].decode(errors="ignore").rstrip()
