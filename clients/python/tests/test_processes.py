@@ -175,7 +175,7 @@ signal.signal(signal.SIGUSR1, lambda *_: print("signalled"))"""
 
     def test_a_new_process_knows_the_nodes_that_an_earlier_one_has_discovered(self):
         self.node, survivor, _ = self.cluster()
-        self.command("--max-tasks", "2", code="import disque._process\ndisque._process.HEARTBEAT = 0")
+        self.command("--max-tasks", "2")
         first = self.enqueue("pid").result(PATIENCE)
         self.node.kill()
         self.node = survivor

@@ -14,7 +14,7 @@ from ._delivery import Delivery, Outcome
 from ._process import WorkerProcess
 from ._protocol import Call
 from ._registry import Functions
-from ._work import CLEANUP, POLL, WAIT, is_at_most_once, log, next_pause
+from ._work import CLEANUP, POLL, WAIT, is_at_most_once, next_pause
 from .cancellation import JobAborted, Reason
 from .errors import AccessDenied, DisqueError
 from .jobs import Job

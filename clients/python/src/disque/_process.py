@@ -54,6 +54,7 @@ class WorkerProcess:
         #: A job was given up while its code, or a thread that the code has started, may still be running.
         self.has_aborted = False
         self._stuck_since = math.inf
+        self._node_count = 0
         self._next_heartbeat = self._next_fetch_warning = 0.0
         self._should_set_schedules = not self.is_supervised
 
@@ -125,9 +126,9 @@ class WorkerProcess:
     def poll(self, core: Core, concurrency: int) -> Iterator[Call[None]]:
         """Call this every `POLL` seconds, and run in the background what it yields."""
         self._check_hung(concurrency)
-        if time.monotonic() >= self._next_heartbeat:
-            self._next_heartbeat = time.monotonic() + HEARTBEAT
-            nodes = [[node.id, node.address.host, node.address.port] for node in core.pool.topology.nodes]
+        nodes = [[node.id, node.address.host, node.address.port] for node in core.pool.topology.nodes]
+        if time.monotonic() >= self._next_heartbeat or len(nodes) != self._node_count:
+            self._next_heartbeat, self._node_count = time.monotonic() + HEARTBEAT, len(nodes)
             self._send("heartbeat", grace=self._functions.grace, nodes=nodes)
         for message in self._requests.channel.receive() if self._requests.channel else ():
             if message["kind"] == "orphan":

@@ -14,7 +14,7 @@ from ._process import WorkerProcess
 from ._protocol import Call
 from ._registry import Functions
 from ._threads import stack_of
-from ._work import POLL, WAIT, is_at_most_once, log, next_pause
+from ._work import POLL, WAIT, is_at_most_once, next_pause
 from .cancellation import JobAborted, Reason
 from .client import Disque
 from .errors import AccessDenied, DisqueError

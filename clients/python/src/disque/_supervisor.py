@@ -16,7 +16,7 @@ from ._starters import Starter
 #: Seconds between two looks at the processes.
 POLL = 0.05
 #: Seconds in which the messages of a busy process collect, so that one read gets many.
-BATCH = 0.005
+BATCH = 0.02
 #: Seconds before a process that has died is replaced.
 RESTART_DELAY = 1.0
 #: A process that is silent for so many seconds after a job's time limit is killed: the job may never release the GIL.
@@ -107,7 +107,6 @@ class Supervisor:
             self._children.append(Child(self._start(theirs), ours))
             theirs.close()
             self._channels.register(ours.reader, selectors.EVENT_READ)
-            ours.send("nodes", nodes=self._nodes)
             # A later replacement must not undo what a newer version of the application has set meanwhile.
             if not self._are_schedules_set:
                 ours.send("set-schedules")
@@ -133,6 +132,8 @@ class Supervisor:
                 child.jobs.pop((message["id"], message["token"]), None)
             case "heartbeat":
                 child.grace, self._nodes = message["grace"], message["nodes"] or self._nodes
+                if self._nodes and not message["nodes"]:
+                    child.channel.send("nodes", nodes=self._nodes)
             case "loaded":
                 child.has_loaded = self._has_loaded = True
             case "retiring":
