@@ -263,6 +263,16 @@ class Threads(WorkerTest):
         self.start()
         self.assertRaisesRegex(disque.JobFailed, "unexpected argument 'colour'", task.enqueue("red").result, PATIENCE)
 
+    def test_a_worker_that_may_only_consume_also_waits_for_a_newer_one(self):
+        self.enter(mock.patch("disque._rules.DEPLOY_PAUSES", (0.01, 0.01)))
+        self.disque.command("ACL", "SETUSER", "worker", "on", ">secret", "~*", "+@consume", "+@connection")
+        handle = self.worker.task(queue="q", max_attempts=1)(lambda colour: None).enqueue("red")
+        self.worker = self.package.Worker(f"disque://worker:secret@{self.node.address}", deploy_window=0.03)
+        self.worker.task(queue="q")(lambda: None)
+        self.start()
+        self.assertRaisesRegex(disque.JobFailed, "GiveUp: .*unexpected argument", handle.result, PATIENCE)
+        self.assertGreater(statistic(self.disque, "commandstats", "cmdstat_nack"), 3)
+
     def test_a_callback_runs_after_its_batch(self):
         self.enter(mock.patch("disque._batches.CHUNK", 2))
         release = threading.Event()

@@ -108,6 +108,7 @@ def show(core: Core, job: Job) -> Call[Shown]:
         fields, _ = yield from _status.find(core, job.id, detail="HISTORY", any_replica=True)
     except AccessDenied:
         core.lacking.add("SHOW")
+        log.warning("without the ACL category @inspect, this worker cannot single out a job that kills its process")
         return {}
     except OUTAGES:
         raise
@@ -136,7 +137,9 @@ def leave_for_newer_worker(core: Core, job: Job, error: NeedsNewerWorker, window
     if is_at_most_once(job) or not window:
         return GiveUp(str(error))
     if not (shown := (yield from show(core, job))):
-        return TypeError(str(error))  # Nothing would bound the wait, so the attempt is counted.
+        # The time of the first refusal is unknown, so the earlier deliveries stand for it.
+        is_over = job.additional_deliveries * DEPLOY_PAUSES[1] >= window
+        return GiveUp(str(error)) if is_over else Snooze(f"NeedsNewerWorker: {error}", delay=DEPLOY_PAUSES[1])
     now = datetime.now(timezone.utc)
     match = _WAITING_SINCE.match(shown.get("last-error", b""))
     since = datetime.fromisoformat(f"{match[1].decode()}+00:00") if match else now
