@@ -11,6 +11,7 @@ import signal
 import sys
 import threading
 import time
+from collections import deque
 from collections.abc import Callable
 from contextlib import suppress
 from typing import Any, NoReturn
@@ -39,6 +40,7 @@ class Channel:
         self.reader = reader
         self.writer = writer
         self._unfinished = b""
+        self._unsent: deque[bytes] = deque()
         self._writing = threading.Lock()
         os.set_blocking(reader, False)
         for descriptor in (reader, writer):
@@ -50,8 +52,16 @@ class Channel:
         return Channel(first_reader, first_writer), Channel(second_reader, second_writer)
 
     def send(self, kind: str, **fields: object) -> None:
-        data = json.dumps({"kind": kind, **fields}).encode() + b"\n"
+        self.send_later(kind, **fields)
+        self.flush()
+
+    def send_later(self, kind: str, **fields: object) -> None:
+        """The message travels with the next `send` or `flush`, which saves a system call."""
+        self._unsent.append(json.dumps({"kind": kind, **fields}).encode() + b"\n")
+
+    def flush(self) -> None:
         with self._writing, suppress(BrokenPipeError):
+            data = b"".join(self._unsent.popleft() for _ in range(len(self._unsent)))
             while data:
                 data = data[os.write(self.writer, data) :]
 
@@ -122,6 +132,7 @@ def serve(work: Callable[[StopRequests], None], requests: StopRequests) -> int:
     except BaseException:
         log.exception("a worker process failed")
     else:
+        requests.channel.flush()
         return 0
     return 1
 

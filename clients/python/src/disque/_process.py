@@ -111,7 +111,8 @@ class WorkerProcess:
             self._alone.remove(delivery)
 
     def settled(self, job: Job) -> None:
-        self._send("settled", id=job.id, token=job.token)
+        if self._requests.channel:
+            self._requests.channel.send_later("settled", id=job.id, token=job.token)
 
     def is_hung(self, delivery: Delivery) -> bool:
         return delivery in self._hung
@@ -130,7 +131,9 @@ class WorkerProcess:
         if time.monotonic() >= self._next_heartbeat or len(nodes) != self._node_count:
             self._next_heartbeat, self._node_count = time.monotonic() + HEARTBEAT, len(nodes)
             self._send("heartbeat", grace=self._functions.grace, nodes=nodes)
-        for message in self._requests.channel.receive() if self._requests.channel else ():
+        if channel := self._requests.channel:
+            channel.flush()
+        for message in channel.receive() if channel else ():
             if message["kind"] == "orphan":
                 yield self._give_back_orphan(core, message)
             elif message["kind"] == "nodes" and not (topology := core.pool.topology).nodes:
@@ -142,7 +145,8 @@ class WorkerProcess:
 
     def exit_if_aborted(self) -> None:
         """An orderly exit would wait for the threads and coroutines of jobs that have been given up."""
-        if self.is_supervised and self.has_aborted:
+        if self._requests.channel and self.has_aborted:
+            self._requests.channel.flush()
             _child.exit_now(0)
 
     def _await_turn(self, delivery: Delivery) -> Call[bool]:
