@@ -214,7 +214,9 @@ class WorkerProcess:
         job = Job(orphan["id"], orphan["queue"], b"", nacks, others, token=orphan["token"])
         try:
             shown = yield from _rules.show(core, job)
-            if shown.get("state") not in (b"done", b"acked", b"queued"):
+            # The process may have settled the job just before it died.
+            is_requeued = shown.get("nacks", 0) + shown.get("additional-deliveries", 0) > nacks + others
+            if not is_requeued and shown.get("state") not in (b"done", b"acked"):
                 attributes = {name: to_text(value) for name, value in to_fields(shown.get("attributes")).items()}
                 job = replace(job, body=shown.get("body", b""), attributes=attributes)
                 delivery = Delivery(job, self._functions)
