@@ -11,7 +11,7 @@ import signal
 import sys
 import threading
 from argparse import ArgumentParser, ArgumentTypeError
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterator, Mapping, Sequence
 from contextlib import contextmanager, nullcontext
 from typing import Any, NoReturn
 
@@ -26,7 +26,7 @@ LOG_FORMAT = "%(asctime)s %(levelname)s %(process)d %(name)s: %(message)s"
 _SETTINGS_VARIABLE = "DISQUE_SUPERVISOR_SETTINGS"
 _SUPERVISOR_PROGRAM = (
     f"import json, os, sys; settings = json.loads(os.environ.pop({_SETTINGS_VARIABLE!r})); "
-    "sys.path[:] = settings['path']; import disque._command as command; command.supervise(settings)"
+    "sys.path[:] = settings['path']; from disque._command import supervise; supervise(settings, sys.argv[1:])"
 )
 
 
@@ -76,12 +76,8 @@ def become_supervisor(options: Mapping[str, Any], directory: str) -> NoReturn:
 
     Its worker processes run this process's command line again, in `directory`.
     """
-    settings = {
-        "path": [os.path.abspath(entry) for entry in sys.path],
-        "processes": max(1, options["processes"]),
-        "log_level": options.get("log_level") or "info",
-        "reload": options["reload"],
-    }
+    wanted = {name: options.get(name) for name in ("processes", "log_level", "reload")}
+    settings = {"path": [os.path.abspath(entry) for entry in sys.path], **wanted}
     _child.run_exit_handlers()
     _inherited.disconnect()
     os.chdir(directory)
@@ -89,10 +85,10 @@ def become_supervisor(options: Mapping[str, Any], directory: str) -> NoReturn:
     os.execve(sys.executable, arguments, {**os.environ, _SETTINGS_VARIABLE: json.dumps(settings)})
 
 
-def supervise(settings: Mapping[str, Any]) -> None:
-    """The program that `become_supervisor` starts."""
-    logging.basicConfig(level=settings["log_level"].upper(), format=LOG_FORMAT)
-    supervisor = Supervisor(_starters.spawning([sys.executable, *sys.argv[1:]]), settings["processes"])
+def supervise(settings: Mapping[str, Any], arguments: Sequence[str]) -> None:
+    """Supervise processes that run Python with these arguments. This process must not have imported the application."""
+    logging.basicConfig(level=(settings["log_level"] or "info").upper(), format=LOG_FORMAT)
+    supervisor = Supervisor(_starters.spawning([sys.executable, *arguments]), max(1, settings["processes"]))
     for number in (signal.SIGHUP, signal.SIGUSR1, signal.SIGUSR2):
         if signal.getsignal(number) is not signal.SIG_IGN:
             signal.signal(number, supervisor.forward)

@@ -28,7 +28,8 @@ def main(arguments: list[str] | None = None) -> int:
     # A program that calls this function with arguments cannot be started again.
     can_spawn = arguments is None and not requests and hasattr(os, "fork")
     if can_spawn and _command.always_spawns(vars(options)):
-        _command.become_supervisor(vars(options), directory)
+        _command.supervise(vars(options), sys.orig_argv[1:])
+        return 0
     module, colon, name = options.app.partition(":")
     # As with `python -m`, modules of the current directory are found.
     sys.path.insert(0, os.getcwd())
