@@ -9,28 +9,27 @@ from __future__ import annotations
 import time
 from collections.abc import Mapping, Sequence
 from contextvars import ContextVar
-from datetime import datetime, timedelta
 from functools import partial
-from typing import TYPE_CHECKING, Any, TypedDict
+from typing import Any
 
-from . import _tracing
+from . import _ids, _tracing
+from ._defaults import QueuePolicies
 from ._nodes import Address, Topology
+from ._options import ADD_TIMEOUT, AddOptions, Duration, add_timeout, duration, milliseconds, option_words
 from ._pool import Pool, Wire
 from ._protocol import Call, ConnectionFailed, Request, Word, to_text as _text
+from ._results import Then
 from .errors import BadJobId, JobFailed, Leaving, Loading, Refused, ReplyLost, Unsupported
 from .jobs import End, Job
-
-if TYPE_CHECKING:
-    from ._results import Then
 
 #: How often a command is sent at most when nodes turn out to be leaving, loading or gone.
 SENDINGS = 3
 #: Longest wait of one GETJOB; who waits longer asks again, and so hears of better nodes.
 LONGEST_WAIT = 30.0
+#: How much earlier than the client's clock a server may end a wait.
+TIMER_SLACK = 0.01
 #: Longest wait of a WAITJOB on a shared connection.
 SHARED_WAIT = 1.0
-#: How long the replication of a new job may take by default.
-ADD_TIMEOUT = 5.0
 #: How many concurrent `wait` calls get a connection each.
 EXCLUSIVE_WAITS = 64
 
@@ -40,38 +39,8 @@ renewal: ContextVar[tuple[str, int, Address | None, str | None] | None] = Contex
 completion: ContextVar[tuple[str, bytes] | None] = ContextVar("completion", default=None)
 #: The jobs whose NACK is to count no failure, which an override of `Disque.nack` does not pass on.
 uncounted: ContextVar[Sequence[str]] = ContextVar("uncounted", default=())
-
-#: Seconds, or a `timedelta`.
-Duration = float | timedelta
-
-
-class AddOptions(TypedDict, total=False):
-    """What may be said about a job when it is added. `Disque.add` explains it."""
-
-    delay: Duration | None
-    at: datetime | None
-    retry: Duration | None
-    ttl: Duration | None
-    replicate: int | None
-    max_len: int | None
-    asynchronous: bool
-    sync: bool
-    attributes: Mapping[str, str] | None
-    key: str | None
-    window: Duration | None
-    replace: bool
-    keep: Duration | None
-    priority: int | None
-    group: str | None
-    barrier: bool
-    max_deliveries: int | None
-    backoff: tuple[Duration, Duration] | Duration | str | None
-
-
-class JobOptions(AddOptions, total=False):
-    """All options of `Disque.add`."""
-
-    timeout: Duration | None
+#: Whether the job that is being added belongs to a task, whose span has the ID of its handle.
+adds_task: ContextVar[bool] = ContextVar("adds_task", default=False)
 
 
 class Core:
@@ -86,6 +55,7 @@ class Core:
         self._exclusive_waits: set[object] = set()
         #: Options that the servers turned out not to know.
         self.lacking: set[str] = set()
+        self.policies = QueuePolicies(self.command)
 
     def __reduce__(self) -> tuple[object, ...]:
         """A pickled or deep-copied client has the same settings and nodes, and opens its own connections."""
@@ -115,6 +85,7 @@ class Core:
         is lost, only what may be repeated is. `exclusive`: it may block, so it is not pipelined. `node`: send it there, once.
         `refresh`: check first that the node is not leaving, for a read that it would answer without the jobs it gave away.
         """
+        words = _ids.command_for_server(words)
         sendings = 1 if node else SENDINGS
         for sending in range(1, sendings + 1):
             request = Request(words, self.pool.reply_timeout + patience)
@@ -135,12 +106,13 @@ class Core:
         raise AssertionError("the last sending returns")
 
     def add(self, queue: str, body: str | bytes, timeout: float, options: AddOptions, extra: Sequence[Word] = ()) -> Call[str]:
-        timeout, others = add_timeout(timeout), options.copy()
+        timeout, others = add_timeout(timeout), (yield from self.policies.apply(queue, options)).copy()
         attributes = others.pop("attributes", None)
         words: list[Word] = ["ADDJOB", queue, body, milliseconds(timeout), *extra, *option_words(**others)]
         with _tracing.tracer.send(queue, attributes) as sending:
             # The second one with a key finds the first.
-            sending.id = id = yield from self._add(words, sending.attributes, timeout, options.get("key") is not None)
+            id = yield from self._add(words, sending.attributes, timeout, options.get("key") is not None)
+            sending.id = _ids.url_safe(id) if adds_task.get() else id
         return id
 
     def _add(self, words: list[Word], attributes: Mapping[str, str] | None, timeout: float, repeatable: bool) -> Call[str]:
@@ -178,7 +150,8 @@ class Core:
                     self.lacking.add("WITHATTRS")
                     continue
                 raise
-            if rows or wait <= 0:
+            # A last GETJOB NOHANG would poll the coordinator of every queue, over the cluster bus.
+            if rows or (until is not None and until - time.monotonic() < TIMER_SLACK):
                 return [to_job(row) for row in rows or []]
 
     def ack(self, ids: Sequence[str], token: int, result: str | bytes | None = None) -> Call[int]:
@@ -195,9 +168,10 @@ class Core:
         words: list[Word] = ["ACKJOB", id, *_fence(token)]
         words += ["RESULT", result] if result is not None else []
         with _tracing.tracer.send(then.queue, then.options.get("attributes"), parent=then._trace) as sending:
-            options: AddOptions = {**then.options, "attributes": sending.attributes}
+            options: AddOptions = {**(yield from self.policies.apply(then.queue, then.options)), "attributes": sending.attributes}
             words += ["THEN", "ADDJOB", then.queue, then.body, milliseconds(then.timeout), *option_words(**options)]
-            sending.id = successor = _text((yield from self.command(words, patience=then.timeout, repeatable=True)))
+            successor = _text((yield from self.command(words, patience=then.timeout, repeatable=True)))
+            sending.id = _ids.url_safe(successor) if then._task else successor
         return successor
 
     def wait(self, ids: Sequence[str], timeout: float, *, kept: bool = False) -> Call[list[End]]:
@@ -316,49 +290,6 @@ def _fence(token: int) -> list[Word]:
     return ["TOKEN", token] if token else []
 
 
-def option_words(
-    *,
-    delay: Duration | None = None,
-    at: datetime | None = None,
-    retry: Duration | None = None,
-    ttl: Duration | None = None,
-    replicate: int | None = None,
-    max_len: int | None = None,
-    asynchronous: bool = False,
-    sync: bool = False,
-    attributes: Mapping[str, str] | None = None,
-    key: str | None = None,
-    window: Duration | None = None,
-    replace: bool = False,
-    keep: Duration | None = None,
-    priority: int | None = None,
-    group: str | None = None,
-    barrier: bool = False,
-    max_deliveries: int | None = None,
-    backoff: tuple[Duration, Duration] | Duration | str | None = None,
-) -> list[Word]:
-    """`AddOptions` as ADDJOB, ADDJOBS and CRON SET take them."""
-    words: list[Word] = ["DEDUP", key] if key is not None else []
-    words += ["REPLACE"] if replace else []
-    words += ["GROUP", group] if group is not None else []
-    words += ["BARRIER"] if barrier else []
-    words += ["AT", _instant(at)] if at is not None else []
-    for name, value in (("DELAY", delay), ("RETRY", retry), ("TTL", ttl), ("WINDOW", window), ("KEEP", keep)):
-        if value is not None:
-            words += [name, duration(value)]
-    for name, number in (("REPLICATE", replicate), ("MAXLEN", max_len), ("PRIORITY", priority), ("MAXDELIVERIES", max_deliveries)):
-        if number is not None:
-            words += [name, number]
-    if backoff is not None:
-        spans = backoff if isinstance(backoff, (tuple, list)) else [backoff]
-        words += ["BACKOFF", "..".join(span if isinstance(span, str) else duration(span) for span in spans)]
-    words += ["ASYNC"] if asynchronous else []
-    words += ["SYNC"] if sync else []
-    for name, text in (attributes or {}).items():
-        words += ["ATTR", name, text] if text is not None else []
-    return words
-
-
 def to_job(row: list[Any]) -> Job:
     queue, id, body, *rest = row
     told = {_text(name): value for name, value in zip(rest[::2], rest[1::2], strict=True)}
@@ -372,37 +303,6 @@ def to_job(row: list[Any]) -> Job:
         dict(zip(attributes[::2], attributes[1::2], strict=True)),
         int(told.get("token", 0)),
     )
-
-
-def seconds(span: Duration) -> float:
-    return span.total_seconds() if isinstance(span, timedelta) else span
-
-
-def add_timeout(timeout: Duration | None) -> float:
-    return ADD_TIMEOUT if timeout is None else seconds(timeout)
-
-
-def check_options(*, timeout: Duration | None = None, **options: Any) -> None:
-    """Raise the mistakes in `JobOptions` that need no server to find."""
-    duration(add_timeout(timeout))
-    option_words(**options)
-
-
-def duration(span: Duration) -> str:
-    """Seconds as the server reads them: whole ones without a unit, as old servers want them."""
-    if (length := seconds(span)) < 0:
-        raise ValueError(f"{length} is no duration")
-    return str(int(length)) if length == int(length) else f"{milliseconds(length)}ms"
-
-
-def _instant(at: datetime) -> str:
-    if not isinstance(at, datetime) or at.utcoffset() is None:
-        raise ValueError("at must be a datetime with a time zone")
-    return at.isoformat()
-
-
-def milliseconds(seconds: float) -> int:
-    return 0 if seconds == 0 else max(1, round(seconds * 1000))
 
 
 def plain(value: Any) -> Any:

@@ -8,7 +8,7 @@ from collections.abc import Mapping
 from typing import TYPE_CHECKING, Any
 
 from . import _tracing
-from ._core import AddOptions, Duration, add_timeout, check_options
+from ._options import AddOptions, Duration, add_timeout, check_options
 
 if TYPE_CHECKING:
     from typing_extensions import Unpack
@@ -19,6 +19,9 @@ class Then:
 
     It takes the options of `Disque.add`. `result` is the result of the job that ends.
     """
+
+    #: The task, if `Task.successor` has made this.
+    _task: Any = None
 
     def __init__(
         self,

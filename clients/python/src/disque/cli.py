@@ -3,12 +3,12 @@
 from __future__ import annotations
 
 import argparse
-import asyncio
 import importlib
 import logging
 import os
 import sys
 
+from . import _child, _command
 from . import asyncio as disque_asyncio
 from .errors import DisqueError
 from .worker import Worker
@@ -18,13 +18,18 @@ def main(arguments: list[str] | None = None) -> int:
     """The command."""
     parser = argparse.ArgumentParser(prog="disque-worker", description="Runs a worker until SIGTERM or Ctrl-C.")
     parser.add_argument("app", metavar="MODULE:NAME", help="where the worker is, as in tasks:worker")
-    parser.add_argument("--processes", type=int, default=1, metavar="N", help="how many processes (1)")
+    _command.add_arguments(parser)
     parser.add_argument("--threads", "--tasks", type=int, metavar="N", help="jobs at a time in each process, instead of the worker's setting")
-    parser.add_argument("--log-level", default="info", choices=["debug", "info", "warning", "error"])
+    for flag, meaning in (("--only", "run only these tasks or queues"), ("--exclude", "run all but these")):
+        parser.add_argument(flag, action="extend", type=lambda text: text.split(","), default=[], metavar="A,B", help=meaning)
+    parser.add_argument("--log-level", choices=["debug", "info", "warning", "error"], help="by default info, unless the application configures logging")
     options = parser.parse_args(arguments)
-    logging.basicConfig(
-        level=options.log_level.upper(), format="%(asctime)s %(levelname)s %(process)d %(name)s: %(message)s"
-    )
+    requests, directory = _child.spawned(), os.getcwd()
+    # A program that calls this function with arguments cannot be started again.
+    can_spawn = arguments is None and not requests and hasattr(os, "fork")
+    if can_spawn and _command.always_spawns(vars(options)):
+        _command.supervise(vars(options), sys.orig_argv[1:])
+        return 0
     module, colon, name = options.app.partition(":")
     # As with `python -m`, modules of the current directory are found.
     sys.path.insert(0, os.getcwd())
@@ -34,20 +39,27 @@ def main(arguments: list[str] | None = None) -> int:
         if not f"{module}.".startswith(f"{error.name}."):
             raise
         parser.error(f"there is no module {module} here")
+    # This does nothing if the application has configured logging, so it must follow the import.
+    logging.basicConfig(level="INFO", format=_command.LOG_FORMAT)
+    if options.log_level:
+        logging.getLogger().setLevel(options.log_level.upper())
     if (worker := getattr(application, name or "worker", None)) is None:
         parser.error(f"{module} has no {name or 'worker'}")
+    if isinstance(worker, disque_asyncio.Worker):
+        worker.tasks = options.threads or worker.tasks
+    elif isinstance(worker, Worker):
+        worker.threads = options.threads or worker.threads
+    else:
+        parser.error(f"{options.app} is no worker, but of type {type(worker).__name__}")
+    _command.configure(worker, vars(options))
     try:
-        if isinstance(worker, disque_asyncio.Worker):
-            worker.tasks = options.threads or worker.tasks
-            if options.processes > 1:
-                worker.run_processes(options.processes)
-            else:
-                asyncio.run(worker.run())
-        elif isinstance(worker, Worker):
-            worker.threads = options.threads or worker.threads
-            worker.run(processes=options.processes)
-        else:
-            parser.error(f"{options.app} is no worker, but of type {type(worker).__name__}")
+        if options.only or options.exclude:
+            worker.select(options.only, exclude=options.exclude)
+        if requests:
+            return _child.serve(worker._serve, requests)
+        if can_spawn and _command.should_spawn(vars(options)):
+            _command.become_supervisor(vars(options), directory)
+        _command.run(worker, vars(options))
     except (DisqueError, ValueError) as error:
         print(f"disque-worker: {error}", file=sys.stderr)
         return 1

@@ -2,154 +2,197 @@
 
 from __future__ import annotations
 
-import asyncio
 import contextlib
 import copy
 import functools
 import inspect
 import json
-from collections.abc import Callable, Coroutine, Iterator
-from typing import TYPE_CHECKING, Any, Generic, ParamSpec, Protocol, TypeVar, cast, overload
+from collections.abc import Callable, Coroutine, Iterable, Iterator, Mapping, Sequence
+from typing import TYPE_CHECKING, Any, Generic, ParamSpec, Protocol, TypeVar, overload
+from weakref import WeakKeyDictionary
 
-from ._core import Duration, JobOptions, add_timeout, check_options, seconds
+from . import _batches, _task_options
+from ._batches import Member
+from ._conversion import Conversion
+from ._options import JobOptions
+from ._producer import Producer
 from ._results import Then, exact_json
-from ._work import GiveUp, is_at_most_once, log
-from .errors import JobFailed, NoResult
-from .jobs import End, Job
+from ._task_options import DEFAULTS, TaskOptions
+from ._threads import threads
+from ._work import GiveUp, NeedsNewerWorker, current_job, is_at_most_once, log
+from .cancellation import Cancellation
+from .handles import TaskHandle
+from .jobs import Job
 
 if TYPE_CHECKING:
     from typing_extensions import Unpack
 
-    from ._producer import Producer
-
-__all__ = ["Task", "TaskHandle"]
+__all__ = ["Task", "TaskHandle", "current_batch"]
 
 P = ParamSpec("P")
 R = TypeVar("R")
 R_co = TypeVar("R_co", covariant=True)
 
-#: A delivery limit makes a job that keeps failing a dead letter. An option that is `None` leaves it to the queue.
-DEFAULTS: JobOptions = {"max_deliveries": 5, "keep": 3600}
-
-
-class TaskHandle(Generic[R_co]):
-    """One job of a task. Any process can get it from `Task.handle(id)`."""
-
-    def __init__(self, producer: Producer, id: str, *, is_kept: bool) -> None:
-        self.id = id
-        self._producer = producer
-        self._is_kept = is_kept
-
-    def __repr__(self) -> str:
-        return f"TaskHandle({self.id!r})"
-
-    def result(self, timeout: Duration = 30.0) -> R_co:
-        """Wait for what the function returns. Raises `TimeoutError`, or `JobFailed` if the job has failed for good."""
-        client = self._producer.blocking()
-        return self._decode(*client._run(client._core.wait([self.id], seconds(timeout), kept=self._is_kept)))
-
-    async def aresult(self, timeout: Duration = 30.0) -> R_co:
-        client = self._producer.asyncio()
-        return self._decode(*await client._run(client._core.wait([self.id], seconds(timeout), kept=self._is_kept)))
-
-    def cancel(self) -> None:
-        self._producer.blocking().cancel(self.id)
-
-    async def acancel(self) -> None:
-        await self._producer.asyncio().cancel(self.id)
-
-    def _decode(self, end: End) -> R_co:
-        if end.state == "open":
-            raise TimeoutError(f"job {self.id} has not ended yet")
-        if end.reason == "distributed":  # The queues of a topic have their own copies, each with its own result.
-            return cast(R_co, None)
-        if end.reason != "acknowledged":
-            raise JobFailed(self.id, end.reason or end.state)
-        if end.result is None:
-            raise NoResult(f"job {self.id} is done, but its result was not stored; the worker's log may say why")
-        result: R_co = json.loads(end.result)
-        return result
+#: The task that runs each job. A job is not hashable, so its cancellation signal stands for it.
+_running_tasks: WeakKeyDictionary[Cancellation, Task[..., Any]] = WeakKeyDictionary()
 
 
 class Task(Generic[P, R_co]):
     """What `@worker.task` makes of a function. A job's body is a JSON object with the arguments by name."""
 
-    def __init__(self, function: Callable[P, Any], queue: str, producer: Producer, options: JobOptions) -> None:
+    def __init__(self, function: Callable[P, Any], queue: str, producer: Producer, options: TaskOptions) -> None:
         functools.update_wrapper(self, function)
-        check_options(**options)
         self.function = function
         self.queue = queue
-        self.options: JobOptions = _merged(DEFAULTS, options)
+        self._declared = _task_options.normalize(queue, options)
+        self.options: JobOptions = _task_options.merge(DEFAULTS, self._declared)
         self._producer = producer
-        self._signature = inspect.signature(function)
+        self._conversion = Conversion(function)
+        self._signature = self._conversion.signature
+        self._needs_thread = not inspect.iscoroutinefunction(function)
+        self._batch: list[Member] | None = None
+        #: All tasks of its worker, by queue.
+        self._siblings: Mapping[str, Task[..., Any]] = {}
 
     def __call__(self, *args: P.args, **kwargs: P.kwargs) -> Any:
         """Run the function here and now."""
         return self.function(*args, **kwargs)
 
-    def using(self, **options: Unpack[JobOptions]) -> Task[P, R_co]:
+    def using(self, **options: Unpack[TaskOptions]) -> Task[P, R_co]:
         """The same task with other options of `Disque.add`, such as `delay` or `at`."""
-        check_options(**options)
         task = copy.copy(self)
-        task.options = _merged(self.options, options)
+        task.options = _task_options.merge(self.options, _task_options.normalize(self.queue, options))
+        return task
+
+    def after(self, batch: Iterable[TaskHandle[Any]]) -> Task[P, R_co]:
+        """The same task as the callback of a batch: it runs once all these jobs have ended, however they end.
+
+        `current_batch` gives it their handles.
+        """
+        handles = list(batch)
+        if not all(isinstance(handle, TaskHandle) for handle in handles):
+            raise TypeError("a batch is a list of the handles that enqueue returns")
+        task = copy.copy(self)
+        task._batch = [*(self._batch or ()), *(Member(handle.queue, handle.id) for handle in handles)]
         return task
 
     def enqueue(self, /, *args: P.args, **kwargs: P.kwargs) -> TaskHandle[R_co]:
-        return self.handle(self._producer.blocking().add(self.queue, self._body(args, kwargs), **self._add_options()))
+        body, options = self._body(args, kwargs), self._add_options()
+        barriers = [
+            Member(queue, self._producer.add(self, queue, _batches.BARRIER, self._barrier_options()))
+            for queue in self._producer.other_queues_of_group(self.queue, options)
+        ]
+        return self.handle(self._producer.add(self, self.queue, self._wrap(body, barriers), options))
 
     async def aenqueue(self, /, *args: P.args, **kwargs: P.kwargs) -> TaskHandle[R_co]:
-        body = self._body(args, kwargs)
-        return self.handle(await self._producer.asyncio().add(self.queue, body, **self._add_options()))
+        body, options = self._body(args, kwargs), self._add_options()
+        barriers = [
+            Member(queue, await self._producer.aadd(self, queue, _batches.BARRIER, self._barrier_options()))
+            for queue in self._producer.other_queues_of_group(self.queue, options)
+        ]
+        return self.handle(await self._producer.aadd(self, self.queue, self._wrap(body, barriers), options))
 
     def successor(self, /, *args: P.args, **kwargs: P.kwargs) -> Then:
         """For a task or handler to return: this task is enqueued as that job is acknowledged."""
-        return Then(self.queue, self._body(args, kwargs), **self.options)
+        then = Then(self.queue, self._wrap(self._body(args, kwargs)), **self._add_options())
+        then._task = self
+        return then
 
     def handle(self, id: str) -> TaskHandle[R_co]:
-        return TaskHandle(self._producer, id, is_kept=bool(self.options.get("keep")))
+        load = functools.partial(self._conversion.result, "load")
+        return TaskHandle(self._producer, id, is_kept=bool(self.options.get("keep")), queue=self.queue, load=load)
 
     def _add_options(self) -> dict[str, Any]:
-        """`add` declares its timeout as a number."""
-        timeout = {"timeout": add_timeout(self.options["timeout"])} if "timeout" in self.options else {}
-        return {**self.options, **timeout}
+        return _task_options.for_add(self.options, self._declared)
 
     def _body(self, args: tuple[Any, ...], kwargs: dict[str, Any]) -> str:
-        arguments = self._signature.bind(*args, **kwargs).arguments
+        arguments = self._conversion.arguments("dump", self._signature.bind(*args, **kwargs).arguments)
         try:
             return exact_json(arguments)
         except (TypeError, ValueError) as error:
-            raise TypeError(f"the arguments of the task {self.queue} must be JSON: {error}") from None
+            rule = "must be JSON, or be annotated with a type that pydantic supports"
+            raise TypeError(f"the arguments of the task {self.queue} {rule}: {error}") from None
 
-    def _arguments(self, job: Job) -> inspect.BoundArguments:
+    def _wrap(self, body: str, barriers: Sequence[Member] = ()) -> str:
+        return _batches.wrap([*(self._batch or ()), *barriers] if barriers else self._batch, body)
+
+    def _barrier_options(self) -> dict[str, Any]:
+        """A barrier waits only within its queue. So this task waits for one in each other queue of its group."""
+        return {"group": self.options["group"], "barrier": True, "keep": 3600, "ttl": _task_options.DEFAULT_TTL}
+
+    def _named_arguments(self, job: Job) -> dict[str, Any]:
         try:
-            named = job.json()
+            named = json.loads(_batches.unwrap(job.body)[1])
             if not isinstance(named, dict):
-                raise TypeError("it is not a JSON object")
+                raise ValueError("it is not a JSON object")
+        except ValueError as error:
+            raise GiveUp(f"the body does not fit the task {self.queue}: {error}") from None
+        with self._fitting():
             if unknown := named.keys() - self._signature.parameters.keys():
                 raise TypeError(f"unexpected argument {min(unknown)!r}")
+            return self._conversion.arguments("load", named)
+
+    def _arguments(self, job: Job) -> inspect.BoundArguments:
+        named = self._named_arguments(job)
+        with self._fitting():
             given = inspect.BoundArguments(self._signature, named)  # type: ignore[arg-type, unused-ignore]
             given.apply_defaults()
             return self._signature.bind(*given.args, **given.kwargs)
+
+    @contextlib.contextmanager
+    def _fitting(self) -> Iterator[None]:
+        """Arguments that do not fit may be meant for a newer version of the task."""
+        try:
+            yield
         except (TypeError, ValueError) as error:
-            raise GiveUp(f"the body does not fit the task {self.queue}: {error}") from None
+            raise NeedsNewerWorker(f"the body does not fit the task {self.queue}: {error}") from None
+
+    def _member(self, member: Member) -> TaskHandle[Any]:
+        if task := self._siblings.get(member.queue):
+            return task.handle(member.id)
+        return TaskHandle(self._producer, member.id, is_kept=True, queue=member.queue)
 
     def _run(self, job: Job) -> object:
         """The handler in a thread worker."""
         arguments = self._arguments(job)
+        _running_tasks[job.cancellation] = self
         with _final_if_not_retried(job):
             returned = self.function(*arguments.args, **arguments.kwargs)
-        return self._finish(job, returned) if inspect.isawaitable(returned) else _encode(job, returned)
+        return self._finish(job, returned) if inspect.isawaitable(returned) else self._encode(job, returned)
 
     async def _run_async(self, job: Job) -> object:
         """The handler in an asyncio worker, whose event loop a plain function would block."""
-        is_async = inspect.iscoroutinefunction(self.function)
-        return self._run(job) if is_async else await asyncio.to_thread(self._run, job)
+        return await threads.run(lambda: self._run(job)) if self._needs_thread else self._run(job)
 
     async def _finish(self, job: Job, returned: object) -> object:
         with _final_if_not_retried(job):
             while inspect.isawaitable(returned):
                 returned = await returned
-        return _encode(job, returned)
+        return self._encode(job, returned)
+
+    def _encode(self, job: Job, returned: object) -> object:
+        if inspect.isgenerator(returned) or inspect.isasyncgen(returned):
+            return returned  # The worker refuses it.
+        try:
+            value = returned.result if isinstance(returned, Then) else returned
+            result = exact_json(self._conversion.result("dump", value))
+        except (TypeError, ValueError) as error:
+            # The function has done its work, so the job must not run again.
+            log.error("the result of job %s of %s is discarded: %s", job.id, job.queue, error)
+            result = None
+        if not isinstance(returned, Then):
+            return result
+        then = copy.copy(returned)
+        then.result = result
+        return then
+
+
+def current_batch() -> list[TaskHandle[Any]]:
+    """In a task that was enqueued with `after`, the handles of its batch, in order. In any other task, none."""
+    job = current_job()
+    if (task := _running_tasks.get(job.cancellation)) is None:
+        raise LookupError("this is no typed task; in a Django task, use disque.django.current_batch")
+    return [task._member(member) for member in _batches.unwrap(job.body)[0] or ()]
 
 
 class TaskDecorator(Protocol):
@@ -158,22 +201,6 @@ class TaskDecorator(Protocol):
 
     @overload
     def __call__(self, function: Callable[P, R], /) -> Task[P, R]: ...
-
-
-def _encode(job: Job, returned: object) -> object:
-    if inspect.isgenerator(returned) or inspect.isasyncgen(returned):
-        return returned  # The worker refuses it.
-    try:
-        result = exact_json(returned.result if isinstance(returned, Then) else returned)
-    except (TypeError, ValueError) as error:
-        # The function has done its work, so the job must not run again.
-        log.error("the result of job %s of %s is discarded: %s", job.id, job.queue, error)
-        result = None
-    if not isinstance(returned, Then):
-        return result
-    then = copy.copy(returned)
-    then.result = result
-    return then
 
 
 @contextlib.contextmanager
@@ -185,12 +212,3 @@ def _final_if_not_retried(job: Job) -> Iterator[None]:
         if isinstance(error, GiveUp) or not is_at_most_once(job):
             raise
         raise GiveUp(f"{type(error).__name__}: {error}") from error
-
-
-def _merged(defaults: JobOptions, options: JobOptions) -> JobOptions:
-    """The server accepts `retry=0` only with one replica."""
-    merged: JobOptions = {**defaults, **options}
-    retry = merged.get("retry")
-    if retry is not None and not retry and merged.get("replicate") is None:
-        merged["replicate"] = 1
-    return merged

@@ -9,12 +9,16 @@ from collections.abc import Callable, Iterable
 from contextlib import ExitStack
 from typing import Any
 
-from . import _fork, _handlers
+from . import _fork, _handlers, _starters
+from ._child import StopRequests
 from ._delivery import Outcome
 from ._nodes import Tls
+from ._options import Duration
 from ._slots import Slots
-from ._supervisor import StopRequests, supervise
-from ._work import CLEANUP, POLL, Functions, GiveUp, Snooze, TryAgain, log
+from ._supervisor import Supervisor
+from ._process import WorkerProcess
+from ._registry import DEPLOY_WINDOW, Functions
+from ._work import CLEANUP, POLL, GiveUp, Snooze, TryAgain, log
 from .client import Disque
 from .jobs import Job
 
@@ -44,13 +48,19 @@ class Worker(Functions[Callable[[Job], Any]]):
         client: Callable[[], Disque] | None = None,
         time_limit: float | None = None,
         tls: Tls | None = None,
+        max_tasks: int | None = None,
+        max_memory: int | None = None,
+        deploy_window: Duration = DEPLOY_WINDOW,
     ) -> None:
-        """`client`: makes the client, if it needs more options than `nodes` and `tls`. `time_limit`: seconds per job."""
-        super().__init__(time_limit)
+        """`client`: makes the client, if it needs more options than `nodes` and `tls`. `time_limit`: seconds per job.
+
+        A process is replaced after `max_tasks` jobs, or once it uses `max_memory` bytes; without a supervisor, `run` returns then.
+        `deploy_window`: how long a job whose task or arguments this worker does not know waits for a newer worker.
+        """
+        super().__init__(time_limit, grace=grace, max_tasks=max_tasks, max_memory=max_memory, deploy_window=deploy_window)
         if client and tls:
             raise ValueError("give tls to the client that `client` makes")
         self.threads = threads
-        self.grace = grace
         self._open = client or (lambda: Disque(nodes, tls=tls))
         self._stopping = threading.Event()
         self._hurry = threading.Event()
@@ -69,14 +79,20 @@ class Worker(Functions[Callable[[Job], Any]]):
 
     def run(self, processes: int = 1) -> None:
         """Works until it is stopped. With several processes each has all the threads; one that dies is replaced."""
-        self._queues()
-        if self.threads < 1:
-            raise ValueError("threads must be at least 1")
+        self._check()
         try:
-            supervise(self._work, processes, self._poll) if processes > 1 else self._work(StopRequests())
+            if processes > 1:
+                Supervisor(_starters.forking(self._serve), processes, self._poll).run()
+            else:
+                self._serve(StopRequests())
         finally:
             # Threads that were left to their handlers keep the old events.
             self._stopping, self._hurry = threading.Event(), threading.Event()
+
+    def _check(self) -> None:
+        self._queues()
+        if self.threads < 1:
+            raise ValueError("threads must be at least 1")
 
     def _poll(self, requests: StopRequests) -> None:
         requests.check_supervisor()
@@ -86,7 +102,9 @@ class Worker(Functions[Callable[[Job], Any]]):
         if self._hurry.is_set():
             requests.force = True
 
-    def _work(self, requests: StopRequests) -> None:
+    def _serve(self, requests: StopRequests) -> None:
+        self._check()
+        process = WorkerProcess(self, requests)
         with self._open() as disque, ExitStack() as cleanup:
             if threading.current_thread() is threading.main_thread():
                 for number in requests.signals:
@@ -94,10 +112,14 @@ class Worker(Functions[Callable[[Job], Any]]):
                     cleanup.callback(signal.signal, number, previous or signal.SIG_DFL)
                     _fork.reset_signal_in_child(number)
                 requests.unblock()
-            slots = Slots(disque, self, self._invoke, self._stopping)
+            for hook in self._start_hooks:
+                _handlers.resolve_blocking(hook())
+            for hook in reversed(self._stop_hooks):
+                cleanup.callback(lambda hook: _handlers.resolve_blocking(hook()), hook)
+            slots = Slots(disque, self, self._invoke, self._stopping, process)
             cleanup.callback(slots.close)
-            log.info("%d threads wait for jobs of %s", self.threads, ", ".join(self.by_queue))
-            while not requests.stop:
+            log.info("%d threads wait for jobs of %s", self.threads, ", ".join(self._queues()))
+            while not (requests.stop or process.must_exit or (process.is_retiring and slots.is_idle())):
                 slots.maintain(self.threads)
                 self._stopping.wait(POLL)
                 self._poll(requests)
@@ -107,6 +129,7 @@ class Worker(Functions[Callable[[Job], Any]]):
             self._drain(slots, requests, CLEANUP)
         if slots.failure:
             raise slots.failure
+        process.exit_if_aborted()
 
     def _drain(self, slots: Slots, requests: StopRequests, seconds: float) -> None:
         until = time.monotonic() + seconds

@@ -1,0 +1,60 @@
+"""Defaults of tasks that give way to the queue's policy."""
+
+from __future__ import annotations
+
+import math
+import time
+from collections.abc import Callable, Mapping
+from typing import Any, TypeVar, cast
+
+from ._options import parse_duration
+from ._protocol import Call, to_text
+from .errors import Refused, ReplyLost
+
+Options = TypeVar("Options", bound=Mapping[str, Any])
+
+#: Seconds for which a queue's policy is cached.
+POLICY_CACHE = 60.0
+
+
+class Fallback(float):
+    """The value of a job option that is sent only if the queue's policy does not set the field of the same name."""
+
+
+class QueuePolicies:
+    """Caches the policy fields that are set for each queue."""
+
+    def __init__(self, command: Callable[..., Call[Any]]) -> None:
+        self._command = command
+        self._cached: dict[str, tuple[float, dict[str, str]]] = {}
+
+    def of(self, queue: str) -> Call[dict[str, str]]:
+        until, fields = self._cached.get(queue, (0.0, {}))
+        if time.monotonic() < until:
+            return fields
+        try:
+            rows = yield from self._command(["QCONF", "GET", queue], repeatable=True)
+        except ReplyLost:
+            return fields
+        except Refused as error:
+            # The user may not read policies, or the server has none.
+            if error.code in ("ERR", "NOPERM"):
+                self._cached[queue] = math.inf, {}
+            return fields
+        fields = {to_text(name): to_text(value) for name, value, origin in rows if origin != b"default"}
+        self._cached[queue] = time.monotonic() + POLICY_CACHE, fields
+        return fields
+
+    def apply(self, queue: str, options: Options) -> Call[Options]:
+        """Remove each `Fallback` for which the queue has a value of its own."""
+        if not (fallbacks := {name for name, value in options.items() if isinstance(value, Fallback)}):
+            return options
+        policy = yield from self.of(queue)
+        overridden = fallbacks & policy.keys()
+        if (
+            "ttl" in overridden
+            and "retry" in fallbacks
+            and parse_duration(policy["ttl"]) < 10 * options.get("retry", 0)
+        ):
+            overridden = fallbacks  # The server's lease, a tenth of the TTL, leaves time for another attempt.
+        return cast(Options, {name: value for name, value in options.items() if name not in overridden})

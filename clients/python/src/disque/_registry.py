@@ -1,0 +1,206 @@
+"""What both workers have in common: their handlers, tasks and hooks."""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Callable, Collection, Coroutine, Mapping, Sequence
+from contextlib import AbstractContextManager, ExitStack
+from dataclasses import replace
+from typing import TYPE_CHECKING, Any, Generic, ParamSpec, TypeVar, overload
+
+from . import _handlers, _ids, _periodic, _tracing
+from ._options import Duration, seconds
+from ._periodic import Periodic
+from ._producer import Producer
+from ._rules import TaskRules
+from ._task_options import TaskOptions
+from ._work import _current_job
+from .jobs import Job
+from .records import Missed
+from .tasks import Task, TaskDecorator
+
+if TYPE_CHECKING:
+    from typing_extensions import Unpack
+
+#: Seconds that a job waits for a worker that knows its task and arguments.
+DEPLOY_WINDOW = 3600.0
+
+Hook = TypeVar("Hook", bound=Callable[[], object])
+F = TypeVar("F", bound=Callable[[Job], Any])
+P = ParamSpec("P")
+R = TypeVar("R")
+Around = Callable[[Job], AbstractContextManager[Any]]
+
+
+class Functions(Generic[F]):
+    """Which function does the jobs of which queue."""
+
+    _open: Callable[[], Any]
+    #: The method of `Task` that is a handler for this kind of worker.
+    _task_handler = "_run"
+
+    def __init__(
+        self,
+        time_limit: float | None = None,
+        *,
+        grace: float = 30.0,
+        max_tasks: int | None = None,
+        max_memory: int | None = None,
+        deploy_window: Duration = DEPLOY_WINDOW,
+    ) -> None:
+        _check_time_limit(time_limit)
+        if any(limit is not None and limit < 1 for limit in (max_tasks, max_memory)):
+            raise ValueError("max_tasks and max_memory must be at least 1")
+        self.time_limit = time_limit
+        self.grace = grace
+        self.max_tasks = max_tasks
+        self.max_memory = max_memory
+        self.deploy_window = seconds(deploy_window)
+        self._time_limits: dict[str, float | None] = {}
+        self.by_queue: dict[str, F] = {}
+        self._around: list[Around] = []
+        self._start_hooks: list[Callable[[], object]] = []
+        self._stop_hooks: list[Callable[[], object]] = []
+        #: The queues that take turns, each with the time of its last turn.
+        self._turns: dict[str, float] = {}
+        #: By the queues of typed tasks and of Django's.
+        self._rules: dict[str, TaskRules] = {}
+        self._tasks: dict[str, Task[..., Any]] = {}
+        self._schedules: dict[str, Periodic] = {}
+        self._excluded: set[str] = set()
+        self._task_producer: Producer | None = None
+
+    def on(self, *queues: str, time_limit: float | None = None) -> Callable[[F], F]:
+        """Makes the function below do the jobs of these queues. Queues that were named first are served first.
+
+        `time_limit` overrides the worker's.
+        """
+        _check_time_limit(time_limit)
+
+        def register(function: F) -> F:
+            _handlers.check(function)
+            for queue in queues:
+                if queue in self.by_queue:
+                    raise ValueError(f"two functions for the queue {queue!r}")
+                self.by_queue[queue] = function
+                self._time_limits[queue] = time_limit
+            return function
+
+        return register
+
+    @overload
+    def task(self, function: Callable[P, Coroutine[Any, Any, R]], /) -> Task[P, R]: ...
+
+    @overload
+    def task(self, function: Callable[P, R], /) -> Task[P, R]: ...
+
+    @overload
+    def task(
+        self, *, queue: str | None = None, time_limit: Duration | None = None, **options: Unpack[TaskOptions]
+    ) -> TaskDecorator: ...
+
+    def task(  # type: ignore[misc]
+        self, function: Any = None, /, *, queue: str | None = None, time_limit: Duration | None = None, **options: Any
+    ) -> Any:
+        """Makes the function below a `Task`, with a queue of its own: `queue`, or else the function's name.
+
+        `options` are those of `Disque.add`. By default a job is dead-lettered after five attempts, and its result
+        is kept for an hour.
+        """
+
+        def register(function: Callable[..., Any]) -> Task[..., Any]:
+            if not callable(function):
+                raise TypeError("a task must be a function; name its queue with queue=")
+            _handlers.check(function)
+            self._task_producer = self._task_producer or Producer(self._open)
+            task: Task[..., Any] = Task(function, queue or function.__name__, self._task_producer, options)  # type: ignore[arg-type]
+            self.on(task.queue, time_limit=None if time_limit is None else seconds(time_limit))(
+                getattr(task, self._task_handler)
+            )
+            self._turns[task.queue] = 0
+            self._rules[task.queue] = TaskRules(task._declared)
+            self._tasks[task.queue] = task
+            task._siblings = self._tasks
+            return task
+
+        return register if function is None else register(function)
+
+    def around(self, hook: Around) -> Around:
+        """Enters what `hook(job)` returns around each job: for logging, tracing and reporting of errors, which it sees.
+
+        If it suppresses an exception, the job is acknowledged.
+        """
+        self._around.append(hook)
+        return hook
+
+    def on_start(self, hook: Hook) -> Hook:
+        """Calls the function below in each worker process, before its first job. Open connections there."""
+        self._start_hooks.append(hook)
+        return hook
+
+    def on_stop(self, hook: Hook) -> Hook:
+        """Calls the function below in each worker process, after its last job. The last one registered is first."""
+        self._stop_hooks.insert(0, hook)
+        return hook
+
+    def schedule(
+        self,
+        task: Task[..., Any],
+        *,
+        cron: str | None = None,
+        every: Duration | None = None,
+        tz: str | None = None,
+        args: Sequence[object] = (),
+        kwargs: Mapping[str, object] | None = None,
+        name: str | None = None,
+        missed: Missed | None = None,
+        overlap: bool = False,
+    ) -> None:
+        """Declares a periodic task. Give `cron`, such as `"0 9 * * mon-fri"`, or `every`.
+
+        The worker sets the schedule in the server when it starts. `name` tells several schedules of one task apart.
+        Unless `overlap` is true, a tick is skipped while the job of the previous one is unfinished.
+        """
+        if not isinstance(task, Task) or task.queue not in self._tasks:
+            raise TypeError("only a task of this worker can be scheduled")
+        body, options = task._body(tuple(args), dict(kwargs or {})), task._add_options()
+        _periodic.declare(self._schedules, Periodic(task.queue, body, options, name, cron, every, tz, missed, overlap))
+
+    def select(self, only: Collection[str] = (), *, exclude: Collection[str] = ()) -> None:
+        """Restricts the worker to some of its tasks and queues, by name."""
+        if unknown := {*only, *exclude} - self.by_queue.keys():
+            raise ValueError(f"there is no task or queue {min(unknown)!r}, only {', '.join(self.by_queue)}")
+        self._excluded = {queue for queue in self.by_queue if queue in exclude or (only and queue not in only)}
+
+    def _enter_hooks(self, stack: ExitStack, job: Job) -> None:
+        stack.callback(_current_job.reset, _current_job.set(job))
+        stack.enter_context(_tracing.tracer.process(job))
+        for hook in self._around:
+            stack.enter_context(hook(job))
+
+    def _fetch_order(self) -> list[str]:
+        """Handlers have their order. Tasks follow, beginning with the one whose last turn is longest ago."""
+        turns = self._turns.copy()
+        return sorted(self._queues(), key=lambda queue: turns.get(queue, -1))
+
+    def _receive(self, job: Job) -> Job:
+        """Note that the job's queue has had its turn. Return the job, for a task with the ID of its handle."""
+        if job.queue in self._turns:
+            self._turns[job.queue] = time.monotonic()
+        return replace(job, id=_ids.url_safe(job.id)) if job.queue in self._rules else job
+
+    def _time_limit(self, job: Job) -> float | None:
+        own = rules.time_limit(job) if (rules := self._rules.get(job.queue)) else None
+        return own or self._time_limits.get(job.queue) or self.time_limit
+
+    def _queues(self) -> list[str]:
+        if not self.by_queue:
+            raise ValueError("there is no function: register one with @worker.on(queue)")
+        if not (queues := [queue for queue in self.by_queue if queue not in self._excluded]):
+            raise ValueError("every task and queue is excluded")
+        return queues
+
+
+def _check_time_limit(seconds: float | None) -> None:
+    if seconds is not None and not seconds > 0:
+        raise ValueError("time_limit must be a positive number of seconds")
