@@ -1,8 +1,8 @@
 """Runs a release's own package tests, from git history, against today's packages and DISQUE_SERVER.
 
 `changed` lists the modules that need a run. A module needs none if today's suites run the same bytes: the module, its
-support files, and the examples in the documents that it reads. `run` runs one module, with this interpreter or Node, and
-reports its cases as lines that begin with ok or not ok, as in the other suites.
+support files, and the examples in the documents that it reads. `run` runs one module, with this interpreter or Node,
+and reports its cases as lines that begin with ok or not ok, as in the other suites.
 """
 
 import argparse
@@ -15,8 +15,8 @@ import tempfile
 from pathlib import Path
 
 SHUTDOWN_IS_NO_FAILURE = "it expects a shutdown to count as a failure, in `nacks`"
-#: By release and module, the tests that assert a result which has since been corrected, each with the reason. The key is
-#: the name in the report: `module.Class.test` for Python, the title for Node. An entry whose test passes is an error.
+#: By release and module, the tests that assert a result which has since been corrected, each with the reason. The key
+#: is the name in the report: `module.Class.test` for Python, the title for Node. A listed test must fail.
 EXCEPTIONS: dict[tuple[str, str], dict[str, str]] = {
     ("b9bbd65", "test_worker.py"): {
         "test_worker.Threads.test_what_is_not_done_in_time_is_given_back": SHUTDOWN_IS_NO_FAILURE,
