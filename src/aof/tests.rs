@@ -91,7 +91,9 @@ fn read_whole(bytes: &[u8]) -> Reading {
 
 #[test]
 fn one_flipped_bit_anywhere_is_noticed_and_costs_its_record_only() {
-    let records = jobs(100);
+    // The time grows with the square of the number of records.
+    let records = jobs(testkit::budget::tries(100));
+    let count = records.len();
     let (whole, places) = file(&records);
     for at in 0..whole.len() {
         let mut bytes = whole.clone();
@@ -100,14 +102,16 @@ fn one_flipped_bit_anywhere_is_noticed_and_costs_its_record_only() {
         assert!(!reading.is_clean(), "byte {at} is not noticed");
         let hit = places.windows(2).position(|place| (place[0]..place[1]).contains(&(at as u64)));
         let expected: Vec<u64> =
-            (0..100).filter(|number| Some(*number) != hit).map(|number| places[number]).collect();
+            (0..count).filter(|number| Some(*number) != hit).map(|number| places[number]).collect();
         assert_eq!(reading.places(), expected, "byte {at}");
         match hit {
             None => assert!(reading.header_damaged, "byte {at}"),
-            Some(99) => assert_eq!(reading.end, (places[99], places[100] - places[99]), "byte {at}"),
+            Some(last) if last + 1 == count => {
+                assert_eq!(reading.end, (places[last], places[count] - places[last]), "byte {at}")
+            }
             Some(hit) => {
                 assert_eq!(reading.damaged, [(places[hit], places[hit + 1] - places[hit])], "byte {at}");
-                assert_eq!(reading.end, (places[100], 0));
+                assert_eq!(reading.end, (places[count], 0));
             }
         }
     }
