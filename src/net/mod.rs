@@ -337,7 +337,7 @@ fn run_loop(mut server: Server, start_dir: &Path) -> Result<ExitCode, ServeError
         server.close_aof();
     }
     server.finish_saving_nodes();
-server.release_held();
+    server.release_held();
     server.flush_dirty();
     if let Some(path) = &pidfile {
         tracing::info!("Removing the pid file.");
