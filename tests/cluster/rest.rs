@@ -31,13 +31,13 @@ fn measure(net: &mut Net) -> (f64, f64) {
 }
 
 /// Each node pings one other per second and each other once per half node timeout, which is 7.5 s; every ping is
-/// answered. In a small cluster a node exchanges up to eight pings per second, of which it sends half.
+/// answered. Besides, it exchanges up to eight pings per second, of which it sends half.
 #[test]
 fn the_pings_of_a_cluster_at_rest_grow_with_its_size_and_no_faster() {
     for count in [3, 10, 25, 50, 64] {
         let (frames, bytes) = at_rest(count);
         println!("{count} nodes at rest: {frames:.1} frames and {bytes:.0} bytes per node and second");
-        let pings = 1.0 + ((count - 1) as f64 / 7.5).max((count - 1).min(8) as f64 / 2.0);
+        let pings = 1.0 + (count - 1) as f64 / 7.5 + (count - 1).min(8) as f64 / 2.0;
         assert!(frames <= 2.0 * pings, "{count} nodes: {frames} frames per node and second");
         // A frame mentions a tenth of the cluster, three nodes at least.
         let longest = 144.0 + 104.0 * (count as f64 / 10.0).max(3.0);

@@ -35,12 +35,17 @@ tests:
       - { series: 'disque_jobs_under_replicated{instance="b"}', values: 5x90 }
       - { series: 'disque_condition{instance="a",code="removed"}', values: 0x90 }
       - { series: 'disque_condition{instance="c",code="removed"}', values: 1x90 }
+      - { series: 'disque_condition{instance="b",code="disk-stalled"}', values: 1x90 }
+      - { series: 'disque_condition{instance="a",code="peer-lagging"}', values: 1x90 }
+      - { series: 'disque_condition{instance="b",code="peer-lagging"}', values: 0x78 1 0x11 }
     promql_expr_test:
       - expr: *firing
         eval_time: 80m
         exp_samples:
           - { labels: '{alertname="DisqueJobsUnderReplicated"}', value: 1 }
           - { labels: '{alertname="DisqueNodeRemoved"}', value: 1 }
+          - { labels: '{alertname="DisqueDiskStalled"}', value: 1 }
+          - { labels: '{alertname="DisquePeerLagging"}', value: 1 }
 
   - name: the records of a healthy Celery are no backlog
     interval: 1m

@@ -83,7 +83,21 @@ groups:
           summary: "{{ $value }} jobs have fewer replicas than they should."
           description: "disque --cluster check says which node is down or full. Take no node away until disque --cluster wait returns."
 
-      - alert: DisqueNodeRemoved
+            - alert: DisqueDiskStalled
+        expr: disque_condition{code="disk-stalled"} == 1
+        labels: { severity: critical }
+        annotations:
+          summary: "The disk of {{ $labels.instance }} does not answer."
+          description: "The node refuses new jobs while its writes are stuck. Repair the disk, or drain the node and replace it."
+
+      - alert: DisquePeerLagging
+        expr: avg_over_time(disque_condition{code="peer-lagging"}[2m]) > 0.5
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.instance }} gets no answers in time from another node."
+          description: "New jobs get their third replica late. disque --cluster check names the node; look at its load, disk and network."
+
+- alert: DisqueNodeRemoved
         expr: disque_condition{code="removed"} == 1
         for: 1m
         labels: { severity: warning }

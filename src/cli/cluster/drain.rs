@@ -45,9 +45,11 @@ pub(super) fn remove(cluster: &Cluster, which: &str) -> Result<Exit, Fault> {
     if at.is_none() && !is_missing {
         return Err(Fault::Refused(format!("no node of the cluster of {} is {id}", nodes[0].address())));
     }
-    if let Some((member, reason)) = missing.iter().find(|(member, _)| member.id != id) {
+        // Nodes that are lost too cannot be told, or none of them could be removed first.
+    let is_lost = |member: &Member| member.has("fail") || member.has("noaddr");
+    if let Some((member, reason)) = missing.iter().find(|(member, _)| member.id != id && !is_lost(member)) {
         return Err(Fault::Unreachable(format!(
-            "{} ({}) cannot be told to forget: {reason}. Start it, or remove it first",
+            "{} ({}) cannot be told to forget: {reason}. Start it, or wait until it is marked as failed",
             member.address,
             short(&member.id)
         )));
@@ -82,7 +84,7 @@ pub(super) fn remove(cluster: &Cluster, which: &str) -> Result<Exit, Fault> {
 
 /// Makes a node give its jobs to the others, and waits until it holds none. `again` is the command that goes on with it.
 fn empty(cluster: &Cluster, node: &mut Node, again: &str) -> Result<(), Fault> {
-    node.ask(&["CLUSTER", "LEAVING", "yes"])?;
+    node.change(&["CLUSTER", "LEAVING", "yes"])?;
     let name = node.name();
     let undo = super::hint::for_shell(node.address(), &[b"CLUSTER", b"LEAVING", b"no"]);
     let result = wait_until_empty(cluster, node);
@@ -179,7 +181,7 @@ fn forget(cluster: &Cluster, nodes: &mut [Node], id: &str) -> Result<(), Fault> 
         for node in nodes.iter_mut() {
             node.look()?;
             if node.members.iter().any(|member| member.id == id) {
-                node.ask(&["CLUSTER", "FORGET", id])?;
+                node.change(&["CLUSTER", "FORGET", id])?;
                 knowing += 1;
             }
         }

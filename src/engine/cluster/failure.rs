@@ -82,6 +82,7 @@ impl Cluster {
         if self.is_link_spent(node, turn) {
             self.close_link(node, turn);
         }
+        self.repeat_ping(node, turn);
         if suspect {
             self.table.update(node, |row| row.pfail = true);
             self.is_away(node, turn.now);
@@ -198,7 +199,7 @@ impl Cluster {
     /// A PONG came on the link to a member.
     pub(super) fn pong(&mut self, node: NodeIndex, turn: &mut Turn<'_>) {
         let now = turn.now;
-        self.measure_round_trip(node, now);
+        let is_late = self.measure_round_trip(node, now);
         let (first, pfail, fail) = self.table.update(node, |row| {
             let before = (row.link.is_some_and(|link| !link.answered), row.pfail, row.fail);
             row.pong_received = Some(now);
@@ -227,7 +228,7 @@ impl Cluster {
             self.review_lag(turn);
         }
         // A late answer does not show that the node answers in time again.
-        if self.lagging().contains(node) {
+        if is_late {
             self.ping(node, turn);
         }
     }

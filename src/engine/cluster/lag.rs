@@ -7,7 +7,8 @@
 //! | silent | a ping is unanswered for the takeover timeout | It coordinates no queues. |
 //! | down | it is silent for a majority | Its jobs are taken over. |
 //!
-//! One prompt answer to a ping ends all but the avoidance. That has a timer, since a node with a hung disk answers pings.
+//! A prompt answer to a ping ends these states. But a node with a hung disk answers pings, so after another request has timed out,
+//! the node must also answer one of those, or some seconds must pass.
 
 use super::links::TICK;
 use super::{Cluster, Turn};
@@ -33,6 +34,8 @@ const REPORT_LIFETIME: Millis = Millis(3000);
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct PeerLag {
     is_lagging: bool,
+        /// Until then it lags, unless it answers a request other than a ping.
+    owes_answer_until: UnixMillis,
     /// When it last stopped lagging.
     recovered_at: UnixMillis,
     /// The round trips of its last two pings.
@@ -42,6 +45,8 @@ pub(super) struct PeerLag {
     avoidances: u8,
     /// When a message of it was last seen, to the precision of a tick.
     spoke_at: UnixMillis,
+    /// When its unanswered ping was last repeated.
+    repeated_at: UnixMillis,
     /// The members that are silent for it, and when it said so.
     report: (NodeSet, UnixMillis),
 }
@@ -176,13 +181,25 @@ impl Cluster {
     /// These members have not answered a request that was sent at `asked_at`.
     pub(in crate::engine) fn note_timeout(&mut self, nodes: NodeSet, asked_at: UnixMillis, now: UnixMillis) {
         for node in self.overdue(nodes, asked_at, now).iter() {
-            self.table.update(node, |row| row.lag.is_lagging = true);
+            let until = if self.linked().contains(node) { now + AVOIDANCE.delay(0u8) } else { now };
+            let lag = self.table.lag_mut(node).1;
+            if !std::mem::replace(&mut lag.is_lagging, true) {
+                lag.owes_answer_until = until;
+            }
             self.lag.lagging.insert(node);
             self.lag.avoided.insert(node);
         }
     }
 
-    /// These members have neither confirmed nor refused a replica that was sent at `asked_at`.
+        /// A member has answered a request of a kind that [`Cluster::note_timeout`] is called for.
+    #[inline]
+    pub(in crate::engine) fn note_answer(&mut self, node: NodeIndex) {
+        if self.lag.lagging.contains(node) {
+            self.table.lag_mut(node).1.owes_answer_until = UnixMillis(0);
+        }
+    }
+
+/// These members have neither confirmed nor refused a replica that was sent at `asked_at`.
     pub(in crate::engine) fn note_unconfirmed(
         &mut self,
         nodes: NodeSet,
@@ -226,17 +243,18 @@ impl Cluster {
         self.members().filter(|node| self.table[node].pong_received >= Some(time))
     }
 
-    /// A member is about to be credited with a PONG.
-    pub(super) fn measure_round_trip(&mut self, node: NodeIndex, now: UnixMillis) {
+    /// A member is about to be credited with a PONG. True if that has come late.
+    pub(super) fn measure_round_trip(&mut self, node: NodeIndex, now: UnixMillis) -> bool {
         self.table.update(node, |row| {
-            let Some(sent) = row.ping_sent else { return };
+            let Some(sent) = row.ping_sent else { return false };
             let (lag, round_trip) =
                 (&mut row.lag, now.since(row.link.map_or(sent, |link| link.opened.max(sent))));
             lag.round_trips = [round_trip, lag.round_trips[0]];
-            if lag.is_lagging && round_trip < PING_TIMEOUT {
+            if lag.is_lagging && round_trip < PING_TIMEOUT && lag.owes_answer_until <= now {
                 (lag.is_lagging, lag.recovered_at) = (false, now);
             }
-        });
+            round_trip >= PING_TIMEOUT
+        })
     }
 
     /// SILENT: a member names all members that are silent for it.
@@ -250,6 +268,16 @@ impl Cluster {
         self.table.update(sender, |row| row.lag.report = (nodes, turn.now));
         self.ping_soon(nodes);
         self.review_lag(turn);
+    }
+
+    /// Repeats the unanswered ping to a lagging member.  A lost ping must not make it count as silent.
+    pub(super) fn repeat_ping(&mut self, node: NodeIndex, turn: &mut Turn<'_>) {
+        let is_hopeful = self.lagging().intersection(self.trusted()).contains(node);
+        let lag = self.table.lag_mut(node).1;
+        if is_hopeful && turn.now.since(lag.repeated_at) >= PING_TIMEOUT {
+            lag.repeated_at = turn.now;
+            self.ping(node, turn);
+        }
     }
 
     /// The pings of this tick are sent.
@@ -287,7 +315,9 @@ impl Cluster {
         let down = self.lag.silent.filter(|node| {
             let voters = self.alive();
             let votes = 1 + self.reporters_of_silence(node).intersection(voters).len();
-            now.since(self.table[node].lag.spoke_at) >= timeout && votes > voters.len() / 2
+            now.since(self.table[node].lag.spoke_at.max(self.table[node].heard.unwrap_or_default()))
+                >= timeout
+                && votes > voters.len() / 2
         });
         for node in down.without(self.lag.down).iter().filter(|node| !self.is_gone(*node, now)) {
             tracing::warn!(

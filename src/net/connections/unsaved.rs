@@ -8,6 +8,8 @@ use crate::engine::ClientId;
 use crate::net::storage::{Hold, Storage};
 use crate::resp::write;
 
+const CHANGE_HOLDS: &str = ". The change holds, but this node forgets it if it restarts before the file is saved";
+
 /// A reply that says that a change is stored, while the node table is being saved.
 #[derive(Debug)]
 pub(super) struct UnsavedReply {
@@ -15,7 +17,10 @@ pub(super) struct UnsavedReply {
     serial: u64,
     hold: Hold,
     /// Its place in the client's output, of which nothing is sent meanwhile.
-    bytes: Range<usize>,
+        bytes: Range<usize>,
+    /// The errors of CLUSTER keep the wording of Disque 1.0-rc1.
+    is_cluster_command: bool,
+
 }
 
 fn error_bytes(text: &str) -> Vec<u8> {
@@ -44,7 +49,8 @@ impl Connections {
         self.hold_output(slot, hold);
         if let Some(client) = self.get(slot).filter(|client| client.output.len() > start && !hold.is_none()) {
             let (serial, bytes) = (client.about.serial, start..client.output.len());
-            self.unsaved.push(UnsavedReply { slot, serial, hold, bytes });
+            let is_cluster_command = client.last_command.is_some_and(|spec| spec.name.starts_with("cluster"));
+self.unsaved.push(UnsavedReply { slot, serial, hold, bytes, is_cluster_command });
         }
     }
 
@@ -53,11 +59,12 @@ impl Connections {
         self.unsaved.retain(|reply| !storage.allows(reply.hold));
     }
 
-    /// The node table could not be saved: turns the replies that wait for it into this error.
-    pub(in crate::net) fn fail_unsaved(&mut self, text: &str) {
-        let error = error_bytes(text);
+    /// The node table could not be saved: turns the replies that wait for it into errors.
+    pub(in crate::net) fn fail_unsaved(&mut self, reason: &str) {
         // The last one first, so that the places of the others stay right.
-        while let Some(UnsavedReply { slot, serial, bytes, .. }) = self.unsaved.pop() {
+        while let Some(UnsavedReply { slot, serial, bytes, is_cluster_command, .. }) = self.unsaved.pop() {
+            let effect = if is_cluster_command { "" } else { CHANGE_HOLDS };
+            let error = error_bytes(&format!("ERR error saving the cluster node config: {reason}{effect}"));
             let Some(client) = self.get_mut(slot).filter(|client| client.about.serial == serial) else {
                 continue;
             };

@@ -175,9 +175,7 @@ impl Server {
         match self.storage.save_nodes(&self.engine, patience, self.reactor.now()) {
             None => {}
             Some(Ok(())) => self.connections.confirm_saved(&self.storage),
-            Some(Err(why)) => self.connections.fail_unsaved(&format!(
-                "ERR error saving the cluster node config: {why}. The change holds, but this node forgets it if it restarts before the file is saved"
-            )),
+            Some(Err(why)) => self.connections.fail_unsaved(&why),
         }
     }
 

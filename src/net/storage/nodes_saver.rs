@@ -24,7 +24,7 @@ use crate::types::{Millis, PolicyRow, UnixMillis};
 /// How long after a failure the file is written again.
 const RETRY: Millis = Millis(1000);
 /// After this time, those who wait for an update are told that it has failed.
-const TIMEOUT: Millis = Millis(5000);
+const TIMEOUT: Millis = Millis(4000);
 const TIMED_OUT: &str = "the disk does not answer";
 /// So many bytes of changes may follow a table, however small it is.
 const MIN_CHANGES: u64 = 256 << 10;

@@ -128,7 +128,8 @@ impl Searches {
         (answer, job): (KeyAnswer, Option<&JobImage<'_>>),
         out: &mut Effects,
     ) {
-        let Some(search) = self.by_key.get_mut(&key) else { return };
+        local.nodes.note_answer(sender);
+let Some(search) = self.by_key.get_mut(&key) else { return };
         if search.stage != SearchStage::Asking
             || search.question != question
             || !search.silent.contains(sender)
