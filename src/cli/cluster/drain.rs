@@ -45,7 +45,7 @@ pub(super) fn remove(cluster: &Cluster, which: &str) -> Result<Exit, Fault> {
     if at.is_none() && !is_missing {
         return Err(Fault::Refused(format!("no node of the cluster of {} is {id}", nodes[0].address())));
     }
-        // Nodes that are lost too cannot be told, or none of them could be removed first.
+    // Nodes that are lost too cannot be told, or none of them could be removed first.
     let is_lost = |member: &Member| member.has("fail") || member.has("noaddr");
     if let Some((member, reason)) = missing.iter().find(|(member, _)| member.id != id && !is_lost(member)) {
         return Err(Fault::Unreachable(format!(

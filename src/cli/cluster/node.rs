@@ -254,20 +254,23 @@ impl Node {
         self.announced.bus_port.map_or_else(|| self.number("cluster_bus_port"), u64::from)
     }
 
-        /// Sends a command that changes the node table. The change takes effect even if the node cannot save it, which is only
+    /// Sends a command that changes the node table. The change takes effect even if the node cannot save it, which is only
     /// worth a warning: a node with a broken disk is the one that must be drained.
     pub(super) fn change(&mut self, words: &[&str]) -> Result<(), Fault> {
         match self.ask(words) {
             Err(Fault::Refused(text)) if text.contains("ERR error saving the cluster node config") => {
                 let (name, command) = (self.name(), words.join(" "));
-                writeln!(io::stderr(), "{name} cannot save its node table, so it forgets {command} if it restarts.")?;
+                writeln!(
+                    io::stderr(),
+                    "{name} cannot save its node table, so it forgets {command} if it restarts."
+                )?;
                 Ok(())
             }
             reply => reply.map(drop),
         }
     }
 
-/// Sends a command; an error of the server is a fault.
+    /// Sends a command; an error of the server is a fault.
     pub(super) fn ask<Word: AsRef<[u8]>>(&mut self, words: &[Word]) -> Result<Reply, Fault> {
         match self.session.ask_within(words, REPLY_TIMEOUT) {
             Ok(Reply::Error(text)) => {

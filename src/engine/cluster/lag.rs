@@ -34,7 +34,7 @@ const REPORT_LIFETIME: Millis = Millis(3000);
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct PeerLag {
     is_lagging: bool,
-        /// Until then it lags, unless it answers a request other than a ping.
+    /// Until then it lags, unless it answers a request other than a ping.
     owes_answer_until: UnixMillis,
     /// When it last stopped lagging.
     recovered_at: UnixMillis,
@@ -191,7 +191,7 @@ impl Cluster {
         }
     }
 
-        /// A member has answered a request of a kind that [`Cluster::note_timeout`] is called for.
+    /// A member has answered a request of a kind that [`Cluster::note_timeout`] is called for.
     #[inline]
     pub(in crate::engine) fn note_answer(&mut self, node: NodeIndex) {
         if self.lag.lagging.contains(node) {
@@ -199,7 +199,7 @@ impl Cluster {
         }
     }
 
-/// These members have neither confirmed nor refused a replica that was sent at `asked_at`.
+    /// These members have neither confirmed nor refused a replica that was sent at `asked_at`.
     pub(in crate::engine) fn note_unconfirmed(
         &mut self,
         nodes: NodeSet,

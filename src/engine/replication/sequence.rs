@@ -101,7 +101,7 @@ impl Replicator {
         // The answer may be meant for an earlier process of this node: later questions must differ from its question.
         local.store.group_clock.hear(clock.max(question));
         local.nodes.note_answer(sender);
-self.places.answered.insert(local.nodes.id(sender), question);
+        self.places.answered.insert(local.nodes.id(sender), question);
         self.place_jobs(local, out);
     }
 

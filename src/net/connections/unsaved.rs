@@ -8,7 +8,8 @@ use crate::engine::ClientId;
 use crate::net::storage::{Hold, Storage};
 use crate::resp::write;
 
-const CHANGE_HOLDS: &str = ". The change holds, but this node forgets it if it restarts before the file is saved";
+const CHANGE_HOLDS: &str =
+    ". The change holds, but this node forgets it if it restarts before the file is saved";
 
 /// A reply that says that a change is stored, while the node table is being saved.
 #[derive(Debug)]
@@ -17,10 +18,9 @@ pub(super) struct UnsavedReply {
     serial: u64,
     hold: Hold,
     /// Its place in the client's output, of which nothing is sent meanwhile.
-        bytes: Range<usize>,
+    bytes: Range<usize>,
     /// The errors of CLUSTER keep the wording of Disque 1.0-rc1.
     is_cluster_command: bool,
-
 }
 
 fn error_bytes(text: &str) -> Vec<u8> {
@@ -50,7 +50,7 @@ impl Connections {
         if let Some(client) = self.get(slot).filter(|client| client.output.len() > start && !hold.is_none()) {
             let (serial, bytes) = (client.about.serial, start..client.output.len());
             let is_cluster_command = client.last_command.is_some_and(|spec| spec.name.starts_with("cluster"));
-self.unsaved.push(UnsavedReply { slot, serial, hold, bytes, is_cluster_command });
+            self.unsaved.push(UnsavedReply { slot, serial, hold, bytes, is_cluster_command });
         }
     }
 

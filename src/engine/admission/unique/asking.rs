@@ -129,7 +129,7 @@ impl Searches {
         out: &mut Effects,
     ) {
         local.nodes.note_answer(sender);
-let Some(search) = self.by_key.get_mut(&key) else { return };
+        let Some(search) = self.by_key.get_mut(&key) else { return };
         if search.stage != SearchStage::Asking
             || search.question != question
             || !search.silent.contains(sender)

@@ -199,7 +199,7 @@ impl Delivery {
     ) {
         let Ballot { token, clock, verdict, ahead } = ballot;
         local.store.group_clock.hear(clock);
-local.nodes.note_answer(voter);
+        local.nodes.note_answer(voter);
         let Some((mut vote, head)) = self.take_vote(&mut local.store, token) else { return };
         if head.stage != Stage::Asked(token) {
             let due = vote.due;
