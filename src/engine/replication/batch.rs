@@ -12,7 +12,7 @@ use std::collections::BTreeMap;
 use super::copy::{self, Confirm};
 use super::images::{image_of, takers_of};
 use super::pending::{Then, Waiting};
-use super::{Replicator, batch_parts, placement, replica};
+use super::{Replicator, batch_parts, distribute, placement, replica};
 use crate::bus::Sibling;
 use crate::bus::internal::Message;
 use crate::engine::api::{ClientId, Effects, Hold, Outgoing, Refusal, Replication, Reply};
@@ -141,7 +141,7 @@ impl Replicator {
 
     fn batch_exists(&mut self, local: &mut Local, number: u64, out: &mut Effects) {
         let Some(Batch { client, jobs, ids, .. }) = self.batches.by_number.remove(&number) else { return };
-        if copy::replication_of(&local.store, jobs[0]) == Replication::OnDisk {
+        if distribute::replication_of(&local.store, jobs[0]) == Replication::OnDisk {
             local.store.journal.hold_replies(Hold::Disk);
         }
         for index in jobs {
@@ -293,7 +293,7 @@ fn send_together(local: &mut Local, jobs: &[JobIndex], out: &mut Effects) {
     if receivers.is_empty() {
         return;
     }
-    let image = image_of(local, *first, copy::delay_for_copies(&local.store, *first), false, out);
+    let image = image_of(local, *first, distribute::delay_for_copies(&local.store, *first), false, out);
     let siblings = out.add_siblings(others.iter().map(|index| {
         let job = &local.store.jobs[*index];
         (job.id, job.ctime, job.body())

@@ -15,7 +15,7 @@ use std::collections::VecDeque;
 use super::ends::collect;
 use super::images::report_of;
 use super::ownership::transfer;
-use super::{Replicator, copy, legacy, placement};
+use super::{Replicator, copy, distribute, legacy, placement};
 use crate::bus::Notice;
 use crate::bus::internal::{Bid, Message};
 use crate::engine::api::{Effects, JobState, Outgoing, Replication};
@@ -240,7 +240,7 @@ impl Replicator {
         let takers = takers(local);
         let holders = local.store.jobs[index].holders().intersection(takers).len();
         let missing = copies_needed(local, index).saturating_sub(holders);
-        copy::verify_and_copy_to_more(local, index, missing, out);
+        distribute::verify_and_copy_to_more(local, index, missing, out);
         self.note_under_way(&mut local.store, index);
     }
 

@@ -11,6 +11,7 @@ pub(crate) mod census;
 pub(crate) mod copy;
 pub(crate) mod corrupt;
 pub(crate) mod create;
+pub(crate) mod distribute;
 pub(crate) mod drain;
 pub(crate) mod ends;
 pub(crate) mod handoff;

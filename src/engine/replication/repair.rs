@@ -6,7 +6,7 @@ use std::cmp::Reverse;
 use std::collections::BinaryHeap;
 
 use super::acting::is_first_of;
-use super::{Replicator, copy};
+use super::{Replicator, distribute};
 use crate::engine::api::Effects;
 use crate::engine::local::Local;
 use crate::engine::runtime::{Event, JobIndex};
@@ -180,7 +180,7 @@ impl Replicator {
         let lacking = job.holders().without(job.replicas().confirmed()).intersection(local.nodes.reachable());
         let others = if tries == 0 { missing.saturating_sub(lacking.len()) } else { missing };
         local.store.jobs.marks(index).flags_mut().set_tries(tries + 1);
-        copy::copy_to_more(local, index, others, out);
+        distribute::copy_to_more(local, index, others, out);
         self.repairs.note_sent(&local.store, index);
         self.repairs.list(local, index, RETRY.delay(tries));
         true

@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 
 use super::images::image_of;
 
-use super::{Replicator, copy};
+use super::{Replicator, copy, distribute};
 use crate::bus::internal::Message;
 use crate::engine::api::spill::Purpose;
 use crate::engine::api::{Effects, Outgoing};
@@ -145,7 +145,7 @@ pub(crate) fn send_body(local: &mut Local, id: JobId, node: NodeIndex, reads: &B
         let image = image_of(
             local,
             index,
-            copy::delay_for_copies(&local.store, index),
+            distribute::delay_for_copies(&local.store, index),
             local.nodes.current().contains(node),
             out,
         );
