@@ -7,7 +7,7 @@ from django.tasks import TaskResultStatus, default_task_backend
 from django.tasks.exceptions import TaskResultDoesNotExist
 from django.urls import path, reverse
 from django.views.decorators.http import require_POST
-from pydantic import BaseModel, ValidationError
+from pydantic import BaseModel, ValidationError  # type: ignore[import-not-found, unused-ignore]
 
 from .tasks import Order, summarize, write_invoice
 
