@@ -84,7 +84,7 @@ def check_policy_reply(run: DisqueRun) -> None:
     error = run.target.error_of("QCONF", "SET", "other", "max-deliveries", 7)
     [(_, value, _)] = run.target.call("QCONF", "GET", "other", "max-deliveries")
     is_set = value == b"7"
-        says_set = not error or "The change holds" in error
+    says_set = not error or "The change holds" in error
     if is_set != says_set:
         outcome = "took effect" if is_set else "had no effect"
         run.result.fail(Symptom.MISLEADING, f"QCONF SET {outcome}, but replied {error or 'OK'}")
