@@ -83,7 +83,7 @@ groups:
           summary: "{{ $value }} jobs have fewer replicas than they should."
           description: "disque --cluster check says which node is down or full. Take no node away until disque --cluster wait returns."
 
-            - alert: DisqueDiskStalled
+      - alert: DisqueDiskStalled
         expr: disque_condition{code="disk-stalled"} == 1
         labels: { severity: critical }
         annotations:
@@ -97,7 +97,7 @@ groups:
           summary: "{{ $labels.instance }} gets no answers in time from another node."
           description: "New jobs get their third replica late. disque --cluster check names the node; look at its load, disk and network."
 
-- alert: DisqueNodeRemoved
+      - alert: DisqueNodeRemoved
         expr: disque_condition{code="removed"} == 1
         for: 1m
         labels: { severity: warning }
