@@ -111,6 +111,13 @@ def an_idle_worker_moves_on_when_its_node_dies(deployment):
     assert deployment.outcome(deployment.add(to="erin")) == b"acknowledged"
 
 
+def the_worker_moves_on_when_its_node_is_leaving(deployment):
+    deployment.ask("CLUSTER", "LEAVING", "yes")
+    wait_until(lambda: ": LEAVING" in deployment.output(), "the worker has left the node")
+    deployment.ask("CLUSTER", "LEAVING", "no")
+    assert deployment.outcome(deployment.add(to="ellen")) == b"acknowledged"
+
+
 def sigterm_finishes_the_running_job_and_starts_no_other(deployment):
     job = deployment.add(to="frank", seconds=3)
     wait_until(lambda: "sending to frank" in deployment.output(), "the job runs")
@@ -128,6 +135,7 @@ STEPS = [
     a_wrong_password_ends_the_worker,
     a_long_job_keeps_its_lease_through_the_death_of_its_node,
     an_idle_worker_moves_on_when_its_node_dies,
+    the_worker_moves_on_when_its_node_is_leaving,
     sigterm_finishes_the_running_job_and_starts_no_other,
 ]
 
