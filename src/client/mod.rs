@@ -138,7 +138,7 @@ impl Client {
         self.run(&words, Twice::Harmful, Duration::ZERO)
     }
 
-    /// Sends a command that may itself take `patience`; finds another node if this one is leaving, still loads, or is
+    /// Sends a command that may itself take `patience`; finds another node if this one is leaving, still loads, cannot write, or is
     /// lost while repeating does no harm.
     fn run(&mut self, words: &[Vec<u8>], twice: Twice, patience: Duration) -> Result<Reply, Error> {
         let limit = self.config.reply_timeout + patience;
@@ -150,7 +150,7 @@ impl Client {
             match session.ask_within(words, limit) {
                 Ok(Reply::Error(text)) => {
                     let refused = refusal(node, &text);
-                    let elsewhere = matches!(refused.code(), Some("LEAVING" | "LOADING"));
+                    let elsewhere = matches!(refused.code(), Some("LEAVING" | "LOADING" | "MISCONF"));
                     if !elsewhere {
                         return Err(refused);
                     }

@@ -181,6 +181,8 @@ class Cluster {
         } catch (error) {
           if (!isUnavailable(error) && !(error instanceof ConnectionFailed)) throw error;
           this.#suspect(pool);
+          // HELLO does not show that a node cannot write.
+          if (error instanceof Refused && error.code === 'MISCONF') this.#recordFailure(pool.address);
           const wasSent = error instanceof ConnectionFailed && error.sent;
           const attempts = pool.isBalanced && isUnavailable(error) ? BALANCED_ATTEMPTS : ATTEMPTS;
           if (attempt < attempts && (repeatable || !wasSent)) continue;

@@ -24,8 +24,8 @@ const HEARTBEAT = 1000;
 /** Additional connections of a lane are closed after this time without use. */
 const IDLE = 30_000;
 
-/** Whether a node has refused a command because it is leaving or loading. @param {unknown} error */
-const isUnavailable = (error) => error instanceof Refused && ['LEAVING', 'LOADING'].includes(error.code);
+/** Whether a node has refused a command because it is leaving, is loading, or cannot write to its disk. @param {unknown} error */
+const isUnavailable = (error) => error instanceof Refused && ['LEAVING', 'LOADING', 'MISCONF'].includes(error.code);
 
 class Pool {
   /** Milliseconds since the last command ended. */

@@ -265,7 +265,11 @@ class Worker extends EventEmitter {
     this.#supervisor?.shareNodes(this.disque[CLUSTER]);
     if (this.#supervisor) await this.#supervisor.hold(timely.map(({ id, queue, token }) => ({ id, queue, token, isTask: this.#tasks.has(queue) })));
     for (const job of timely) this.#start(job);
-    if (late.length > 0) await this.disque[CLUSTER].send(['ENQUEUE', ...late.map(({ id }) => id)], { prefer: late[0][STATE].node });
+    if (late.length > 0) {
+      const giveBack = this.disque[CLUSTER].send(['ENQUEUE', ...late.map(({ id }) => id)], { prefer: late[0][STATE].node });
+      // Without the permission for ENQUEUE, the jobs return when their leases end.
+      await giveBack.catch((error) => (error?.code === 'NOPERM' ? this.#tell(error) : Promise.reject(error)));
+    }
     return jobs;
   }
 

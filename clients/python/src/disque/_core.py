@@ -19,7 +19,7 @@ from ._options import ADD_TIMEOUT, AddOptions, Duration, add_timeout, duration, 
 from ._pool import Pool, Wire
 from ._protocol import Call, ConnectionFailed, Request, Word, to_text as _text
 from ._results import Then
-from .errors import BadJobId, JobFailed, Leaving, Loading, Refused, ReplyLost, Unsupported
+from .errors import BadJobId, JobFailed, Refused, ReplyLost, Unsupported, is_unavailable
 from .jobs import End, Job
 
 #: How often a command is sent at most when nodes turn out to be leaving, loading or gone.
@@ -81,7 +81,7 @@ class Core:
     ) -> Call[Any]:
         """Sends a command that may itself take `patience` seconds.
 
-        It is sent again to another node if this one is leaving or still loads, for then nothing was done. If the connection
+        It is sent again to another node if this one is leaving, still loads or cannot write, for then nothing was done. If the connection
         is lost, only what may be repeated is. `exclusive`: it may block, so it is not pipelined. `node`: send it there, once.
         `refresh`: check first that the node is not leaving, for a read that it would answer without the jobs it gave away.
         """
@@ -100,8 +100,8 @@ class Core:
                     name = _text(words[0])
                     hint = "the job may have been added or not" if name == "ADDJOB" else "it may have been done or not"
                     raise ReplyLost(f"no reply to {name}: {error}; {hint}") from None
-            except (Leaving, Loading):
-                if sending == sendings:
+            except Refused as error:
+                if sending == sendings or not is_unavailable(error):
                     raise
         raise AssertionError("the last sending returns")
 

@@ -18,7 +18,7 @@ import redis
 from . import _fork
 from ._nodes import Address, Node, Topology
 from ._protocol import Call, ConnectionFailed, Request, to_text
-from .errors import AccessDenied, DisqueError, Leaving, Loading, Unreachable
+from .errors import AccessDenied, DisqueError, Loading, Unreachable, is_unavailable
 
 Exchange = Callable[[Sequence[Request]], Call[None]]
 
@@ -108,7 +108,7 @@ class Pool:
             self.drop(link)  # An unread reply would go to the next caller.
             raise
         else:
-            if any(isinstance(request.error, (Leaving, Loading)) for request in requests):
+            if any(is_unavailable(request.error) for request in requests):
                 self.fail(link)
             else:
                 self.release(link)

@@ -156,6 +156,12 @@ class CommitUnconfirmed(DisqueError):
 #: Errors that pass once a node is back.
 OUTAGES = (Unreachable, ReplyLost, Leaving, Loading)
 
+
+def is_unavailable(error: BaseException | None) -> bool:
+    """Whether a node has refused a command that another node may accept: it leaves, loads, or cannot write to its disk."""
+    return isinstance(error, Refused) and error.code in ("LEAVING", "LOADING", "MISCONF")
+
+
 _BY_CODE: Mapping[str, type[Refused]] = {
     kind.code: kind
     for kind in (
