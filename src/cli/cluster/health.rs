@@ -24,6 +24,14 @@ impl Condition<'_> {
         self.code == "refusing-replicas"
     }
 
+    /// Whether the node could not stand in for another one that is taken away.
+    pub(super) fn keeps_node_from_storing(&self) -> bool {
+        matches!(
+            self.code.as_str(),
+            "disk-failing" | "disk-stalled" | "disk-full" | "memory-full" | "peer-lagging" | "removed"
+        )
+    }
+
     pub(super) fn text(&self) -> String {
         format!("{} {} [{}]. {}", self.node.name(), self.cause, self.code, self.remedy)
     }

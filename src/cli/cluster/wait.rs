@@ -3,6 +3,7 @@
 use std::io::{self, Write};
 use std::time::{Duration, Instant};
 
+use super::health::Condition;
 use super::node::{self, Member, Node, short};
 use super::progress::{self, Look};
 use super::{Cluster, Exit, Fault};
@@ -12,7 +13,7 @@ use crate::types::limits::DEFAULT_REPLICATE_MAX;
 /// The cluster must look safe for this long. A node that has just returned may not have said yet which replicas it has lost.
 const STEADY_FOR: Duration = Duration::from_secs(1);
 
-/// Waits, without limit unless one is given, until all members are linked and every job has its replicas.
+/// Waits, without limit unless one is given, until all members are linked and can store jobs, and every job has its replicas.
 pub(super) fn wait(cluster: &Cluster, address: Option<&String>) -> Result<Exit, Fault> {
     let (mut safe_since, mut nodes) = (None, Vec::new());
     progress::wait(cluster.patience, || {
@@ -68,6 +69,9 @@ fn obstacle(nodes: &[Node], missing: &[(Member, String)]) -> Option<String> {
         };
         if let Some(other) = nodes.iter().find(|other| !is_linked(other)) {
             return Some(format!("{} has no link to {} yet", node.name(), other.name()));
+        }
+        if let Some(condition) = node.conditions().find(Condition::keeps_node_from_storing) {
+            return Some(condition.text());
         }
         if node.field("cluster_state") == Some("fail") {
             return Some(format!("no other node accepts {} as a member", node.name()));
