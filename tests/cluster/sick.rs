@@ -79,7 +79,8 @@ fn jobs_get_their_third_replica_when_the_sick_node_is_well_again() {
         set_fault(&mut net, fault, true);
         let jobs = [(); 5].map(|()| job_in(&timed(&mut net, 0, "ADDJOB q x 5000").0).expect("a job"));
         set_fault(&mut net, fault, false);
-        net.run(Millis(6000));
+        // A frozen node loses its messages here, so its links are opened anew first.
+        net.run(Millis(if fault == Fault::Frozen { 20_000 } else { 6000 }));
         assert_eq!(jobs.map(|job| net.holders(&job)), [3; 5]);
         let job = net.add_job(0, "ADDJOB q x 5000");
         assert_eq!(net.holders(&job), 3);
@@ -225,4 +226,17 @@ fn a_global_query_does_not_wait_for_a_lagging_node() {
     let (answer, took) = timed(&mut net, 0, "QSTAT q GLOBAL");
     assert!(took < Millis(100), "{took:?}");
     assert_eq!(field(&answer, "silent").as_deref(), Some("1"), "{answer}");
+}
+
+#[test]
+fn a_redrive_does_not_wait_for_a_lagging_node() {
+    let mut net = cluster(3);
+    let job = net.add_job(0, "ADDJOB q x 1000");
+    net.fetch(0, "FROM q");
+    net.must(0, &format!("NACK {job} DEAD"));
+    net.freeze(SICK);
+    net.run(Millis(2500));
+    let (answer, took) = timed(&mut net, 0, "ENQUEUE IN q STATE dead");
+    assert!(answer.contains("PARTIAL") && took < Millis(1000), "{answer} after {took:?}");
+    assert_eq!(net.fetch(0, "FROM q").body, "x");
 }

@@ -82,7 +82,7 @@ impl Cluster {
         if self.is_link_spent(node, turn) {
             self.close_link(node, turn);
         }
-        self.repeat_ping(node, turn);
+
         if suspect {
             self.table.update(node, |row| row.pfail = true);
             self.is_away(node, turn.now);

@@ -45,8 +45,7 @@ pub(super) struct PeerLag {
     avoidances: u8,
     /// When a message of it was last seen, to the precision of a tick.
     spoke_at: UnixMillis,
-    /// When its unanswered ping was last repeated.
-    repeated_at: UnixMillis,
+
     /// The members that are silent for it, and when it said so.
     report: (NodeSet, UnixMillis),
 }
@@ -268,16 +267,6 @@ impl Cluster {
         self.table.update(sender, |row| row.lag.report = (nodes, turn.now));
         self.ping_soon(nodes);
         self.review_lag(turn);
-    }
-
-    /// Repeats the unanswered ping to a lagging member.  A lost ping must not make it count as silent.
-    pub(super) fn repeat_ping(&mut self, node: NodeIndex, turn: &mut Turn<'_>) {
-        let is_hopeful = self.lagging().intersection(self.trusted()).contains(node);
-        let lag = self.table.lag_mut(node).1;
-        if is_hopeful && turn.now.since(lag.repeated_at) >= PING_TIMEOUT {
-            lag.repeated_at = turn.now;
-            self.ping(node, turn);
-        }
     }
 
     /// The pings of this tick are sent.

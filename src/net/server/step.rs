@@ -22,8 +22,8 @@ const CHANGE_COST: usize = 8;
 /// Most notices that the engine takes in at once. Their jobs and effects must stay in the processor's first cache.
 const NOTICES_AT_ONCE: usize = 64;
 
-/// What a client gets in place of the replies that wait for a hung disk.
-const DISK_HANGS: &str = "MISCONF The disk of this node does not answer. The unanswered commands may have taken effect; repeat them at another node";
+/// What a client gets in place of the replies that wait for a hung disk. `MISCONF` would say that nothing was done.
+const DISK_HANGS: &str = "IOERR The disk of this node does not answer. The unanswered commands may have taken effect; repeat them at another node";
 
 /// The client whose request a step runs.
 #[derive(Clone, Copy)]

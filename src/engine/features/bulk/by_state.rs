@@ -169,7 +169,7 @@ impl BulkOperations {
         (call, user, deadline): (BulkCall, Option<UserName>, UnixMillis),
         out: &mut Effects,
     ) {
-        let (BulkCall { client, order, search }, asked) = (call, local.nodes.responsive());
+        let (BulkCall { client, order, search }, asked) = (call, local.nodes.prompt());
         let is_single = JobId::parse(&search.text).is_ok();
         let operation = Operation { client, user, is_single, tally: Tally::default() };
         let number = self.counts.begin(operation, local.nodes.members(), asked, deadline);
