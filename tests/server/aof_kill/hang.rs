@@ -133,13 +133,17 @@ fn a_disk_that_hangs_stops_neither_reading_nor_taking_nor_gossip() {
             let Value::Array(rows) = client.run("GETJOB NOHANG WITHCOUNTERS FROM q") else { panic!("a job") };
             assert!(format!("{rows:?}").contains(&format!("{:?}", Value::bulk(first.as_str()))), "{rows:?}");
             assert!(matches!(client.run(&format!("SHOW {first}")), Value::Array(_)));
-            assert!(text(&client.run("INFO persistence")).contains("aof_last_write_status:ok"));
+
             gossip_goes_on(&mut client);
             gossip_goes_on(&mut neighbour);
-            assert!(!has_answer(&producer), "{policy}: it is not confirmed before it is safe");
+            let is_error = |reply: Value, code: &str| matches!(reply, Value::Error(text) if text.starts_with(code.as_bytes()));
+            assert!(is_error(producer.reply(), "IOERR"), "{policy}: it is not confirmed before it is safe");
+            assert!(is_error(client.run("ADDJOB q third 0 REPLICATE 1"), "MISCONF"), "{policy}");
+            assert!(text(&client.run("INFO health")).contains("condition_disk_stalled"), "{policy}");
             hang.end();
-            client.run("PING");
-            id(&producer.reply());
+            wait_until("jobs are accepted again", || {
+                matches!(client.run("ADDJOB q fourth 0 REPLICATE 1"), Value::Status(_))
+            });
         });
         other.end_now();
     }
