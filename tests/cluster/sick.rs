@@ -240,3 +240,17 @@ fn a_redrive_does_not_wait_for_a_lagging_node() {
     assert!(answer.contains("PARTIAL") && took < Millis(1000), "{answer} after {took:?}");
     assert_eq!(net.fetch(0, "FROM q").body, "x");
 }
+
+#[test]
+fn only_the_first_renewal_waits_for_a_frozen_owner() {
+    let mut net = cluster(3);
+    (0..8).for_each(|_| _ = net.add_job(SICK, "ADDJOB q x 1000 REPLICATE 2"));
+    let jobs = [(); 8].map(|()| net.fetch(SICK, "FROM q"));
+    net.freeze(SICK);
+    let start = net.now;
+    for job in jobs {
+        let (answer, _) = timed(&mut net, 0, &format!("WORKING {} TOKEN {}", job.id, job.token));
+        assert!(answer.starts_with(':'), "{answer}");
+    }
+    assert!(net.now.since(start) < Millis(2500));
+}

@@ -129,6 +129,13 @@ impl Cluster {
         self.lag.lagging
     }
 
+    /// The lagging members that have not answered a ping lately either.
+    pub(in crate::engine) fn unanswering(&self, now: UnixMillis) -> NodeSet {
+        let is_quiet =
+            |node| self.table[node].last_exchange().is_none_or(|at| now.since(at) >= SHORTEST_TIMEOUT);
+        self.lag.lagging.intersection(self.members()).filter(is_quiet)
+    }
+
     /// The members that are not expected to confirm a replica in time.
     #[inline]
     pub(in crate::engine) fn avoided(&self) -> NodeSet {

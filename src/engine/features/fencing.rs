@@ -171,12 +171,15 @@ impl Forwards {
         if let Caller::Client(client) = worker.caller {
             local.rt.blocked.insert(client, WaitsFor::Nodes);
         }
-        let request = self.rounds.begin(Some(worker), asked, asked, deadline);
+        // A holder that is asked to acquire the job is the last hope, so it is waited for even if it lags.
+        let awaited =
+            if command.get(HOLDER).is_some() { asked } else { asked.without(local.nodes.lagging()) };
+        let request = self.rounds.begin(Some(worker), asked, awaited, deadline);
+        local.nodes.send_if_supported(asked, &Message::Forward { job: id, request, command }, out);
         if let Some(gathered) = self.rounds.reply(request, NodeIndex::MYSELF, |_| {}) {
             return self.end_forward(local, gathered, out);
         }
         local.store.agenda.work_by(deadline);
-        local.nodes.send_if_supported(asked, &Message::Forward { job: id, request, command }, out);
     }
 
     /// A holder has answered, or none will.
@@ -252,6 +255,7 @@ impl Forwards {
     ) {
         let refusal = result.get(REFUSAL).and_then(|code| REFUSALS.get(usize::from(*code.first()?)));
         let reply = result.integer(NUMBER).map(Reply::Int).or(refusal.map(|why| Reply::Refused(*why)));
+        local.nodes.note_answer(sender);
         let mut answered = None;
         let gathered = self.rounds.reply(request, sender, |worker| {
             if let Some(worker) = worker.as_mut().filter(|_| result.get(HOLDER).is_some()) {
@@ -269,6 +273,10 @@ impl Forwards {
 
     pub(super) fn time_out_forwards(&mut self, local: &mut Local, out: &mut Effects) {
         while let Some(gathered) = self.rounds.pop_overdue(local.store.now) {
+            if let Gathered::Partial(_, silent) = &gathered {
+                local.nodes.note_timeout(*silent, local.store.now - TIMEOUT, local.store.now);
+            }
+
             self.end_forward(local, gathered, out);
         }
     }

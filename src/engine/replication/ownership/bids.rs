@@ -137,6 +137,10 @@ impl Replicator {
         local.store.agenda.work_by(now + WARNING_TIME);
         if awaited.is_empty() {
             self.win(local, index);
+        } else if self.bids.is_wanted(&id) && local.nodes.unanswering(now).contains_all(awaited) {
+            // Their silence would count as consent, and a worker waits.
+            self.send_bid(local, index, awaited, out);
+            self.win(local, index);
         } else {
             self.send_bid(local, index, awaited, out);
         }
@@ -276,6 +280,10 @@ impl Replicator {
                 }
                 Some(index) => {
                     self.bids.silent_until = now + Millis(2 * WARNING_TIME.0);
+                    if self.bids.is_wanted(&id) {
+                        let awaited = self.bids.open.get(&id).map_or(NodeSet::EMPTY, |bid| bid.awaited);
+                        local.nodes.note_timeout(awaited, at - WARNING_TIME, now);
+                    }
                     self.win(local, index);
                 }
             }
