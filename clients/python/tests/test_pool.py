@@ -96,7 +96,8 @@ class FrozenNode(ServerTest):
         client.add("q", "x", replicate=1)
 
     def test_a_lease_survives_a_node_that_forwards_its_renewal_to_a_frozen_holder(self):
-        nodes = self.cluster()
+        # A lease that the frozen node has not announced yet ends when its jobs fail over.
+        nodes = self.cluster("--cluster-takeover-timeout", "15000")
         first, client = self.client(nodes[0]), self.client(nodes[1])
         jobs = []
 
