@@ -87,6 +87,8 @@ class WorkerProcess:
 
     def prepare(self, core: Core, delivery: Delivery) -> Call[Outcome | None]:
         """Wait until the job's code may run, and call `release` when it has. Or return an outcome instead."""
+        # The process may end before its next poll, and its successor needs the nodes that it has discovered.
+        self._send_heartbeat_if_due(core)
         if outcome := (yield from delivery.inspect(core)):
             return outcome
         if not (yield from self._await_turn(delivery)):
@@ -127,10 +129,7 @@ class WorkerProcess:
     def poll(self, core: Core, concurrency: int) -> Iterator[Call[None]]:
         """Call this every `POLL` seconds, and run in the background what it yields."""
         self._check_hung(concurrency)
-        nodes = [[node.id, node.address.host, node.address.port] for node in core.pool.topology.nodes]
-        if time.monotonic() >= self._next_heartbeat or len(nodes) != self._node_count:
-            self._next_heartbeat, self._node_count = time.monotonic() + HEARTBEAT, len(nodes)
-            self._send("heartbeat", grace=self._functions.grace, nodes=nodes)
+        self._send_heartbeat_if_due(core)
         if channel := self._requests.channel:
             channel.flush()
         for message in channel.receive() if channel else ():
@@ -142,6 +141,13 @@ class WorkerProcess:
         if self._should_set_schedules:
             self._should_set_schedules = False
             yield self._set_schedules(core)
+
+    def _send_heartbeat_if_due(self, core: Core) -> None:
+        known = core.pool.topology.nodes
+        if time.monotonic() >= self._next_heartbeat or len(known) != self._node_count:
+            self._next_heartbeat, self._node_count = time.monotonic() + HEARTBEAT, len(known)
+            nodes = [[node.id, node.address.host, node.address.port] for node in known]
+            self._send("heartbeat", grace=self._functions.grace, nodes=nodes)
 
     def exit_if_aborted(self) -> None:
         """An orderly exit would wait for the threads and coroutines of jobs that have been given up."""
