@@ -155,7 +155,7 @@ struct GetJobOptions {
     first_queue: Option<usize>,
 }
 
-static GETJOB_OPTIONS: [OptionRow<GetJobOptions>; 8] = [
+static GETJOB_OPTIONS: [OptionRow<GetJobOptions>; 9] = [
     OptionRow::flag("NOHANG", "nohang", "return null instead of blocking", |options| options.no_hang = true),
     OptionRow::value(
         "TIMEOUT",
@@ -188,6 +188,8 @@ static GETJOB_OPTIONS: [OptionRow<GetJobOptions>; 8] = [
         options.with.extras = true;
     }),
     OptionRow::flag("WITHTOKEN", "withtoken", "include a fencing token", |options| options.with.token = true),
+    // The connection reads this option with `asks_for_attempts`.
+    OptionRow::flag(WITHATTEMPT, "withattempt", "include the number of this attempt, from 1", |_| {}),
     OptionRow::value(
         "LEASE",
         "duration",
@@ -208,7 +210,7 @@ static GETJOB_OPTIONS: [OptionRow<GetJobOptions>; 8] = [
     ),
 ];
 
-static GETJOB_DOCS: [ArgDoc; 8] = options::docs(&GETJOB_OPTIONS);
+static GETJOB_DOCS: [ArgDoc; 9] = options::docs(&GETJOB_OPTIONS);
 
 fn parse_getjob(args: Args<'_>) -> Result<Request<'_>, CommandError> {
     let mut options = GetJobOptions {
@@ -242,6 +244,18 @@ fn parse_getjob(args: Args<'_>) -> Result<Request<'_>, CommandError> {
         with: options.with,
         lease: options.lease,
     }))
+}
+
+const WITHATTEMPT: &str = "WITHATTEMPT";
+
+/// Whether a command is a GETJOB with WITHATTEMPT.
+///
+/// The option changes only how the reply is encoded, and the released type [`With`] cannot gain a field. So it does not travel
+/// in the request.
+#[inline]
+pub(crate) fn asks_for_attempts(spec: &CommandSpec, args: &Args<'_>) -> bool {
+    let options = || args.iter().take_while(|word| !word.eq_ignore_ascii_case(b"FROM"));
+    spec.name == GETJOB.name && options().any(|word| word.eq_ignore_ascii_case(WITHATTEMPT.as_bytes()))
 }
 
 /// How long a worker needs.

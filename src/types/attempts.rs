@@ -11,7 +11,8 @@
 //! | 13     | 2    | length of the reason              |
 //! | 15     | …    | the reason                        |
 
-use super::{UnixMillis, error_text};
+use super::extras::{DELIVERIES, TIMEOUTS};
+use super::{Extras, UnixMillis, error_text};
 
 /// How many failures are kept beside the first.
 const LATEST: usize = 4;
@@ -43,6 +44,14 @@ pub(crate) struct FailedAttempt<'a> {
     pub(crate) cause: FailureCause,
     /// Empty if the worker gave none.
     pub(crate) reason: &'a [u8],
+}
+
+/// How many deliveries of a job have failed: its NACKs and expired leases, but no more than its deliveries if those are counted.
+///
+/// A takeover or a restart queues a job again without a delivery, so it does not count.
+pub(crate) fn failed_deliveries(nacks: u64, extras: &Extras<'_>) -> u32 {
+    let reports = extras.number(TIMEOUTS).unwrap_or(0).saturating_add(nacks);
+    u32::try_from(reports.min(extras.number(DELIVERIES).unwrap_or(u64::MAX))).unwrap_or(u32::MAX)
 }
 
 /// The entries of a history, up to the first malformed one.

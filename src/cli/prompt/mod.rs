@@ -395,8 +395,8 @@ pub(super) fn help_on(session: &mut Session, topic: &[Vec<u8>], colour: Colour) 
 
 /// GETJOB takes an option after FROM for a queue, and then may wait for ever.
 pub(super) fn warn_of_misplaced_option(command: &[Vec<u8>]) {
-    const OPTIONS: [&str; 7] =
-        ["NOHANG", "TIMEOUT", "COUNT", "WITHCOUNTERS", "WITHATTRS", "WITHTOKEN", "LEASE"];
+    const OPTIONS: [&str; 8] =
+        ["NOHANG", "TIMEOUT", "COUNT", "WITHCOUNTERS", "WITHATTRS", "WITHTOKEN", "WITHATTEMPT", "LEASE"];
     if !is(command, "getjob") {
         return;
     }

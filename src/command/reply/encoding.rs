@@ -5,6 +5,7 @@ use super::{ReplyContext, details, job_and_worker_with};
 use crate::engine::internal::{Effects, Reply};
 use crate::engine::{BodyRef, ClusterInfo, HelloNode, JobEnd, Rows, With};
 use crate::resp::{Output, Protocol, Value, write};
+use crate::types::attempts;
 use crate::types::extras::{ENDED, GROUP, MORE_ATTEMPTS, RESULT, TOKEN};
 use crate::types::{Body, JobId, NodeId, PendingBody};
 
@@ -25,7 +26,7 @@ pub fn encode_reply(reply: &Reply, effects: &Effects, ctx: &ReplyContext, out: &
             write::bulk(bytes, if *is_new { b"new" } else { b"known" });
         }
         Reply::Int(n) => write::int(bytes, *n),
-        Reply::Jobs { rows, with } => jobs(effects, *rows, *with, protocol, out),
+        Reply::Jobs { rows, with } => jobs::<false>(effects, *rows, *with, protocol, out),
         Reply::NoJob | Reply::NoSuchQueue => write::null_array(bytes, protocol),
         Reply::NoSuchJob => write::null(bytes, protocol),
         Reply::Ok => write::status(bytes, b"OK"),
@@ -74,9 +75,26 @@ pub fn encode_reply(reply: &Reply, effects: &Effects, ctx: &ReplyContext, out: &
     }
 }
 
-/// GETJOB and QPEEK: queue, ID and body of each job, then its counters, its token and its extras for workers if asked for.
-fn jobs(effects: &Effects, rows: Rows, with: With, protocol: Protocol, out: &mut Output) {
-    let is_plain = with == With::default();
+/// Appends the reply to a GETJOB with WITHATTEMPT.
+pub(crate) fn jobs_with_attempts(
+    effects: &Effects,
+    rows: Rows,
+    with: With,
+    protocol: Protocol,
+    out: &mut Output,
+) {
+    jobs::<true>(effects, rows, with, protocol, out);
+}
+
+/// GETJOB and QPEEK: queue, ID and body of each job, then its counters, token, attributes and attempt if asked for.
+fn jobs<const WITH_ATTEMPT: bool>(
+    effects: &Effects,
+    rows: Rows,
+    with: With,
+    protocol: Protocol,
+    out: &mut Output,
+) {
+    let is_plain = with == With::default() && !WITH_ATTEMPT;
     write::array(out.bytes_mut(), rows.len());
     for row in effects.rows(rows) {
         let bytes = out.bytes_mut();
@@ -84,7 +102,9 @@ fn jobs(effects: &Effects, rows: Rows, with: With, protocol: Protocol, out: &mut
             bytes.extend_from_slice(b"*3\r\n");
         } else {
             let extras = if with.extras { details::extras_for_workers().count() } else { 0 };
-            write::array(bytes, 3 + 2 * (2 * usize::from(with.counters) + usize::from(with.token) + extras));
+            let numbers =
+                2 * usize::from(with.counters) + usize::from(with.token) + usize::from(WITH_ATTEMPT);
+            write::array(bytes, 3 + 2 * (numbers + extras));
         }
         write::bulk(bytes, effects.queue(row));
         job_id(&row.id, bytes);
@@ -118,6 +138,11 @@ fn jobs(effects: &Effects, rows: Rows, with: With, protocol: Protocol, out: &mut
                 details::extra(row, extras.get(row.tag).unwrap_or_default())
                     .encode(protocol, out.bytes_mut());
             }
+        }
+        if WITH_ATTEMPT {
+            let failures = attempts::failed_deliveries(row.nacks.into(), &effects.extras(row));
+            write::bulk(out.bytes_mut(), b"attempt");
+            write::int(out.bytes_mut(), i64::from(failures) + 1);
         }
     }
 }

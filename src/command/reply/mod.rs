@@ -16,7 +16,7 @@ use std::net::IpAddr;
 pub use crate::compat::command::{encode, refusal_text};
 pub(crate) use details::job_and_worker_with;
 pub use details::{WorkerFacts, job_and_worker};
-pub(crate) use encoding::hello;
+pub(crate) use encoding::{hello, jobs_with_attempts};
 
 use crate::resp::Protocol;
 

@@ -218,7 +218,7 @@ fn record_attempt(store: &mut Store, index: JobIndex, cause: FailureCause, reaso
     if job.phase == Phase::HandingOff || (job.is_at_most_once() && history.is_some()) {
         return;
     }
-    let attempt = u32::try_from(store.jobs.earlier_attempts(index) + 1).unwrap_or(u32::MAX);
+    let attempt = store.jobs.failures(index).saturating_add(1);
     let failure = FailedAttempt { attempt, at: store.now, cause, reason };
     let history = attempts::appended(history.unwrap_or_default(), failure);
     store.record_failure(index, HISTORY, &history);

@@ -30,14 +30,13 @@ impl JobTable {
 
     /// The same, with a failure that has just happened and is not recorded yet.
     pub(crate) fn failures_with(&self, index: JobIndex, is_failing: bool) -> u32 {
-        let job = &self[index];
-        let extras = self.extras(job);
-        let timeouts = extras.number(TIMEOUTS).unwrap_or(0);
-        let reports = timeouts.saturating_add(u64::from(job.nacks()) + u64::from(is_failing));
-        u32::try_from(reports.min(extras.number(DELIVERIES).unwrap_or(u64::MAX))).unwrap_or(u32::MAX)
+        attempts::failed_deliveries(
+            u64::from(self[index].nacks()) + u64::from(is_failing),
+            self.extras_at(index),
+        )
     }
 
-    /// How many attempts came before the current one, or before the next if the job waits.
+    /// How often the job was queued again, for any reason. Fencing tokens are derived from it.
     pub(crate) fn earlier_attempts(&self, index: JobIndex) -> u64 {
         let (job, more) = (&self[index], self.extras_at(index).number(MORE_ATTEMPTS));
         more.unwrap_or(0).saturating_add(u64::from(job.nacks()) + u64::from(job.additional_deliveries()))

@@ -34,6 +34,8 @@ pub(crate) struct Client {
     /// theirs. The first one is not answered yet.
     pub(super) awaiting: VecDeque<Awaited>,
     pub(super) is_monitor: bool,
+    /// Its current command is a GETJOB with WITHATTEMPT.
+    pub(in crate::net) wants_attempts: bool,
     /// The socket may have bytes to read; edge-triggered readiness will not say so again.
     pub(super) readable: bool,
     /// The other end will send nothing more.
@@ -186,6 +188,7 @@ impl Client {
             input_state: InputState::Ready,
             awaiting: VecDeque::new(),
             is_monitor: false,
+            wants_attempts: false,
             readable: false,
             read_closed: false,
             brings_large: false,

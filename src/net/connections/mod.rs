@@ -305,7 +305,13 @@ impl Connections {
         }
         self.answer(id, cause, |client| {
             let context = ReplyContext { protocol: client.protocol, local_ip: None, port };
-            move |output: &mut Output| encode_reply(reply, effects, &context, output)
+            let wants_attempts = client.wants_attempts;
+            move |output: &mut Output| match reply {
+                Reply::Jobs { rows, with } if wants_attempts => {
+                    reply::jobs_with_attempts(effects, *rows, *with, context.protocol, output)
+                }
+                _ => encode_reply(reply, effects, &context, output),
+            }
         });
         if let Reply::Jobs { rows, .. } = reply {
             self.note_handed(id, effects.rows(*rows));

@@ -3,6 +3,7 @@
 
 use super::Server;
 use super::step::Requester;
+use crate::command::asks_for_attempts;
 use crate::command::internal::{CommandError, CommandSpec, Runs, ShellCommand, command_reply, refusal_text};
 use crate::command::{self, Flags, write_command_info};
 use crate::engine::internal::{Input, Refusal, Reply, Request};
@@ -202,6 +203,7 @@ impl Server {
     }
 
     fn run_spec(&mut self, slot: u32, spec: &'static CommandSpec, args: Args<'_>, waiting: Waiting) {
+        self.connections.acting(slot).wants_attempts = asks_for_attempts(spec, &args);
         match spec.runs {
             Runs::InEngine(_) if waiting != Waiting::Allowed => {
                 let (client, may_wait) = (self.connections.acting(slot), waiting != Waiting::Forbidden);
