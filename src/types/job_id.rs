@@ -83,6 +83,18 @@ impl JobId {
         self.0[23] & 1 == 1
     }
 
+    /// Whether the text form has neither `+` nor `/`, and so is the same in base64 and in base64url.
+    #[cfg(feature = "server")]
+    pub(crate) fn is_url_safe(&self) -> bool {
+        /// The highest bit of each of eight digits.
+        const HIGHEST_BITS: u64 = 0x8208_2082_0820;
+        // These two digits are the only ones whose five highest bits are all set.
+        self.0[4..22].as_chunks().0.iter().all(|&[a, b, c, d, e, f]| {
+            let digits = u64::from_be_bytes([0, 0, a, b, c, d, e, f]);
+            (1..5).fold(digits, |all, shift| all & digits << shift) & HIGHEST_BITS == 0
+        })
+    }
+
     /// Whether the bytes have the shape of an ID; all that commands check before they act.
     pub fn is_well_shaped(text: &[u8]) -> bool {
         text.len() == JobId::TEXT_LEN
@@ -207,6 +219,19 @@ impl fmt::Debug for JobId {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[cfg(feature = "server")]
+    #[test]
+    fn an_id_is_url_safe_unless_it_has_a_plus_or_a_slash() {
+        for place in 11..35 {
+            for digit in BASE64 {
+                let mut text = *b"D-00000000-999999999999999999999999-0001";
+                text[place] = *digit;
+                let id = JobId::parse(&text).expect("it is an ID");
+                assert_eq!(id.is_url_safe(), !b"+/".contains(digit), "{id}");
+            }
+        }
+    }
 
     #[test]
     fn an_observed_id_survives_packing() {

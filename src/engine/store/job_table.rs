@@ -99,6 +99,11 @@ impl JobTable {
         (JobIndex(slot), self.code.name(id, slot))
     }
 
+    /// Returns the ID that names a slot which was taken already. `id` is as for [`JobTable::take_slot`].
+    pub(super) fn name_slot(&self, slot: JobIndex, id: &JobId) -> JobId {
+        self.code.name(id, slot.0)
+    }
+
     /// Makes a record for this table, which shares its profile with alike jobs.
     #[inline(always)]
     pub(super) fn build(&mut self, job: NewJob, now: UnixMillis) -> Job {

@@ -58,11 +58,17 @@ impl Store {
         let (slot, id, others) = match draft.id {
             Some(id) => (None, id, draft.holders),
             None => {
-                let mut random = [0; 18];
-                ids.fill_bytes(&mut random);
-                let random_id =
-                    JobId::new(self.membership.me.prefix(), random, draft.ttl, !draft.retry.is_zero());
-                let (slot, id) = self.jobs.take_slot(&random_id);
+                let (node, is_at_least_once) = (self.membership.me.prefix(), !draft.retry.is_zero());
+                let mut draw_id = || {
+                    let mut random = [0; 18];
+                    ids.fill_bytes(&mut random);
+                    JobId::new(node, random, draft.ttl, is_at_least_once)
+                };
+                let (slot, mut id) = self.jobs.take_slot(&draw_id());
+                // The task packages show IDs in base64url. Tasks have options, so plain jobs need not pay for a second draw.
+                while !draft.extras.is_empty() && !id.is_url_safe() {
+                    id = self.jobs.name_slot(slot, &draw_id());
+                }
                 (Some(slot), id, NodeSet::EMPTY)
             }
         };
