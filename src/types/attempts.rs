@@ -74,7 +74,7 @@ pub(crate) fn entries(mut history: &[u8]) -> impl Iterator<Item = FailedAttempt<
 /// A dead letter or a moved job inherits the history but not the counters, so its attempts are numbered on from the last entry.
 pub(crate) fn appended(history: &[u8], failure: FailedAttempt<'_>) -> Vec<u8> {
     let next = entries(history).last().map_or(1, |last| last.attempt.saturating_add(1));
-    let reason = shortened(error_text::summary(failure.reason));
+    let reason = error_text::start_of(error_text::summary(failure.reason), MAX_REASON);
     let failure = FailedAttempt { attempt: failure.attempt.max(next), reason, ..failure };
     encode(entries(history).chain([failure]).collect())
 }
@@ -100,15 +100,6 @@ fn encode(mut failures: Vec<FailedAttempt<'_>>) -> Vec<u8> {
         history.extend(reason);
     }
     history
-}
-
-/// The start of a reason, cut between characters if it is text.
-fn shortened(reason: &[u8]) -> &[u8] {
-    let start = &reason[..reason.len().min(MAX_REASON)];
-    match str::from_utf8(start) {
-        Err(cut) if cut.error_len().is_none() && start.len() < reason.len() => &start[..cut.valid_up_to()],
-        _ => start,
-    }
 }
 
 #[cfg(test)]

@@ -1,4 +1,9 @@
-//! Failure reasons of several lines, such as stack traces, in lists that have room for one.
+//! Shortens failure reasons, such as stack traces, so that the exception stays readable.
+
+use std::borrow::Cow;
+
+/// What stands for the frames that were left out of a long traceback.
+const GAP: &[u8] = b"\n  ...\n";
 
 /// The line of a failure reason that says what went wrong.
 ///
@@ -6,7 +11,7 @@
 pub(crate) fn summary(error: &[u8]) -> &[u8] {
     let lines = || error.split(|byte| *byte == b'\n').filter(|line| !line.trim_ascii().is_empty());
     let first = lines().next().unwrap_or_default();
-    if !first.trim_ascii().ends_with(b"Traceback (most recent call last):") {
+    if !is_traceback_header(first) {
         return first.trim_ascii();
     }
     let last_frame = lines().enumerate().filter(|(_, line)| line.starts_with(b"  File ")).last();
@@ -15,9 +20,63 @@ pub(crate) fn summary(error: &[u8]) -> &[u8] {
     rest.find(|line| !line[0].is_ascii_whitespace()).unwrap_or(first).trim_ascii()
 }
 
+fn is_traceback_header(line: &[u8]) -> bool {
+    line.trim_ascii().ends_with(b"Traceback (most recent call last):")
+}
+
+/// Returns at most the first `most` bytes of a text. UTF-8 is cut between characters.
+pub(crate) fn start_of(text: &[u8], most: usize) -> &[u8] {
+    let start = &text[..text.len().min(most)];
+    match str::from_utf8(start) {
+        Err(cut) if cut.error_len().is_none() && start.len() < text.len() => &start[..cut.valid_up_to()],
+        _ => start,
+    }
+}
+
+/// Cuts a failure reason to `most` bytes. A Python traceback loses its middle, since its exception and innermost frames come last.
+pub(crate) fn bounded(error: &[u8], most: usize) -> Cow<'_, [u8]> {
+    if error.len() <= most {
+        return error.into();
+    }
+    let (start, exception) = (start_of(error, most), summary(error));
+    let at = exception.as_ptr().addr().saturating_sub(error.as_ptr().addr());
+    if at + exception.len().min(most / 4) <= start.len() {
+        return start.into();
+    }
+    let is_line_end = |byte: &u8| *byte == b'\n';
+    let head = start_of(error, most / 4);
+    let head = &head[..head.iter().rposition(is_line_end).unwrap_or(head.len())];
+    let frames = &error[at.saturating_sub(most / 2).max(head.len())..at];
+    let frames = &frames[frames.iter().position(is_line_end).map_or(frames.len(), |end| end + 1)..];
+    let rest = start_of(&error[at..], most - head.len() - GAP.len() - frames.len());
+    let text = [head, GAP, frames, rest].concat();
+    // A frame of thousands of bytes leaves no line by which the last traceback of a chain is recognized.
+    if summary(&text) == summary(rest) { text } else { rest.to_vec() }.into()
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_long_reason_keeps_its_exception_and_stays_text() {
+        let header = "Traceback (most recent call last):\n";
+        let frames = |count| "  File \"ä.py\", line 1, in f\n    g()\n".repeat(count);
+        let (long, wide) = ("€".repeat(3000), format!("  File \"a.py\"\n    {}\n", "é".repeat(4000)));
+        for (error, exception) in [
+            (format!("xy{long}"), "xy€"),
+            (format!("TypeError: x\n{}", "    at f (ä.js:1:1)\n".repeat(500)), "TypeError: x"),
+            (format!("{header}{}KeyError: 'a'\n", frames(500)), "KeyError: 'a'"),
+            (format!("{header}{}ValueError: {long}", frames(500)), "ValueError: €"),
+            (format!("{header}{}ValueError: {long}", frames(2)), "ValueError: €"),
+            (format!("{header}{}KeyError: 1\n\n{header}{wide}OSError: 2", frames(1)), "OSError: 2"),
+        ] {
+            let text = bounded(error.as_bytes(), 4096);
+            assert!(text.len() <= 4096 && str::from_utf8(&text).is_ok(), "{exception}");
+            assert!(summary(&text).starts_with(exception.as_bytes()), "{exception}");
+        }
+        assert_eq!(bounded(&[0xff; 5000], 4096).len(), 4096);
+    }
 
     #[test]
     fn the_summary_names_the_exception() {

@@ -19,8 +19,10 @@ use crate::engine::replication::acting::is_first_of;
 use crate::engine::replication::ends::collect;
 use crate::engine::runtime::{Gather, Gathered, WaitsFor};
 use crate::engine::store::Phase;
+use crate::types::error_text;
 use crate::types::extras::{self, LAST_ERROR, PROGRESS, RESULT, TOKEN, Tag};
 use crate::types::{Extras, JobId, Millis, NodeId, NodeIndex, NodeSet, Span32, UnixMillis};
+use std::borrow::Cow;
 
 /// How long a node waits for the result of a forwarded command.
 const TIMEOUT: Millis = Millis(1000);
@@ -401,13 +403,13 @@ impl WorkerCommand {
         (progress, attempt): Options<'_>,
     ) -> WorkerCommand {
         let (word, span, text) = match act {
-            FencedAct::Ack { result } => ("ack", None, result.map(|result| (RESULT, result))),
+            FencedAct::Ack { result } => ("ack", None, result.map(|result| (RESULT, Cow::from(result)))),
             FencedAct::Nack(Failure { delay, reason, dead }) => (
                 if dead { "dead" } else { "nack" },
                 delay,
-                reason.map(|reason| (LAST_ERROR, &reason[..reason.len().min(extras::MAX_ERROR_BYTES)])),
+                reason.map(|reason| (LAST_ERROR, error_text::bounded(reason, extras::MAX_ERROR_BYTES))),
             ),
-            FencedAct::Working { lease } => ("working", lease, progress.map(|text| (PROGRESS, text))),
+            FencedAct::Working { lease } => ("working", lease, progress.map(|text| (PROGRESS, text.into()))),
         };
         let mut command = Extras::NONE.with(COMMAND, word.as_bytes());
         token.iter().for_each(|token| command.set(TOKEN, &token.to_le_bytes()));

@@ -14,6 +14,7 @@ use crate::engine::replication::Replicator;
 use crate::engine::runtime::JobIndex;
 use crate::engine::store::{Cause, JobFlags, Phase, Store};
 use crate::types::attempts::{FailedAttempt, FailureCause};
+use crate::types::error_text;
 use crate::types::extras::{BACKOFF, DELIVERIES, HISTORY, LAST_ERROR, MAX_DELIVERIES, TIMEOUTS};
 use crate::types::value::Value as _;
 use crate::types::{EndReason, ExpBackoff, Millis, attempts, extras};
@@ -207,7 +208,7 @@ fn record_timeout(store: &mut Store, index: JobIndex) {
 
 /// A worker says why it could not do the job.
 fn record_error(store: &mut Store, index: JobIndex, error: &[u8]) {
-    store.record_failure(index, LAST_ERROR, &error[..error.len().min(extras::MAX_ERROR_BYTES)]);
+    store.record_failure(index, LAST_ERROR, &error_text::bounded(error, extras::MAX_ERROR_BYTES));
 }
 
 /// Adds the current attempt to the job's history. Call it before the job's counters change.
