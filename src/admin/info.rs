@@ -374,6 +374,8 @@ fn memory_parts(parts: &MemoryParts, page: &mut Page) {
         page.field(&format!("mem_{part}"), bytes);
     }
     page.field("evicted_results", parts.evicted_results);
+    page.field("evicted_outcomes", parts.evicted_outcomes);
+    page.field("shortened_errors", parts.shortened_errors);
 }
 
 fn spill(facts: &SpillFacts, page: &mut Page) {

@@ -76,7 +76,9 @@ pub(super) const SECTIONS: [Section; 11] = [
             ("mem_policies", "policies, bindings and schedules"),
             ("mem_blocked_clients", "state of blocked clients"),
             ("mem_bus", "bus buffers"),
-            ("evicted_results", "results evicted at `maxmemory`"),
+            ("evicted_results", "results evicted to make room for jobs"),
+            ("evicted_outcomes", "whole outcomes evicted to make room for jobs"),
+            ("shortened_errors", "jobs whose error text or history was shortened to make room for jobs"),
         ],
     },
     Section {

@@ -9,6 +9,7 @@ use super::spec::{ArgDoc, ArgType, Arity, CommandSpec, Flags, Group, Repeats, Ru
 use crate::engine::internal::{Attempt, Request};
 use crate::engine::{AddUnique, Fenced, FencedAct, KeyRequest, OnceAdded, Order, Unique, WaitJob};
 use crate::types::extras::MAX_RESULT;
+use crate::types::limits::{THEN_KEY_PREFIX, THEN_REPEATABLE};
 use crate::types::{ArgList, Args, JobId, Millis};
 
 pub(super) const ACKJOB: CommandSpec = CommandSpec {
@@ -131,13 +132,8 @@ fn parse_chain(args: Args<'_>, then: usize) -> Result<Request<'_>, CommandError>
     let mut next = match parse_addjob(args.from(then + 1))? {
         Request::AddUnique(next) => next,
         Request::AddJob(job) => {
-            let key = format!("after {id}").into_bytes().into();
-            let unique = Unique {
-                key,
-                window: Some(crate::types::limits::THEN_REPEATABLE),
-                is_cause: true,
-                ..Unique::default()
-            };
+            let key = format!("{THEN_KEY_PREFIX}{id}").into_bytes().into();
+            let unique = Unique { key, window: Some(THEN_REPEATABLE), is_cause: true, ..Unique::default() };
             Box::new(AddUnique { job, unique })
         }
         _ => return Err(CommandError::ThenForm),

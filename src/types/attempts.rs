@@ -79,6 +79,11 @@ pub(crate) fn appended(history: &[u8], failure: FailedAttempt<'_>) -> Vec<u8> {
     encode(entries(history).chain([failure]).collect())
 }
 
+/// A history with only its first and its last failure.
+pub(crate) fn abridged(history: &[u8]) -> Vec<u8> {
+    encode(entries(history).take(1).chain(entries(history).last()).collect())
+}
+
 /// What two holders know together. The order of merges does not matter, nor does a repetition.
 pub(crate) fn merged(one: &[u8], other: &[u8]) -> Vec<u8> {
     encode(entries(one).chain(entries(other)).collect())

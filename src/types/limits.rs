@@ -44,6 +44,10 @@ pub fn is_client_name(name: &[u8]) -> bool {
 /// For how long ACKJOB … THEN can be repeated although the next job is over.
 pub(crate) const THEN_REPEATABLE: Millis = Millis(600_000);
 
+/// A successor of THEN without a key gets this text and the ID of its predecessor as its key.
+#[cfg(feature = "server")]
+pub(crate) const THEN_KEY_PREFIX: &str = "after ";
+
 /// The default of `cluster-restart-hold`.
 pub(crate) const DEFAULT_RESTART_HOLD: Millis = Millis(60_000);
 

@@ -14,8 +14,10 @@ pub(crate) struct MemoryParts {
     pub(crate) policies: u64,
     pub(crate) blocked_clients: u64,
     pub(crate) bus: u64,
-    /// How many results were evicted since the start. No part of the sum.
+    /// What was given up since the start to make room for jobs. These counts are no part of the sum.
     pub(crate) evicted_results: u64,
+    pub(crate) evicted_outcomes: u64,
+    pub(crate) shortened_errors: u64,
 }
 
 impl MemoryParts {

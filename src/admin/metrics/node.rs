@@ -207,8 +207,14 @@ pub(super) const FAMILIES: &[Family] = &[
         parts.into_iter().for_each(|(part, bytes)| out.labelled(&[("part", part)], bytes));
     }),
     family!(Counter "disque_results_evicted_total" [""]
-        "Results evicted at maxmemory.",
+        "Results evicted to make room for jobs.",
         |source, out| out.int(source.info.memory_parts.unwrap_or_default().evicted_results)),
+    family!(Counter "disque_outcomes_evicted_total" [""]
+        "Whole outcomes evicted to make room for jobs.",
+        |source, out| out.int(source.info.memory_parts.unwrap_or_default().evicted_outcomes)),
+    family!(Counter "disque_errors_shortened_total" [""]
+        "Jobs whose error text or history was shortened to make room for jobs.",
+        |source, out| out.int(source.info.memory_parts.unwrap_or_default().shortened_errors)),
     family!(Counter "disque_scheduled_jobs_refused_total" [""]
         "Attempts of this node to add a job for a schedule that were refused. `CRON GET` shows why.",
         |source, out| out.int(source.refused_scheduled_jobs)),

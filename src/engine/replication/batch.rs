@@ -247,6 +247,7 @@ impl Replicator {
         others: &[Sibling<'_>],
         out: &mut Effects,
     ) {
+        local.store.reclaim_memory(0);
         let name = local.store.queues.find(&first.queue);
         if !replica::takes_copies(local, first, name) {
             replica::spare_producer(local, sender, first);

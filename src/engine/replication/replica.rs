@@ -27,6 +27,7 @@ impl Replicator {
         out: &mut Effects,
     ) {
         self.take_requested_body(&mut local.store, &image);
+        local.store.reclaim_memory(0);
         // Without a confirmation, the other node asks somebody else.
         let name = local.store.queues.find(&image.queue);
         let is_taken = takes_copies(local, &image, name)

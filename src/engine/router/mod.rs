@@ -120,6 +120,7 @@ impl Engine {
         }
         // A queue that waits to be served must not be retired.
         self.settle(out);
+        self.local.store.reclaim_memory(0);
         self.local.store.retire_idle_queues();
         self.local.policies.defer_second_save(&mut self.local.store, &out.iter().as_slice()[earlier..]);
         self.end_step(out);
@@ -129,7 +130,8 @@ impl Engine {
     pub fn next_deadline(&self) -> Option<UnixMillis> {
         let work = (!self.local.store.agenda.work_at.is_never()).then_some(self.local.store.agenda.work_at);
         let timer = self.local.store.wheel.next_deadline().filter(|_| !self.features.joining.holds_jobs());
-        [timer, work, self.local.store.next_idle_check()].into_iter().flatten().min()
+        let reclaim = self.local.store.has_memory_to_reclaim().then_some(self.local.store.now);
+        [timer, work, reclaim, self.local.store.next_idle_check()].into_iter().flatten().min()
     }
 
     /// How many jobs this node knows, in any state. A leaving node also counts the outcomes that it has yet

@@ -1,7 +1,7 @@
-//! Queues and jobs that the server derives from others: dead letters, and the status checks of prepared jobs.
+//! Queues and jobs that the server derives from others: dead letters, status checks, and the successors of THEN.
 
-use crate::types::Extras;
-use crate::types::extras::{ATTRIBUTES, DEAD_LETTER, Pairs};
+use crate::types::extras::{ATTRIBUTES, DEAD_LETTER, KEY, KEY_MARK_LEN, Pairs};
+use crate::types::{Extras, JobId, limits};
 
 /// What is appended to the name of a queue for its dead letters, unless `dead-queue` says otherwise.
 pub(crate) const DEAD_SUFFIX: &[u8] = b".dead";
@@ -24,4 +24,9 @@ pub(crate) fn is_derived(extras: &Extras<'_>) -> bool {
 /// The queue in which a dead letter was a job.
 pub(crate) fn dead_letter_source<'a>(extras: &'a Extras<'_>) -> Option<&'a [u8]> {
     Pairs::new(extras.get(DEAD_LETTER)?).find(|(name, _)| *name == b"from").map(|(_, queue)| queue)
+}
+
+/// The job that a successor of `ACKJOB … THEN` follows, if the successor has no key of its own.
+pub(crate) fn predecessor_of(extras: &Extras<'_>) -> Option<JobId> {
+    JobId::parse(extras.get(KEY)?.get(KEY_MARK_LEN..)?.strip_prefix(limits::THEN_KEY_PREFIX.as_bytes())?).ok()
 }

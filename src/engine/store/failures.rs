@@ -8,6 +8,7 @@
 
 use super::Store;
 use super::job_table::JobTable;
+use super::job_table::long_errors::{ERROR_TAGS, shortened};
 use super::journal::Change;
 use super::memory::meter::{Cost, Purpose};
 use super::phase::Phase;
@@ -84,18 +85,31 @@ impl Store {
         }
     }
 
-    /// A text for which there is no room is dropped.
+    /// Stores a count or a text about a job's failures. A text without room is shortened, and dropped if that does not help.
     pub(crate) fn record_failure(&mut self, index: JobIndex, tag: Tag, value: &[u8]) {
+        if ERROR_TAGS.contains(&tag) {
+            self.reclaim_memory(value.len());
+        }
+        if !self.try_to_record_failure(index, tag, value)
+            && let Some(text) = shortened(tag, value)
+        {
+            self.try_to_record_failure(index, tag, &text);
+        }
+    }
+
+    /// False if the value is a text for which the memory, the disk or a tenant has no room.
+    fn try_to_record_failure(&mut self, index: JobIndex, tag: Tag, value: &[u8]) -> bool {
         let unlogged = self.jobs[index].body().bytes().map_or(0, <[u8]>::len);
         let (change, unlogged) =
             if unlogged >= LARGE_BODY { (Change::Failures, unlogged) } else { (Change::New, 0) };
         // The value is in this record, and in the next base.
         let is_logged = self.disk.take_for_text(self.record_len(index) - unlogged + 2 * value.len());
-        if [LAST_ERROR, HISTORY].contains(&tag) && !(is_logged && self.has_room_for_note(index, tag, value)) {
-            return;
+        if ERROR_TAGS.contains(&tag) && !(is_logged && self.has_room_for_note(index, tag, value)) {
+            return false;
         }
         self.change_extras(index, |jobs| jobs.set_extra(index, tag, value));
         self.journal.mark_changed(index, if is_logged { change } else { Change::Standing });
+        true
     }
 
     /// Takes in the AOF record of a job's failures.
@@ -106,6 +120,7 @@ impl Store {
         for (tag, value) in logged.iter().filter(|(tag, _)| FAILURE_TAGS.contains(tag)) {
             self.change_extras(index, |jobs| jobs.set_extra(index, tag, value));
         }
+        self.shorten_restored_errors();
     }
 
     /// Whether a job may get this text in place of the one that it has under the tag.

@@ -12,6 +12,7 @@ mod common_lists;
 pub(crate) mod extras;
 pub(crate) mod groups;
 pub(crate) mod id_index;
+pub(super) mod long_errors;
 pub(crate) mod member_set;
 pub(crate) mod slab;
 pub(crate) mod slot_code;
@@ -257,6 +258,11 @@ impl JobTable {
 
     pub(crate) fn groups_mut(&mut self) -> &mut GroupIndex {
         &mut self.extras.groups
+    }
+
+    #[inline]
+    pub(super) fn long_errors(&self) -> &long_errors::LongErrors {
+        &self.extras.long_errors
     }
 
     /// Whether any job is a dead letter.

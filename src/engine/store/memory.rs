@@ -6,6 +6,7 @@
 
 pub(crate) mod bodies;
 pub(crate) mod meter;
+mod reclaim;
 pub(crate) mod reservations;
 
 use super::Store;
@@ -19,6 +20,7 @@ use crate::engine::api::{BodyView, EngineSettings};
 use crate::engine::runtime::JobIndex;
 use crate::types::{EndReason, MemoryParts, Millis, UnixMillis};
 use bodies::SeenBodies;
+use reclaim::Reclaimed;
 
 /// How much of `maxmemory` is in use.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -68,6 +70,7 @@ pub(crate) struct Memory {
     /// The sum of all reservations.
     waiters: usize,
     pub(crate) shell: u64,
+    pub(super) reclaimed: Reclaimed,
     /// Where the search for jobs to evict goes on.
     evict: usize,
     /// Where the sweep for idle queues goes on.
@@ -213,7 +216,9 @@ impl Store {
             policies: self.queues.policies.heap_bytes() as u64,
             blocked_clients: self.memory.waiters as u64,
             bus: self.memory.shell,
-            evicted_results: self.outcomes.evicted_results(),
+            evicted_results: self.memory.reclaimed.results,
+            evicted_outcomes: self.memory.reclaimed.outcomes,
+            shortened_errors: self.memory.reclaimed.errors,
         }
     }
 
@@ -333,6 +338,7 @@ impl Store {
     pub(crate) fn free_memory(&mut self) -> bool {
         self.tombstones.each(|ids| ids.release_expired(self.now));
         self.spill.for_filters.keep_last_fetch();
+        self.reclaim_memory(0);
         self.relieve_memory();
         !self.is_short_of_memory()
     }

@@ -5,6 +5,7 @@
 //! acknowledged with a result, and by those for whose end a client waits.
 
 mod eviction;
+mod expiry;
 mod purge;
 mod rows;
 
@@ -27,6 +28,7 @@ use crate::types::extras::{
     SPILLED, WINDOW,
 };
 use crate::types::{Ctime, Derivation, EndReason, Extras, JobId, KeyMark, Millis, SpilledBody, UnixMillis};
+use expiry::Expiry;
 use rows::Rows;
 
 /// How long an outcome stays that no KEEP asked for.
@@ -77,16 +79,14 @@ impl Outcome {
 pub(crate) struct Outcomes {
     pub(crate) topic_successors: TopicSuccessors,
     rows: Rows,
-    /// When outcomes without a result, and those with one, are forgotten.
-    ends: BTreeSet<(UnixMillis, Key)>,
-    result_ends: BTreeSet<(UnixMillis, Key)>,
+    expiry: Expiry,
     /// Of the rows and their indexes.
     bytes: usize,
     /// Parts of that: whole outcomes that have a result, the results alone, and retained jobs.
     bytes_with_results: usize,
     result_bytes: usize,
     retained_bytes: usize,
-    evicted_results: u64,
+
     purging: purge::Purging,
     /// The same by queue, so that a new tenant need not visit every row.
     queue_bytes: BTreeMap<Box<[u8]>, u64>,
@@ -119,9 +119,8 @@ impl Outcomes {
         self.rows.get_each(ids)
     }
 
-    /// There is no row with this ID yet.
-    fn insert(&mut self, id: JobId, outcome: Outcome) {
-        let key = key_of(&id);
+    /// Adds an outcome whose ID has no row yet, and returns when it is due.
+    fn insert(&mut self, id: JobId, outcome: Outcome, now: UnixMillis) -> UnixMillis {
         let before = self.index_bytes();
         if let Some(queue) = outcome.queue() {
             match self.queue_bytes.get_mut(queue) {
@@ -132,20 +131,20 @@ impl Outcomes {
                 }
             }
         }
-        self.ends_of(&outcome).insert((outcome.until, key));
+        let due = self.expiry.insert(&id, &outcome, now);
         self.keys.insert(&outcome.extras, id);
         self.kept.insert(&outcome.extras, id);
         self.bytes += self.index_bytes() - before;
         self.count(&outcome, |sum, bytes| *sum += bytes);
         self.purging.count_added();
         self.rows.insert(id, outcome);
+        due
     }
 
     fn remove(&mut self, id: &JobId) -> Option<Outcome> {
-        let key = key_of(id);
         let outcome = self.rows.remove(id)?;
         let before = self.index_bytes();
-        self.ends_of(&outcome).remove(&(outcome.until, key));
+        self.expiry.remove(id, &outcome);
         self.keys.remove(&outcome.extras, *id);
         self.kept.remove(&outcome.extras, *id);
         self.bytes -= before - self.index_bytes();
@@ -160,10 +159,6 @@ impl Outcomes {
             }
         }
         Some(outcome)
-    }
-
-    fn ends_of(&mut self, outcome: &Outcome) -> &mut BTreeSet<(UnixMillis, Key)> {
-        if outcome.extras.get(RESULT).is_some() { &mut self.result_ends } else { &mut self.ends }
     }
 
     fn count(&mut self, outcome: &Outcome, change: impl Fn(&mut usize, usize)) {
@@ -184,11 +179,6 @@ impl Outcomes {
         self.keys.bytes() + self.kept.queue_count() * (tree_bytes::<(Ctime, JobId)>(0) + 128)
     }
 
-    /// The outcome that is forgotten next.
-    fn first_end(&self) -> Option<(UnixMillis, JobId)> {
-        self.ends.first().into_iter().chain(self.result_ends.first()).min().map(|(at, (_, id))| (*at, *id))
-    }
-
     /// The queues with outcomes whose names begin with `prefix`, and the bytes of those outcomes.
     pub(super) fn bytes_by_queue<'a>(&'a self, prefix: &'a [u8]) -> impl Iterator<Item = (&'a [u8], u64)> {
         let from = self.queue_bytes.range::<[u8], _>((Bound::Included(prefix), Bound::Unbounded));
@@ -206,10 +196,6 @@ impl Outcomes {
         (self.result_bytes, self.retained_bytes)
     }
 
-    pub(super) fn evicted_results(&self) -> u64 {
-        self.evicted_results
-    }
-
     pub(super) fn are_being_purged(&self) -> bool {
         self.purging.is_running()
     }
@@ -224,13 +210,12 @@ impl Outcomes {
     }
 
     pub(crate) fn clear(&mut self) {
-        let (watchers, evicted_results) = (std::mem::take(&mut self.watchers), self.evicted_results);
-        *self = Outcomes { watchers, evicted_results, ..Outcomes::default() };
+        *self = Outcomes { watchers: std::mem::take(&mut self.watchers), ..Outcomes::default() };
     }
 
     /// When the next outcome is forgotten.
     pub(crate) fn next_deadline(&self) -> Option<UnixMillis> {
-        self.first_end().map(|(at, _)| at)
+        self.expiry.first().map(|(at, _)| at)
     }
 
     /// Outcomes from a place on, in an order that does not change.
@@ -249,7 +234,7 @@ impl Outcomes {
             return Err(format!("{keys} outcomes have keys, {} keys are known", self.keys.len()));
         }
         if (bytes, again.content_bytes()) != (self.bytes, self.content_bytes())
-            || self.rows.len() != self.ends.len() + self.result_ends.len()
+            || self.expiry.totals() != (self.rows.len(), self.rows.values().map(Outcome::memory_bytes).sum())
         {
             return Err(format!(
                 "{} outcomes hold {bytes} bytes, {} are accounted",
@@ -308,12 +293,15 @@ impl JobTable {
         Some((job.ctime.millis() + window).since(now).min(window)).filter(|left| *left > Millis(0))
     }
 
-    /// Notes in the job's outcome which key it has, if that stays taken.
+    /// Notes in the job's outcome which key it has, if that stays taken, and for how long a THEN may be repeated.
     pub(crate) fn note_key(&self, index: JobIndex, outcome: &mut Extras<'static>, now: UnixMillis) {
         let extras = self.extras_at(index);
         if let (Some(left), Some(key)) = (self.window_left(index, now), extras.get(KEY)) {
             outcome.set(KEY, key);
             outcome.set(WINDOW, &left.0.to_le_bytes());
+        }
+        if let Some(span) = extras.get(REPEATABLE) {
+            outcome.set(REPEATABLE, span);
         }
     }
 }
@@ -407,7 +395,7 @@ impl Store {
             more.set(RESULT, result);
             (until, extras) = (until.max(known.until), more);
         }
-        self.make_room_for_result(&mut extras);
+        self.make_room_for_outcome(&mut extras);
         // The result is in the log, and in the next base. While the log cannot be written it takes no room there.
         if extras
             .get(RESULT)
@@ -425,7 +413,6 @@ impl Store {
     /// Keeps an outcome, here and in the append-only file, in place of the one with its ID.
     pub(crate) fn put_outcome(&mut self, id: JobId, until: UnixMillis, extras: Extras<'static>) {
         self.replace_outcome(id, until, extras);
-        self.agenda.work_by(until);
         if self.membership.is_leaving {
             self.emit(Event::OutcomeRecorded(id));
         }
@@ -442,7 +429,6 @@ impl Store {
         let spilled = SpilledBody::of(extras);
         if until > self.now && !spilled.is_some_and(|at| self.memory.segments.is_emptied(at)) {
             self.insert_outcome(id, Outcome { until, extras: extras.to_static() });
-            self.agenda.work_by(until);
         } else {
             spilled.into_iter().for_each(|at| self.memory.segments.skip(at));
             self.remove_outcome(&id);
@@ -456,7 +442,8 @@ impl Store {
             Some(at) => self.memory.segments.retain(at),
             None => self.spill.note_retained_body(id, &outcome.extras),
         }
-        self.outcomes.insert(id, outcome);
+        let due = self.outcomes.insert(id, outcome, self.now);
+        self.agenda.work_by(due);
     }
 
     fn remove_outcome(&mut self, id: &JobId) -> Option<Outcome> {
@@ -466,13 +453,18 @@ impl Store {
         Some(outcome)
     }
 
-    /// Forgets the outcomes whose time is over.
+    /// Forgets the outcomes whose time is over, and makes those evictable whose keys have become free.
     pub(crate) fn expire_outcomes(&mut self) {
         const OUTCOMES_PER_ADVANCE: usize = 1000;
         for _ in 0..OUTCOMES_PER_ADVANCE {
-            let Some((_, id)) = self.outcomes.first_end().filter(|(until, _)| *until <= self.now) else {
+            let Some((_, id)) = self.outcomes.expiry.first().filter(|(due, _)| *due <= self.now) else {
                 return;
             };
+            if let Some(outcome) = self.outcomes.rows.get(&id).filter(|outcome| outcome.until > self.now) {
+                self.outcomes.expiry.remove(&id, outcome);
+                self.outcomes.expiry.insert(&id, outcome, self.now);
+                continue;
+            }
             // Otherwise a clock that is set back could bring the outcome back after its segment is deleted.
             if self.remove_outcome(&id).is_some_and(|outcome| outcome.extras.get(SPILLED).is_some()) {
                 self.journal.log_outcome_removal(id);

@@ -138,6 +138,7 @@ impl Restoring {
         store.hold_group_places(index);
         store.share_restored_body(index);
         store.note_job_body(index);
+        store.shorten_restored_errors();
         self.set_queued(index, queued);
     }
 

@@ -10,6 +10,7 @@ use foldhash::fast::FixedState;
 
 use super::common_lists::{CommonLists, ListId};
 use super::groups::GroupIndex;
+use super::long_errors::{ERROR_TAGS, LongErrors, long_text_bytes};
 use crate::engine::runtime::JobIndex;
 use crate::engine::store::heap::{block_bytes, table_entry_bytes};
 use crate::engine::store::job::{Job, JobFlags};
@@ -21,6 +22,7 @@ use crate::types::extras::{
     BACKOFF, COMMITTED, DEAD_LETTER, FIRST_DELAY, GROUP, KEEP, KEY, MAX_DELIVERIES, PLACE, PREPARED,
     PRIORITY, STAYS, TARGET_TTLS, TARGETS, TIMEOUTS, Tag,
 };
+use crate::types::extras::{HISTORY, LAST_ERROR};
 use crate::types::{Extras, KeyMark};
 
 /// The extras of all jobs that have any.
@@ -38,6 +40,7 @@ pub(super) struct ExtrasTable {
     dead_letters: usize,
     keys: ShardedTable<Keyed>,
     pub(super) groups: GroupIndex,
+    pub(super) long_errors: LongErrors,
     hasher: FixedState,
     /// Everything above, in bytes. Every new job asks for it.
     bytes: usize,
@@ -71,7 +74,7 @@ const COMMON: TagSet = TagSet::new(&[
     FIRST_DELAY,
 ]);
 /// The tags by which a job is indexed or counted.
-const INDEXED: [Tag; 4] = [GROUP, PLACE, KEY, DEAD_LETTER];
+const INDEXED: [Tag; 6] = [GROUP, PLACE, KEY, DEAD_LETTER, LAST_ERROR, HISTORY];
 
 impl ExtrasTable {
     pub(super) fn new(hasher: FixedState) -> ExtrasTable {
@@ -85,6 +88,7 @@ impl ExtrasTable {
             dead_letters: 0,
             keys: ShardedTable::default(),
             groups: GroupIndex::new(hasher.clone()),
+            long_errors: LongErrors::default(),
             hasher,
             bytes: 0,
         }
@@ -155,6 +159,9 @@ impl ExtrasTable {
                 self.keys.insert(Keyed { hash, job: index });
             }
         }
+        if before.has_any(&ERROR_TAGS) || after.has_any(&ERROR_TAGS) {
+            self.long_errors.replace(index, long_text_bytes(self.at(index)), long_text_bytes(new));
+        }
         self.dead_letters += usize::from(after.has(DEAD_LETTER));
         self.dead_letters -= usize::from(before.has(DEAD_LETTER));
     }
@@ -194,7 +201,8 @@ impl ExtrasTable {
 
     fn sum_up(&mut self) {
         let lists = self.own.bytes() + self.own_bytes + self.common.bytes() + self.lists.bytes();
-        self.bytes = lists + self.keys.len() * table_entry_bytes::<Keyed>() + self.reserved_bytes();
+        let indexes = self.keys.len() * table_entry_bytes::<Keyed>() + self.long_errors.index_bytes();
+        self.bytes = lists + indexes + self.reserved_bytes();
     }
 
     pub(super) fn clear(&mut self) {
@@ -229,6 +237,7 @@ impl ExtrasTable {
     /// Recounts the rows; `jobs` are all jobs that there are.
     pub(super) fn audit<'a>(&self, jobs: impl Iterator<Item = (JobIndex, &'a Job)>) -> Result<(), String> {
         let (mut rows, mut keys, mut reserved) = (0, 0, 0);
+        let mut long_errors = LongErrors::default();
         for (index, job) in jobs.filter(|(_, job)| job.has_extras()) {
             let key = mark_of(self.at(index));
             if self.at(index).is_empty() || key.is_some_and(|key| self.with_key(key).all(|job| job != index))
@@ -238,6 +247,10 @@ impl ExtrasTable {
             rows += 1;
             keys += usize::from(key.is_some());
             reserved += self.reserved_for(index);
+            long_errors.replace(index, 0, long_text_bytes(self.at(index)));
+        }
+        if !self.long_errors.has_jobs_of(&long_errors) {
+            return Err("the index of long errors is wrong".into());
         }
         self.lists.audit(self.common.iter().map(|(_, id)| *id))?;
         let own_bytes = self.own.iter().map(|(_, extras)| block_bytes(extras.bytes().len())).sum();

@@ -8,7 +8,7 @@
 //! | `Jobs` | 95 % of `maxmemory`; a batch or a fan-out up to the hard limit | the quota |
 //! | `Progress` | 95 % | the quota |
 //! | `Note` | the hard limit | twice the quota |
-//! | `Result` | what eviction can free | twice the quota |
+//! | `Result` | no limit if older results may be evicted, else `maxmemory` | twice the quota |
 //! | `Wait`, `Settings` | the hard limit, but the headroom in any case | the quota |
 //!
 //! Jobs, queues and policies are counted by their tables from then on. A blocked request keeps a [`Reservation`] instead.

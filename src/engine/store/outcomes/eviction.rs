@@ -1,65 +1,86 @@
-//! Results at the memory limit.
+//! Evicts results and outcomes, oldest first. `memory/reclaim.rs` decides when.
 //!
-//! A result can be much larger than its job, and a node whose workers cannot acknowledge would never get below its limit. So
-//! results may fill what is left of `maxmemory`. Beyond that, `maxmemory-policy acks` evicts the results that expire first,
-//! and `noeviction` refuses new ones.
+//! An evicted result leaves its outcome with a marker, so that a client learns why there is none. When outcomes without long
+//! results take the larger share of the memory, the oldest of those are evicted as a whole.
 
-use super::{Outcome, SHORT_KEEP};
+use super::expiry::{Class, Traits};
+use super::{Outcome, Outcomes, SHORT_KEEP};
 use crate::engine::store::Store;
-use crate::types::extras::{ENDED_AT, KEPT, KEY, RESULT, RESULT_DROPPED};
-use crate::types::{Extras, UnixMillis};
+use crate::types::extras::{ENDED_AT, RESULT, RESULT_DROPPED};
+use crate::types::{Extras, JobId};
 
-/// Most results that make room for one. A node far above its limit gets below it with the next ones.
-const MOST_AT_ONCE: usize = 512;
+impl Outcomes {
+    /// The memory that [`Store::evict_oldest_outcome`] can free.
+    #[inline]
+    pub(in crate::engine::store) fn evictable_bytes(&self) -> usize {
+        self.expiry.bytes_of(Class::LongResult).wrapping_add(self.expiry.bytes_of(Class::Plain))
+    }
+
+    fn oldest_of(&self, class: Class) -> Option<JobId> {
+        self.expiry.firsts_of(class).min_by_key(|id| self.get(id).and_then(|it| it.extras.number(ENDED_AT)))
+    }
+}
 
 impl Store {
-    /// Whether results of so many bytes exceed the limit. Some always fit, so that request and reply work while a backlog drains.
-    fn results_exceed_limit(&self, more: usize) -> bool {
-        let (max, more) = (self.memory.limit, more as u64);
-        max > 0
+    /// Evicts one result or outcome. There must be evictable bytes.
+    pub(in crate::engine::store) fn evict_oldest_outcome(&mut self) {
+        let bytes_of = |class| self.outcomes.expiry.bytes_of(class);
+        let class = if bytes_of(Class::LongResult) > bytes_of(Class::Plain) {
+            Class::LongResult
+        } else {
+            Class::Plain
+        };
+        let id = self.outcomes.oldest_of(class).expect("a class with bytes has an outcome");
+        let outcome = self.remove_outcome(&id).expect("every entry has its outcome");
+        let traits = Traits::of(&outcome);
+        // Without KEEP an outcome exists only for its result. A peer's clock may have set the time of the end.
+        let has_keep = traits.lifetime().0 > 2 * SHORT_KEEP.0;
+        if class == Class::Plain || !(has_keep || traits.is_protected(self.now)) {
+            return self.finish_eviction(id, &outcome);
+        }
+        let Outcome { until, mut extras } = outcome;
+        self.mark_evicted(&mut extras);
+        self.replace_outcome(id, until, extras);
+    }
+
+    /// Evicts the oldest outcome that keeps a repeated `ACKJOB … THEN` from adding its job again. False if there is none.
+    pub(in crate::engine::store) fn evict_oldest_successor_outcome(&mut self) -> bool {
+        let Some(id) = self.outcomes.oldest_of(Class::Successor) else { return false };
+        let outcome = self.remove_outcome(&id).expect("every entry has its outcome");
+        self.finish_eviction(id, &outcome);
+        true
+    }
+
+    /// Counts and logs that an outcome was removed as a whole.
+    fn finish_eviction(&mut self, id: JobId, outcome: &Outcome) {
+        self.memory.reclaimed.outcomes += 1;
+        self.memory.reclaimed.results += u64::from(outcome.extras.get(RESULT).is_some());
+        self.journal.log_outcome_removal(id);
+    }
+
+    fn mark_evicted(&mut self, outcome: &mut Extras<'static>) {
+        self.memory.reclaimed.results += 1;
+        outcome.remove(RESULT);
+        outcome.set(RESULT_DROPPED, b"maxmemory");
+    }
+
+    /// Whether a client that brings results of so many bytes is refused, which happens only under `noeviction`.
+    ///
+    /// Results may always fill the headroom, so that request and reply work while a backlog drains.
+    pub(crate) fn refuses_results(&self, bytes: usize) -> bool {
+        let (max, more) = (self.memory.limit, bytes as u64);
+        !self.memory.evicts
+            && max > 0
             && self.outcomes.bytes_with_results as u64 + more > self.memory.headroom()
             && self.used_memory() + more > max
     }
 
-    /// Whether a client that brings results of so many bytes is refused.
-    pub(crate) fn refuses_results(&self, bytes: usize) -> bool {
-        !self.memory.evicts && self.results_exceed_limit(bytes)
-    }
-
-    /// Makes room for the result in a new outcome. If the policy forbids that, the outcome loses its result: it comes from a
-    /// peer, which has accepted the acknowledgement.
-    pub(super) fn make_room_for_result(&mut self, outcome: &mut Extras<'static>) {
-        let Some(bytes) = outcome.get(RESULT).map(<[u8]>::len) else { return };
-        if self.refuses_results(bytes) {
-            self.outcomes.evicted_results += 1;
-            return mark_evicted(outcome);
-        }
-        for _ in 0..MOST_AT_ONCE {
-            if !self.results_exceed_limit(bytes) {
-                return;
-            }
-            let Some(&(_, (_, id))) = self.outcomes.result_ends.first() else { return };
-            let Outcome { until, mut extras } = self.remove_outcome(&id).expect("every end has its row");
-            self.outcomes.evicted_results += 1;
-            if stays_for_its_result(until, &extras) {
-                self.journal.log_outcome_removal(id);
-            } else {
-                mark_evicted(&mut extras);
-                self.journal.log_outcome(id, until, &extras);
-                self.insert_outcome(id, Outcome { until, extras });
-            }
+    /// Makes room for a new outcome. If its result would be refused, the outcome loses it instead: it comes from a peer, which
+    /// has accepted the acknowledgement.
+    pub(super) fn make_room_for_outcome(&mut self, outcome: &mut Extras<'static>) {
+        self.reclaim_memory(outcome.bytes().len());
+        if outcome.get(RESULT).is_some_and(|result| self.refuses_results(result.len())) {
+            self.mark_evicted(outcome);
         }
     }
-}
-
-fn mark_evicted(outcome: &mut Extras<'static>) {
-    outcome.remove(RESULT);
-    outcome.set(RESULT_DROPPED, b"maxmemory");
-}
-
-/// Whether an outcome is of a job without KEEP, which has reserved no memory for it.
-fn stays_for_its_result(until: UnixMillis, outcome: &Extras<'_>) -> bool {
-    let ended_at = UnixMillis(outcome.number(ENDED_AT).unwrap_or(0));
-    // A peer's clock has set the time of the end.
-    until.since(ended_at).0 <= 2 * SHORT_KEEP.0 && outcome.get(KEY).is_none() && outcome.get(KEPT).is_none()
 }

@@ -7,7 +7,8 @@
 use std::collections::BTreeMap;
 use std::ops::Bound;
 
-use super::{Key, Outcome};
+use super::Outcome;
+use super::expiry::Entry;
 use crate::engine::api::Policy;
 use crate::engine::runtime::JobIndex;
 use crate::engine::store::Store;
@@ -24,7 +25,7 @@ const AT_ONCE: usize = 1000;
 pub(super) struct Purging {
     /// The end of the last outcome that was looked at, while the pass runs. In the order of their ends, outcomes lie next to each
     /// other in the indexes and in memory.
-    cursor: Option<Bound<(UnixMillis, Key)>>,
+    cursor: Option<Bound<Entry>>,
     /// How many outcomes were added since the last piece. The next one is longer by as many, so that the pass catches up.
     added: usize,
     /// Another purge came meanwhile. Starting over at once would never reach the end if purges are frequent.
@@ -68,13 +69,7 @@ impl Store {
         let Some(cursor) = self.outcomes.purging.cursor else { return };
         let mut policies: BTreeMap<&[u8], QueuePolicy> = BTreeMap::new();
         let count = AT_ONCE + self.outcomes.purging.added;
-        let trees = [&self.outcomes.ends, &self.outcomes.result_ends];
-        let mut ends: Vec<_> = trees
-            .into_iter()
-            .flat_map(|ends| ends.range((cursor, Bound::Unbounded)).take(count).copied())
-            .collect();
-        ends.sort();
-        ends.truncate(count);
+        let ends = self.outcomes.expiry.next_entries(cursor, count);
         let mut purged = Vec::new();
         for (id, outcome) in self.outcomes.get_each(ends.iter().map(|(_, (_, id))| *id)) {
             let Some(queue) = queue_of(&outcome.extras) else { continue };

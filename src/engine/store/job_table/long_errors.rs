@@ -1,0 +1,81 @@
+//! The jobs whose error text or history can be shortened when memory is short, in the order of their last failures.
+
+use std::collections::BTreeMap;
+
+use crate::engine::runtime::JobIndex;
+use crate::engine::store::heap::tree_entry_bytes;
+use crate::types::extras::{HISTORY, LAST_ERROR, Tag};
+use crate::types::{Extras, attempts, error_text};
+
+/// The extras that can be shortened.
+pub(in crate::engine::store) const ERROR_TAGS: [Tag; 2] = [LAST_ERROR, HISTORY];
+
+/// Most bytes of the line that a shortened error keeps, and what follows that line.
+const LONGEST_SUMMARY: usize = 256;
+const MARKER: &[u8] = b"\n[shortened at maxmemory]";
+
+#[derive(Debug, Default)]
+pub(in crate::engine::store) struct LongErrors {
+    /// Each change of a job gets the next serial number.
+    by_serial: BTreeMap<u64, JobIndex>,
+    serials: BTreeMap<JobIndex, u64>,
+    last_serial: u64,
+    text_bytes: usize,
+}
+
+impl LongErrors {
+    /// Notes that the [`long_text_bytes`] of a job change from `old` to `new`.
+    pub(super) fn replace(&mut self, job: JobIndex, old: usize, new: usize) {
+        self.text_bytes = self.text_bytes + new - old;
+        if let Some(serial) = self.serials.remove(&job) {
+            self.by_serial.remove(&serial);
+        }
+        if new > 0 {
+            self.last_serial += 1;
+            self.serials.insert(job, self.last_serial);
+            self.by_serial.insert(self.last_serial, job);
+        }
+    }
+
+    pub(in crate::engine::store) fn oldest(&self) -> Option<JobIndex> {
+        self.by_serial.values().next().copied()
+    }
+
+    /// The length of all texts that can be shortened.
+    #[inline]
+    pub(in crate::engine::store) fn text_bytes(&self) -> usize {
+        self.text_bytes
+    }
+
+    /// What this index counts against the memory limit.
+    pub(super) fn index_bytes(&self) -> usize {
+        2 * self.serials.len() * tree_entry_bytes::<(u64, JobIndex)>()
+    }
+
+    /// Whether both indexes have the same jobs and bytes, in any order. For audits.
+    pub(super) fn has_jobs_of(&self, other: &LongErrors) -> bool {
+        self.serials.keys().eq(other.serials.keys())
+            && (self.by_serial.len(), self.text_bytes) == (other.by_serial.len(), other.text_bytes)
+    }
+}
+
+/// The length of the texts among these extras that can be shortened.
+pub(super) fn long_text_bytes(extras: &Extras<'_>) -> usize {
+    extras.iter().filter(|(tag, text)| is_long(*tag, text)).map(|(_, text)| text.len()).sum()
+}
+
+fn is_long(tag: Tag, text: &[u8]) -> bool {
+    match tag {
+        LAST_ERROR => text.len() > LONGEST_SUMMARY + MARKER.len(),
+        HISTORY => attempts::entries(text).nth(2).is_some(),
+        _ => false,
+    }
+}
+
+/// The short form of an error or a history, or `None` if it is short already. An error keeps the line that names its exception.
+pub(in crate::engine::store) fn shortened(tag: Tag, text: &[u8]) -> Option<Vec<u8>> {
+    is_long(tag, text).then(|| match tag {
+        HISTORY => attempts::abridged(text),
+        _ => [error_text::start_of(error_text::summary(text), LONGEST_SUMMARY), MARKER].concat(),
+    })
+}

@@ -1,0 +1,158 @@
+//! Orders outcomes by time, for expiry and for eviction.
+//!
+//! Each outcome is in one list, chosen by its [`Class`] and by roughly how long it is kept. A list is sorted by expiry, which among
+//! outcomes with similar lifetimes is also their age. So the oldest outcome of a class is the first one of one of its lists.
+
+use std::collections::BTreeSet;
+use std::ops::Bound;
+
+use super::{Key, Outcome, key_of};
+use crate::engine::store::derived::predecessor_of;
+use crate::types::extras::{ENDED, ENDED_AT, KEPT, REPEATABLE, RESULT, WINDOW};
+use crate::types::{JobId, Millis, UnixMillis};
+
+/// A longer result is worth evicting by itself. Replacing a shorter one by a marker would free next to nothing.
+const SHORT_RESULT: usize = 128;
+
+/// How an outcome is treated when memory is short.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Class {
+    /// It has a long result, which may be evicted.
+    LongResult,
+    /// It may be evicted as a whole.
+    Plain,
+    /// It keeps a repeated `ACKJOB … THEN` from adding its job again. It is evicted only at the hard limit.
+    Successor,
+    /// It reserves a key, retains a body, or is a record of the engine. It is never evicted.
+    Pinned,
+}
+
+/// When an outcome is due, and which one it is. A successor or pinned outcome is due when it becomes plain, if that comes first.
+pub(super) type Entry = (UnixMillis, Key);
+
+/// Names a list: the class, and the number of binary digits of the outcomes' lifetime.
+type ListName = (Class, u32);
+
+#[derive(Debug, Default)]
+pub(super) struct Expiry {
+    /// There are few lists, and they stay when they are empty.
+    lists: Vec<(ListName, BTreeSet<Entry>)>,
+    /// The memory of the outcomes of each class.
+    bytes: [usize; 4],
+}
+
+impl Expiry {
+    /// Returns when the outcome is due.
+    pub(super) fn insert(&mut self, id: &JobId, outcome: &Outcome, now: UnixMillis) -> UnixMillis {
+        let traits = Traits::of(outcome);
+        let (name, due) =
+            traits.while_protected().filter(|(_, due)| *due > now).unwrap_or(traits.unprotected());
+        self.bytes[name.0 as usize] += outcome.memory_bytes();
+        match self.list_mut(name) {
+            Some(list) => _ = list.insert((due, key_of(id))),
+            None => self.lists.push((name, [(due, key_of(id))].into())),
+        }
+        due
+    }
+
+    pub(super) fn remove(&mut self, id: &JobId, outcome: &Outcome) {
+        let traits = Traits::of(outcome);
+        for (name, due) in traits.while_protected().into_iter().chain([traits.unprotected()]) {
+            if self.list_mut(name).is_some_and(|list| list.remove(&(due, key_of(id)))) {
+                self.bytes[name.0 as usize] -= outcome.memory_bytes();
+                return;
+            }
+        }
+        unreachable!("every outcome is in a list");
+    }
+
+    fn list_mut(&mut self, name: ListName) -> Option<&mut BTreeSet<Entry>> {
+        self.lists.iter_mut().find(|(known, _)| *known == name).map(|(_, list)| list)
+    }
+
+    /// The outcome that is due next.
+    pub(super) fn first(&self) -> Option<(UnixMillis, JobId)> {
+        self.lists.iter().filter_map(|(_, list)| list.first()).min().map(|(due, (_, id))| (*due, *id))
+    }
+
+    /// The first outcome of each list of a class.
+    pub(super) fn firsts_of(&self, class: Class) -> impl Iterator<Item = JobId> {
+        let lists = self.lists.iter().filter(move |(name, _)| name.0 == class);
+        lists.filter_map(|(_, list)| list.first()).map(|(_, (_, id))| *id)
+    }
+
+    /// The next `count` entries of all lists, in order.
+    pub(super) fn next_entries(&self, from: Bound<Entry>, count: usize) -> Vec<Entry> {
+        let of_lists =
+            self.lists.iter().flat_map(|(_, list)| list.range((from, Bound::Unbounded)).take(count));
+        let mut entries: Vec<Entry> = of_lists.copied().collect();
+        entries.sort();
+        entries.truncate(count);
+        entries
+    }
+
+    #[inline]
+    pub(super) fn bytes_of(&self, class: Class) -> usize {
+        self.bytes[class as usize]
+    }
+
+    /// How many outcomes the lists have, and their memory. For audits.
+    pub(super) fn totals(&self) -> (usize, usize) {
+        (self.lists.iter().map(|(_, list)| list.len()).sum(), self.bytes.iter().sum())
+    }
+}
+
+/// What decides the list of an outcome.
+pub(super) struct Traits {
+    until: UnixMillis,
+    ended_at: UnixMillis,
+    has_long_result: bool,
+    /// The class that keeps the outcome from being evicted as a whole, and until when.
+    protection: Option<(Class, UnixMillis)>,
+}
+
+impl Traits {
+    pub(super) fn of(Outcome { until, extras }: &Outcome) -> Traits {
+        let span = |value: &[u8]| value.try_into().ok().map(u64::from_le_bytes).map(Millis);
+        let (mut ended_at, mut window, mut repeatable) = (UnixMillis(0), None, None);
+        let (mut is_of_job, mut is_retained, mut has_long_result) = (false, false, false);
+        for (tag, value) in extras.iter() {
+            match tag {
+                ENDED => is_of_job = true,
+                ENDED_AT => ended_at += span(value).unwrap_or(Millis(0)),
+                WINDOW => window = span(value),
+                REPEATABLE => repeatable = span(value),
+                KEPT => is_retained = true,
+                RESULT => has_long_result = value.len() > SHORT_RESULT,
+                _ => {}
+            }
+        }
+        let has_own_key = window.is_some() && predecessor_of(extras).is_none();
+        let protection = match window.max(repeatable) {
+            _ if is_retained || !is_of_job => Some((Class::Pinned, *until)),
+            Some(span) if has_own_key => Some((Class::Pinned, ended_at + span)),
+            span => span.map(|span| (Class::Successor, ended_at + span)),
+        };
+        Traits { until: *until, ended_at, has_long_result, protection }
+    }
+
+    /// Whether the outcome must stay when its result is evicted.
+    pub(super) fn is_protected(&self, now: UnixMillis) -> bool {
+        self.protection.is_some_and(|(_, end)| end > now)
+    }
+
+    /// For how long the outcome is kept.
+    pub(super) fn lifetime(&self) -> Millis {
+        self.until.since(self.ended_at)
+    }
+
+    fn while_protected(&self) -> Option<(ListName, UnixMillis)> {
+        let (class, end) = self.protection.filter(|_| !self.has_long_result)?;
+        Some(((class, 0), end.min(self.until)))
+    }
+
+    fn unprotected(&self) -> (ListName, UnixMillis) {
+        let class = if self.has_long_result { Class::LongResult } else { Class::Plain };
+        ((class, u64::BITS - self.lifetime().0.leading_zeros()), self.until)
+    }
+}
