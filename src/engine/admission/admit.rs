@@ -5,7 +5,7 @@
 
 use std::num::NonZeroU16;
 
-use super::costs::{check_memory_for, check_tenants_for_records};
+use super::costs::{check_full_node, check_memory_for, check_tenants_for_records, purpose_for_tenants};
 use super::origin::Origin;
 use super::targets::Content;
 use super::{room, targets};
@@ -62,25 +62,27 @@ pub(crate) fn admit(
     origin: Origin,
 ) -> Result<Draft, Refusal> {
     let Spec { mut job, id, source, batch } = spec;
-    if origin.obeys_limits() && local.store.is_short_of_memory() && !local.store.free_memory() {
-        return Err(Refusal::OutOfMemory);
-    }
-    if origin.obeys_limits() && (local.store.disk.budget.is_low || local.store.disk.fails) {
-        return Err(if local.store.disk.fails { Refusal::DiskFails } else { Refusal::DiskLow });
+    if origin.obeys_limits()
+        && (local.store.is_short_of_memory() || local.store.disk.budget.is_low || local.store.disk.fails)
+    {
+        check_full_node(&mut local.store, &job, origin, source)?;
     }
     settle_delay(&local.store, &mut job);
     let name = local.store.queues.find(job.queue);
     let policy = local.store.queues.policy_by_name(name, job.queue);
     let spilled = source.and_then(|source| local.store.jobs[source].body().spilled());
     let mut terms = terms(local, &job, &policy, source);
-    let kept_here = origin.replaces_source() || !create::keeps_no_copies(local, terms.replicate);
+    let kept_here = origin.replaces_source()
+        || matches!(origin, Origin::Successor(_)) && !local.nodes.is_leaving()
+        || !create::keeps_no_copies(local, terms.replicate);
     if source.is_none() {
         check_options(local, &job, &terms)?;
         check_cluster(local, &job, &policy, &terms, kept_here)?;
     }
     let stored = spilled.map(|at| Usage { jobs: 1, bytes: at.len.into() }).or(batch);
     if policy.says_more && origin.obeys_limits() {
-        local.store.check_tenants(&policy, (usage_of(&job, stored), &job.extras), source)?;
+        let purpose = purpose_for_tenants(&local.store, &policy, origin);
+        local.store.check_tenants(&policy, purpose, (usage_of(&job, stored), &job.extras), source)?;
     }
     let has_limit = job.maxlen.is_some() || policy.has_length_limit();
     if origin.obeys_limits() && (policy.pause.input || has_limit && origin != Origin::Replacement) {
@@ -137,7 +139,8 @@ fn charge(
 ) -> Result<(), Refusal> {
     if origin.obeys_limits() {
         check_memory_for(store, &job.extras, usage_of(job, batch))?;
-        check_tenants_for_records(store, policy, job, usage_of(job, batch), source)?;
+        let purpose = purpose_for_tenants(store, policy, origin);
+        check_tenants_for_records(store, policy, purpose, job, usage_of(job, batch), source)?;
     }
     if source.is_none() {
         store.tenants.charge(policy, batch.map_or(1, |batch| batch.jobs), store.now);

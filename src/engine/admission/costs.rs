@@ -1,7 +1,9 @@
 //! What new jobs cost the node and their tenants beyond their bodies: their records, outcomes and fan-out.
 
+use super::origin::Origin;
 use crate::engine::api::{AddJob, Policy, Refusal};
 use crate::engine::runtime::JobIndex;
+use crate::engine::store::derived::predecessor_of;
 use crate::engine::store::heap::block_bytes;
 use crate::engine::store::memory::bodies::SHARED_FROM;
 use crate::engine::store::memory::reservations::{fan_out_bytes, growth_at_end, inherited_bytes};
@@ -10,6 +12,62 @@ use crate::engine::store::tenants::record_bytes;
 use crate::engine::store::{Cost, Job, Purpose, Store, Usage};
 use crate::types::Extras;
 use crate::types::extras::{KEEP, Pairs, TARGETS, WINDOW};
+
+/// Decides on a job while memory is short, or the disk is nearly full or failing.
+///
+/// Only a job that takes the place of another one can be admitted then, since workers could not empty the node otherwise.
+#[cold]
+#[inline(never)]
+pub(super) fn check_full_node(
+    store: &mut Store,
+    job: &AddJob<'_>,
+    origin: Origin,
+    source: Option<JobIndex>,
+) -> Result<(), Refusal> {
+    let bytes = job.body.len() + job.extras.bytes().len();
+    if store.is_short_of_memory() && !store.free_memory() {
+        let replaced = origin.replaced(source).ok_or(Refusal::OutOfMemory)?;
+        let freed = freed_by_end(store, replaced);
+        if !store.make_room_for_successor(bytes.saturating_sub(freed)) {
+            return Err(Refusal::OutOfMemory);
+        }
+    }
+    if store.disk.fails {
+        return Err(Refusal::DiskFails);
+    }
+    let is_successor = matches!(origin, Origin::Successor(_));
+    if store.disk.budget.is_low
+        && !(is_successor && store.disk.take_for_successor(2 * bytes + SUCCESSOR_RECORD_BYTES))
+    {
+        return Err(Refusal::DiskLow);
+    }
+    Ok(())
+}
+
+/// Bytes of a job's body and options that its end frees. A retained body stays, and so does a key with a window.
+fn freed_by_end(store: &Store, index: JobIndex) -> usize {
+    // Eviction may just have removed the job, if it is delivered at most once.
+    let Some(job) = store.jobs.get(index) else { return 0 };
+    let extras = store.jobs.extras_at(index);
+    let keeps_key = extras.get(WINDOW).is_some() && predecessor_of(extras).is_none();
+    if keeps_key || store.queues.policy(job.queue).keep_body {
+        return 0;
+    }
+    job.body().bytes().map_or(0, <[u8]>::len) + extras.bytes().len()
+}
+
+/// About what a successor logs beside its body and options: its record twice, its end and its outcome.
+const SUCCESSOR_RECORD_BYTES: usize = 512;
+
+/// Which limits of its tenants a job must keep. A successor that stays within its tenants may exceed their quotas as a note may.
+#[cold]
+pub(super) fn purpose_for_tenants(store: &Store, policy: &Policy, origin: Origin) -> Purpose {
+    let Origin::Successor(predecessor) = origin else { return Purpose::Jobs };
+    let before = store.jobs.get(predecessor).map(|job| store.queues.policy(job.queue));
+    let stays =
+        before.is_some_and(|before| policy.tenants.iter().all(|tenant| before.tenants.contains(tenant)));
+    if stays { Purpose::Note } else { Purpose::Jobs }
+}
 
 /// Refuses a batch or a job for a topic that would take the node far beyond its limit in one step.
 #[cold]
@@ -37,6 +95,7 @@ pub(super) fn check_memory_for(store: &Store, extras: &Extras<'_>, added: Usage)
 pub(super) fn check_tenants_for_records(
     store: &Store,
     policy: &Policy,
+    purpose: Purpose,
     job: &AddJob<'_>,
     added: Usage,
     source: Option<JobIndex>,
@@ -55,7 +114,7 @@ pub(super) fn check_tenants_for_records(
                 true => Cost::records(jobs * fan_out),
                 false => Cost { queues: queue.queues, ..Cost::records(jobs * (record + fan_out)) },
             };
-            store.tenants.check(&store.queues, tenant, Purpose::Jobs, cost)
+            store.tenants.check(&store.queues, tenant, purpose, cost)
         })
     })
 }

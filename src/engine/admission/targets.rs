@@ -63,7 +63,9 @@ pub(super) fn add_targets(
     await_body(&mut local.store, job.queue, origin, content)?;
     let lists = bound_queues(&local.store, job, origin, content);
     let is_at_most_once = terms.retry.is_zero();
-    if is_at_most_once && matches!(origin, Origin::Client | Origin::Replacement | Origin::Replay) {
+    if is_at_most_once
+        && matches!(origin, Origin::Client | Origin::Successor(_) | Origin::Replacement | Origin::Replay)
+    {
         return Err(Refusal::TopicAtMostOnce);
     }
     let (mut targets, mut ttls, mut last_retry) = (Vec::new(), Vec::new(), None);

@@ -11,7 +11,9 @@ use crate::engine::api::{Effects, Hold, JobState};
 use crate::engine::local::Local;
 use crate::engine::replication::send;
 use crate::engine::runtime::{JobIndex, QueueId};
+use crate::engine::store::derived::predecessor_of;
 use crate::engine::store::{MemoryLevel, Phase, Store, is_derived};
+use crate::types::extras::REPEATABLE;
 use crate::types::extras::{DEAD_LETTER, OWNERSHIP};
 use crate::types::ownership::{Stage, Version};
 use crate::types::{JobImage, NodeIndex, NodeSet};
@@ -31,6 +33,7 @@ impl Replicator {
         // Without a confirmation, the other node asks somebody else.
         let name = local.store.queues.find(&image.queue);
         let is_taken = takes_copies(local, &image, name)
+            || takes_successor(local, &image, name)
             || is_requested(local, sender, &image)
             || needs_no_room(local, &image);
         if !is_taken || (confirm == Confirm::OnDisk && !local.store.journal.has_file()) {
@@ -286,6 +289,22 @@ pub(super) fn takes_copies(local: &Local, image: &JobImage<'_>, name: Option<Que
         && !local.nodes.is_leaving()
         && image.expires_at > local.store.now
         && !(local.store.queues.policy_by_name(name, &image.queue).pause.input && is_new())
+}
+
+/// Whether the replica is of a new successor of THEN, for which the headroom of a full node suffices.
+///
+/// Its predecessor ends as soon as it has its replicas. Without them, workers could not empty a full cluster.
+#[cold]
+fn takes_successor(local: &mut Local, image: &JobImage<'_>, name: Option<QueueId>) -> bool {
+    let (store, bytes) = (&mut local.store, image.body.len() + image.extras.bytes().len());
+    (image.extras.get(REPEATABLE).is_some() || predecessor_of(&image.extras).is_some())
+        && image.state == JobState::WaitReplication as u8
+        && image.expires_at > store.now
+        && !local.nodes.is_leaving()
+        && !store.queues.policy_by_name(name, &image.queue).pause.input
+        && !store.disk.fails
+        && store.make_room_for_successor(bytes)
+        && store.disk.take_for_successor(2 * bytes)
 }
 
 /// Whether memory and disk allow for the replicas of new jobs.

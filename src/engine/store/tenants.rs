@@ -407,6 +407,7 @@ impl Store {
     pub(crate) fn check_tenants(
         &self,
         policy: &Policy,
+        purpose: Purpose,
         (more, extras): (Usage, &Extras<'_>),
         source: Option<JobIndex>,
     ) -> Result<(), Refusal> {
@@ -420,7 +421,7 @@ impl Store {
         let attributes = more.jobs.saturating_sub(1) * payload_bytes(extras) as u64;
         let cost = Cost { jobs: more.jobs, payload: more.bytes + attributes, ..Cost::NONE };
         others.try_for_each(|name| {
-            self.tenants.check(&self.queues, name, Purpose::Jobs, cost)?;
+            self.tenants.check(&self.queues, name, purpose, cost)?;
             self.tenants.by_name.get(name).map_or(Ok(()), |tenant| tenant.check_rate(now))
         })
     }

@@ -126,6 +126,8 @@ pub(super) fn admitted(origin: Origin, setup: &[&str], options: &str) -> (Net, J
 #[derive(Clone, Copy, Debug)]
 enum Limit {
     Memory,
+    /// The headroom above `maxmemory` is used up too.
+    Headroom,
     Pause,
     Length,
     Bytes,
@@ -138,10 +140,11 @@ impl Limit {
     fn set(self, net: &mut Net, queue: &str, on: bool) -> &'static str {
         let number = u8::from(on);
         let (policy, code) = match self {
-            Limit::Memory => {
+            Limit::Memory | Limit::Headroom => {
                 for place in net.living() {
                     net.set_short_of_memory(place, on);
-                    net.control(place, Control::ShellMemory(net.nodes[place].settings.maxmemory));
+                    let factor = if matches!(self, Limit::Headroom) { 3 } else { 1 };
+                    net.control(place, Control::ShellMemory(factor * net.nodes[place].settings.maxmemory));
                 }
                 return "OOM";
             }
@@ -162,16 +165,24 @@ fn check_limit(origin: Origin, limit: Limit, nodes: usize) {
     (0..nodes).for_each(|place| _ = arrival.net.must(place, &format!("ADDJOB {queue} y 0 REPLICATE 1")));
     let code = limit.set(&mut arrival.net, queue, true);
     let reply = arrival.happen();
-    let expected = origin.at_limit();
+    let expected = match (origin, limit) {
+        // They replace a job. A successor needs a little more than its predecessor, and a moved job nothing.
+        (Then, Limit::Memory) | (Move, Limit::Memory | Limit::Headroom) => AtLimit::Accepted,
+        _ => origin.at_limit(),
+    };
     if expected == AtLimit::Refused {
         assert_error(&reply, code);
     }
     // Nodes without memory take no replicas, so the source stays until they have some again.
-    if !(matches!(limit, Limit::Memory) && nodes > 1 && matches!(origin, DeadLetter | StatusCheck)) {
+    if !(matches!(limit, Limit::Memory | Limit::Headroom)
+        && nodes > 1
+        && matches!(origin, DeadLetter | StatusCheck))
+    {
         assert_eq!(arrival.arrived(), usize::from(expected == AtLimit::Accepted), "at the limit: {reply}");
     }
     let net = &mut arrival.net;
     match origin {
+        _ if expected == AtLimit::Accepted => {}
         Then => assert_eq!(net.bodies("src"), ["y"], "the job is not acknowledged without its successor"),
         Move => {
             assert_eq!(net.bodies("src"), ["x"]);
@@ -187,8 +198,8 @@ fn check_limit(origin: Origin, limit: Limit, nodes: usize) {
 
 #[test]
 fn a_limit_refuses_delays_or_admits_a_job_according_to_its_origin() {
-    use Limit::{Bytes, Length, Memory, Pause, TenantBytes, TenantJobs};
-    let limits = [Memory, Pause, Length, Bytes, TenantJobs, TenantBytes];
+    use Limit::{Bytes, Headroom, Length, Memory, Pause, TenantBytes, TenantJobs};
+    let limits = [Memory, Headroom, Pause, Length, Bytes, TenantJobs, TenantBytes];
     each(pairs(&pairs(&ORIGINS, &limits), &[1, 3]), |((origin, limit), nodes)| {
         check_limit(origin, limit, nodes);
     });

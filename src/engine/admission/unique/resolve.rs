@@ -221,7 +221,10 @@ impl Searches {
             (_, Some(_)) if !addition.job.delay.is_zero() || addition.job.at > Some(now) => {
                 Origin::Replacement
             }
-            _ => Origin::Client,
+            _ => {
+                let predecessor = addition.predecessor().and_then(|id| local.store.jobs.find_live(&id));
+                predecessor.map_or(Origin::Client, Origin::Successor)
+            }
         };
         let is_replacement = addition.is_prepared() && addition.unique.replace;
         let mut extras = std::mem::replace(&mut addition.job.extras, Extras::NONE);

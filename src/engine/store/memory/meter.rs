@@ -5,7 +5,7 @@
 //!
 //! | Purpose | Node | Tenant |
 //! | --- | --- | --- |
-//! | `Jobs` | 95 % of `maxmemory`; a batch or a fan-out up to the hard limit | the quota |
+//! | `Jobs` | 95 % of `maxmemory`; a batch, a fan-out, a successor or a moved job up to the hard limit | the quota |
 //! | `Progress` | 95 % | the quota |
 //! | `Note` | the hard limit | twice the quota |
 //! | `Result` | no limit if older results may be evicted, else `maxmemory` | twice the quota |
@@ -28,7 +28,8 @@ pub(crate) enum Purpose {
     Jobs,
     /// A worker's progress report.
     Progress,
-    /// What a stored job grows by: the reason of a NACK, or the fan-out of a dead letter or a moved job.
+    /// What a stored job grows by: the reason of a NACK, or the fan-out of a dead letter or a moved job. Tenants also charge a
+    /// successor of THEN so.
     Note,
     /// The result of a job.
     Result,

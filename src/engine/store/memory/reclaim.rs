@@ -7,6 +7,7 @@
 //!
 //! Each kind keeps a small share. So the latest stack traces can be read, and request and reply work, while a backlog drains.
 
+use super::meter::{Cost, Purpose};
 use crate::engine::store::Store;
 use crate::engine::store::job_table::long_errors::{ERROR_TAGS, shortened};
 use crate::types::{Millis, UnixMillis};
@@ -53,6 +54,20 @@ impl Store {
         if self.next_reclaim_step(more).is_some() {
             self.reclaim_some(more);
         }
+    }
+
+    /// Whether a job that replaces another one may need `growth` more bytes than that one. It may use the headroom.
+    ///
+    /// Each successor of THEN leaves an outcome, and those could fill the headroom for minutes. So they are evicted here as a last
+    /// resort. The tombstones of the latest ones still keep a repeated THEN from adding its job again.
+    pub(crate) fn make_room_for_successor(&mut self, growth: usize) -> bool {
+        let fits = |store: &Store| store.check_node(Purpose::Jobs, Cost::payload(growth)).is_ok();
+        for _ in 0..MOST_AT_ONCE {
+            if fits(self) || !(self.memory.evicts && self.evict_oldest_successor_outcome()) {
+                break;
+            }
+        }
+        (growth == 0 && self.memory.evicts) || fits(self)
     }
 
     /// Shortens error texts if memory is short. The AOF has them in full, so loading must do this as well.
