@@ -5,6 +5,7 @@ use super::api::input::HandedJob;
 use super::local::Local;
 use super::replication::Replicator;
 use super::replication::census::ReplicaShortage;
+use crate::bus::Features;
 use crate::types::{JobDurations, MemoryParts, NodeId};
 
 /// A view of the engine for monitoring.
@@ -81,6 +82,12 @@ impl Monitoring<'_> {
             TroubledPeer { id: nodes.id(node), name: nodes.name(node), trouble }
         };
         failed.union(nodes.avoided()).iter().map(describe).collect()
+    }
+
+    /// The names of the members that say that they take no replicas.
+    pub(crate) fn full_peers(self) -> Vec<String> {
+        let nodes = &self.0.nodes;
+        nodes.those_with(Features::FULL).iter().map(|node| nodes.name(node)).collect()
     }
 
     /// Whether the lease of this delivery is still running.

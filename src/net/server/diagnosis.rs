@@ -6,6 +6,8 @@ use crate::engine::MemoryLevel;
 use crate::engine::internal::{Engine, PeerTrouble, TroubledPeer};
 use crate::net::storage::{Stall, Storage};
 
+use crate::command::internal::refusal_text;
+use crate::engine::internal::Refusal;
 use crate::types::{SpillState, UnixMillis, counted, size_text};
 
 /// The conditions that one diagnosis has found.
@@ -35,6 +37,18 @@ pub(super) fn diagnose(
         node.diagnose_cluster(&mut findings);
     }
     findings.list
+}
+
+/// The `NOREPL` error of a timeout with its cause, if other nodes refuse replicas.
+#[cold]
+pub(super) fn replication_timeout_text(engine: &Engine) -> Option<String> {
+    let full = engine.monitoring().full_peers();
+    let refusal = refusal_text(Refusal::NotReplicated);
+    (!full.is_empty()).then(|| format!(
+        "{}. Over 75% of maxmemory is in use, or the disk is full or failing, at node {}; disque --cluster check has the details",
+        String::from_utf8_lossy(&refusal),
+        full.join(" and ")
+    ))
 }
 
 /// What a diagnosis looks at.

@@ -106,6 +106,11 @@ impl Server {
                     let text = storage.out_of_memory_text(engine, config);
                     connections.reply_failure(*client, text.as_bytes(), cause);
                 }
+                Effect::Reply { client, reply: Reply::Refused(Refusal::NotReplicated) }
+                    if let Some(text) = super::diagnosis::replication_timeout_text(engine) =>
+                {
+                    connections.reply_failure(*client, text.as_bytes(), cause);
+                }
                 Effect::Reply { client, reply: Reply::Hello { me, nodes } } => {
                     connections.reply_hello(*client, (me, nodes), peers.members(), config, cause);
                 }

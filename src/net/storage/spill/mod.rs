@@ -174,7 +174,7 @@ impl Storage {
         facts
     }
 
-    /// The `OOM` error, with what keeps bodies from moving to disk.
+    /// The `OOM` error, with what keeps bodies from moving to disk, and with the largest user of memory unless that is jobs.
     #[cold]
     pub(in crate::net) fn out_of_memory_text(&self, engine: &Engine, config: &Configuration) -> String {
         let remedy = match self.spill_state(engine, config) {
@@ -188,6 +188,10 @@ impl Storage {
             SpillState::DiskFull => "The disk is too full for more bodies",
             SpillState::Error => "Bodies cannot be written to disk; the log says why",
         };
-        format!("{}. {remedy}", String::from_utf8_lossy(&refusal_text(Refusal::OutOfMemory)))
+        let text = format!("{}. {remedy}", String::from_utf8_lossy(&refusal_text(Refusal::OutOfMemory)));
+        match engine.monitoring().memory_parts().largest() {
+            ("jobs" | "queues", _) | (_, 0) => text,
+            (part, _) => format!("{text}. The largest part in INFO memory is mem_{part}"),
+        }
     }
 }
