@@ -274,17 +274,22 @@ impl PolicyMap {
 
     /// Drops the tombstones up to this time.
     pub(crate) fn drop_deletions(&mut self, until: HybridClock) {
-        while let Some(Tombstone { digest, name, field, .. }) = self.tombstones.pop_until(until) {
-            let (entries, key) = self.entries_for(&name, &field);
-            let entry = entries.get_mut(key).expect("a tombstone has its entry");
-            let register = entry.remove_tombstone(&field);
-            if entry.is_empty() {
-                entries.remove(key);
-            }
-            self.space.remove(&name, &field, &register);
-            let part = &mut self.digests[part_of(&name, &field)];
-            *part = part.wrapping_sub(digest);
+        while let Some(Tombstone { name, field, .. }) = self.tombstones.pop_until(until) {
+            self.remove_register(&name, &field);
         }
+    }
+
+    /// Removes a tombstone or a timed pause, as if it had never been set. The caller has taken it out of its index.
+    fn remove_register(&mut self, name: &[u8], field: &[u8]) {
+        let (entries, key) = self.entries_for(name, field);
+        let entry = entries.get_mut(key).expect("an indexed register has its entry");
+        let register = entry.remove(field);
+        if entry.is_empty() {
+            entries.remove(key);
+        }
+        self.space.remove(name, field, &register);
+        let part = &mut self.digests[part_of(name, field)];
+        *part = part.wrapping_sub(digest_of(name, field, &register));
     }
 
     /// The time up to which tombstones should be dropped next.

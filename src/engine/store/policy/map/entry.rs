@@ -87,8 +87,11 @@ impl Entry {
         old
     }
 
-    pub(super) fn remove_tombstone(&mut self, field: &[u8]) -> Register {
-        self.fields.remove(field).expect("the index has only tombstones that exist")
+    /// Removes a register that exists, and is neither a binding nor a purge.
+    pub(super) fn remove(&mut self, field: &[u8]) -> Register {
+        let register = self.fields.remove(field).expect("the indexes have only registers that exist");
+        self.values -= usize::from(register.value.is_some());
+        register
     }
 
     pub(super) fn bindings(&self) -> Option<&Bindings> {

@@ -1,13 +1,16 @@
 //! `PAUSE … FOR`: one register for each direction of a name and each node, whose value is the end time.
 //!
-//! A node sets only its own registers, so a short pause cannot replace a longer one that another node has just set. A timed pause holds while its register has a value, on top of the `pause` field. So its end never resumes a queue that an
-//! operator has paused. At the end time each node replaces the value by the same tombstone, whose stamp follows from the value's.
-//! That needs no message, and cannot win over a pause that another node has set meanwhile.
+//! A node sets only its own registers, so a short pause cannot replace a longer one that another node has just set. A timed pause
+//! holds while its register has a value, on top of the `pause` field. So its end never resumes a queue that an operator has paused.
+//!
+//! At the end time each node removes the register without a message. It needs no tombstone: a node that still has the value ends
+//! the pause by itself. The exception is a pause that has replaced a tombstone or a longer pause, which a node that was away may
+//! still have. Each node then leaves the same tombstone, whose stamp follows from the value's.
 
-use std::collections::BTreeSet;
+use std::collections::BTreeMap;
 
 use super::entry::{Entry, Register};
-use super::{Name, PolicyMap, set_member};
+use super::{Name, PolicyMap};
 use crate::engine::api::PauseState;
 use crate::types::value::Value as _;
 use crate::types::{HybridClock, NodeId, PolicyRow, Stamp, UnixMillis};
@@ -16,8 +19,8 @@ use crate::types::{HybridClock, NodeId, PolicyRow, Stamp, UnixMillis};
 const INPUT: &[u8] = b"paused-in-until:";
 const OUTPUT: &[u8] = b"paused-out-until:";
 
-/// End time, name and field of each timed pause.
-pub(super) type PauseEnds = BTreeSet<(UnixMillis, Name, Name)>;
+/// The timed pauses by end time, name and field, and for each whether it must leave a tombstone.
+pub(super) type PauseEnds = BTreeMap<(UnixMillis, Name, Name), bool>;
 
 pub(crate) fn is_of_timed_pause(field: &[u8]) -> bool {
     field.starts_with(INPUT) || field.starts_with(OUTPUT)
@@ -62,12 +65,18 @@ impl PolicyMap {
     }
 
     pub(crate) fn next_pause_end(&self) -> Option<UnixMillis> {
-        self.pause_ends.first().map(|(end, ..)| *end)
+        self.pause_ends.keys().next().map(|(end, ..)| *end)
     }
 
     /// Ends one timed pause whose time is over, and returns its name.
     pub(crate) fn end_due_pause(&mut self, now: UnixMillis) -> Option<Name> {
-        let (_, name, field) = self.pause_ends.first().filter(|(end, ..)| *end <= now)?.clone();
+        let first = self.pause_ends.first_entry().filter(|first| first.key().0 <= now)?;
+        let ((_, name, field), needs_tombstone) = first.remove_entry();
+        if !needs_tombstone {
+            self.remove_register(&name, &field);
+            self.invalidate(&name);
+            return Some(name);
+        }
         let Stamp { clock, node } = self.register(&name, &field).expect("the index has only registers").stamp;
         let stamp = Stamp { clock: HybridClock(clock.0.saturating_add(1)), node };
         let row = PolicyRow { queue: name.clone(), field, value: None, stamp: Some(stamp) };
@@ -76,14 +85,18 @@ impl PolicyMap {
         Some(name)
     }
 
-    /// A row is about to be set.
+    /// Updates the index for a row that is about to be set.
     pub(super) fn index_pause_end(&mut self, row: &PolicyRow) {
-        let ends =
-            [(self.pause_end(&row.queue, &row.field), false), (row.value.as_deref().map(end_of), true)];
-        for (end, is_in) in ends {
-            if let Some(end) = end {
-                set_member(&mut self.pause_ends, (end, row.queue.clone(), row.field.clone()), is_in);
-            }
+        let key = |end| (end, row.queue.clone(), row.field.clone());
+        let old = self.register(&row.queue, &row.field).map(|old| old.value.as_deref().map(end_of));
+        let new_end = row.value.as_deref().map(end_of);
+        let needs_tombstone = match old {
+            None => false,
+            Some(None) => true,
+            Some(Some(end)) => self.pause_ends.remove(&key(end)) == Some(true) || Some(end) > new_end,
+        };
+        if let Some(end) = new_end {
+            self.pause_ends.insert(key(end), needs_tombstone);
         }
     }
 }

@@ -11,7 +11,7 @@ const PER_ROUND: usize = 1024;
 #[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Tombstone {
     clock: HybridClock,
-    pub(super) digest: u64,
+    digest: u64,
     pub(super) name: Name,
     pub(super) field: Name,
 }
