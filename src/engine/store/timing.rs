@@ -41,7 +41,7 @@ impl Timing {
         let Some(timing) = queues.queue_mut(job.queue).map(|queue| queue.timing_mut()) else { return };
         let Some(weight) = timing.sample(now) else { return };
         if (job.nacks(), job.additional_deliveries()) == (0, 0) {
-            timing.durations.waiting.record(now.since(job.end_of_delay(now)), weight);
+            timing.durations.waiting.record(now.since(job.ctime.millis() + jobs.first_delay(index)), weight);
         }
         self.leases.insert(index, (now, weight));
     }

@@ -28,6 +28,7 @@ use crate::engine::replication::{Replicator, ownership};
 use crate::engine::runtime::{Event, JobIndex};
 use crate::engine::store::memory::bodies::SHARED_FROM;
 use crate::engine::store::{Cause, Due, Job, JobFlags, JobScan, Phase, Store, is_derived};
+use crate::types::extras::FIRST_DELAY;
 use crate::types::extras::{Pairs, STAYS, TARGET_TTLS, TARGETS};
 use crate::types::value::Value as _;
 use crate::types::{Body, BodyArg, Derivation, EndReason, JobId, Millis, NodeIndex, Span32, UnixMillis};
@@ -196,7 +197,12 @@ fn make_bound_jobs(
     let parent = job.id;
     let ttls = local.store.jobs.extras(job).get(TARGET_TTLS).unwrap_or_default().to_vec();
     let ttls: BTreeMap<&[u8], &[u8]> = Pairs::new(&ttls).collect();
-    let extras = local.store.jobs.extras(job).for_another_job();
+    let mut extras = local.store.jobs.extras(job).for_another_job();
+    // The bound jobs inherit the creation time, so their age must leave out the delay as the parent's does.
+    let delay = local.store.jobs.first_delay(index);
+    if delay > Millis(0) {
+        extras.set(FIRST_DELAY, &delay.0.to_le_bytes());
+    }
     let body = match job.body().to_body() {
         Some(Body::Small(bytes)) if bytes.len() >= SHARED_FROM => Body::Shared(Arc::new(bytes.into())),
         body => body.unwrap_or_else(|| Body::copied(b"")),
