@@ -71,7 +71,7 @@ impl Store {
     /// Counts that a job came back to its queue, and tells the other holders.
     fn was_queued_again(&mut self, index: JobIndex, cause: Cause, counts: Counts) {
         self.clear_progress(index);
-        if cause != Cause::Moved
+        if !matches!(cause, Cause::Moved | Cause::First)
             && let Some(queue) = self.queues.queue_mut(self.jobs[index].queue)
         {
             queue.count_queued_again();
