@@ -38,3 +38,24 @@ impl<'a> Decimal<'a> {
         by_sign.then(if self.is_negative { by_magnitude.reverse() } else { by_magnitude })
     }
 }
+
+/// Numbers with a larger exponent are compared as text. It covers all 64-bit floats.
+const MAX_EXPONENT: u16 = 400;
+
+/// Writes `1.5e3` as `1500`. `None` for anything but a number with an exponent.
+pub(super) fn without_exponent(number: &[u8]) -> Option<String> {
+    let (mantissa, exponent) = str::from_utf8(number).ok()?.split_once(['e', 'E'])?;
+    Decimal::parse(mantissa.as_bytes())?;
+    let mantissa = mantissa.trim_start_matches('+');
+    let exponent = exponent.parse::<i16>().ok().filter(|exponent| exponent.unsigned_abs() <= MAX_EXPONENT)?;
+    let (sign, mantissa) = mantissa.split_at(usize::from(mantissa.starts_with('-')));
+    let (whole, fraction) = mantissa.split_once('.').unwrap_or((mantissa, ""));
+    let zeros = "0".repeat(exponent.unsigned_abs().into());
+    let (digits, point) = match exponent {
+        ..0 => (format!("{zeros}{whole}{fraction}"), whole.len()),
+        0.. => (format!("{whole}{fraction}{zeros}"), whole.len() + zeros.len()),
+    };
+    let (whole, fraction) = (digits[..point].trim_start_matches('0'), digits[point..].trim_end_matches('0'));
+    let (zero, point) = (if whole.is_empty() { "0" } else { "" }, if fraction.is_empty() { "" } else { "." });
+    Some(format!("{sign}{zero}{whole}{point}{fraction}"))
+}

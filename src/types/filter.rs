@@ -21,7 +21,7 @@ use std::fmt;
 use std::hash::{BuildHasher as _, BuildHasherDefault, DefaultHasher};
 
 use super::Extras;
-use super::decimal::Decimal;
+use super::decimal::{Decimal, without_exponent};
 use super::extras::{ATTRIBUTES, Pairs};
 #[cfg(feature = "server")]
 pub(crate) use json::JsonBody;
@@ -211,6 +211,21 @@ impl Filter {
 }
 
 impl Expression {
+    /// Makes a condition. JSON numbers are compared without their exponents, so `BODY(n) = 1e3` also tests for `1000`.
+    fn condition(subject: Subject, test: Test) -> Expression {
+        let (Subject::Body(_), Test::Is(comparison, word @ Word { quoted: false, .. })) = (&subject, &test)
+        else {
+            return Expression::Condition(subject, test);
+        };
+        let (join, number): (fn(_) -> _, _) = match (comparison, without_exponent(&word.text)) {
+            (Comparison::Equal, Some(number)) => (Expression::Any, number),
+            (Comparison::Unequal, Some(number)) => (Expression::All, number),
+            _ => return Expression::Condition(subject, test),
+        };
+        let as_number = Test::Is(*comparison, Word { text: number.into(), quoted: false });
+        join(vec![Expression::Condition(subject.clone(), as_number), Expression::Condition(subject, test)])
+    }
+
     fn holds<'a>(&self, attributes: &'a [u8], in_body: &dyn Fn(&Path) -> Found<'a>) -> bool {
         match self {
             Expression::Any(parts) => parts.iter().any(|part| part.holds(attributes, in_body)),
@@ -276,7 +291,12 @@ fn key(name: &[u8], value: &[u8]) -> u64 {
 impl Comparison {
     /// Numbers are compared as numbers, everything else byte by byte, which is right for dates that begin with the year.
     fn holds(self, value: &[u8], other: &Word) -> bool {
-        let order = match (Decimal::parse(value), Decimal::parse(&other.text)) {
+        // A word such as `1e5` may be a name or a hash, so it is a number only where an order is asked for.
+        let is_ordering = !matches!(self, Comparison::Equal | Comparison::Unequal);
+        let plain = [value, &other.text].map(|text| is_ordering.then(|| without_exponent(text)).flatten());
+        let [number, other_number] = [(&plain[0], value), (&plain[1], &other.text)]
+            .map(|(plain, text)| Decimal::parse(plain.as_ref().map_or(text, String::as_bytes)));
+        let order = match (number, other_number) {
             (Some(value), Some(number)) if !other.quoted => value.compare(number),
             _ => value.cmp(&other.text),
         };
@@ -392,7 +412,7 @@ impl Parser<'_> {
             }
             _ => Subject::Attribute(value(&mut self.rest, "the name of an attribute")?),
         };
-        Ok(Expression::Condition(subject, test(&mut self.rest)?))
+        Ok(Expression::condition(subject, test(&mut self.rest)?))
     }
 
     /// Dots and commas separate the keys. What is quoted is one key.

@@ -10,15 +10,13 @@ use std::collections::BTreeMap;
 use serde_json::value::RawValue;
 
 use super::{Found, Path};
-
-/// Numbers with a larger exponent are compared as text. It covers all 64-bit floats.
-const MAX_EXPONENT: u16 = 400;
+use crate::types::decimal::without_exponent;
 
 /// The body of one job.
 pub(crate) struct JsonBody<'a>(Option<Node<'a>>);
 
 struct Node<'a> {
-    json: &'a [u8],
+    json: Cow<'a, [u8]>,
     content: OnceCell<Content<'a>>,
 }
 
@@ -35,6 +33,7 @@ impl<'a> JsonBody<'a> {
     pub(crate) const MAX_LEN: usize = 1 << 20;
 
     pub(crate) fn new(body: &'a [u8]) -> JsonBody<'a> {
+        let body = body.strip_prefix("\u{feff}".as_bytes()).unwrap_or(body);
         let json = if body.len() <= JsonBody::MAX_LEN { body.trim_ascii_start() } else { b"" };
         JsonBody(Some(Node::new(if matches!(json.first(), Some(b'{' | b'[')) { json } else { b"" })))
     }
@@ -56,7 +55,11 @@ impl<'a> JsonBody<'a> {
 
 impl<'a> Node<'a> {
     fn new(json: &'a [u8]) -> Node<'a> {
-        Node { json, content: OnceCell::new() }
+        Node { json: json.into(), content: OnceCell::new() }
+    }
+
+    fn into_owned<'b>(self) -> Node<'b> {
+        Node { json: self.json.into_owned().into(), content: OnceCell::new() }
     }
 
     fn child(&self, key: &[u8]) -> Option<&Node<'a>> {
@@ -68,8 +71,48 @@ impl<'a> Node<'a> {
     }
 
     fn content(&self) -> &Content<'a> {
-        self.content.get_or_init(|| parse(self.json).unwrap_or(Content::Nothing))
+        self.content.get_or_init(|| {
+            let content = match &self.json {
+                Cow::Borrowed(json) => {
+                    parse(json).or_else(|| Some(parse(&with_finite_numbers(json)?)?.into_owned()))
+                }
+                Cow::Owned(json) => parse(json).map(Content::into_owned),
+            };
+            content.unwrap_or(Content::Nothing)
+        })
     }
+}
+
+impl Content<'_> {
+    fn into_owned<'b>(self) -> Content<'b> {
+        match self {
+            Content::Nothing => Content::Nothing,
+            Content::Text(text) => Content::Text(text.into_owned().into()),
+            Content::Object(members) => {
+                Content::Object(members.into_iter().map(|(key, node)| (key, node.into_owned())).collect())
+            }
+            Content::Array(items) => Content::Array(items.into_iter().map(Node::into_owned).collect()),
+        }
+    }
+}
+
+/// Makes valid JSON of the words `NaN` and `Infinity`, which Python's `json` module writes. `None` if the text has neither.
+///
+/// `NaN` becomes `null`, and `Infinity` a number beyond all 64-bit floats.
+fn with_finite_numbers(json: &[u8]) -> Option<Vec<u8>> {
+    let (mut valid, mut rest, mut is_in_string) = (Vec::new(), json, false);
+    while let Some(first) = rest.first() {
+        let (taken, written): (usize, &[u8]) = match first {
+            b'\\' if rest.len() > 1 => (2, &rest[..2]),
+            b'N' if !is_in_string && rest.starts_with(b"NaN") => (3, b"null"),
+            b'I' if !is_in_string && rest.starts_with(b"Infinity") => (8, b"1e309"),
+            _ => (1, &rest[..1]),
+        };
+        is_in_string ^= *first == b'"';
+        valid.extend_from_slice(written);
+        rest = &rest[taken..];
+    }
+    (valid != json).then_some(valid)
 }
 
 /// Reads one level. Below the root, `json` is known to be valid.
@@ -93,26 +136,36 @@ fn parse(json: &[u8]) -> Option<Content<'_>> {
     })
 }
 
-/// `1.5e3` as `1500`, since filters know only plain decimals. `None` for anything without an exponent.
-fn without_exponent(number: &[u8]) -> Option<String> {
-    let (mantissa, exponent) = str::from_utf8(number).ok()?.split_once(['e', 'E'])?;
-    let exponent = exponent.parse::<i16>().ok().filter(|exponent| exponent.unsigned_abs() <= MAX_EXPONENT)?;
-    let (sign, mantissa) = mantissa.split_at(usize::from(mantissa.starts_with('-')));
-    let (whole, fraction) = mantissa.split_once('.').unwrap_or((mantissa, ""));
-    let zeros = "0".repeat(exponent.unsigned_abs().into());
-    let (digits, point) = match exponent {
-        ..0 => (format!("{zeros}{whole}{fraction}"), whole.len()),
-        0.. => (format!("{whole}{fraction}{zeros}"), whole.len() + zeros.len()),
-    };
-    let (whole, fraction) = (digits[..point].trim_start_matches('0'), digits[point..].trim_end_matches('0'));
-    let (zero, point) = (if whole.is_empty() { "0" } else { "" }, if fraction.is_empty() { "" } else { "." });
-    Some(format!("{sign}{zero}{whole}{point}{fraction}"))
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
     use crate::types::{Extras, Filter};
+
+    #[test]
+    fn exponents_byte_order_marks_and_numbers_of_python_are_read() {
+        let python =
+            r#"{"a": NaN, "s": "NaN \" Infinity", "in": {"up": Infinity, "down": [-Infinity]}, "n": 7}"#;
+        for (filter, body, expected) in [
+            ("BODY(n) > 1e3", r#"{"n": 200}"#, false),
+            ("BODY(n) > 1e3", r#"{"n": 1001}"#, true),
+            ("BODY(n) <= 2.5E-1", r#"{"n": 0.25}"#, true),
+            ("BODY(n) = 1e3", r#"{"n": 1000}"#, true),
+            ("BODY(n) != 1e3", r#"{"n": 1e3}"#, false),
+            ("BODY(n) = 1e3", r#"{"n": "1e3"}"#, true),
+            ("BODY(n) = '1e3'", r#"{"n": 1000}"#, false),
+            ("BODY(n) = 7", "\u{feff}{\"n\": 7}", true),
+            ("BODY(n) = 7 AND BODY(in.up) > 1e308 AND BODY(in.down.0) < 0", python, true),
+            ("BODY(s) = 'NaN \" Infinity'", python, true),
+            ("BODY(a) EXISTS", python, false),
+        ] {
+            let parsed = Filter::parse(filter.as_bytes()).expect("it is a filter");
+            assert_eq!(
+                parsed.admits_job(&Extras::NONE, &JsonBody::new(body.as_bytes())),
+                expected,
+                "{filter} of {body}"
+            );
+        }
+    }
 
     fn admits(filter: &str, body: &str) -> bool {
         Filter::parse(filter.as_bytes())
