@@ -15,16 +15,18 @@
 
 #[cfg(feature = "server")]
 mod json;
+#[cfg(feature = "server")]
+mod keys;
 
 use std::fmt;
-#[cfg(feature = "server")]
-use std::hash::{BuildHasher as _, BuildHasherDefault, DefaultHasher};
 
 use super::Extras;
 use super::decimal::{Decimal, without_exponent};
 use super::extras::{ATTRIBUTES, Pairs};
 #[cfg(feature = "server")]
 pub(crate) use json::JsonBody;
+#[cfg(feature = "server")]
+pub(crate) use keys::{BodyField, FilterKey};
 
 /// Most bytes of a filter.
 const MAX_LEN: usize = 4096;
@@ -197,17 +199,6 @@ impl Filter {
     pub(crate) fn admits_job(&self, extras: &Extras<'_>, body: &JsonBody<'_>) -> bool {
         self.root.holds(extras.get(ATTRIBUTES).unwrap_or_default(), &|path| body.find(path))
     }
-
-    /// A job that passes has one of these keys, by which many filters are searched. None if the filter requires no value of an
-    /// attribute, or allows many.
-    pub(crate) fn keys(&self) -> Vec<u64> {
-        self.root.keys().unwrap_or_default()
-    }
-
-    /// One key for each attribute of a job.
-    pub(crate) fn keys_of_job(extras: &Extras<'_>) -> impl Iterator<Item = u64> {
-        Pairs::new(extras.get(ATTRIBUTES).unwrap_or_default()).map(|(name, value)| key(name, value))
-    }
 }
 
 impl Expression {
@@ -249,23 +240,6 @@ impl Expression {
             Expression::Condition(..) => {}
         }
     }
-
-    #[cfg(feature = "server")]
-    fn keys(&self) -> Option<Vec<u64>> {
-        const MOST_KEYS: usize = 16;
-        let keys = match self {
-            Expression::Any(parts) => parts.iter().map(Self::keys).collect::<Option<Vec<_>>>()?.concat(),
-            Expression::All(parts) => parts.iter().find_map(Self::keys)?,
-            Expression::Condition(Subject::Attribute(name), Test::Is(Comparison::Equal, word)) => {
-                vec![key(name, &word.text)]
-            }
-            Expression::Condition(Subject::Attribute(name), Test::In(values)) => {
-                values.iter().map(|value| key(name, value)).collect()
-            }
-            Expression::Condition(..) => return None,
-        };
-        (keys.len() <= MOST_KEYS).then_some(keys)
-    }
 }
 
 impl Test {
@@ -280,12 +254,6 @@ impl Test {
             (Test::Is(comparison, other), Found::Text(value)) => comparison.holds(value, other),
         }
     }
-}
-
-/// The same for all spellings of a number.
-#[cfg(feature = "server")]
-fn key(name: &[u8], value: &[u8]) -> u64 {
-    BuildHasherDefault::<DefaultHasher>::new().hash_one((name, Decimal::parse(value).ok_or(value)))
 }
 
 impl Comparison {

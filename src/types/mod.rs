@@ -53,7 +53,7 @@ pub use ended::{Comings, EndReason, Ended};
 pub use extras::Extras;
 pub use figures::{Holdups, QueueFigures};
 #[cfg(feature = "server")]
-pub(crate) use filter::JsonBody;
+pub(crate) use filter::{BodyField, FilterKey, JsonBody};
 pub use filter::{Filter, FilterError};
 pub use job_id::{JobId, JobIdError};
 pub use job_image::{Form, ImageError, JobImage};

@@ -43,6 +43,10 @@ impl<'a> JsonBody<'a> {
         JsonBody(None)
     }
 
+    pub(crate) fn is_unknown(&self) -> bool {
+        self.0.is_none()
+    }
+
     pub(super) fn find(&self, path: &Path) -> Found<'_> {
         let Some(root) = &self.0 else { return Found::Unknown };
         match path.iter().try_fold(root, |node, key| node.child(key)).map(Node::content) {

@@ -1,12 +1,13 @@
 //! The bindings of one topic or pattern.
 //!
-//! Bindings whose filters require a value of an attribute are indexed by that value. So a job is tested against those that it may
-//! pass, however many subscribers want other values.
+//! Bindings whose filters require a value of an attribute or of a field of the body are indexed by that value. So a job is tested
+//! only against those that it may pass, however many subscribers want other values.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use crate::engine::api::policy::binding::Binding;
+use crate::types::{BodyField, FilterKey};
 use crate::types::{Extras, Filter, JsonBody, Stamp};
 
 type Queue = Arc<[u8]>;
@@ -17,6 +18,8 @@ pub(crate) struct Bindings {
     general: BTreeMap<Queue, Binding>,
     indexed: BTreeMap<Queue, Binding>,
     by_key: BTreeSet<(u64, Queue)>,
+    /// The fields of the body that keys are made of, and how many keys each has.
+    keyed_fields: BTreeMap<BodyField, usize>,
     bytes: usize,
     /// How many of them have a filter with BODY.
     body_readers: usize,
@@ -31,7 +34,10 @@ impl Bindings {
         self.body_readers += usize::from(reads_body(&binding));
         *self.stamps.entry(stamp).or_default() += 1;
         let (queue, keys) = (Queue::from(&*binding.queue), keys_of(&binding));
-        self.by_key.extend(keys.iter().map(|key| (*key, queue.clone())));
+        self.by_key.extend(keys.iter().map(|key| (key.hash, queue.clone())));
+        for field in keys.iter().filter_map(|key| key.field.clone()) {
+            *self.keyed_fields.entry(field).or_default() += 1;
+        }
         if keys.is_empty() { &mut self.general } else { &mut self.indexed }.insert(queue, binding);
     }
 
@@ -39,7 +45,12 @@ impl Bindings {
         let removed = self.general.remove_entry(queue).or_else(|| self.indexed.remove_entry(queue));
         let Some((queue, binding)) = removed else { return };
         for key in keys_of(&binding) {
-            self.by_key.remove(&(key, queue.clone()));
+            self.by_key.remove(&(key.hash, queue.clone()));
+            if let Some(field) = key.field
+                && let Some(count) = self.keyed_fields.remove(&field).filter(|count| *count > 1)
+            {
+                self.keyed_fields.insert(field, count - 1);
+            }
         }
         self.body_readers -= usize::from(reads_body(&binding));
         self.bytes -= Binding::bytes_for(&queue);
@@ -75,7 +86,8 @@ impl Bindings {
     pub(crate) fn queues_for(&self, extras: &Extras<'_>, body: &JsonBody<'_>) -> Vec<&[u8]> {
         let admits =
             |binding: &&Binding| binding.filter.as_ref().is_none_or(|filter| filter.admits_job(extras, body));
-        let mut queues: Vec<&[u8]> = self.candidates(extras).filter(admits).map(|it| &*it.queue).collect();
+        let mut queues: Vec<&[u8]> =
+            self.candidates(extras, body).filter(admits).map(|it| &*it.queue).collect();
         if !self.indexed.is_empty() {
             queues.sort();
             queues.dedup();
@@ -83,13 +95,17 @@ impl Bindings {
         queues
     }
 
-    fn candidates(&self, extras: &Extras<'_>) -> impl Iterator<Item = &Binding> {
+    fn candidates(&self, extras: &Extras<'_>, body: &JsonBody<'_>) -> impl Iterator<Item = &Binding> {
         let with_key = |key| {
             let found =
                 self.by_key.range((key, Queue::default())..).take_while(move |(other, _)| *other == key);
             found.map(|(_, queue)| &self.indexed[queue])
         };
-        self.general.values().chain(Filter::keys_of_job(extras).flat_map(with_key))
+        let keys = Filter::keys_of_attributes(extras)
+            .chain(self.keyed_fields.keys().filter_map(|field| field.key_in(body)));
+        // A body that is not at hand may have any value.
+        let all = (body.is_unknown() && !self.keyed_fields.is_empty()).then(|| self.indexed.values());
+        self.general.values().chain(all.into_iter().flatten()).chain(keys.flat_map(with_key))
     }
 }
 
@@ -97,7 +113,7 @@ fn reads_body(binding: &Binding) -> bool {
     binding.filter.as_ref().is_some_and(Filter::reads_body)
 }
 
-fn keys_of(binding: &Binding) -> Vec<u64> {
+fn keys_of(binding: &Binding) -> Vec<FilterKey> {
     binding.filter.as_ref().map_or(Vec::new(), Filter::keys)
 }
 
@@ -130,7 +146,10 @@ mod tests {
         (0..1000).for_each(|n| bindings.insert(binding(n, &format!("size > 1 AND customer = {n}")), STAMP));
         let job = job(&[("customer", "007.0"), ("size", "2")]);
         assert_eq!(
-            (bindings.candidates(&job).count(), bindings.queues_for(&job, &JsonBody::new(b""))),
+            (
+                bindings.candidates(&job, &JsonBody::new(b"")).count(),
+                bindings.queues_for(&job, &JsonBody::new(b""))
+            ),
             (1, vec![&b"7"[..]])
         );
     }
