@@ -3,6 +3,7 @@
 use super::admit::{self, Spec};
 use super::costs::check_memory_for;
 use super::origin::Origin;
+use super::routes::{self, Routes};
 use super::targets;
 use crate::engine::api::request::AddJobs;
 use crate::engine::api::{AddJob, ClientId, Effects, Hold, Refusal, Replication, Reply};
@@ -59,18 +60,26 @@ pub(crate) fn add_jobs(
         return out.reply(client, Reply::Refused(Refusal::RecordsTooLarge));
     }
     let (batch, queue) = (Some(usage), model.queue);
-    let draft = match admit::admit(local, replicator, Spec { batch, ..Spec::of(model) }, Origin::Client) {
+    let routes_by_body = targets::routes_by_body(&local.store, queue);
+    let routes = routes_by_body.then(|| Routes::find(&local.store, queue, &model.extras, &bodies));
+    let spec = Spec { batch, queues_per_job: routes.as_ref().map(Routes::queues_per_job), ..Spec::of(model) };
+    let mut draft = match admit::admit(local, replicator, spec, Origin::Client) {
         Ok(draft) => draft,
         Err(refusal) => return out.reply(client, Reply::Refused(refusal)),
     };
     local.store.agenda.effort.add_jobs(bodies.len());
-    let routes_by_body = targets::routes_by_body(&local.store, queue);
+    let own_extras = routes.map(|routes| {
+        let all = routes.extras(&draft.extras);
+        // Each job begins as a clone of the draft, which must not carry the model's long lists.
+        draft.extras = routes::with_first_targets(&draft.extras, 0);
+        all
+    });
+    let mut own_extras = own_extras.into_iter().flatten();
     let make = |(number, body): (u64, BodyArg<'_>)| {
         let ctime = draft.ctime.map(|first| Ctime(first.0 + number));
-        let extras =
-            routes_by_body.then(|| targets::narrow_targets(&local.store, queue, &draft.extras, body.bytes()));
+
         let mut draft = Draft { body: body.into(), ctime, ..draft.clone() };
-        if let Some(extras) = extras {
+        if let Some(extras) = own_extras.next() {
             draft.extras = extras;
         }
         local.make(draft)

@@ -8,7 +8,7 @@ use std::num::NonZeroU16;
 use super::costs::{check_full_node, check_memory_for, check_tenants_for_records, purpose_for_tenants};
 use super::origin::Origin;
 use super::targets::Content;
-use super::{room, targets};
+use super::{room, routes, targets};
 use crate::bus::Features;
 use crate::engine::api::policy::values::{GroupOrder, Overflow, Rate};
 use crate::engine::api::{AddJob, JobBody, Policy, Refusal, Replication};
@@ -31,12 +31,14 @@ pub(crate) struct Spec<'a> {
     pub(crate) source: Option<JobIndex>,
     /// All jobs of the batch for which it is the model.
     pub(crate) batch: Option<Usage>,
+    /// For a batch that a topic routes by its bodies: how many bound queues a job has on average.
+    pub(crate) queues_per_job: Option<usize>,
 }
 
 impl<'a> Spec<'a> {
     #[inline(always)]
     pub(crate) fn of(job: AddJob<'a>) -> Spec<'a> {
-        Spec { job, id: None, source: None, batch: None }
+        Spec { job, id: None, source: None, batch: None, queues_per_job: None }
     }
 }
 
@@ -61,7 +63,7 @@ pub(crate) fn admit(
     spec: Spec<'_>,
     origin: Origin,
 ) -> Result<Draft, Refusal> {
-    let Spec { mut job, id, source, batch } = spec;
+    let Spec { mut job, id, source, batch, queues_per_job } = spec;
     if origin.obeys_limits()
         && (local.store.is_short_of_memory() || local.store.disk.budget.is_low || local.store.disk.fails)
     {
@@ -98,7 +100,10 @@ pub(crate) fn admit(
         && source.is_none_or(|source| Some(local.store.jobs[source].queue) != name)
         && room::check_room(&local.store, replicator, &job, usage_of(&job, stored).bytes)?;
     if policy.says_more {
-        charge(&mut local.store, &job, &policy, origin, source, batch)?;
+        let average = queues_per_job.map(|count| {
+            AddJob::plain(job.queue, BodyArg::Borrowed(b""), routes::with_first_targets(&job.extras, count))
+        });
+        charge(&mut local.store, average.as_ref().unwrap_or(&job), &policy, origin, source, batch)?;
         policy.add_keep(&mut job.extras);
     }
     let queue = name.unwrap_or_else(|| local.store.queues.intern(job.queue));

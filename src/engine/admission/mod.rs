@@ -6,5 +6,6 @@ pub(crate) mod costs;
 pub(crate) mod origin;
 pub(crate) mod owned;
 pub(crate) mod room;
+mod routes;
 pub(crate) mod targets;
 pub(crate) mod unique;

@@ -13,7 +13,7 @@ use crate::engine::store::policy::map::{Bindings, QueuePolicy};
 use crate::engine::store::{Job, Store, Usage, is_derived};
 use crate::types::extras::{FOR_NOW, GROUP, MAX_TARGETS, Pairs, STAYS, TARGET_TTLS, TARGETS};
 use crate::types::value::Value as _;
-use crate::types::{Extras, JsonBody, Millis, Span32, UnixMillis};
+use crate::types::{JsonBody, Millis, Span32, UnixMillis};
 
 /// After what time without a sign of the node that added it another holder fans a job out.
 const FAN_OUT_AGAIN: Millis = Millis(2000);
@@ -24,7 +24,7 @@ pub(super) enum Content {
     Own,
     /// That of this job, which may be spilled.
     Source(JobIndex),
-    /// The job is the model of a batch. It lists the queues that any body could reach, for [`narrow_targets`].
+    /// The job is the model of a batch. It lists the queues that any body could reach: see `routes.rs`.
     Batch,
 }
 
@@ -214,23 +214,6 @@ pub(crate) fn unwanted_by(store: &Store, job: &Job) -> Option<BTreeSet<Box<[u8]>
 /// Whether a binding of the topic has a filter with BODY.
 pub(super) fn routes_by_body(store: &Store, topic: &[u8]) -> bool {
     store.queues.policies.bindings(topic).any(Bindings::read_bodies)
-}
-
-/// The extras of a batch's model, without the bound queues whose filters reject this body.
-pub(super) fn narrow_targets(
-    store: &Store,
-    topic: &[u8],
-    model: &Extras<'_>,
-    body: &[u8],
-) -> Extras<'static> {
-    let Some(all) = model.get(TARGETS) else { return model.to_static() };
-    let (body, mut targets) = (JsonBody::new(body), Vec::new());
-    let bindings = store.queues.policies.bindings(topic);
-    let queues: BTreeSet<&[u8]> = bindings.flat_map(|bindings| bindings.queues_for(model, &body)).collect();
-    Pairs::new(all)
-        .filter(|(queue, _)| queues.contains(queue))
-        .for_each(|pair| Pairs::push(&mut targets, pair));
-    model.with(TARGETS, &targets)
 }
 
 /// Whether every member can read a job whose lists of bound queues take so many bytes, beside its other extras.
