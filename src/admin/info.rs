@@ -52,6 +52,8 @@ pub(crate) struct InfoSource<'a> {
     pub(crate) commands: Vec<CommandUse<'a>>,
     /// What uses the memory, if known.
     pub(crate) memory_parts: Option<MemoryParts>,
+    /// How many jobs have matched no binding of their topic, if known.
+    pub(crate) unmatched_jobs: Option<u64>,
     /// The bodies on disk, if known.
     pub(crate) spill: Option<SpillFacts>,
     /// The disk of the AOF, while that is in use.
@@ -404,6 +406,9 @@ fn jobs(source: &InfoSource<'_>, page: &mut Page) {
         for (reason, count) in jobs.ended.iter() {
             page.field(&format!("jobs_ended_{}", reason.word()), count);
         }
+    }
+    if let Some(count) = source.unmatched_jobs {
+        page.field("jobs_unmatched", count);
     }
 }
 

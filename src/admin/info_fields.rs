@@ -101,6 +101,7 @@ pub(super) const SECTIONS: [Section; 11] = [
             ("jobs_ended_dropped", "jobs dropped from a full queue"),
             ("jobs_ended_distributed", "jobs fanned out from a topic"),
             ("jobs_ended_unanswered", "prepared jobs that were never resolved"),
+            ("jobs_unmatched", "jobs that matched no binding of their topic"),
         ],
     },
     Section {

@@ -76,6 +76,7 @@ impl<'a> InfoSource<'a> {
             bus: self.bus,
             commands: self.commands.clone(),
             memory_parts: None,
+            unmatched_jobs: None,
             unmet_seeds: None,
             health: None,
             spill: None,

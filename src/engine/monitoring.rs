@@ -84,6 +84,11 @@ impl Monitoring<'_> {
         failed.union(nodes.avoided()).iter().map(describe).collect()
     }
 
+    /// How many jobs have matched no binding of their topic since the start.
+    pub(crate) fn unmatched_jobs(self) -> u64 {
+        self.0.store.statistics.unmatched_jobs
+    }
+
     /// The names of the members that say that they take no replicas.
     pub(crate) fn full_peers(self) -> Vec<String> {
         let nodes = &self.0.nodes;

@@ -84,6 +84,7 @@ fn info(edit: impl FnOnce(&mut InfoSource<'_>), section: Option<&str>) -> String
         },
         commands: vec![CommandUse { name: "ping", calls: 2, nanos: 3_000 }],
         memory_parts: Some(MemoryParts { results: 5, ..MemoryParts::default() }),
+        unmatched_jobs: Some(2),
         unmet_seeds: Some(0),
         health: Some(Default::default()),
         spill: Some(SpillFacts::default()),
@@ -252,6 +253,7 @@ fn counted_jobs_stand_at_the_end_of_their_section() {
         "jobs_ended_dropped:0",
         "jobs_ended_distributed:0",
         "jobs_ended_unanswered:0",
+        "jobs_unmatched:2",
     ];
     assert_eq!(text, lines(&[&expected[..], &["jobs_acked:4"], &ended].concat()));
 }

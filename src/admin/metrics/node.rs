@@ -206,6 +206,9 @@ pub(super) const FAMILIES: &[Family] = &[
         let parts = source.info.memory_parts.unwrap_or_default().named();
         parts.into_iter().for_each(|(part, bytes)| out.labelled(&[("part", part)], bytes));
     }),
+    family!(Counter "disque_jobs_unmatched_total" [""]
+        "Jobs that matched no binding of their topic, and so reached no queue.",
+        |source, out| out.int(source.info.unmatched_jobs.unwrap_or_default())),
     family!(Counter "disque_results_evicted_total" [""]
         "Results evicted to make room for jobs.",
         |source, out| out.int(source.info.memory_parts.unwrap_or_default().evicted_results)),

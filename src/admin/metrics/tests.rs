@@ -40,6 +40,7 @@ fn answer() -> String {
         },
         commands: vec![CommandUse { name: "ping", calls: 2, nanos: 3_000 }],
         memory_parts: None,
+        unmatched_jobs: None,
         unmet_seeds: None,
         health: None,
         spill: None,

@@ -112,7 +112,7 @@ impl Local {
 
     /// The background work of the store and of the policies.
     pub(crate) fn do_store_work(&mut self, out: &mut Effects) {
-        self.store.statistics.losses.report(self.store.now);
+        self.store.report_losses();
         self.store.expire_outcomes();
         self.store.go_on_purging_outcomes();
         self.store.go_on_counting();

@@ -105,7 +105,10 @@ pub(crate) struct Store {
 #[derive(Default)]
 pub(crate) struct Statistics {
     pub(crate) ended: Ended,
-    pub(crate) losses: Losses,
+    expiries: Losses,
+    unmatched: Losses,
+    /// How many jobs have matched no binding of their topic since the start.
+    pub(crate) unmatched_jobs: u64,
     pub(crate) timing: Timing,
 }
 
@@ -141,7 +144,8 @@ impl Store {
         let has_pass =
             self.tenants.are_counting() || self.outcomes.are_being_purged() || self.queues.sweep.is_some();
         [
-            self.statistics.losses.next_deadline(),
+            self.statistics.expiries.next_deadline(),
+            self.statistics.unmatched.next_deadline(),
             self.outcomes.next_deadline(),
             has_pass.then_some(self.now),
             self.queues.policies.next_pause_end(),

@@ -114,6 +114,7 @@ impl Telemetry {
             bus: owners.bus,
             commands: self.stats.used(&names),
             memory_parts: Some(engine.monitoring().memory_parts()),
+            unmatched_jobs: Some(engine.monitoring().unmatched_jobs()),
             spill: Some(owners.spill),
             reserve: owners.reserve,
             unmet_seeds: Some(engine.unmet_seeds()),

@@ -111,6 +111,11 @@ pub(crate) fn fan_out(local: &mut Local, replicator: &mut Replicator, index: Job
     // After a takeover the former owner may have made the same jobs.
     let is_first = local.store.jobs[index].term() == 0;
     let jobs = make_bound_jobs(local, replicator, index, None, Millis(0));
+    if Pairs::new(local.store.jobs.extras_at(index).get(TARGETS).unwrap_or_default())
+        .all(|(queue, _)| unwanted.contains(queue))
+    {
+        local.store.count_unmatched(index);
+    }
     // They make their replicas when they hear of this, and only then know the jobs that are queued.
     let id = local.store.jobs[index].id;
     replicator.end_known(local, index, EndReason::Distributed, out);

@@ -71,9 +71,23 @@ impl Store {
         }
         self.record_outcome(index, why);
         if why == EndReason::Expired {
-            let say_at = self.statistics.losses.add(self.queues.name(self.jobs[index].queue), self.now);
+            let say_at = self.statistics.expiries.add(self.queues.name(self.jobs[index].queue), self.now);
             self.agenda.work_by(say_at);
         }
+    }
+
+    /// Counts and logs a job that ends in its topic without a bound job.
+    #[cold]
+    pub(crate) fn count_unmatched(&mut self, index: JobIndex) {
+        self.statistics.unmatched_jobs += 1;
+        let say_at = self.statistics.unmatched.add(self.queues.name(self.jobs[index].queue), self.now);
+        self.agenda.work_by(say_at);
+    }
+
+    /// Logs the jobs that have ended without reaching a worker, if it is time to.
+    pub(crate) fn report_losses(&mut self) {
+        self.statistics.expiries.report_expired(self.now);
+        self.statistics.unmatched.report_unmatched(self.now);
     }
 
     /// The body of a job that is done is not needed any more.

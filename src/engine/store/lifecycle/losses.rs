@@ -1,23 +1,23 @@
-//! Jobs whose time to live was over before anybody had done them: said in the log, so that no work goes in silence.
+//! Logs jobs that end without reaching a worker, so that no work disappears silently.
 //!
-//! Jobs that were added together expire together. So a line waits for a second, says how many there were, and the next one
-//! about any queue follows after a minute at the earliest.
+//! Such jobs come in bursts. So a line waits for a second and says how many there were, and the next one of its kind follows after
+//! a minute at the earliest.
 
 use std::collections::BTreeMap;
 
 use crate::types::{Millis, UnixMillis};
 
-/// How long expired jobs are gathered before a line says how many there are.
+/// How long jobs are gathered before a line says how many there are.
 const GATHERING: Millis = Millis(1000);
-/// How long the log is quiet about expired jobs after it has spoken of them.
+/// How long the log is quiet about such jobs after it has spoken of them.
 const QUIET: Millis = Millis(60_000);
-/// How many queues are named at a time. What expires in more queues is summed.
+/// How many queues are named at a time. The jobs of further queues are summed.
 const QUEUES_NAMED: usize = 16;
 
-/// How many jobs expired, by the name of their queue.
+/// How many jobs were lost, by the name of their queue.
 type ByQueue = BTreeMap<Box<[u8]>, u64>;
 
-/// Expired jobs that the log has not mentioned yet.
+/// The jobs that were lost for one reason, and that the log has not mentioned yet.
 #[derive(Debug, Default)]
 pub(crate) struct Losses {
     by_queue: ByQueue,
@@ -52,8 +52,8 @@ impl Losses {
         Some((std::mem::take(&mut self.by_queue), std::mem::take(&mut self.in_others)))
     }
 
-    /// Says in the log what has expired, if it is time to.
-    pub(crate) fn report(&mut self, now: UnixMillis) {
+    /// Logs these jobs as expired, if it is time to.
+    pub(super) fn report_expired(&mut self, now: UnixMillis) {
         let Some((by_queue, in_others)) = self.take_due(now) else { return };
         for (queue, jobs) in by_queue {
             let queue = String::from_utf8_lossy(&queue);
@@ -61,6 +61,18 @@ impl Losses {
         }
         if in_others > 0 {
             tracing::warn!(jobs = in_others, "jobs expired in other queues, too");
+        }
+    }
+
+    /// Logs that these jobs have matched no binding, if it is time to.
+    pub(super) fn report_unmatched(&mut self, now: UnixMillis) {
+        let Some((by_topic, in_others)) = self.take_due(now) else { return };
+        for (topic, jobs) in by_topic {
+            let topic = String::from_utf8_lossy(&topic);
+            tracing::warn!(%topic, jobs, "jobs matched no binding and were dropped; filters find no fields in a body over 1 MiB");
+        }
+        if in_others > 0 {
+            tracing::warn!(jobs = in_others, "jobs matched no binding in other topics, too");
         }
     }
 }
