@@ -42,6 +42,8 @@ pub enum CommandError {
     DelayNotADuration,
     /// ADDJOB gives a job too many attributes, or their text is too long.
     TooManyAttributes,
+    /// BARRIER stands where it is the name of an attribute, and an option follows.
+    BarrierAmongAttributes,
     /// PRIORITY is out of its range.
     PriorityRange,
     /// GROUP with no name, or with one that is too long.
@@ -277,6 +279,9 @@ impl CommandError {
             CommandError::ResultTooLong => RESULT_LENGTH,
             CommandError::ReplayNameTooLong => "ERR the NAME of a REPLAY has at most 1024 bytes",
             CommandError::TooManyAttributes => TOO_MANY_ATTRIBUTES,
+            CommandError::BarrierAmongAttributes => {
+                "ERR BARRIER after ATTR would be an attribute; put it before ATTR, or write ATTR BARRIER value"
+            }
             CommandError::MaxlenNotPositive => "ERR MAXLEN must be a positive number",
             CommandError::SyncAndAsync => {
                 "ERR SYNC waits until the job is on disks, and ASYNC for nothing; give one of them"

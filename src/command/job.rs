@@ -3,6 +3,7 @@
 use std::num::{NonZeroU16, NonZeroU64};
 
 use super::arguments;
+use super::barrier::check_barrier;
 use super::error::CommandError;
 use super::options::{self, OptionRow};
 use super::spec::{ArgDoc, ArgType, Arity, CommandSpec, Flags, Group, Repeats, Runs};
@@ -403,6 +404,7 @@ pub(super) fn parse_addjob(args: Args<'_>) -> Result<Request<'_>, CommandError> 
     }
     let mut options = AddJobOptions::NONE;
     options::parse(&ADDJOB_OPTIONS[..OPTIONS], &args, 4, &mut options, options::refuse)?;
+    check_barrier(&args, 4, &options.extras)?;
     addjob_with(args, options)
 }
 
@@ -428,6 +430,7 @@ const MOST_TOGETHER: usize = 10_000;
 fn parse_addjobs(args: Args<'_>) -> Result<Request<'_>, CommandError> {
     let mut options = AddJobOptions::NONE;
     options::parse(&ADDJOB_OPTIONS, &args, 3, &mut options, options::refuse)?;
+    check_barrier(&args, 3, &options.extras)?;
     let first = options.first_body;
     if first == 0 {
         return Err(CommandError::BodiesMissing);
@@ -461,6 +464,7 @@ pub(super) fn parse_job_options(
 ) -> Result<(AddJob<'static>, Option<Unique>), CommandError> {
     let mut options = AddJobOptions::NONE;
     options::parse(&ADDJOB_OPTIONS[..OPTIONS], args, first, &mut options, options::refuse)?;
+    check_barrier(args, first, &options.extras)?;
     let replication = options.replication()?;
     let AddJobOptions { replicate, ttl, retry, delay, at, maxlen, extras, unique, .. } = options;
     if unique.as_ref().is_some_and(|unique| unique.key.is_empty()) {

@@ -15,6 +15,7 @@
 
 mod ack;
 mod arguments;
+mod barrier;
 mod cluster;
 mod connection;
 mod cron;

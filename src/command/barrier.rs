@@ -1,0 +1,32 @@
+//! Tells the option BARRIER of ADDJOB from an attribute with that name.
+
+use super::error::CommandError;
+use super::job::job_option_arity;
+use crate::types::{Args, Extras, extras};
+
+/// Refuses a grouped job whose BARRIER was read as the name of an attribute, with the next option as its value.
+///
+/// Inside a list of attributes `barrier` is a name, since programs used it before the option existed. Such a program is told apart
+/// by a value that is no option, by an ATTR right before the name, or by a name in another case than its ATTR.
+pub(super) fn check_barrier(args: &Args<'_>, first: usize, extras: &Extras<'_>) -> Result<(), CommandError> {
+    let Some(attributes) = extras.get(extras::GROUP).and_then(|_| extras.get(extras::ATTRIBUTES)) else {
+        return Ok(());
+    };
+    let has_word = |word: &[u8]| args.iter().skip(first).any(|other| other == word);
+    let follows = |one: &[u8], next: &[u8]| {
+        (first + 1..args.len()).any(|at| args.at(at - 1) == one && args.at(at) == next)
+    };
+    let is_misread = |(name, value): (&[u8], &[u8])| {
+        let token: &[u8] = match name {
+            b"BARRIER" => b"ATTR",
+            b"barrier" => b"attr",
+            _ => return false,
+        };
+        job_option_arity(value).is_some() && has_word(token) && !follows(token, name)
+    };
+    if extras::Pairs::new(attributes).any(is_misread) {
+        Err(CommandError::BarrierAmongAttributes)
+    } else {
+        Ok(())
+    }
+}
