@@ -4,6 +4,7 @@
 
 use super::Store;
 use super::job::Job;
+use super::outcomes::OUTCOME_BYTES;
 use super::phase::Phase;
 use crate::engine::runtime::JobIndex;
 use crate::types::extras::{Pairs, TARGETS};
@@ -11,12 +12,19 @@ use crate::types::extras::{Pairs, TARGETS};
 /// How many jobs are sampled, and how many slots are searched for each.
 const SAMPLES: u64 = 64;
 const SLOTS_PER_SAMPLE: usize = 256;
-/// A job's frame and fixed fields, a reference to a segment, and a few options.
-const RECORD_BYTES: u64 = 116;
+/// A job's frame and fixed fields.
+const RECORD_BYTES: u64 = 84;
+/// What takes the place of a body that is in a segment.
+const REFERENCE_BYTES: u64 = 24;
+/// Options up to this length may be shared in memory, but each record repeats them.
+const SHARED_OPTIONS_BYTES: u64 = 96;
 const HOLDER_BYTES: u64 = 20;
+/// The record of a job's owner, which a job has once it has changed its owner or its stage.
 const OWNER_RECORD_BYTES: u64 = 64;
-/// The records of one delivery and of an end, without those that only shared jobs have.
+/// The records of one delivery and of an end, without those that only replicated jobs have.
 const END_BYTES: u64 = 96;
+/// What an outcome takes less in a file than in memory, where it has a row and indexes.
+const OUTCOME_INDEX_BYTES: usize = OUTCOME_BYTES - 64;
 /// From so many bytes of repeated bodies on, the file stores them once. Below that, it keeps the format of earlier releases.
 const SHARING_FROM: usize = 4 << 20;
 /// The same for so many bindings. Changing the format takes a rewrite, and their first fan-outs would not wait for it.
@@ -27,7 +35,10 @@ const SHARING_FROM_BINDINGS: usize = 8;
 pub(crate) struct Footprint {
     /// The size of a base written now.
     pub(crate) base: u64,
-    /// What delivering and acknowledging all jobs adds, including the fan-out of delayed topic jobs.
+    /// The room to reserve for delivering and acknowledging all jobs, including the fan-out of delayed topic jobs.
+    ///
+    /// A replicated job logs over three times as much as a local one until it ends. About half of that is reserved, since a node
+    /// with a full disk rewrites its file long before its workers have finished half of its jobs.
     pub(crate) to_drain: u64,
 }
 
@@ -50,13 +61,12 @@ impl Store {
         // Jobs whose records lie far apart still repeat their body.
         let repeated = self.memory.repeated_body_bytes();
         let repeated = repeated.min(SHARING_FROM).max(repeated / 8);
-        let others = self.memory.resident_body_bytes(jobs)
-            + repeated
-            + self.jobs.extras_bytes()
-            + self.outcomes.bytes();
+        let (options, reserved) = (self.jobs.extras_bytes(), self.jobs.reserved_bytes());
+        let outcomes = self.outcomes.bytes() - self.outcomes.len() * OUTCOME_INDEX_BYTES;
+        let others = self.memory.resident_body_bytes(jobs) + repeated + (options - reserved) + outcomes;
         Footprint {
             base: (sum.base / sampled).saturating_mul(jobs as u64) + others as u64,
-            to_drain: (sum.to_drain / sampled).saturating_mul(jobs as u64),
+            to_drain: (sum.to_drain / sampled).saturating_mul(jobs as u64) + reserved as u64,
         }
     }
 
@@ -75,9 +85,14 @@ impl Store {
 
 fn footprint_without_body(store: &Store, job: &Job) -> Footprint {
     let holders = job.holders().len() as u64 * HOLDER_BYTES;
-    let owner = if job.is_shared() { OWNER_RECORD_BYTES } else { 0 };
-    let base = RECORD_BYTES + holders + owner + store.queues.name_of(job).map_or(0, <[u8]>::len) as u64;
-    let end = END_BYTES + if job.is_shared() { 3 * owner + 2 * holders } else { 0 };
+    let has_owner_record = job.is_shared() && (job.term(), job.step()) != (0, 0);
+    let base = RECORD_BYTES
+        + holders
+        + if has_owner_record { OWNER_RECORD_BYTES } else { 0 }
+        + job.body().spilled().map_or(0, |_| REFERENCE_BYTES)
+        + SHARED_OPTIONS_BYTES.min(store.jobs.extras(job).bytes().len() as u64)
+        + store.queues.name_of(job).map_or(0, <[u8]>::len) as u64;
+    let end = END_BYTES + if job.is_shared() { (OWNER_RECORD_BYTES + 2 * holders) / 2 } else { 0 };
     let targets = store.jobs.extras(job).get(TARGETS).filter(|_| job.phase != Phase::Ended);
     let copies = targets.map_or(0, |targets| Pairs::new(targets).count()) as u64;
     // Each bound queue's job is in the log, and then in a base.
