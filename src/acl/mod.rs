@@ -27,6 +27,7 @@ pub(crate) use touch::schedule_of;
 pub use touch::{Need, Right};
 pub(crate) use upgrade::migrate_file_users;
 pub use user::{Denied, User};
+pub(crate) use users::without_final_newline;
 pub use users::{LogEntry, Users, Verified};
 
 /// The functions that name the core's own types.

@@ -117,6 +117,9 @@ impl Users {
         let own = user.map_or(&[][..], |user| user.passwords.as_slice());
         let required = requirepass.filter(|_| is_default).map(hash);
         let right = own.iter().chain(&required).fold(false, |right, known| right | is_same(known, &given));
+        // A client may read the same secret as the server does for DISQUE_REQUIREPASS, but with its newline.
+        let right = right
+            | required.as_ref().is_some_and(|known| is_same(known, &hash(without_final_newline(password))));
         let user = user.filter(|user| user.is_on)?;
         if right {
             return Some(Verified::User(Arc::clone(user)));
@@ -279,4 +282,9 @@ fn has_unusual_space(word: &[u8]) -> bool {
 /// Takes the same time whatever differs.
 fn is_same(a: &[u8; 32], b: &[u8; 32]) -> bool {
     std::hint::black_box(a.iter().zip(b).fold(0, |differing, (a, b)| differing | (a ^ b))) == 0
+}
+
+/// A secret without the line ending that `echo` and most editors add to it.
+pub(crate) fn without_final_newline(secret: &[u8]) -> &[u8] {
+    secret.strip_suffix(b"\n").map_or(secret, |line| line.strip_suffix(b"\r").unwrap_or(line))
 }

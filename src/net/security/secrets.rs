@@ -7,6 +7,7 @@ use std::os::unix::ffi::OsStrExt as _;
 
 use nix::sys::resource::{Resource, getrlimit, setrlimit};
 
+use crate::acl::without_final_newline;
 use crate::config::{Configuration, Setting, SettingSet};
 use crate::net::process::os_text;
 use crate::types::text::{self, TextError};
@@ -31,7 +32,9 @@ pub(in crate::net) fn take(config: &mut Configuration) -> Result<(), String> {
                 "every user of this machine can read a secret on the command line"
             );
         }
-        if std::env::var_os(variable).is_some_and(|value| !set(config, parameter, value.as_bytes())) {
+        if std::env::var_os(variable)
+            .is_some_and(|value| !set(config, parameter, without_final_newline(value.as_bytes())))
+        {
             return Err(format!("{variable} must hold {expected}"));
         }
     }
