@@ -287,8 +287,9 @@ pub fn list_segments<L: FileLayer>(layer: &mut L, names: &Names) -> io::Result<V
     let listed = uninterrupted(|| layer.list())?;
     let mut segments = Vec::new();
     for (number, name) in listed.iter().filter_map(|name| Some((names.segment_number(name)?, name))) {
-        let file = uninterrupted(|| layer.open(name))?;
-        segments.push((number, uninterrupted(|| layer.size(&file))?));
+        let size = uninterrupted(|| layer.open(name)).and_then(|file| uninterrupted(|| layer.size(&file)));
+        segments
+            .push((number, size.map_err(|error| io::Error::new(error.kind(), format!("{name}: {error}")))?));
     }
     segments.sort_unstable();
     Ok(segments)

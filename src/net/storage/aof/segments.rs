@@ -14,7 +14,9 @@ pub(super) fn note_emptied(files: &mut OsFiles, names: &Names, engine: &mut Engi
     let mut may_have_lost = false;
     for number in engine.segments().header_only() {
         let file = names.segment(number);
-        match emptied(files, &file, number)? {
+        match emptied(files, &file, number)
+            .map_err(|error| io::Error::new(error.kind(), format!("{file}: {error}")))?
+        {
             Some(Emptied::Marked(key)) => engine.segments_mut().set_emptied(number, key),
             Some(Emptied::Unmarked) => {
                 tracing::error!(
