@@ -59,34 +59,52 @@ fn knows_no_others(node: &Node, ids: &[String]) -> Result<(), Fault> {
 
 /// Waits until each knows exactly these.
 fn agree(cluster: &Cluster, nodes: &mut [Node], ids: &[String]) -> Result<(), Fault> {
-    wait(Some(cluster.patience()), || {
-        let mut missing = 0;
-        for node in nodes.iter_mut() {
-            node.look()?;
-            missing += usize::from(!node.agrees(ids));
-        }
-        Ok(done_or_waiting(nodes.len(), missing))
-    })
+    wait_for_agreement(cluster, nodes, |node| node.agrees(ids))
 }
 
 /// Waits until the last one is known to all, and knows all.
 fn agree_on_the_last(cluster: &Cluster, nodes: &mut [Node]) -> Result<(), Fault> {
     let ids: Vec<_> = nodes.iter().map(|node| node.id.clone()).collect();
     let newest = &ids[ids.len() - 1];
-    wait(Some(cluster.patience()), || {
-        let mut missing = 0;
-        for node in nodes.iter_mut() {
-            node.look()?;
-            let wanted = if node.id == *newest { &ids[..] } else { std::slice::from_ref(newest) };
-            let knows = |id: &String| {
-                node.members
-                    .iter()
-                    .any(|member| member.id == *id && member.connected && !member.has("handshake"))
-            };
-            missing += usize::from(!wanted.iter().all(knows));
-        }
-        Ok(done_or_waiting(nodes.len(), missing))
+    wait_for_agreement(cluster, nodes, |node| {
+        let wanted = if node.id == *newest { &ids[..] } else { std::slice::from_ref(newest) };
+        wanted.iter().all(|id| {
+            node.members.iter().any(|member| member.id == *id && member.connected && !member.has("handshake"))
+        })
     })
+}
+
+/// Waits until all nodes agree, and now and then introduces those that do not know each other.
+///
+/// Gossip spreads a new member, except to nodes that were told to forget it, as by `split` or `remove`.
+fn wait_for_agreement(
+    cluster: &Cluster,
+    nodes: &mut [Node],
+    agrees: impl Fn(&Node) -> bool,
+) -> Result<(), Fault> {
+    const LOOKS_PER_INTRODUCTION: usize = 20;
+    let mut looks = 0;
+    wait(Some(cluster.patience()), || {
+        nodes.iter_mut().try_for_each(|node| node.look())?;
+        looks += 1;
+        if looks % LOOKS_PER_INTRODUCTION == 0 {
+            introduce_strangers(nodes);
+        }
+        Ok(done_or_waiting(nodes.len(), nodes.iter().filter(|node| !agrees(node)).count()))
+    })
+}
+
+fn introduce_strangers(nodes: &mut [Node]) {
+    let invitations: Vec<_> =
+        nodes.iter().filter_map(|node| Some((node.id.clone(), node.invitation().ok()?))).collect();
+    for node in nodes {
+        for (id, invitation) in &invitations {
+            if node.members.iter().all(|member| member.id != *id) {
+                // A node with too many open handshakes refuses, and is asked again later.
+                let _ = node.ask(invitation);
+            }
+        }
+    }
 }
 
 fn done_or_waiting(nodes: usize, missing: usize) -> Look {
