@@ -1,18 +1,19 @@
-//! The checksum of a frame: CRC-16/XMODEM (polynomial 0x1021, nothing added before or after), of the crate crc16.
+//! The optional checksum in the header of a bus frame: CRC-16/XMODEM (polynomial 0x1021, initial value 0, no
+//! final XOR), as the `crc16` crate computes it.
 //!
-//! It notices every error that lies within 16 bits, every odd number of wrong bits, and all but one in 65,536 of the
-//! others. That is enough against cables and memory, and nothing against malice.
+//! It detects every burst error of up to 16 bits, every odd number of flipped bits, and all but one in 65,536
+//! of the other errors. That protects against faulty cables and memory, but not against an attacker.
 //!
 //! | offset | size | field                                                                          |
 //! |--------|------|--------------------------------------------------------------------------------|
 //! | 10     | 2    | the checksum with all bits inverted                                            |
 //! | 134    | 2    | the checksum of the frame with both fields zero                                |
-//! | 140    | 1    | 0xc5, the sign that there is a checksum                                        |
+//! | 140    | 1    | 0xc5, the marker that there is a checksum                                      |
 //!
-//! There is a checksum if the sign is there, or if the two fields fit each other: damage within 16 bits cannot undo
-//! both. The inverted copy is what notices damage that reaches from the field into its neighbours, since the field
-//! itself is not covered. Frames of RC1 have zeros in all three places, and reserved bytes with other contents are
-//! no checksum, either.
+//! A frame has a checksum if the marker is set or if the two fields are each other's complement. A 16-bit
+//! burst error cannot undo both. The checksum does not cover its own field, so the inverted copy is needed to
+//! detect a burst that spans the field and its neighbours. RC1 frames have zeros in all three fields. Other
+//! fill patterns in these reserved bytes do not count as a checksum either.
 
 use crc16::{CrcType, XMODEM};
 
@@ -21,12 +22,12 @@ use super::header::HEADER_LEN;
 
 const INVERTED_AT: usize = 10;
 const CHECKSUM_AT: usize = 134;
-const SIGN_AT: usize = 140;
-const SIGN: u8 = 0xc5;
+const MARKER_AT: usize = 140;
+const MARKER: u8 = 0xc5;
 
-/// Puts a checksum into a whole frame that has none yet.
-pub(super) fn seal(frame: &mut [u8]) {
-    frame[SIGN_AT] = SIGN;
+/// Writes the checksum into a complete frame whose checksum fields are still zero.
+pub(super) fn write(frame: &mut [u8]) {
+    frame[MARKER_AT] = MARKER;
     let checksum = XMODEM::get(update(XMODEM::init(), frame));
     frame[CHECKSUM_AT..][..2].copy_from_slice(&checksum.to_be_bytes());
     frame[INVERTED_AT..][..2].copy_from_slice(&(!checksum).to_be_bytes());
@@ -35,27 +36,27 @@ pub(super) fn seal(frame: &mut [u8]) {
 /// Checks the checksum of a frame, if it has one.
 pub(super) fn verify(head: &[u8; HEADER_LEN], body: &[u8]) -> Result<(), BusError> {
     let word = |at: usize| u16::from_be_bytes([head[at], head[at + 1]]);
-    let (said, inverted, sign) = (word(CHECKSUM_AT), word(INVERTED_AT), head[SIGN_AT] == SIGN);
-    if !sign && said != !inverted {
+    let (said, inverted, has_marker) = (word(CHECKSUM_AT), word(INVERTED_AT), head[MARKER_AT] == MARKER);
+    if !has_marker && said != !inverted {
         return Ok(());
     }
     let mut head = *head;
     head[CHECKSUM_AT..][..2].fill(0);
     head[INVERTED_AT..][..2].fill(0);
     let computed = XMODEM::get(update(update(XMODEM::init(), &head), body));
-    if sign && said == !inverted && said == computed {
+    if has_marker && said == !inverted && said == computed {
         return Ok(());
     }
     Err(BusError::Checksum { said, computed })
 }
 
-/// How many bytes are taken in at once.
+/// The number of bytes that are processed at once.
 const BLOCK: usize = 16;
 
 /// The degree of the polynomial, and so the number of blocks that folding leaves.
 const DEGREE: usize = 16;
 
-/// Takes in bytes. Long inputs are first folded into their last blocks, which needs no table.
+/// Adds bytes to the CRC state. Long inputs are first folded into their last blocks, which needs no table.
 ///
 /// Squaring a polynomial over GF(2) doubles its exponents. So x^16 + x^12 + x^5 + 1 also divides the same polynomial in
 /// x^128, and a block may be replaced by adding it to those 4, 11 and 16 blocks further on.
@@ -64,19 +65,19 @@ fn update(state: u16, bytes: &[u8]) -> u16 {
     let Some((last, early)) = groups.split_last().filter(|(_, early)| !early.is_empty()) else {
         return update_by_table(state, bytes);
     };
-    // The state goes in as a block in front of the input.
+    // The initial state is treated as a block that precedes the input.
     let mut folded = [[0; BLOCK]; DEGREE];
     folded[DEGREE - 1][BLOCK - 2..].copy_from_slice(&state.to_be_bytes());
     for group in early {
         for (at, block) in group.as_chunks::<BLOCK>().0.iter().enumerate() {
-            let behind = xor(folded[(at + DEGREE - 4) % DEGREE], folded[(at + DEGREE - 11) % DEGREE]);
-            folded[at] = xor(xor(*block, folded[at]), behind);
+            let carried = xor(folded[(at + DEGREE - 4) % DEGREE], folded[(at + DEGREE - 11) % DEGREE]);
+            folded[at] = xor(xor(*block, folded[at]), carried);
         }
     }
     let mut remainder = [[0; BLOCK]; DEGREE];
     for (at, block) in last.as_chunks::<BLOCK>().0.iter().enumerate() {
-        let behind = [4, 11, 16].into_iter().filter_map(|distance| folded.get(at + DEGREE - distance));
-        remainder[at] = behind.fold(*block, |sum, block| xor(sum, *block));
+        let carried = [4, 11, 16].into_iter().filter_map(|distance| folded.get(at + DEGREE - distance));
+        remainder[at] = carried.fold(*block, |sum, block| xor(sum, *block));
     }
     update_by_table(update_by_table(0, remainder.as_flattened()), rest)
 }
@@ -86,25 +87,28 @@ fn xor(a: [u8; BLOCK], b: [u8; BLOCK]) -> [u8; BLOCK] {
     std::array::from_fn(|at| a[at] ^ b[at])
 }
 
-/// Sixteen bytes at a time. One byte after the other, each waits for the state that those before it make; here only
-/// the two bytes of the state do, and all others are looked up meanwhile. As the crate has it, the state is the
-/// remainder of what was taken in, without zeros behind it, so the last two bytes of a block add themselves.
+/// Adds bytes to the CRC state with the slicing-by-16 algorithm.
+///
+/// In a bytewise CRC, each lookup waits for the previous one. Here only the two lookups for the state do, and
+/// the CPU runs the others in parallel. As in the `crc16` crate, the state is the remainder of the input
+/// without appended zeros, so the last two bytes of a block are XORed in without a lookup.
 fn update_by_table(mut state: u16, bytes: &[u8]) -> u16 {
     let (blocks, rest) = bytes.as_chunks::<BLOCK>();
     for block in blocks {
         let mut sum = u16::from_be_bytes([block[BLOCK - 2], block[BLOCK - 1]]);
         for at in 0..BLOCK - 2 {
-            sum ^= BEFORE[at + 2][usize::from(block[at])];
+            sum ^= SLICING_TABLES[at + 2][usize::from(block[at])];
         }
         let [high, low] = state.to_be_bytes();
-        let before = BEFORE[0][usize::from(high)] ^ BEFORE[1][usize::from(low)];
-        state = sum ^ before;
+        let from_state = SLICING_TABLES[0][usize::from(high)] ^ SLICING_TABLES[1][usize::from(low)];
+        state = sum ^ from_state;
     }
     XMODEM::update(state, rest)
 }
 
-/// What each byte of the state, and then of the block, leaves at the end of the block.
-static BEFORE: [[u16; 256]; BLOCK] = {
+/// The slicing tables. They give the contribution of each byte to the state at the end of a block: two tables
+/// for the bytes of the old state, then one for each of the block's first 14 bytes.
+static SLICING_TABLES: [[u16; 256]; BLOCK] = {
     let mut tables = [[0; 256]; BLOCK];
     let mut at = 0;
     while at < BLOCK {
@@ -118,7 +122,7 @@ static BEFORE: [[u16; 256]; BLOCK] = {
     tables
 };
 
-/// The remainder of a state with so many zero bits behind it.
+/// Returns the remainder of `state` followed by `bits` zero bits.
 const fn shifted(mut state: u16, bits: usize) -> u16 {
     const POLYNOMIAL: u16 = 0x1021;
     let mut bit = 0;
@@ -138,7 +142,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn blocks_give_the_same_sum_as_one_byte_after_the_other() {
+    fn blockwise_crc_equals_bytewise_crc() {
         let bytes: Vec<u8> = (0..1100_u32).map(|i| (i * 31 + i / 7) as u8).collect();
         for start in [0, 1, 500] {
             for end in start..bytes.len() {

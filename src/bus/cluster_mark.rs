@@ -1,10 +1,11 @@
-//! The mark of a cluster's name in PING, PONG and MEET, by which nodes of two clusters stay apart.
+//! The cluster mark: a hash of the cluster's name in PING, PONG and MEET, which keeps the nodes of different
+//! clusters from joining each other. It guards against mistakes, not against attacks.
 //!
-//! It lies in the last six bytes of the announced address. No address that a node writes has more than 39 characters, and
-//! readers stop at the first zero, so nodes that know no marks read these frames as ever. It guards against mistakes, not attacks.
+//! The mark occupies the last six bytes of the header's address field. A node writes addresses of at most 39
+//! characters, and readers stop at the first zero byte, so older nodes ignore the mark.
 //!
-//! A node without a name hears nodes of any name, unless that name is exclusive. A cluster that was restored beside its
-//! original has such a name, since the original may have none.
+//! A node without a cluster name accepts nodes of any name, unless that name is exclusive. A cluster that was
+//! restored beside its original has an exclusive name, because the original may have no name.
 
 use std::path::{Path, PathBuf};
 
@@ -15,21 +16,22 @@ use super::header::{HEADER_LEN, MARKER, is_heartbeat};
 const MARK_AT: usize = 96;
 const MARK_LEN: usize = 6;
 
-/// What exclusive names begin with, and what their marks begin with.
+/// The prefix of exclusive names. Their marks begin with `EXCLUSIVE`.
 pub(crate) const EXCLUSIVE_NAME_PREFIX: &str = "restored:";
 const EXCLUSIVE: [u8; 3] = [0xff, 0xfe, 0xfd];
 
-/// The file beside a node table that holds the name of a restored cluster. It overrides `cluster-name`.
+/// Returns the path of the file beside the node table that holds the name of a restored cluster. That name
+/// overrides `cluster-name`.
 pub(crate) fn cluster_name_file(nodes_file: &Path) -> PathBuf {
     nodes_file.with_added_extension("cluster-name")
 }
 
-/// The first bytes of the SHA-256 of a name.
+/// The first six bytes of the SHA-256 of a cluster name.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ClusterMark([u8; MARK_LEN]);
 
 impl ClusterMark {
-    /// The mark of a name; the empty name has none.
+    /// Computes the mark of a name. The empty name has none.
     pub fn of(name: &[u8]) -> Option<ClusterMark> {
         let mut mark: [u8; MARK_LEN] = *Sha256::digest(name).first_chunk()?;
         if name.starts_with(EXCLUSIVE_NAME_PREFIX.as_bytes()) {
@@ -38,17 +40,18 @@ impl ClusterMark {
         (!name.is_empty()).then_some(ClusterMark(mark))
     }
 
-    /// Whether a frame has a mark, and another one.
+    /// Returns whether the frame carries a mark that differs from this one.
     pub fn differs_in(self, frame: &[u8]) -> bool {
-        has_place(frame) && ![self.0, [0; MARK_LEN]].iter().any(|mark| frame[MARK_AT..].starts_with(mark))
+        has_mark_field(frame)
+            && ![self.0, [0; MARK_LEN]].iter().any(|mark| frame[MARK_AT..].starts_with(mark))
     }
 
-    /// Whether a node with the mark `own` must not hear the sender of a frame.
+    /// Returns whether a node with the mark `own` must reject the sender of a frame.
     pub(crate) fn excludes(own: Option<ClusterMark>, frame: &[u8]) -> bool {
         if !is_heartbeat(frame) {
             return false;
         }
-        let theirs = if has_place(frame) { &frame[MARK_AT..][..MARK_LEN] } else { &[0; MARK_LEN] };
+        let theirs = if has_mark_field(frame) { &frame[MARK_AT..][..MARK_LEN] } else { &[0; MARK_LEN] };
         match own {
             Some(own) if own.0.starts_with(&EXCLUSIVE) => own.0 != theirs,
             Some(own) => own.differs_in(frame),
@@ -56,14 +59,15 @@ impl ClusterMark {
         }
     }
 
-    /// Marks a frame, if it announces its sender.
+    /// Writes the mark into a frame, if the frame has a feature announcement.
     pub(super) fn put(self, frame: &mut [u8]) {
-        if has_place(frame) {
+        if has_mark_field(frame) {
             frame[MARK_AT..][..MARK_LEN].copy_from_slice(&self.0);
         }
     }
 }
 
-fn has_place(frame: &[u8]) -> bool {
+/// Returns whether the frame has a feature announcement, and its address ends before the mark.
+fn has_mark_field(frame: &[u8]) -> bool {
     frame.len() >= HEADER_LEN && frame[MARK_AT - 1] == 0 && frame[MARK_AT + MARK_LEN..].starts_with(&MARKER)
 }

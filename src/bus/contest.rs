@@ -1,4 +1,4 @@
-//! Which of two nodes keeps a job that both have queued.
+//! The tie-breaker that decides which of two nodes keeps a job that both have queued.
 
 use std::cmp::Ordering;
 
@@ -6,8 +6,8 @@ use crate::types::{JobId, NodeId};
 
 /// Compares two nodes for a job; the greater one keeps it (docs/internals/protocol/jobs.md, "Older nodes").
 ///
-/// The texts of the IDs are compared after each character was XORed with one of the job ID's random characters.
-/// Without that the node with the greatest ID would win all jobs.
+/// The textual node IDs are compared after each character is XORed with one of the job ID's random
+/// characters. Otherwise the node with the greatest ID would win every job.
 pub fn compare_for_job(job: JobId, a: NodeId, b: NodeId) -> Ordering {
     let job = job.text();
     let random = job[RANDOM].iter().cycle();
@@ -20,7 +20,7 @@ pub fn compare_for_job(job: JobId, a: NodeId, b: NodeId) -> Ordering {
         .unwrap_or(Ordering::Equal)
 }
 
-/// Where the random characters stand in the text of a job ID.
+/// The position of the random characters in the text of a job ID.
 const RANDOM: std::ops::Range<usize> = 11..35;
 
 #[cfg(test)]
@@ -28,7 +28,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_node_is_equal_to_itself_and_the_order_can_be_turned_around() {
+    fn the_comparison_is_reflexive_and_antisymmetric() {
         let job = JobId::parse(b"D-9009a8a8-EqV8ib8HDy88YtDtXbiufMdI-05a1").expect("a job ID");
         let (a, b) = (NodeId::from_bytes([0x12; 20]), NodeId::from_bytes([0x1f; 20]));
         assert_eq!(compare_for_job(job, a, a), Ordering::Equal);

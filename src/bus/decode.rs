@@ -1,4 +1,7 @@
-//! Bytes to messages. Total: any bytes give messages or an error, and nothing in them is believed.
+//! Decodes a bus frame into its header and messages. The input is untrusted: any bytes yield messages or an
+//! error, never a panic.
+//!
+//! This file decodes the single-message frames of Disque 1.0-rc1 (RC1), and passes batch frames to `batch/`.
 
 use std::borrow::Cow;
 
@@ -14,10 +17,10 @@ use super::nodes_conf::NodeFlags;
 use crate::types::limits::MAX_BULK_LEN;
 use crate::types::{Form, JobId, JobImage, Millis, NodeId, Span32, UnixMillis};
 
-/// Reads one frame, as [`FrameReader`](super::FrameReader) cut it; queue names and bodies stay where they are.
+/// Decodes one frame from [`FrameReader`](super::FrameReader). Queue names and bodies borrow from the frame.
 ///
-/// Looks at the length first, then at the version, the checksum if there is one, the type and the sender. Whether the
-/// sender is known, and may say this, is not asked here.
+/// Checks the length, the version, the checksum if there is one, the type and the sender's ID, in that order.
+/// The caller decides whether the sender is known and may send these messages.
 pub fn decode(frame: &[u8], now: UnixMillis) -> Result<(Header, Messages<'_>), BusError> {
     let Some((head, bytes)) = frame.split_first_chunk::<HEADER_LEN>() else {
         return Err(BusError::FrameTooShort { len: frame.len() as u32 });
@@ -46,10 +49,11 @@ pub fn decode(frame: &[u8], now: UnixMillis) -> Result<(Header, Messages<'_>), B
     Ok((header, messages))
 }
 
-/// The messages of a frame, in the order in which they were said: one, or those of a batch.
+/// An iterator over the messages of a frame, in the order in which they were sent. Only a batch has more than
+/// one.
 ///
-/// Errors come from batches alone, and do not close the link. After one there are no more, unless the faulty message
-/// had its length in front.
+/// Only batches yield errors, and these do not close the link. An error ends the iteration, unless the faulty
+/// message had a length prefix.
 #[derive(Clone, Debug)]
 pub struct Messages<'a> {
     single: Option<Message<'a>>,
@@ -57,7 +61,7 @@ pub struct Messages<'a> {
 }
 
 impl Messages<'_> {
-    /// Gives out the KEPT messages that carry others as they are on the wire.
+    /// Yields KEPT carriers as they are on the wire, instead of the extension messages inside them.
     pub fn packed(mut self) -> Self {
         self.batch.unpacks = false;
         self
@@ -68,17 +72,17 @@ impl<'a> Iterator for Messages<'a> {
     type Item = Result<Message<'a>, BusError>;
 
     fn next(&mut self) -> Option<Result<Message<'a>, BusError>> {
-        // Taking moves a whole message, also if there is none.
+        // Tests first, because `take` would copy the size of a whole message even for `None`.
         if self.single.is_some() { self.single.take().map(Ok) } else { self.batch.next() }
     }
 }
 
-/// What follows the header.
+/// The bytes after the header of a single-message frame, with the context that is needed to decode them.
 struct Payload<'a> {
     envelope: Envelope,
     bytes: &'a [u8],
     wrong_length: BusError,
-    /// Whether the sender announced features, so that what RC1 leaves unused means something.
+    /// Whether the sender announced features. Only then do the fields that RC1 leaves unused have a meaning.
     announced: bool,
 }
 
@@ -99,11 +103,11 @@ impl<'a> Payload<'a> {
                 let (bits, queue) = self.queue()?;
                 Message::Pause { queue, input: bits & PAUSE_INPUT != 0, output: bits & PAUSE_OUTPUT != 0 }
             }
-            _ => self.about_one_job()?,
+            _ => self.notice()?,
         })
     }
 
-    fn about_one_job(&self) -> Result<Message<'a>, BusError> {
+    fn notice(&self) -> Result<Message<'a>, BusError> {
         let (text, aux) = self.exactly::<{ JobId::TEXT_LEN }, 4>()?;
         let (job, aux) = (JobId::parse(text).map_err(BusError::JobId)?, u32::from_be_bytes(*aux));
         let notice = match self.envelope.message_type {
@@ -128,13 +132,14 @@ impl<'a> Payload<'a> {
         Counts { nack: self.has(flag::INCR_NACKS), delivery: self.has(flag::INCR_DELIV) }
     }
 
-    /// The payload as two parts of known length.
+    /// Splits the payload into two parts of exactly `A` and `B` bytes.
     fn exactly<const A: usize, const B: usize>(&self) -> Result<(&'a [u8; A], &'a [u8; B]), BusError> {
         let (a, b) = self.bytes.split_first_chunk().ok_or(self.wrong_length)?;
         Ok((a, b.try_into().map_err(|_| self.wrong_length)?))
     }
 
-    /// The payload as two numbers and bytes whose number is the second.
+    /// Parses the payload as a 32-bit value, a 32-bit length and that many bytes. Returns the value and the
+    /// bytes.
     fn counted(&self) -> Result<(u32, &'a [u8]), BusError> {
         let (first, rest) = self.bytes.split_first_chunk().ok_or(self.wrong_length)?;
         let (len, rest) = rest.split_first_chunk().ok_or(self.wrong_length)?;
@@ -151,7 +156,7 @@ impl<'a> Payload<'a> {
 
     fn queue(&self) -> Result<(u32, Cow<'a, [u8]>), BusError> {
         let (aux, queue) = self.counted()?;
-        // Longer ones cannot be made by clients, and could not be told to others.
+        // Clients cannot create a longer name, and this node could not encode one for other peers.
         if queue.len() > MAX_BULK_LEN {
             return Err(self.wrong_length);
         }
@@ -163,8 +168,8 @@ impl<'a> Payload<'a> {
         Ok(jobs.pop().expect("jobs() gives at least one"))
     }
 
-    /// One job at least, `max` at most. What follows the last one is ignored, as RC1 does; announced jobs that
-    /// are not there make the message worthless, where RC1 takes the last one again and again.
+    /// Decodes 1 to `max` jobs. Bytes after the last job are ignored, as in RC1. If there are fewer jobs than
+    /// announced, the message is rejected, whereas RC1 would read the last job repeatedly.
     fn jobs(&self, form: Form, max: u32) -> Result<Vec<JobImage<'a>>, BusError> {
         let (count, mut rest) = self.counted()?;
         if !(1..=max).contains(&count) {
@@ -172,14 +177,14 @@ impl<'a> Payload<'a> {
         }
         let mut jobs = Vec::with_capacity((count as usize).min(rest.len() / JobImage::MIN_LEN));
         for _ in 0..count {
-            let (job, behind) = JobImage::decode(rest, form)?;
+            let (job, after) = JobImage::decode(rest, form)?;
             jobs.push(job);
-            rest = behind;
+            rest = after;
         }
         Ok(jobs)
     }
 
-    /// The entries about nodes that this node can name. The others are left out, so that one strange member does
+    /// Decodes the gossip entries. Entries with an invalid node ID are skipped, so that one such member does
     /// not make its whole cluster unreachable.
     fn gossip(&self) -> Result<Vec<Gossip>, BusError> {
         if self.bytes.len() != usize::from(self.envelope.count) * GOSSIP_LEN {

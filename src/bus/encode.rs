@@ -1,29 +1,31 @@
-//! Messages as frames of their own: what an RC1 node would send, and never what makes one stumble.
+//! Encodes each message as a frame of its own, exactly as a Disque 1.0-rc1 (RC1) node would, and avoids
+//! values that RC1 mishandles. `batch/` has the compact encoding for newer peers.
 //!
-//! Some things get lost, because RC1 has no place for them: fractions of seconds (rounded up), spans that it could
-//! not compute with (cut), the totals of QUEUED and the digest of SETACK.
+//! This format loses some information: fractions of seconds are rounded up, durations that would overflow in
+//! RC1 are clamped, and the totals of QUEUED and the digest of SETACK are omitted.
 
 use super::header::{Envelope, Header, ip_field, set_len};
 use super::message::{Counts, Gossip, MAX_JOBS, Message, Notice, PAUSE_INPUT, PAUSE_OUTPUT, flag, kind};
 use crate::types::{Form, JobId, JobImage, Span32, UnixMillis};
 
-/// Who a frame is for.
+/// What is known about the node that will receive a frame.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Reader {
-    /// Possibly an RC1 node, which must get nothing new beside the announcement.
-    Anyone,
-    /// A node that announced features, whichever.
-    Capable,
+pub(super) enum Recipient {
+    /// Possibly an RC1 node, which must receive no extension except the feature announcement.
+    MaybeRc1,
+    /// A node that has sent a feature announcement, even an empty one.
+    HasFeatures,
 }
 
-/// Appends a message as one frame to `out`. False, and nothing is appended, if only a batch can bring it.
+/// Appends a message to `out` as one frame. Returns false, and appends nothing, if the message exists only in
+/// batches.
 ///
 /// The frame must not get longer than [`MAX_FRAME_LEN`](super::MAX_FRAME_LEN), and a YOURJOBS must have 1 to
 /// [`MAX_JOBS`] jobs.
 pub(super) fn encode(
     header: &Header,
     message: &Message<'_>,
-    reader: Reader,
+    recipient: Recipient,
     now: UnixMillis,
     out: &mut Vec<u8>,
 ) -> bool {
@@ -32,7 +34,7 @@ pub(super) fn encode(
     let form = Form::Message { now };
     match message {
         Message::Ping { gossip } | Message::Pong { gossip } | Message::Meet { gossip } => {
-            gossip.iter().for_each(|entry| encode_gossip(entry, reader, out));
+            gossip.iter().for_each(|entry| encode_gossip(entry, recipient, out));
         }
         Message::Fail { node } => out.extend_from_slice(&node.text()),
         Message::ReplJob { job, .. } => encode_jobs(std::slice::from_ref(job), form, out),
@@ -55,12 +57,12 @@ pub(super) fn encode_your_jobs(header: &Header, jobs: &[JobImage<'_>], now: Unix
     set_len(start, out);
 }
 
-/// The bits of PAUSE.
+/// Encodes the flags of PAUSE.
 pub(super) fn pause_bits(input: bool, output: bool) -> u32 {
     (u32::from(input) * PAUSE_INPUT) | (u32::from(output) * PAUSE_OUTPUT)
 }
 
-/// The flags of QUEUED.
+/// Encodes the flags of QUEUED.
 pub(super) fn count_flags(counts: Counts) -> u8 {
     (u8::from(counts.nack) * flag::INCR_NACKS) | (u8::from(counts.delivery) * flag::INCR_DELIV)
 }
@@ -85,7 +87,7 @@ fn envelope(message: &Message<'_>) -> Option<Envelope> {
         Message::NeedJobs { .. } => plain(kind::NEEDJOBS),
         Message::YourJobs { .. } => plain(kind::YOURJOBS),
         Message::Pause { .. } => plain(kind::PAUSE),
-        // What RC1 does not know has no frame of its own.
+        // Messages that RC1 does not know exist only in batches.
         _ => return None,
     })
 }
@@ -109,7 +111,7 @@ impl Notice {
         }
     }
 
-    /// What stands behind the job ID.
+    /// Returns the 32-bit value that follows the job ID in the frame.
     fn aux(self) -> u32 {
         match self {
             Notice::Enqueue { delay } => seconds(delay),
@@ -120,20 +122,20 @@ impl Notice {
     }
 }
 
-/// RC1 makes milliseconds of the seconds in 32 bits: longer delays would wrap.
+/// Converts a delay to seconds, rounded up and clamped, because RC1 converts them to 32-bit milliseconds.
 fn seconds(span: Span32) -> u32 {
     span.millis().secs_ceil().min(u64::from(JobImage::MAX_SPAN_SECS)) as u32
 }
 
-fn encode_gossip(entry: &Gossip, reader: Reader, out: &mut Vec<u8>) {
+fn encode_gossip(entry: &Gossip, recipient: Recipient, out: &mut Vec<u8>) {
     out.extend_from_slice(&entry.node.text());
     out.extend_from_slice(&entry.ping_sent.to_be_bytes());
     out.extend_from_slice(&entry.pong_received.to_be_bytes());
     out.extend_from_slice(&ip_field(entry.ip));
     out.extend_from_slice(&entry.port.to_be_bytes());
-    // An RC1 node aborts when flags are set, but none that it has a name for. `NodeFlags` knows no others.
+    // An RC1 node aborts if flags are set but it knows none of them. `NodeFlags` holds only known flags.
     out.extend_from_slice(&entry.flags.bits().to_be_bytes());
-    let bus_port = entry.bus_port.filter(|_| reader == Reader::Capable);
+    let bus_port = entry.bus_port.filter(|_| recipient == Recipient::HasFeatures);
     out.extend_from_slice(&bus_port.unwrap_or(0).to_be_bytes());
     out.extend_from_slice(&[0; 4]);
 }

@@ -1,60 +1,62 @@
-//! What can be wrong with what a peer sends, and what becomes of the link then.
+//! The errors in frames that a peer sends on the cluster bus, and which of them close the link.
 
 use std::fmt;
 
 use super::session::Distrust;
 use crate::types::{ImageError, JobIdError};
 
-/// Why a frame is not taken. The peer's fault, or the wire's; never a reason to stop.
+/// Why a frame is rejected. The peer or the network is at fault, so none of these stops the server.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum BusError {
-    /// The frame does not begin with the signature: what follows cannot be framed.
+    /// The frame does not begin with the signature, so the following bytes cannot be split into frames.
     Signature,
     /// The frame claims to be shorter than its header.
     FrameTooShort {
         /// The length it claims.
         len: u32,
     },
-    /// The frame claims to be longer than this node takes.
+    /// The frame claims to be longer than this node accepts.
     FrameTooLong {
         /// The length it claims.
         len: u32,
-        /// The longest that is taken.
+        /// The longest length that is accepted.
         limit: usize,
     },
-    /// Another version of the protocol.
+    /// The frame has an unsupported protocol version.
     Version(u16),
-    /// The frame was damaged on its way.
+    /// The frame was damaged in transit.
     Checksum {
-        /// What the sender wrote.
+        /// The checksum in the frame.
         said: u16,
-        /// What the frame gives.
+        /// The checksum computed from the received bytes.
         computed: u16,
     },
-    /// Nothing proves that a node of this cluster said it.
+    /// The frame failed authentication with the cluster secret.
     Distrusted(Distrust),
     /// A message of a type that this node does not know.
     UnknownType(u16),
-    /// The frame's length is not that of a message of its type with its counts.
+    /// The frame's length does not match its message type and the counts in it.
     Length {
         /// The type.
         message_type: u16,
         /// The frame's length.
         len: usize,
     },
-    /// A node ID is not 40 lower-case hexadecimal digits. RC1 draws no others, and this node can name no others.
+    /// A node ID is not 40 lower-case hexadecimal digits. RC1 generates no other IDs, and `NodeId` cannot
+    /// represent them.
     NodeId,
-    /// The job ID is none.
+    /// A job ID is invalid.
     JobId(JobIdError),
-    /// A REPLJOB that does not announce one job, or a YOURJOBS with none or more than anyone asks for.
+    /// A REPLJOB does not announce exactly one job, or a YOURJOBS announces none or more than `MAX_JOBS`.
     JobCount(u32),
     /// A job in the message cannot be read.
     Image(ImageError),
-    /// A message in a batch cannot be read. Nor can those behind it, unless the length of this one is known.
+    /// A message in a batch is malformed. The rest of the batch is lost too, unless the message has a length
+    /// prefix.
     InBatch {
-        /// Its kind: a type, or what only batches have.
+        /// The kind of the message.
         kind: u16,
-        /// Where in the frame it begins.
+        /// The offset of the message in the frame.
         at: usize,
         /// What is wrong.
         fault: BatchFault,
@@ -64,29 +66,30 @@ pub enum BusError {
 /// What can be wrong with a message in a batch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum BatchFault {
-    /// The frame ends within it.
+    /// The message is truncated.
     Cut,
-    /// This node does not know its kind.
+    /// The kind of the message is unknown.
     Kind,
-    /// A number has more bits than its place allows.
+    /// A number is too large for its field.
     Number,
-    /// A part is longer than any can be.
+    /// A field exceeds its maximum length.
     TooLong {
-        /// Which part.
+        /// The name of the field.
         part: &'static str,
-        /// How long it is said to be.
+        /// The length that the message declares.
         len: u64,
     },
-    /// No jobs in it, or more than anyone asks for.
+    /// The message has no jobs, or more than `MAX_JOBS`.
     JobCount(u64),
     /// The extras of a job are too long, or the lengths in them do not add up.
     Extras,
 }
 
 impl BusError {
-    /// Whether the link must be closed, because it is not known any more where the next frame begins: a damaged
-    /// frame may be damaged in its length. Behind a frame that was not believed none will be. After any other error the frame
-    /// is dropped and the link stays.
+    /// Returns whether the link must be closed. That is the case when the start of the next frame is unknown,
+    /// which includes a wrong checksum, because the damage may be in the length. It is also the case after
+    /// failed authentication, because no later frame would pass. After any other error the frame is dropped
+    /// and the link stays open.
     pub const fn closes_link(self) -> bool {
         matches!(
             self,

@@ -1,6 +1,8 @@
-//! The encoding of the messages that travel as rows of a KEPT message with the request ID 0, which no request has.
+//! The encoding of extension messages, which travel in a batch as the rows of a *carrier*: a KEPT message
+//! with the request ID 0, which no real request uses.
 //!
-//! A row follows a job ID, which is zero if the message is about no job. A peer skips kinds that it does not know.
+//! Each row is a job ID, or zeros if the message concerns no job, followed by the fields below. A peer skips
+//! kinds that it does not know.
 //!
 //! | offset | size | field                                |
 //! |--------|------|--------------------------------------|
@@ -18,15 +20,15 @@ pub(crate) const CARRIER: u64 = 0;
 const NO_JOB: JobId = JobId::from_bytes([0; 24]);
 
 const DIGEST: Tag = Tag(1000);
-/// The field of a message that names nodes.
+/// The tag of the extra that holds one or more node IDs.
 const NODE: Tag = Tag(1100);
 const CAUSE: Tag = Tag(1101);
 const OTHER_JOB: Tag = Tag(1102);
 
-/// No span in a message is longer, so that adding one to a time cannot overflow: about 35,000 years.
-const LONGEST_SPAN: u64 = 1 << 50;
+/// The limit on a decoded duration, about 35,000 years, so that adding it to a time cannot overflow.
+const MAX_SPAN_MS: u64 = 1 << 50;
 
-/// The KEPT message that carries this one. `None` if it has an encoding of its own.
+/// Wraps an extension message in a carrier. Returns `None` if the message has an encoding of its own.
 pub(crate) fn pack(message: &Message<'_>) -> Option<Message<'static>> {
     let jobs = vec![row_of(message)?];
     Some(Message::Kept { question: CARRIER, whole: message.durability() != Durability::Immediate, jobs })
@@ -82,7 +84,7 @@ fn row(kind: u8, number: u64, extras: &Extras<'_>) -> Vec<u8> {
     [&[kind][..], &number.to_le_bytes(), extras.bytes()].concat()
 }
 
-/// Takes the next message out of the rows of a carrier. Skips those that are malformed, or of a later version.
+/// Decodes the next message from the rows of a carrier. Skips rows that are malformed or of an unknown kind.
 pub(crate) fn unpack<'a>(rows: &mut impl Iterator<Item = (JobId, &'a [u8])>) -> Option<Message<'a>> {
     rows.find_map(|(job, row)| parse(job, row))
 }
@@ -95,7 +97,7 @@ fn split(row: &[u8]) -> Option<(u8, u64, Extras<'_>)> {
 
 fn parse(job: JobId, row: &[u8]) -> Option<Message<'_>> {
     let (kind, number, extras) = split(row)?;
-    let span = Millis(number.min(LONGEST_SPAN));
+    let span = Millis(number.min(MAX_SPAN_MS));
     let node = || Some(NodeId::from_bytes(extras.get(NODE)?.try_into().ok()?));
     Some(match kind {
         1 => Message::Failures { job, extras },

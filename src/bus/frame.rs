@@ -1,15 +1,16 @@
-//! Frames out of the bytes that a link brings, however they are split; docs/internals/protocol/bus.md, "Frames".
+//! Splits the byte stream of a bus link into frames, however the reads divide it. See
+//! docs/internals/protocol/bus.md, "Frames".
 
 use super::error::BusError;
 use super::header::{HEADER_LEN, SIGNATURE};
 use crate::types::JobImage;
 use crate::types::limits::MAX_BULK_LEN;
 
-/// Longest frame that this server sends, and the longest that it takes unless told otherwise: 1040 MiB.
+/// The longest frame that this server sends, and by default the longest that it accepts: 1040 MiB.
 ///
-/// RC1 knows no limit. This one lets pass every single job whose queue name and body are as long as clients can
-/// make them; [`FrameWriter`](super::FrameWriter) distributes several over frames that fit. A link cannot make the
-/// server reserve so much: memory is taken as bytes arrive.
+/// Disque 1.0-rc1 (RC1) has no limit. This one admits any single job, even with the longest queue name and
+/// body. [`FrameWriter`](super::FrameWriter) spreads several large jobs over several frames. A peer cannot
+/// make the server reserve this much by announcing it, because the buffer grows only as bytes arrive.
 pub const MAX_FRAME_LEN: usize = 2 * MAX_BULK_LEN + 16 * 1024 * 1024;
 
 const _: () = assert!(MAX_FRAME_LEN < u32::MAX as usize);
@@ -17,42 +18,42 @@ const _: () = assert!(
     HEADER_LEN + 8 + JobImage::MIN_LEN + 2 * MAX_BULK_LEN + 40 * JobImage::MAX_NODES <= MAX_FRAME_LEN
 );
 
-/// What must be there before a frame can be judged: signature and length.
+/// The length of the signature and the length field, which suffice to validate the framing.
 const PREAMBLE_LEN: usize = 8;
 
-/// Room that an idle reader keeps.
-const KEEP_BYTES: usize = 64 * 1024;
+/// The buffer capacity that an idle reader keeps.
+const IDLE_CAPACITY: usize = 64 * 1024;
 
-/// Cuts what one link brings into frames. Holds at most what was fed and not given out yet.
+/// Splits the bytes of one link into frames. Bytes are buffered until their frame has been returned.
 #[derive(Debug)]
 pub struct FrameReader {
     buffer: Vec<u8>,
-    /// Where the first frame begins that was not given out.
+    /// The offset in `buffer` of the first frame that has not been returned.
     start: usize,
     limit: usize,
 }
 
 impl FrameReader {
-    /// A reader for a new link, that takes frames of up to `limit` bytes.
+    /// Creates a reader that accepts frames of up to `limit` bytes.
     pub fn new(limit: usize) -> FrameReader {
         FrameReader { buffer: Vec::new(), start: 0, limit }
     }
 
-    /// Takes in what was read from the link.
+    /// Appends bytes that were read from the link.
     pub fn feed(&mut self, bytes: &[u8]) {
-        self.forget_consumed();
+        self.discard_consumed();
         self.buffer.extend_from_slice(bytes);
     }
 
-    /// The next frame, if it is there completely. Its first bytes are as they should be; the rest is for
-    /// [`decode`](super::decode) to judge.
+    /// Returns the next frame once it is complete. Only its signature and length are checked here, and
+    /// [`decode`](super::decode) checks the rest.
     ///
-    /// An error means that the link must be closed; it will come again.
+    /// After an error the link must be closed. Further calls return the same error.
     pub fn next_frame(&mut self) -> Result<Option<&[u8]>, BusError> {
         Ok(self.next_frame_mut()?.map(|frame| &*frame))
     }
 
-    /// The same, to be opened in its place: a [`Session`](super::Session) may have sealed it.
+    /// Like [`FrameReader::next_frame`], but lets a [`Session`](super::Session) decrypt the frame in place.
     pub fn next_frame_mut(&mut self) -> Result<Option<&mut [u8]>, BusError> {
         let pending = &self.buffer[self.start..];
         let Some(preamble) = pending.first_chunk::<PREAMBLE_LEN>() else {
@@ -67,28 +68,28 @@ impl FrameReader {
         Ok(Some(&mut self.buffer[start..self.start]))
     }
 
-    /// Bytes fed and not given out yet.
+    /// Returns the number of buffered bytes that have not been returned in a frame.
     pub fn pending(&self) -> usize {
         self.buffer.len() - self.start
     }
 
-    /// Bytes of memory held.
+    /// Returns the capacity of the buffer in bytes.
     pub fn heap_bytes(&self) -> usize {
         self.buffer.capacity()
     }
 
-    fn forget_consumed(&mut self) {
-        // What is left moves to the front once per frame at most, since `start` is 0 afterwards.
+    fn discard_consumed(&mut self) {
+        // The remaining bytes move at most once per frame, because `start` is 0 afterwards.
         self.buffer.drain(..self.start);
         self.start = 0;
-        if self.buffer.capacity() > KEEP_BYTES && self.buffer.len() < KEEP_BYTES / 2 {
-            self.buffer.shrink_to(KEEP_BYTES);
+        if self.buffer.capacity() > IDLE_CAPACITY && self.buffer.len() < IDLE_CAPACITY / 2 {
+            self.buffer.shrink_to(IDLE_CAPACITY);
         }
     }
 }
 
-/// The length that a frame's first bytes announce. RC1 lets eight bytes pass that announce exactly eight, without
-/// a look at their signature; here they close the link like every other short frame.
+/// Checks the signature and returns the frame's length. RC1 accepts an eight-byte frame without checking its
+/// signature. Here such a frame closes the link, like every other frame that is too short.
 pub(super) fn frame_len(preamble: &[u8; PREAMBLE_LEN], limit: usize) -> Result<usize, BusError> {
     let [s0, s1, s2, s3, l0, l1, l2, l3] = *preamble;
     let len = u32::from_be_bytes([l0, l1, l2, l3]);
@@ -106,7 +107,7 @@ pub(super) fn frame_len(preamble: &[u8; PREAMBLE_LEN], limit: usize) -> Result<u
 mod tests {
     use super::*;
 
-    /// A frame of `len` bytes, as far as the reader looks.
+    /// Builds a frame of `len` bytes in which only the signature and the length are valid.
     fn frame(len: u32) -> Vec<u8> {
         let mut frame = SIGNATURE.to_vec();
         frame.extend_from_slice(&len.to_be_bytes());
@@ -115,7 +116,7 @@ mod tests {
     }
 
     #[test]
-    fn a_frame_comes_out_with_its_last_byte() {
+    fn a_frame_is_returned_once_its_last_byte_arrives() {
         let mut reader = FrameReader::new(MAX_FRAME_LEN);
         let frame = frame(200);
         for byte in &frame[..199] {
@@ -129,7 +130,7 @@ mod tests {
     }
 
     #[test]
-    fn lengths_are_judged_by_the_first_eight_bytes_alone() {
+    fn the_length_is_validated_from_the_first_eight_bytes() {
         let limit = 1000;
         for (len, outcome) in [
             (8, Err(BusError::FrameTooShort { len: 8 })),
@@ -154,7 +155,7 @@ mod tests {
     }
 
     #[test]
-    fn memory_is_taken_for_what_came_not_for_what_was_announced() {
+    fn memory_grows_with_received_bytes_not_with_the_announced_length() {
         let mut reader = FrameReader::new(MAX_FRAME_LEN);
         let mut announced = SIGNATURE.to_vec();
         announced.extend_from_slice(&(MAX_FRAME_LEN as u32).to_be_bytes());
@@ -167,12 +168,12 @@ mod tests {
     }
 
     #[test]
-    fn room_for_a_large_frame_is_given_back() {
+    fn the_buffer_shrinks_after_a_large_frame() {
         let mut reader = FrameReader::new(MAX_FRAME_LEN);
         reader.feed(&frame(1 << 20));
         assert!(matches!(reader.next_frame(), Ok(Some(_))));
         reader.feed(&frame(144));
         assert!(matches!(reader.next_frame(), Ok(Some(_))));
-        assert!(reader.heap_bytes() <= KEEP_BYTES);
+        assert!(reader.heap_bytes() <= IDLE_CAPACITY);
     }
 }

@@ -1,4 +1,7 @@
-//! The first 144 bytes of every frame, integers big-endian:
+//! The header of a bus frame, and the feature bits with which a node announces what it supports beyond the
+//! protocol of Disque 1.0-rc1 (RC1).
+//!
+//! The header is the first 144 bytes of every frame. Integers are big-endian.
 //!
 //! | offset | size | field                                                             |
 //! |--------|------|-------------------------------------------------------------------|
@@ -9,23 +12,23 @@
 //! | 12     | 2    | type of the message                                               |
 //! | 14     | 2    | number of gossip entries                                          |
 //! | 16     | 40   | node ID of the sender                                             |
-//! | 56     | 46   | announced address: text, filled up with at least one zero, else 0 |
+//! | 56     | 46   | announced address: text, padded with at least one zero, else 0    |
 //! | 87     | 8    | within those zeros: the instance ID (`instance.rs`) or the time (`transit.rs`), else 0 |
 //! | 96     | 6    | within those zeros: [`ClusterMark`](super::ClusterMark), else 0   |
-//! | 102    | 4    | marker of nodes that know more than RC1, else 0                   |
-//! | 106    | 4    | what they know: [`Features`]                                      |
-//! | 110    | 24   | the seal of [`Session`](super::Session), else 0                   |
+//! | 102    | 4    | marker of a feature announcement, else 0                          |
+//! | 106    | 4    | the sender's [`Features`]                                         |
+//! | 110    | 24   | encryption fields of [`Session`](super::Session), else 0          |
 //! | 134    | 2    | checksum                                                          |
 //! | 136    | 2    | client port of the sender                                         |
 //! | 138    | 2    | flags of the sender; only LEAVING is read                         |
-//! | 140    | 1    | sign that there is a checksum                                     |
+//! | 140    | 1    | marker that there is a checksum                                   |
 //! | 141    | 1    | flags of the message                                              |
 //! | 142    | 2    | announced bus port, else 0                                        |
 //!
-//! The announcement (address, marker, features, bus port) is sent to everybody in PING, PONG and MEET: RC1 skips
-//! these bytes. To peers that announced themselves it is sent in batches, too, which are told from other frames of
-//! their type by the marker. It is read behind the marker only. Where RC1 sends zeros that it never reads, nothing
-//! else is read here, either.
+//! The announcement (address, marker, features, bus port) is sent to every peer in PING, PONG and MEET, where
+//! RC1 ignores these bytes. Batches carry it too, and the marker distinguishes them from other frames with
+//! the same type number. The other fields of the announcement are read only if the marker is present, so they
+//! are ignored in RC1's frames.
 
 use std::io::Write as _;
 use std::net::IpAddr;
@@ -38,118 +41,123 @@ use crate::types::NodeId;
 
 /// Length of the header.
 pub(super) const HEADER_LEN: usize = 144;
-/// What every frame begins with.
+/// The first bytes of every frame.
 pub(super) const SIGNATURE: [u8; 4] = *b"DbuZ";
-/// The one version there is.
+/// The only protocol version.
 const VERSION: u16 = 1;
-/// What stands in front of the features. RC1 has four zeros there.
+/// Precedes the feature bits, and marks a feature announcement. RC1 sends four zeros here.
 pub(super) const MARKER: [u8; 4] = *b"DqF1";
 
-/// What a frame says about its sender.
+/// The fields of a frame header that describe the sender.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Header {
-    /// The sender's identity. Nothing vouches for it.
+    /// The node ID that the sender claims. It is not verified.
     pub sender: NodeId,
-    /// The address at which it wants to be reached, if that is not the one its links come from.
+    /// The address at which the sender wants to be reached, if that differs from the source address of its
+    /// links.
     ///
-    /// This, the bus port and the features are announced in PING, PONG, MEET and batches, and by a node that has
-    /// features; in other messages they are `None` whoever the sender is.
+    /// The address, the bus port and the features are announced only in PING, PONG, MEET and batches, and
+    /// only by a node that has features. In all other frames they are `None`.
     pub ip: Option<IpAddr>,
-    /// The port where it serves clients.
+    /// The sender's client port.
     pub port: u16,
     /// The bus port, if it is not 10000 above the client port; not 0.
     pub bus_port: Option<u16>,
-    /// Whether it is leaving the cluster. RC1 looks at this in PING, PONG and MEET only.
+    /// Whether the sender is leaving the cluster. RC1 reads this only in PING, PONG and MEET.
     pub leaving: bool,
-    /// What it understands beyond RC1's protocol; `None` if it announces nothing, as an RC1 node.
+    /// The extensions that the sender supports. `None` if it announces nothing, as an RC1 node does.
     pub features: Option<Features>,
 }
 
-/// What a node understands beyond the protocol of RC1, as bits; a peer must have announced a feature before it
-/// is used towards it. Unknown bits are kept and mean nothing.
+/// The protocol extensions that a node supports, as a bit set. A feature is used on a link only after the
+/// peer has announced it. Unknown bits are preserved and ignored.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 pub struct Features(u32);
 
 impl Features {
-    /// Only the announcement itself.
+    /// An announcement without any feature.
     pub const NONE: Features = Features(0);
-    /// Takes frames with a checksum in the header, and checks it.
+    /// Verifies the checksum in a frame's header.
     pub const CHECKSUM: Features = Features(1);
-    /// Takes frames that bring many messages, in a shorter form, and messages that RC1 does not know.
+    /// Accepts batch frames, which hold many messages in a compact form, including kinds that RC1 does not
+    /// know.
     pub const BATCH: Features = Features(2);
-    /// Tells a node that has lost records, and asks, what it is to hold ([`Message::LostJobs`](super::Message::LostJobs)).
+    /// Answers [`Message::LostJobs`](super::Message::LostJobs), with which a node that has lost records asks
+    /// which jobs it should hold.
     pub const LOSSES: Features = Features(4);
-    /// Has an append-only file, and confirms copies when they are on the disk if asked to
-    /// ([`Message::SyncJob`](super::Message::SyncJob)). Announced while that is so.
+    /// Has an append-only file, and on request confirms a replica only once it is on disk
+    /// ([`Message::SyncJob`](super::Message::SyncJob)). Announced only while the node has the file.
     pub const DISK: Features = Features(8);
-    /// Skips messages of a batch that it does not know, if their length stands in front.
+    /// Skips unknown length-prefixed messages in a batch.
     pub const SKIPS: Features = Features(16);
     /// Reads jobs with [`Extras`](crate::types::Extras).
     pub const EXTRAS: Features = Features(32);
-    /// Brings the jobs and the workers of queues together ([`Message::Match`](super::Message::Match)).
+    /// Takes part in routing jobs to workers ([`Message::Match`](super::Message::Match)).
     pub const MATCHES: Features = Features(64);
-    /// Knows which job has a key ([`Message::AskKey`](super::Message::AskKey)).
+    /// Answers which job has a unique key ([`Message::AskKey`](super::Message::AskKey)).
     pub const KEYS: Features = Features(128);
     /// Understands the messages about failures, long leases, end reasons, outcomes and forwarded commands.
     pub const EXTENSIONS: Features = Features(1024);
-    /// Gives each job one owner, and tells the reason of each end. The bit 2048 belonged to the claims of 0.2 and 0.3.
+    /// Gives each job one owner, and sends the reason when a job ends. Bit 2048 is retired: 0.2 and 0.3 used
+    /// it for claims.
     pub(crate) const OWNERSHIP: Features = Features(4096);
     /// Reads extras beyond 256 KiB, and agrees on dropping the tombstones of policies.
     pub(crate) const LARGE_POLICIES: Features = Features(1 << 16);
     /// Knows barriers, timed pauses, `overflow drop-expiring`, and filters with OR, parentheses or BODY.
     pub(crate) const QUEUE_CONTROLS: Features = Features(1 << 20);
-    /// Takes no replicas for now: it is short of memory or disk space.
+    /// Accepts no replicas for now, because it is short of memory or disk space.
     pub(crate) const FULL: Features = Features(1 << 21);
-    /// Reads replicas that name another job in place of their body. The bit before it belonged to an encoding of 0.5.
+    /// Reads replicas that name another job in place of their body. Bit 22 is retired: 0.5 used it for
+    /// another encoding.
     pub(crate) const BODY_REFERENCES: Features = Features(1 << 23);
     /// Reports silent members, and moves their coordinators before the node timeout.
     pub(crate) const SILENCE: Features = Features(1 << 24);
-    /// What this version announces in any case.
+    /// The features that this version always announces.
     pub const OURS: Features =
         Features(1 | 2 | 4 | 16 | 32 | 64 | 128 | 1024 | 4096 | 1 << 16 | 1 << 20 | 1 << 23 | 1 << 24);
-    /// All that this version knows.
+    /// [`Features::OURS`] and [`Features::DISK`].
     pub const ALL: Features = Features(Features::OURS.0 | Features::DISK.0);
 
-    /// The features with these bits.
+    /// Creates a set from its wire representation.
     pub const fn from_bits(bits: u32) -> Features {
         Features(bits)
     }
 
-    /// The bits as they travel.
+    /// Returns the wire representation.
     pub const fn bits(self) -> u32 {
         self.0
     }
 
-    /// Whether all of `features` are there.
+    /// Returns whether this set includes all of `features`.
     pub const fn contains(self, features: Features) -> bool {
         self.0 & features.0 == features.0
     }
 
-    /// These features and those.
+    /// Returns the union of both sets.
     pub const fn and(self, features: Features) -> Features {
         Features(self.0 | features.0)
     }
 }
 
-/// What a header says about its message.
+/// The fields of a frame header that describe the message.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Envelope {
     pub(super) message_type: u16,
-    /// Number of gossip entries; means nothing in other messages.
+    /// The number of gossip entries in PING, PONG and MEET. Unused in other messages.
     pub(super) count: u16,
     pub(super) message_flags: u8,
 }
 
 impl Envelope {
-    /// Whether the sender announces itself with such messages.
+    /// Returns whether frames of this type carry the feature announcement.
     fn announces(self) -> bool {
         matches!(self.message_type, kind::PING | kind::PONG | kind::MEET | kind::BATCH)
     }
 }
 
 impl Header {
-    /// Appends the header of a frame whose length is not known yet, and tells where it begins. To be completed with
-    /// [`set_len`].
+    /// Appends the header, and returns its offset in `out`. Call [`set_len`] once the payload has been
+    /// appended.
     pub(super) fn encode(&self, envelope: Envelope, out: &mut Vec<u8>) -> usize {
         let start = out.len();
         let mut bytes = [0; HEADER_LEN];
@@ -177,7 +185,8 @@ impl Header {
 
     /// Reads a header whose signature and length were checked.
     ///
-    /// An unknown type is told before an unknown kind of sender: it is what a newer peer may rightly send.
+    /// An unknown type is reported before an invalid sender ID, because a newer peer may legitimately send
+    /// one.
     pub(super) fn decode(bytes: &[u8; HEADER_LEN]) -> Result<(Header, Envelope), BusError> {
         let word = |at: usize| u16::from_be_bytes([bytes[at], bytes[at + 1]]);
         let envelope = Envelope { message_type: word(12), count: word(14), message_flags: bytes[141] };
@@ -200,7 +209,8 @@ impl Header {
     }
 }
 
-/// Appends a header that says nothing but what it is, of a type that no message has, and tells where it begins.
+/// Appends a frame that has no payload and no sender, with a type that no message uses. Returns its offset in
+/// `out`. The encryption handshake sends its answer in such a frame.
 pub(super) fn blank(out: &mut Vec<u8>) -> usize {
     let start = out.len();
     let mut bytes = [0; HEADER_LEN];
@@ -212,29 +222,29 @@ pub(super) fn blank(out: &mut Vec<u8>) -> usize {
     start
 }
 
-/// The type of a frame that has a whole header.
+/// Returns the type of a frame, which must have a complete header.
 pub(super) fn message_type(frame: &[u8]) -> u16 {
     u16::from_be_bytes([frame[12], frame[13]])
 }
 
-/// Whether a frame is a PING, PONG or MEET.
+/// Returns whether a frame is a PING, PONG or MEET.
 pub(super) fn is_heartbeat(frame: &[u8]) -> bool {
     frame.len() >= HEADER_LEN && matches!(message_type(frame), kind::PING | kind::PONG | kind::MEET)
 }
 
-/// Whether it is one of a node that knows more than RC1.
+/// Returns whether a frame is a PING, PONG or MEET with a feature announcement.
 pub(super) fn is_announcing_heartbeat(frame: &[u8]) -> bool {
     is_heartbeat(frame) && frame[102..].starts_with(&MARKER)
 }
 
-/// Says in a frame that ends with `out` how long it is.
+/// Writes the length field of the frame that occupies `out[start..]`.
 pub(super) fn set_len(start: usize, out: &mut [u8]) {
     let len = out.len() - start;
     assert!(len <= MAX_FRAME_LEN, "a frame of {len} bytes");
     out[start + 4..start + 8].copy_from_slice(&(len as u32).to_be_bytes());
 }
 
-/// Refuses another version, in which nothing else may be where it is here.
+/// Rejects any other protocol version. Check this first, because another version may have another layout.
 pub(super) fn check_version(bytes: &[u8; HEADER_LEN]) -> Result<(), BusError> {
     match u16::from_be_bytes([bytes[8], bytes[9]]) {
         VERSION => Ok(()),
@@ -251,12 +261,12 @@ fn read_features(bytes: &[u8]) -> Option<Features> {
     Some(Features(u32::from_be_bytes(*bits)))
 }
 
-/// A port that is announced; 0 announces none.
+/// Decodes an announced port, for which 0 means none.
 pub(super) fn read_port(field: u16) -> Option<u16> {
     (field != 0).then_some(field)
 }
 
-/// An address as text.
+/// Encodes an address as zero-padded text.
 pub(super) fn ip_field(ip: Option<IpAddr>) -> [u8; IP_LEN] {
     let mut field = [0; IP_LEN];
     if let Some(address) = ip {
@@ -265,7 +275,7 @@ pub(super) fn ip_field(ip: Option<IpAddr>) -> [u8; IP_LEN] {
     field
 }
 
-/// An address must be ended by a zero byte; what follows that is ignored.
+/// Parses an address, which must end with a zero byte. The bytes after that are ignored.
 pub(super) fn read_ip(field: &[u8]) -> Option<IpAddr> {
     let end = field.iter().position(|byte| *byte == 0)?;
     std::str::from_utf8(&field[..end]).ok()?.parse().ok()

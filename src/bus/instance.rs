@@ -1,7 +1,8 @@
 //! The instance ID in PING, PONG and MEET, which tells two processes with the same node ID apart.
 //!
-//! It lies in the unused end of the announced address, in front of the cluster mark. Readers stop at the first zero of the
-//! address, so nodes that know no instance IDs skip it. An announced IPv6 address of more than 30 characters leaves no room.
+//! The ID occupies unused bytes of the header's address field, before the cluster mark. Readers stop at the
+//! first zero byte of the address, so older nodes ignore it. It is omitted if an announced IPv6 address has
+//! more than 30 characters.
 
 use std::num::NonZeroU64;
 use std::path::{Path, PathBuf};
@@ -13,23 +14,24 @@ const INSTANCE_AT: usize = 87;
 /// The first 32 bits of the ID of a process that runs on a restored backup.
 const RESTORED: u64 = 0xfffe_fdfc << 32;
 
-/// The file beside a node table that marks it as restored, until the cluster has accepted the node.
+/// Returns the path of the file that marks a node table as restored. The file exists until the cluster has
+/// accepted the node.
 pub(crate) fn restored_file(nodes_file: &Path) -> PathBuf {
     nodes_file.with_added_extension("restored")
 }
 
-/// A random number that a process draws when it starts.
+/// A random number that a process generates when it starts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct InstanceId(pub(crate) NonZeroU64);
 
 impl InstanceId {
-    /// The instance that sent a frame, if the frame says so.
+    /// Returns the instance ID in a frame, if it has one.
     pub(crate) fn of(frame: &[u8]) -> Option<InstanceId> {
-        let bytes = has_place(frame).then(|| frame[INSTANCE_AT..].first_chunk())??;
+        let bytes = has_instance_field(frame).then(|| frame[INSTANCE_AT..].first_chunk())??;
         NonZeroU64::new(u64::from_be_bytes(*bytes)).map(InstanceId)
     }
 
-    /// The same ID for a process that runs on a restored backup.
+    /// Marks the ID as that of a process that runs on a restored backup, by replacing its first 32 bits.
     pub(crate) fn restored(self) -> InstanceId {
         InstanceId(NonZeroU64::MIN | RESTORED | (self.0.get() & u64::from(u32::MAX)))
     }
@@ -39,13 +41,15 @@ impl InstanceId {
     }
 
     pub(super) fn put(self, frame: &mut [u8]) {
-        if has_place(frame) {
+        if has_instance_field(frame) {
             frame[INSTANCE_AT..][..8].copy_from_slice(&self.0.get().to_be_bytes());
         }
     }
 }
 
-fn has_place(frame: &[u8]) -> bool {
+/// Returns whether the frame is a heartbeat with an announcement, and its address ends before the instance
+/// ID.
+fn has_instance_field(frame: &[u8]) -> bool {
     is_announcing_heartbeat(frame) && frame[INSTANCE_AT - 1] == 0
 }
 

@@ -1,13 +1,13 @@
 //! Messages between the two ends of a link that do not concern the engine.
 //!
-//! The node that accepted the link sends them. Each is a batch of its own with one length-prefixed entry, so nodes that do not
-//! know them skip them.
+//! The node that accepted the link sends them. Each note is a batch of its own with one length-prefixed
+//! entry, so older nodes skip it.
 
 use super::batch::put_with_length;
 use super::header::{HEADER_LEN, message_type};
 use super::message::kind;
 
-/// One such message.
+/// A message that the network layer handles itself.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum LinkNote<'a> {
     /// The sender's `cluster-announce-hostname`; empty if it was removed.
@@ -21,7 +21,7 @@ pub(crate) enum LinkNote<'a> {
 }
 
 impl<'a> LinkNote<'a> {
-    /// The note in a frame that was decoded without an error.
+    /// Returns the note in a frame, if it holds one. The frame must have been decoded without an error.
     pub(crate) fn of(frame: &'a [u8]) -> Option<LinkNote<'a>> {
         let [head, note_kind, a, b, c, d, rest @ ..] = frame.get(HEADER_LEN..)? else { return None };
         if message_type(frame) != kind::BATCH || u16::from(*head) != kind::WITH_LENGTH {

@@ -1,4 +1,7 @@
-//! The messages of the bus as values. What they mean for a job or for membership is the engine's business.
+//! The messages of the cluster bus as Rust values, and the types of their fields.
+//!
+//! `message/table.rs` declares [`Message`] itself. The engine decides what a message means for a job or for
+//! membership.
 
 mod bodies;
 pub(super) mod kind;
@@ -11,109 +14,110 @@ use super::nodes_conf::NodeFlags;
 use crate::types::{NodeId, Span32};
 pub use table::Message;
 
-/// Most jobs that one NEEDJOBS asks for and one YOURJOBS brings: 100.
+/// The most jobs that one NEEDJOBS requests or one YOURJOBS carries: 100.
 ///
 /// An RC1 node that is asked for more writes past the end of an array.
 pub const MAX_JOBS: u32 = 100;
 
-/// What must be stored before a message leaves.
+/// What the sender must have stored before it sends a message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Durability {
     /// Nothing.
     Immediate,
-    /// The records of its step, as durably as the step demands. Such a message confirms that something is stored here, lets the
-    /// receiver forget it, or hands it over.
+    /// The AOF records of the engine step that produced the message, as durably as that step requires. Such a
+    /// message confirms that something is stored here, lets the receiver forget it, or hands it over.
     AfterLog,
-    /// Those, and the node table if the step saves it.
+    /// Those records, and the node table if the step saves it.
     AfterLogAndNodeTable,
 }
 
-/// What nodes tell each other about a job by its ID.
+/// A message that refers to a job only by its ID.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Notice {
-    /// "I keep a copy."
+    /// The sender has stored a replica.
     GotJob,
-    /// "Put this job, of which you keep a copy, into its queue."
+    /// Asks the receiver, which holds a replica, to queue the job.
     Enqueue {
-        /// How long after reception.
+        /// The delay, counted from reception.
         delay: Span32,
     },
-    /// "I have put this job into its queue."
+    /// The sender has queued the job.
     Queued {
-        /// What the receiver shall count.
+        /// The counters that the receiver must increment.
         counts: Counts,
-        /// The sender's counters after counting, which only peers with
-        /// [`Features::BATCH`](super::Features::BATCH) tell each other.
+        /// The sender's counters after the increment. Sent only to peers with
+        /// [`Features::BATCH`](super::Features::BATCH).
         totals: Option<Totals>,
     },
-    /// "This job is acknowledged."
+    /// The job has been acknowledged.
     SetAck {
         /// How many nodes may have the job, as far as the sender knows; 0 if it does not know the job.
         nodes_known: u32,
-        /// A sum over the IDs of those nodes ([`holders_digest`]); 0 if the peer cannot tell.
+        /// The [`holders_digest`] of those nodes, or 0 if the peer does not send one.
         digest: u32,
-        /// Whether a worker has done the job. RC1 and version 0.1.0 do not tell.
+        /// Whether a worker completed the job. RC1 and version 0.1.0 do not send this.
         done: bool,
     },
-    /// "I am about to put this job into its queue."
+    /// The sender is about to queue the job.
     WillQueue,
-    /// "I know that this job is acknowledged."
+    /// Confirms a [`Notice::SetAck`].
     GotAck {
         /// Whether the sender knew the job, or another acknowledgement of it.
         known: bool,
     },
-    /// "Forget this job."
+    /// Asks the receiver to delete the job.
     DelJob,
-    /// "A worker here still works on this job."
+    /// A worker of the sender is still working on the job.
     Working,
 }
 
 /// A job's counters, which only grow.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct Totals {
-    /// How often a worker gave it back.
+    /// How often a worker returned the job with NACK.
     pub nacks: u16,
-    /// How often it was queued again otherwise.
+    /// How often the job was requeued for any other reason.
     pub additional_deliveries: u16,
 }
 
-/// A number that two nodes with the same list of holders share, in whatever order they keep it, and that two with
-/// different lists hardly ever share; never 0.
+/// Hashes a set of holders, so that two nodes can compare their sets. The result does not depend on the
+/// order, rarely collides, and is never 0.
 pub fn holders_digest(nodes: impl Iterator<Item = NodeId>) -> u32 {
     let sum = nodes.fold(0_u32, |sum, node| {
         let [a, b, c, d, ..] = *node.bytes();
-        // Random IDs make their first bytes random; multiplying keeps two equal ones from cancelling out.
+        // Node IDs are random, so four bytes suffice. The multiplication keeps two equal prefixes from
+        // cancelling out.
         sum.wrapping_add(u32::from_be_bytes([a, b, c, d]).wrapping_mul(0x9e37_79b1) | 1)
     });
     sum.max(1)
 }
 
-/// What the sender of a PING, PONG or MEET thinks of another node.
+/// The state of another node, as seen by the sender of a PING, PONG or MEET.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Gossip {
     /// The other node.
     pub node: NodeId,
-    /// When the ping was sent that it has not answered: low 32 bits of the milliseconds, 0 if there is none.
-    /// Nobody decides anything by it.
+    /// The low 32 bits of the time, in milliseconds, at which the unanswered ping was sent, or 0 if there is
+    /// none. No decision depends on it.
     pub ping_sent: u32,
-    /// When its last pong came: low 32 bits of the milliseconds.
+    /// The low 32 bits of the time, in milliseconds, at which the last pong arrived.
     pub pong_received: u32,
-    /// Its address; `None` if there is none, or none that can be read.
+    /// The node's address, or `None` if it is missing or malformed.
     pub ip: Option<IpAddr>,
     /// Its client port.
     pub port: u16,
-    /// Its bus port, if it announced another than 10000 above the client port. RC1 does not relay it.
+    /// The node's bus port, if that is not the client port plus 10000. RC1 does not relay it.
     pub bus_port: Option<u16>,
     /// Its state.
     pub flags: NodeFlags,
 }
 
-/// What a QUEUED makes its receivers count.
+/// The counters that the receiver of a QUEUED increments.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 pub struct Counts {
-    /// A worker gave the job back.
+    /// A worker returned the job with NACK.
     pub nack: bool,
-    /// The job is delivered once more, for another reason.
+    /// The job was requeued for another reason.
     pub delivery: bool,
 }
 
@@ -126,7 +130,7 @@ impl Counts {
     pub const DELIVERY: Counts = Counts { nack: false, delivery: true };
 }
 
-/// The highest type of a frame.
+/// The highest valid frame type.
 pub(super) const LAST_TYPE: u16 = kind::BATCH;
 
 /// Flags of messages; docs/internals/protocol/bus.md, "Messages".

@@ -1,22 +1,24 @@
-//! What nodes tell each other, and what a node remembers about the others.
+//! The cluster bus codec, which encodes the messages between nodes, and the text format of the node table.
 //!
-//! * [`FrameReader`] cuts the bytes of a link into frames, [`decode`] makes a [`Header`] and [`Messages`] of a
-//!   frame, [`FrameWriter`] is the way back. The protocol is that of RC1, byte for byte: docs/internals/protocol/bus.md.
-//! * Peers that announced more get more, on links where they did ([`FrameWriter::set_features`]): checksums, and
-//!   batches in a compact form ([`Features`]).
-//! * [`Session`] seals what a link carries with the secret of the cluster, if there is one.
-//! * [`compare_for_job`] settles who keeps a job.
-//! * [`NodesConf`] is the node table as text.
+//! * [`FrameReader`] splits the bytes of a link into frames, [`decode`] parses a frame into a [`Header`] and
+//!   [`Messages`], and [`FrameWriter`] encodes messages. The base protocol is that of Disque 1.0-rc1 (RC1),
+//!   byte for byte: see docs/internals/protocol/bus.md.
+//! * Extensions, such as checksums and compact batches, are used only on links whose peer has announced them
+//!   ([`Features`], [`FrameWriter::set_features`]).
+//! * [`Session`] encrypts and authenticates a link if the cluster has a secret.
+//! * [`compare_for_job`] decides which node keeps a job that two nodes have queued.
+//! * [`NodesConf`] parses and prints the node table.
 //!
-//! No I/O, no clock: the time is a parameter, since jobs travel with the time they have left. Nothing here knows
-//! which node may say what; the peer's bytes are only brought into a shape that can be trusted:
+//! The module performs no I/O and reads no clock. The time is a parameter, because jobs are sent with their
+//! remaining lifetime. The module validates the form of a peer's bytes, and leaves it to the caller to decide
+//! whether that peer may send the message. It guarantees that:
 //!
-//! * lengths and counts are checked before anything is computed with them or reserved for them;
-//! * what is decoded can be encoded again, and what is encoded can be decoded;
-//! * nothing new is sent to a peer that did not announce it, but for the announcement itself, which stands in bytes
-//!   of PING, PONG and MEET that RC1 skips;
-//! * what is sent is never what makes an RC1 node stop: gossip flags without a name, NEEDJOBS above
-//!   [`MAX_JOBS`], spans that overflow.
+//! * lengths and counts are checked before they are used in arithmetic or allocation;
+//! * every decoded message can be encoded again, and every encoded message can be decoded;
+//! * a peer receives no extension that it has not announced, except for the feature announcement itself,
+//!   which uses bytes of PING, PONG and MEET that RC1 ignores;
+//! * nothing is sent that would crash an RC1 node: unknown gossip flags, NEEDJOBS above [`MAX_JOBS`], or
+//!   durations that overflow.
 
 pub(crate) mod batch;
 mod checksum;
@@ -60,7 +62,8 @@ pub use session::{Admitted, ClusterSecrets, Distrust, LinkNonce, Session};
 pub use words::{Ballot, GroupWord, KeyAnswer, KeyStage, Matching, Motion, Sibling, Verdict};
 pub use writer::FrameWriter;
 
-/// The core's own types, which may grow, and the functions that name them.
+/// The types that the server uses internally, and the functions that take or return them. Unlike their
+/// released counterparts in `compat`, these types may gain variants and fields.
 pub(crate) mod internal {
     pub use super::decode::{Messages, decode};
     pub use super::message::{Durability, Message};

@@ -1,16 +1,17 @@
 //! The node table as text: the file `nodes.conf` and the reply of CLUSTER NODES.
 //!
-//! One line per node: ID, address, flags, time of the unanswered ping, time of the last pong, link state. What RC1
-//! has no place for stands in lines that it skips, `vars` with a name and a value:
+//! Each node has one line: ID, address, flags, time of the unanswered ping, time of the last pong and link
+//! state. Data for which Disque 1.0-rc1 (RC1) has no field goes into lines of the form `vars NAME VALUE`,
+//! which RC1 skips:
 //!
-//! | name        | value                  | says                                                       |
+//! | name        | value                  | meaning                                                    |
 //! |-------------|------------------------|------------------------------------------------------------|
 //! | `bus-port`  | `<node ID>@<port>`     | the node's bus port, if not 10000 above its client port    |
 //! | `forgotten` | `<node ID>@<time>`     | the node was forgotten, and gossip does not bring it back before that time |
-//! | `policy`    | [`PolicyRow::word`]    | what queues are told to do                                 |
-//! | `pauses`    | `here`                 | pauses stand here; version 0.1.0 kept them in the append-only file |
+//! | `policy`    | [`PolicyRow::word`]    | one field of a queue policy                                |
+//! | `pauses`    | `here`                 | queue pauses are stored here; version 0.1.0 kept them in the append-only file |
 //!
-//! Changes of policies may follow the table (`policy_changes.rs`).
+//! Policy changes may be appended after the table (`policy_changes.rs`).
 
 use std::fmt;
 use std::net::IpAddr;
@@ -24,16 +25,17 @@ use crate::types::{NodeId, PolicyRow, UnixMillis};
 pub struct NodesConf {
     /// One entry per known node, exactly one of them this node itself.
     pub nodes: Vec<NodeLine>,
-    /// Nodes that were forgotten, and until when that holds. CLUSTER NODES does not show them.
+    /// The forgotten nodes, each with the time until which it stays banned. CLUSTER NODES does not show them.
     pub forgotten: Vec<(NodeId, UnixMillis)>,
-    /// What queues are told to do. CLUSTER NODES does not show it.
+    /// The queue policies. CLUSTER NODES does not show them.
     pub policies: Vec<PolicyRow>,
-    /// Whether pauses are among the policies, and those in the append-only file are of old.
+    /// Whether queue pauses are stored among the policies, so that those in the append-only file are
+    /// obsolete.
     pub keeps_pauses: bool,
 }
 
 impl NodesConf {
-    /// The table of a node that knows no other.
+    /// Creates the table of a node that knows no other node.
     pub fn alone(id: NodeId, port: u16) -> NodesConf {
         let myself = NodeLine {
             id,
@@ -62,7 +64,7 @@ pub struct NodeLine {
     pub bus_port: Option<u16>,
     /// What is known about its state.
     pub flags: NodeFlags,
-    /// When the ping was sent that is not answered yet; the epoch if there is none.
+    /// When the unanswered ping was sent, or the Unix epoch if there is none.
     pub ping_sent: UnixMillis,
     /// When the last pong came; the epoch if never.
     pub pong_received: UnixMillis,
@@ -70,16 +72,16 @@ pub struct NodeLine {
     pub connected: bool,
 }
 
-/// The state of a node, as bits of the bus and words of the file.
+/// The state flags of a node. They are bits on the bus, and words in `nodes.conf`.
 #[derive(Clone, Copy, Default, PartialEq, Eq, Hash)]
 pub struct NodeFlags(u16);
 
 impl NodeFlags {
-    /// Nothing to say.
+    /// No flags.
     pub const NONE: NodeFlags = NodeFlags(0);
-    /// Suspected to fail.
+    /// Suspected of having failed.
     pub const PFAIL: NodeFlags = NodeFlags(1);
-    /// Failing by majority.
+    /// Considered failed by a majority.
     pub const FAIL: NodeFlags = NodeFlags(2);
     /// This node itself.
     pub const MYSELF: NodeFlags = NodeFlags(4);
@@ -101,13 +103,13 @@ impl NodeFlags {
         (NodeFlags::LEAVING, "leaving"),
     ];
 
-    /// The flags among these bits that have a name. The others are never sent by RC1, and an RC1 node that is
-    /// gossiped flags without any of the named ones aborts.
+    /// Keeps the known flags among these bits. RC1 never sends others, and it aborts if gossip has flags set
+    /// but none that it knows.
     pub const fn from_bits(bits: u16) -> NodeFlags {
         NodeFlags(bits & NodeFlags::NAMED)
     }
 
-    /// The bits as they travel on the bus.
+    /// Returns the wire representation.
     pub const fn bits(self) -> u16 {
         self.0
     }
@@ -168,7 +170,7 @@ pub enum NodesConfError {
         /// How many words it has.
         words: usize,
     },
-    /// One of the words of the line is not what it should be.
+    /// A word of the line is malformed.
     BadWord {
         /// Which line.
         line: usize,
@@ -182,7 +184,7 @@ pub enum NodesConfError {
         /// How many do.
         found: usize,
     },
-    /// The text is not even text.
+    /// The file cannot be decoded as text.
     NotText,
 }
 
@@ -206,8 +208,7 @@ impl fmt::Display for NodesConfError {
 impl std::error::Error for NodesConfError {}
 
 impl NodesConf {
-    /// Reads the text of `nodes.conf`; blank lines are skipped, and so is what stands in `vars` lines and is not
-    /// understood, as RC1 skips it.
+    /// Parses the text of `nodes.conf`. Skips blank lines and, like RC1, unknown or malformed `vars` entries.
     pub fn parse(text: &[u8]) -> Result<NodesConf, NodesConfError> {
         let text = crate::types::text::normalize(text).map_err(|_| NodesConfError::NotText)?;
         let text = std::str::from_utf8(&text).map_err(|_| NodesConfError::NotText)?;
@@ -252,13 +253,13 @@ impl NodesConf {
         if found == 1 { Ok(conf) } else { Err(NodesConfError::MyselfCount { found }) }
     }
 
-    /// The line that describes this node.
+    /// Returns the line that describes this node.
     pub fn myself(&self) -> Option<&NodeLine> {
         self.nodes.iter().find(|node| node.flags.has(NodeFlags::MYSELF))
     }
 }
 
-/// A value of a `vars` line: something about a node.
+/// Parses a value of the form `<node ID>@<value>` from a `vars` line.
 fn parse_var<T: std::str::FromStr>(value: &str) -> Option<(NodeId, T)> {
     let (id, about) = value.split_once('@')?;
     Some((NodeId::parse(id.as_bytes())?, about.parse().ok()?))
@@ -284,7 +285,7 @@ fn parse_line(line: usize, words: &[&str]) -> Result<NodeLine, NodesConfError> {
     })
 }
 
-/// The separator is the last colon: IPv6 addresses stand without brackets.
+/// Parses `ip:port`. It splits at the last colon, because IPv6 addresses are written without brackets.
 fn parse_address(word: &str) -> Option<(Option<IpAddr>, u16)> {
     let (ip, port) = word.rsplit_once(':')?;
     let ip = if ip.is_empty() { None } else { Some(ip.parse().ok()?) };
@@ -303,7 +304,7 @@ impl fmt::Display for NodeLine {
 }
 
 impl NodesConf {
-    /// The lines about nodes.
+    /// Formats the node lines, bus ports and forgotten nodes.
     pub(crate) fn node_lines(&self) -> String {
         let nodes = self.nodes.iter().map(|node| format!("{node}\n"));
         let bus_port = |node: &NodeLine| Some(format!("vars bus-port {}@{}\n", node.id, node.bus_port?));
@@ -318,7 +319,7 @@ impl NodesConf {
         text.push('\n');
     }
 
-    /// The lines behind those about nodes.
+    /// Formats the policies, which follow the node lines in the file.
     pub(crate) fn policy_lines(&self) -> String {
         let mut text = String::new();
         self.policies.iter().for_each(|row| NodesConf::write_row(&mut text, &row.borrowed()));

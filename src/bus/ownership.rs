@@ -1,54 +1,58 @@
-//! The fields of the messages about the owner and the end of a job (docs/internals/protocol/jobs.md).
+//! The fields of the bus messages about job ownership and the end of a job. See
+//! docs/internals/protocol/jobs.md for the protocol, and `batch/ownership.rs` for the encoding.
 
 use crate::types::ownership::Ownership;
 use crate::types::{EndReason, Extras, JobId, NodeId, UnixMillis};
 
-/// What the sender knows of a job that is not over.
+/// The sender's state of a job that has not ended.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct JobReport {
     /// The job.
     pub job: JobId,
-    /// The latest record that the sender has.
+    /// The latest ownership record that the sender has.
     pub record: Ownership,
-    /// The nodes that may hold the job. Empty if they are as many as its producer asked for, and all have confirmed.
+    /// The nodes that may hold the job. Empty if the job has as many holders as its producer requested, and
+    /// all have confirmed.
     pub holders: Vec<NodeId>,
-    /// How many of them, from the first on, have confirmed.
+    /// How many of `holders` have confirmed. These come first in the list.
     pub confirmed: u8,
     /// The extras that change while a job lives.
     pub extras: Extras<'static>,
 }
 
-/// The sender wants to own a job.
+/// A request to become the owner of a job.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Bid {
-    /// Names the bid in a consent.
+    /// The ID by which a consent refers to this bid.
     pub number: u32,
     /// A command needs the job at the sender, so a live owner hands it over instead of refusing.
     pub is_for_command: bool,
-    /// What the bid is based on.
+    /// The sender's state of the job, on which the bid is based.
     pub report: JobReport,
 }
 
-/// A job is over.
+/// The payload of an END message, which announces that a job has ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct End {
-    /// Why, if the sender knows.
+    /// Why the job ended, if the sender knows.
     pub reason: Option<EndReason>,
-    /// The [digest](super::holders_digest) of its holders; 0 if the sender is none of them.
+    /// The [digest](super::holders_digest) of the job's holders, or 0 if the sender is not a holder.
     pub digest: u32,
-    /// Its place among the ENDs to this receiver, if it is to be confirmed together with others.
+    /// The sequence number among the ENDs sent to this receiver, if the END is to be confirmed as part of a
+    /// range.
     pub number: Option<u32>,
     /// The sender holds the dead letter or the moved job that replaces it.
     pub has_successor: bool,
     /// The sender got the client's command without holding the job, so no node has counted the end.
     pub is_uncounted: bool,
-    /// In an END of a fan-out without a number: how many milliseconds ago the bound jobs were made. 0 if that is not known.
+    /// For a fan-out's END without a number: how many milliseconds ago the jobs of the bound queues were
+    /// created, or 0 if unknown.
     pub age: u32,
-    /// In an END that has arrived for a fan-out: when it was sent. Not encoded.
+    /// For a fan-out's END that was received: when it was sent. The decoder sets this, and it is not encoded.
     pub sent_at: Option<UnixMillis>,
 }
 
-/// Consecutive numbers of ENDs. They wrap around.
+/// A range of END sequence numbers, which may wrap around.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct EndRange {
     /// The first number.
@@ -58,12 +62,12 @@ pub struct EndRange {
 }
 
 impl EndRange {
-    /// Whether the number is one of them.
+    /// Returns whether the range includes `number`.
     pub fn contains(self, number: u32) -> bool {
         number.wrapping_sub(self.first) < self.len
     }
 
-    /// The number behind the last.
+    /// Returns the first number after the range.
     pub fn next(self) -> u32 {
         self.first.wrapping_add(self.len)
     }

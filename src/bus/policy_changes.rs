@@ -1,7 +1,8 @@
-//! Changes of policies that are appended to `nodes.conf`, so that storing one does not rewrite the file.
+//! Policy changes that are appended to `nodes.conf`, so that storing a change does not rewrite the file.
 //!
-//! They follow the line [`CHANGES_FOLLOW`], after which a line that a crash has torn is skipped. Each is a `vars` line with a
-//! mark at both ends. Earlier releases skip the marks and read the row, since the latest stamp wins in any order.
+//! The changes follow the line [`CHANGES_FOLLOW`], after which the parser skips lines that a crash has torn.
+//! Each change is a `vars` line with a marker at both ends. Earlier releases skip the markers and read the
+//! row, which is correct because the latest stamp wins in any order.
 
 use std::collections::BTreeMap;
 
@@ -12,7 +13,7 @@ pub const CHANGES_FOLLOW: &str = "vars changes follow";
 const BEGIN: &str = "vars change begin policy ";
 const END: &str = " change end";
 
-/// The lines for these changes. A row without stamp and value removes a local pause.
+/// Formats changes as lines to append. A row with neither stamp nor value removes a local pause.
 pub fn change_lines(rows: &[PolicyRow]) -> String {
     let mut text = String::new();
     for row in rows {
@@ -23,12 +24,12 @@ pub fn change_lines(rows: &[PolicyRow]) -> String {
     text
 }
 
-/// Whether a line is a change, or a piece of one.
+/// Returns whether a line is a change, possibly torn or partly zeroed by a crash.
 pub(super) fn is_change(line: &str) -> bool {
     line.starts_with(BEGIN) || line.contains('\0')
 }
 
-/// The row of a complete change.
+/// Parses a change. Returns `None` if the line is incomplete.
 pub(super) fn parse_change(line: &str) -> Option<PolicyRow> {
     PolicyRow::parse(
         line.trim_end().strip_prefix(BEGIN)?.strip_suffix(END).filter(|word| !word.contains('\0'))?,
@@ -43,8 +44,10 @@ pub fn apply_changes(rows: &mut Vec<PolicyRow>, changes: Vec<PolicyRow>) {
     rows.extend(changes);
     let key = |row: &PolicyRow| (row.queue.clone(), row.field.clone(), row.stamp.is_some());
     let last: BTreeMap<_, usize> = rows.iter().enumerate().map(|(at, row)| (key(row), at)).collect();
-    let mut places = 0..;
-    rows.retain(|row| places.next() == Some(last[&key(row)]) && (row.stamp.is_some() || row.value.is_some()));
+    let mut indexes = 0..;
+    rows.retain(|row| {
+        indexes.next() == Some(last[&key(row)]) && (row.stamp.is_some() || row.value.is_some())
+    });
 }
 
 #[cfg(test)]
@@ -54,7 +57,7 @@ mod tests {
     use crate::types::{HybridClock, NodeId, Stamp};
 
     #[test]
-    fn a_file_that_is_cut_or_zeroed_anywhere_in_its_changes_has_only_whole_ones() {
+    fn a_truncated_or_zeroed_file_yields_only_complete_changes() {
         let node = NodeId::from_bytes([1; 20]);
         let row = |clock: u64| PolicyRow {
             queue: (*b"q").into(),

@@ -1,91 +1,94 @@
-//! Links on which only the nodes of one cluster can speak: docs/internals/protocol/bus.md, "Protected links".
+//! Authenticated encryption of bus links with the cluster secret, so that only the cluster's nodes can use a
+//! link. See docs/internals/protocol/bus.md, "Protected links".
 //!
-//! Whoever opens a link sends a nonce with its first frame, the other answers with one of its own. From both, and the
-//! secret of the cluster, come two keys that hold for this link only, one for each direction. Every frame after that is
-//! sealed with AES-256-GCM, its place in the order of frames being the initialization vector. So a frame that was
-//! forged, altered, left out, said again, said on another link, before a restart or in the other direction does not open, and
-//! nobody has to remember anything about links that are gone.
+//! The initiator of a link sends a nonce with its first frame, and the acceptor answers with its own. HKDF
+//! derives one key per direction from both nonces and the secret. Every later frame is encrypted with
+//! AES-256-GCM, with its sequence number as the initialization vector. Decryption therefore fails if a frame
+//! was forged, altered, dropped, replayed, reflected, or recorded on another link or before a restart. No
+//! state about closed links is needed.
+//!
+//! These fields of the frame header are used:
 //!
 //! | offset | size | field                                                                   |
 //! |--------|------|-------------------------------------------------------------------------|
-//! | 110    | 1    | 1: the nonce of who opened the link; 2: that of the other; 3: sealed    |
-//! | 111    | 7    | the place in the order of frames, from 0; with 1 and 2 the nonce begins |
-//! | 118    | 16   | the tag                                                                 |
+//! | 110    | 1    | mode: 1 nonce of the initiator, 2 nonce of the acceptor, 3 encrypted    |
+//! | 111    | 7    | sequence number, from 0; in modes 1 and 2, the start of the nonce       |
+//! | 118    | 16   | the authentication tag                                                  |
 //!
-//! A node that does not know this reads the first frame as any other and answers it, by which the one that opened the link
-//! learns that there will be no seal.
+//! A node without a secret, or without support for encryption, answers the first frame like any other. That
+//! tells the initiator that the link will not be encrypted.
 
 use std::fmt;
 use std::sync::Arc;
 
-use ring::aead::{AES_256_GCM, Aad, LessSafeKey, Nonce as Vector, Tag, UnboundKey};
+use ring::aead::{AES_256_GCM, Aad, LessSafeKey, Nonce as Iv, Tag, UnboundKey};
 use ring::hkdf::{HKDF_SHA256, Salt};
 
 use super::error::BusError;
 use super::header::HEADER_LEN;
 use super::writer::FrameWriter;
 
-/// Random bytes that are drawn for each link.
+/// Random bytes that each side generates for each link.
 pub type LinkNonce = [u8; NONCE_LEN];
 
 const NONCE_LEN: usize = 23;
-const SIGN_AT: usize = 110;
+const MODE_AT: usize = 110;
 const SEQUENCE_AT: usize = 111;
 const SEQUENCE_LEN: usize = 7;
 const TAG_AT: usize = 118;
 const TAG_LEN: usize = 16;
 
-/// What stands at [`SIGN_AT`].
+/// The values of the byte at [`MODE_AT`].
 const PLAIN: u8 = 0;
 const GREETING: u8 = 1;
 const ANSWER: u8 = 2;
-const SEALED: u8 = 3;
+const ENCRYPTED: u8 = 3;
 
-const FROM_OPENER: &[u8] = b"disque bus 1, from the node that opened the link";
-const TO_OPENER: &[u8] = b"disque bus 1, to the node that opened the link";
+const FROM_INITIATOR: &[u8] = b"disque bus 1, from the node that opened the link";
+const TO_INITIATOR: &[u8] = b"disque bus 1, to the node that opened the link";
 
 const _: () = assert!(SEQUENCE_AT + SEQUENCE_LEN == TAG_AT && SEQUENCE_AT + NONCE_LEN == TAG_AT + TAG_LEN);
 
-/// What the nodes of a cluster know and nobody else. This node seals with the first secret and opens with each, so that a
-/// cluster can change its secret one node after the other.
+/// The shared secrets of a cluster. A node encrypts with the first and decrypts with any of them, so that the
+/// secret can be rotated one node at a time.
 pub struct ClusterSecrets(Vec<Vec<u8>>);
 
 impl ClusterSecrets {
-    /// The secrets, the one to seal with first; `None` if there are none.
+    /// Stores the secrets, of which the first is used to encrypt. Returns `None` if there are none.
     pub fn new<'a>(secrets: impl IntoIterator<Item = &'a [u8]>) -> Option<Arc<ClusterSecrets>> {
         let secrets: Vec<_> = secrets.into_iter().map(<[u8]>::to_vec).collect();
         (!secrets.is_empty()).then(|| Arc::new(ClusterSecrets(secrets)))
     }
 }
 
-/// Not for logs.
+/// Shows only the number of secrets, so that they never reach a log.
 impl fmt::Debug for ClusterSecrets {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "ClusterSecrets({})", self.0.len())
     }
 }
 
-/// Why a frame was not believed.
+/// Why a frame failed authentication.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Distrust {
-    /// It has no seal, and must have one.
+    /// The frame is not encrypted, but must be.
     NoSeal,
-    /// It is not the next frame of this link.
+    /// The frame does not have the next sequence number.
     Order,
-    /// It was sealed with another secret, for another link, or altered.
+    /// The frame was altered, or encrypted with another secret or for another link.
     Seal,
 }
 
-/// What became of a frame that a link brought.
+/// The result of admitting a received frame.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Admitted {
-    /// It can be read now.
+    /// The frame is now plaintext, and can be decoded.
     Frame,
-    /// It was about the seal only. There may be something to send now.
+    /// The frame belonged to the handshake, and must not be decoded. The writer may now have bytes to send.
     Agreement,
 }
 
-/// How one link is protected, seen from the node that hears.
+/// The receiving side of one link's encryption. It runs the handshake, and decrypts frames.
 #[derive(Debug)]
 pub struct Session {
     secrets: Arc<ClusterSecrets>,
@@ -96,17 +99,18 @@ pub struct Session {
 
 #[derive(Debug)]
 enum Stage {
-    /// This node opened the link and waits for the nonce of the other.
+    /// This node opened the link, and waits for the peer's nonce.
     Opening,
-    /// The other opened the link and is to say its nonce.
+    /// The peer opened the link, and has not sent its nonce yet.
     Accepting,
-    /// The other does not seal, and need not.
+    /// The peer does not encrypt, and encryption is optional.
     Plain,
-    Sealed(Opener),
+    Encrypted(Decryptor),
 }
 
 impl Session {
-    /// For a link that this node opens. Its first frame will bring `nonce`, and what follows it waits for an answer.
+    /// Creates the session of a link that this node opens. The first frame in `output` will carry `nonce`,
+    /// and later frames wait for the answer. If `required` is set, unencrypted frames are rejected.
     pub fn opening(
         secrets: Arc<ClusterSecrets>,
         required: bool,
@@ -117,36 +121,42 @@ impl Session {
         Session { secrets, required, nonce, stage: Stage::Opening }
     }
 
-    /// For a link that another node has opened.
+    /// Creates the session of a link that the peer has opened.
     pub fn accepting(secrets: Arc<ClusterSecrets>, required: bool, nonce: LinkNonce) -> Session {
         Session { secrets, required, nonce, stage: Stage::Accepting }
     }
 
-    /// Whether both sides have proved that they know a secret.
+    /// Returns whether the peer has proved that it knows a secret, by sending a frame that could be
+    /// decrypted.
     pub fn is_proved(&self) -> bool {
-        matches!(&self.stage, Stage::Sealed(opener) if opener.sequence > 0)
+        matches!(&self.stage, Stage::Encrypted(decryptor) if decryptor.sequence > 0)
     }
 
-    /// Opens a frame, as [`FrameReader`](super::FrameReader) cut it, so that [`decode`](super::decode) can read it. After an
-    /// error the link must be closed, since nothing that follows on it will open.
+    /// Advances the handshake with a frame from [`FrameReader`](super::FrameReader), or decrypts the frame in
+    /// place for [`decode`](super::decode). After an error the link must be closed, because no later frame
+    /// would decrypt.
     pub fn admit(&mut self, frame: &mut [u8], output: &mut FrameWriter) -> Result<Admitted, BusError> {
-        let sign = frame[SIGN_AT];
+        let mode = frame[MODE_AT];
         match &mut self.stage {
-            Stage::Sealed(opener) => opener.open(frame).map_err(BusError::Distrusted)?,
-            Stage::Opening if sign == ANSWER => {
+            Stage::Encrypted(decryptor) => decryptor.decrypt(frame).map_err(BusError::Distrusted)?,
+            Stage::Opening if mode == ANSWER => {
                 let theirs = nonce_in(frame);
-                output.seal_with(Sealer::new(&self.secrets, [&self.nonce, &theirs], FROM_OPENER));
-                self.stage = Stage::Sealed(Opener::new(&self.secrets, [&self.nonce, &theirs], TO_OPENER));
+                output.encrypt_with(Encryptor::new(&self.secrets, [&self.nonce, &theirs], FROM_INITIATOR));
+                self.stage =
+                    Stage::Encrypted(Decryptor::new(&self.secrets, [&self.nonce, &theirs], TO_INITIATOR));
                 return Ok(Admitted::Agreement);
             }
-            Stage::Accepting if sign == GREETING => {
+            Stage::Accepting if mode == GREETING => {
                 let theirs = nonce_in(frame);
-                output
-                    .answer_with(&self.nonce, Sealer::new(&self.secrets, [&theirs, &self.nonce], TO_OPENER));
-                self.stage = Stage::Sealed(Opener::new(&self.secrets, [&theirs, &self.nonce], FROM_OPENER));
+                output.answer_with(
+                    &self.nonce,
+                    Encryptor::new(&self.secrets, [&theirs, &self.nonce], TO_INITIATOR),
+                );
+                self.stage =
+                    Stage::Encrypted(Decryptor::new(&self.secrets, [&theirs, &self.nonce], FROM_INITIATOR));
                 return Ok(Admitted::Agreement);
             }
-            _ if self.required || sign != PLAIN => return Err(BusError::Distrusted(Distrust::NoSeal)),
+            _ if self.required || mode != PLAIN => return Err(BusError::Distrusted(Distrust::NoSeal)),
             Stage::Opening => {
                 output.stay_plain();
                 self.stage = Stage::Plain;
@@ -158,88 +168,88 @@ impl Session {
     }
 }
 
-/// Seals the frames of one link in one direction.
+/// Encrypts the frames of one link in one direction.
 #[derive(Debug)]
-pub(super) struct Sealer {
+pub(super) struct Encryptor {
     key: LessSafeKey,
     sequence: u64,
 }
 
-impl Sealer {
-    fn new(secrets: &ClusterSecrets, nonces: [&LinkNonce; 2], direction: &[u8]) -> Box<Sealer> {
-        Box::new(Sealer { key: derive_key(&secrets.0[0], nonces, direction), sequence: 0 })
+impl Encryptor {
+    fn new(secrets: &ClusterSecrets, nonces: [&LinkNonce; 2], direction: &[u8]) -> Box<Encryptor> {
+        Box::new(Encryptor { key: derive_key(&secrets.0[0], nonces, direction), sequence: 0 })
     }
 
-    /// Seals the next frame: what follows its header is encrypted, and the header can no longer be altered.
-    pub(super) fn seal(&mut self, frame: &mut [u8]) {
+    /// Encrypts the payload of the next frame in place, and authenticates its header as associated data.
+    pub(super) fn encrypt(&mut self, frame: &mut [u8]) {
         let (header, body) = frame.split_first_chunk_mut::<HEADER_LEN>().expect("it is a frame");
-        header[SIGN_AT] = SEALED;
+        header[MODE_AT] = ENCRYPTED;
         header[SEQUENCE_AT..TAG_AT].copy_from_slice(&self.sequence.to_be_bytes()[1..]);
         header[TAG_AT..][..TAG_LEN].fill(0);
-        let tag = self.key.seal_in_place_separate_tag(vector(self.sequence), Aad::from(&*header), body);
+        let tag = self.key.seal_in_place_separate_tag(iv(self.sequence), Aad::from(&*header), body);
         let tag = tag.expect("a frame is shorter than what can be sealed at once");
         header[TAG_AT..][..TAG_LEN].copy_from_slice(tag.as_ref());
         self.sequence += 1;
     }
 }
 
-/// Opens the frames of one link in one direction.
+/// Decrypts the frames of one link in one direction.
 #[derive(Debug)]
-struct Opener {
-    /// One for each secret until a frame has told which it is.
+struct Decryptor {
+    /// One key per secret, until the first frame has shown which secret the peer uses.
     keys: Vec<LessSafeKey>,
     sequence: u64,
 }
 
-impl Opener {
-    fn new(secrets: &ClusterSecrets, nonces: [&LinkNonce; 2], direction: &[u8]) -> Opener {
+impl Decryptor {
+    fn new(secrets: &ClusterSecrets, nonces: [&LinkNonce; 2], direction: &[u8]) -> Decryptor {
         let keys = secrets.0.iter().map(|secret| derive_key(secret, nonces, direction)).collect();
-        Opener { keys, sequence: 0 }
+        Decryptor { keys, sequence: 0 }
     }
 
-    fn open(&mut self, frame: &mut [u8]) -> Result<(), Distrust> {
-        if frame[SIGN_AT] != SEALED {
+    fn decrypt(&mut self, frame: &mut [u8]) -> Result<(), Distrust> {
+        if frame[MODE_AT] != ENCRYPTED {
             return Err(Distrust::NoSeal);
         }
         if frame[SEQUENCE_AT..TAG_AT] != self.sequence.to_be_bytes()[1..] {
             return Err(Distrust::Order);
         }
         while self.keys.len() > 1 {
-            // Trying a key spoils the frame if it is the wrong one.
+            // Tries the key on a copy, because a failed decryption destroys the frame.
             let mut copy = frame.to_vec();
-            if open_with(&self.keys[0], self.sequence, &mut copy).is_ok() {
+            if decrypt_with(&self.keys[0], self.sequence, &mut copy).is_ok() {
                 self.keys.truncate(1);
             } else {
                 self.keys.remove(0);
             }
         }
-        open_with(&self.keys[0], self.sequence, frame)?;
+        decrypt_with(&self.keys[0], self.sequence, frame)?;
         self.sequence += 1;
         Ok(())
     }
 }
 
-/// Leaves the frame as it was before it was sealed.
-fn open_with(key: &LessSafeKey, sequence: u64, frame: &mut [u8]) -> Result<(), Distrust> {
+/// Decrypts a frame in place, and zeroes the encryption fields of its header.
+fn decrypt_with(key: &LessSafeKey, sequence: u64, frame: &mut [u8]) -> Result<(), Distrust> {
     let (header, body) = frame.split_first_chunk_mut::<HEADER_LEN>().ok_or(Distrust::Seal)?;
     let mut tag = [0; TAG_LEN];
     tag.copy_from_slice(&header[TAG_AT..][..TAG_LEN]);
     header[TAG_AT..][..TAG_LEN].fill(0);
-    key.open_in_place_separate_tag(vector(sequence), Aad::from(&*header), Tag::from(tag), body, 0..)
+    key.open_in_place_separate_tag(iv(sequence), Aad::from(&*header), Tag::from(tag), body, 0..)
         .map_err(|_| Distrust::Seal)?;
-    header[SIGN_AT..TAG_AT].fill(0);
+    header[MODE_AT..TAG_AT].fill(0);
     Ok(())
 }
 
-/// Makes a frame say a nonce: the first one of a link.
+/// Writes the initiator's nonce into the first frame of a link.
 pub(super) fn greet(frame: &mut [u8], nonce: &LinkNonce) {
-    frame[SIGN_AT] = GREETING;
+    frame[MODE_AT] = GREETING;
     frame[SEQUENCE_AT..][..NONCE_LEN].copy_from_slice(nonce);
 }
 
-/// Makes a header that is nothing but a nonce: the answer to the first frame.
+/// Writes the acceptor's nonce into the blank frame that answers the greeting.
 pub(super) fn answer(frame: &mut [u8], nonce: &LinkNonce) {
-    frame[SIGN_AT] = ANSWER;
+    frame[MODE_AT] = ANSWER;
     frame[SEQUENCE_AT..][..NONCE_LEN].copy_from_slice(nonce);
 }
 
@@ -247,18 +257,19 @@ fn nonce_in(frame: &[u8]) -> LinkNonce {
     *frame[SEQUENCE_AT..].first_chunk().expect("frames have a header")
 }
 
-/// The key of one direction of one link.
-fn derive_key(secret: &[u8], [opener, accepter]: [&LinkNonce; 2], direction: &[u8]) -> LessSafeKey {
-    let nonces = [opener.as_slice(), accepter].concat();
+/// Derives the key for one direction of one link.
+fn derive_key(secret: &[u8], [initiator, acceptor]: [&LinkNonce; 2], direction: &[u8]) -> LessSafeKey {
+    let nonces = [initiator.as_slice(), acceptor].concat();
     let secret = Salt::new(HKDF_SHA256, &nonces).extract(secret);
     let info = [direction];
     let key = secret.expand(&info, &AES_256_GCM).expect("the key is short enough");
     LessSafeKey::new(UnboundKey::from(key))
 }
 
-/// Each is used once: the keys hold for one direction of one link, and nobody sends 2^56 frames on it.
-fn vector(sequence: u64) -> Vector {
+/// Builds the initialization vector from a sequence number. It never repeats, because a key serves one
+/// direction of one link, and no link carries 2^56 frames.
+fn iv(sequence: u64) -> Iv {
     let mut bytes = [0; 12];
     bytes[4..].copy_from_slice(&sequence.to_be_bytes());
-    Vector::assume_unique_for_key(bytes)
+    Iv::assume_unique_for_key(bytes)
 }

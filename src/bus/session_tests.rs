@@ -1,4 +1,5 @@
-//! Attacks on protected links, and the ways in which nodes that seal meet nodes that do not.
+//! Tests of link encryption (`session.rs`): forged, altered and replayed frames, and links between nodes with
+//! and without a secret.
 
 use proptest::prelude::*;
 
@@ -11,31 +12,31 @@ const NOW: UnixMillis = UnixMillis(1_795_314_519_500);
 const ATTACKS: u32 = 100_000;
 
 /// One end of a link.
-struct End {
+struct Endpoint {
     session: Option<Session>,
     output: FrameWriter,
 }
 
-/// What a node takes for true: queue names of NEEDJOBS and PINGs.
-type Heard = Vec<Result<String, Distrust>>;
+/// The messages that a node accepted, as "ping" or the queue name of a NEEDJOBS, and the errors.
+type Received = Vec<Result<String, Distrust>>;
 
 fn secrets(secrets: &[&str]) -> Option<std::sync::Arc<ClusterSecrets>> {
     ClusterSecrets::new(secrets.iter().map(|secret| secret.as_bytes()))
 }
 
-impl End {
-    fn opening(known: &[&str], required: bool, nonce: u8) -> End {
+impl Endpoint {
+    fn opening(known: &[&str], required: bool, nonce: u8) -> Endpoint {
         let mut output = FrameWriter::new();
         let session = secrets(known).map(|known| Session::opening(known, required, [nonce; 23], &mut output));
-        End { session, output }
+        Endpoint { session, output }
     }
 
-    fn accepting(known: &[&str], required: bool, nonce: u8) -> End {
+    fn accepting(known: &[&str], required: bool, nonce: u8) -> Endpoint {
         let session = secrets(known).map(|known| Session::accepting(known, required, [nonce; 23]));
-        End { session, output: FrameWriter::new() }
+        Endpoint { session, output: FrameWriter::new() }
     }
 
-    fn say(&mut self, queue: &str) {
+    fn send(&mut self, queue: &str) {
         let message = match queue {
             "ping" => Message::Ping { gossip: Vec::new() },
             queue => Message::NeedJobs { queue: queue.as_bytes().into(), count: 1 },
@@ -43,29 +44,29 @@ impl End {
         assert!(self.output.push_message(&header(), &message, NOW));
     }
 
-    /// Takes what it had to say off its hands.
+    /// Removes and returns the bytes that are ready to be sent.
     fn take(&mut self) -> Vec<u8> {
         let bytes = self.output.bytes().to_vec();
         self.output.consume(bytes.len());
         bytes
     }
 
-    fn hear(&mut self, bytes: &[u8]) -> Heard {
+    fn receive(&mut self, bytes: &[u8]) -> Received {
         let mut reader = FrameReader::new(MAX_FRAME_LEN);
         reader.feed(bytes);
-        let mut heard = Vec::new();
+        let mut received = Vec::new();
         while let Some(frame) = reader.next_frame_mut().unwrap() {
             match self.session.as_mut().map_or(Ok(Admitted::Frame), |s| s.admit(frame, &mut self.output)) {
                 Ok(Admitted::Agreement) => {}
                 Ok(Admitted::Frame) => {
                     let (_, messages) = decode(frame, NOW).unwrap();
-                    heard.extend(messages.map(|message| Ok(name(&message.unwrap()))));
+                    received.extend(messages.map(|message| Ok(name(&message.unwrap()))));
                 }
-                Err(BusError::Distrusted(why)) => heard.push(Err(why)),
+                Err(BusError::Distrusted(why)) => received.push(Err(why)),
                 Err(error) => panic!("{error}"),
             }
         }
-        heard
+        received
     }
 }
 
@@ -82,41 +83,41 @@ fn name(message: &Message<'_>) -> String {
     }
 }
 
-fn said(names: &[&str]) -> Heard {
+fn accepted(names: &[&str]) -> Received {
     names.iter().map(|name| Ok((*name).to_owned())).collect()
 }
 
-/// A link on which both sides have agreed, and what the opener sent meanwhile.
-fn agreed() -> (End, End, Vec<u8>) {
-    let (mut a, mut b) = (End::opening(&["s"], true, 1), End::accepting(&["s"], true, 2));
-    a.say("ping");
-    a.say("mail");
+/// Returns both ends of a link after the handshake, and all bytes that the initiator has sent.
+fn after_handshake() -> (Endpoint, Endpoint, Vec<u8>) {
+    let (mut a, mut b) = (Endpoint::opening(&["s"], true, 1), Endpoint::accepting(&["s"], true, 2));
+    a.send("ping");
+    a.send("mail");
     let greeting = a.take();
-    assert_eq!(b.hear(&greeting), [], "anybody can say the first frame, so nobody believes it");
-    assert_eq!(a.hear(&b.take()), []);
-    let sealed = a.take();
-    assert_eq!(b.hear(&sealed), said(&["ping", "mail"]));
-    (a, b, [greeting, sealed].concat())
+    assert_eq!(b.receive(&greeting), [], "anybody can say the first frame, so nobody believes it");
+    assert_eq!(a.receive(&b.take()), []);
+    let encrypted = a.take();
+    assert_eq!(b.receive(&encrypted), accepted(&["ping", "mail"]));
+    (a, b, [greeting, encrypted].concat())
 }
 
 #[test]
-fn what_is_said_before_the_sides_agree_arrives_once_and_in_order() {
-    let (mut a, mut b, _) = agreed();
+fn messages_sent_during_the_handshake_arrive_once_and_in_order() {
+    let (mut a, mut b, _) = after_handshake();
     for round in 0..100 {
         let names = [format!("a{round}"), "ping".to_owned(), format!("b{round}")];
         let names = names.each_ref().map(String::as_str);
-        names.iter().for_each(|name| a.say(name));
-        assert_eq!(b.hear(&a.take()), said(&names));
-        b.say("back");
-        assert_eq!(a.hear(&b.take()), said(&["back"]));
+        names.iter().for_each(|name| a.send(name));
+        assert_eq!(b.receive(&a.take()), accepted(&names));
+        b.send("back");
+        assert_eq!(a.receive(&b.take()), accepted(&["back"]));
     }
     assert!(a.session.unwrap().is_proved() && b.session.unwrap().is_proved());
 }
 
 #[test]
-fn nobody_who_reads_along_finds_names_of_queues() {
-    let (mut a, _, before) = agreed();
-    a.say("secret-queue");
+fn an_eavesdropper_sees_no_queue_names() {
+    let (mut a, _, before) = after_handshake();
+    a.send("secret-queue");
     let bytes = [before, a.take()].concat();
     for name in ["secret-queue", "mail"] {
         assert!(!bytes.windows(name.len()).any(|window| window == name.as_bytes()), "{name}");
@@ -124,131 +125,132 @@ fn nobody_who_reads_along_finds_names_of_queues() {
 }
 
 #[test]
-fn no_altered_frame_is_believed() {
-    let (mut a, mut b, _) = agreed();
-    a.say("queue");
+fn altered_frames_are_rejected() {
+    let (mut a, mut b, _) = after_handshake();
+    a.send("queue");
     let frame = a.take();
     for attack in 0..ATTACKS {
         let mut altered = frame.clone();
-        // Each bit of the frame in turn but for signature and length, which only cut it; then two bits at a time.
+        // Flips each bit in turn, and then pairs of bits. The signature and the length are skipped, because
+        // they only delimit the frame.
         let bits = (frame.len() - 8) as u32 * 8;
         let flip = |bytes: &mut Vec<u8>, bit: u32| bytes[8 + (bit / 8) as usize] ^= 1 << (bit % 8);
         flip(&mut altered, attack % bits);
         if attack >= bits {
             flip(&mut altered, (attack % bits + 1 + attack / bits) % bits);
         }
-        assert!(matches!(b.hear(&altered)[..], [Err(_)]), "{attack}");
+        assert!(matches!(b.receive(&altered)[..], [Err(_)]), "{attack}");
     }
-    assert_eq!(b.hear(&frame), said(&["queue"]), "the true one still is");
+    assert_eq!(b.receive(&frame), accepted(&["queue"]), "the true one still is");
 }
 
 #[test]
-fn no_forged_frame_is_believed() {
-    let (mut a, mut b, _) = agreed();
+fn forged_frames_are_rejected() {
+    let (mut a, mut b, _) = after_handshake();
     // The attacker knows everything but the secret, both nonces too.
-    let mut forger = End::opening(&["guess"], true, 1);
-    forger.say("ping");
+    let mut forger = Endpoint::opening(&["guess"], true, 1);
+    forger.send("ping");
     forger.take();
-    let mut deceived = End::accepting(&["guess"], true, 2);
-    let mut greeting = End::opening(&["guess"], true, 1);
-    greeting.say("ping");
-    deceived.hear(&greeting.take());
-    forger.hear(&deceived.take());
+    let mut deceived = Endpoint::accepting(&["guess"], true, 2);
+    let mut greeting = Endpoint::opening(&["guess"], true, 1);
+    greeting.send("ping");
+    deceived.receive(&greeting.take());
+    forger.receive(&deceived.take());
     for attack in 0..ATTACKS {
-        forger.say(&format!("forged{attack}"));
-        assert!(matches!(b.hear(&forger.take())[..], [Err(_), ..]), "{attack}");
+        forger.send(&format!("forged{attack}"));
+        assert!(matches!(b.receive(&forger.take())[..], [Err(_), ..]), "{attack}");
     }
-    a.say("true");
-    assert_eq!(b.hear(&a.take()), said(&["true"]));
+    a.send("true");
+    assert_eq!(b.receive(&a.take()), accepted(&["true"]));
 }
 
 #[test]
-fn no_frame_is_believed_twice_or_in_another_place() {
-    let (mut a, mut b, recorded) = agreed();
+fn replayed_and_reordered_frames_are_rejected() {
+    let (mut a, mut b, recorded) = after_handshake();
     let mut frames = vec![recorded];
     for at in 0..ATTACKS {
-        a.say("q");
+        a.send("q");
         let frame = a.take();
-        assert_eq!(b.hear(&frame), said(&["q"]));
+        assert_eq!(b.receive(&frame), accepted(&["q"]));
         let old = &frames[at as usize % frames.len()];
-        assert!(b.hear(old).iter().all(Result::is_err), "{at}");
+        assert!(b.receive(old).iter().all(Result::is_err), "{at}");
         if frames.len() < 1000 {
             frames.push(frame);
         }
     }
-    // One that is left out is noticed with the next.
-    a.say("lost");
+    // A dropped frame is detected when the next one arrives.
+    a.send("lost");
     a.take();
-    a.say("next");
-    assert_eq!(b.hear(&a.take()), [Err(Distrust::Order)]);
+    a.send("next");
+    assert_eq!(b.receive(&a.take()), [Err(Distrust::Order)]);
 }
 
 #[test]
-fn no_frame_is_believed_by_the_node_that_said_it() {
-    let (mut a, mut b, _) = agreed();
+fn reflected_frames_are_rejected() {
+    let (mut a, mut b, _) = after_handshake();
     for attack in 0..ATTACKS {
-        a.say("q");
+        a.send("q");
         let frame = a.take();
-        assert!(matches!(a.hear(&frame)[..], [Err(_)]), "{attack}");
-        assert_eq!(b.hear(&frame), said(&["q"]));
+        assert!(matches!(a.receive(&frame)[..], [Err(_)]), "{attack}");
+        assert_eq!(b.receive(&frame), accepted(&["q"]));
     }
 }
 
 #[test]
-fn a_recorded_link_is_worth_nothing_later() {
-    let (_, _, recorded) = agreed();
-    // The node may have been restarted since, and remembers nothing; its nonce is another one.
+fn a_recorded_link_cannot_be_replayed() {
+    let (_, _, recorded) = after_handshake();
+    // The node may have restarted since and lost all state. Its new nonce alone defeats the replay.
     for nonce in 3..=255 {
-        let mut b = End::accepting(&["s"], true, nonce);
-        assert!(b.hear(&recorded).iter().all(Result::is_err), "{nonce}");
+        let mut b = Endpoint::accepting(&["s"], true, nonce);
+        assert!(b.receive(&recorded).iter().all(Result::is_err), "{nonce}");
         assert!(!b.session.unwrap().is_proved());
     }
 }
 
 #[test]
-fn nodes_without_the_secret_are_heard_only_where_it_is_optional() {
-    // Those of RC1 and of 0.1.0 are among them: they skip the nonce.
-    let talk = |mut a: End, mut b: End| {
-        a.say("ping");
-        a.say("mail");
-        let mut heard = b.hear(&a.take());
-        // It answers if it believes what it read.
-        if heard.iter().any(Result::is_ok) {
-            b.say("answer");
+fn nodes_without_the_secret_are_accepted_only_where_it_is_optional() {
+    // Nodes of RC1 and of 0.1.0 behave like nodes without a secret: they ignore the nonce.
+    let talk = |mut a: Endpoint, mut b: Endpoint| {
+        a.send("ping");
+        a.send("mail");
+        let mut received = b.receive(&a.take());
+        // `b` answers only if it has accepted a message.
+        if received.iter().any(Result::is_ok) {
+            b.send("answer");
         }
-        let answers = a.hear(&b.take());
-        heard.extend(b.hear(&a.take()));
-        (heard, answers)
+        let answers = a.receive(&b.take());
+        received.extend(b.receive(&a.take()));
+        (received, answers)
     };
-    let (both, answer) = (said(&["ping", "mail"]), said(&["answer"]));
-    let refused: Heard = vec![Err(Distrust::NoSeal)];
-    let a = |known: &[&str], required| End::opening(known, required, 1);
-    let b = |known: &[&str], required| End::accepting(known, required, 2);
+    let (both, answer) = (accepted(&["ping", "mail"]), accepted(&["answer"]));
+    let refused: Received = vec![Err(Distrust::NoSeal)];
+    let a = |known: &[&str], required| Endpoint::opening(known, required, 1);
+    let b = |known: &[&str], required| Endpoint::accepting(known, required, 2);
     assert_eq!(talk(a(&[], false), b(&[], false)), (both.clone(), answer.clone()));
     assert_eq!(talk(a(&["s"], false), b(&[], false)), (both.clone(), answer.clone()));
     assert_eq!(talk(a(&[], false), b(&["s"], false)), (both.clone(), answer));
     assert_eq!(talk(a(&["s"], false), b(&["s"], true)), (both.clone(), Vec::new()));
-    assert_eq!(talk(a(&["s"], true), b(&[], false)), (said(&["ping"]), refused.clone()));
-    let (heard, answers) = talk(a(&[], false), b(&["s"], true));
-    assert!(heard.iter().all(Result::is_err) && answers.is_empty(), "{heard:?}");
+    assert_eq!(talk(a(&["s"], true), b(&[], false)), (accepted(&["ping"]), refused.clone()));
+    let (received, answers) = talk(a(&[], false), b(&["s"], true));
+    assert!(received.iter().all(Result::is_err) && answers.is_empty(), "{received:?}");
 }
 
 #[test]
-fn a_secret_is_changed_one_node_after_the_other() {
-    // Each step is one node's; any two nodes are at most one step apart.
+fn a_secret_can_be_rotated_one_node_at_a_time() {
+    // Each node goes through these steps. During a rotation, any two nodes are at most one step apart.
     let steps: [&[&str]; 4] = [&["old"], &["old", "new"], &["new", "old"], &["new"]];
     for (at, one) in steps.iter().enumerate() {
         for (other_at, other) in steps.iter().enumerate() {
-            let (mut a, mut b) = (End::opening(one, true, 1), End::accepting(other, true, 2));
-            a.say("ping");
-            b.hear(&a.take());
-            a.hear(&b.take());
-            let heard = b.hear(&a.take());
+            let (mut a, mut b) = (Endpoint::opening(one, true, 1), Endpoint::accepting(other, true, 2));
+            a.send("ping");
+            b.receive(&a.take());
+            a.receive(&b.take());
+            let received = b.receive(&a.take());
             let (there, back) = (other.contains(&one[0]), one.contains(&other[0]));
-            let expected = if there { said(&["ping"]) } else { vec![Err(Distrust::Seal)] };
-            assert_eq!(heard, expected, "{one:?} {other:?}");
-            b.say("back");
-            assert_eq!(a.hear(&b.take()).iter().all(Result::is_ok), back, "{one:?} {other:?}");
+            let expected = if there { accepted(&["ping"]) } else { vec![Err(Distrust::Seal)] };
+            assert_eq!(received, expected, "{one:?} {other:?}");
+            b.send("back");
+            assert_eq!(a.receive(&b.take()).iter().all(Result::is_ok), back, "{one:?} {other:?}");
             assert!(there && back || at.abs_diff(other_at) > 1, "{one:?} {other:?}");
         }
     }
@@ -256,16 +258,16 @@ fn a_secret_is_changed_one_node_after_the_other() {
 
 proptest! {
     #[test]
-    fn any_bytes_in_a_frame_are_refused_or_read(
-        bytes in prop::collection::vec(any::<u8>(), 136..300), sign in 0..5u8, stage in 0..4u8,
+    fn random_bytes_are_never_admitted_as_a_frame(
+        bytes in prop::collection::vec(any::<u8>(), 136..300), mode in 0..5u8, stage in 0..4u8,
     ) {
         let mut frame = [b"DbuZ".as_slice(), &(bytes.len() as u32 + 8).to_be_bytes(), &bytes].concat();
-        frame[110] = sign;
+        frame[110] = mode;
         let mut end = match stage {
-            0 => End::opening(&["s"], true, 1),
-            1 => End::accepting(&["s"], true, 1),
-            2 => agreed().0,
-            _ => agreed().1,
+            0 => Endpoint::opening(&["s"], true, 1),
+            1 => Endpoint::accepting(&["s"], true, 1),
+            2 => after_handshake().0,
+            _ => after_handshake().1,
         };
         let taken = end.session.as_mut().unwrap().admit(&mut frame, &mut end.output);
         prop_assert!(taken != Ok(Admitted::Frame));

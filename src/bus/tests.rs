@@ -1,4 +1,5 @@
-//! Single rules of the codec. Recorded bytes and what holds for all messages: `tests/compat`.
+//! Unit tests of individual rules of the bus codec. The integration tests check recorded frames, and the
+//! properties that hold for all messages. RC1 is Disque 1.0-rc1.
 
 use std::borrow::Cow;
 use std::net::IpAddr;
@@ -10,6 +11,7 @@ use crate::types::{
 };
 
 const NOW: UnixMillis = UnixMillis(1_795_315_000_000);
+/// The offset of the payload in a frame.
 const BODY: usize = 144;
 
 fn header() -> Header {
@@ -90,12 +92,12 @@ fn put(frame: &mut [u8], at: usize, number: u32) {
 }
 
 #[test]
-fn needjobs_asks_for_one_to_a_hundred_jobs_whatever_is_said() {
-    for (said, meant) in [(0, 1), (1, 1), (100, 100), (101, 100), (u32::MAX, 100)] {
-        let mut bytes = frame(&Message::NeedJobs { queue: Cow::Borrowed(b"q"), count: said });
-        assert_eq!(bytes[BODY..BODY + 4], u32::to_be_bytes(meant), "{said}");
-        put(&mut bytes, BODY, said);
-        assert_eq!(message(&bytes), Message::NeedJobs { queue: Cow::Borrowed(b"q"), count: meant });
+fn needjobs_count_is_clamped_to_between_one_and_a_hundred() {
+    for (sent, clamped) in [(0, 1), (1, 1), (100, 100), (101, 100), (u32::MAX, 100)] {
+        let mut bytes = frame(&Message::NeedJobs { queue: Cow::Borrowed(b"q"), count: sent });
+        assert_eq!(bytes[BODY..BODY + 4], u32::to_be_bytes(clamped), "{sent}");
+        put(&mut bytes, BODY, sent);
+        assert_eq!(message(&bytes), Message::NeedJobs { queue: Cow::Borrowed(b"q"), count: clamped });
     }
 }
 
@@ -123,7 +125,7 @@ fn a_length_inside_that_disagrees_with_the_frame_is_a_wrong_length() {
     let needjobs = frame(&Message::NeedJobs { queue: Cow::Borrowed(b"queue"), count: 1 });
     for (good, message_type) in [(repljob, 4), (needjobs, 12)] {
         let right = good.len() as u32 - 152;
-        // The last one is right if computed in 32 bits.
+        // The last value would pass a check that overflows in 32 bits.
         for wrong in [0, right - 1, right + 1, u32::MAX, right.wrapping_sub(8)] {
             let mut bytes = good.clone();
             put(&mut bytes, BODY + 4, wrong);
@@ -136,7 +138,7 @@ fn a_length_inside_that_disagrees_with_the_frame_is_a_wrong_length() {
 }
 
 #[test]
-fn a_delay_that_rc1_could_not_compute_with_is_cut() {
+fn a_delay_that_would_overflow_in_rc1_is_clamped() {
     for (ms, secs) in [(0, 0), (1, 1), (4_294_967_000, 4_294_967), (4_294_968_000, 4_294_967)] {
         let bytes = frame(&notice(Notice::Enqueue { delay: Span32::new(Millis(ms)) }));
         assert_eq!(bytes[184..188], u32::to_be_bytes(secs), "{ms}");
@@ -178,7 +180,7 @@ fn node_ids_that_are_not_hexadecimal_are_refused() {
 }
 
 #[test]
-fn gossip_about_a_node_that_cannot_be_named_is_left_out() {
+fn gossip_with_an_invalid_node_id_is_skipped() {
     let entries = [gossip("10.0.0.1"), gossip("10.0.0.2"), gossip("10.0.0.3")];
     let mut bytes = frame(&Message::Ping { gossip: entries.to_vec() });
     bytes[BODY + 104] = b'G';
@@ -210,17 +212,17 @@ fn an_address_is_read_up_to_its_zero_byte_or_not_at_all() {
 fn a_node_announces_itself_in_bytes_that_rc1_does_not_read() {
     let features = Some(Features::from_bits(0x8000_0001));
     let ip: Option<IpAddr> = Some("2001:db8::7".parse().expect("an address"));
-    let told = Header { features, ip, bus_port: Some(0x1234), ..header() };
+    let announced = Header { features, ip, bus_port: Some(0x1234), ..header() };
     let message = Message::Ping { gossip: Vec::new() };
-    let bytes = written(None, &told, std::slice::from_ref(&message));
+    let bytes = written(None, &announced, std::slice::from_ref(&message));
     let mut silent = frame(&message);
     let (text, zeros) = bytes[56..102].split_at(11);
     assert!(text == b"2001:db8::7" && zeros == [0; 35], "{zeros:?}");
     assert_eq!(bytes[102..110], *b"DqF1\x80\0\0\x01");
     assert_eq!(bytes[142..144], [0x12, 0x34]);
     assert!(bytes[..56] == silent[..56] && bytes[110..142] == silent[110..142]);
-    assert_eq!(decode(&bytes, NOW).expect("a frame").0, told);
-    // Behind another marker, or behind none, nothing is read.
+    assert_eq!(decode(&bytes, NOW).expect("a frame").0, announced);
+    // With another marker, or without one, the announcement is ignored.
     silent[56..64].copy_from_slice(b"10.0.0.1");
     silent[106..110].fill(0xff);
     silent[142..144].fill(0xff);
@@ -233,45 +235,45 @@ fn a_node_announces_itself_in_bytes_that_rc1_does_not_read() {
 
 #[test]
 fn only_heartbeats_and_batches_announce() {
-    let told = Header { features: Some(Features::OURS), bus_port: Some(1), ..header() };
-    for (said, announces) in [
+    let announced = Header { features: Some(Features::OURS), bus_port: Some(1), ..header() };
+    for (sent, announces) in [
         (Message::Ping { gossip: Vec::new() }, true),
         (Message::Pong { gossip: Vec::new() }, true),
         (Message::Meet { gossip: Vec::new() }, true),
-        (Message::Fail { node: told.sender }, false),
+        (Message::Fail { node: announced.sender }, false),
         (notice(Notice::GotJob), false),
     ] {
         for peer in [None, Some(Features::NONE), Some(Features::OURS)] {
-            let mut bytes = written(peer, &told, std::slice::from_ref(&said));
+            let mut bytes = written(peer, &announced, std::slice::from_ref(&sent));
             let announces = announces || peer == Some(Features::OURS);
-            let expected = if announces { told } else { header() };
-            assert_eq!(decode(&bytes, NOW).expect("a frame").0, expected, "{said:?}");
+            let expected = if announces { announced } else { header() };
+            assert_eq!(decode(&bytes, NOW).expect("a frame").0, expected, "{sent:?}");
             if !announces {
-                // Nor is it read there.
+                // An announcement in such a frame is also ignored by the decoder.
                 bytes[102..106].copy_from_slice(b"DqF1");
-                assert_eq!(decode(&bytes, NOW).expect("a frame").0, expected, "{said:?}");
+                assert_eq!(decode(&bytes, NOW).expect("a frame").0, expected, "{sent:?}");
             }
         }
     }
 }
 
 #[test]
-fn the_bus_port_of_another_is_told_to_those_who_announced_something_and_believed_from_them() {
+fn a_gossiped_bus_port_is_exchanged_only_between_nodes_with_features() {
     let entry = Gossip { bus_port: Some(0x1234), ..gossip("10.0.0.1") };
-    let told = Message::Pong { gossip: vec![entry] };
-    let untold = Message::Pong { gossip: vec![gossip("10.0.0.1")] };
+    let announced = Message::Pong { gossip: vec![entry] };
+    let unannounced = Message::Pong { gossip: vec![gossip("10.0.0.1")] };
     let announcing = Header { features: Some(Features::NONE), ..header() };
-    let to_rc1 = written(None, &announcing, std::slice::from_ref(&told));
+    let to_rc1 = written(None, &announcing, std::slice::from_ref(&announced));
     assert_eq!(to_rc1[BODY + 98..], [0; 6]);
-    assert_eq!(message(&to_rc1), untold);
-    let to_ours = written(Some(Features::NONE), &announcing, std::slice::from_ref(&told));
+    assert_eq!(message(&to_rc1), unannounced);
+    let to_ours = written(Some(Features::NONE), &announcing, std::slice::from_ref(&announced));
     assert_eq!(to_ours[BODY + 98..], [0x12, 0x34, 0, 0, 0, 0]);
-    assert_eq!(message(&to_ours), told);
-    assert_eq!(message(&written(Some(Features::NONE), &header(), &[told])), untold);
+    assert_eq!(message(&to_ours), announced);
+    assert_eq!(message(&written(Some(Features::NONE), &header(), &[announced])), unannounced);
 }
 
 #[test]
-fn the_version_is_looked_at_first_then_the_checksum_then_the_type_then_the_sender() {
+fn checks_run_in_the_order_version_checksum_type_sender() {
     let mut bytes = frame(&Message::Ping { gossip: Vec::new() });
     bytes[16] = b'X';
     assert_eq!(refusal(&bytes), BusError::NodeId);
@@ -314,7 +316,7 @@ fn yourjobs_without_jobs_is_never_sent() {
 }
 
 #[test]
-fn a_message_with_its_length_in_front_is_framed_as_documented() {
+fn a_length_prefixed_message_is_framed_as_documented() {
     let mut entry = Vec::new();
     batch::put_with_length(300, &mut entry, |out| out.extend_from_slice(b"abc"));
     assert_eq!(entry, *b"\x1f\xac\x02\x03\0\0\0abc");

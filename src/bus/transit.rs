@@ -1,7 +1,8 @@
-//! How long a batch was under way, so that the spans in it do not begin anew at its arrival.
+//! Estimates how long a batch frame was in transit, so that the durations in it count from when it was sent.
 //!
-//! A batch bears the sender's time where a heartbeat has the instance ID. The clocks need not agree: the smallest recent difference
-//! between them is taken for a batch without delay.
+//! A batch carries the sender's time in the header bytes where a heartbeat has the instance ID. The clocks
+//! need not agree: the smallest recent offset between send and receive time is taken to mean no delay (a
+//! windowed minimum filter).
 
 use super::header::{HEADER_LEN, MARKER};
 use super::message::kind;
@@ -9,56 +10,58 @@ use crate::types::{Millis, UnixMillis};
 
 const SENT_AT: usize = 87;
 
-/// A difference counts for one or two generations, each of so many seconds in which batches arrive. A stall adds one such second,
-/// however long it lasts.
+/// The length of a generation of the filter. An offset counts for one or two generations. Only seconds in
+/// which a batch arrives are counted, so a stall adds one second however long it lasts.
 const SECONDS_PER_GENERATION: u8 = 10;
 
-/// Shorter delays are ordinary, and are left alone: otherwise a lease could seem to end before it does.
+/// Delays up to this are normal and are not corrected. Otherwise a lease could seem to end before it does.
 const TOLERANCE: Millis = Millis(20);
 
-/// The difference between the clocks of a link's two ends.
+/// Tracks the offset between the clocks at the two ends of a link.
 #[derive(Clone, Copy, Debug)]
 pub struct TransitClock {
-    /// The smallest difference of the current generation, and of the one before.
-    least: [i64; 2],
+    /// The smallest offset in the current generation and in the previous one, in milliseconds.
+    min_offsets: [i64; 2],
     seconds: u8,
     last_second: u64,
 }
 
 impl Default for TransitClock {
     fn default() -> TransitClock {
-        TransitClock { least: [i64::MAX; 2], seconds: 0, last_second: 0 }
+        TransitClock { min_offsets: [i64::MAX; 2], seconds: 0, last_second: 0 }
     }
 }
 
 impl TransitClock {
-    /// When the frame was sent, by this node's clock. `now` if it does not say.
+    /// Estimates when the frame was sent, by this node's clock. Returns `now` if the frame has no timestamp.
     pub fn sent_at(&mut self, frame: &[u8], now: UnixMillis) -> UnixMillis {
-        let sent = has_place(frame).then(|| frame[SENT_AT..].first_chunk()).flatten();
+        let sent = has_time_field(frame).then(|| frame[SENT_AT..].first_chunk()).flatten();
         let Some(sent) = sent.map(|bytes| i64::from_be_bytes(*bytes)).filter(|sent| *sent > 0) else {
             return now;
         };
-        let difference = (now.0 as i64).saturating_sub(sent);
+        let offset = (now.0 as i64).saturating_sub(sent);
         if std::mem::replace(&mut self.last_second, now.0 / 1000) != now.0 / 1000 {
             self.seconds = (self.seconds + 1) % SECONDS_PER_GENERATION;
             if self.seconds == 0 {
-                self.least = [i64::MAX, self.least[0]];
+                self.min_offsets = [i64::MAX, self.min_offsets[0]];
             }
         }
-        self.least[0] = self.least[0].min(difference);
-        let delay = difference.abs_diff(self.least[0].min(self.least[1]));
+        self.min_offsets[0] = self.min_offsets[0].min(offset);
+        let delay = offset.abs_diff(self.min_offsets[0].min(self.min_offsets[1]));
         now - Millis(delay.saturating_sub(TOLERANCE.0))
     }
 }
 
+/// Writes the send time into the header of a batch.
 pub(super) fn stamp(frame: &mut [u8], now: UnixMillis) {
-    if has_place(frame) {
+    if has_time_field(frame) {
         frame[SENT_AT..][..8].copy_from_slice(&now.0.to_be_bytes());
     }
 }
 
-/// An announced IPv6 address of more than 30 characters leaves no room.
-fn has_place(frame: &[u8]) -> bool {
+/// Returns whether the frame is a batch with space for the timestamp. An announced IPv6 address of more than
+/// 30 characters leaves none.
+fn has_time_field(frame: &[u8]) -> bool {
     frame.len() >= HEADER_LEN
         && frame[12..14] == kind::BATCH.to_be_bytes()
         && frame[102..106] == MARKER

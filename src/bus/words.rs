@@ -1,10 +1,11 @@
-//! What some messages say beside names and numbers: what is known of a key, where jobs and workers are, jobs that were added together.
+//! The structured fields of bus messages: jobs that were added together, answers about unique keys, votes on
+//! the order of job groups, and the messages to and from a queue's coordinator.
 
 use std::borrow::Cow;
 
 use crate::types::{BodyArg, Ctime, JobId, JobImage, Millis, NodeId};
 
-/// A job that was added together with another one, and differs from it in nothing but this.
+/// A job that was added in one batch with another job, and differs from that job only in these fields.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Sibling<'a> {
     /// Its ID.
@@ -16,71 +17,71 @@ pub struct Sibling<'a> {
 }
 
 impl<'a> Sibling<'a> {
-    /// The whole job, given the one that it was added with.
+    /// Builds the complete job, taking the shared fields from `first`.
     pub fn image<'b>(&'b self, first: &'b JobImage<'_>) -> JobImage<'b> {
         let (queue, nodes) = (Cow::Borrowed(&*first.queue), Cow::Borrowed(&*first.nodes));
         let (id, ctime, body) = (self.id, self.ctime, BodyArg::Borrowed(self.body.bytes()));
         JobImage { id, ctime, body, queue, nodes, extras: first.extras.borrowed(), ..*first }
     }
 
-    /// A copy that borrows nothing.
+    /// Returns an owned copy.
     pub(super) fn to_static(&self) -> Sibling<'static> {
         let body = BodyArg::Owned(self.body.bytes().to_vec());
         Sibling { id: self.id, ctime: self.ctime, body }
     }
 }
 
-/// What a node knows of a key.
+/// A node's answer to the question which job has a unique key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum KeyAnswer {
-    /// Nothing.
+    /// The node knows no job with the key.
     Free,
-    /// No job has it, and the proposed ID must not be used again.
+    /// No job has the key, and the proposed job ID must not be used again.
     Used,
-    /// "I am about to add a job with this key, ask again."
+    /// The node is about to add a job with this key. The requester should ask again.
     Wait,
-    /// This job has it.
+    /// This job has the key.
     Known(JobId, KeyStage),
 }
 
-/// What is done with a job that has a key.
+/// The state of the job that has a unique key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum KeyStage {
-    /// No worker of this node has it.
+    /// No worker of this node has the job.
     Waits,
-    /// A worker has it.
+    /// A worker has the job.
     Working,
-    /// It is over, and its key stays taken for a while.
+    /// The job has ended, and its key stays reserved for a while.
     Over,
 }
 
-/// What nodes tell each other about groups (docs/internals/protocol/jobs.md, "Groups").
+/// A message about the delivery order of a job group (docs/internals/protocol/jobs.md, "Groups").
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum GroupWord {
-    /// "What is the highest place or token that you know?"
+    /// Requests the highest sequence number or fencing token that the receiver knows.
     AskClock {
-        /// The question, as its answer names it.
+        /// The request ID.
         question: u64,
     },
-    /// The answer.
+    /// Answers [`GroupWord::AskClock`].
     Clock {
-        /// To which question.
+        /// The request ID.
         question: u64,
-        /// No place and no token that the sender knows is higher.
+        /// An upper bound of all sequence numbers and tokens that the sender knows.
         clock: u64,
     },
-    /// "May a worker here have this job?"
+    /// Asks for a vote on delivering a job to a worker of the sender.
     AskTurn(Motion),
-    /// The answer.
+    /// The vote that answers [`GroupWord::AskTurn`].
     Turn(Ballot),
-    /// "A job that came before yours has ended."
+    /// An earlier job of the group has ended, so the receiver should ask again.
     AskAgain {
-        /// The token of the question.
+        /// The token of the earlier request.
         token: u64,
     },
 }
 
-/// A job that a node wants to hand to a worker.
+/// A proposal to deliver a job of a group, on which other nodes vote.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Motion {
     /// The job's queue.
@@ -89,17 +90,18 @@ pub struct Motion {
     pub group: Box<[u8]>,
     /// The job.
     pub job: JobId,
-    /// The job's place in its group.
+    /// The job's sequence number in its group.
     pub place: u64,
-    /// The token that the worker would get.
+    /// The fencing token that the worker would get.
     pub token: u64,
     /// How many jobs of the group workers may have at a time. Zero: the job is a barrier.
     pub in_flight: u16,
-    /// How long a node that agrees must remember place and token. Zero: the order is soft.
+    /// How long a node that agrees must remember the sequence number and the token. Zero if the group's order
+    /// is not strict.
     pub remember: Millis,
 }
 
-/// One node's answer to a [`Motion`].
+/// One node's vote on a [`Motion`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Ballot {
     /// The token of the motion.
@@ -117,11 +119,11 @@ pub struct Ballot {
 pub enum Verdict {
     /// Nothing speaks against the job itself.
     Open = 0,
-    /// The job is over, or a worker has it.
+    /// The job has ended, or a worker has it.
     Taken = 1,
-    /// The sender knows a token that is not lower.
+    /// The sender knows an equal or higher token.
     LowToken = 2,
-    /// A later job of the group has had its turn.
+    /// A later job of the group has already been delivered.
     Overtaken = 3,
 }
 
@@ -130,66 +132,68 @@ impl Verdict {
     pub const ALL: [Verdict; 4] = [Verdict::Open, Verdict::Taken, Verdict::LowToken, Verdict::Overtaken];
 }
 
-/// What nodes and the meeting point of a queue tell each other.
+/// A message between a queue's coordinator and another node. The coordinator matches waiting jobs with
+/// waiting workers, and grants the permits of a rate-limited queue.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Matching {
-    /// "Workers here want jobs."
+    /// The sender's workers want jobs.
     Seek {
         /// How many.
         jobs: u32,
-        /// Whether that is all that the sender seeks; otherwise so many more than before.
+        /// True if `jobs` is the sender's total demand, false if it is an increase.
         in_all: bool,
     },
-    /// "They want so many fewer."
+    /// The sender's workers want this many jobs fewer.
     Withdraw {
         /// How many.
         jobs: u32,
     },
-    /// "Jobs wait here, and no worker takes them."
+    /// The sender has waiting jobs that no worker takes.
     Offer {
         /// How many in all; 0 if there are none any more.
         jobs: u32,
     },
-    /// "A client here wants a job now or none." Answered with a job, or with [`Matching::Nothing`].
+    /// A client of the sender wants a job without blocking. Answered with a job, or with
+    /// [`Matching::Nothing`].
     Poll,
-    /// From the meeting point: "Send jobs to this node."
+    /// From the coordinator: the receiver should send jobs to `node`.
     Call {
-        /// Where workers want them.
+        /// The node whose workers want the jobs.
         node: NodeId,
         /// How many.
         jobs: u32,
-        /// Whether a client there waits for nothing but an answer.
+        /// Whether the call serves a [`Matching::Poll`], whose client only waits for an answer.
         is_poll: bool,
     },
-    /// The answer to [`Matching::Call`], if there were not so many: "So many are missing."
+    /// Answers a [`Matching::Call`] that the sender could not serve in full.
     Missing {
-        /// Where workers want them.
+        /// The node whose workers want the jobs.
         node: NodeId,
-        /// How many.
+        /// How many jobs are missing.
         jobs: u32,
         /// As in the call.
         is_poll: bool,
     },
-    /// From the meeting point: "Nobody has a job for your client that asked first."
+    /// From the coordinator: no node has a job for the receiver's oldest [`Matching::Poll`].
     Nothing,
-    /// To all nodes: "Workers here ask for jobs of this queue, which is removed when it is idle."
+    /// To all nodes: the sender's workers use this queue, so it must not be removed as idle.
     InUse,
-    /// "So many jobs of this limited queue could go to workers here now."
+    /// Requests permits to deliver jobs of a limited queue.
     AskPermits {
-        /// Since when the sender counts.
+        /// Identifies the period since which the sender counts permits.
         round: u64,
-        /// Permits that it has got since then.
+        /// The permits that the sender has received in this round.
         received: u64,
-        /// Jobs that workers have there, and permits that are not used.
+        /// The jobs that the sender's workers have, plus its unused permits.
         used: u32,
-        /// How many more it could use.
+        /// How many more permits the sender could use.
         wanted: u32,
     },
-    /// "So many permits are yours."
+    /// Grants permits.
     Permits {
-        /// That of the question.
+        /// The round of the request.
         round: u64,
-        /// In all since then.
+        /// The total number of permits granted in that round.
         total: u64,
     },
 }

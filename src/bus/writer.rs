@@ -1,33 +1,33 @@
-//! Messages to the bytes of one link, in the dialect that the peer understands.
+//! Encodes messages into the output buffer of one bus link, in the format that the peer understands.
 
 use super::batch;
 use super::checksum;
 use super::cluster_mark::ClusterMark;
-use super::encode::{Reader, encode, encode_your_jobs};
+use super::encode::{Recipient, encode, encode_your_jobs};
 use super::frame::MAX_FRAME_LEN;
 use super::header::{Envelope, Features, HEADER_LEN, Header, set_len};
 use super::instance::InstanceId;
 use super::link_note::LinkNote;
 use super::message::{MAX_JOBS, Message, kind};
 use super::protection::Protection;
-use super::session::{LinkNonce, Sealer};
+use super::session::{Encryptor, LinkNonce};
 use super::transit;
 use crate::types::limits::MAX_BULK_LEN;
 use crate::types::{Extras, JobImage, NodeId, UnixMillis};
 
-/// Length from which a batch is closed: 64 KiB.
+/// The length at which a batch is closed: 64 KiB.
 ///
-/// Long enough that header and checksum do not count, short enough that the peer need not wait for much before it
-/// can begin, and that it copies little together.
+/// It is long enough to amortize the header and the checksum. It is short enough that the peer can start
+/// decoding early, and has little to buffer.
 const BATCH_BYTES: usize = 64 * 1024;
 
-/// Room that an idle writer keeps.
-const KEEP_BYTES: usize = 256 * 1024;
+/// The buffer capacity that an idle writer keeps.
+const IDLE_CAPACITY: usize = 256 * 1024;
 
-/// Most bytes that one YOURJOBS has as a frame, unless a single job has more.
+/// The most bytes of jobs in one YOURJOBS, unless a single job is larger.
 const YOURJOBS_BYTES: usize = 16 * 1024 * 1024;
 
-// A job that takes all that clients can give still fits, behind a batch that is almost full.
+// The largest job that a client can create must fit in a frame, even after an almost full batch.
 const _: () = assert!(
     BATCH_BYTES
         + HEADER_LEN
@@ -39,58 +39,58 @@ const _: () = assert!(
         <= MAX_FRAME_LEN
 );
 
-/// What one link still has to carry.
+/// The output buffer of one link.
 ///
-/// To a peer that announced nothing each message becomes the frame that an RC1 node would send; so it does if the
-/// header announces nothing. To others:
+/// If either side has announced no features, each message becomes the frame that a Disque 1.0-rc1 (RC1) node
+/// would send. Otherwise:
 ///
-/// * with [`Features::BATCH`], all messages but PING, PONG and MEET go into batches, in order; a batch is closed when
-///   bytes are taken, when one of those three comes in between, or when it is long enough;
-/// * with [`Features::CHECKSUM`], every frame has a checksum.
+/// * with [`Features::BATCH`], all messages except PING, PONG and MEET go into batches, in order. A batch is
+///   closed by [`FrameWriter::bytes`], by one of those three messages, or when it is long enough;
+/// * with [`Features::CHECKSUM`], every frame of an unencrypted link has a checksum.
 ///
-/// Once the buffer has grown to what the link needs, nothing is allocated, unless that is much.
+/// Once the buffer has grown to what the link needs, the writer allocates no more. Only an unusually large
+/// buffer is shrunk again.
 #[derive(Debug, Default)]
 pub struct FrameWriter {
     buffer: Vec<u8>,
-    /// Where what was not consumed yet begins.
+    /// The offset in `buffer` of the first byte that has not been consumed.
     start: usize,
-    /// The batch that is not closed yet; it ends with the buffer.
+    /// The open batch, which extends to the end of the buffer.
     batch: Option<Batch>,
     peer: Option<Features>,
     frames: u64,
     mark: Option<ClusterMark>,
     instance: Option<InstanceId>,
-    /// What is done to frames before they leave; nothing without a secret.
+    /// The encryption state, or `None` if the link is not encrypted.
     protection: Option<Box<Protection>>,
 }
 
 #[derive(Clone, Copy, Debug)]
 struct Batch {
-    /// Where it begins.
+    /// The offset of the batch's header in the buffer.
     start: usize,
-    /// Whether it gets a checksum.
-    sealed: bool,
+    has_checksum: bool,
 }
 
 impl FrameWriter {
-    /// A writer for a new link, whose peer has announced nothing yet.
+    /// Creates the writer of a new link, whose peer has announced nothing yet.
     pub fn new() -> FrameWriter {
         FrameWriter::default()
     }
 
-    /// Sets the mark that PING, PONG and MEET bear from now on.
+    /// Sets the cluster mark that PING, PONG and MEET carry from now on.
     pub fn set_mark(&mut self, mark: Option<ClusterMark>) {
         self.mark = mark;
     }
 
-    /// Sets the instance ID that PING, PONG and MEET bear from now on.
+    /// Sets the instance ID that PING, PONG and MEET carry from now on.
     pub(crate) fn set_instance(&mut self, instance: InstanceId) {
         self.instance = Some(instance);
     }
 
-    /// Puts a note behind the messages. False if the peer could not skip it, and nothing was done.
+    /// Appends a note. Returns false, and appends nothing, if the peer cannot skip unknown messages.
     pub(crate) fn push_note(&mut self, header: &Header, note: LinkNote<'_>) -> bool {
-        let is_understood = self.speaks(header, Features::BATCH.and(Features::SKIPS));
+        let is_understood = self.both_have(header, Features::BATCH.and(Features::SKIPS));
         if is_understood {
             self.close_batch();
             self.open_batch(header, UnixMillis(0));
@@ -100,7 +100,8 @@ impl FrameWriter {
         is_understood
     }
 
-    /// Sets what the peer announced on this link. What was pushed before stays as it is.
+    /// Sets the features that the peer announced on this link. Messages that are already buffered keep their
+    /// format.
     pub fn set_features(&mut self, peer: Option<Features>) {
         if peer != self.peer {
             self.close_batch();
@@ -108,13 +109,14 @@ impl FrameWriter {
         }
     }
 
-    /// Puts a message behind the others. False if the peer does not know such messages, and nothing was done.
+    /// Appends a message. Returns false, and appends nothing, if the peer does not support it.
     ///
-    /// `now` is the time of sending, for what is told as time left. Jobs of a YOURJOBS that are too many or too long
-    /// for one message go in several; there must be one.
+    /// `now` is the send time, against which deadlines are converted to durations. A YOURJOBS must have at
+    /// least one job, and is split if its jobs are too many or too large for one message.
     #[doc(hidden)]
     pub fn push_message(&mut self, header: &Header, message: &Message<'_>, now: UnixMillis) -> bool {
-        // Most messages are of these kinds, and follow others of their turn.
+        // The fast path: most messages are of these kinds, and find a batch open from the same event-loop
+        // iteration.
         let is_frequent = match message {
             Message::Notice { .. } => true,
             Message::ReplJob { job, .. } => !job.body.bytes().is_empty(),
@@ -157,13 +159,14 @@ impl FrameWriter {
                 true
             }
             _ if message.needs().is_some_and(|feature| !self.peer_has(feature)) => false,
-            // The link may have been replaced since the replica was made, and this peer would take its body for empty.
+            // The link may have been replaced since the replica was built, and this peer would read the body
+            // as empty.
             Message::ReplJob { job, .. } | Message::SyncJob { job }
                 if job.extras.body_reference().is_some() && !self.peer_has(Features::BODY_REFERENCES) =>
             {
                 false
             }
-            _ if self.batch.is_some() || self.speaks(header, Features::BATCH) => {
+            _ if self.batch.is_some() || self.both_have(header, Features::BATCH) => {
                 self.open_batch(header, now);
                 self.push_to_batch(message, now)
             }
@@ -171,8 +174,9 @@ impl FrameWriter {
         }
     }
 
-    /// All bytes that the link shall carry next, whole frames but for what was consumed of the first. None although some
-    /// are pending, if they wait for the other side to agree on a seal.
+    /// Closes the open batch, and returns the bytes to send next. They are whole frames, except for the
+    /// consumed part of the first. During the encryption handshake the result can be empty although bytes are
+    /// pending.
     pub fn bytes(&mut self) -> &[u8] {
         self.close_batch();
         if let Some(protection) = &mut self.protection {
@@ -182,74 +186,78 @@ impl FrameWriter {
         &self.buffer[self.start..]
     }
 
-    /// Forgets the first `len` bytes, which are on their way; at most as many as [`FrameWriter::bytes`] gave.
+    /// Discards the first `len` bytes after they have been sent. `len` must not exceed the length that
+    /// [`FrameWriter::bytes`] returned.
     pub fn consume(&mut self, len: usize) {
-        let given_out = self.batch.map_or(self.buffer.len(), |batch| batch.start) - self.start;
-        assert!(len <= given_out, "{len} bytes are consumed of {given_out}");
+        let available = self.batch.map_or(self.buffer.len(), |batch| batch.start) - self.start;
+        assert!(len <= available, "{len} bytes are consumed of {available}");
         self.start += len;
-        // Moving fewer bytes than were sent since the last time keeps the cost of a slow link linear.
+        // Compacts only when that moves no more bytes than were sent, which keeps the cost of a slow link
+        // linear.
         if self.start * 2 >= self.buffer.len() {
             self.buffer.drain(..self.start);
             if let Some(batch) = &mut self.batch {
                 batch.start -= self.start;
             }
             if let Some(protection) = &mut self.protection {
-                protection.forget(self.start);
+                protection.shift_offsets(self.start);
             }
             self.start = 0;
         }
-        if self.buffer.capacity() > KEEP_BYTES && self.buffer.len() < KEEP_BYTES / 4 {
-            self.buffer.shrink_to(KEEP_BYTES);
+        if self.buffer.capacity() > IDLE_CAPACITY && self.buffer.len() < IDLE_CAPACITY / 4 {
+            self.buffer.shrink_to(IDLE_CAPACITY);
         }
     }
 
-    /// How many bytes are not on their way yet.
+    /// Returns the number of bytes that have not been consumed.
     pub fn pending(&self) -> usize {
         self.buffer.len() - self.start
     }
 
-    /// How many frames were begun since this was last asked.
+    /// Returns the number of frames that were started since the last call.
     pub fn take_frames(&mut self) -> u64 {
         std::mem::take(&mut self.frames)
     }
 
-    /// Bytes of memory held.
+    /// Returns the capacity of the buffer in bytes.
     pub fn heap_bytes(&self) -> usize {
         self.buffer.capacity()
     }
 
-    /// The first frame says `nonce`, and what follows it waits until the other side has answered.
+    /// Starts the encryption handshake: the first frame will carry `nonce`, and later frames wait for the
+    /// answer.
     pub(super) fn greet_with(&mut self, nonce: LinkNonce) {
         self.protection = Some(Box::new(Protection::Greeting { nonce }));
     }
 
-    /// The other side has agreed: what waits is sealed, from the greeting on, which the other has not read yet.
-    pub(super) fn seal_with(&mut self, sealer: Box<Sealer>) {
+    /// Encrypts all pending and future frames, after the peer has answered. The greeting is resent, because
+    /// the peer has dropped it.
+    pub(super) fn encrypt_with(&mut self, encryptor: Box<Encryptor>) {
         self.close_batch();
         if let Some(protection) = &mut self.protection {
-            protection.agree(sealer, &mut self.buffer);
+            protection.agree(encryptor, &mut self.buffer);
         }
     }
 
-    /// The other side has said its nonce: this one says its own, and seals all that follows.
-    pub(super) fn answer_with(&mut self, nonce: &LinkNonce, sealer: Box<Sealer>) {
+    /// Answers the peer's greeting with `nonce`, and encrypts all later frames.
+    pub(super) fn answer_with(&mut self, nonce: &LinkNonce, encryptor: Box<Encryptor>) {
         self.close_batch();
-        self.protection = Some(Box::new(Protection::answer(nonce, sealer, &mut self.buffer)));
+        self.protection = Some(Box::new(Protection::answer(nonce, encryptor, &mut self.buffer)));
         self.frames += 1;
     }
 
-    /// The other side does not seal: what waits may leave.
+    /// Ends the handshake with a peer that does not encrypt, which releases the waiting frames.
     pub(super) fn stay_plain(&mut self) {
         self.protection = None;
     }
 
-    /// Whether frames get a checksum. A seal is more than that.
-    fn adds_checksum(&self, header: &Header) -> bool {
-        self.protection.is_none() && self.speaks(header, Features::CHECKSUM)
+    /// Returns whether frames get a checksum. Encrypted frames need none, because they are authenticated.
+    fn uses_checksums(&self, header: &Header) -> bool {
+        self.protection.is_none() && self.both_have(header, Features::CHECKSUM)
     }
 
-    /// Whether both sides announce a feature.
-    fn speaks(&self, header: &Header, feature: Features) -> bool {
+    /// Returns whether both sides announce a feature.
+    fn both_have(&self, header: &Header, feature: Features) -> bool {
         self.peer_has(feature) && header.features.is_some_and(|features| features.contains(feature))
     }
 
@@ -259,8 +267,8 @@ impl FrameWriter {
 
     fn push_frame(&mut self, header: &Header, message: &Message<'_>, now: UnixMillis) -> bool {
         let start = self.buffer.len();
-        let reader = if self.peer.is_some() { Reader::Capable } else { Reader::Anyone };
-        let encoded = encode(header, message, reader, now, &mut self.buffer);
+        let recipient = if self.peer.is_some() { Recipient::HasFeatures } else { Recipient::MaybeRc1 };
+        let encoded = encode(header, message, recipient, now, &mut self.buffer);
         if encoded {
             if let Some(mark) = self.mark {
                 mark.put(&mut self.buffer[start..]);
@@ -269,7 +277,7 @@ impl FrameWriter {
                 instance.put(&mut self.buffer[start..]);
             }
             self.frames += 1;
-            self.seal(header, start);
+            self.add_checksum(header, start);
         }
         encoded
     }
@@ -278,7 +286,7 @@ impl FrameWriter {
         let mut rest = jobs;
         loop {
             let (fitting, others) = rest.split_at(fitting(rest));
-            if self.speaks(header, Features::BATCH) {
+            if self.both_have(header, Features::BATCH) {
                 self.open_batch(header, now);
                 batch::encode_your_jobs(fitting, self.peer.unwrap_or_default(), now, &mut self.buffer);
                 self.close_long_batch();
@@ -286,7 +294,7 @@ impl FrameWriter {
                 let start = self.buffer.len();
                 encode_your_jobs(header, fitting, now, &mut self.buffer);
                 self.frames += 1;
-                self.seal(header, start);
+                self.add_checksum(header, start);
             }
             rest = others;
             if rest.is_empty() {
@@ -299,11 +307,11 @@ impl FrameWriter {
         if self.batch.is_none() {
             let envelope = Envelope { message_type: kind::BATCH, count: 0, message_flags: 0 };
             let start = header.encode(envelope, &mut self.buffer);
-            if self.speaks(header, Features::OWNERSHIP) {
+            if self.both_have(header, Features::OWNERSHIP) {
                 transit::stamp(&mut self.buffer[start..], now);
             }
             self.frames += 1;
-            self.batch = Some(Batch { start, sealed: self.adds_checksum(header) });
+            self.batch = Some(Batch { start, has_checksum: self.uses_checksums(header) });
         }
     }
 
@@ -315,23 +323,23 @@ impl FrameWriter {
     }
 
     fn close_batch(&mut self) {
-        if let Some(Batch { start, sealed }) = self.batch.take() {
+        if let Some(Batch { start, has_checksum }) = self.batch.take() {
             set_len(start, &mut self.buffer);
-            if sealed {
-                checksum::seal(&mut self.buffer[start..]);
+            if has_checksum {
+                checksum::write(&mut self.buffer[start..]);
             }
         }
     }
 
-    /// Gives the frame at the end of the buffer a checksum, if both sides know what that is.
-    fn seal(&mut self, header: &Header, start: usize) {
-        if self.adds_checksum(header) {
-            checksum::seal(&mut self.buffer[start..]);
+    /// Adds a checksum to the last frame in the buffer, if both sides support checksums.
+    fn add_checksum(&mut self, header: &Header, start: usize) {
+        if self.uses_checksums(header) {
+            checksum::write(&mut self.buffer[start..]);
         }
     }
 }
 
-/// How many of the jobs at the front go into one message; at least one, if there is one.
+/// Returns how many of the leading jobs fit in one message: at least one, unless `jobs` is empty.
 fn fitting(jobs: &[JobImage<'_>]) -> usize {
     let mut len = 0;
     let more = |job: &&JobImage<'_>| {

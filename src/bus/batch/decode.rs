@@ -1,4 +1,6 @@
-//! Reads one message of a batch.
+//! Decodes a single message of a batch frame.
+//!
+//! `entries.rs` finds the messages in a batch and calls these methods. `mod.rs` specifies the wire format.
 
 use std::borrow::Cow;
 
@@ -14,17 +16,20 @@ use crate::types::{
     Piece, PolicyRow, QueueFigures, Span32, Stamp, UnixMillis,
 };
 
-pub(super) type Taken<T> = Result<T, BatchFault>;
+pub(super) type Decoded<T> = Result<T, BatchFault>;
 
-/// What is left while a message is taken.
+/// A cursor over the unread bytes of a batch. Each method decodes one value from the front.
 #[derive(Clone)]
 pub(super) struct Input<'a> {
     pub(super) rest: &'a [u8],
+    /// The time against which the durations in the batch are converted to deadlines.
     pub(super) now: UnixMillis,
 }
 
 impl<'a> Input<'a> {
-    pub(super) fn message(&mut self, message_kind: u16, flags: u8) -> Taken<Message<'a>> {
+    /// Decodes a message without a length prefix, other than the frequent kinds that `entries.rs` decodes
+    /// directly.
+    pub(super) fn message(&mut self, message_kind: u16, flags: u8) -> Decoded<Message<'a>> {
         Ok(match message_kind {
             kind::YOURJOBS => Message::YourJobs { jobs: self.jobs()? },
             kind::FAIL => Message::Fail { node: self.node()? },
@@ -45,16 +50,16 @@ impl<'a> Input<'a> {
         })
     }
 
-    /// The kind of a message that has its length in front, and what it says.
-    pub(super) fn split_off_message(&mut self) -> Taken<(u16, Input<'a>)> {
+    /// Splits off a length-prefixed message, and returns its kind and its payload.
+    pub(super) fn split_off_message(&mut self) -> Decoded<(u16, Input<'a>)> {
         let kind = self.number(u64::from(u16::MAX))? as u16;
         let len = u32::from_le_bytes(self.array()?);
         Ok((kind, Input { rest: self.bytes(u64::from(len))?, now: self.now }))
     }
 
-    /// A message that had its length in front; none if this node does not know the kind. Bytes that are left over are
-    /// fields of a newer version.
-    pub(super) fn message_with_length(&mut self, message_kind: u16) -> Taken<Option<Message<'a>>> {
+    /// Decodes the payload of a length-prefixed message. Returns `None` for an unknown kind. Trailing bytes
+    /// are fields of a newer version, and are ignored.
+    pub(super) fn message_with_length(&mut self, message_kind: u16) -> Decoded<Option<Message<'a>>> {
         Ok(Some(match message_kind {
             kind::HELDBACK => Message::HeldBack {
                 job: self.job_id()?,
@@ -78,7 +83,7 @@ impl<'a> Input<'a> {
                 let queue = if self.rest.is_empty() { None } else { Some(self.name("queue name")?.into()) };
                 Message::AskFigures { question, queue, after, count }
             }
-            kind::FIGURES => self.figures()?,
+            kind::FIGURES => self.statistics_reply()?,
             kind::CANCELLED => Message::Cancelled { jobs: self.job_ids() },
             kind::COMMIT => Message::Commit { jobs: self.job_ids() },
             kind::TAKEJOBS => Message::TakeJobs { jobs: self.job_ids() },
@@ -87,13 +92,13 @@ impl<'a> Input<'a> {
             kind::ASKKEPT => self.ask_kept()?,
             kind::KEPT => {
                 let (question, [whole]) = (self.number(u64::MAX)?, self.array()?);
-                Message::Kept { question, whole: whole != 0, jobs: self.kept_jobs()? }
+                Message::Kept { question, whole: whole != 0, jobs: self.retained_jobs()? }
             }
             kind::ASKNAMES => Message::AskNames { prefix: self.name("beginning of names")?.into() },
             kind::NAMES => self.names()?,
             kind::GOTJOBS => Message::GotJobs { jobs: self.job_ids() },
             kind::MATCH => return self.matching(),
-            kind::GROUP => return Ok(self.group_word()?.map(|word| Message::Group(Box::new(word)))),
+            kind::GROUP => return Ok(self.group_message()?.map(|word| Message::Group(Box::new(word)))),
             kind::NEEDMATCHES => Message::NeedMatches {
                 queue: self.name("queue name")?.into(),
                 filter: self.name("filter")?.into(),
@@ -114,12 +119,13 @@ impl<'a> Input<'a> {
                 let job = if self.rest.is_empty() { None } else { Some(Box::new(self.job()?)) };
                 Message::KeyIs { key, question, answer, job }
             }
-            _ => return self.about_all_jobs(message_kind),
+            _ => return self.search_message(message_kind),
         }))
     }
 
-    /// What nodes say to each other for whoever looks at all jobs, or does something to them.
-    fn about_all_jobs(&mut self, message_kind: u16) -> Taken<Option<Message<'a>>> {
+    /// Decodes the length-prefixed messages of cluster-wide searches and bulk operations. Passes any other
+    /// kind to `ownership_message`.
+    fn search_message(&mut self, message_kind: u16) -> Decoded<Option<Message<'a>>> {
         Ok(Some(match message_kind {
             kind::ASKPIECE => {
                 let (question, cursor) = (self.number(u64::MAX)?, self.number(u64::MAX)?);
@@ -134,14 +140,14 @@ impl<'a> Input<'a> {
                 Message::OrderDone { number: self.number(u64::MAX)?, jobs: self.number(u64::MAX)? }
             }
             kind::PIECE => {
-                Message::Piece { question: self.number(u64::MAX)?, piece: Box::new(self.piece()?) }
+                Message::Piece { question: self.number(u64::MAX)?, piece: Box::new(self.result_page()?) }
             }
-            _ => return self.about_ownership(message_kind),
+            _ => return self.ownership_message(message_kind),
         }))
     }
 
-    /// None if only a later version knows the word.
-    fn group_word(&mut self) -> Taken<Option<GroupWord>> {
+    /// Decodes the payload of GROUP. Returns `None` for a subtype or verdict of a later version.
+    fn group_message(&mut self) -> Decoded<Option<GroupWord>> {
         let ([word], number) = (self.array()?, self.number(u64::MAX)?);
         Ok(Some(match word {
             0 => GroupWord::AskClock { question: number },
@@ -165,21 +171,22 @@ impl<'a> Input<'a> {
         }))
     }
 
-    fn figures(&mut self) -> Taken<Message<'a>> {
+    /// Decodes FIGURES, the reply with queue statistics.
+    fn statistics_reply(&mut self) -> Decoded<Message<'a>> {
         let question = self.number(u64::MAX)?;
         let [whole] = self.array()?;
-        let mut queues = Vec::with_capacity((self.rest.len() / FIGURES_ROOM).min(MOST_FIGURES));
+        let mut queues = Vec::with_capacity((self.rest.len() / BYTES_PER_QUEUE).min(MAX_REPLY_ENTRIES));
         while !self.rest.is_empty() {
-            if queues.len() == MOST_FIGURES {
+            if queues.len() == MAX_REPLY_ENTRIES {
                 let part = "list of queues";
-                return Err(BatchFault::TooLong { part, len: MOST_FIGURES as u64 + 1 });
+                return Err(BatchFault::TooLong { part, len: MAX_REPLY_ENTRIES as u64 + 1 });
             }
-            queues.push(self.queue_figures()?);
+            queues.push(self.queue_statistics()?);
         }
         Ok(Message::Figures { question, whole: whole != 0, queues })
     }
 
-    fn ask_kept(&mut self) -> Taken<Message<'a>> {
+    fn ask_kept(&mut self) -> Decoded<Message<'a>> {
         let question = self.number(u64::MAX)?;
         let (from, to) = (Ctime(self.number(u64::MAX)?), Ctime(self.number(u64::MAX)?));
         let count = self.number(u64::from(u32::MAX))? as u32;
@@ -187,7 +194,7 @@ impl<'a> Input<'a> {
         Ok(Message::AskKept { question, queue, from, to, count, filter })
     }
 
-    fn names(&mut self) -> Taken<Message<'a>> {
+    fn names(&mut self) -> Decoded<Message<'a>> {
         let (prefix, mut names) = (self.name("beginning of names")?.into(), Vec::new());
         while !self.rest.is_empty() {
             names.push(self.name("queue name")?.into());
@@ -195,13 +202,13 @@ impl<'a> Input<'a> {
         Ok(Message::Names { prefix, names })
     }
 
-    /// All job IDs until the end of the message.
+    /// Decodes the rest of the message as a list of job IDs.
     fn job_ids(&self) -> Vec<JobId> {
         self.rest.as_chunks().0.iter().map(|id| JobId::from_bytes(*id)).collect()
     }
 
-    /// What was kept of jobs, until the end of the message.
-    fn kept_jobs(&mut self) -> Taken<Vec<(JobId, Vec<u8>)>> {
+    /// Decodes the rest of the message as retained jobs: each is an ID and the retained bytes.
+    fn retained_jobs(&mut self) -> Decoded<Vec<(JobId, Vec<u8>)>> {
         let mut jobs = Vec::new();
         while !self.rest.is_empty() {
             jobs.push((self.job_id()?, self.name("kept job")?.to_vec()));
@@ -209,9 +216,10 @@ impl<'a> Input<'a> {
         Ok(jobs)
     }
 
-    /// The jobs that were added together with another one.
-    fn siblings(&mut self) -> Taken<Vec<Sibling<'a>>> {
-        let mut others = Vec::with_capacity((self.rest.len() / SIBLING_ROOM).min(MOST_SIBLINGS));
+    /// Decodes the rest of a REPLJOBS message: the jobs that were added together with the first one.
+    fn siblings(&mut self) -> Decoded<Vec<Sibling<'a>>> {
+        let mut others =
+            Vec::with_capacity((self.rest.len() / BYTES_PER_SIBLING).min(MAX_PREALLOCATED_SIBLINGS));
         while !self.rest.is_empty() {
             let (id, ctime) = (self.job_id()?, Ctime(u64::from_le_bytes(self.array()?)));
             others.push(Sibling { id, ctime, body: BodyArg::Borrowed(self.name("body")?) });
@@ -219,9 +227,9 @@ impl<'a> Input<'a> {
         Ok(others)
     }
 
-    fn queue_figures(&mut self) -> Taken<QueueFigures> {
+    fn queue_statistics(&mut self) -> Decoded<QueueFigures> {
         let (name, mut numbers) = (self.name("queue name")?.into(), [0; QueueFigures::NUMBERS]);
-        // A newer node tells more of them, and an older one fewer.
+        // A newer node may send more statistics than this version knows, and an older node fewer.
         for at in 0..self.number(u64::from(u8::MAX))? as usize {
             let number = self.number(u64::MAX)?;
             if let Some(known) = numbers.get_mut(at) {
@@ -231,7 +239,7 @@ impl<'a> Input<'a> {
         Ok(QueueFigures::new(name, numbers))
     }
 
-    fn search(&mut self) -> Taken<JobSearch<'a>> {
+    fn search(&mut self) -> Decoded<JobSearch<'a>> {
         let [states, flags] = self.array()?;
         let most = self.number(u64::from(u32::MAX))? as u32;
         let text = self.name("text")?.into();
@@ -250,20 +258,21 @@ impl<'a> Input<'a> {
         })
     }
 
-    fn piece(&mut self) -> Taken<Piece<'a>> {
+    /// Decodes one page of search results.
+    fn result_page(&mut self) -> Decoded<Piece<'a>> {
         let (next, matches) = (self.number(u64::MAX)?, self.number(u64::MAX)?);
         let mut piece = Piece { next, matches, ..Piece::default() };
-        for _ in 0..self.number(MOST_FIGURES as u64)? {
-            piece.queues.push(self.queue_figures()?);
+        for _ in 0..self.number(MAX_REPLY_ENTRIES as u64)? {
+            piece.queues.push(self.queue_statistics()?);
         }
-        for _ in 0..self.number(MOST_FIGURES as u64)? {
+        for _ in 0..self.number(MAX_REPLY_ENTRIES as u64)? {
             let (at, size) = (Ctime(self.number(u64::MAX)?), self.number(u64::MAX)?);
             piece.jobs.push(FoundJob { at, size, job: self.job()? });
         }
         Ok(piece)
     }
 
-    fn policy(&mut self) -> Taken<PolicyRow> {
+    fn policy(&mut self) -> Decoded<PolicyRow> {
         let clock = HybridClock(u64::from_le_bytes(self.array()?));
         let stamp = Some(Stamp { clock, node: self.node()? });
         let [has_value] = self.array()?;
@@ -272,8 +281,8 @@ impl<'a> Input<'a> {
         Ok(PolicyRow { queue, field, value: (has_value != 0).then(|| value.into()), stamp })
     }
 
-    /// MATCH; none if this node does not know the word.
-    fn matching(&mut self) -> Taken<Option<Message<'a>>> {
+    /// Decodes the payload of MATCH. Returns `None` for an unknown subtype.
+    fn matching(&mut self) -> Decoded<Option<Message<'a>>> {
         let [number, flags] = self.array()?;
         let jobs = self.number(u64::from(u32::MAX))? as u32;
         let (queue, node) = (Cow::Borrowed(self.name("queue name")?), self.node()?);
@@ -299,8 +308,8 @@ impl<'a> Input<'a> {
         Ok(Some(Message::Match { queue, word }))
     }
 
-    /// None if this node does not know the word.
-    fn key_answer(&mut self) -> Taken<Option<KeyAnswer>> {
+    /// Decodes the answer in KEYIS. Returns `None` for an unknown answer code.
+    fn key_answer(&mut self) -> Decoded<Option<KeyAnswer>> {
         let [word] = self.array()?;
         Ok(Some(match word {
             0 => KeyAnswer::Free,
@@ -313,7 +322,7 @@ impl<'a> Input<'a> {
         }))
     }
 
-    pub(super) fn notice(&mut self, message_kind: u16, flags: u8) -> Taken<(JobId, Notice)> {
+    pub(super) fn notice(&mut self, message_kind: u16, flags: u8) -> Decoded<(JobId, Notice)> {
         let job = self.job_id()?;
         let notice = match message_kind {
             kind::GOTJOB => Notice::GotJob,
@@ -339,14 +348,14 @@ impl<'a> Input<'a> {
         Ok((job, notice))
     }
 
-    fn totals(&mut self) -> Taken<Totals> {
+    fn totals(&mut self) -> Decoded<Totals> {
         Ok(Totals {
             nacks: u16::from_le_bytes(self.array()?),
             additional_deliveries: u16::from_le_bytes(self.array()?),
         })
     }
 
-    fn jobs(&mut self) -> Taken<Vec<JobImage<'a>>> {
+    fn jobs(&mut self) -> Decoded<Vec<JobImage<'a>>> {
         let count = self.number(u64::MAX)?;
         if !(1..=u64::from(MAX_JOBS)).contains(&count) {
             return Err(BatchFault::JobCount(count));
@@ -358,7 +367,7 @@ impl<'a> Input<'a> {
         Ok(jobs)
     }
 
-    pub(super) fn job(&mut self) -> Taken<JobImage<'a>> {
+    pub(super) fn job(&mut self) -> Decoded<JobImage<'a>> {
         let id = self.job_id()?;
         let [state, flags] = self.array()?;
         let form = Form::Message { now: self.now };
@@ -380,19 +389,19 @@ impl<'a> Input<'a> {
         })
     }
 
-    pub(super) fn extras(&mut self) -> Taken<Extras<'a>> {
+    pub(super) fn extras(&mut self) -> Decoded<Extras<'a>> {
         Extras::parse(self.name("extras")?).ok_or(BatchFault::Extras)
     }
 
-    pub(super) fn job_id(&mut self) -> Taken<JobId> {
+    pub(super) fn job_id(&mut self) -> Decoded<JobId> {
         Ok(JobId::from_bytes(self.array()?))
     }
 
-    fn node(&mut self) -> Taken<NodeId> {
+    fn node(&mut self) -> Decoded<NodeId> {
         Ok(NodeId::from_bytes(self.array()?))
     }
 
-    pub(super) fn nodes(&mut self) -> Taken<Vec<NodeId>> {
+    pub(super) fn nodes(&mut self) -> Decoded<Vec<NodeId>> {
         let len = self.number(u64::MAX)?;
         if len > JobImage::MAX_NODES as u64 {
             return Err(BatchFault::TooLong { part: "list of nodes", len });
@@ -401,12 +410,13 @@ impl<'a> Input<'a> {
         Ok(ids.as_chunks::<NODE_LEN>().0.iter().map(|id| NodeId::from_bytes(*id)).collect())
     }
 
-    /// Spans longer than any job's are cut to the longest.
-    fn span(&mut self) -> Taken<Span32> {
+    /// Decodes a duration in milliseconds, clamped to the longest that a job can have.
+    fn span(&mut self) -> Decoded<Span32> {
         Ok(Span32::new(Millis(self.number(u64::MAX)?)))
     }
 
-    pub(super) fn name(&mut self, part: &'static str) -> Taken<&'a [u8]> {
+    /// Decodes a length-prefixed byte string. `part` names the field in the error.
+    pub(super) fn name(&mut self, part: &'static str) -> Decoded<&'a [u8]> {
         let len = self.number(u64::MAX)?;
         if len > MAX_BULK_LEN as u64 {
             return Err(BatchFault::TooLong { part, len });
@@ -414,8 +424,9 @@ impl<'a> Input<'a> {
         self.bytes(len)
     }
 
-    pub(super) fn number(&mut self, max: u64) -> Taken<u64> {
-        // Most numbers are short, and no place takes only shorter ones.
+    /// Decodes a LEB128 varint that must not exceed `max`, which must be at least 127.
+    pub(super) fn number(&mut self, max: u64) -> Decoded<u64> {
+        // Most numbers fit in one byte. They need no range check, because no field has a maximum below 128.
         if let Some((&byte @ ..0x80, rest)) = self.rest.split_first() {
             self.rest = rest;
             return Ok(byte.into());
@@ -423,7 +434,7 @@ impl<'a> Input<'a> {
         self.long_number(max)
     }
 
-    fn long_number(&mut self, max: u64) -> Taken<u64> {
+    fn long_number(&mut self, max: u64) -> Decoded<u64> {
         let mut number = 0_u64;
         for shift in (0..u64::BITS).step_by(7) {
             let [byte] = self.array()?;
@@ -439,27 +450,29 @@ impl<'a> Input<'a> {
         Err(BatchFault::Number)
     }
 
-    fn bytes(&mut self, len: u64) -> Taken<&'a [u8]> {
+    fn bytes(&mut self, len: u64) -> Decoded<&'a [u8]> {
         let len = usize::try_from(len).map_err(|_| BatchFault::Cut)?;
         self.rest.split_off(..len).ok_or(BatchFault::Cut)
     }
 
-    pub(super) fn array<const N: usize>(&mut self) -> Taken<[u8; N]> {
+    pub(super) fn array<const N: usize>(&mut self) -> Decoded<[u8; N]> {
         let (head, rest) = self.rest.split_first_chunk().ok_or(BatchFault::Cut)?;
         self.rest = rest;
         Ok(*head)
     }
 }
 
-/// Shortest form of a policy: a stamp, and three empty texts.
+/// The encoded length of the shortest policy row: a stamp, a flag and three empty strings.
 const POLICY_MIN_LEN: usize = 32;
-/// Most queues in one answer: they may take more memory than bytes.
-const MOST_FIGURES: usize = 10_000;
-/// Bytes of a message for which room for one of several new jobs is taken beforehand.
-const SIBLING_ROOM: usize = 34;
-/// For most so many.
-const MOST_SIBLINGS: usize = 10_000;
-/// Bytes of a message for which room for one queue is taken beforehand; the shortest take a tenth.
-const FIGURES_ROOM: usize = 64;
-/// Length of a node ID.
+/// The most queues, or found jobs, in one reply. A limit is needed because a decoded entry can take more
+/// memory than its encoding.
+const MAX_REPLY_ENTRIES: usize = 10_000;
+/// One sibling job is preallocated per this many bytes of a REPLJOBS message.
+const BYTES_PER_SIBLING: usize = 34;
+/// The most sibling jobs to preallocate.
+const MAX_PREALLOCATED_SIBLINGS: usize = 10_000;
+/// One queue is preallocated per this many bytes of a FIGURES message. The shortest encoded queues are far
+/// smaller.
+const BYTES_PER_QUEUE: usize = 64;
+/// The length of a binary node ID.
 const NODE_LEN: usize = 20;

@@ -1,4 +1,6 @@
-//! Messages into a batch.
+//! Encodes single messages into a batch frame.
+//!
+//! `FrameWriter` opens and closes the frame. `mod.rs` specifies the wire format.
 
 use super::super::encode::{count_flags, pause_bits};
 use super::super::extension;
@@ -9,7 +11,8 @@ use super::{FLAG_SHIFT, HAS_EXTRAS, JOB_FIXED_LEN, KIND_MASK, flag, ownership};
 use crate::types::limits::MAX_BULK_LEN;
 use crate::types::{Form, JobId, JobImage, JobSearch, NodeId, PolicyRow, QueueFigures, UnixMillis};
 
-/// Appends a message for a peer with these features; not one of those that only go as frames of their own.
+/// Appends a message for a peer with these features. Panics for PING, PONG and MEET, which need their own
+/// frames.
 #[inline]
 pub(crate) fn encode(message: &Message<'_>, peer: Features, now: UnixMillis, out: &mut Vec<u8>) {
     match message {
@@ -23,7 +26,7 @@ pub(crate) fn encode(message: &Message<'_>, peer: Features, now: UnixMillis, out
     }
 }
 
-/// The messages that not every job needs. A function of their own keeps the way of the others short.
+/// Encodes the infrequent messages. It is a separate function so that the hot path in `encode` stays small.
 #[inline(never)]
 fn encode_rare(message: &Message<'_>, peer: Features, now: UnixMillis, out: &mut Vec<u8>) {
     match message {
@@ -65,7 +68,7 @@ fn encode_rare(message: &Message<'_>, peer: Features, now: UnixMillis, out: &mut
     }
 }
 
-/// The messages with a length in front that are about whole queues, or about all jobs.
+/// Encodes the length-prefixed messages about whole queues, searches and lists of jobs.
 fn encode_about_queues(message: &Message<'_>, peer: Features, now: UnixMillis, out: &mut Vec<u8>) {
     match message {
         Message::PolicyDigests { digests } => put_with_length(kind::POLICYDIGESTS, out, |out| {
@@ -80,7 +83,7 @@ fn encode_about_queues(message: &Message<'_>, peer: Features, now: UnixMillis, o
         Message::Figures { question, whole, queues } => put_with_length(kind::FIGURES, out, |out| {
             put_number(*question, out);
             out.push(u8::from(*whole));
-            queues.iter().for_each(|queue| put_figures(queue, out));
+            queues.iter().for_each(|queue| put_queue_statistics(queue, out));
         }),
         Message::AskPiece { question, cursor, search } => put_with_length(kind::ASKPIECE, out, |out| {
             put_number(*question, out);
@@ -99,7 +102,7 @@ fn encode_about_queues(message: &Message<'_>, peer: Features, now: UnixMillis, o
         Message::Piece { question, piece } => put_with_length(kind::PIECE, out, |out| {
             [*question, piece.next, piece.matches].into_iter().for_each(|number| put_number(number, out));
             put_number(piece.queues.len() as u64, out);
-            piece.queues.iter().for_each(|queue| put_figures(queue, out));
+            piece.queues.iter().for_each(|queue| put_queue_statistics(queue, out));
             put_number(piece.jobs.len() as u64, out);
             for found in &piece.jobs {
                 put_number(found.at.0, out);
@@ -121,7 +124,7 @@ fn encode_about_queues(message: &Message<'_>, peer: Features, now: UnixMillis, o
     }
 }
 
-/// The other messages with a length in front.
+/// Encodes the remaining length-prefixed messages, and packs extension messages into a KEPT carrier.
 fn encode_about_jobs(message: &Message<'_>, peer: Features, now: UnixMillis, out: &mut Vec<u8>) {
     match message {
         Message::HeldBack { job, pause, totals } => put_with_length(kind::HELDBACK, out, |out| {
@@ -164,7 +167,7 @@ fn encode_about_jobs(message: &Message<'_>, peer: Features, now: UnixMillis, out
             names.iter().for_each(|name| put_name(name, out));
         }),
         Message::GotJobs { jobs } => put_job_ids(kind::GOTJOBS, jobs, out),
-        Message::Group(word) => put_with_length(kind::GROUP, out, |out| put_group_word(word, out)),
+        Message::Group(word) => put_with_length(kind::GROUP, out, |out| put_group_message(word, out)),
         Message::NeedMatches { queue, filter } => put_with_length(kind::NEEDMATCHES, out, |out| {
             [queue, filter].into_iter().for_each(|text| put_name(text, out));
         }),
@@ -187,7 +190,7 @@ fn encode_about_jobs(message: &Message<'_>, peer: Features, now: UnixMillis, out
     }
 }
 
-/// Appends a message with its length in front; `kind` is 32 or more, `put` appends what it says.
+/// Appends a length-prefixed message. `kind` must be at least 32, and `put` appends the payload.
 pub(in crate::bus) fn put_with_length(kind: u16, out: &mut Vec<u8>, put: impl FnOnce(&mut Vec<u8>)) {
     debug_assert!(kind > u16::from(KIND_MASK));
     out.push(head(kind::WITH_LENGTH, 0));
@@ -199,8 +202,8 @@ pub(in crate::bus) fn put_with_length(kind: u16, out: &mut Vec<u8>, put: impl Fn
     out[start - 4..start].copy_from_slice(&len.to_le_bytes());
 }
 
-/// A queue in numbers: how many there are, and they.
-fn put_figures(queue: &QueueFigures, out: &mut Vec<u8>) {
+/// Appends the statistics of a queue: its name, the number of values, and the values.
+fn put_queue_statistics(queue: &QueueFigures, out: &mut Vec<u8>) {
     put_name(&queue.name, out);
     put_number(QueueFigures::NUMBERS as u64, out);
     queue.numbers().into_iter().for_each(|number| put_number(number, out));
@@ -235,7 +238,7 @@ fn put_policy(row: &PolicyRow, out: &mut Vec<u8>) {
     put_name(value.as_deref().unwrap_or_default(), out);
 }
 
-/// Appends a YOURJOBS with these jobs.
+/// Appends a YOURJOBS message with 1 to `MAX_JOBS` jobs.
 pub(in crate::bus) fn encode_your_jobs(
     jobs: &[JobImage<'_>],
     peer: Features,
@@ -250,18 +253,18 @@ pub(in crate::bus) fn encode_your_jobs(
 }
 
 fn encode_match(queue: &[u8], word: Matching, out: &mut Vec<u8>) {
-    const NOBODY: NodeId = NodeId::from_bytes([0; 20]);
+    const NO_NODE: NodeId = NodeId::from_bytes([0; 20]);
     let (number, jobs, flag, node) = match word {
-        Matching::Seek { jobs, in_all } => (0, jobs, in_all, NOBODY),
-        Matching::Withdraw { jobs } => (1, jobs, false, NOBODY),
-        Matching::Offer { jobs } => (2, jobs, false, NOBODY),
-        Matching::Poll => (3, 0, false, NOBODY),
-        Matching::InUse => (9, 0, false, NOBODY),
+        Matching::Seek { jobs, in_all } => (0, jobs, in_all, NO_NODE),
+        Matching::Withdraw { jobs } => (1, jobs, false, NO_NODE),
+        Matching::Offer { jobs } => (2, jobs, false, NO_NODE),
+        Matching::Poll => (3, 0, false, NO_NODE),
+        Matching::InUse => (9, 0, false, NO_NODE),
         Matching::Call { node, jobs, is_poll } => (4, jobs, is_poll, node),
         Matching::Missing { node, jobs, is_poll } => (5, jobs, is_poll, node),
-        Matching::Nothing => (6, 0, false, NOBODY),
-        Matching::AskPermits { wanted, .. } => (7, wanted, false, NOBODY),
-        Matching::Permits { .. } => (8, 0, false, NOBODY),
+        Matching::Nothing => (6, 0, false, NO_NODE),
+        Matching::AskPermits { wanted, .. } => (7, wanted, false, NO_NODE),
+        Matching::Permits { .. } => (8, 0, false, NO_NODE),
     };
     out.extend_from_slice(&[number, u8::from(flag)]);
     put_number(u64::from(jobs), out);
@@ -278,12 +281,12 @@ fn encode_match(queue: &[u8], word: Matching, out: &mut Vec<u8>) {
     }
 }
 
-/// A message that is a list of jobs.
+/// Appends a length-prefixed message whose payload is a list of job IDs.
 fn put_job_ids(kind: u16, jobs: &[JobId], out: &mut Vec<u8>) {
     put_with_length(kind, out, |out| jobs.iter().for_each(|job| out.extend_from_slice(job.bytes())));
 }
 
-fn put_group_word(word: &GroupWord, out: &mut Vec<u8>) {
+fn put_group_message(word: &GroupWord, out: &mut Vec<u8>) {
     let mut begin = |word: u8, numbers: &[u64]| {
         out.push(word);
         numbers.iter().for_each(|number| put_number(*number, out));
@@ -367,6 +370,7 @@ fn encode_job(job: &JobImage<'_>, peer: Features, now: UnixMillis, out: &mut Vec
     }
 }
 
+/// Packs the kind and the flags into the first byte of a message.
 pub(super) fn head(kind: u16, flags: u8) -> u8 {
     let kind = kind as u8;
     debug_assert!(kind <= KIND_MASK && flags < 8);
@@ -380,6 +384,7 @@ fn put_job_id(kind: u16, flags: u8, job: JobId, out: &mut Vec<u8>) {
     out.extend_from_slice(&bytes);
 }
 
+/// Appends a LEB128 varint.
 pub(super) fn put_number(mut number: u64, out: &mut Vec<u8>) {
     while number >= 0x80 {
         out.push(number as u8 | 0x80);
@@ -388,6 +393,7 @@ pub(super) fn put_number(mut number: u64, out: &mut Vec<u8>) {
     out.push(number as u8);
 }
 
+/// Appends a length-prefixed byte string.
 pub(super) fn put_name(bytes: &[u8], out: &mut Vec<u8>) {
     assert!(bytes.len() <= MAX_BULK_LEN);
     put_number(bytes.len() as u64, out);

@@ -1,4 +1,5 @@
-//! Cuts a batch into its messages.
+//! Iterates over the messages of a batch frame, and unpacks the extension messages that travel inside KEPT
+//! carriers (see `bus/extension.rs`).
 
 use super::super::error::BusError;
 use super::super::extension::{self, CARRIER};
@@ -8,22 +9,22 @@ use super::decode::Input;
 use super::{FLAG_SHIFT, KIND_MASK};
 use crate::types::{JobId, UnixMillis};
 
-/// The messages of a batch that were not given out yet. Total over any bytes. After an error there are none, unless the
-/// faulty message had its length in front.
+/// An iterator over the remaining messages of a batch. No input makes it panic. An error ends the iteration,
+/// unless the faulty message had a length prefix.
 #[derive(Clone, Debug)]
 pub(crate) struct Entries<'a> {
     rest: &'a [u8],
-    /// All that follows the header of the frame.
+    /// The whole payload of the frame, from which the offsets in errors are computed.
     batch: &'a [u8],
     now: UnixMillis,
-    /// Whether the messages inside a carrier are given out, instead of the carrier.
+    /// Whether to yield the messages inside a carrier instead of the carrier itself.
     pub(in crate::bus) unpacks: bool,
-    /// The unread rows of the carrier with which `rest` begins, if it was read in part.
+    /// The unread rows of a partly read carrier. `rest` still begins with that carrier.
     rows: &'a [u8],
 }
 
 impl<'a> Entries<'a> {
-    /// The messages in what follows the header of a frame that arrives now.
+    /// Iterates over `bytes`, the payload of a batch frame. Durations in the messages count from `now`.
     pub(crate) fn new(bytes: &'a [u8], now: UnixMillis) -> Entries<'a> {
         Entries { rest: bytes, batch: bytes, now, unpacks: true, rows: &[] }
     }
@@ -44,8 +45,8 @@ impl<'a> Iterator for Entries<'a> {
                     message => return message,
                 }
             }
-            // A message takes as much room as the longest. The frequent ones are put into the result at once, since moving
-            // them costs more than reading most of them.
+            // A `Message` is as large as its largest variant, so moving one costs more than decoding most
+            // kinds. The frequent kinds are therefore built directly in the return value.
             let fault = match kind {
                 kind::GOTJOB..=kind::DELJOB | kind::WORKING => match input.notice(kind, flags) {
                     Ok((job, notice)) => {
@@ -79,7 +80,7 @@ impl<'a> Iterator for Entries<'a> {
                     Err(fault) => fault,
                 },
             };
-            // Nobody knows where the next message begins.
+            // Without a length prefix, the start of the next message is unknown.
             self.rest = &[];
             return Some(Err(BusError::InBatch { kind, at, fault }));
         }
@@ -87,9 +88,10 @@ impl<'a> Iterator for Entries<'a> {
 }
 
 impl<'a> Entries<'a> {
-    /// The message with its length in front that begins `input`; none if this node does not know its kind.
+    /// Decodes the length-prefixed message at the start of `input`. Returns `None` if its kind is unknown.
+    /// `at` is the message's offset in the frame.
     fn next_with_length(&mut self, mut input: Input<'a>, at: usize) -> Option<Result<Message<'a>, BusError>> {
-        // Until the length is read, nobody knows where the next message begins.
+        // If the length cannot be read, the start of the next message is unknown, so `rest` stays empty.
         let entry = std::mem::take(&mut self.rest);
         let (kind, message) = match input.split_off_message() {
             Ok((kind, mut inside)) => {
@@ -111,7 +113,7 @@ impl<'a> Entries<'a> {
         Some(message.map_err(|fault| BusError::InBatch { kind, at, fault }))
     }
 
-    /// The unread rows of a KEPT message, if it is a well-formed carrier.
+    /// Returns the unread rows of a KEPT message, if that message is a well-formed carrier.
     fn carried_rows(&self, mut kept: Input<'a>) -> Option<Rows<'a>> {
         if !self.rows.is_empty() {
             return Some(Rows(Input { rest: self.rows, ..kept }));

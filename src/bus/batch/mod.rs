@@ -1,12 +1,13 @@
-//! Frames of type 16: any sequence of messages but PING, PONG and MEET, in a compact form, for peers that
-//! announced [`Features::BATCH`](super::Features::BATCH).
+//! The batch frame (type 16), which packs any sequence of messages except PING, PONG and MEET in a compact
+//! form. It is sent only to peers that announced [`Features::BATCH`](super::Features::BATCH).
 //!
-//! Behind the header stand messages, at least one, back to back. Integers are little-endian. A *number* has seven
-//! bits in each byte, the lowest first, and the highest bit set in all bytes but the last. *Spans* are numbers of
-//! milliseconds. A *name* is the number of its bytes and the bytes. Node IDs have 20 bytes, job IDs 24.
+//! The header is followed by one or more messages, without padding. Fixed-size integers are little-endian. A
+//! *number* is a LEB128 varint: seven bits per byte, lowest first, with the top bit set in all bytes but the
+//! last. A *span* is a number of milliseconds. A *name* is a byte string, preceded by its length as a number.
+//! Node IDs have 20 bytes, and job IDs 24.
 //!
-//! A message begins with a byte whose lower five bits are its kind, which is the number of the type that RC1 has
-//! for it; the upper three are flags.
+//! The low five bits of a message's first byte are its kind, which equals its RC1 frame type if it has one.
+//! The top three bits are flags.
 //!
 //! | kind         | flags                        | what follows                                          |
 //! |--------------|------------------------------|-------------------------------------------------------|
@@ -28,53 +29,53 @@
 //! | 19 SYNCJOB   |                              | job                                                   |
 //! | 20 LOSTJOBS  |                              |                                                       |
 //! | 31           |                              | kind: number, 4 bytes length, as many bytes           |
-//! | 36 HELDBACK  |                              | job ID, pause: span, totals as in QUEUED              |
+//! | 36 HELDBACK  |                              | job ID, backoff: span, totals as in QUEUED            |
 //! | 40 TRACE     |                              | job ID, time left: span, extras: as a name            |
 //! | 41 ASKEND    |                              | job ID                                                |
-//! | 42 ASKKEY    |                              | mark of the key: 16 bytes, question: number, job ID, 1 byte: 1 if the sender adds it |
-//! | 43 KEYIS     |                              | mark, question, 1 byte answer, from answer 3 on a job ID, the job if it was asked for |
-//! | 44 REPLJOBS  |                              | job; of each other one that was added with it: ID, 8 bytes creation time, body: name |
+//! | 42 ASKKEY    |                              | hash of the key: 16 bytes, request ID: number, job ID, 1 byte: 1 if the sender adds it |
+//! | 43 KEYIS     |                              | hash of the key, request ID, 1 byte answer, from answer 3 on a job ID, the job if it was asked for |
+//! | 44 REPLJOBS  |                              | job; for each sibling job: ID, 8 bytes creation time, body: name |
 //! | 45 GOTJOBS   |                              | job IDs                                               |
-//! | 46 ASKKEPT   |                              | question, first and last creation time, count: numbers; queue and filter: names |
-//! | 48 ASKNAMES  |                              | what the names begin with: name                       |
-//! | 49 NAMES     |                              | the same, then the names                              |
-//! | 47 KEPT      |                              | question: number, 1 byte: 1 if there are no more; for each job its ID, and a name with what was kept |
-//! | 50 GROUP     |                              | 1 byte: which word, and what the table below says     |
+//! | 46 ASKKEPT   |                              | request ID, first and last creation time, count: numbers; queue and filter: names |
+//! | 48 ASKNAMES  |                              | prefix: name                                          |
+//! | 49 NAMES     |                              | prefix: name, then the queue names                    |
+//! | 47 KEPT      |                              | request ID: number, 1 byte: 1 if there are no more; for each job its ID, and a name with the retained data |
+//! | 50 GROUP     |                              | 1 byte: subtype, then the fields in the table below   |
 //! | 51 NEEDMATCHES |                            | queue and filter: names                               |
 //! | 52 COMMIT    |                              | job IDs                                               |
 //! | 53 TAKEJOBS  |                              | job IDs                                               |
 //! | 54 LACKJOBS  |                              | job IDs                                               |
-//! | 64 ASKPIECE  |                              | question: number, cursor: number, nothing else or a search |
-//! | 65 PIECE     |                              | question, next cursor, jobs found: numbers; number of queues, queues in numbers; number of jobs, each with the time by which it is sorted, the length of its body, and the job |
-//! | 66 ORDER     |                              | number of the order, 1 byte: 1 if the jobs end, a search |
-//! | 67 ORDERDONE |                              | number of the order, jobs: numbers |
+//! | 64 ASKPIECE  |                              | request ID: number, cursor: number, an optional search |
+//! | 65 PIECE     |                              | request ID, next cursor, jobs found: numbers; number of queues, their statistics; number of jobs, each with the time by which it is sorted, the length of its body, and the job |
+//! | 66 ORDER     |                              | ID of the bulk operation: number, 1 byte: 1 if the jobs end, a search |
+//! | 67 ORDERDONE |                              | ID of the bulk operation, jobs: numbers               |
 //!
 //! Kinds 21 and 55 to 60 are described in `ownership.rs`.
 //!
-//! Answers of KEYIS: 0 free, 1 free but the job ID was used, 2 ask again; 3 a job has the key and waits, 4 a worker has it,
-//! 5 it is over.
+//! The answer codes of KEYIS: 0 the key is free; 1 it is free, but the job ID was used; 2 ask again; 3 a
+//! waiting job has the key; 4 a worker has that job; 5 that job has ended.
 //!
-//! Kind 38 is MATCH: a byte says which word it is, the next one is 1 if it says all or is about a poll, then follow the
-//! number of jobs, the queue's name, and a node ID, which are 0 where the word has none.
+//! Kind 38 is MATCH. Its fields are a subtype byte, a flag byte (1 for `in_all` or `is_poll`), the number of
+//! jobs, the queue's name and a node ID. Fields that a subtype does not use are zero.
 //!
-//! | word | 0    | 1        | 2     | 3    | 4    | 5       | 6       | 7          | 8       |
+//! | type | 0    | 1        | 2     | 3    | 4    | 5       | 6       | 7          | 8       |
 //! |------|------|----------|-------|------|------|---------|---------|------------|---------|
 //! |      | SEEK | WITHDRAW | OFFER | POLL | CALL | MISSING | NOTHING | ASKPERMITS | PERMITS |
 //!
-//! Behind ASKPERMITS stand three more numbers: round, permits received, permits used. Behind PERMITS two: round, permits given.
-//! Word 9 is INUSE.
+//! ASKPERMITS has three more numbers: round, permits received and permits used. PERMITS has two: round and
+//! permits granted. Subtype 9 is INUSE.
 //!
-//! | word of GROUP | what follows |
+//! | GROUP subtype | what follows |
 //! |---------------|--------------|
-//! | 0 ASKCLOCK    | question: number |
-//! | 1 CLOCK       | question, clock: numbers |
-//! | 2 ASKTURN     | token, place, jobs in flight: numbers; how long to remember: span; job ID; queue and group: names |
+//! | 0 ASKCLOCK    | request ID: number |
+//! | 1 CLOCK       | request ID, clock: numbers |
+//! | 2 ASKTURN     | token, sequence number, jobs in flight: numbers; how long to remember: span; job ID; queue and group: names |
 //! | 3 TURN        | token, clock: numbers; 1 byte: [`Verdict`](super::Verdict); the IDs of the jobs ahead |
 //! | 4 ASKAGAIN    | token: number |
 //!
-//! All kinds from 32 on have the form of kind 31, and only go to peers that announced
-//! [`Features::SKIPS`](super::Features::SKIPS). A peer skips such a message if it does not know the kind, and
-//! bytes of it that stand behind those that it knows. So new kinds, and new fields at the end, need no feature.
+//! All kinds from 32 on are length-prefixed, in the form of kind 31, and are sent only to peers that
+//! announced [`Features::SKIPS`](super::Features::SKIPS). Such a peer skips unknown kinds and unknown
+//! trailing bytes. New kinds and new trailing fields therefore need no feature bit.
 //!
 //! A job:
 //!
@@ -83,19 +84,19 @@
 //! | 0      | 24   | job ID                                                        |
 //! | 24     | 1    | state in the low four bits; 16: there are extras              |
 //! | 25     | 1    | flags                                                         |
-//! | 26     | 2    | copies asked for                                              |
+//! | 26     | 2    | replicas requested                                            |
 //! | 28     | 8    | creation time                                                 |
-//! | 36     | …    | rest of its life: span                                        |
+//! | 36     | …    | remaining lifetime: span                                      |
 //! |        | …    | delay and retry as given: spans                               |
 //! |        | …    | nacks and additional deliveries: numbers of up to 16 bits     |
 //! |        | …    | queue and body: names                                         |
 //! |        | …    | number of nodes that may hold the job, their IDs              |
 //! |        | …    | extras, if there are any: as a name                           |
 //!
-//! Extras are only told to peers that announced [`Features::EXTRAS`](super::Features::EXTRAS).
+//! Extras are sent only to peers that announced [`Features::EXTRAS`](super::Features::EXTRAS).
 //!
-//! Flags without a meaning are not read. A message that cannot be read ends the batch, because nobody knows where the
-//! next one begins. If it has its length in front, the next one is read.
+//! Unknown flags are ignored. A malformed message ends the batch, because the start of the next one is
+//! unknown. If the malformed message has a length prefix, decoding continues after it.
 
 mod decode;
 mod encode;
@@ -106,22 +107,23 @@ pub(crate) use encode::encode;
 pub(super) use encode::{encode_your_jobs, put_with_length};
 pub(crate) use entries::Entries;
 
-/// Where the flags of a message begin.
+/// The position of the flags in the first byte of a message.
 const FLAG_SHIFT: u32 = 5;
-/// The bits of the kind.
+/// The bits of the first byte that hold the kind.
 const KIND_MASK: u8 = (1 << FLAG_SHIFT) - 1;
 
-/// Flags, beside those that a message has as a frame of its own.
+/// Flags that exist only in batches. `message::flag` has those that standalone frames use too.
 mod flag {
     pub(super) const TOTALS: u8 = 1;
     pub(super) const KNOWN: u8 = 1;
     pub(super) const DONE: u8 = 1;
 }
 
-/// The bit beside the state that says that extras follow.
+/// The bit in a job's state byte that is set if the job has extras.
 const HAS_EXTRAS: u8 = 16;
 
-/// Where the numbers of a job begin.
+/// The length of the fixed-size fields at the start of a job.
 const JOB_FIXED_LEN: usize = 36;
-/// Length of the shortest job: five numbers, two names and a list of one byte each.
+/// The length of the shortest job: the fixed fields, and one byte each for five numbers, two names and a
+/// list.
 const JOB_MIN_LEN: usize = JOB_FIXED_LEN + 8;

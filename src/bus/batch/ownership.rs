@@ -1,4 +1,5 @@
-//! The encoding of the messages about the owner and the end of a job.
+//! The batch encoding of the messages about job ownership and the end of a job. `mod.rs` defines the terms
+//! number, span and name.
 //!
 //! | kind        | flags                               | what follows                                          |
 //! |-------------|-------------------------------------|-------------------------------------------------------|
@@ -10,14 +11,15 @@
 //! | 59 SETTLED  |                                     | the same                                              |
 //! | 60 STOPPING |                                     |                                                       |
 //!
-//! An END without a number has the age of its fan-out in that place, which releases before 0.5.3 ignore.
+//! An END without a number carries the age of its fan-out in that field. Releases before 0.5.3 ignore the
+//! age.
 //!
 //! A report: job ID; 4 bytes term, 2 bytes step, the owner's ID; 1 byte stage; due time: a span plus one, or 0 for never; nacks and
 //! additional deliveries: numbers; number of holders, their IDs, 1 byte: how many have confirmed; extras: as a name.
 
 use super::super::message::{Message, kind};
 use super::super::ownership::{Bid, End, EndRange, JobReport};
-use super::decode::{Input, Taken};
+use super::decode::{Decoded, Input};
 use super::encode::{head, put_name, put_nodes, put_number, put_with_length};
 use crate::types::ownership::{Ownership, Stage, Version};
 use crate::types::{EndReason, JobId, Millis, UnixMillis};
@@ -26,8 +28,8 @@ const NUMBERED: u8 = 1;
 const SUCCESSOR: u8 = 2;
 const UNCOUNTED: u8 = 4;
 
-/// No due time lies further ahead, so that adding to one cannot overflow: about 35,000 years.
-const LONGEST_SPAN: u64 = 1 << 50;
+/// The limit on a decoded duration, about 35,000 years, so that arithmetic on a due time cannot overflow.
+const MAX_SPAN_MS: u64 = 1 << 50;
 
 #[inline]
 pub(super) fn encode_end(job: &JobId, end: &End, out: &mut Vec<u8>) {
@@ -43,7 +45,7 @@ pub(super) fn encode_end(job: &JobId, end: &End, out: &mut Vec<u8>) {
     out.extend_from_slice(&bytes);
 }
 
-/// False if the message is of another family.
+/// Appends an ownership message other than END. Returns false, and appends nothing, for any other message.
 pub(super) fn encode(message: &Message<'_>, now: UnixMillis, out: &mut Vec<u8>) -> bool {
     let put_range = |kind: u16, range: &EndRange, out: &mut Vec<u8>| {
         put_with_length(kind, out, |out| {
@@ -89,7 +91,7 @@ fn put_report(report: &JobReport, now: UnixMillis, out: &mut Vec<u8>) {
 }
 
 impl JobReport {
-    /// The form in which a report travels among the extras of a replica.
+    /// Encodes the report for transport in the extras of a replica.
     pub(crate) fn to_bytes(&self, now: UnixMillis) -> Vec<u8> {
         let mut bytes = Vec::new();
         put_report(self, now, &mut bytes);
@@ -103,8 +105,8 @@ impl JobReport {
 
 impl<'a> Input<'a> {
     #[inline]
-    pub(super) fn end(&mut self, flags: u8) -> Taken<(JobId, End)> {
-        let (job, [reason], digest, number) = (self.job_id()?, self.array()?, self.word()?, self.word()?);
+    pub(super) fn end(&mut self, flags: u8) -> Decoded<(JobId, End)> {
+        let (job, [reason], digest, number) = (self.job_id()?, self.array()?, self.u32_le()?, self.u32_le()?);
         let end = End {
             reason: EndReason::from_code(reason),
             digest,
@@ -117,34 +119,36 @@ impl<'a> Input<'a> {
         Ok((job, end))
     }
 
-    /// `None` if this node does not know the kind.
-    pub(super) fn about_ownership(&mut self, message_kind: u16) -> Taken<Option<Message<'a>>> {
+    /// Decodes the payload of a length-prefixed ownership message. Returns `None` for an unknown kind.
+    pub(super) fn ownership_message(&mut self, message_kind: u16) -> Decoded<Option<Message<'a>>> {
         Ok(Some(match message_kind {
             kind::STATE => Message::State { jobs: self.list(Input::report)? },
             kind::BID => Message::Bids { bids: self.list(Input::bid)? },
             kind::CONSENT => {
-                Message::Consent { bids: self.list(|input| Ok((input.job_id()?, input.word()?)))? }
+                Message::Consent { bids: self.list(|input| Ok((input.job_id()?, input.u32_le()?)))? }
             }
-            kind::STORED => Message::Stored { ends: EndRange { first: self.word()?, len: self.word()? } },
-            kind::SETTLED => Message::Settled { ends: EndRange { first: self.word()?, len: self.word()? } },
+            kind::STORED => Message::Stored { ends: EndRange { first: self.u32_le()?, len: self.u32_le()? } },
+            kind::SETTLED => {
+                Message::Settled { ends: EndRange { first: self.u32_le()?, len: self.u32_le()? } }
+            }
             kind::STOPPING => Message::Stopping,
             _ => return Ok(None),
         }))
     }
 
-    /// Items until the end of the message.
-    fn list<T>(&mut self, item: impl Fn(&mut Input<'a>) -> Taken<T>) -> Taken<Vec<T>> {
+    /// Decodes the rest of the message as a list, by calling `item` repeatedly.
+    fn list<T>(&mut self, item: impl Fn(&mut Input<'a>) -> Decoded<T>) -> Decoded<Vec<T>> {
         std::iter::from_fn(|| (!self.rest.is_empty()).then(|| item(self))).collect()
     }
 
-    fn bid(&mut self) -> Taken<Bid> {
-        let (number, [is_for_command]) = (self.word()?, self.array()?);
+    fn bid(&mut self) -> Decoded<Bid> {
+        let (number, [is_for_command]) = (self.u32_le()?, self.array()?);
         Ok(Bid { number, is_for_command: is_for_command != 0, report: self.report()? })
     }
 
-    fn report(&mut self) -> Taken<JobReport> {
+    fn report(&mut self) -> Decoded<JobReport> {
         let (job, version, [stage]) = (self.job_id()?, Version::from_bytes(self.array()?), self.array()?);
-        let left = self.number(u64::MAX)?.min(LONGEST_SPAN).checked_sub(1);
+        let left = self.number(u64::MAX)?.min(MAX_SPAN_MS).checked_sub(1);
         let record = Ownership {
             version,
             stage: Stage::from_number(stage),
@@ -156,7 +160,7 @@ impl<'a> Input<'a> {
         Ok(JobReport { job, record, holders, confirmed, extras: self.extras()?.to_static() })
     }
 
-    fn word(&mut self) -> Taken<u32> {
+    fn u32_le(&mut self) -> Decoded<u32> {
         self.array().map(u32::from_le_bytes)
     }
 }

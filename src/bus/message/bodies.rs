@@ -1,10 +1,11 @@
-//! Completing a message that was built before its bodies were read.
+//! Fills in the job bodies of a bus message that was built while those bodies were still spilled to disk.
 
 use super::Message;
 use crate::types::{Body, BodyArg, JobId, PendingBody};
 
 impl Message<'_> {
-    /// Puts the bytes of these reads into the jobs that they belong to. The reads are in the order of the jobs.
+    /// Copies the bytes of completed reads into the jobs that they belong to. `reads` must be in the order of
+    /// the message's jobs.
     pub fn fill_bodies(&mut self, reads: &[PendingBody]) {
         let mut reads = reads.iter().peekable();
         let mut fill = |id: JobId, body: &mut BodyArg<'_>| {

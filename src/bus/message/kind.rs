@@ -1,4 +1,6 @@
-//! The numbers of the messages on the wire.
+//! The numbers that identify each kind of bus message on the wire. `table.rs` describes the messages.
+//!
+//! Kinds up to 16 are also frame types. Higher kinds exist only inside a batch frame.
 
 pub(in crate::bus) const PING: u16 = 0;
 pub(in crate::bus) const PONG: u16 = 1;
@@ -16,7 +18,7 @@ pub(in crate::bus) const NEEDJOBS: u16 = 12;
 pub(in crate::bus) const YOURJOBS: u16 = 13;
 pub(in crate::bus) const WORKING: u16 = 14;
 pub(in crate::bus) const PAUSE: u16 = 15;
-// RC1 knows no others.
+// Disque 1.0-rc1 knows only the kinds above.
 pub(in crate::bus) const BATCH: u16 = 16;
 // Inside a batch only.
 pub(in crate::bus) const HOLDERS: u16 = 17;
@@ -24,7 +26,7 @@ pub(in crate::bus) const HAVEJOBS: u16 = 18;
 pub(in crate::bus) const SYNCJOB: u16 = 19;
 pub(in crate::bus) const LOSTJOBS: u16 = 20;
 pub(in crate::bus) const END: u16 = 21;
-// Says that the message has its length in front; its own number follows, which is above all others here.
+// Introduces a length-prefixed message. The message's own kind follows, and is 32 or higher.
 pub(in crate::bus) const WITH_LENGTH: u16 = 31;
 pub(in crate::bus) const POLICYDIGESTS: u16 = 32;
 pub(in crate::bus) const POLICIES: u16 = 33;

@@ -1,4 +1,8 @@
-//! Every kind of message: its fields, and behind `=` its name, the features that a peer needs for it, and its durability rule.
+//! The table of all cluster bus messages, from which a macro generates [`Message`] and its methods.
+//!
+//! Each row gives a variant and its fields. After `=` follow its name in the protocol, the features that a
+//! peer needs to receive it, and what must be stored before it is sent. A field named `question` is a request
+//! ID.
 
 use std::borrow::Cow;
 
@@ -31,7 +35,7 @@ macro_rules! messages {
         $({ $($(#[$field_doc:meta])* $field:ident: $type:ty,)+ })?
         = $name:expr, $needs:expr, $durability:expr;
     )+) => {
-        /// One message.
+        /// A message between two nodes.
         #[derive(Clone, Debug, PartialEq, Eq)]
         pub enum Message<'a> {
             $($(#[$doc])* $variant $(($value_type))? $({ $($(#[$field_doc])* $field: $type,)+ })?,)+
@@ -39,23 +43,24 @@ macro_rules! messages {
 
         #[allow(unused_variables, reason = "a row may use its fields")]
         impl Message<'_> {
-            /// The name in the protocol, for people.
+            /// Returns the message's name in the protocol, for display.
             pub const fn name(&self) -> &'static str {
                 match self { $(Message::$variant { $($($field,)+)? .. } => $name,)+ }
             }
 
-            /// The features without which a peer does not know such a message; none for those of RC1.
+            /// Returns the features that a peer needs to understand the message, or `None` if RC1 understands
+            /// it.
             pub const fn needs(&self) -> Option<Features> {
                 match self { $(Message::$variant { .. } => $needs,)+ }
             }
 
-            /// What must be stored before the message leaves.
+            /// Returns what must be stored before the message is sent.
             #[inline]
             pub fn durability(&self) -> Durability {
                 match self { $(Message::$variant { $($($field,)+)? .. } => $durability,)+ }
             }
 
-            /// A copy that borrows nothing.
+            /// Returns an owned copy.
             pub fn to_static(&self) -> Message<'static> {
                 match self {
                     $(Message::$variant $(($value))? $({ $($field,)+ })? => {
@@ -68,270 +73,274 @@ macro_rules! messages {
 }
 
 messages! {
-    /// "Are you there?" Answered with PONG on the same link.
+    /// A heartbeat, which is answered with PONG on the same link.
     Ping {
-        /// What the sender thinks of others.
+        /// The sender's view of other nodes.
         gossip: Vec<Gossip>,
     } = "PING", RC1, Immediate;
-    /// "I am." The only message that goes back on the link of another.
+    /// Answers PING or MEET. It is the only message that is sent on a link that the peer opened.
     Pong {
-        /// What the sender thinks of others.
+        /// The sender's view of other nodes.
         gossip: Vec<Gossip>,
     } = "PONG", RC1, Immediate;
     /// A PING from a node that wants to be a member.
     Meet {
-        /// What the sender thinks of others.
+        /// The sender's view of other nodes.
         gossip: Vec<Gossip>,
     } = "MEET", RC1, Immediate;
-    /// A node is failing by majority.
+    /// A majority considers a node failed.
     Fail {
         /// The node.
         node: NodeId,
     } = "FAIL", RC1, Immediate;
-    /// "Keep a copy of this job."
+    /// Asks the receiver to store a replica.
     ReplJob {
         /// The job.
         job: JobImage<'a>,
-        /// Whether the receiver shall not confirm.
+        /// Whether the receiver must skip the confirmation.
         no_reply: bool,
     } = "REPLJOB", RC1, Immediate;
-    /// "Keep copies of all these jobs, or of none." Older peers get a REPLJOB for each.
+    /// Asks the receiver to store replicas of all these jobs, or of none. Older peers get a REPLJOB for each.
     ReplJobs {
         /// The first of them.
         first: Box<JobImage<'a>>,
         /// The others.
         others: Vec<Sibling<'a>>,
     } = "REPLJOBS", SKIPS, Immediate;
-    /// "I keep copies of these jobs", which came with one message.
+    /// Confirms the replicas that arrived in one message.
     GotJobs {
         /// The jobs.
         jobs: Vec<JobId>,
     } = "GOTJOBS", SKIPS, AfterLog;
-    /// "Which jobs of this queue that are over have you kept?"
+    /// Requests the ended jobs of a queue that the receiver has retained.
     AskKept {
-        /// The question, as its answer names it.
+        /// The request ID.
         question: u64,
         /// The queue.
         queue: Cow<'a, [u8]>,
-        /// Created then or later.
+        /// The earliest creation time, inclusive.
         from: Ctime,
-        /// Created then or earlier.
+        /// The latest creation time, inclusive.
         to: Ctime,
-        /// About how many.
+        /// The approximate number of jobs to return.
         count: u32,
-        /// Which attributes they have, as a filter; empty for any.
+        /// A filter on the jobs' attributes, or empty for all jobs.
         filter: Cow<'a, [u8]>,
     } = "ASKKEPT", SKIPS, Immediate;
-    /// The answer.
+    /// Answers ASKKEPT. With the request ID 0, it carries extension messages instead (`extension.rs`).
     Kept {
-        /// To which question.
+        /// The request ID.
         question: u64,
-        /// Whether there are no more behind these.
+        /// Whether this is the last page.
         whole: bool,
-        /// The jobs in order of creation, and what was kept of each.
+        /// The jobs in order of creation, each with its retained data.
         jobs: Vec<(JobId, Vec<u8>)>,
     } = "KEPT", SKIPS, Immediate;
-    /// "In which queues whose names begin so do jobs wait?" No answer means none.
+    /// Requests the names of the queues with this prefix that have waiting jobs. There is no reply if none
+    /// has.
     AskNames {
-        /// What the names begin with.
+        /// The prefix of the names.
         prefix: Cow<'a, [u8]>,
     } = "ASKNAMES", SKIPS, Immediate;
-    /// The answer.
+    /// Answers ASKNAMES.
     Names {
-        /// What the names begin with.
+        /// The prefix from the request.
         prefix: Cow<'a, [u8]>,
         /// The queues.
         names: Vec<Box<[u8]>>,
     } = "NAMES", SKIPS, Immediate;
-    /// Something about a job that both may know, by its ID alone.
+    /// A message that refers to a job only by its ID.
     Notice {
         /// The job.
         job: JobId,
-        /// What about it.
+        /// The kind of notice.
         notice: Notice,
     } = notice.name(), RC1, notice.durability(job);
-    /// "I have hungry clients."
+    /// Requests jobs for the sender's waiting workers.
     NeedJobs {
         /// Their queue.
         queue: Cow<'a, [u8]>,
-        /// How many jobs are wanted; 1 to [`MAX_JOBS`] on the wire, whatever stands here.
+        /// The number of jobs wanted. It is clamped to between 1 and [`MAX_JOBS`] on the wire.
         count: u32,
     } = "NEEDJOBS", RC1, Immediate;
-    /// "Here are some jobs for your clients."
+    /// Transfers jobs to the receiver's queue, for its workers.
     YourJobs {
-        /// The jobs, at least one; [`MAX_JOBS`] at most are sent in one message, the others in more.
+        /// At least one job. More than [`MAX_JOBS`] are split over several messages.
         jobs: Vec<JobImage<'a>>,
     } = "YOURJOBS", RC1, AfterLog;
-    /// "Pause this queue", or go on with it.
+    /// Pauses or resumes a queue.
     Pause {
         /// The queue.
         queue: Cow<'a, [u8]>,
         /// Whether new jobs are refused.
         input: bool,
-        /// Whether jobs are not handed out.
+        /// Whether delivery is suspended.
         output: bool,
     } = "PAUSE", RC1, Immediate;
-    /// "These nodes may hold this job, too."
+    /// Names further nodes that may hold a job.
     Holders {
         /// The job.
         job: JobId,
-        /// The nodes, the sender among them or not.
+        /// The nodes, which may or may not include the sender.
         nodes: Cow<'a, [NodeId]>,
     } = "HOLDERS", BATCH, Immediate;
-    /// "Jobs wait here in this queue, for which you asked in vain."
+    /// The sender now has jobs in a queue for which the receiver had asked without success.
     HaveJobs {
         /// The queue.
         queue: Cow<'a, [u8]>,
     } = "HAVEJOBS", BATCH, Immediate;
-    /// "Keep a copy of this job, and confirm it when it is on your disk."
+    /// Asks the receiver to store a replica, and to confirm it once it is on disk.
     SyncJob {
         /// The job.
         job: JobImage<'a>,
     } = "SYNCJOB", DISK, Immediate;
-    /// "I have lost records: tell me which jobs I am to hold."
+    /// The sender has lost records, and asks which jobs it should hold.
     LostJobs = "LOSTJOBS", LOSSES, Immediate;
-    /// "A worker could not do this job: do not queue it before so much time has passed."
+    /// A worker has failed a job, which must not be queued before its backoff has passed.
     HeldBack {
         /// The job.
         job: JobId,
-        /// How long after reception.
+        /// The backoff, counted from reception.
         pause: Millis,
         /// The sender's counters.
         totals: Totals,
     } = "HELDBACK", SKIPS, Immediate;
-    /// What the sender knows of the policies of queues, as digests: one of everything, or, in answer to one that differs, one
-    /// for each part of them.
+    /// Digests of the sender's queue policies, for anti-entropy. It is one digest of all policies or, in
+    /// reply to a digest that differs, one for each partition of them.
     PolicyDigests {
         /// The digests.
         digests: Vec<u64>,
     } = "POLICYDIGESTS", SKIPS, Immediate;
     /// Policies of queues.
     Policies {
-        /// One value each. The receiver keeps those that are later than its own.
+        /// One value per row. The receiver keeps those that are newer than its own.
         rows: Vec<PolicyRow>,
     } = "POLICIES", SKIPS, Immediate;
-    /// "What do you know about this queue?", or about the next ones in an order that all nodes compute alike.
+    /// Requests the statistics of one queue, or of the next page of queues in an order that all nodes share.
     AskFigures {
-        /// The question, as its answer names it.
+        /// The request ID.
         question: u64,
         /// The queue; `None` asks for several.
         queue: Option<Cow<'a, [u8]>>,
-        /// The place in the order behind which they are.
+        /// The position in that order after which the page starts.
         after: u64,
-        /// How many.
+        /// The number of queues to return.
         count: u32,
     } = "ASKFIGURES", SKIPS, Immediate;
-    /// The answer.
+    /// Answers ASKFIGURES.
     Figures {
-        /// To which question.
+        /// The request ID.
         question: u64,
-        /// Whether there are no more behind these.
+        /// Whether this is the last page.
         whole: bool,
         /// The queues, in order.
         queues: Vec<QueueFigures>,
     } = "FIGURES", SKIPS, Immediate;
-    /// "Tell me a piece of what you know", for whoever looks at the whole cluster.
+    /// Requests one page of jobs or queues for a cluster-wide listing.
     AskPiece {
-        /// The question, as its answer names it.
+        /// The request ID.
         question: u64,
-        /// Where the last piece has ended; 0 begins.
+        /// The position at which the previous page ended, or 0 for the first page.
         cursor: u64,
-        /// The jobs that are looked for; `None` asks for all queues.
+        /// The jobs to search for, or `None` to list all queues.
         search: Option<Box<JobSearch<'a>>>,
     } = "ASKPIECE", SKIPS, Immediate;
-    /// The answer.
+    /// Answers ASKPIECE.
     Piece {
-        /// To which question.
+        /// The request ID.
         question: u64,
-        /// What was found.
+        /// The page of results.
         piece: Box<Piece<'a>>,
     } = "PIECE", SKIPS, Immediate;
-    /// "Do this to all jobs that the search finds at your place", for a client of the sender.
+    /// Runs a bulk operation on the receiver's jobs that match a search, on behalf of a client of the sender.
     Order {
-        /// The order, as the answer names it.
+        /// The ID of the bulk operation.
         number: u64,
-        /// Whether the jobs end; else they are queued now.
+        /// True to end the jobs, false to queue them now.
         ends: bool,
         /// Which jobs.
         search: Box<JobSearch<'a>>,
     } = "ORDER", SKIPS, Immediate;
-    /// The answer.
+    /// Answers ORDER when the bulk operation has finished.
     OrderDone {
-        /// Which order.
+        /// The ID of the bulk operation.
         number: u64,
         /// How many jobs there were.
         jobs: u64,
     } = "ORDERDONE", SKIPS, Immediate;
-    /// An operator has ended these jobs. Their acknowledgement comes apart; this is for workers who ask.
+    /// An operator has ended these jobs. This only informs workers that ask; the acknowledgement is sent
+    /// separately.
     Cancelled {
         /// The jobs.
         jobs: Vec<JobId>,
     } = "CANCELLED", SKIPS, Immediate;
-    /// Where the jobs and the workers of a queue are.
+    /// A message between a queue's coordinator and another node, about supply, demand or permits.
     Match {
         /// The queue.
         queue: Cow<'a, [u8]>,
-        /// What about it.
+        /// The content of the message.
         word: Matching,
     } = "MATCH", MATCHES, Immediate;
-    /// "This job has ended thus", or, without extras, "I know this job, and it is not over."
+    /// Reports how a job ended. Without extras, it reports that the sender knows the job and it has not
+    /// ended.
     Trace {
         /// The job.
         job: JobId,
-        /// How much longer the sender keeps its trace.
+        /// How much longer the sender keeps the completion record.
         left: Millis,
         /// Reason, time and result.
         extras: Extras<'a>,
     } = "TRACE", SKIPS, Immediate;
-    /// A question or an answer about a group.
+    /// A request or reply about the delivery order of a job group.
     Group(word: Box<GroupWord>) = "GROUP", KEYS, AfterLog;
-    /// "Send me the waiting jobs that this filter lets pass", for MOVE.
+    /// Requests the waiting jobs that match a filter, for MOVE.
     NeedMatches {
         /// Their queue.
         queue: Box<[u8]>,
         /// The text of the filter; empty for all jobs.
         filter: Box<[u8]>,
     } = "NEEDMATCHES", SKIPS, Immediate;
-    /// "Queue those of these jobs that are prepared": the sender holds none of them.
+    /// Asks the receiver to queue those of these jobs that are prepared. The sender holds none of them.
     Commit {
         /// The jobs.
         jobs: Vec<JobId>,
     } = "COMMIT", SKIPS, Immediate;
-    /// "Queue these jobs for your workers": YOURJOBS for a node that has their copies.
+    /// Like YOURJOBS, but sends only the IDs, because the receiver has replicas.
     TakeJobs {
         /// The jobs, in the order of their queue.
         jobs: Vec<JobId>,
     } = "TAKEJOBS", SKIPS, Immediate;
-    /// "I have no replicas of these jobs." A node of 0.2 or 0.3 that has sent TAKEJOBS then sends them whole.
+    /// The sender has no replicas of these jobs. A node of 0.2 or 0.3 that has sent TAKEJOBS then sends them
+    /// in full.
     LackJobs {
         /// The jobs.
         jobs: Vec<JobId>,
     } = "LACKJOBS", SKIPS, Immediate;
-    /// "How did this job end?"
+    /// Asks how a job ended.
     AskEnd {
         /// The job.
         job: JobId,
     } = "ASKEND", SKIPS, Immediate;
-    /// "Do you know the job that has this key?"
+    /// Asks which job has a unique key.
     AskKey {
         /// The key.
         key: KeyMark,
-        /// The question, as its answer names it.
+        /// The request ID.
         question: u64,
         /// The ID that the job would get if it were added now.
         job: JobId,
-        /// Whether the sender is about to add it. Else it only wants to see it.
+        /// True if the sender is about to add the job, false for a lookup.
         adds: bool,
     } = "ASKKEY", KEYS, Immediate;
-    /// The answer.
+    /// Answers ASKKEY.
     KeyIs {
         /// The key.
         key: KeyMark,
-        /// To which question.
+        /// The request ID.
         question: u64,
         /// What the sender knows.
         answer: KeyAnswer,
-        /// The job, for one who only wants to see it.
+        /// The job, in reply to a lookup.
         job: Option<Box<JobImage<'a>>>,
     } = "KEYIS", KEYS, AfterLog;
     /// A delivery has failed.
@@ -353,7 +362,7 @@ messages! {
         /// The job.
         job: JobId,
     } = "INTRANSIT", EXTENSIONS, Immediate;
-    /// WORKING … PROGRESS.
+    /// Carries the progress that a worker reported with WORKING … PROGRESS.
     Progress {
         /// The job.
         job: JobId,
@@ -382,7 +391,7 @@ messages! {
     OutcomeStored {
         /// The job.
         job: JobId,
-        /// False if it had it already.
+        /// False if the sender already had the outcome.
         is_new: bool,
     } = "OUTCOMESTORED", EXTENSIONS, AfterLogAndNodeTable;
     /// A worker's command with a token, from a node that does not hold the job.
@@ -408,7 +417,7 @@ messages! {
         /// Whether the sender has asked for the policies before.
         follows_policies: bool,
     } = "PROBE", EXTENSIONS, Immediate;
-    /// The reply.
+    /// Answers PROBE.
     ProbeReply {
         /// As in the probe.
         follows_policies: bool,
@@ -420,14 +429,14 @@ messages! {
         /// The members.
         nodes: Vec<NodeId>,
     } = "SILENT", SILENCE, Immediate;
-    /// The sender has given up an at-most-once job: the receiver is to queue its replica.
+    /// The sender has released an at-most-once job, and the receiver must queue its replica.
     Release {
         /// The job.
         job: JobId,
-        /// How long after reception.
+        /// The delay, counted from reception.
         delay: Millis,
     } = "RELEASE", EXTENSIONS, AfterLogAndNodeTable;
-    /// The sender has got a release.
+    /// Confirms RELEASE.
     Released {
         /// The job.
         job: JobId,
@@ -448,7 +457,7 @@ messages! {
     } = "SHIPPED", EXTENSIONS, Immediate;
     /// The sender has left out jobs that ORDER asked for. Precedes its ORDERDONE.
     OrderIncomplete {
-        /// Which order.
+        /// The ID of the bulk operation.
         request: u64,
         /// Why.
         cause: u64,
@@ -482,17 +491,17 @@ messages! {
         /// The job that a replica has named in place of its body, if the sender has neither.
         lacking: Option<JobId>,
     } = "NEEDBODY", EXTENSIONS, Immediate;
-    /// Jobs of the sender name a node that it knows as no member.
+    /// Asks whether a non-member that the sender's jobs list as a holder has been forgotten.
     AskForgotten {
         /// The node.
         node: NodeId,
     } = "ASKFORGOTTEN", EXTENSIONS, Immediate;
-    /// The answer, if the sender was told to forget that node.
+    /// Answers ASKFORGOTTEN, if an operator has made the sender forget that node.
     Forgotten {
         /// The node.
         node: NodeId,
     } = "FORGOTTEN", EXTENSIONS, Immediate;
-    /// What the sender knows of the owners of jobs. The receiver keeps the later record, and answers an earlier one.
+    /// The sender's ownership records of jobs. The receiver adopts a newer record, and answers an older one.
     State {
         /// The jobs.
         jobs: Vec<JobReport>,
@@ -502,12 +511,12 @@ messages! {
         /// One for each job.
         bids: Vec<Bid>,
     } = "BID", OWNERSHIP, Immediate;
-    /// The sender has no objection.
+    /// The sender has no objection to these bids.
     Consent {
         /// The jobs, and the numbers of the bids.
         bids: Vec<(JobId, u32)>,
     } = "CONSENT", OWNERSHIP, Immediate;
-    /// A job is over.
+    /// A job has ended.
     End {
         /// The job.
         job: JobId,
@@ -529,7 +538,7 @@ messages! {
 }
 
 impl Notice {
-    /// The name in the protocol, for people.
+    /// Returns the notice's name in the protocol, for display.
     pub const fn name(&self) -> &'static str {
         match self {
             Notice::GotJob => "GOTJOB",

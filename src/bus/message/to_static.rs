@@ -1,4 +1,5 @@
-//! Copies of the fields of messages that borrow nothing.
+//! Converts the fields of a `Message` to owned values. The `messages!` macro in `table.rs` builds
+//! `Message::to_static` from this trait.
 
 use std::borrow::Cow;
 
@@ -10,6 +11,7 @@ use crate::types::{
     PolicyRow, QueueFigures,
 };
 
+/// A value that can be copied into a form that borrows nothing.
 pub(super) trait ToStatic {
     type Static;
 
