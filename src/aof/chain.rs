@@ -1,48 +1,49 @@
-//! Which files make up the log. There is no list of them: the directory is the list.
+//! The names of the files that make up the append-only file (AOF), and the order in which they are loaded.
+//! There is no manifest: the directory listing is the only source.
 //!
 //! With the name `disque.aof` configured, the files are
 //!
 //! | name                      | what                                                                        |
 //! |---------------------------|-----------------------------------------------------------------------------|
-//! | `disque.aof.N.base`       | all jobs of the time when log N began; whole, since it gets this name last   |
-//! | `disque.aof.N.log`        | what happened since then; goes on in log N+1                                 |
-//! | `disque.aof.N.base.tmp`   | a base that is being written                                                 |
-//! | `disque.aof.N.bodies`     | a segment with spilled bodies; its number counts apart                       |
-//! | `disque.aof`              | a file of RC1, which stands for base 0; only a cut off end is ever removed   |
-//! | `disque.aof.rc1`          | the same file, after a base has taken over its jobs; never read again         |
+//! | `disque.aof.N.base`       | a snapshot of all jobs when log N began; gets this name once it is complete |
+//! | `disque.aof.N.log`        | the changes since then; continued by log N+1                                |
+//! | `disque.aof.N.base.tmp`   | a base that is being written                                                |
+//! | `disque.aof.N.bodies`     | a segment with spilled bodies; segments are numbered separately             |
+//! | `disque.aof`              | a file of Disque 1.0-rc1 (RC1), used as base 0; only a torn tail is removed |
+//! | `disque.aof.rc1`          | the same file, after a base has taken over its jobs; never read again       |
 //!
-//! The log is the base with the highest number and the logs from that number on, without a gap. Everything of a
-//! lower number is left over from before that base was finished. So finishing a base is one rename, which is
-//! atomic, and nothing besides the files themselves can be lost or disagree with them.
+//! The AOF is the base with the highest number, plus the logs from that number on, without a gap. Files with
+//! lower numbers are obsolete. Finishing a base is therefore one atomic rename, and there is no manifest that
+//! could be lost or disagree with the files.
 
 use std::fmt;
 
-/// The files that make up the log, in the order of reading.
+/// The files that make up the AOF, in the order in which they are loaded.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Chain {
-    /// What the logs go on from.
+    /// The snapshot that the logs continue.
     pub base: Option<Base>,
-    /// The numbers of the logs, rising by one.
+    /// The numbers of the logs, consecutive and ascending.
     pub logs: Vec<u64>,
-    /// Files that are no longer needed, or never will be.
+    /// Obsolete files and unfinished bases, which can be removed.
     pub leftovers: Vec<String>,
 }
 
-/// The file to begin with.
+/// The first file to load.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Base {
-    /// A base of ours.
+    /// The base with this number, in this server's own format.
     Framed(u64),
     /// A file of RC1.
     Rc1,
 }
 
-/// Files are missing.
+/// The error for a gap in the chain of files.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct MissingFile {
-    /// The first that is missing.
+    /// The name of the first missing file.
     pub name: String,
-    /// One that needs it.
+    /// The name of a file that depends on it.
     pub needed_by: String,
 }
 
@@ -58,60 +59,61 @@ impl fmt::Display for MissingFile {
 
 impl std::error::Error for MissingFile {}
 
-/// The names of the files of one log.
+/// Builds and parses the file names of one AOF.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Names {
     prefix: String,
 }
 
 impl Names {
-    /// `prefix` is the configured name, a plain file name.
+    /// Creates the names for `prefix`, the configured file name without a directory.
     pub fn new(prefix: &str) -> Names {
         Names { prefix: prefix.to_owned() }
     }
 
-    /// The base with this number.
+    /// Returns the name of the base with this number.
     pub fn base(&self, number: u64) -> String {
         format!("{}.{number}.base", self.prefix)
     }
 
-    /// That base while it is being written.
+    /// Returns the temporary name of a base that is being written.
     pub fn unfinished_base(&self, number: u64) -> String {
         format!("{}.{number}.base.tmp", self.prefix)
     }
 
-    /// The log with this number.
+    /// Returns the name of the log with this number.
     pub fn log(&self, number: u64) -> String {
         format!("{}.{number}.log", self.prefix)
     }
 
-    /// The segment with this number.
+    /// Returns the name of the segment with this number.
     pub fn segment(&self, number: u32) -> String {
         format!("{}.{number}.bodies", self.prefix)
     }
 
-    /// The number of the segment with this name.
+    /// Returns the number in a segment's name, or `None` for any other name.
     pub(crate) fn segment_number(&self, name: &str) -> Option<u32> {
         self.parse(name).filter(|(_, kind)| *kind == "bodies")?.0.try_into().ok()
     }
 
-    /// A file of RC1.
+    /// Returns the name of the file in RC1's format.
     pub fn rc1(&self) -> String {
         self.prefix.clone()
     }
 
-    /// A file of RC1 that is no longer needed. Kept, since it is the way back.
+    /// Returns the name that an RC1 file gets once a base has replaced it. The file is kept to allow a
+    /// downgrade.
     pub fn replaced_rc1(&self) -> String {
         format!("{}.rc1", self.prefix)
     }
 
-    /// The file that whoever uses the others holds a lock on.
+    /// Returns the name of the lock file, which a process locks before it uses the other files.
     pub fn lock(&self) -> String {
         format!("{}.lock", self.prefix)
     }
 
-    /// Those of these names that belong to this log, in the order in which they must be moved: if only some are, what is
-    /// left is told from a whole log.
+    /// Selects the files of this AOF from a directory listing, in the order in which they must be moved. The
+    /// base comes first, so that the remainder of an interrupted move is not mistaken for a complete AOF.
     pub fn all(&self, names: &[String]) -> Vec<String> {
         let mut found: Vec<(u64, String)> = Vec::new();
         for name in names {
@@ -126,12 +128,12 @@ impl Names {
         found.into_iter().map(|(_, name)| name).collect()
     }
 
-    /// What a file of this log is called when the log gets another name.
+    /// Returns the name that a file of this AOF has under the prefix of `to`.
     pub fn renamed(&self, name: &str, to: &Names) -> String {
         format!("{}{}", to.prefix, name.strip_prefix(&self.prefix).unwrap_or(name))
     }
 
-    /// The configured name of another log that has files among these names, if there is one.
+    /// Finds an AOF with another prefix in a directory listing.
     pub fn another(&self, names: &[String]) -> Option<Names> {
         let mut others = names.iter().filter_map(|name| {
             let (rest, _) =
@@ -142,27 +144,27 @@ impl Names {
         others.next()
     }
 
-    /// The names of the log that a base, a log or a segment belongs to.
+    /// Returns the names of the AOF that a base, log or segment belongs to.
     pub(crate) fn of_file(name: &str) -> Option<Names> {
         let kinds = [".base", ".base.tmp", ".log", ".bodies"];
         let (prefix, _) = kinds.iter().find_map(|kind| name.strip_suffix(kind))?.rsplit_once('.')?;
         Some(Names::new(prefix)).filter(|names| names.parse(name).is_some())
     }
 
-    /// Whether this is one of its bases or logs, or its file of RC1.
+    /// Returns whether `name` is a base, a log or the RC1 file of this AOF.
     pub(crate) fn has_records_in(&self, name: &str) -> bool {
         name == self.prefix || matches!(self.parse(name), Some((_, "base" | "log")))
     }
 
-    /// Number and kind of a file.
+    /// Parses a file name into its number and its extension.
     fn parse<'a>(&self, name: &'a str) -> Option<(u64, &'a str)> {
         let (number, kind) = name.strip_prefix(&self.prefix)?.strip_prefix('.')?.split_once('.')?;
         let canonical = !number.starts_with('0') && number.bytes().all(|digit| digit.is_ascii_digit());
-        // There is always a next number.
+        // Rejects `u64::MAX`, so that the next number cannot overflow.
         Some((number.parse().ok().filter(|number| canonical && *number < u64::MAX)?, kind))
     }
 
-    /// The files that a directory with these names has.
+    /// Determines the chain from a directory listing. Fails if a file is missing.
     pub fn chain(&self, names: &[String]) -> Result<Chain, MissingFile> {
         let of_kind = |wanted: &str| {
             let parsed = names.iter().filter_map(|name| self.parse(name));
@@ -173,7 +175,7 @@ impl Names {
         };
         let (bases, logs) = (of_kind("base"), of_kind("log"));
         let newest = bases.last().copied();
-        // Logs are counted from 1, and older ones go when there is a base for them.
+        // Logs are numbered from 1, and are removed only once a base replaces them.
         if let (None, Some(log)) = (newest, logs.first().filter(|log| **log > 1)) {
             return Err(MissingFile { name: self.base(*log), needed_by: self.log(*log) });
         }
@@ -198,7 +200,7 @@ impl Names {
         Ok(Chain { base, logs, leftovers })
     }
 
-    /// The files of a chain that are read, in order.
+    /// Returns the names of the files to load, in order.
     pub fn files(&self, chain: &Chain) -> Vec<String> {
         let base = chain.base.map(|base| match base {
             Base::Framed(number) => self.base(number),
@@ -250,7 +252,7 @@ mod tests {
     }
 
     #[test]
-    fn a_gap_is_told_by_the_file_that_is_missing() {
+    fn a_gap_is_reported_with_the_missing_file() {
         for (names, name, needed_by) in [
             (&["d.aof.2.log"][..], "d.aof.2.base", "d.aof.2.log"),
             (&["d.aof.3.log", "d.aof.4.log"], "d.aof.3.base", "d.aof.3.log"),
@@ -280,7 +282,7 @@ mod tests {
     }
 
     #[test]
-    fn names_that_we_do_not_write_are_not_ours() {
+    fn names_that_the_server_never_writes_are_ignored() {
         let found = chain(&[
             "d.aof.01.log",
             "d.aof.+1.log",

@@ -1,4 +1,4 @@
-//! Files of records: the header, and the frame around each record.
+//! The framing of AOF bases and logs: the file header, and the checksummed frame around each record.
 //!
 //! A file begins with two copies of the header, so that a damaged byte does not cost the file. One copy:
 //!
@@ -9,8 +9,8 @@
 //! | 10     | 2    | minor version, 0: later ones have more kinds of records            |
 //! | 12     | 4    | kind of file: 1 a base, 2 a log                                    |
 //! | 16     | 8    | its number                                                         |
-//! | 24     | 8    | when it was made, Unix milliseconds                                |
-//! | 32     | 8    | salt: random, and told to nobody                                   |
+//! | 24     | 8    | creation time, in Unix milliseconds                                |
+//! | 32     | 8    | salt: random and secret                                            |
 //! | 40     | 20   | the node that wrote it                                             |
 //! | 60     | 4    | CRC-32C of the 60 bytes before                                     |
 //!
@@ -24,50 +24,52 @@
 //! | 9      | 3    | low 24 bits of the CRC-32C of the nine bytes before                |
 //! | 12     | n    | payload                                                            |
 //!
-//! Both checksums start from values that are made of the file's salt and the frame's place in the file. A frame
-//! is therefore valid in one place of one file only: what a client put into a body, an old block of the disk, or
-//! a piece of the file in another place is never taken for one. The header of a frame has a checksum of its own,
-//! so that the next frame is found behind a damaged payload, and so that looking for the next valid frame behind
-//! a damaged header costs one short checksum per byte, whatever the bytes are.
+//! Both checksums are seeded with the file's salt and the frame's offset. A frame is therefore valid at only
+//! one offset of one file: bytes inside a job body, a stale disk block or a misplaced part of the file are
+//! never mistaken for a frame. The frame header has its own checksum for two reasons. The next frame can be
+//! found after a damaged payload, and the search for a valid frame after a damaged header costs only one
+//! short checksum per byte.
 
 use std::fmt;
 
 use crate::types::{NodeId, UnixMillis};
 
-/// Length of the header's two copies, where the first frame begins.
+/// The length of both copies of the file header, and so the offset of the first frame.
 pub const HEADER_LEN: usize = 2 * COPY_LEN;
-/// Length of what stands before each payload.
+/// The length of the frame header that precedes each payload.
 pub const FRAME_HEADER_LEN: usize = 12;
 
 const COPY_LEN: usize = 64;
 const MAGIC: [u8; 8] = *b"DQAOF\r\n\x1a";
 const MAJOR: u16 = 1;
-/// Earlier releases would take a record with a reference for a job with an empty body, so they must refuse the file.
-/// That includes release 0.2, which wrote version 2 and knows no references with a key.
+/// The version of files whose records may refer to segments. Earlier releases must refuse them, because they
+/// would load such a record as a job with an empty body. That includes release 0.2, which wrote version 2 and
+/// knows no references with a key.
 const MAJOR_WITH_REFERENCES: u16 = 3;
-/// Earlier releases would skip the records of jobs that share a body.
+/// The version of files with shared bodies. Earlier releases would skip the records of jobs that share a
+/// body.
 pub(super) const MAJOR_WITH_SHARED_BODIES: u16 = 4;
 const MINOR: u16 = 0;
 
-/// What a file is for.
+/// The role of a file in the AOF.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum FileKind {
-    /// Everything that was known at some moment; its last record is `End`.
+    /// A snapshot of the node's state. Its last record is `End`.
     Base,
-    /// What happened since.
+    /// The changes since a snapshot.
     Log,
 }
 
-/// What a file says about itself.
+/// The header of a base or a log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct FileHeader {
-    /// What it is for.
+    /// Whether the file is a base or a log.
     pub kind: FileKind,
-    /// Its number, which is also in its name: a base stands for all files with lower numbers.
+    /// The file's number, which is also in its name. A base replaces all files with lower numbers.
     pub number: u64,
-    /// When it was made.
+    /// When the file was created.
     pub created: UnixMillis,
-    /// Random bytes that make its frames valid nowhere else.
+    /// The random seed of the checksums, which makes the file's frames invalid in any other file.
     pub salt: u64,
     /// The node that wrote it.
     pub node: NodeId,
@@ -78,11 +80,11 @@ pub struct FileHeader {
 /// Why a file cannot be read at all.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum HeaderError {
-    /// Neither copy of the header is whole.
+    /// Both copies of the header are damaged.
     Damaged,
-    /// Another kind of file.
+    /// The file is not an AOF file.
     NotOurs,
-    /// Written by a version whose records mean something else.
+    /// The file has a major version that this release cannot read.
     Version {
         /// Its major version.
         major: u16,
@@ -106,7 +108,7 @@ impl fmt::Display for HeaderError {
 impl std::error::Error for HeaderError {}
 
 impl FileHeader {
-    /// A header of this version.
+    /// Creates a header with the current minor version.
     pub fn new(kind: FileKind, number: u64, created: UnixMillis, salt: u64, node: NodeId) -> FileHeader {
         FileHeader { kind, number, created, salt, node, minor: MINOR }
     }
@@ -116,17 +118,18 @@ impl FileHeader {
         self.minor > MINOR
     }
 
-    /// The bytes that the file begins with.
+    /// Encodes both copies of the header, with major version 1.
     pub fn encode(&self) -> [u8; HEADER_LEN] {
         self.encode_for(false)
     }
 
-    /// The same for a file whose records may refer to segments, or may not.
+    /// Like `encode`, but with the major version that allows references to segments if `has_references` is
+    /// set.
     pub(crate) fn encode_for(&self, has_references: bool) -> [u8; HEADER_LEN] {
         self.encode_as(if has_references { MAJOR_WITH_REFERENCES } else { MAJOR })
     }
 
-    /// The same with this major version.
+    /// Encodes both copies of the header, with this major version.
     pub(crate) fn encode_as(&self, major: u16) -> [u8; HEADER_LEN] {
         let mut copy = [0; COPY_LEN];
         copy[..8].copy_from_slice(&MAGIC);
@@ -146,27 +149,27 @@ impl FileHeader {
         both
     }
 
-    /// Whether records that refer to new segments may be appended to a file that begins so.
+    /// Returns whether records that refer to new segments may be appended to the file with this header.
     pub(crate) fn allows_references(bytes: &[u8; HEADER_LEN]) -> bool {
         FileHeader::major_version(bytes) >= MAJOR_WITH_REFERENCES
     }
 
-    /// Whether the records of a file that begins so may share bodies.
+    /// Returns whether the records of the file with this header may share bodies.
     pub(crate) fn shares_bodies(bytes: &[u8; HEADER_LEN]) -> bool {
         FileHeader::major_version(bytes) >= MAJOR_WITH_SHARED_BODIES
     }
 
-    /// The major version of a file that begins so; 1 if both copies are damaged.
+    /// Returns the major version in an encoded header, or 1 if both copies are damaged.
     pub(crate) fn major_version(bytes: &[u8; HEADER_LEN]) -> u16 {
-        let is_whole = |copy: &&[u8]| crc32c::crc32c(&copy[..60]).to_le_bytes() == copy[60..];
-        bytes.chunks(COPY_LEN).find(is_whole).map_or(MAJOR, |copy| u16::from_le_bytes(part(copy, 8)))
+        let is_intact = |copy: &&[u8]| crc32c::crc32c(&copy[..60]).to_le_bytes() == copy[60..];
+        bytes.chunks(COPY_LEN).find(is_intact).map_or(MAJOR, |copy| u16::from_le_bytes(array_at(copy, 8)))
     }
 
-    /// Reads a header from the copy that is whole; also says whether one of them is damaged.
+    /// Decodes the first intact copy of the header. The flag is true if the other copy is damaged.
     pub fn decode(bytes: &[u8; HEADER_LEN]) -> Result<(FileHeader, bool), HeaderError> {
         let copies = [&bytes[..COPY_LEN], &bytes[COPY_LEN..]];
-        let whole = copies.map(|copy| crc32c::crc32c(&copy[..60]).to_le_bytes() == copy[60..]);
-        let copy = match whole {
+        let intact = copies.map(|copy| crc32c::crc32c(&copy[..60]).to_le_bytes() == copy[60..]);
+        let copy = match intact {
             [true, _] => copies[0],
             [false, true] => copies[1],
             [false, false] if copies.iter().any(|copy| copy[..8] == MAGIC) => {
@@ -177,32 +180,32 @@ impl FileHeader {
         if copy[..8] != MAGIC {
             return Err(HeaderError::NotOurs);
         }
-        let major = u16::from_le_bytes(part(copy, 8));
+        let major = u16::from_le_bytes(array_at(copy, 8));
         if !(MAJOR..=MAJOR_WITH_SHARED_BODIES).contains(&major) {
             return Err(HeaderError::Version { major });
         }
-        let kind = match u32::from_le_bytes(part(copy, 12)) {
+        let kind = match u32::from_le_bytes(array_at(copy, 12)) {
             1 => FileKind::Base,
             2 => FileKind::Log,
             _ => return Err(HeaderError::NotOurs),
         };
         let header = FileHeader {
             kind,
-            number: u64::from_le_bytes(part(copy, 16)),
-            created: UnixMillis(u64::from_le_bytes(part(copy, 24))),
-            salt: u64::from_le_bytes(part(copy, 32)),
-            node: NodeId::from_bytes(part(copy, 40)),
-            minor: u16::from_le_bytes(part(copy, 10)),
+            number: u64::from_le_bytes(array_at(copy, 16)),
+            created: UnixMillis(u64::from_le_bytes(array_at(copy, 24))),
+            salt: u64::from_le_bytes(array_at(copy, 32)),
+            node: NodeId::from_bytes(array_at(copy, 40)),
+            minor: u16::from_le_bytes(array_at(copy, 10)),
         };
-        Ok((header, whole != [true, true]))
+        Ok((header, intact != [true, true]))
     }
 }
 
-fn part<const N: usize>(bytes: &[u8], at: usize) -> [u8; N] {
+fn array_at<const N: usize>(bytes: &[u8], at: usize) -> [u8; N] {
     bytes[at..at + N].try_into().expect("a slice of N bytes")
 }
 
-/// Puts frames around payloads, one behind the other in one file.
+/// Frames consecutive payloads for one file, and tracks the offset on which the checksums depend.
 #[derive(Clone, Debug)]
 pub struct Framer {
     salt: u64,
@@ -210,12 +213,12 @@ pub struct Framer {
 }
 
 impl Framer {
-    /// For a file with this salt, from this place on.
+    /// Creates a framer for the file with this salt, starting at `offset`.
     pub fn new(salt: u64, offset: u64) -> Framer {
         Framer { salt, offset }
     }
 
-    /// Where the next frame will begin.
+    /// Returns the offset of the next frame.
     pub fn offset(&self) -> u64 {
         self.offset
     }
@@ -229,11 +232,11 @@ impl Framer {
         self.offset += (FRAME_HEADER_LEN + payload.len()) as u64;
     }
 
-    /// The same for a payload that lies in several places.
+    /// Like `frame`, for a payload that is the concatenation of `parts`.
     pub(super) fn frame_parts(&mut self, kind: u8, parts: &[&[u8]], out: &mut Vec<u8>) {
         let start = out.len();
         out.extend_from_slice(&[0; FRAME_HEADER_LEN]);
-        parts.iter().for_each(|part| out.extend_from_slice(part));
+        parts.iter().for_each(|array_at| out.extend_from_slice(array_at));
         let (header, payload) = out[start..].split_at_mut(FRAME_HEADER_LEN);
         header.copy_from_slice(
             &FrameHeader::of(self.salt, self.offset, kind, payload).encode(self.salt, self.offset),
@@ -242,7 +245,7 @@ impl Framer {
     }
 }
 
-/// What stands before a payload.
+/// The header of a frame: the payload's checksum and length, and the kind of the record.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct FrameHeader {
     pub(crate) sum: u32,
@@ -270,18 +273,18 @@ impl FrameHeader {
         bytes
     }
 
-    /// The header at this place, if there is a whole one.
+    /// Decodes the header of the frame at `offset`. Returns `None` if it is invalid.
     pub(crate) fn decode(salt: u64, offset: u64, bytes: &[u8; FRAME_HEADER_LEN]) -> Option<FrameHeader> {
         if bytes[9..] != check(salt, offset, &bytes[..9]) {
             return None;
         }
-        let [sum, len] = [part(bytes, 0), part(bytes, 4)].map(u32::from_le_bytes);
+        let [sum, len] = [array_at(bytes, 0), array_at(bytes, 4)].map(u32::from_le_bytes);
         let header = FrameHeader { sum, len, kind: bytes[8] };
         (header.kind != 0 && len as usize <= super::MAX_PAYLOAD).then_some(header)
     }
 
-    /// Whether this is the payload that the header was made for.
-    pub(crate) fn fits(&self, salt: u64, offset: u64, payload: &[u8]) -> bool {
+    /// Returns whether the payload matches the checksum in this header.
+    pub(crate) fn matches_payload(&self, salt: u64, offset: u64, payload: &[u8]) -> bool {
         crc32c::crc32c_append(seed(salt, offset) as u32, payload) == self.sum
     }
 }
@@ -292,8 +295,8 @@ fn check(salt: u64, offset: u64, bytes: &[u8]) -> [u8; 3] {
     [a, b, c]
 }
 
-/// Where checksums start in this place of this file: the finaliser of SplitMix64, whose result has no relation
-/// to that of the neighbouring places.
+/// Derives the checksum seeds for an offset in a file. It uses the SplitMix64 finaliser, so that neighbouring
+/// offsets get unrelated seeds.
 fn seed(salt: u64, offset: u64) -> u64 {
     let mixed = salt.wrapping_add(offset.wrapping_mul(0x9e37_79b9_7f4a_7c15));
     let mixed = (mixed ^ (mixed >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
@@ -311,10 +314,10 @@ mod tests {
 
     #[test]
     fn a_header_with_any_byte_damaged_is_read_from_its_other_copy() {
-        let whole = header().encode();
-        assert_eq!(FileHeader::decode(&whole), Ok((header(), false)));
+        let intact = header().encode();
+        assert_eq!(FileHeader::decode(&intact), Ok((header(), false)));
         for at in 0..HEADER_LEN {
-            let mut bytes = whole;
+            let mut bytes = intact;
             bytes[at] ^= 1 << (at % 8);
             assert_eq!(FileHeader::decode(&bytes), Ok((header(), true)), "byte {at}");
             bytes[(at + COPY_LEN) % HEADER_LEN] ^= 1;
@@ -323,7 +326,7 @@ mod tests {
     }
 
     #[test]
-    fn a_file_of_a_later_major_version_is_refused_by_that() {
+    fn a_later_major_version_is_refused_with_its_number() {
         let mut bytes = header().encode();
         for copy in bytes.as_chunks_mut::<COPY_LEN>().0 {
             copy[8] = 5;
@@ -335,15 +338,15 @@ mod tests {
     }
 
     #[test]
-    fn a_frame_is_valid_in_its_place_of_its_file_only() {
+    fn a_frame_is_valid_only_at_its_offset_in_its_file() {
         let mut out = Vec::new();
         Framer::new(99, 1000).frame(1, b"payload", &mut out);
         let (bytes, payload) = out.split_first_chunk().expect("a whole frame");
         let header = FrameHeader::decode(99, 1000, bytes).expect("a valid header");
-        assert!(header.fits(99, 1000, payload));
+        assert!(header.matches_payload(99, 1000, payload));
         for (salt, offset) in [(99, 1001), (99, 0), (98, 1000), (0, 0)] {
             assert_eq!(FrameHeader::decode(salt, offset, bytes), None);
-            assert!(!header.fits(salt, offset, payload));
+            assert!(!header.matches_payload(salt, offset, payload));
         }
     }
 }

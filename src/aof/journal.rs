@@ -1,11 +1,12 @@
-//! The loop's end of the log: puts frames around records, and knows where in the stream they stand.
+//! The event loop's side of the AOF. It frames records into a buffer for the writer thread, and gives each
+//! record a position in the stream, which callers compare with the writer's progress.
 
 use super::frame::{Framer, HEADER_LEN};
 use super::overlap::Overlap;
 use super::shared_bodies::{BodySharing, Framed};
 use super::writer::Seq;
 
-/// Frames for the log at hand, until the writer takes them.
+/// Buffers the frames for the current log until the writer takes them.
 #[derive(Debug)]
 pub struct Journal {
     framer: Framer,
@@ -15,12 +16,12 @@ pub struct Journal {
 }
 
 impl Journal {
-    /// For a log with this salt, from this place on.
+    /// Creates a journal that appends to the log with this salt, starting at `offset`.
     pub fn new(salt: u64, offset: u64) -> Journal {
         Journal { framer: Framer::new(salt, offset), sharing: None, buffer: Vec::new(), seq: Seq(0) }
     }
 
-    /// Frames a record of this kind; its position is the one behind it.
+    /// Frames a record, and returns the stream position after it.
     #[inline]
     pub fn append(&mut self, kind: u8, payload: &[u8]) -> Seq {
         let before = self.framer.offset();
@@ -32,7 +33,8 @@ impl Journal {
         self.seq
     }
 
-    /// Frames the records of one step. Each payload has two parts, of which the second is a job's body or empty.
+    /// Frames the records of one engine step. Each is a kind and a payload in two parts, of which the second
+    /// is a job's body or empty.
     #[inline]
     pub(crate) fn append_step<'a>(&mut self, records: impl Iterator<Item = (u8, &'a [u8], &'a [u8])>) {
         let mut last = None;
@@ -55,28 +57,30 @@ impl Journal {
         self.seq.0 += self.framer.offset() - before;
     }
 
-    /// How long the log is with all records so far.
+    /// Returns the size of the current log, including the records that are not written yet.
     pub fn log_size(&self) -> u64 {
         self.framer.offset()
     }
 
-    /// The position behind the last record.
+    /// Returns the stream position after the last record.
     pub fn seq(&self) -> Seq {
         self.seq
     }
 
-    /// What was framed and not taken. Whoever takes it leaves an empty buffer.
+    /// Returns the frames that have not been taken yet. The caller that takes them must leave the buffer
+    /// empty.
     pub fn buffer(&mut self) -> &mut Vec<u8> {
         &mut self.buffer
     }
 
-    /// Records go to another log from now on. What was framed before must have been taken.
+    /// Directs further records to another log. The buffer must be empty.
     pub fn switch(&mut self, salt: u64, offset: u64) {
         assert!(self.buffer.is_empty(), "frames of the log before were not taken");
         (self.framer, self.sharing) = (Framer::new(salt, offset), None);
     }
 
-    /// The same for an empty log that may be written before the one at hand is durable. The writer needs the result.
+    /// Like `switch`, for an empty log that may be written before the current one is durable. Pass the result
+    /// to the writer.
     #[doc(hidden)]
     pub fn switch_with_overlap(&mut self, salt: u64) -> Overlap {
         let (kind, payload) = Overlap::mark(self.log_size());
@@ -85,7 +89,7 @@ impl Journal {
         Overlap::new(salt)
     }
 
-    /// Says whether the log at hand has the format for shared bodies.
+    /// Sets whether the current log has the format that allows shared bodies.
     pub(crate) fn share_bodies(&mut self, shares: bool) {
         self.sharing = shares.then(Box::default);
     }

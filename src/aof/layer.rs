@@ -1,51 +1,54 @@
-//! What the append-only file needs of a file system, so that tests can put another one in its place.
+//! The file system interface of the append-only file. It is a trait so that tests can substitute a simulated
+//! disk.
 
 use std::io;
 
-/// One directory. Calls block; each is one call of the system, or as good as one.
+/// Access to one directory. Each method blocks, and corresponds roughly to one system call.
 ///
-/// Names are plain file names inside the directory. An error leaves open what of a call has happened, as on real
-/// disks; only [`FileLayer::sync`] and [`FileLayer::sync_dir`] promise anything about power cuts.
+/// Names are plain file names inside the directory. After an error, a call may have taken partial effect, as
+/// on a real disk. Only [`FileLayer::sync`] and [`FileLayer::sync_dir`] guarantee anything about a power
+/// loss.
 pub trait FileLayer {
-    /// An open file. Clones mean the same file.
+    /// An open file. Clones refer to the same file.
     type File: Clone;
 
-    /// Makes an empty file, in the place of one that has the name.
+    /// Creates an empty file, replacing any file with that name.
     fn create(&mut self, name: &str) -> io::Result<Self::File>;
 
     /// Opens a file for reading and writing.
     fn open(&mut self, name: &str) -> io::Result<Self::File>;
 
-    /// Reads at most as many bytes as there is room for; 0 at the end of the file.
+    /// Reads into `room` from the offset `at`. Returns the number of bytes read, which is 0 at the end of the
+    /// file.
     fn read(&mut self, file: &Self::File, at: u64, room: &mut [u8]) -> io::Result<usize>;
 
-    /// Writes at least one of the bytes, and says how many.
+    /// Writes at least one byte at the offset `at`, and returns the number of bytes written.
     fn write(&mut self, file: &Self::File, at: u64, bytes: &[u8]) -> io::Result<usize>;
 
-    /// How many bytes the file has.
+    /// Returns the size of the file in bytes.
     fn size(&mut self, file: &Self::File) -> io::Result<u64>;
 
-    /// Cuts the file to this length.
+    /// Truncates the file to this length.
     fn truncate(&mut self, file: &Self::File, len: u64) -> io::Result<()>;
 
-    /// Returns when all that was written to the file survives a power cut. After an error nothing written since
-    /// the last success can be believed to, whatever later calls return.
+    /// Makes everything that was written to the file durable. After an error, the data written since the last
+    /// successful sync must be considered lost, whatever later calls return.
     fn sync(&mut self, file: &Self::File) -> io::Result<()>;
 
-    /// Gives a file another name, in the place of one that has it.
+    /// Renames a file, replacing any file with the new name.
     fn rename(&mut self, from: &str, to: &str) -> io::Result<()>;
 
     /// Removes a file.
     fn remove(&mut self, name: &str) -> io::Result<()>;
 
-    /// The names in the directory, in any order.
+    /// Returns the names in the directory, in any order.
     fn list(&mut self) -> io::Result<Vec<String>>;
 
-    /// Returns when the names of files survive a power cut.
+    /// Makes the directory's entries durable.
     fn sync_dir(&mut self) -> io::Result<()>;
 }
 
-/// Writes all bytes. Returns how many were written before the error, if there was one.
+/// Writes all bytes at the offset `at`, continuing after short writes and interruptions.
 pub(super) fn write_all<L: FileLayer>(
     layer: &mut L,
     file: &L::File,
@@ -66,7 +69,8 @@ pub(super) fn write_all<L: FileLayer>(
     Ok(())
 }
 
-/// Does it again if a signal came in between. Not for syncs that failed otherwise: those must not be believed.
+/// Repeats a call that a signal interrupted. Other errors are returned, because a sync that is retried after
+/// a failure can falsely report success.
 pub(super) fn uninterrupted<T>(mut call: impl FnMut() -> io::Result<T>) -> io::Result<T> {
     loop {
         match call() {

@@ -1,8 +1,9 @@
-//! Loading the log: all files of the chain, record by record, and where to go on writing.
+//! Loads the append-only file (AOF) at startup: reads the base and the logs record by record, and then
+//! prepares the last log for appending.
 //!
-//! The loader skips and counts damaged places, be it a whole log. It cuts away an unfinished record at the end, if that is
-//! allowed. Only what would make the result meaningless is an error: a file that is missing, a base that is none or not
-//! ours, or a file that the disk does not give.
+//! The loader skips and counts damaged ranges, even a whole log. It truncates an incomplete record at the
+//! end, if that is allowed. It fails only where the result would be meaningless: a missing file, a base that
+//! is unreadable or in an unknown format, or an I/O error.
 
 use std::fmt;
 use std::io;
@@ -18,19 +19,19 @@ use super::rewriter::{Origin, Rewriter};
 use super::writer::{Failure, LogFile};
 use crate::types::counted;
 
-/// Reads the files of a chain.
+/// Reads the files of a [`Chain`] in bounded steps.
 #[derive(Debug)]
 pub struct Loader<L: FileLayer> {
     layer: L,
     names: Names,
     chain: Chain,
     files: Vec<String>,
-    /// Which of the files is being read.
+    /// The index in `files` of the file that is being read.
     index: usize,
     current: Option<Current<L::File>>,
-    /// Where the records of the file before end, if that is a log.
+    /// The offset at which the records of the previous file end, if that file is a log.
     previous_end: Option<u64>,
-    /// The logs whose marks of an overlap were not cleared.
+    /// The logs whose overlap marks have not been cleared (`overlap.rs`).
     overlaps: Vec<(String, Overlap)>,
     summary: Summary,
 }
@@ -41,41 +42,41 @@ struct Current<F> {
     reader: Reader,
     position: u64,
     records: u64,
-    /// The record that says that a base is whole was the last one.
-    sealed: bool,
+    /// Whether the last record was the `End` that marks a base as complete.
+    is_complete: bool,
 }
 
-/// What was found in the files.
+/// Statistics about the loaded files, and the damage in them.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Summary {
-    /// Bytes of all files.
+    /// The total size of all files.
     pub bytes: u64,
     /// Bytes read so far.
     pub bytes_read: u64,
-    /// Records given out.
+    /// The number of records that were loaded.
     pub records: u64,
-    /// Whole records of kinds that this version does not know.
+    /// The number of intact records of kinds that this version does not know.
     pub unknown: u64,
-    /// Pieces that are no records, with records behind them; the first [`MAX_DAMAGES`] of them.
+    /// The first [`MAX_DAMAGES`] damaged ranges, not counting torn tails.
     pub damages: Vec<Damage>,
-    /// How many such pieces there are.
+    /// The total number of such ranges.
     pub damage_count: u64,
-    /// The files that have some, in the order in which they were read, and how many bytes of each are no records.
+    /// The damaged files in the order of loading, each with its number of damaged bytes.
     pub damaged_files: Vec<(String, u64)>,
-    /// What is cut off at the ends.
+    /// The torn tails: incomplete records at the end of a file, which are to be truncated.
     pub tails: Vec<Damage>,
-    /// The newest header, if any file of ours was read.
+    /// The header of the last file that has one. RC1 files have none.
     pub header: Option<FileHeader>,
 }
 
-/// Bytes that are no record.
+/// A range of bytes that holds no valid record.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Damage {
-    /// In which file.
+    /// The name of the file.
     pub file: String,
-    /// Where they begin.
+    /// The offset of the range.
     pub at: u64,
-    /// How many they are.
+    /// The length of the range.
     pub len: u64,
 }
 
@@ -94,39 +95,39 @@ impl fmt::Display for Damage {
     }
 }
 
-/// So many damaged places are told one by one.
+/// The most damaged ranges that a [`Summary`] lists individually.
 pub const MAX_DAMAGES: usize = 100;
 
-/// Why the log cannot be loaded.
+/// Why the AOF cannot be loaded.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum LoadError {
-    /// The system refuses something.
+    /// A system call failed.
     Io {
         /// Which file.
         file: String,
-        /// What and why.
+        /// The call and its error.
         failure: Failure,
     },
-    /// Not all files are there.
+    /// A file of the chain is missing.
     Missing(MissingFile),
-    /// A file that cannot be understood.
+    /// A file cannot be parsed.
     Read {
         /// Which file.
         file: String,
         /// Why.
         error: ReadError,
     },
-    /// A file has another number, or is of another kind, than its name says.
+    /// The number or kind in a file's header differs from that in its name.
     WrongName {
         /// Which file.
         file: String,
     },
-    /// A base of which nothing can be read: without it, most jobs are missing.
+    /// Nothing can be read from the base, which holds most jobs.
     NoBase {
         /// Which file.
         file: String,
     },
-    /// The end is cut off, and `aof-load-truncated` is no.
+    /// A file has a torn tail, and `aof-load-truncated` is `no`.
     Truncated(Damage),
 }
 
@@ -159,10 +160,10 @@ impl fmt::Display for LoadError {
 
 impl std::error::Error for LoadError {}
 
-/// How far a step came.
+/// The result of one step of loading.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Step {
-    /// There is more.
+    /// There is more to read.
     More,
     /// All files are read.
     Done,
@@ -191,27 +192,27 @@ impl<L: FileLayer> Loader<L> {
         })
     }
 
-    /// The files that are read, in order.
+    /// Returns the names of the files to load, in order.
     pub fn files(&self) -> &[String] {
         &self.files
     }
 
-    /// What the files are read through.
+    /// Returns the file layer.
     pub fn layer(&self) -> &L {
         &self.layer
     }
 
-    /// Which files there are.
+    /// Returns the chain that was found in the directory.
     pub fn chain(&self) -> &Chain {
         &self.chain
     }
 
-    /// What was found so far.
+    /// Returns the statistics so far.
     pub fn summary(&self) -> &Summary {
         &self.summary
     }
 
-    /// Reads about so many bytes, at least one chunk, and gives their records to `restore`.
+    /// Reads about `bytes` bytes, in whole chunks, and passes their records to `restore`.
     pub fn step(&mut self, bytes: usize, restore: &mut impl FnMut(Record<'_>)) -> Result<Step, LoadError> {
         self.step_entries(bytes, &mut |entry| {
             if let Entry::Record(record) = entry {
@@ -220,7 +221,7 @@ impl<L: FileLayer> Loader<L> {
         })
     }
 
-    /// The same with the records of all kinds.
+    /// Like `step`, but also passes on the ownership records.
     #[doc(hidden)]
     pub fn step_entries(
         &mut self,
@@ -233,7 +234,7 @@ impl<L: FileLayer> Loader<L> {
                 let file = uninterrupted(|| self.layer.open(&name))
                     .map_err(|error| io_error(&name, "open", &error))?;
                 let reader = Reader::new();
-                self.current = Some(Current { file, reader, position: 0, records: 0, sealed: false });
+                self.current = Some(Current { file, reader, position: 0, records: 0, is_complete: false });
             }
             if self.records(&name, restore)? {
                 continue;
@@ -245,7 +246,7 @@ impl<L: FileLayer> Loader<L> {
         }
     }
 
-    /// Gives out the records at hand; true if the file is at its end.
+    /// Passes the buffered records to `restore`. Returns true if the file is finished.
     fn records(&mut self, name: &str, restore: &mut impl FnMut(Entry<'_>)) -> Result<bool, LoadError> {
         let is_log = self.expected(self.index).0 == FileKind::Log;
         let current = self.current.as_mut().expect("a file is being read");
@@ -269,7 +270,7 @@ impl<L: FileLayer> Loader<L> {
                     }
                 }
                 Next::Record { record, .. } => {
-                    current.sealed = record == Record::End { records: current.records };
+                    current.is_complete = record == Record::End { records: current.records };
                     current.records += 1;
                     summary.records += 1;
                     if !matches!(record, Record::End { .. }) {
@@ -286,7 +287,7 @@ impl<L: FileLayer> Loader<L> {
                 Next::Damaged { at, len } => summary.add(Damage { file: name.to_owned(), at, len }),
                 Next::NeedMore => return Ok(false),
                 Next::End { at, tail } => {
-                    // A log that begins with a star is not RC1's file, which is a base.
+                    // A log that begins with `*` looks like an RC1 file, but only a base can be one.
                     if is_log && tail > 0 && current.reader.format() == Some(Format::Rc1) {
                         return self.skip_file(name);
                     }
@@ -297,8 +298,8 @@ impl<L: FileLayer> Loader<L> {
         }
     }
 
-    /// A log that does not begin like one: a power cut can leave it so, after a disk that failed when the log was made.
-    /// The file stays as it is until a base stands for it.
+    /// Skips a log without a valid header, and counts it as damaged. A power loss can leave such a file if
+    /// the disk failed while the log was created. The file stays untouched until a base replaces it.
     fn skip_file(&mut self, name: &str) -> Result<bool, LoadError> {
         let len = size(&mut self.layer, name)?;
         self.summary.add(Damage { file: name.to_owned(), at: 0, len });
@@ -330,20 +331,20 @@ impl<L: FileLayer> Loader<L> {
                 if damaged {
                     self.summary.add(Damage { file: name.to_owned(), at: 0, len: 0 });
                 }
-                // A base was synced before it got its name: what lacks at its end was lost later.
-                let incomplete = header.kind == FileKind::Base && (!current.sealed || tail > 0);
+                // A base is synced before it is renamed, so a missing end is later damage, not a torn tail.
+                let incomplete = header.kind == FileKind::Base && (!current.is_complete || tail > 0);
                 if incomplete {
                     self.summary.add(rest);
                 } else if tail > 0 {
                     self.summary.tails.push(rest);
                 }
             }
-            // It had a header, at least, when it got its name.
+            // A base had at least a header when it was renamed.
             _ if self.is_base(self.index) => return Err(LoadError::NoBase { file: name.to_owned() }),
             Some(Format::Rc1) | None if tail > 0 => self.summary.tails.push(rest),
             Some(Format::Rc1) | None => {}
         }
-        // What follows a tail shows that it was not the end.
+        // Records in this file show that the tails of earlier files were damage, not the end of the AOF.
         if current.records > 0 {
             let earlier = |damage: &Damage| damage.file != name && damage.file != self.names.rc1();
             let (holes, tails) = std::mem::take(&mut self.summary.tails).into_iter().partition(earlier);
@@ -360,7 +361,7 @@ impl<L: FileLayer> Loader<L> {
         index == 0 && matches!(self.chain.base, Some(Base::Framed(_)))
     }
 
-    /// Kind and number that the name of a file of ours tells.
+    /// Returns the kind and number that the header of a file must have, according to its name.
     fn expected(&self, index: usize) -> (FileKind, u64) {
         match self.chain.base {
             Some(Base::Framed(number)) if index == 0 => (FileKind::Base, number),
@@ -370,20 +371,20 @@ impl<L: FileLayer> Loader<L> {
         }
     }
 
-    /// Makes the files ready for writing: cuts off tails, removes leftover files, and opens the last log, or
-    /// makes one. `origin` is for a new one.
+    /// Prepares the files for writing: truncates torn tails, removes obsolete files, and opens or creates the
+    /// last log. `origin` is used for a new log.
     pub fn finish(mut self, allow_truncated: bool, origin: Origin) -> Result<Ready<L>, LoadError> {
         if let Some(tail) = self.summary.tails.first().filter(|_| !allow_truncated) {
             return Err(LoadError::Truncated(tail.clone()));
         }
         for tail in &self.summary.tails {
-            cut(&mut self.layer, tail)?;
+            truncate_tail(&mut self.layer, tail)?;
         }
         let last = self.chain.logs.last().copied();
         let header =
             self.summary.header.filter(|header| header.kind == FileKind::Log && Some(header.number) == last);
-        // A process that was killed leaves what the system has and the disk may not have. From here on it is told to
-        // others, so it must be safe first; only then may older files go.
+        // A killed process can leave data that is in the page cache but not on disk. Clients and peers are
+        // about to see that data, so it must be made durable first. Only then may older files be removed.
         sync_all(&mut self.layer, &self.files)?;
         for (name, overlap) in &self.overlaps {
             let file =
@@ -391,7 +392,7 @@ impl<L: FileLayer> Loader<L> {
             overlap.clear(&mut self.layer, &file);
         }
         let mut rewriter = Rewriter::new(self.layer, self.names.clone(), &self.chain);
-        rewriter.tidy_leftovers(&self.chain);
+        rewriter.remove_leftovers(&self.chain);
         let (log, salt) = match (last, header) {
             (Some(number), Some(header)) => {
                 let name = self.names.log(number);
@@ -412,23 +413,23 @@ impl<L: FileLayer> Loader<L> {
     }
 }
 
-/// A log that was loaded, ready to be written on.
+/// A loaded AOF that is ready for appending.
 #[derive(Debug)]
 pub struct Ready<L: FileLayer> {
-    /// The log to go on with.
+    /// The log to append to.
     pub log: LogFile<L::File>,
-    /// The salt in its header.
+    /// The salt in that log's header.
     pub salt: u64,
-    /// Makes the files of the next rewrite.
+    /// Creates the files of the next rewrite.
     pub rewriter: Rewriter<L>,
-    /// What was found.
+    /// The statistics of loading.
     pub summary: Summary,
-    /// Which files were there.
+    /// The files that were loaded.
     pub chain: Chain,
 }
 
 impl Summary {
-    /// Notes a piece that is no record.
+    /// Records a damaged range.
     pub fn add(&mut self, damage: Damage) {
         self.damage_count += 1;
         match self.damaged_files.last_mut() {
@@ -441,7 +442,7 @@ impl Summary {
     }
 }
 
-fn cut<L: FileLayer>(layer: &mut L, tail: &Damage) -> Result<(), LoadError> {
+fn truncate_tail<L: FileLayer>(layer: &mut L, tail: &Damage) -> Result<(), LoadError> {
     let name = &tail.file;
     let file = uninterrupted(|| layer.open(name)).map_err(|error| io_error(name, "open", &error))?;
     uninterrupted(|| layer.truncate(&file, tail.at))

@@ -1,17 +1,22 @@
-//! The append-only file, from which a restart loads jobs: records, the files that hold them, and the writer's duties.
+//! The append-only file (AOF), from which a restart loads jobs: its record format, its files, and the logic
+//! that writes, rewrites and loads them.
 //!
-//! Pure: bytes and values, and decisions about files behind the trait [`FileLayer`]. The threads and the real
-//! files are in `disk/`.
+//! The AOF consists of a *base*, which is a snapshot, and the *logs* that were written since. RC1 is Disque
+//! 1.0-rc1, whose files can be loaded too.
 //!
-//! * `record.rs`: the vocabulary, and each record's bytes;
-//! * `frame.rs`: the header of files, the frame around records;
-//! * `reader.rs`, `window.rs`, `rc1.rs`: bytes to records, whatever has become of them;
+//! The module is pure: it reaches files only through the trait [`FileLayer`]. The threads and the real files
+//! are in `disk/`.
+//!
+//! * `record.rs`, `owner.rs`: the kinds of records and their encoding;
+//! * `frame.rs`: the file header, and the checksummed frame around each record;
+//! * `reader.rs`, `window.rs`, `rc1.rs`: parsing a file, which may be damaged, into records;
 //! * `segment.rs`, `segment_header.rs`: the files of bodies that do not fit in memory;
-//! * `shared_bodies.rs`: equal bodies, stored once;
+//! * `shared_bodies.rs`: deduplication of equal bodies;
+//! * `group.rs`: records that are loaded atomically;
 //! * `overlap.rs`: a log that is written before its predecessor is durable;
-//! * `chain.rs`: which files make up the log;
-//! * `layer.rs`, `load.rs`, `journal.rs`, `writer.rs`, `rewriter.rs`: reading and writing them, over any file
-//!   system.
+//! * `chain.rs`: which files make up the AOF;
+//! * `layer.rs`, `load.rs`, `journal.rs`, `writer.rs`, `rewriter.rs`: reading and writing the files, on any
+//!   file system.
 
 mod chain;
 mod frame;
@@ -52,7 +57,7 @@ pub(crate) use segment_header::{
 };
 pub use writer::{Failure, Health, LogFile, Progress, Seq, SyncPolicy, SyncTask, Writer};
 
-/// The core's own types, which may grow.
+/// Types that the server uses internally. Unlike released types, they may gain variants and fields.
 pub(crate) mod internal {
     pub use super::owner::{Entry, OwnerRecord};
 }

@@ -1,4 +1,4 @@
-//! The record of a shared job's owner, kind 12. Versions before 0.4 skip it.
+//! The AOF record that names the owner of a replicated job, kind 12. Versions before 0.4 skip it.
 //!
 //! | offset | size | field                                                        |
 //! |--------|------|--------------------------------------------------------------|
@@ -7,7 +7,8 @@
 //! | 50     | 1    | stage; for a job that has ended, the reason                  |
 //! | 51     | 1    | 1: the owner announces its leases; 2: it has yet to confirm  |
 //!
-//! A job that has fanned out has the time of that in place of its term: bit 31, and the wall time in units of 4 ms, modulo 2^31.
+//! For a job that has fanned out, the term field holds the time of the fan-out: bit 31 is set, and the other
+//! bits are the wall time in units of 4 ms, modulo 2^31.
 
 use super::record::Record;
 use crate::types::JobId;
@@ -17,14 +18,14 @@ const OWNER: u8 = 12;
 const ANNOUNCES: u8 = 1;
 const UNCONFIRMED: u8 = 2;
 
-/// Who owns a known job. Follows the job's own record.
+/// The ownership of a job. It follows the job's own record in the file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct OwnerRecord {
     /// Which job.
     pub id: JobId,
     /// The version of its ownership record.
     pub version: Version,
-    /// The number of its stage, or the code of its end's reason.
+    /// The number of the job's stage or, if the job has ended, the code of the reason.
     pub stage: u8,
     /// Whether the owner announces its leases.
     pub announces: bool,
@@ -32,7 +33,7 @@ pub struct OwnerRecord {
     pub is_unconfirmed: bool,
 }
 
-/// Anything that a file holds.
+/// A record of any kind. It wraps [`Record`], which is released and so cannot gain variants.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Entry<'a> {
     /// One of the released kinds.
@@ -42,7 +43,7 @@ pub enum Entry<'a> {
 }
 
 impl OwnerRecord {
-    /// The number that stands for it in a frame.
+    /// The kind of this record in a frame header.
     pub const KIND: u8 = OWNER;
 
     /// Appends the payload.
@@ -53,7 +54,8 @@ impl OwnerRecord {
         out.extend_from_slice(&[self.stage, flags]);
     }
 
-    /// `None` if the frame holds something else. Further bytes are fields of a later version.
+    /// Decodes a payload. Returns `None` if it is of another kind or too short. Trailing bytes are fields of
+    /// a later version, and are ignored.
     pub fn decode(kind: u8, payload: &[u8]) -> Option<OwnerRecord> {
         let (id, rest) = payload.split_first_chunk().filter(|_| kind == OWNER)?;
         let (version, rest) = rest.split_first_chunk()?;

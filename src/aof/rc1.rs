@@ -1,11 +1,12 @@
-//! The append-only file of Disque 1.0-rc1: LOADJOB and DELJOB as requests of the client protocol.
+//! Reads and writes the append-only file of Disque 1.0-rc1 (RC1), which consists of LOADJOB and DELJOB
+//! commands in the client protocol.
 //!
-//! Nothing in such a file has a checksum, and a body may contain the bytes of a record. So no attempt is made to
-//! go on behind bytes that are no record: if anything that looks like a record follows, the file is refused with
-//! the place; if nothing does, it is the end. A LOADJOB whose job is inconsistent has a beginning and an end all
-//! the same, and is skipped.
+//! The format has no checksums, and a job body may contain bytes that look like a record. The reader
+//! therefore never resumes after malformed bytes. If anything that looks like a record follows them, the file
+//! is refused with the offset. Otherwise they are a torn tail. A well-framed LOADJOB whose job is
+//! inconsistent is skipped.
 //!
-//! RC1 would run any command that it finds. Here only the two that it writes are records.
+//! RC1 would run any command that it finds in the file. This reader accepts only the two that RC1 writes.
 
 use std::collections::VecDeque;
 use std::fmt;
@@ -16,13 +17,13 @@ use super::window::Window;
 use crate::types::limits::MAX_ARGS;
 use crate::types::{Form, JobId, JobImage};
 
-/// Longest line before an argument, as in RC1.
+/// The longest `*` or `$` line, as in RC1.
 const MAX_LINE: usize = 127;
 
-/// Where and why a file is no sequence of records.
+/// Where and why an RC1 file is malformed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Rc1Error {
-    /// The offset of the record that is none.
+    /// The offset of the malformed record.
     pub at: u64,
     /// What is wrong with it.
     pub flaw: Flaw,
@@ -31,11 +32,11 @@ pub struct Rc1Error {
 /// What is wrong with a record of RC1.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Flaw {
-    /// Something else stands where `*`, `$`, a number or a line end must be.
+    /// A `*`, a `$`, a number or a line end was expected.
     Framing,
     /// It is neither LOADJOB with one argument nor DELJOB with at least one.
     Command,
-    /// It is cut off, and yet records follow.
+    /// The record is truncated, but further records follow.
     Cut,
 }
 
@@ -56,18 +57,19 @@ impl fmt::Display for Rc1Error {
     }
 }
 
-/// What the reader of RC1's files keeps from record to record.
+/// The parser state for an RC1 file.
 #[derive(Debug, Default)]
 pub(super) struct Rc1 {
-    /// IDs of a DELJOB with several, with the place of the record.
+    /// The IDs of a multi-job DELJOB that are still to be returned. `at` and `end` delimit that record.
     deleted: VecDeque<JobId>,
     at: u64,
     end: u64,
-    /// The first record that is none; from then on nothing is read, only looked for.
+    /// The first malformed record. Once it is set, the parser only searches for further records, and returns
+    /// none.
     flaw: Option<Rc1Error>,
 }
 
-/// A record at the front of some bytes.
+/// The result of parsing the record at the start of some bytes.
 enum Parsed {
     LoadJob { payload: (usize, usize), len: usize },
     DelJob { ids: Vec<Result<JobId, ()>>, len: usize },
@@ -81,7 +83,7 @@ impl Rc1 {
             return Ok(Next::Record { at: self.at, end: self.end, record: Record::Forgotten { id } });
         }
         if self.flaw.is_some() {
-            return self.look_for_more(window);
+            return self.scan_after_flaw(window);
         }
         if window.rest().is_empty() {
             return Ok(if window.ended() {
@@ -101,7 +103,7 @@ impl Rc1 {
             }
             Parsed::DelJob { ids, len } => {
                 window.take(len);
-                return Ok(self.forget(at, ids, len as u64));
+                return Ok(self.begin_deletions(at, ids, len as u64));
             }
             Parsed::Cut if !window.ended() => return Ok(Next::NeedMore),
             Parsed::Cut => Flaw::Cut,
@@ -109,11 +111,11 @@ impl Rc1 {
         };
         self.flaw = Some(Rc1Error { at, flaw });
         window.take(1);
-        self.look_for_more(window)
+        self.scan_after_flaw(window)
     }
 
-    /// A malformed ID makes the whole record void.
-    fn forget<'a>(&mut self, at: u64, ids: Vec<Result<JobId, ()>>, len: u64) -> Next<'a> {
+    /// Returns the first ID of a DELJOB, and queues the others. A malformed ID invalidates the whole record.
+    fn begin_deletions<'a>(&mut self, at: u64, ids: Vec<Result<JobId, ()>>, len: u64) -> Next<'a> {
         (self.at, self.end) = (at, at + len);
         match ids.into_iter().collect::<Result<VecDeque<JobId>, ()>>() {
             Ok(ids) => self.deleted = ids,
@@ -123,8 +125,9 @@ impl Rc1 {
         Next::Record { at, end: self.end, record: Record::Forgotten { id } }
     }
 
-    /// Whether anything that looks like a record follows the flaw.
-    fn look_for_more<'a>(&mut self, window: &'a mut Window) -> Result<Next<'a>, Rc1Error> {
+    /// Scans the bytes after the malformed record. Fails if anything in them looks like a record, and
+    /// otherwise reports them as a torn tail.
+    fn scan_after_flaw<'a>(&mut self, window: &'a mut Window) -> Result<Next<'a>, Rc1Error> {
         let flaw = self.flaw.expect("it is looked behind a flaw");
         loop {
             let rest = window.rest();
@@ -153,8 +156,8 @@ impl Rc1 {
     }
 }
 
-/// The job of a LOADJOB. RC1 writes states 0 and 3 nowhere; jobs that wait for copies, or are acknowledged, are
-/// none that a restart should know.
+/// Decodes the job of a LOADJOB. Rejects states 0 (waiting for replicas) and 3 (acknowledged), which RC1
+/// never writes and a restart must not load.
 fn job(payload: &[u8]) -> Option<Record<'_>> {
     let (image, rest) = JobImage::decode(payload, Form::Storage).ok()?;
     let known = matches!(image.state, JobRecord::ACTIVE | JobRecord::QUEUED);
@@ -203,7 +206,8 @@ impl Input<'_> {
         }
     }
 
-    /// Where an argument begins and ends. What follows it is not compared with a line end, as in RC1.
+    /// Returns the start and end of the next argument. Like RC1, it skips the two bytes after it without
+    /// checking that they are CR LF.
     fn argument(&mut self) -> Result<(usize, usize), Stop> {
         let len = self.number(b'$', MAX_PAYLOAD)?;
         let from = self.at;
@@ -215,7 +219,7 @@ impl Input<'_> {
         Ok((from, to))
     }
 
-    /// A line of a sign and a number.
+    /// Parses a line that consists of `sign` and a number of at most `max`.
     fn number(&mut self, sign: u8, max: usize) -> Result<usize, Stop> {
         let rest = &self.bytes[self.at..];
         match rest.first() {
@@ -236,9 +240,10 @@ impl Input<'_> {
     }
 }
 
-/// Appends a job, or the end of one, in the form that RC1 loads. Other records say nothing that RC1 could read.
+/// Appends a job, or its deletion, in the format that RC1 loads. Other records have no RC1 equivalent, and
+/// are skipped.
 ///
-/// Seconds are what RC1 counts in, so expiry, delay and retry are rounded up.
+/// RC1 counts in seconds, so expiry, delay and retry are rounded up.
 pub fn encode_rc1(record: &Record<'_>, out: &mut Vec<u8>) {
     match record {
         Record::Job(job) => {

@@ -1,15 +1,15 @@
-//! Reads records back from a file, whatever has become of it.
+//! Parses one base or log of the append-only file into records, even if the file is damaged.
 //!
-//! The reader is fed bytes in pieces of any size, and returns what comes next: a record, a record of a later version,
-//! bytes that are none, or the end. It is total: any bytes have a reading.
+//! The reader is fed bytes in chunks of any size, and returns the next item: a record, a record of a later
+//! version, a damaged range, or the end. No input makes it panic.
 //!
-//! How does the reader tell damage from the end? Where no valid frame stands, it looks for the next one. If
-//! there is one, what lies before it is damaged; if there is none, it is the end: a record that was being
-//! written when the power failed, zeros that a file system leaves, an old block. So damage in the middle costs
-//! the records that it hit, and nothing else. Only a group that was never synced goes whole: `group.rs`.
+//! Where there is no valid frame, the reader searches for the next one. If it finds one, the bytes before it
+//! are damage. Otherwise they are a torn tail: a record that was being written at a power loss, zeros from
+//! the file system, or a stale block. Damage in the middle of a file therefore loses only the damaged
+//! records. The exception is a group that was never synced, which is dropped entirely (`group.rs`).
 //!
-//! Files of RC1 are told by their first byte. They have no checksums, and bodies may contain anything, so behind
-//! a place that is no record nothing can be trusted: `rc1.rs`.
+//! A file of Disque 1.0-rc1 (RC1) is recognised by its first byte. It has no checksums, and bodies may
+//! contain anything, so nothing after a malformed record can be trusted (`rc1.rs`).
 
 use std::fmt;
 use std::io;
@@ -32,45 +32,45 @@ pub enum Next<'a> {
         at: u64,
         /// Where its frame ends.
         end: u64,
-        /// What it says.
+        /// The decoded record.
         record: Record<'a>,
     },
-    /// A whole record of a kind that this version does not know.
+    /// An intact record of a kind that this version does not know.
     Unknown {
         /// Where its frame begins.
         at: u64,
         /// Its kind.
         kind: u8,
     },
-    /// Bytes that are no record, with records behind them.
+    /// A range of bytes that holds no valid record, and is not a torn tail.
     Damaged {
-        /// Where they begin.
+        /// The offset of the range.
         at: u64,
-        /// How many they are.
+        /// The length of the range.
         len: u64,
     },
-    /// More bytes are needed to tell.
+    /// The reader needs more bytes: call [`Reader::fill`].
     NeedMore,
-    /// Nothing more. `tail` bytes from `at` on are no record, and none stands behind them.
+    /// The file has no more records.
     End {
         /// Where the last record ends.
         at: u64,
-        /// How many bytes lie behind it.
+        /// The length of the torn tail after it, or 0.
         tail: u64,
     },
 }
 
-/// Why a file cannot be read on.
+/// Why reading a file cannot continue.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ReadError {
-    /// What it begins with.
+    /// The file header is invalid.
     Header(HeaderError),
     /// A file of RC1 is damaged in the middle.
     Rc1(Rc1Error),
 }
 
 impl ReadError {
-    /// Whether the bytes are damaged, as far as one can tell; else another version wrote them.
+    /// Returns whether the file appears to be damaged. Otherwise it was written in an unsupported version.
     pub fn is_damage(&self) -> bool {
         !matches!(self, ReadError::Header(HeaderError::Version { .. }))
     }
@@ -101,53 +101,53 @@ pub enum Format {
     Rc1,
 }
 
-/// Reads one file.
+/// An incremental parser for one file.
 #[derive(Debug, Default)]
 pub struct Reader {
     window: Window,
     format: Option<Format>,
     rc1: Rc1,
-    /// Where the bytes begin that are no record, if the last ones were none.
+    /// The offset at which the current damaged range began.
     damage: Option<u64>,
-    /// The next frame must stand anywhere behind here, and not here.
-    lost: bool,
-    /// The damage at hand has a hole: see `group.rs`.
+    /// Whether the frame boundary is lost, so that the reader is searching byte by byte.
+    is_searching: bool,
+    /// Whether the current damaged range has a hole (`group.rs`).
     has_hole: bool,
-    /// The nodes of the record at hand; kept for its capacity.
+    /// The node IDs of the current record. It is a field so that its allocation is reused.
     nodes: Vec<NodeId>,
     owner: Option<OwnerRecord>,
     /// `None` if the file shares no bodies.
     recent_bodies: Option<RecentBodies>,
 }
 
-/// What stands at a place.
-enum Look {
+/// What the reader sees at its current offset.
+enum Peeked {
     Frame(FrameHeader),
-    /// A valid header, and a payload that is not the one it was made for.
+    /// A valid frame header whose payload fails its checksum.
     BadPayload(FrameHeader),
-    Nothing,
-    /// The rest of a possible frame is not there yet.
-    Cut,
+    Invalid,
+    /// A possible frame whose remaining bytes are not buffered.
+    Incomplete,
 }
 
 impl Reader {
-    /// A reader at the beginning of a file.
+    /// Creates a reader at the beginning of a file.
     pub fn new() -> Reader {
         Reader::default()
     }
 
-    /// Lets `read` put bytes into the reader's buffer, as `Read::read` does; 0 bytes are the end of the file.
+    /// Calls `read` to add bytes to the reader's buffer. As with `Read::read`, 0 means the end of the file.
     pub fn fill(&mut self, read: impl FnOnce(&mut [u8]) -> io::Result<usize>) -> io::Result<usize> {
         self.window.fill(read)
     }
 
-    /// How the file is written; known once anything but [`Next::NeedMore`] was returned for a file that is not
-    /// empty.
+    /// Returns the file's format. It is known once anything but [`Next::NeedMore`] was returned for a file
+    /// that is not empty.
     pub fn format(&self) -> Option<Format> {
         self.format
     }
 
-    /// What is next. After [`Next::NeedMore`] the reader must be filled.
+    /// Returns the next item. After [`Next::NeedMore`], call [`Reader::fill`].
     pub fn advance(&mut self) -> Result<Next<'_>, ReadError> {
         if self.format.is_none() {
             match self.recognise().map_err(ReadError::Header)? {
@@ -164,8 +164,8 @@ impl Reader {
         }
     }
 
-    /// Tells the format by the first bytes. A file without a whole header, or of zeros, is an empty one: nothing
-    /// was ever written to it that anybody was told of.
+    /// Detects the format from the first bytes. A file that is shorter than a header, or all zeros, counts as
+    /// empty, because no write to it was ever confirmed.
     fn recognise(&mut self) -> Result<Option<Format>, HeaderError> {
         let rest = self.window.rest();
         if rest.first() == Some(&b'*') {
@@ -181,7 +181,7 @@ impl Reader {
         Ok(Some(Format::Framed { header, damaged }))
     }
 
-    /// Zeros to the end are an empty file, unless something else follows.
+    /// Handles a file that begins with zeros: it counts as empty unless other bytes follow.
     fn recognise_zeros(&self) -> Result<Option<Format>, HeaderError> {
         match self.window.rest().iter().any(|byte| *byte != 0) {
             true => Err(HeaderError::NotOurs),
@@ -193,21 +193,21 @@ impl Reader {
         loop {
             let at = self.window.offset();
             let frames = Frames { salt, at, bytes: self.window.rest() };
-            match self.look(salt) {
-                Look::Frame(_) if self.has_hole => {
+            match self.peek(salt) {
+                Peeked::Frame(_) if self.has_hole => {
                     let Some(len) = frames.rest_of_group().or(self.window.ended().then_some(0)) else {
                         return Next::NeedMore;
                     };
                     self.has_hole = false;
                     self.window.take(len);
                 }
-                Look::Frame(header) => {
-                    self.lost = false;
+                Peeked::Frame(header) => {
+                    self.is_searching = false;
                     if let Some(from) = self.damage.take() {
                         return Next::Damaged { at: from, len: at - from };
                     }
                     match frames.group(header) {
-                        Group::Kept => return self.record(header),
+                        Group::Load => return self.record(header),
                         Group::Incomplete if !self.window.ended() => return Next::NeedMore,
                         Group::Incomplete => return Next::End { at, tail: self.window.end_offset() - at },
                         Group::Torn(len) => {
@@ -216,44 +216,46 @@ impl Reader {
                         }
                     }
                 }
-                // A header that was reached frame by frame can be trusted. One that was found by searching is,
-                // once in 16 million, none: its length must not make us skip anything.
-                Look::BadPayload(header) if !self.lost => {
+                // A header that was reached frame by frame can be trusted. One that was found by searching is
+                // a false match once in 16 million, so its length must not be used to skip bytes.
+                Peeked::BadPayload(header) if !self.is_searching => {
                     self.damage.get_or_insert(at);
                     self.window.take(FRAME_HEADER_LEN + header.len as usize);
                 }
-                Look::Cut if !self.window.ended() => return Next::NeedMore,
+                Peeked::Incomplete if !self.window.ended() => return Next::NeedMore,
                 _ if self.window.rest().is_empty() => {
                     let at = self.damage.unwrap_or(at);
                     return Next::End { at, tail: self.window.end_offset() - at };
                 }
-                Look::BadPayload(_) | Look::Nothing | Look::Cut => {
-                    self.has_hole |= !self.lost && kind == FileKind::Log && frames.is_hole(0);
+                Peeked::BadPayload(_) | Peeked::Invalid | Peeked::Incomplete => {
+                    self.has_hole |= !self.is_searching && kind == FileKind::Log && frames.is_hole(0);
                     self.damage.get_or_insert(at);
-                    self.lost = true;
+                    self.is_searching = true;
                     self.window.take(1);
                 }
             }
         }
     }
 
-    fn look(&self, salt: u64) -> Look {
+    fn peek(&self, salt: u64) -> Peeked {
         let (at, rest) = (self.window.offset(), self.window.rest());
-        let Some((bytes, behind)) = rest.split_first_chunk::<FRAME_HEADER_LEN>() else { return Look::Cut };
-        let Some(header) = FrameHeader::decode(salt, at, bytes) else { return Look::Nothing };
-        match behind.get(..header.len as usize) {
-            None => Look::Cut,
-            Some(payload) if header.fits(salt, at, payload) => Look::Frame(header),
-            Some(_) => Look::BadPayload(header),
+        let Some((bytes, after)) = rest.split_first_chunk::<FRAME_HEADER_LEN>() else {
+            return Peeked::Incomplete;
+        };
+        let Some(header) = FrameHeader::decode(salt, at, bytes) else { return Peeked::Invalid };
+        match after.get(..header.len as usize) {
+            None => Peeked::Incomplete,
+            Some(payload) if header.matches_payload(salt, at, payload) => Peeked::Frame(header),
+            Some(_) => Peeked::BadPayload(header),
         }
     }
 
-    /// After [`Next::Unknown`]: the record, if it names the owner of a job.
+    /// Returns the ownership record, if the last [`Next::Unknown`] was one.
     pub(crate) fn owner_record(&self) -> Option<OwnerRecord> {
         self.owner
     }
 
-    /// Takes the frame at the front.
+    /// Consumes and decodes the valid frame at the current offset.
     fn record(&mut self, header: FrameHeader) -> Next<'_> {
         let at = self.window.offset();
         let len = FRAME_HEADER_LEN + header.len as usize;
@@ -268,7 +270,7 @@ impl Reader {
                 self.owner = OwnerRecord::decode(header.kind, payload);
                 Next::Unknown { at, kind: header.kind }
             }
-            // Its checksum says that it was written like this. Still it says nothing.
+            // The checksum matches, so the record was written like this, but its payload is malformed.
             Err(_) => Next::Damaged { at, len: len as u64 },
         }
     }

@@ -1,10 +1,11 @@
-//! What is remembered on disk: one record for each thing that a restart must know.
+//! The records of the append-only file, which hold everything that a restart must restore, and their
+//! encoding.
 //!
-//! A record is the payload of a frame (`frame.rs`), its kind stands in the frame's header. All integers are
-//! little-endian, instants are Unix milliseconds, job IDs have their packed form, node IDs are raw.
+//! A record is the payload of a frame (`frame.rs`), and its kind is in the frame's header. Integers are
+//! little-endian, instants are Unix milliseconds, job IDs are packed, and node IDs are raw bytes.
 //!
-//! Except for `Forgotten` and `Flushed`, records tell how things stand and not what changed: reading a part of
-//! the history again, on top of a later state, ends in that later state. The rewrite relies on it.
+//! Except for `Forgotten` and `Flushed`, records describe a state instead of a change. Replaying part of the
+//! history on top of a later state therefore ends in that later state. The rewrite relies on this.
 //!
 //! `Job`, kind 1:
 //!
@@ -16,7 +17,7 @@
 //! | 40         | 8    | when it is to be queued (again); all ones: never; 0: not known       |
 //! | 48         | 4    | delay, as [`Span32`]                                                 |
 //! | 52         | 4    | retry, as [`Span32`]                                                 |
-//! | 56         | 2    | copies asked for                                                     |
+//! | 56         | 2    | replicas requested                                                   |
 //! | 58         | 2    | nacks                                                                |
 //! | 60         | 2    | additional deliveries                                                |
 //! | 62         | 1    | flags, those of [`JobImage`]                                         |
@@ -24,14 +25,15 @@
 //! | 64         | 4    | Q, length of the queue name                                          |
 //! | 68         | 4    | N, number of nodes                                                   |
 //! | 72         | Q    | queue name                                                           |
-//! | 72+Q       | 20 N | nodes that may hold a copy                                           |
+//! | 72+Q       | 20 N | nodes that may hold a replica                                        |
 //! | 72+Q+20N   | rest | body                                                                 |
 //!
 //! `Job` with extras, kind 10: four bytes, the length of the extras; the extras as in `types/extras.rs`; then as kind 1.
 //!
 //! A job or a retained job whose body is spilled has an empty body, and the reference among its extras (`segment.rs`).
 //!
-//! `Trace`, kind 11: job ID, eight bytes when the trace is forgotten, then extras as in `types/extras.rs`.
+//! `Trace`, kind 11, a completion record: job ID, eight bytes of expiry time, then extras as in
+//! `types/extras.rs`.
 //!
 //! `Standing`, kind 2:
 //!
@@ -50,9 +52,9 @@
 //! |---------|------|--------------------------------------------------------------------|
 //! | 0       | 24   | job ID                                                             |
 //! | 24      | 8    | expiry (0 in `Holders`)                                            |
-//! | 32      | 4    | N, number of nodes that may hold a copy                            |
+//! | 32      | 4    | N, number of nodes that may hold a replica                         |
 //! | 36      | 4    | M, number of nodes that confirmed the acknowledgement              |
-//! | 40      | 20 N | nodes that may hold a copy                                         |
+//! | 40      | 20 N | nodes that may hold a replica                                      |
 //! | 40+20N  | 20 M | nodes that confirmed                                               |
 //!
 //! `Forgotten`, kind 5: job ID. `Pause`, kind 6: one byte, 1 for input plus 2 for output, then the queue name.
@@ -65,23 +67,24 @@ use std::fmt;
 use crate::types::limits::MAX_BULK_LEN;
 use crate::types::{BodyArg, Ctime, Extras, JobId, JobImage, NodeId, Span32, UnixMillis};
 
-/// One thing to remember. Borrows its bytes.
+/// One record of the append-only file. It borrows the bytes from which it was decoded.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Record<'a> {
     /// A job as this node knows it. Replaces all earlier records of the job.
     Job(JobRecord<'a>),
-    /// A known job was queued, delivered, given back or taken out: how it stands now.
+    /// The new state of a known job that was queued, delivered, returned or dequeued.
     Standing(Standing),
-    /// Other nodes may hold a known job now.
+    /// The new set of holders of a known job.
     Holders {
         /// Which job.
         id: JobId,
-        /// All nodes that may hold a copy.
+        /// All nodes that may hold a replica.
         holders: Cow<'a, [NodeId]>,
     },
-    /// A job is done. Outlives the job's body: other holders must be told before it is forgotten. The job itself need not be known.
+    /// A job was acknowledged. The record outlives the job's body, because the other holders must be informed
+    /// before the job is forgotten. The job itself need not be known.
     Acked(Acked<'a>),
-    /// A job is gone, whatever its state was. It need not be known.
+    /// A job was deleted, whatever its state was. The job need not be known.
     Forgotten {
         /// Which job.
         id: JobId,
@@ -92,28 +95,29 @@ pub enum Record<'a> {
         queue: Cow<'a, [u8]>,
         /// Whether jobs are refused.
         input: bool,
-        /// Whether jobs are kept back.
+        /// Whether delivery is suspended.
         output: bool,
     },
     /// All jobs and pauses are forgotten.
     Flushed,
-    /// The last record of a base: it is whole.
+    /// The last record of a base, which shows that the base is complete. Logs use it for the marks of
+    /// `group.rs` and `overlap.rs`.
     End {
-        /// How many records stand before it.
+        /// The number of records before it.
         records: u64,
     },
-    /// How a job ended. Outlives the job, and says nothing about it but that it is over.
+    /// A completion record: how a job ended. It outlives the job, and holds nothing else about the job.
     ///
-    /// With `until` 0 it is no outcome: its extras, if it has any, are the failures of a live job.
+    /// If `until` is 0, the record is not an outcome: its extras, if any, are the failures of a live job.
     Trace {
         /// Which job.
         id: JobId,
-        /// When this is forgotten.
+        /// When the record expires.
         until: UnixMillis,
         /// Reason, time and result.
         extras: Extras<'a>,
     },
-    /// What turns the IDs of jobs that were added here into their places in memory. It only makes loading fast.
+    /// The key that maps the IDs of locally added jobs to their slots in memory. It only speeds up loading.
     Slots {
         /// The key.
         key: [u64; 2],
@@ -125,7 +129,8 @@ pub enum Record<'a> {
 pub struct JobRecord<'a> {
     /// The job. Its state is [`JobRecord::ACTIVE`] or [`JobRecord::QUEUED`].
     pub image: JobImage<'a>,
-    /// When it is to be queued (again); NEVER: not by itself; [`JobRecord::DUE_UNKNOWN`] in files of RC1.
+    /// When the job is to be queued or requeued. `NEVER` means not automatically. RC1 files give
+    /// [`JobRecord::DUE_UNKNOWN`].
     pub requeue_at: UnixMillis,
 }
 
@@ -136,20 +141,20 @@ impl JobRecord<'_> {
     pub const QUEUED: u8 = 2;
     /// The bit of the flags that says that this node delivered the job.
     pub const DELIVERED: u8 = 4;
-    /// The file does not say when the job is due.
+    /// The value of `requeue_at` if the file does not say when the job is due.
     pub const DUE_UNKNOWN: UnixMillis = UnixMillis(0);
 }
 
-/// Where a job is in its life, without what never changes.
+/// The mutable part of a job's state.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Standing {
     /// Which job.
     pub id: JobId,
-    /// When it is to be queued (again); NEVER: not by itself.
+    /// When the job is to be queued or requeued. `NEVER` means not automatically.
     pub requeue_at: UnixMillis,
-    /// How often a worker gave it back.
+    /// How often a worker returned the job with NACK.
     pub nacks: u16,
-    /// How often it was queued again otherwise.
+    /// How often the job was requeued for any other reason.
     pub additional_deliveries: u16,
     /// Flags as in [`JobImage`].
     pub flags: u8,
@@ -157,25 +162,25 @@ pub struct Standing {
     pub queued: bool,
 }
 
-/// An acknowledgement that others may still have to be told of.
+/// An acknowledgement that may not have reached all holders yet.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Acked<'a> {
     /// Which job.
     pub id: JobId,
     /// When the job, and so its acknowledgement, is forgotten in any case.
     pub expires_at: UnixMillis,
-    /// The nodes that may hold a copy.
+    /// The nodes that may hold a replica.
     pub holders: Cow<'a, [NodeId]>,
-    /// The nodes that know that the job is done.
+    /// The nodes that have confirmed the acknowledgement.
     pub confirmed: Cow<'a, [NodeId]>,
 }
 
-/// Why a payload is no record of its kind.
+/// Why a payload cannot be decoded.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum RecordError {
     /// The lengths inside do not add up to the length of the payload.
     Lengths,
-    /// A field holds a value that has no meaning.
+    /// The named field holds an invalid value.
     Field(&'static str),
 }
 
@@ -212,7 +217,7 @@ pub const MAX_PAYLOAD: usize =
     4 + Extras::MAX_LEN + JOB_FIXED + 2 * MAX_BULK_LEN + JobImage::MAX_NODES * NODE_LEN;
 
 impl<'a> Record<'a> {
-    /// The number that stands for this kind of record in a frame.
+    /// Returns the kind that identifies this record in a frame header.
     pub fn kind(&self) -> u8 {
         match self {
             Record::Job(job) if job.image.extras.is_empty() => JOB,
@@ -229,7 +234,7 @@ impl<'a> Record<'a> {
         }
     }
 
-    /// Which job the record is about, if it is about one.
+    /// Returns the ID of the job that the record concerns, if any.
     pub fn job_id(&self) -> Option<JobId> {
         match self {
             Record::Job(job) => Some(job.image.id),
@@ -265,8 +270,8 @@ impl<'a> Record<'a> {
         }
     }
 
-    /// Reads a payload; `None` if the kind is of a later version. Queue and body stay where they are; node IDs are put
-    /// into `nodes`, so that reading allocates nothing.
+    /// Decodes a payload. Returns `None` for a kind of a later version. The queue name and the body borrow
+    /// from `payload`, and node IDs are stored in `nodes`, so that decoding need not allocate.
     pub fn decode(
         kind: u8,
         payload: &'a [u8],
@@ -320,7 +325,8 @@ fn encode_job(job: &JobRecord<'_>, out: &mut Vec<u8>) {
         out.extend_from_slice(&(image.extras.bytes().len() as u32).to_le_bytes());
         out.extend_from_slice(image.extras.bytes());
     }
-    // One array for the fixed part: a single bounds check and copy on the way of every ADDJOB.
+    // Builds the fixed part in one array, so that this hot path of ADDJOB needs a single bounds check and
+    // copy.
     let mut fixed = [0; JOB_FIXED];
     fixed[..24].copy_from_slice(image.id.bytes());
     fixed[24..32].copy_from_slice(&image.ctime.0.to_le_bytes());
@@ -342,7 +348,8 @@ fn encode_job(job: &JobRecord<'_>, out: &mut Vec<u8>) {
     out.extend_from_slice(image.body.bytes());
 }
 
-/// The body at the end of a payload, if that is the record of a job whose ID may be derived from another job's.
+/// Returns the body at the end of a payload, if the payload is a job whose ID may be derived from another
+/// job's.
 pub(super) fn derived_body(kind: u8, mut payload: &[u8]) -> Option<&[u8]> {
     let number =
         |bytes: &[u8], at: usize| Some(u32::from_le_bytes(*bytes.get(at..)?.first_chunk()?) as usize);
@@ -361,7 +368,8 @@ fn decode_extras<'a>(input: &mut &'a [u8]) -> Result<Extras<'a>, RecordError> {
     extras.filter(|extras| !extras.is_empty()).ok_or(RecordError::Field("extras"))
 }
 
-/// A job takes all bytes that there are. It is put into the result at once: it is long, and a file has millions.
+/// Decodes a job, whose body extends to the end of `input`. It has the return type of `Record::decode` to
+/// avoid a move, because the value is large and a file holds millions of jobs.
 fn decode_job<'a>(
     mut input: &'a [u8],
     extras: Extras<'a>,

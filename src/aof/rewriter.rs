@@ -1,17 +1,19 @@
-//! Making a base, and the log that goes with it, beside a log that is being written.
+//! The file operations of an AOF rewrite, which creates a new base (snapshot) and its log while the server
+//! keeps appending.
 //!
-//! The steps of a rewrite, of which the loop performs 2 and 3 and this file the others:
+//! A rewrite has five steps. The event loop performs 2 and 3, and this file the others:
 //!
-//! 1. log N is made, empty, and its name is made durable ([`Rewriter::make_log`]);
-//! 2. from a moment that the loop chooses, records go to log N;
-//! 3. the loop walks over all that it knows, in slices, and gives the records here ([`Rewriter::write`]). What
-//!    changes meanwhile is in log N too, and reading it on top of a later state ends in the right one;
-//! 4. once log N is durable up to the end of the walk, base N gets its `End`, is synced, and gets its name ([`Rewriter::finish`]); the name is made durable;
+//! 1. log N is created, empty, and its name is made durable ([`Rewriter::make_log`]);
+//! 2. from a moment that the event loop chooses, records go to log N;
+//! 3. the event loop scans its state in batches, and passes the records to [`Rewriter::write`]. Concurrent
+//!    changes are also in log N, and replaying them on top of a later state gives the right result;
+//! 4. once log N is durable up to the end of the scan, base N gets its `End` record, is synced and is renamed
+//!    ([`Rewriter::finish`]), and the new name is made durable;
 //! 5. files with a lower number are removed.
 //!
-//! Until the rename in 4 is durable, the old base and all logs are the truth, and they are all there. While a
-//! rewrite runs, the disk holds the old base, the logs and the new base: at most twice what is known, plus what
-//! was logged since the last rewrite.
+//! Until the rename in step 4 is durable, the old base and all logs remain on disk and are authoritative.
+//! During a rewrite, the disk holds the old base, the logs and the new base: at most twice the live data,
+//! plus what was logged since the last rewrite.
 
 use std::io;
 
@@ -24,30 +26,30 @@ use super::shared_bodies::BodySharing;
 use super::writer::{Failure, LogFile};
 use crate::types::{NodeId, UnixMillis};
 
-/// What a new file says of itself.
+/// The header fields of a new file.
 #[derive(Clone, Copy, Debug)]
 pub struct Origin {
-    /// When it is made.
+    /// The creation time.
     pub created: UnixMillis,
-    /// By whom.
+    /// The node that writes the file.
     pub node: NodeId,
-    /// Random bytes that nobody is told.
+    /// The random, secret seed of the file's checksums.
     pub salt: u64,
 }
 
-/// Makes files.
+/// Creates logs and bases, and removes the files that they replace.
 #[derive(Debug)]
 pub struct Rewriter<L: FileLayer> {
     layer: L,
     names: Names,
     base: Option<Unfinished<L::File>>,
-    /// Sync the base each time so much was written; 0: only at its end.
-    sync_each: u64,
-    /// The base in force is a file of RC1.
+    /// The number of bytes between syncs of the base, or 0 to sync only at its end.
+    sync_interval_bytes: u64,
+    /// Whether the current base is a file of Disque 1.0-rc1.
     replaces_rc1: bool,
-    /// The records of new files may refer to segments.
+    /// Whether the records of new files may refer to segments.
     allows_references: bool,
-    /// They may do that, and share bodies.
+    /// Whether they may also share bodies.
     shares_bodies: bool,
 }
 
@@ -59,7 +61,7 @@ struct Unfinished<F> {
     synced: u64,
 }
 
-/// A base under its name.
+/// A completed base that has its final name.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Finished {
     /// Its number.
@@ -68,62 +70,64 @@ pub struct Finished {
     pub size: u64,
 }
 
-/// How much of a base is written between syncs. Small enough that a sync of the log, which may have to wait for
-/// it, does not wait long.
+/// How much of a base is written between syncs. It is small because a sync of the log may have to wait for a
+/// sync of the base.
 pub const BASE_SYNC_BYTES: u64 = 4 << 20;
 
 impl<L: FileLayer> Rewriter<L> {
-    /// Makes files with these names, in the place of `chain`.
+    /// Creates a rewriter whose files will replace those of `chain`.
     pub fn new(layer: L, names: Names, chain: &Chain) -> Rewriter<L> {
         let replaces_rc1 = chain.base == Some(Base::Rc1);
         Rewriter {
             layer,
             names,
             base: None,
-            sync_each: BASE_SYNC_BYTES,
+            sync_interval_bytes: BASE_SYNC_BYTES,
             replaces_rc1,
             allows_references: false,
             shares_bodies: false,
         }
     }
 
-    /// Whether the next files get the format in which records may refer to segments. Earlier releases refuse it.
+    /// Sets whether new files get the format in which records may refer to segments. Earlier releases refuse
+    /// it.
     pub fn allow_references(&mut self, allows: bool) {
         self.allows_references = allows;
     }
 
-    /// Whether the next files get the format in which records may also share bodies. Releases up to 0.4.0 refuse it.
+    /// Sets whether new files get the format in which records may also share bodies. Releases up to 0.4.0
+    /// refuse it.
     pub(crate) fn share_bodies(&mut self, shares: bool) {
         self.shares_bodies = shares;
     }
 
-    /// Whether a base is synced while it is written, or only at its end.
+    /// Sets whether a base is synced while it is written, or only at its end.
     pub fn set_incremental_sync(&mut self, incremental: bool) {
-        self.sync_each = if incremental { BASE_SYNC_BYTES } else { 0 };
+        self.sync_interval_bytes = if incremental { BASE_SYNC_BYTES } else { 0 };
     }
 
-    /// Makes an empty log, durably.
+    /// Creates an empty log, and makes the file and its name durable.
     pub fn make_log(&mut self, number: u64, origin: Origin) -> Result<LogFile<L::File>, Failure> {
         let name = self.names.log(number);
         let header = FileHeader::new(FileKind::Log, number, origin.created, origin.salt, origin.node);
-        let file = self.make(&name, &header)?;
+        let file = self.create_with_header(&name, &header)?;
         self.call("fsync", |layer| layer.sync(&file))?;
         self.call("fsync of the directory", FileLayer::sync_dir)?;
         Ok(LogFile { file, number, size: HEADER_LEN as u64 })
     }
 
-    /// Begins a base and gives up an unfinished one.
+    /// Starts a new base, and discards an unfinished one.
     pub fn begin(&mut self, number: u64, origin: Origin) -> Result<(), Failure> {
         self.give_up();
         let name = self.names.unfinished_base(number);
         let header = FileHeader::new(FileKind::Base, number, origin.created, origin.salt, origin.node);
-        let file = self.make(&name, &header)?;
+        let file = self.create_with_header(&name, &header)?;
         let size = HEADER_LEN as u64;
         self.base = Some(Unfinished { file, number, size, synced: size });
         Ok(())
     }
 
-    fn make(&mut self, name: &str, header: &FileHeader) -> Result<L::File, Failure> {
+    fn create_with_header(&mut self, name: &str, header: &FileHeader) -> Result<L::File, Failure> {
         let file = self.call("open", |layer| layer.create(name))?;
         let bytes = if self.shares_bodies {
             header.encode_as(MAJOR_WITH_SHARED_BODIES)
@@ -140,7 +144,7 @@ impl<L: FileLayer> Rewriter<L> {
         write_all(&mut self.layer, &base.file, base.size, bytes)
             .map_err(|error| Failure::new("write", &error))?;
         base.size += bytes.len() as u64;
-        if self.sync_each > 0 && base.size - base.synced >= self.sync_each {
+        if self.sync_interval_bytes > 0 && base.size - base.synced >= self.sync_interval_bytes {
             base.synced = base.size;
             let file = base.file.clone();
             self.call("fsync", |layer| layer.sync(&file))?;
@@ -148,9 +152,10 @@ impl<L: FileLayer> Rewriter<L> {
         Ok(())
     }
 
-    /// The base is whole: it gets its name, and what it stands for goes. An error before the name is durable
-    /// leaves the old files in force; then the base may have its name all the same, which is no harm. One that has not
-    /// got it is removed: the disk may be full.
+    /// Syncs the completed base, renames it, and removes the files that it replaces.
+    ///
+    /// After an error the old files remain valid. The base may have been renamed nevertheless, which is
+    /// harmless. If it was not, it is removed, because the disk may be full.
     pub fn finish(&mut self) -> Result<Finished, Failure> {
         let base = self.base.as_ref().expect("a base was begun");
         let (file, finished) = (base.file.clone(), Finished { number: base.number, size: base.size });
@@ -172,14 +177,15 @@ impl<L: FileLayer> Rewriter<L> {
     pub fn tidy(&mut self) {
         let Ok(listed) = self.layer.list() else { return };
         let Ok(chain) = self.names.chain(&listed) else { return };
-        self.tidy_leftovers(&chain);
-        // Only the file that was loaded. Another one with its name is not known to be in the base.
+        self.remove_leftovers(&chain);
+        // Renames the RC1 file only if it was loaded. The base may lack the jobs of another file with that
+        // name.
         if matches!(chain.base, Some(Base::Framed(_))) && std::mem::take(&mut self.replaces_rc1) {
             let _ = self.layer.rename(&self.names.rc1(), &self.names.replaced_rc1());
         }
     }
 
-    pub(super) fn tidy_leftovers(&mut self, chain: &Chain) {
+    pub(super) fn remove_leftovers(&mut self, chain: &Chain) {
         for name in &chain.leftovers {
             let _ = self.layer.remove(name);
         }
@@ -189,7 +195,7 @@ impl<L: FileLayer> Rewriter<L> {
         &mut self.layer
     }
 
-    /// Gives up the base that was begun, if any.
+    /// Discards the unfinished base, if there is one.
     pub fn give_up(&mut self) {
         if let Some(base) = self.base.take() {
             let name = self.names.unfinished_base(base.number);
@@ -206,7 +212,7 @@ impl<L: FileLayer> Rewriter<L> {
     }
 }
 
-/// Frames the records of a base. The walk over all jobs and queues owns it.
+/// Frames the records of a base. The scan over all jobs and queues owns it.
 #[derive(Clone, Debug)]
 pub struct BaseFrames {
     framer: Framer,
@@ -216,7 +222,7 @@ pub struct BaseFrames {
 }
 
 impl BaseFrames {
-    /// For a base whose file has this salt.
+    /// Creates the framer for a base with this salt.
     pub fn new(salt: u64) -> BaseFrames {
         BaseFrames {
             framer: Framer::new(salt, HEADER_LEN as u64),
@@ -226,7 +232,7 @@ impl BaseFrames {
         }
     }
 
-    /// Says whether its file has the format for shared bodies.
+    /// Sets whether the base has the format that allows shared bodies.
     pub(crate) fn sharing_bodies(self, shares: bool) -> BaseFrames {
         BaseFrames { sharing: shares.then(BodySharing::default), ..self }
     }
@@ -239,7 +245,7 @@ impl BaseFrames {
         self.records += 1;
     }
 
-    /// The same for a record of any kind.
+    /// Like `add`, but also accepts ownership records, and deduplicates bodies if the base allows that.
     #[doc(hidden)]
     pub fn add_entry(&mut self, entry: &Entry<'_>, out: &mut Vec<u8>) {
         self.payload.clear();
@@ -251,7 +257,7 @@ impl BaseFrames {
         self.records += 1;
     }
 
-    /// Appends the last record, which says that the base is whole.
+    /// Appends the `End` record, which marks the base as complete.
     pub fn end(mut self, out: &mut Vec<u8>) {
         let records = self.records;
         self.add(&Record::End { records }, out);

@@ -8,9 +8,10 @@
 //! | 4      | 4    | CRC-32C of the whole body           |
 //! | 8      | n    | body                                |
 //!
-//! A record of the log holds segment, offset, length and the segment's key, which is a hash of the node, the time and the jobs.
-//! Both checksums cover these four as well, so a body is valid in one place of one file only. The reader takes the key from the
-//! record, so jobs can share a body, and a node with another ID can load the files.
+//! The job's AOF record holds the segment number, the offset, the length and the segment's key, which is a
+//! hash of the node, the time and the jobs. Both checksums cover these four values too, so a body is valid at
+//! only one offset of one file. The reader takes the key from the record, so jobs can share a body, and a
+//! node with another ID can load the files.
 //!
 //! No record names a segment before it is durable, so a segment needs no temporary name.
 
@@ -23,15 +24,15 @@ use super::segment_header::{SEGMENT_HEADER_LEN, SegmentFault, fault_of, header, 
 use super::writer::Failure;
 use crate::types::{ReadFailure, SegmentKey, SpilledBody};
 
-/// How much is written at once.
-const PIECE: usize = 256 << 10;
+/// The size of the write buffer. Bodies of at least this size are written directly.
+const WRITE_BUFFER_LEN: usize = 256 << 10;
 
 /// A body that is to go into a segment.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum BodySource<'a> {
     Bytes(&'a [u8]),
     Shared(&'a Arc<Vec<u8>>),
-    /// In another segment.
+    /// A body that is moved from another segment.
     Spilled(SpilledBody),
 }
 
@@ -47,13 +48,13 @@ impl BodySource<'_> {
 
 #[derive(Debug)]
 enum Part {
-    /// From this offset on in the segment's own buffer.
+    /// The body starts at this offset in `NewSegment::copied`.
     Copied(usize),
     Shared(Arc<Vec<u8>>),
     Spilled(SpilledBody),
 }
 
-/// What a new segment is to hold.
+/// The planned contents of a segment that has not been written yet.
 #[derive(Debug)]
 #[non_exhaustive]
 pub struct NewSegment {
@@ -64,11 +65,12 @@ pub struct NewSegment {
     copied: Vec<u8>,
 }
 
-/// The bodies that a new segment lacks because their old segments could not be read, by their old places.
+/// The bodies that a new segment lacks because they could not be read from their old segments, by their old
+/// locations.
 pub type Unmoved = Vec<(SpilledBody, ReadFailure)>;
 
 impl NewSegment {
-    /// `capacity` is about how many bytes will be copied.
+    /// Creates an empty segment. `capacity` estimates how many bytes will be copied into it.
     pub(crate) fn new(number: u32, key: SegmentKey, capacity: usize) -> NewSegment {
         NewSegment {
             number,
@@ -79,17 +81,18 @@ impl NewSegment {
         }
     }
 
-    /// Its number.
+    /// Returns the segment's number.
     pub fn number(&self) -> u32 {
         self.number
     }
 
-    /// The size of its file.
+    /// Returns the size that the file will have.
     pub fn size(&self) -> u64 {
         self.size
     }
 
-    /// Whether it takes its bodies from other segments, and so frees more than it takes.
+    /// Returns whether the bodies come from other segments, so that writing this one frees more space than it
+    /// uses.
     pub fn is_compaction(&self) -> bool {
         matches!(self.parts.first(), Some((_, Part::Spilled(_))))
     }
@@ -111,7 +114,7 @@ impl NewSegment {
         self.parts.len() - 1
     }
 
-    /// The place of the body with this index, if that body is `source`.
+    /// Returns the location of the body with this index, if that body equals `source`.
     pub(crate) fn place_of(&self, index: usize, source: BodySource<'_>) -> Option<SpilledBody> {
         let (at, part) = &self.parts[index];
         let is_equal = match (part, source) {
@@ -128,7 +131,7 @@ impl NewSegment {
         &self.copied[start..][..at.len as usize]
     }
 
-    /// Writes the file and makes it durable. After a failure it is removed, if that is possible.
+    /// Writes the file and makes it durable. After a failure, tries to remove the file.
     pub fn write<L: FileLayer>(&self, layer: &mut L, names: &Names) -> Result<Unmoved, Failure> {
         let name = names.segment(self.number);
         let written = self.write_file(layer, names, &name);
@@ -162,9 +165,10 @@ impl NewSegment {
             };
             let (head, whole) = checksums(*at, body);
             buffer.extend(head.into_iter().chain(whole));
-            let (buffered, direct) = body.split_at(if body.len() < PIECE { body.len() } else { 0 });
+            let (buffered, direct) =
+                body.split_at(if body.len() < WRITE_BUFFER_LEN { body.len() } else { 0 });
             buffer.extend_from_slice(buffered);
-            if buffer.len() >= PIECE || !direct.is_empty() {
+            if buffer.len() >= WRITE_BUFFER_LEN || !direct.is_empty() {
                 write(layer, &buffer)?;
                 write(layer, direct)?;
                 buffer.clear();
@@ -177,14 +181,15 @@ impl NewSegment {
     }
 }
 
-/// The checksums of the head of a body, and of all bytes that are given.
+/// Computes the checksums of the head (the first 256 bytes) of `body`, and of all of `body`.
 fn checksums(at: SpilledBody, body: &[u8]) -> ([u8; 4], [u8; 4]) {
     let (head, rest) = body.split_at(body.len().min(SpilledBody::HEAD));
     let of_head = crc32c::crc32c_append(crc32c::crc32c(&at.to_bytes()), head);
     (of_head.to_le_bytes(), crc32c::crc32c_append(of_head, rest).to_le_bytes())
 }
 
-/// Verifies what was read at a body's place, its checksums and either its head or all of it, and returns the body's bytes.
+/// Verifies the bytes read at a body's location, and returns them without the checksums. `read` holds the
+/// checksums, followed by the body's head or the whole body.
 pub(crate) fn verify_body(at: SpilledBody, mut read: Vec<u8>) -> Result<Vec<u8>, ReadFailure> {
     let (stored, body) = read.split_at(SpilledBody::CHECKSUMS);
     let (head, whole) = checksums(at, body);
@@ -205,7 +210,7 @@ fn read_body<L: FileLayer>(
     read_body_with_reason(layer, file, at, wanted).map_err(|(failure, _)| failure)
 }
 
-/// The same, with the reason of a failure in words.
+/// Like `read_body`, but a failure also has a description for the operator.
 pub(crate) fn read_body_with_reason<L: FileLayer>(
     layer: &mut L,
     file: &L::File,
@@ -247,7 +252,8 @@ impl<F> Default for SegmentReader<F> {
 }
 
 impl<F> SegmentReader<F> {
-    /// Reads `wanted` bytes of a body: its head, or all. A missing file may be put back, so that is no corruption.
+    /// Reads `wanted` bytes of a body: its head, or all of it. A missing file counts as unreadable instead of
+    /// corrupt, because an operator may restore it.
     pub fn read<L: FileLayer<File = F>>(
         &mut self,
         layer: &mut L,
@@ -257,12 +263,12 @@ impl<F> SegmentReader<F> {
     ) -> Result<Vec<u8>, ReadFailure> {
         let file = self.open(layer, names, at.segment).map_err(|_| ReadFailure::Unreadable)?;
         let result = read_body(layer, file, at, wanted);
-        // The next read must find a file that is put in this one's place.
+        // Closes the file after an error, so that the next read finds a replacement.
         self.open.take_if(|_| result.is_err());
         result
     }
 
-    /// Why a body is not in its file, if the file's header or size show that.
+    /// Explains why a body cannot be read, if the file's header or size shows the reason.
     pub(crate) fn fault<L: FileLayer<File = F>>(
         &mut self,
         layer: &mut L,
@@ -282,7 +288,7 @@ impl<F> SegmentReader<F> {
     }
 }
 
-/// The numbers and sizes of the segments in a directory. Reads none of them.
+/// Lists the numbers and sizes of the segments in a directory, without reading their contents.
 pub fn list_segments<L: FileLayer>(layer: &mut L, names: &Names) -> io::Result<Vec<(u32, u64)>> {
     let listed = uninterrupted(|| layer.list())?;
     let mut segments = Vec::new();

@@ -1,4 +1,5 @@
-//! The header of a segment: which segment a file is, and whether it was emptied on purpose.
+//! The header of a segment, a file of spilled job bodies (`segment.rs`). It identifies the segment, and shows
+//! whether it was emptied on purpose.
 //!
 //! | offset | size | field                                                          |
 //! |--------|------|----------------------------------------------------------------|
@@ -22,11 +23,11 @@ type Header = [u8; SEGMENT_HEADER_LEN as usize];
 const MAGIC: [u8; 8] = *b"DQAOFSEG";
 const MAGIC_EMPTIED: [u8; 8] = *b"DQAOFEND";
 
-/// Why a file does not have a body that a record places in it. The right file may still be put back.
+/// Why a segment file lacks a body that a record refers to. An operator may still restore the right file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum SegmentFault {
     CutOff,
-    /// Another node wrote it, or this one at another time.
+    /// Another node wrote the file, or this node did at another time.
     Foreign,
 }
 
@@ -35,11 +36,12 @@ pub(crate) enum SegmentFault {
 pub(crate) enum Emptied {
     /// It was emptied to free a full disk.
     Marked(SegmentKey),
-    /// Release 0.2 left no mark, so it may as well have been cut off.
+    /// The segment has no mark, because release 0.2 wrote none. It may equally have been truncated by
+    /// accident.
     Unmarked,
 }
 
-/// The key of a segment that a node writes at this time for these jobs.
+/// Computes the key of the segment that a node writes at this time for these jobs.
 pub(crate) fn segment_key(node: NodeId, now: UnixMillis, jobs: impl Iterator<Item = JobId>) -> SegmentKey {
     let start = crc32c::crc32c_append(crc32c::crc32c(node.bytes()), &now.0.to_le_bytes());
     let [key @ .., _] = jobs.fold(start, |sum, id| crc32c::crc32c_append(sum, id.bytes())).to_le_bytes();
@@ -55,7 +57,7 @@ pub(super) fn header(number: u32, key: SegmentKey) -> Header {
     header
 }
 
-/// Fills `bytes` from this offset on. False if the file ends before.
+/// Fills `bytes` from this offset on. Returns false if the file is too short.
 pub(super) fn read_exactly<L: FileLayer>(
     layer: &mut L,
     file: &L::File,
@@ -72,7 +74,7 @@ pub(super) fn read_exactly<L: FileLayer>(
     Ok(true)
 }
 
-/// What the header and the size of a file say against it having this body.
+/// Checks the header and the size of a file for a reason why it cannot hold this body.
 pub(super) fn fault_of<L: FileLayer>(
     layer: &mut L,
     file: &L::File,
@@ -86,7 +88,7 @@ pub(super) fn fault_of<L: FileLayer>(
     Ok((size < u64::from(at.offset) + at.size()).then_some(SegmentFault::CutOff))
 }
 
-/// Frees the space of a segment, and marks it so that it is not taken for one that was cut off.
+/// Frees the space of a segment, and marks it so that it is not mistaken for a truncated one.
 pub(crate) fn empty_segment<L: FileLayer>(layer: &mut L, name: &str) -> io::Result<()> {
     let file = uninterrupted(|| layer.open(name))?;
     let mark = |layer: &mut L| write_all(layer, &file, 0, &MAGIC_EMPTIED).and_then(|()| layer.sync(&file));
@@ -96,7 +98,7 @@ pub(crate) fn empty_segment<L: FileLayer>(layer: &mut L, name: &str) -> io::Resu
     marked.or_else(|_| mark(layer))
 }
 
-/// Whether the file with this name is the emptied segment with this number.
+/// Returns how the file was emptied, or `None` if it is not the emptied segment with this number.
 pub(crate) fn emptied<L: FileLayer>(layer: &mut L, name: &str, number: u32) -> io::Result<Option<Emptied>> {
     let (file, mut found) = (uninterrupted(|| layer.open(name))?, Header::default());
     if uninterrupted(|| layer.size(&file))? != SEGMENT_HEADER_LEN

@@ -1,12 +1,13 @@
-//! Equal bodies of derived jobs, such as those of a topic's queues, stored once. Only files of version 4 have these frames.
+//! Deduplicates the equal bodies of derived jobs, such as the jobs that a topic fans out to its queues,
+//! within one AOF file. Only files of major version 4 have these two kinds of frames:
 //!
 //! | kind | payload                                                                                   |
 //! |------|-------------------------------------------------------------------------------------------|
 //! | 64   | the kind of a job's record (1 byte), then its payload                                     |
 //! | 65   | the same without the body, then the offset of the frame of kind 64 that has it (8 bytes)  |
 //!
-//! Writer and reader both remember the latest bodies of kind 64, by one rule, so a file is still read in one pass. A record whose
-//! body was in a damaged frame counts as damaged.
+//! The writer and the reader keep the same sliding window of recent bodies of kind 64, so a file is still
+//! read in one pass. A record whose body was in a damaged frame counts as damaged.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -17,11 +18,13 @@ use crate::types::{BodyArg, NodeId};
 const WITH_BODY: u8 = 64;
 const WITHOUT_BODY: u8 = 65;
 
-/// A body is remembered while it and the later ones take no more than this, and as long as it is the last. Part of the format.
+/// The size of the sliding window in bytes. The newest body stays in it even if that body is larger. This
+/// value is part of the file format.
 const WINDOW: usize = 2 << 20;
-const LENGTHS: std::ops::RangeInclusive<usize> = 64..=64 << 20;
-/// So many records use one frame's body, which bounds what one damaged frame costs.
-const MOST_USES: u32 = 64;
+/// The lengths of the bodies that are shared.
+const SHARED_LENGTHS: std::ops::RangeInclusive<usize> = 64..=64 << 20;
+/// The most records that use one frame's body, which limits the loss from one damaged frame.
+const MAX_USES: u32 = 64;
 
 /// The latest bodies, each with the offset of its frame.
 #[derive(Clone, Debug, Default)]
@@ -36,13 +39,13 @@ impl RecentBodies {
         Some(&self.bodies[index].1)
     }
 
-    fn add(&mut self, offset: u64, body: &[u8], mut forget: impl FnMut(u64, &[u8])) {
+    fn add(&mut self, offset: u64, body: &[u8], mut on_evict: impl FnMut(u64, &[u8])) {
         self.bytes += body.len();
         while self.bytes > WINDOW
             && let Some((offset, oldest)) = self.bodies.pop_front()
         {
             self.bytes -= oldest.len();
-            forget(offset, &oldest);
+            on_evict(offset, &oldest);
         }
         self.bodies.push_back((offset, body.into()));
     }
@@ -76,15 +79,16 @@ impl RecentBodies {
     }
 }
 
-/// Frames the records of one file, and leaves out the bodies that it has just framed.
+/// Frames the records of one file, and replaces recently framed bodies with references.
 #[derive(Clone, Debug, Default)]
 pub(super) struct BodySharing {
     recent: RecentBodies,
-    /// By a body's checksum: its frame, and how many records use it.
+    /// Maps a body's checksum to the offset of its frame and the number of records that use it.
     by_checksum: BTreeMap<u32, (u64, u32)>,
 }
 
-/// A body that was just framed. The next record with the very same bytes needs no checksum and no comparison.
+/// The body that was framed last. If the next record has the identical slice, it needs no checksum and no
+/// comparison.
 #[derive(Clone, Copy)]
 pub(super) struct Framed<'a> {
     body: &'a [u8],
@@ -99,7 +103,8 @@ impl BodySharing {
         self.frame_with_body(framer, kind, payload.split_at(payload.len() - body.len()).into(), None, out);
     }
 
-    /// Frames the record of a job, which is given up to its body, and that body. `last` is the result of an earlier call.
+    /// Frames the record of a job, given as the payload before the body, and the body. `last` is the result
+    /// of an earlier call.
     pub(super) fn frame_with_body<'a>(
         &mut self,
         framer: &mut Framer,
@@ -108,7 +113,7 @@ impl BodySharing {
         last: Option<Framed<'a>>,
         out: &mut Vec<u8>,
     ) -> Option<Framed<'a>> {
-        let fits = LENGTHS.contains(&body.len()) && head.len() + body.len() < MAX_PAYLOAD;
+        let fits = SHARED_LENGTHS.contains(&body.len()) && head.len() + body.len() < MAX_PAYLOAD;
         if !fits || derived_body(kind, head).is_none() {
             framer.frame_parts(kind, &[head, body], out);
             return None;
@@ -122,7 +127,7 @@ impl BodySharing {
                 .is_some_and(|known| last.is_some_and(|last| last.source == source) || known == body)
         };
         if let Some((source, uses)) = by_checksum.get_mut(&checksum)
-            && *uses < MOST_USES
+            && *uses < MAX_USES
             && has_body(*source)
         {
             *uses += 1;

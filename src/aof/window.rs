@@ -1,24 +1,25 @@
-//! The part of a file that is in memory: filled at its end, read at its front.
+//! The read buffer of the AOF reader: a sliding window over a file, filled at its end and consumed from its
+//! start.
 
 use std::io;
 
-/// How much is asked for at once: what stays in the processor's cache until it is looked at.
+/// The usual size of a read. It is small enough that the bytes stay in the CPU cache until they are parsed.
 const CHUNK: usize = 256 << 10;
 
-/// Bytes of a file from some offset on.
+/// The buffered bytes of a file.
 #[derive(Debug, Default)]
 pub(super) struct Window {
     bytes: Vec<u8>,
-    /// Where the unread part begins and ends in `bytes`; behind its end is room.
+    /// `bytes[start..end]` is unread, and the space after `end` is free.
     start: usize,
     end: usize,
-    /// The place of `start` in the file.
+    /// The file offset of `bytes[start]`.
     offset: u64,
     ended: bool,
 }
 
 impl Window {
-    /// Asks `read` for more bytes, at least one of them fits; 0 means the end of the file.
+    /// Calls `read` with a non-empty buffer, and returns its result. 0 means the end of the file.
     pub(super) fn fill(&mut self, read: impl FnOnce(&mut [u8]) -> io::Result<usize>) -> io::Result<usize> {
         if self.start > 0 && self.bytes.len() - self.end < CHUNK {
             self.bytes.copy_within(self.start..self.end, 0);
@@ -26,7 +27,7 @@ impl Window {
             self.start = 0;
         }
         if self.bytes.len() - self.end < CHUNK {
-            // Doubling, so that a record of half a gibibyte is not copied over and over.
+            // Doubles the buffer, so that a record of half a gibibyte is not copied over and over.
             let more = CHUNK.max(self.end);
             self.bytes.resize(self.end + more, 0);
         }
@@ -36,27 +37,27 @@ impl Window {
         Ok(read)
     }
 
-    /// What is there and not read.
+    /// Returns the buffered bytes that have not been consumed.
     pub(super) fn rest(&self) -> &[u8] {
         &self.bytes[self.start..self.end]
     }
 
-    /// Whether nothing will come after the rest.
+    /// Returns whether the end of the file has been buffered.
     pub(super) fn ended(&self) -> bool {
         self.ended
     }
 
-    /// Where the rest begins in the file.
+    /// Returns the file offset of the first unconsumed byte.
     pub(super) fn offset(&self) -> u64 {
         self.offset
     }
 
-    /// The offset in the file at which the bytes in memory end: the file's size, once it has ended.
+    /// Returns the file offset at which the buffered bytes end. Once the file has ended, that is its size.
     pub(super) fn end_offset(&self) -> u64 {
         self.offset + (self.end - self.start) as u64
     }
 
-    /// Takes so many bytes off the rest, and gives them.
+    /// Consumes and returns the next `len` bytes.
     pub(super) fn take(&mut self, len: usize) -> &[u8] {
         assert!(len <= self.end - self.start);
         let from = self.start;

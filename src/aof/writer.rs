@@ -1,16 +1,17 @@
-//! What is done with appended records: when they are written, when they are synced, what an error means.
+//! The AOF writer, a state machine that decides when appended records are written and synced, and how to
+//! recover from disk errors.
 //!
-//! The writer has no thread and no clock. Whoever drives it feeds it bytes, calls [`Writer::run`] with the time,
-//! performs the sync that it asks for, and publishes its [`Progress`].
+//! The writer has no thread and no clock. Its driver feeds it bytes, calls [`Writer::run`] with the time,
+//! performs the sync that it requests, and publishes its [`Progress`].
 //!
-//! * All that is waiting is written at once and synced at once: whoever waits for the disk shares the wait.
-//! * A write that fails leaves nothing: the writer cuts the file to its former length, keeps the bytes, and tries again
-//!   with growing pauses, up to a second. Nothing is lost, and it ends when the disk is back.
-//! * A sync that fails is not tried again, since systems drop the pages that they could not write and then report
-//!   success. From then on the file is not believed: bytes are dropped, nothing more counts as durable, and only
-//!   another file with a new base, made of what is in memory, ends it.
-//! * The same happens if the disk is away for so long that the bytes kept are too many.
-//! * Logs are synced in order. The next one may be written before that, if it says so (`overlap.rs`).
+//! * Group commit: all pending bytes are written together and synced together.
+//! * After a failed write, the writer truncates the file to its previous length, keeps the bytes, and retries
+//!   with exponential backoff, up to a second. Nothing is lost, and writing resumes when the disk recovers.
+//! * A failed sync is not retried, because operating systems drop the pages that they could not write and
+//!   then report success. The log is then *lost*: new bytes are dropped and nothing more counts as durable,
+//!   until a rewrite has created a new log and a new base from memory.
+//! * The log is also lost if writes fail for so long that too many bytes are pending.
+//! * Logs are synced in order. The next log may be written earlier if it has an overlap mark (`overlap.rs`).
 
 use std::io;
 
@@ -25,41 +26,41 @@ pub struct Seq(pub u64);
 /// When written bytes are synced.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum SyncPolicy {
-    /// Before anybody is told of them.
+    /// Before any reply or message that depends on them is sent.
     Always,
     /// Once a second.
     EverySecond,
-    /// When the system likes.
+    /// When the operating system decides.
     No,
 }
 
-/// How far the writer is, and how it is.
+/// The writer's positions and health.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Progress {
-    /// What survives the process.
+    /// The position up to which records survive a crash of the process.
     pub written: Seq,
-    /// What survives a power cut.
+    /// The position up to which records survive a power loss.
     pub durable: Seq,
-    /// Whether the file can be written, and is believed.
+    /// Whether the log can be written and trusted.
     pub health: Health,
 }
 
-/// How a file is doing.
+/// The state of the log with respect to disk errors.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub enum Health {
-    /// Well.
+    /// There is no error.
     #[default]
     Good,
-    /// It cannot be written at the moment; tried again.
+    /// Writes are failing, and are being retried.
     Failing(Failure),
-    /// It is not believed: another file and a new base are needed.
+    /// The log cannot be trusted. A new log and a new base are needed.
     Lost(Failure),
     /// A new log replaces one whose sync failed, and the base of the new log is not finished.
     Recovering(Failure),
 }
 
 impl Health {
-    /// The current error, as long as it matters to replies that wait for the file.
+    /// Returns the current error, for as long as it affects replies that wait for the AOF.
     pub fn failure(&self) -> Option<&Failure> {
         match self {
             Health::Good => None,
@@ -67,8 +68,8 @@ impl Health {
         }
     }
 
-    /// Whether a rewrite must be asked for; without one, the file stays as it is for ever. Of a file that recovers the base
-    /// may have failed before it was known that the base was needed.
+    /// Returns whether the caller must request a rewrite, without which the AOF never recovers. That includes
+    /// `Recovering` while no rewrite runs, because the base may have failed before it was known to be needed.
     pub fn needs_rewrite(&self, is_rewriting: bool) -> bool {
         match self {
             Health::Good | Health::Failing(_) => false,
@@ -78,14 +79,14 @@ impl Health {
     }
 }
 
-/// An error of the disk, in words that can be shown.
+/// A disk error, in a form that can be shown to users.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Failure {
-    /// What was tried.
+    /// The name of the failed operation.
     pub call: &'static str,
-    /// What the system said.
+    /// The operating system's message.
     pub reason: String,
-    /// Its number for it, if it has one.
+    /// The operating system's error code, if there is one.
     pub code: Option<i32>,
 }
 
@@ -120,6 +121,7 @@ pub struct SyncTask<F> {
     up_to: Seq,
 }
 
+/// A log that the writer will switch to. `from` is its first stream position, and `waiting` its bytes so far.
 #[derive(Debug)]
 struct NextLog<F> {
     log: LogFile<F>,
@@ -128,7 +130,7 @@ struct NextLog<F> {
     overlap: Option<Overlap>,
 }
 
-/// A log that is written up to its end, and not durable yet.
+/// A log that is completely written, up to the stream position `until`, but not durable yet.
 #[derive(Debug)]
 struct PreviousLog<F> {
     log: LogFile<F>,
@@ -136,18 +138,18 @@ struct PreviousLog<F> {
 }
 
 impl<F> SyncTask<F> {
-    /// The number of its log.
+    /// Returns the number of the log to sync.
     pub(crate) fn number(&self) -> u64 {
         self.number
     }
 
-    /// Syncs the file, by way of any layer for the same directory.
+    /// Syncs the file. `layer` can be any layer for the same directory.
     pub fn perform<L: FileLayer<File = F>>(&self, layer: &mut L) -> io::Result<()> {
         uninterrupted(|| layer.sync(&self.file))
     }
 }
 
-/// Writes and decides.
+/// Writes the log, and decides when to sync it. See the module documentation.
 #[derive(Debug)]
 pub struct Writer<L: FileLayer> {
     layer: L,
@@ -155,39 +157,40 @@ pub struct Writer<L: FileLayer> {
     log: LogFile<L::File>,
     /// Bytes that are not written yet.
     waiting: Vec<u8>,
-    /// The log that comes next, where in the stream it begins, and its bytes so far.
     next: Option<NextLog<L::File>>,
     previous: Option<PreviousLog<L::File>>,
-    /// The log at hand begins with a mark that is to be cleared.
+    /// Set while the current log begins with an overlap mark that must be cleared.
     overlap: Option<Overlap>,
-    /// The position behind everything that was fed.
+    /// The position after the last byte that was fed.
     fed: Seq,
     written: Seq,
     durable: Seq,
-    /// Somebody asked that everything up to here be synced, whatever the policy.
+    /// The position up to which a sync was requested, whatever the policy.
     sync_wanted: Seq,
     syncing: bool,
     last_sync: Millis,
     delayed_syncs: u64,
     health: Health,
-    /// What was published when the file was lost: stays until the new one has its base.
+    /// The `written` and `durable` positions at the time when the log was lost. They are published until the
+    /// new log has its base.
     frozen: Option<(Seq, Seq)>,
     retry_at: Millis,
-    pause: Millis,
+    backoff: Millis,
 }
 
-/// Pause after the first failed write, and the longest one.
-const FIRST_PAUSE: Millis = Millis(50);
-const LONGEST_PAUSE: Millis = Millis(1000);
+/// The backoff after the first failed write. It doubles up to `MAX_BACKOFF`.
+const FIRST_BACKOFF: Millis = Millis(50);
+const MAX_BACKOFF: Millis = Millis(1000);
 const SECOND: Millis = Millis(1000);
 
-/// So many bytes are kept while the disk is away. Then it is cheaper to begin anew when it is back.
+/// The most bytes that are kept while writes fail. Beyond that, it is cheaper to rewrite the AOF once the
+/// disk recovers.
 const MAX_WAITING: usize = 256 << 20;
-/// A larger buffer is given back once it is empty.
-const KEPT_CAPACITY: usize = 4 << 20;
+/// The capacity to which the buffer shrinks once it is empty.
+const IDLE_CAPACITY: usize = 4 << 20;
 
 impl<L: FileLayer> Writer<L> {
-    /// A writer that goes on with this log, all of which is durable.
+    /// Creates a writer that appends to `log`, whose existing content must be durable.
     pub fn new(layer: L, log: LogFile<L::File>, policy: SyncPolicy, now: Millis) -> Writer<L> {
         Writer {
             layer,
@@ -207,12 +210,12 @@ impl<L: FileLayer> Writer<L> {
             health: Health::Good,
             frozen: None,
             retry_at: Millis(0),
-            pause: FIRST_PAUSE,
+            backoff: FIRST_BACKOFF,
         }
     }
 
-    /// Takes appended frames, and leaves an empty buffer. If the writer waits for nothing, the two change places,
-    /// so that buffers go back and forth.
+    /// Takes appended frames, and leaves `bytes` empty. If no bytes are pending, it swaps the buffers instead
+    /// of copying, so both are reused.
     pub fn feed(&mut self, bytes: &mut Vec<u8>) {
         self.fed.0 += bytes.len() as u64;
         let waiting = self.next.as_mut().map_or(&mut self.waiting, |next| &mut next.waiting);
@@ -226,12 +229,13 @@ impl<L: FileLayer> Writer<L> {
         }
     }
 
-    /// Everything up to here is to be synced soon, whatever the policy.
+    /// Requests that everything up to this position be synced soon, whatever the policy.
     pub fn want_sync(&mut self, up_to: Seq) {
         self.sync_wanted = self.sync_wanted.max(up_to);
     }
 
-    /// Changes the policy. What was fed under `always` is synced still: nobody had to ask for it.
+    /// Changes the policy. Bytes that were fed under `always` are still synced, because their callers did not
+    /// have to request it.
     pub fn set_policy(&mut self, policy: SyncPolicy) {
         if self.policy == SyncPolicy::Always {
             self.want_sync(self.fed);
@@ -239,29 +243,31 @@ impl<L: FileLayer> Writer<L> {
         self.policy = policy;
     }
 
-    /// Frames that are fed from now on are for another log. It is begun when everything before is written and
-    /// synced, whatever the policy: a later file must not know more than an earlier one. A lost file is left as
-    /// it is.
+    /// Directs the frames that are fed from now on to another log. The writer starts that log once all
+    /// earlier bytes are written and synced, whatever the policy, so that a later file never holds records
+    /// whose predecessors are missing. A lost log is abandoned at once.
     ///
-    /// Must not be called again before that; see [`Writer::is_switching`].
+    /// Must not be called while [`Writer::is_switching`] is true.
     pub fn switch(&mut self, log: LogFile<L::File>) {
         self.switch_with(log, None);
     }
 
-    /// The same, but a log with an overlap is begun as soon as everything before is written. The sync follows.
+    /// Like `switch`, but a log with an overlap mark is started as soon as all earlier bytes are written.
+    /// Their sync follows.
     #[doc(hidden)]
     pub fn switch_with(&mut self, log: LogFile<L::File>, overlap: Option<Overlap>) {
         assert!(self.next.is_none(), "one log after the other");
         self.next = Some(NextLog { log, from: self.fed, waiting: Vec::new(), overlap });
         if matches!(self.health, Health::Lost(_)) {
             let next = self.next.take().expect("it was just put there");
-            self.take_over(next);
+            self.skip_to(next);
         }
     }
 
-    /// The next log stands for everything before it.
-    fn take_over(&mut self, next: NextLog<L::File>) {
-        self.leave_previous();
+    /// Switches to the next log without finishing the current one, whose records a base replaces or will
+    /// replace.
+    fn skip_to(&mut self, next: NextLog<L::File>) {
+        self.release_previous();
         (self.log, self.waiting, self.overlap) = (next.log, next.waiting, next.overlap);
         (self.written, self.durable) = (next.from, next.from);
         self.syncing = false;
@@ -272,12 +278,12 @@ impl<L: FileLayer> Writer<L> {
         };
     }
 
-    /// Whether a log is waiting to be begun.
+    /// Returns whether a log is waiting to be started.
     pub fn is_switching(&self) -> bool {
         self.next.is_some()
     }
 
-    /// Whether the log before the one at hand is still being synced.
+    /// Returns whether the previous log is still being synced.
     #[doc(hidden)]
     pub fn is_overlapping(&self) -> bool {
         self.previous.is_some()
@@ -288,7 +294,7 @@ impl<L: FileLayer> Writer<L> {
         self.durable >= next.from || (is_written && next.overlap.is_some())
     }
 
-    /// Everything before the next log is in its place.
+    /// Switches to the next log, once `may_begin` allows it.
     fn begin_next(&mut self) {
         let next = self.next.take().expect("there is a next log");
         let log = std::mem::replace(&mut self.log, next.log);
@@ -300,23 +306,23 @@ impl<L: FileLayer> Writer<L> {
         }
     }
 
-    /// The previous log is durable, or a base stands for it, or will.
-    fn leave_previous(&mut self) {
+    /// Stops tracking the previous log, because it is durable, or a base replaces it or will replace it.
+    fn release_previous(&mut self) {
         if let Some(previous) = self.previous.take() {
             (self.durable, self.syncing) = (previous.until, false);
         }
     }
 
-    /// The base with this number is finished: what the log with this number has can be believed, and what was to
-    /// be written before it need not be any more.
+    /// Reports that the base with this number is finished. The log with the same number can then be trusted,
+    /// and the bytes that were pending for earlier logs are no longer needed.
     pub fn anchored(&mut self, number: u64) {
         if let Some(next) = self.next.take_if(|next| next.log.number == number) {
-            self.take_over(next);
+            self.skip_to(next);
         }
         if number != self.log.number {
             return;
         }
-        self.leave_previous();
+        self.release_previous();
         if matches!(self.health, Health::Recovering(_)) {
             self.health = Health::Good;
         }
@@ -325,7 +331,7 @@ impl<L: FileLayer> Writer<L> {
         }
     }
 
-    /// Writes what waits, if it is time to. Returns the sync that is due.
+    /// Writes the pending bytes, unless the writer is backing off. Returns a sync if one is due.
     pub fn run(&mut self, now: Millis) -> Option<SyncTask<L::File>> {
         if now >= self.retry_at {
             self.write(now);
@@ -339,7 +345,7 @@ impl<L: FileLayer> Writer<L> {
         self.due_sync(now)
     }
 
-    /// Clears the mark before the first sync of its log.
+    /// Clears the overlap mark once the previous log is durable, before the first sync of the current log.
     fn end_overlap(&mut self) {
         let is_due = |overlap: &mut Overlap| self.previous.is_none() && overlap.is_within(self.log.size);
         if let Some(overlap) = self.overlap.take_if(is_due) {
@@ -356,8 +362,8 @@ impl<L: FileLayer> Writer<L> {
                 self.log.size += self.waiting.len() as u64;
                 self.written.0 += self.waiting.len() as u64;
                 self.waiting.clear();
-                self.waiting.shrink_to(KEPT_CAPACITY);
-                self.pause = FIRST_PAUSE;
+                self.waiting.shrink_to(IDLE_CAPACITY);
+                self.backoff = FIRST_BACKOFF;
                 self.health = match std::mem::take(&mut self.health) {
                     Health::Failing(_) if self.frozen.is_none() => Health::Good,
                     Health::Failing(failure) => Health::Recovering(failure),
@@ -369,27 +375,27 @@ impl<L: FileLayer> Writer<L> {
     }
 
     fn write_failed(&mut self, failure: Failure, now: Millis) {
-        // Whether that works or not, the next try writes in the same place; a piece of a record at the end is
-        // bytes that a reader expects there.
+        // A failed truncation is harmless: the next attempt writes at the same offset, and readers expect a
+        // partial record at the end of a log.
         let (layer, log) = (&mut self.layer, &self.log);
         let _ = uninterrupted(|| layer.truncate(&log.file, log.size));
-        self.retry_at = Millis(now.0 + self.pause.0);
-        self.pause = Millis((self.pause.0 * 2).min(LONGEST_PAUSE.0));
+        self.retry_at = Millis(now.0 + self.backoff.0);
+        self.backoff = Millis((self.backoff.0 * 2).min(MAX_BACKOFF.0));
         if self.waiting_len() > MAX_WAITING {
-            self.lose(failure);
+            self.mark_lost(failure);
         } else {
             self.health = Health::Failing(failure);
         }
     }
 
-    fn lose(&mut self, failure: Failure) {
+    fn mark_lost(&mut self, failure: Failure) {
         self.frozen.get_or_insert((self.written, self.durable));
-        self.leave_previous();
+        self.release_previous();
         self.waiting = Vec::new();
         self.health = Health::Lost(failure);
-        // Whatever the next log was for, it does instead of this one from where it begins.
+        // A pending next log replaces the lost one, whatever it was created for.
         if let Some(next) = self.next.take() {
-            self.take_over(next);
+            self.skip_to(next);
         }
     }
 
@@ -422,7 +428,7 @@ impl<L: FileLayer> Writer<L> {
         SyncTask { file: log.file.clone(), number: log.number, up_to }
     }
 
-    /// A sync that was asked for is over. One of a file that was left meanwhile tells nothing.
+    /// Records the result of a sync. Ignores the result for a log that the writer has left meanwhile.
     pub fn synced(&mut self, task: &SyncTask<L::File>, result: io::Result<()>) {
         let until = self.previous.as_ref().map(|previous| previous.until);
         if task.number != self.previous.as_ref().map_or(&self.log, |previous| &previous.log).number {
@@ -430,16 +436,16 @@ impl<L: FileLayer> Writer<L> {
         }
         self.syncing = false;
         match result {
-            Ok(()) if until == Some(task.up_to) => self.leave_previous(),
+            Ok(()) if until == Some(task.up_to) => self.release_previous(),
             Ok(()) => self.durable = self.durable.max(task.up_to),
-            // The log at hand is sound, and needs its base.
+            // Only the previous log is lost. The current log is intact, but needs its base.
             Err(error) if until.is_some() => {
                 self.frozen.get_or_insert((self.written, self.durable));
-                self.leave_previous();
+                self.release_previous();
                 self.health = Health::Recovering(Failure::new("fsync", &error));
             }
             Err(error) if matches!(self.health, Health::Lost(_)) => drop(error),
-            Err(error) => self.lose(Failure::new("fsync", &error)),
+            Err(error) => self.mark_lost(Failure::new("fsync", &error)),
         }
     }
 
@@ -447,9 +453,9 @@ impl<L: FileLayer> Writer<L> {
     pub fn sync_now(&mut self, now: Millis) {
         self.retry_at = now;
         self.want_sync(self.fed);
-        // One that is under way may have begun too early.
+        // A sync that is in progress may have started before the last write.
         self.syncing = false;
-        // Once each for the previous log, the one at hand and the next one.
+        // Once each for the previous, the current and the next log.
         for _ in 0..3 {
             if let Some(task) = self.run(now) {
                 self.perform(&task);
@@ -463,12 +469,12 @@ impl<L: FileLayer> Writer<L> {
         self.synced(task, result);
     }
 
-    /// How often a sync was due while the one before was under way.
+    /// Returns how often a sync was due while the previous one was still in progress.
     pub fn delayed_syncs(&self) -> u64 {
         self.delayed_syncs
     }
 
-    /// When [`Writer::run`] has something to do although nothing was fed.
+    /// Returns when [`Writer::run`] must next be called, even if nothing is fed.
     pub fn next_time(&self) -> Option<Millis> {
         if matches!(self.health, Health::Lost(_)) {
             return None;
@@ -479,28 +485,29 @@ impl<L: FileLayer> Writer<L> {
         retry.into_iter().chain(sync).min()
     }
 
-    /// How far it is. While a lost file has no successor with a base, nothing advances.
+    /// Returns the positions and the health. After a log is lost, the positions stay fixed until its
+    /// successor has a base.
     pub fn progress(&self) -> Progress {
         let (written, durable) = self.frozen.unwrap_or((self.written, self.durable));
         Progress { written, durable, health: self.health.clone() }
     }
 
-    /// The log at hand.
+    /// Returns the current log.
     pub fn log(&self) -> &LogFile<L::File> {
         &self.log
     }
 
-    /// How many bytes wait to be written.
+    /// Returns the number of bytes that wait to be written.
     pub fn waiting_len(&self) -> usize {
         self.waiting.len() + self.next.as_ref().map_or(0, |next| next.waiting.len())
     }
 
-    /// Whether a sync is under way.
+    /// Returns whether a sync is in progress.
     pub fn is_syncing(&self) -> bool {
         self.syncing
     }
 
-    /// Ends it, and gives back the files.
+    /// Consumes the writer, and returns its file layer.
     pub fn into_layer(self) -> L {
         self.layer
     }

@@ -1,4 +1,4 @@
-//! Records and their bytes.
+//! Tests of the encoding of AOF records, and record generators for the other AOF tests.
 
 use super::*;
 use crate::types::Millis;
@@ -6,7 +6,7 @@ use crate::types::extras::Tag;
 use proptest::collection::vec;
 use proptest::prelude::*;
 
-/// Any record.
+/// Generates a record of any kind.
 pub(crate) fn any_record() -> impl Strategy<Value = Record<'static>> {
     let nodes = || vec(any::<[u8; 20]>().prop_map(NodeId::from_bytes), 0..5).prop_map(Cow::Owned);
     let id = || any::<[u8; 24]>().prop_map(JobId::from_bytes);
@@ -64,7 +64,7 @@ fn any_job() -> impl Strategy<Value = JobRecord<'static>> {
     })
 }
 
-/// A job of a hundred bytes that differs from others by `number`.
+/// Builds a job with a 100-byte body, whose ID and content depend on `number`.
 pub(crate) fn sample_job(number: u32) -> Record<'static> {
     let mut random = [0; 18];
     random[..4].copy_from_slice(&number.to_be_bytes());
@@ -94,7 +94,7 @@ fn payload(record: &Record<'_>) -> Vec<u8> {
 }
 
 #[test]
-fn the_fields_of_a_job_stand_where_the_table_says() {
+fn the_fields_of_a_job_have_the_documented_offsets() {
     let Record::Job(mut job) = sample_job(7) else { unreachable!("it is a job") };
     job.image.nacks = 0x0102;
     job.image.nodes = Cow::Owned(vec![NodeId::from_bytes([9; 20])]);
@@ -112,7 +112,7 @@ fn the_fields_of_a_job_stand_where_the_table_says() {
 }
 
 #[test]
-fn a_kind_of_a_later_version_is_told_from_damage() {
+fn an_unknown_kind_is_distinguished_from_damage() {
     let nodes = &mut Vec::new();
     assert_eq!(Record::decode(99, b"whatever", nodes), Ok(None));
     assert_eq!(Record::decode(FLUSHED, b"x", nodes), Err(RecordError::Lengths));
@@ -132,28 +132,29 @@ fn a_kind_of_a_later_version_is_told_from_damage() {
 
 proptest! {
     #[test]
-    fn every_record_survives_the_file(record in any_record()) {
+    fn every_record_round_trips(record in any_record()) {
         let bytes = payload(&record);
         let nodes = &mut Vec::new();
         prop_assert_eq!(Record::decode(record.kind(), &bytes, nodes), Ok(Some(record.clone())));
     }
 
     #[test]
-    fn a_cut_record_is_none_unless_its_end_is_free(record in any_record(), cut: prop::sample::Index) {
+    fn a_truncated_record_is_invalid_unless_its_last_field_has_no_length(record in any_record(), cut: prop::sample::Index) {
         let bytes = payload(&record);
         prop_assume!(!bytes.is_empty());
         let cut = cut.index(bytes.len());
         let nodes = &mut Vec::new();
         let outcome = Record::decode(record.kind(), &bytes[..cut], nodes);
-        // Bodies, the names of paused queues and the extras of traces reach to the end, so a cut one is another, shorter
-        // one: the frame's length and checksum are what tells.
+        // Bodies, the names of paused queues and the extras of completion records extend to the end of the
+        // payload, so truncation can yield another valid record. Only the frame's length and checksum detect
+        // that.
         if !matches!(record, Record::Job(_) | Record::Pause { .. } | Record::Trace { .. }) {
             prop_assert!(outcome.is_err());
         }
     }
 
     #[test]
-    fn any_bytes_are_a_record_that_gives_them_back_or_none(kind in 0..13_u8, bytes in vec(any::<u8>(), 0..200)) {
+    fn any_payload_that_decodes_also_round_trips(kind in 0..13_u8, bytes in vec(any::<u8>(), 0..200)) {
         let nodes = &mut Vec::new();
         if let Ok(Some(record)) = Record::decode(kind, &bytes, nodes) {
             let again = payload(&record);

@@ -1,4 +1,4 @@
-//! Files that share bodies, whole, cut off and damaged.
+//! Tests of AOF files with deduplicated bodies: intact, truncated and damaged.
 
 use rand::rngs::StdRng;
 use rand::{RngExt as _, SeedableRng as _};
@@ -12,7 +12,7 @@ use crate::types::{JobId, UnixMillis};
 
 const SALT: u64 = 7;
 
-/// A derived job. Every third has extras.
+/// Builds a derived job. Every third one has extras.
 fn derived(number: u32, body: Vec<u8>) -> Record<'static> {
     let Record::Job(mut job) = sample_job(number) else { unreachable!("it is a job") };
     let mut id = *job.image.id.bytes();
@@ -24,7 +24,7 @@ fn derived(number: u32, body: Vec<u8>) -> Record<'static> {
     Record::Job(job)
 }
 
-/// Plain jobs, and derived ones with a few bodies of lengths around the shortest that is shared.
+/// Builds plain jobs, and derived jobs whose few distinct bodies have lengths around the minimum for sharing.
 fn mixed(seed: u64, count: u32) -> Vec<Record<'static>> {
     let mut rng = StdRng::seed_from_u64(seed);
     let record = |number| match rng.random_range(0..8) {
@@ -43,35 +43,36 @@ fn encoded(record: &Record<'_>) -> Vec<u8> {
 struct File {
     bytes: Vec<u8>,
     /// Where each frame begins, and where the last one ends.
-    places: Vec<usize>,
+    offsets: Vec<usize>,
     payloads: Vec<Vec<u8>>,
 }
 
 impl File {
     fn of(records: &[Record<'_>]) -> File {
         let header = FileHeader::new(FileKind::Log, 1, UnixMillis(1), SALT, NodeId::from_bytes([1; 20]));
-        let (mut bytes, mut places) = (header.encode_as(MAJOR_WITH_SHARED_BODIES).to_vec(), vec![HEADER_LEN]);
+        let (mut bytes, mut offsets) =
+            (header.encode_as(MAJOR_WITH_SHARED_BODIES).to_vec(), vec![HEADER_LEN]);
         let (mut framer, mut sharing) = (Framer::new(SALT, HEADER_LEN as u64), BodySharing::default());
         for record in records {
             sharing.frame(&mut framer, record.kind(), &encoded(record), &mut bytes);
-            places.push(bytes.len());
+            offsets.push(bytes.len());
         }
-        File { bytes, places, payloads: records.iter().map(encoded).collect() }
+        File { bytes, offsets, payloads: records.iter().map(encoded).collect() }
     }
 
     fn kinds(&self) -> Vec<u8> {
-        self.places[..self.payloads.len()].iter().map(|at| self.bytes[at + 8]).collect()
+        self.offsets[..self.payloads.len()].iter().map(|at| self.bytes[at + 8]).collect()
     }
 
-    /// Whether one record needs the frame of another.
+    /// Returns whether the record with the index `record` depends on the frame with the index `frame`.
     fn needs(&self, record: usize, frame: usize) -> bool {
-        let source = (self.places[frame] as u64).to_le_bytes();
-        let is_sharing = self.bytes[self.places[record] + 8] == WITHOUT_BODY;
-        record == frame || (is_sharing && self.bytes[..self.places[record + 1]].ends_with(&source))
+        let source = (self.offsets[frame] as u64).to_le_bytes();
+        let is_sharing = self.bytes[self.offsets[record] + 8] == WITHOUT_BODY;
+        record == frame || (is_sharing && self.bytes[..self.offsets[record + 1]].ends_with(&source))
     }
 }
 
-/// The records with their bodies, and how many bytes are none.
+/// Returns the payloads of the readable records, with their bodies, and the number of unreadable bytes.
 fn read(mut bytes: &[u8]) -> (Vec<Vec<u8>>, u64) {
     let (mut reader, mut payloads, mut lost) = (Reader::new(), Vec::new(), 0);
     loop {
@@ -106,10 +107,10 @@ fn short_bodies_and_those_of_plain_jobs_are_not_shared() {
 
 #[test]
 fn a_body_is_stored_again_after_its_last_use() {
-    let records = Vec::from_iter((0..=MOST_USES).map(|number| derived(number, vec![1; 100])));
+    let records = Vec::from_iter((0..=MAX_USES).map(|number| derived(number, vec![1; 100])));
     let kinds = File::of(&records).kinds();
     let with_body = (0..kinds.len()).filter(|index| kinds[*index] == WITH_BODY);
-    assert_eq!(Vec::from_iter(with_body), [0, MOST_USES as usize]);
+    assert_eq!(Vec::from_iter(with_body), [0, MAX_USES as usize]);
 }
 
 #[test]
@@ -135,24 +136,24 @@ fn different_bodies_with_one_checksum_stay_different() {
 }
 
 #[test]
-fn a_file_that_is_cut_anywhere_has_the_records_before_the_cut() {
+fn a_truncated_file_yields_the_records_before_the_truncation() {
     let file = File::of(&mixed(1, 16));
     for len in HEADER_LEN..=file.bytes.len() {
-        let whole = file.places.partition_point(|at| *at <= len) - 1;
-        let expected = (file.payloads[..whole].to_vec(), (len - file.places[whole]) as u64);
+        let whole = file.offsets.partition_point(|at| *at <= len) - 1;
+        let expected = (file.payloads[..whole].to_vec(), (len - file.offsets[whole]) as u64);
         assert_eq!(read(&file.bytes[..len]), expected, "cut at {len}");
     }
 }
 
 #[test]
-fn a_flipped_bit_costs_its_record_and_those_that_use_its_body() {
+fn a_flipped_bit_loses_its_record_and_those_that_use_its_body() {
     let (file, mut rng) = (File::of(&mixed(2, 40)), StdRng::seed_from_u64(2));
     for hit in (0..40).cycle().take(400) {
         let mut bytes = file.bytes.clone();
-        let at = rng.random_range(file.places[hit]..file.places[hit + 1]);
+        let at = rng.random_range(file.offsets[hit]..file.offsets[hit + 1]);
         bytes[at] ^= 1 << rng.random_range(0..8);
         let (lost, kept): (Vec<usize>, Vec<usize>) = (0..40).partition(|record| file.needs(*record, hit));
-        let lost: usize = lost.iter().map(|record| file.places[record + 1] - file.places[*record]).sum();
+        let lost: usize = lost.iter().map(|record| file.offsets[record + 1] - file.offsets[*record]).sum();
         let kept = kept.iter().map(|record| file.payloads[*record].clone()).collect();
         assert_eq!(read(&bytes), (kept, lost as u64), "byte {at}");
     }
@@ -161,7 +162,7 @@ fn a_flipped_bit_costs_its_record_and_those_that_use_its_body() {
 #[test]
 fn a_valid_frame_with_a_wrong_payload_is_damage() {
     let file = File::of(&[1, 2].map(|number| derived(number, vec![1; 100])));
-    let sharing = &file.bytes[file.places[1] + FRAME_HEADER_LEN..];
+    let sharing = &file.bytes[file.offsets[1] + FRAME_HEADER_LEN..];
     let other_source = [&sharing[..sharing.len() - 8], &5_u64.to_le_bytes()].concat();
     let no_job = Record::End { records: 0 };
     let no_job = [&[no_job.kind()], &encoded(&no_job)[..]].concat();
@@ -169,7 +170,7 @@ fn a_valid_frame_with_a_wrong_payload_is_damage() {
     for (kind, payload) in
         cut.chain([(WITHOUT_BODY, other_source), (WITH_BODY, no_job), (WITH_BODY, Vec::new())])
     {
-        let mut bytes = file.bytes[..file.places[1]].to_vec();
+        let mut bytes = file.bytes[..file.offsets[1]].to_vec();
         Framer::new(SALT, bytes.len() as u64).frame(kind, &payload, &mut bytes);
         let lost = (FRAME_HEADER_LEN + payload.len()) as u64;
         assert_eq!(read(&bytes), (file.payloads[..1].to_vec(), lost), "{payload:?}");
