@@ -1,16 +1,18 @@
-//! Splitting a line into arguments, with quotes: inline requests and lines of the configuration file.
+//! Splits a line into arguments, which may be quoted. Used for inline requests and for the configuration
+//! file.
 //!
-//! An argument is a run of bytes without blanks, optionally ending in one quoted part. Inside double quotes
-//! `\n \r \t \b \a \xHH` are control bytes and any other `\c` is `c`; inside single quotes only `\'` is
-//! special. A closing quote must be followed by a blank or the end (docs/internals/protocol/clients.md). Every other byte stands
-//! for itself, NUL included, and `""` is an argument like any other.
+//! An argument is a run of non-whitespace bytes, optionally ending in one quoted part. Inside double quotes,
+//! `\n \r \t \b \a \xHH` are escapes and any other `\c` means `c`. Inside single quotes, only `\'` is
+//! special. A closing quote must be followed by whitespace or the end of the line
+//! (docs/internals/protocol/clients.md). Every other byte is literal, NUL included, and `""` is an empty
+//! argument.
 
 use std::fmt;
 use std::ops::Range;
 
 use crate::types::text;
 
-/// A quote that is not closed, or a closing quote with something right behind it.
+/// The error for an unclosed quote, or a closing quote that is not followed by whitespace.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct UnbalancedQuotes;
 
@@ -22,7 +24,7 @@ impl fmt::Display for UnbalancedQuotes {
 
 impl std::error::Error for UnbalancedQuotes {}
 
-/// The arguments of a line, unquoted.
+/// Splits a line into its arguments, and removes their quotes.
 pub fn split_quoted(line: &[u8]) -> Result<Vec<Vec<u8>>, UnbalancedQuotes> {
     let mut words = Words::new(line);
     let mut split = Vec::new();
@@ -35,7 +37,7 @@ pub fn split_quoted(line: &[u8]) -> Result<Vec<Vec<u8>>, UnbalancedQuotes> {
     Ok(split)
 }
 
-/// The lines of decoded text whose words may be quoted. A CR inside quotes belongs to its word.
+/// Splits decoded text into lines of arguments. A CR inside quotes is part of its argument, and ends no line.
 pub(crate) fn command_lines(text: &[u8]) -> impl Iterator<Item = &[u8]> {
     text.split_inclusive(|byte| *byte == b'\n').flat_map(|piece| {
         let whole = text::without_bom(text::without_line_ending(piece));
@@ -51,13 +53,13 @@ pub(crate) fn command_lines(text: &[u8]) -> impl Iterator<Item = &[u8]> {
 /// One argument of a line.
 #[derive(Debug)]
 pub(super) enum Word {
-    /// It stands in the line as it is meant.
+    /// An argument without quotes, as a range of the line.
     Plain(Range<usize>),
-    /// It had a quoted part; these are the bytes meant.
+    /// An argument with a quoted part, after unquoting and unescaping.
     Unquoted(Vec<u8>),
 }
 
-/// The arguments of a line, one after the other.
+/// A tokenizer that yields the arguments of a line.
 #[derive(Debug)]
 pub(super) struct Words<'a> {
     line: &'a [u8],
@@ -65,16 +67,15 @@ pub(super) struct Words<'a> {
 }
 
 impl<'a> Words<'a> {
-    /// From the first byte of `line` on.
     pub(super) fn new(line: &'a [u8]) -> Words<'a> {
         Words { line, at: 0 }
     }
 
-    /// The next argument, `None` at the end of the line.
+    /// Returns the next argument, or `None` at the end of the line.
     pub(super) fn next(&mut self) -> Result<Option<Word>, UnbalancedQuotes> {
-        self.at += self.run(is_blank);
+        self.at += self.count_while(is_blank);
         let start = self.at;
-        self.at += self.run(|byte| !is_blank(byte) && byte != b'"' && byte != b'\'');
+        self.at += self.count_while(|byte| !is_blank(byte) && byte != b'"' && byte != b'\'');
         let plain = start..self.at;
         match self.line.get(self.at) {
             Some(&quote @ (b'"' | b'\'')) => {
@@ -88,13 +89,13 @@ impl<'a> Words<'a> {
         }
     }
 
-    /// How many bytes from here on satisfy `belongs`.
-    fn run(&self, belongs: impl Fn(u8) -> bool) -> usize {
+    /// Counts the consecutive bytes from the current position that satisfy `belongs`.
+    fn count_while(&self, belongs: impl Fn(u8) -> bool) -> usize {
         let rest = &self.line[self.at..];
         rest.iter().position(|byte| !belongs(*byte)).unwrap_or(rest.len())
     }
 
-    /// Takes the rest of a quoted part, its closing quote and the boundary that must follow.
+    /// Consumes the rest of a quoted part and its closing quote, and checks that the argument ends there.
     fn unquote(&mut self, quote: u8, bytes: &mut Vec<u8>) -> Result<(), UnbalancedQuotes> {
         loop {
             match self.take()? {
@@ -110,7 +111,7 @@ impl<'a> Words<'a> {
         }
     }
 
-    /// What a backslash inside double quotes and the bytes after it mean.
+    /// Decodes the escape sequence after a backslash inside double quotes.
     fn escaped(&mut self) -> Result<u8, UnbalancedQuotes> {
         Ok(match self.take()? {
             b'n' => b'\n',
@@ -202,7 +203,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn whatever_is_quoted_comes_back(args in prop::collection::vec(prop::collection::vec(any::<u8>(), 0..20), 0..8)) {
+        fn quoted_arguments_round_trip(args in prop::collection::vec(prop::collection::vec(any::<u8>(), 0..20), 0..8)) {
             let mut line = Vec::new();
             for arg in &args {
                 line.extend_from_slice(b" \"");

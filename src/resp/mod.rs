@@ -1,12 +1,12 @@
-//! Bytes to client protocol values and back: RESP2, RESP3 and inline commands.
+//! The codec of the client protocol: RESP2, RESP3 and inline commands.
 //!
-//! * [`RequestReader`] finds the arguments of requests in the bytes of a connection, incrementally.
-//! * [`Value`] is a reply as the server composes it; [`mod@write`] is the same for replies too frequent to become values first.
-//! * [`Reply`] is a reply as a client reads it: [`decode_reply`]. [`encode_request`] writes requests.
+//! * [`RequestReader`] parses the bytes of a connection into the arguments of requests, incrementally.
+//! * [`Value`] is a reply that the server builds. [`mod@write`] encodes frequent replies directly, without a
+//!   `Value`.
+//! * [`Reply`] is a reply that a client has read with [`decode_reply`]. [`encode_request`] encodes requests.
 //! * [`Output`] holds the bytes that a connection still has to send.
 //!
-//! No I/O: the shell reads into buffers and writes slices, this room only looks at them. Nothing here knows a
-//! command.
+//! The module performs no I/O, and knows no commands. The network layer reads and writes the buffers.
 
 mod inline;
 mod other_protocol;
@@ -23,10 +23,10 @@ pub use reader::{LARGE_FROM, LargeArg, Next, ProtocolError, RequestReader};
 pub use reply::{Garbled, Reply, decode_reply, encode_request};
 pub use value::Value;
 
-/// The protocol a connection has chosen for replies; requests look the same in both.
+/// The protocol that a connection has chosen for replies. Requests have the same form in both.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Protocol {
-    /// What a connection speaks until it asks for something else.
+    /// The protocol of a new connection.
     #[default]
     Resp2,
     /// Chosen by `HELLO 3`.

@@ -1,16 +1,17 @@
-//! Telling HTTP and TLS from requests, so that a page in a browser cannot command the server.
+//! Detects HTTP and TLS on the client port, to prevent cross-protocol attacks from a web page.
 //!
-//! A page may make a browser send nearly any bytes to a port of this machine, but only behind a request line of
-//! HTTP, or inside a handshake of TLS. Whoever begins so is no client of ours, and nothing of it may run.
+//! A web page can make a browser send nearly any bytes to a local port, but only after an HTTP request line
+//! or inside a TLS handshake. A connection that sends either is not a Disque client, and none of its input
+//! may run as a command.
 
-/// What every TLS connection begins with: the type of a handshake record.
+/// The first byte of every TLS connection: the record type of a handshake.
 pub(super) const TLS_HANDSHAKE: u8 = 0x16;
 
-/// The methods of HTTP, which are no commands. GET is looked at more closely, since people try it on any server that
-/// speaks the protocol of Redis.
+/// The HTTP methods, none of which is a command. GET counts as HTTP only with a path, because people try that
+/// command on any server that speaks the Redis protocol.
 const METHODS: [&[u8]; 8] = [b"POST", b"PUT", b"HEAD", b"OPTIONS", b"DELETE", b"PATCH", b"CONNECT", b"TRACE"];
 
-/// Whether a line that is no `*` request is the request line of HTTP, or one of its headers.
+/// Returns whether an inline request is an HTTP request line or header.
 pub(super) fn is_http(line: &[u8]) -> bool {
     let mut words = line.split(u8::is_ascii_whitespace).filter(|word| !word.is_empty());
     let Some(first) = words.next() else { return false };
@@ -26,7 +27,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn request_lines_and_headers_of_http_are_told_from_commands() {
+    fn http_request_lines_and_headers_are_distinguished_from_commands() {
         for line in [
             "POST / HTTP/1.1\r",
             "post /",

@@ -1,9 +1,10 @@
-//! What a connection still has to send: its own bytes, and large blocks shared with the jobs they belong to.
+//! The output buffer of a client connection. It holds encoded replies, and refers to large job bodies instead
+//! of copying them.
 //!
 //! Invariants:
-//! * `sent` is at most the length of the first block, or of `tail` when there is no block before it;
-//! * no block is empty, and nothing is sent beyond a body that has not been read;
-//! * nothing of `tail` has been sent while there are blocks before it.
+//! * `sent` is at most the length of the first block, or of `tail` if there are no blocks;
+//! * no block is empty, and nothing is sent beyond a spilled body that has not been read from disk;
+//! * nothing of `tail` has been sent while there are blocks.
 
 use std::collections::VecDeque;
 use std::io::IoSlice;
@@ -11,23 +12,23 @@ use std::sync::Arc;
 
 use crate::types::PendingBody;
 
-/// Capacity up to which a drained buffer is kept for the next reply; larger ones are given back. Replies are
-/// mostly far below it, and ten thousand connections that were once busy must not hold ten thousand peaks.
-const KEEP_CAPACITY: usize = 64 * 1024;
+/// The largest capacity that a drained buffer keeps for the next reply. Most replies are far smaller, and ten
+/// thousand idle connections must not each hold their peak memory.
+const IDLE_CAPACITY: usize = 64 * 1024;
 
-/// How many sent bytes are dragged along at the head of the tail before the rest is moved down. A reader that
-/// never quite catches up would otherwise make the tail grow for ever.
-const COMPACT_FROM: usize = 16 * 1024;
+/// How many sent bytes may accumulate at the start of `tail` before it is compacted. Otherwise a client that
+/// never quite catches up would make `tail` grow without bound.
+const COMPACT_THRESHOLD: usize = 16 * 1024;
 
-/// Blocks for which the drained list keeps its room.
-const KEEP_BLOCKS: usize = 32;
+/// The largest capacity that the drained list of blocks keeps.
+const IDLE_BLOCKS: usize = 32;
 
 /// Encoded replies that wait to be sent, in order.
 #[derive(Debug, Default)]
 pub struct Output {
     /// Closed blocks, oldest first; all of them precede `tail`.
     blocks: VecDeque<Block>,
-    /// Bytes of `blocks` together, sent ones included.
+    /// The total length of `blocks`, including the bytes that were sent.
     blocks_len: usize,
     /// Where new bytes go.
     tail: Vec<u8>,
@@ -39,7 +40,7 @@ pub struct Output {
 enum Block {
     Own(Vec<u8>),
     Shared(Arc<Vec<u8>>),
-    /// Its length is known, and its bytes come from the disk.
+    /// A body that is read from disk. Its length is known in advance.
     Spilled(PendingBody),
 }
 
@@ -62,12 +63,12 @@ impl Block {
 }
 
 impl Output {
-    /// Nothing to send, and no heap.
+    /// Creates an empty buffer, without allocating.
     pub const fn new() -> Output {
         Output { blocks: VecDeque::new(), blocks_len: 0, tail: Vec::new(), sent: 0 }
     }
 
-    /// The buffer that replies are appended to. Bytes already in it must stay as they are.
+    /// Returns the buffer to append replies to. The caller must not change the bytes that are already in it.
     pub fn bytes_mut(&mut self) -> &mut Vec<u8> {
         &mut self.tail
     }
@@ -82,19 +83,19 @@ impl Output {
         self.blocks.push_back(Block::Shared(block));
     }
 
-    /// Appends a body that may not have been read yet. What follows it waits until it has.
+    /// Appends a spilled body, which may not have been read yet. Later output waits until it has been read.
     pub(crate) fn push_spilled(&mut self, body: PendingBody) {
         self.close_tail();
         self.blocks_len += body.wanted();
         self.blocks.push_back(Block::Spilled(body));
     }
 
-    /// The spilled body that is to be sent next, whether it has been read or not.
+    /// Returns the first block if it is a spilled body, whether or not it has been read.
     pub(crate) fn next_spilled(&self) -> Option<&PendingBody> {
         if let Some(Block::Spilled(body)) = self.blocks.front() { Some(body) } else { None }
     }
 
-    /// The spilled bodies that could not be read.
+    /// Returns the spilled bodies that could not be read.
     pub(crate) fn failed_bodies(&self) -> impl Iterator<Item = &PendingBody> {
         self.blocks.iter().filter_map(|block| match block {
             Block::Spilled(body) if body.failure().is_some() => Some(body),
@@ -102,7 +103,7 @@ impl Output {
         })
     }
 
-    /// Whether nothing can be sent because a body has not been read.
+    /// Returns whether sending is blocked by a body that has not been read.
     pub(crate) fn awaits_read(&self) -> bool {
         self.next_spilled().is_some_and(|body| !body.is_complete())
     }
@@ -142,7 +143,7 @@ impl Output {
         used
     }
 
-    /// Forgets the first `len` bytes, because they have been sent; at most [`Output::len`].
+    /// Discards the first `len` bytes after they have been sent. `len` must not exceed [`Output::len`].
     pub fn consume(&mut self, len: usize) {
         assert!(len <= self.len(), "more bytes sent than there were");
         self.sent += len;
@@ -159,13 +160,13 @@ impl Output {
         }
         if self.sent == self.tail.len() {
             self.rewind();
-        } else if self.sent >= COMPACT_FROM && self.sent >= self.tail.len() / 2 {
+        } else if self.sent >= COMPACT_THRESHOLD && self.sent >= self.tail.len() / 2 {
             self.tail.drain(..self.sent);
             self.sent = 0;
         }
     }
 
-    /// All bytes still to be sent, in one piece.
+    /// Concatenates all unsent bytes. All spilled bodies must have been read.
     pub fn into_bytes(self) -> Vec<u8> {
         if self.blocks.is_empty() && self.sent == 0 {
             return self.tail;
@@ -178,24 +179,25 @@ impl Output {
         blocks.flatten().skip(self.sent).copied().collect()
     }
 
-    /// Whether the last write may have ended in the middle of a reply.
+    /// Returns whether the last write may have ended in the middle of a reply.
     pub(crate) fn may_be_partly_sent(&self) -> bool {
         self.sent > 0 || !self.blocks.is_empty()
     }
 
-    /// Replaces a range of the bytes that are still to be sent. False if it does not lie behind all large bodies.
+    /// Replaces a range of the unsent bytes. Returns false, and changes nothing, unless the range lies after
+    /// all large bodies.
     pub(crate) fn replace(&mut self, range: std::ops::Range<usize>, bytes: &[u8]) -> bool {
         let (from_end, len) = (self.len().saturating_sub(range.start), range.len());
         let start = self.tail.len().checked_sub(from_end).filter(|_| len <= from_end);
         start.map(|start| drop(self.tail.splice(start..start + len, bytes.iter().copied()))).is_some()
     }
 
-    /// Forgets everything, sent or not.
+    /// Discards all output, including unsent bytes.
     pub fn clear(&mut self) {
         *self = Output::new();
     }
 
-    /// Gives back the memory kept for the next reply, if there is nothing to send.
+    /// Frees the memory kept for the next reply, if there is nothing to send.
     pub fn shrink(&mut self) {
         if self.is_empty() {
             self.clear();
@@ -210,22 +212,22 @@ impl Output {
         self.blocks.push_back(Block::Own(std::mem::take(&mut self.tail)));
     }
 
-    /// Makes the buffer of a sent block the tail again, if the tail has none.
+    /// Reuses the buffer of a sent block as `tail`, if `tail` has no allocation.
     fn reuse(&mut self, mut bytes: Vec<u8>) {
-        if self.tail.capacity() == 0 && bytes.capacity() <= KEEP_CAPACITY {
+        if self.tail.capacity() == 0 && bytes.capacity() <= IDLE_CAPACITY {
             bytes.clear();
             self.tail = bytes;
         }
     }
 
-    /// Starts over when all has been sent.
+    /// Resets the buffer after everything has been sent, and frees oversized allocations.
     fn rewind(&mut self) {
         self.sent = 0;
         self.tail.clear();
-        if self.tail.capacity() > KEEP_CAPACITY {
+        if self.tail.capacity() > IDLE_CAPACITY {
             self.tail = Vec::new();
         }
-        if self.blocks.capacity() > KEEP_BLOCKS {
+        if self.blocks.capacity() > IDLE_BLOCKS {
             self.blocks = VecDeque::new();
         }
     }
@@ -261,7 +263,7 @@ mod tests {
     }
 
     #[test]
-    fn nothing_passes_a_body_that_is_not_read() {
+    fn an_unread_body_blocks_later_output() {
         let at =
             crate::types::SpilledBody { segment: 1, offset: 16, len: 3, key: crate::types::SegmentKey::NONE };
         let body = PendingBody::whole(crate::types::JobId::from_bytes([0; 24]), at);
@@ -277,7 +279,7 @@ mod tests {
     }
 
     #[test]
-    fn empty_shared_blocks_are_nothing() {
+    fn empty_shared_blocks_are_ignored() {
         let mut output = Output::new();
         output.push_shared(Arc::new(Vec::new()));
         assert_eq!((output.blocks(), output.is_empty()), (0, true));
@@ -286,8 +288,8 @@ mod tests {
     #[test]
     fn drained_outputs_keep_small_buffers_only() {
         let mut output = Output::new();
-        output.bytes_mut().resize(KEEP_CAPACITY + 1, 0);
-        output.consume(KEEP_CAPACITY + 1);
+        output.bytes_mut().resize(IDLE_CAPACITY + 1, 0);
+        output.consume(IDLE_CAPACITY + 1);
         assert_eq!(output.tail.capacity(), 0);
         output.bytes_mut().extend_from_slice(b"small");
         output.consume(5);
@@ -325,7 +327,7 @@ mod tests {
             output.consume(1000);
         }
         assert_eq!(output.len(), 100);
-        assert!(output.tail.capacity() < 4 * COMPACT_FROM, "{}", output.tail.capacity());
+        assert!(output.tail.capacity() < 4 * COMPACT_THRESHOLD, "{}", output.tail.capacity());
     }
 
     #[derive(Clone, Debug)]

@@ -1,22 +1,22 @@
-//! Requests out of the bytes that a connection has read, as they come.
+//! An incremental parser for the requests on a client connection.
 //!
-//! A request is either `*<argc>` followed by that many strings, or a line (docs/internals/protocol/clients.md). The reader does
-//! not own the connection's buffer: it remembers how far it has understood it and where the arguments lie.
-//! The exception are arguments of [`LARGE_FROM`] bytes and more that are still on their way: each becomes a
-//! block of its own, which the socket is read into directly and which later becomes a job's body, so that
-//! their bytes are never moved again.
+//! A request is either `*<argc>` followed by that many bulk strings, or an inline line
+//! (docs/internals/protocol/clients.md). The reader does not own the connection's buffer: it stores only its
+//! position and the spans of the arguments. The exception is an incomplete argument of at least
+//! [`LARGE_FROM`] bytes. It gets an allocation of its own, which the socket is read into directly and which
+//! can become a job's body without another copy.
 //!
-//! It deliberately does not limit the buffer (the shell closes clients with too much pending) and knows no
-//! command.
+//! The reader knows no commands, and does not limit the buffer. The network layer closes clients with too
+//! much pending input.
 //!
 //! Invariants:
-//! * work is linear in the bytes: a line is searched once, payloads are not looked at;
-//! * memory is bounded by the bytes that have arrived, not by announced lengths, except for one first reservation of
-//!   [`FIRST_RESERVATION`] bytes;
-//! * spans lie inside the buffer, in front of `at`.
+//! * work is linear in the input: each line is searched once, and payloads are not scanned;
+//! * memory is bounded by the bytes that have arrived, not by announced lengths, except for one first
+//!   reservation of [`FIRST_RESERVATION`] bytes;
+//! * spans lie inside the buffer, before `at`.
 //!
-//! As in RC1, the two bytes after a payload and the byte after the CR of a length line are not looked at
-//! (RC1 skips them unread, and some client may rely on it).
+//! The two bytes after a payload, and the byte after the CR of a length line, are not checked. Disque 1.0-rc1
+//! (RC1) skips them too, and some client may rely on that.
 
 use std::fmt;
 
@@ -25,34 +25,34 @@ use super::other_protocol::{TLS_HANDSHAKE, is_http};
 use crate::types::limits::{MAX_ARGS, MAX_BULK_LEN, MAX_LINE_LEN};
 use crate::types::{Args, Span};
 
-/// Length from which an argument that has not arrived completely gets a block of its own: 32 KiB. Below it,
-/// copying costs less than the system calls that reading into the block takes.
+/// The length from which an incomplete argument gets an allocation of its own: 32 KiB. For shorter ones,
+/// copying costs less than the additional system calls.
 pub const LARGE_FROM: usize = 32 * 1024;
 
-/// Most memory reserved for a large argument before any of it has arrived. Reserved is not touched: the
-/// system hands out the pages as they are written.
+/// The most memory that is reserved for a large argument before its bytes arrive. The operating system
+/// commits the pages only as they are written.
 const FIRST_RESERVATION: usize = 1024 * 1024;
 
-/// Spans for which the reader keeps its room between requests.
-const KEEP_SPANS: usize = 64;
+/// The largest capacity that `spans` keeps between requests.
+const IDLE_SPANS: usize = 64;
 
-/// Finds requests in the bytes that one connection has sent.
+/// Parses the requests of one connection.
 #[derive(Debug)]
 pub struct RequestReader {
-    /// Where the arguments understood so far lie.
+    /// The locations of the arguments parsed so far.
     spans: Vec<Span>,
     /// The arguments that do not lie in the buffer; the last one may be incomplete.
     large: Vec<Vec<u8>>,
     /// Capacity of the blocks in `large`, apart from an incomplete one.
     large_bytes: usize,
-    /// Offset of the first byte not understood yet.
+    /// The offset of the first unparsed byte.
     at: usize,
     /// Up to where the line that begins at `at` has been searched for its end.
     searched: usize,
     /// How many arguments are still to come.
     missing: usize,
     stage: Stage,
-    /// How many bytes have been looked at, for the test that this is linear.
+    /// The number of bytes scanned, for the tests of linear complexity.
     #[cfg(test)]
     examined: usize,
 }
@@ -61,68 +61,68 @@ pub struct RequestReader {
 enum Stage {
     /// At the first byte of a request.
     Start,
-    /// Where a `$` line is due.
+    /// Before the `$` line of an argument.
     Length,
     /// At the payload of an argument in the buffer.
     Payload { len: usize },
     /// In the middle of the last large argument.
     Large { len: usize },
-    /// Behind a large argument, before the two bytes that follow it.
+    /// After a large argument, before the two bytes that follow it.
     AfterLarge,
     /// The request is complete.
     Complete,
 }
 
-/// What came of looking at the buffer.
+/// The result of [`RequestReader::next`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Next {
-    /// A request of at least one argument: [`RequestReader::args`] tells it. It and any empty requests
-    /// before it take the first `end` bytes of the buffer.
+    /// A complete request of at least one argument, which [`RequestReader::args`] returns. Together with any
+    /// empty requests before it, it occupies the first `end` bytes of the buffer.
     Request {
         /// Where the next request begins.
         end: usize,
     },
-    /// The request is not complete. The first `keep` bytes of the buffer must be there at the next call, with
-    /// new ones behind them; those after `keep` have been taken over and must not come again.
+    /// The request is incomplete. At the next call the buffer must hold its first `keep` bytes, followed by
+    /// new input. The reader has copied the bytes after `keep`, so the caller must drop them.
     ///
-    /// 0 if no request has begun: empty ones are forgotten then. Empty requests in front of one that has begun
-    /// are kept with it.
+    /// `keep` is 0 if no request has begun, which discards empty requests. Empty requests before an
+    /// incomplete one are kept with it.
     NeedMore {
         /// How many bytes to keep.
         keep: usize,
     },
 }
 
-/// Where the bytes that come next belong.
+/// An incomplete large argument, into which the caller may read directly.
 #[derive(Debug)]
 pub struct LargeArg<'a> {
-    /// What is there of the argument; to be appended to.
+    /// The bytes received so far. The caller appends to them.
     pub bytes: &'a mut Vec<u8>,
-    /// How many bytes may be appended: what `bytes` has room for, and not more than the argument still
-    /// lacks. Ask again afterwards, since room is made as the bytes come. Never 0.
+    /// How many bytes may be appended: the spare capacity of `bytes`, but no more than the argument lacks.
+    /// Never 0. Call [`RequestReader::large`] again afterwards, because the capacity grows as bytes arrive.
     pub room: usize,
 }
 
-/// A request that cannot be understood; the connection must be closed. Shows as the text after `ERR `.
+/// A malformed request, after which the connection must be closed. `Display` gives the text after `ERR `.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ProtocolError {
-    /// An inline request longer than [`MAX_LINE_LEN`] without its end.
+    /// An inline request exceeds [`MAX_LINE_LEN`] without a line end.
     InlineTooLong,
     /// Bad quoting in an inline request.
     UnbalancedQuotes,
     /// The line with the number of arguments does not end.
     CountLineTooLong,
-    /// The number of arguments is none, or too large.
+    /// The number of arguments is malformed or too large.
     InvalidCount,
     /// The line with the length of an argument does not end.
     LengthLineTooLong,
-    /// This byte stood where the `$` of a length was due.
+    /// This byte was found instead of the `$` of a length line.
     ExpectedLength(u8),
-    /// The length of an argument is none, negative or too large.
+    /// The length of an argument is malformed, negative or too large.
     InvalidLength,
-    /// The other end speaks HTTP: perhaps a page in a browser that means to command the server.
+    /// The peer speaks HTTP, which may be a cross-protocol attack from a web page.
     Http,
-    /// The other end speaks TLS.
+    /// The peer speaks TLS.
     Tls,
 }
 
@@ -135,7 +135,9 @@ impl fmt::Display for ProtocolError {
             ProtocolError::CountLineTooLong => "too big mbulk count string",
             ProtocolError::InvalidCount => "invalid multibulk length",
             ProtocolError::LengthLineTooLong => "too big bulk count string",
-            ProtocolError::ExpectedLength(byte) => return write!(f, "expected '$', got '{}'", shown(*byte)),
+            ProtocolError::ExpectedLength(byte) => {
+                return write!(f, "expected '$', got '{}'", printable(*byte));
+            }
             ProtocolError::InvalidLength => "invalid bulk length",
             ProtocolError::Http => "this port does not speak HTTP, which http-port serves",
             ProtocolError::Tls => "this port does not speak TLS",
@@ -151,8 +153,9 @@ impl From<UnbalancedQuotes> for ProtocolError {
     }
 }
 
-/// Line ends would end the reply, and a byte that is not ASCII is no character.
-fn shown(byte: u8) -> char {
+/// Makes a byte safe for an error reply: a line end would end the reply, and a non-ASCII byte is not a
+/// character.
+fn printable(byte: u8) -> char {
     match byte {
         b'\r' | b'\n' => ' ',
         0x80.. => '?',
@@ -167,7 +170,7 @@ impl Default for RequestReader {
 }
 
 impl RequestReader {
-    /// At the start of a connection; holds no heap.
+    /// Creates a reader for a new connection, without allocating.
     pub const fn new() -> RequestReader {
         RequestReader {
             spans: Vec::new(),
@@ -182,21 +185,21 @@ impl RequestReader {
         }
     }
 
-    /// Whether a part of the current request was seen already.
+    /// Returns whether part of the current request has been seen.
     pub fn has_begun(&self) -> bool {
         self.stage != Stage::Start || self.searched > 0
     }
 
-    /// Whether a large argument has come in part.
+    /// Returns whether a large argument is partly received.
     pub fn is_in_large(&self) -> bool {
         matches!(self.stage, Stage::Large { .. })
     }
 
-    /// Goes on with the current request, which begins at the first byte of `buffer`.
+    /// Continues parsing the current request, which begins at the first byte of `buffer`.
     ///
-    /// The buffer must begin with the bytes that the previous call said to keep, and must be shorter than
-    /// 4 GiB. After an error the reader is of no further use. After [`Next::Request`] the same is said again
-    /// until [`RequestReader::finish`] is called.
+    /// The buffer must begin with the bytes that the previous call asked to keep, and must be shorter than 4
+    /// GiB. After an error the reader cannot be used again. [`Next::Request`] is returned repeatedly until
+    /// [`RequestReader::finish`] is called.
     pub fn next(&mut self, buffer: &[u8]) -> Result<Next, ProtocolError> {
         assert!(buffer.len() >= self.at, "bytes that were to be kept are missing");
         assert!(buffer.len() <= u32::MAX as usize, "the buffer is longer than spans can tell");
@@ -206,27 +209,27 @@ impl RequestReader {
             return Ok(next);
         }
         if !self.resume(buffer) {
-            // Bytes that belong to a large argument have been taken over, others not.
+            // The bytes of a large argument have been copied out of the buffer. All others must stay.
             let keep = if matches!(self.stage, Stage::Large { .. }) { self.at } else { buffer.len() };
             return Ok(Next::NeedMore { keep });
         }
         self.arguments(buffer)
     }
 
-    /// The arguments of the complete request; `buffer` is the buffer with which it became complete.
+    /// Returns the arguments of the complete request. `buffer` must be the one that completed it.
     pub fn args<'a>(&'a mut self, buffer: &'a [u8]) -> Args<'a> {
         assert_eq!(self.stage, Stage::Complete);
         Args::new(&self.spans, buffer, &mut self.large)
     }
 
-    /// Forgets the request. The caller goes on with a buffer that begins behind it.
+    /// Resets the reader after a request. The next buffer must begin after that request.
     pub fn finish(&mut self) {
         self.at = 0;
         self.searched = 0;
         self.missing = 0;
         self.stage = Stage::Start;
         self.spans.clear();
-        if self.spans.capacity() > KEEP_SPANS {
+        if self.spans.capacity() > IDLE_SPANS {
             self.spans = Vec::new();
         }
         if self.large.capacity() > 0 {
@@ -235,21 +238,21 @@ impl RequestReader {
         }
     }
 
-    /// The large argument that the bytes coming next belong to, `None` once it is complete.
+    /// Returns the incomplete large argument that the next input belongs to, if there is one.
     ///
-    /// The caller may read into it, or hand the bytes to [`RequestReader::next`] behind those kept.
+    /// The caller may read into it, or append the input to the kept bytes and call [`RequestReader::next`].
     pub fn large(&mut self) -> Option<LargeArg<'_>> {
         let Stage::Large { len } = self.stage else { return None };
         let bytes = self.large.last_mut()?;
         if bytes.len() >= len {
             return None;
         }
-        make_room(bytes, len);
+        grow(bytes, len);
         let room = bytes.capacity().min(len) - bytes.len();
         Some(LargeArg { bytes, room })
     }
 
-    /// Bytes of the current request that have left the buffer: large arguments, complete or not.
+    /// Returns the bytes of the current request that are held outside the buffer, in large arguments.
     pub fn taken_bytes(&self) -> usize {
         let incomplete = match self.stage {
             Stage::Large { .. } => self.large.last().map_or(0, Vec::len),
@@ -258,7 +261,7 @@ impl RequestReader {
         self.large_bytes + incomplete
     }
 
-    /// Memory held beside the buffer, in bytes.
+    /// Returns the memory that the reader holds in addition to the buffer, in bytes.
     pub fn held_bytes(&self) -> usize {
         let incomplete = match self.stage {
             Stage::Large { .. } => self.large.last().map_or(0, Vec::capacity),
@@ -268,8 +271,8 @@ impl RequestReader {
         lists + self.large_bytes + incomplete
     }
 
-    /// Skips empty requests, and takes an inline request or the number of arguments. `None` means that
-    /// arguments are to follow.
+    /// Skips empty requests, and parses an inline request or the number of arguments. Returns `None` if
+    /// arguments follow.
     fn start(&mut self, buffer: &[u8]) -> Result<Option<Next>, ProtocolError> {
         loop {
             match buffer.get(self.at) {
@@ -285,7 +288,7 @@ impl RequestReader {
                     if count > 0 {
                         self.missing = count;
                         self.stage = Stage::Length;
-                        self.spans.reserve(count.min(KEEP_SPANS));
+                        self.spans.reserve(count.min(IDLE_SPANS));
                         return Ok(None);
                     }
                 }
@@ -298,7 +301,7 @@ impl RequestReader {
                         return Err(ProtocolError::Http);
                     }
                     self.inline_request(&buffer[self.at..line_end])?;
-                    // Exactly the line feed, which may be the last byte there is; RC1 swallowed one more.
+                    // Consumes only the line feed, which may be the last byte received. RC1 skipped one more.
                     self.at = line_end + 1;
                     if !self.spans.is_empty() {
                         self.stage = Stage::Complete;
@@ -309,10 +312,10 @@ impl RequestReader {
         }
     }
 
-    /// Takes the rest of the argument that an earlier call left incomplete; `false` if it still is.
+    /// Continues the argument that an earlier call left incomplete. Returns false if it is still incomplete.
     fn resume(&mut self, buffer: &[u8]) -> bool {
         if let Stage::Payload { len } = self.stage {
-            if !holds(buffer, self.at, len + 2) {
+            if !has_bytes(buffer, self.at, len + 2) {
                 return false;
             }
             self.spans.push(span(self.at, len));
@@ -326,7 +329,7 @@ impl RequestReader {
             return false;
         }
         if self.stage == Stage::AfterLarge {
-            if !holds(buffer, self.at, 2) {
+            if !has_bytes(buffer, self.at, 2) {
                 return false;
             }
             self.at += 2;
@@ -335,9 +338,9 @@ impl RequestReader {
         true
     }
 
-    /// Takes arguments until the request or the buffer ends.
+    /// Parses arguments until the request or the buffer ends.
     fn arguments(&mut self, buffer: &[u8]) -> Result<Next, ProtocolError> {
-        // In locals, so that the loop need not store them with every argument.
+        // Uses locals, so that the loop need not store the fields after every argument.
         let (mut at, mut missing) = (self.at, self.missing);
         while missing > 0 {
             let short = match buffer.get(at) {
@@ -346,7 +349,7 @@ impl RequestReader {
             };
             let (len, start) = match short {
                 Some((len, used)) if len <= MAX_BULK_LEN => {
-                    self.note(used);
+                    self.count_examined(used);
                     (len, at + 1 + used)
                 }
                 _ => {
@@ -357,7 +360,7 @@ impl RequestReader {
                     header
                 }
             };
-            if !holds(buffer, start, len + 2) {
+            if !has_bytes(buffer, start, len + 2) {
                 (self.at, self.missing) = (start, missing);
                 return Ok(Next::NeedMore { keep: self.expect_payload(buffer, len) });
             }
@@ -370,10 +373,10 @@ impl RequestReader {
         Ok(Next::Request { end: at })
     }
 
-    /// Prepares for a payload whose end has not arrived; says what to keep of the buffer.
+    /// Prepares for a payload whose end has not arrived. Returns how many bytes of the buffer to keep.
     #[cold]
     fn expect_payload(&mut self, buffer: &[u8], len: usize) -> usize {
-        if len < LARGE_FROM || holds(buffer, self.at, len) {
+        if len < LARGE_FROM || has_bytes(buffer, self.at, len) {
             self.stage = Stage::Payload { len };
             return buffer.len();
         }
@@ -385,15 +388,16 @@ impl RequestReader {
         self.at
     }
 
-    /// Moves the buffer's part of an incomplete large argument into that argument; `false` if it is still incomplete.
+    /// Copies the buffered part of a large argument into its allocation. Returns false if it is still
+    /// incomplete.
     fn fill_large(&mut self, buffer: &[u8], len: usize) -> bool {
-        let mut come = &buffer[self.at..];
+        let mut received = &buffer[self.at..];
         while let Some(LargeArg { bytes, room }) = self.large()
-            && !come.is_empty()
+            && !received.is_empty()
         {
-            let (fits, rest) = come.split_at(room.min(come.len()));
+            let (fits, rest) = received.split_at(room.min(received.len()));
             bytes.extend_from_slice(fits);
-            come = rest;
+            received = rest;
         }
         let arg = self.large.last().expect("this stage begins with a push");
         assert!(arg.len() <= len, "more bytes appended than there was room for");
@@ -401,12 +405,12 @@ impl RequestReader {
             return false;
         }
         self.large_bytes += arg.capacity();
-        self.at = buffer.len() - come.len();
+        self.at = buffer.len() - received.len();
         self.stage = Stage::AfterLarge;
         true
     }
 
-    /// Takes an inline request without its line feed.
+    /// Parses an inline request, given without its line feed.
     fn inline_request(&mut self, line: &[u8]) -> Result<(), ProtocolError> {
         let mut words = Words::new(line);
         while let Some(word) = words.next()? {
@@ -422,18 +426,19 @@ impl RequestReader {
         Ok(())
     }
 
-    /// Where the line feed of the inline request at `at` is.
+    /// Finds the line feed of the inline request at `at`.
     fn inline_end(&mut self, buffer: &[u8]) -> Result<Option<usize>, ProtocolError> {
         self.search(buffer, b'\n', ProtocolError::InlineTooLong)
     }
 
-    /// The number of arguments in the `*` line at `at`, 0 for negative ones, and where the line ends.
+    /// Parses the `*` line at `at`. Returns the number of arguments, or 0 if that is negative, and the line's
+    /// end.
     fn count_line(&mut self, buffer: &[u8]) -> Result<Option<(usize, usize)>, ProtocolError> {
         if self.searched <= self.at
             && let Some((count, used)) = short_number(&buffer[self.at + 1..])
             && count <= MAX_ARGS
         {
-            self.note(used);
+            self.count_examined(used);
             return Ok(Some((count, self.at + 1 + used)));
         }
         let Some(end) = self.number_end(buffer, ProtocolError::CountLineTooLong)? else { return Ok(None) };
@@ -444,11 +449,11 @@ impl RequestReader {
         }
     }
 
-    /// The length in the `$` line at `at`, and where the line ends.
+    /// Parses the `$` line at `at`. Returns the length and the line's end.
     #[cold]
     fn length_line(&mut self, buffer: &[u8]) -> Result<Option<(usize, usize)>, ProtocolError> {
         let Some(end) = self.number_end(buffer, ProtocolError::LengthLineTooLong)? else { return Ok(None) };
-        // Only now, as in RC1: until its end has come, the line may still turn out too long.
+        // Checks the `$` only once the line is complete, as RC1 does, because "too long" takes precedence.
         if buffer[self.at] != b'$' {
             return Err(ProtocolError::ExpectedLength(buffer[self.at]));
         }
@@ -459,12 +464,12 @@ impl RequestReader {
         }
     }
 
-    /// Where the CR of the line at `at` is, once the byte behind it is there too.
+    /// Finds the CR of the line at `at`, once the byte after it has arrived too.
     fn number_end(&mut self, buffer: &[u8], too_long: ProtocolError) -> Result<Option<usize>, ProtocolError> {
         Ok(self.search(buffer, b'\r', too_long)?.filter(|end| end + 1 < buffer.len()))
     }
 
-    /// The first `stop` of the line at `at`; goes on where the previous search for it ended.
+    /// Finds the first `stop` byte in the line at `at`, resuming where the previous search ended.
     fn search(
         &mut self,
         buffer: &[u8],
@@ -474,7 +479,7 @@ impl RequestReader {
         let from = self.searched.max(self.at);
         let found = buffer[from..].iter().position(|byte| *byte == stop).map(|offset| from + offset);
         self.searched = found.unwrap_or(buffer.len());
-        self.note(self.searched - from + 1);
+        self.count_examined(self.searched - from + 1);
         if found.is_none() && buffer.len() - self.at > MAX_LINE_LEN {
             return Err(too_long);
         }
@@ -482,35 +487,34 @@ impl RequestReader {
     }
 
     #[cfg(test)]
-    fn note(&mut self, examined: usize) {
+    fn count_examined(&mut self, examined: usize) {
         self.examined += examined;
     }
 
     #[cfg(not(test))]
-    fn note(&mut self, _examined: usize) {}
+    fn count_examined(&mut self, _examined: usize) {}
 }
 
-/// Makes room for at least one more byte of an argument of `len` bytes. Doubles the capacity, so that it is
-/// copied a bounded number of times, and ends with exactly `len`, so that the job's body wastes nothing.
-fn make_room(bytes: &mut Vec<u8>, len: usize) {
+/// Reserves space for at least one more byte of an argument of `len` bytes. The capacity doubles, to bound
+/// the copying, and ends at exactly `len`, so that a job's body wastes no memory.
+fn grow(bytes: &mut Vec<u8>, len: usize) {
     if bytes.len() == bytes.capacity() {
         let capacity = len.min(FIRST_RESERVATION.max(bytes.len() * 2));
         bytes.reserve_exact(capacity - bytes.len());
     }
 }
 
-fn holds(buffer: &[u8], start: usize, len: usize) -> bool {
+fn has_bytes(buffer: &[u8], start: usize, len: usize) -> bool {
     buffer.len() - start >= len
 }
 
 fn span(start: usize, len: usize) -> Span {
-    // Cannot cut anything off: the buffer is shorter than 4 GiB.
+    // The casts are lossless, because the buffer is shorter than 4 GiB.
     Span::Buffer { start: start as u32, len: len as u32 }
 }
 
-/// A canonical number of at most nine digits in front of a complete line end, and how many bytes both take.
-/// Nearly every number in nearly every request is one; whatever else stands there is looked at by
-/// [`canonical`].
+/// Parses a canonical number of at most nine digits, followed by a complete line end. Returns the number and
+/// the bytes consumed. This is the fast path for nearly all requests, and [`canonical`] handles the rest.
 #[inline(always)]
 fn short_number(line: &[u8]) -> Option<(usize, usize)> {
     let value = |digit: u8| usize::from(digit - b'0');
@@ -525,7 +529,7 @@ fn short_number(line: &[u8]) -> Option<(usize, usize)> {
     }
 }
 
-/// The same for up to nine digits.
+/// The general case of [`short_number`].
 fn number_of_nine_digits(line: &[u8]) -> Option<(usize, usize)> {
     let mut value = 0;
     for (len, byte) in line.iter().enumerate().take(10) {
@@ -540,7 +544,7 @@ fn number_of_nine_digits(line: &[u8]) -> Option<(usize, usize)> {
     None
 }
 
-/// A decimal number without plus sign, leading zeros, blanks or a negative zero.
+/// Parses a decimal number that has no plus sign, leading zeros or whitespace, and is not negative zero.
 fn canonical(text: &[u8]) -> Option<i64> {
     let digits = text.strip_prefix(b"-").unwrap_or(text);
     match digits {

@@ -1,8 +1,9 @@
-//! What clients need: replies of either protocol and their decoding; requests and their encoding.
+//! The client side of the protocol: encodes requests, and decodes RESP2 and RESP3 replies.
 //!
-//! Single values are the work of `redis-protocol`. Arrays, sets and maps are taken apart here, because
-//! its decoder loses the order of maps, refuses sets of arrays (which Redis sends) and knows the nulls of RESP2
-//! only in a mode of its own, while a server that refused `HELLO 3` speaks RESP2 and a user may type `HELLO 2`.
+//! The `redis-protocol` crate decodes scalar values. Arrays, sets and maps are decoded here, because the
+//! crate loses the order of maps, rejects sets of arrays (which Redis sends), and accepts RESP2 nulls only in
+//! a separate mode. A client cannot rely on one mode: the server may have refused `HELLO 3`, or a user may
+//! type `HELLO 2`.
 
 use std::fmt;
 
@@ -11,7 +12,8 @@ use redis_protocol::resp3::types::RangeFrame;
 
 use super::write;
 
-/// How deep replies may be nested. Real ones stay below ten; without a bound, a hostile one exhausts the stack.
+/// The deepest nesting of a reply. Real replies stay below ten. Without a limit, a hostile one would exhaust
+/// the stack.
 const DEPTH_MAX: usize = 128;
 
 /// One reply of the server, of either protocol.
@@ -19,27 +21,27 @@ const DEPTH_MAX: usize = 128;
 pub enum Reply {
     /// A short text such as `OK`.
     Status(Vec<u8>),
-    /// The server refused: code and text.
+    /// An error: its code and text.
     Error(Vec<u8>),
     /// An integer.
     Integer(i64),
     /// A string of any bytes.
     Text(Vec<u8>),
-    /// Text that is meant to be read as it is, never quoted.
+    /// Text that is to be displayed as it is, without quoting.
     Verbatim(Vec<u8>),
-    /// Nothing: the null of RESP3, or the null string of RESP2.
+    /// The null of RESP3, or the null bulk string of RESP2.
     Nil,
-    /// The null array of RESP2, which says the same as [`Reply::Nil`].
+    /// The null array of RESP2, which means the same as [`Reply::Nil`].
     NilArray,
     /// True or false.
     Boolean(bool),
-    /// A number with a fraction.
+    /// A floating-point number.
     Double(f64),
-    /// Decimal digits, beyond 64 bits.
+    /// An integer beyond 64 bits, as decimal digits.
     BigNumber(Vec<u8>),
     /// A list.
     Array(Vec<Reply>),
-    /// A list whose order says nothing.
+    /// An unordered collection.
     Set(Vec<Reply>),
     /// Keys and values in the order of the server.
     Map(Vec<(Reply, Reply)>),
@@ -75,7 +77,7 @@ impl Reply {
         }
     }
 
-    /// Whether it says that there is nothing.
+    /// Returns whether the reply is one of the nulls.
     pub fn is_nil(&self) -> bool {
         matches!(self, Reply::Nil | Reply::NilArray)
     }
@@ -86,7 +88,7 @@ impl Reply {
     }
 }
 
-/// Bytes that are no reply in either protocol.
+/// The error for bytes that are not a reply in either protocol.
 #[derive(Debug, PartialEq)]
 pub struct Garbled(String);
 
@@ -96,7 +98,7 @@ impl fmt::Display for Garbled {
     }
 }
 
-/// The request as an array of bulk strings, which both protocols share.
+/// Encodes a request as an array of bulk strings, which is valid in both protocols.
 pub fn encode_request<Word: AsRef<[u8]>>(args: &[Word]) -> Vec<u8> {
     let mut wire = Vec::new();
     write::array(&mut wire, args.len());
@@ -104,10 +106,10 @@ pub fn encode_request<Word: AsRef<[u8]>>(args: &[Word]) -> Vec<u8> {
     wire
 }
 
-/// The first reply in `buffer` and its length, or `None` if it is not complete yet.
+/// Decodes the first reply in `buffer`, and returns it with its length. Returns `None` if it is incomplete.
 ///
-/// Both protocols at once, since they differ only in how they write a null: so nobody has to track which one the
-/// connection is in.
+/// It accepts both protocols, whose shared types differ only in how they write a null. The caller therefore
+/// need not track which one the connection uses.
 pub fn decode_reply(buffer: &[u8]) -> Result<Option<(Reply, usize)>, Garbled> {
     let mut cursor = Cursor { buffer, at: 0 };
     match cursor.reply(DEPTH_MAX) {
@@ -117,7 +119,7 @@ pub fn decode_reply(buffer: &[u8]) -> Result<Option<(Reply, usize)>, Garbled> {
     }
 }
 
-/// Reads replies from their start; stands before the next one.
+/// A position in the buffer, at the start of the next value to decode.
 struct Cursor<'a> {
     buffer: &'a [u8],
     at: usize,
@@ -143,7 +145,7 @@ impl Cursor<'_> {
             b'>' => Reply::Push(self.elements(depth)?),
             b'%' => Reply::Map(self.pairs(depth)?),
             b'|' => {
-                // Attributes describe the reply that follows to those who know them.
+                // Skips RESP3 attributes, which are optional metadata about the reply that follows.
                 self.pairs(depth)?;
                 self.reply(depth - 1)?
             }
@@ -153,7 +155,7 @@ impl Cursor<'_> {
     }
 
     fn elements(&mut self, depth: usize) -> Result<Vec<Reply>, Stop> {
-        // Not allocated in advance: a length is only a claim.
+        // Does not preallocate, because the length is untrusted.
         (0..self.count()?).map(|_| self.reply(depth - 1)).collect()
     }
 
@@ -173,7 +175,7 @@ impl Cursor<'_> {
         digits.and_then(|digits| digits.parse().ok()).ok_or_else(|| garbled("no number of elements"))
     }
 
-    /// What stands between the kind of a reply and the end of its first line.
+    /// Consumes the first line of a value, and returns it without the type byte and the line end.
     fn line(&mut self) -> Result<&[u8], Stop> {
         let rest = &self.buffer[self.at + 1..];
         let length = rest.windows(2).position(|pair| pair == b"\r\n").ok_or(Stop::Incomplete)?;
@@ -239,7 +241,7 @@ mod tests {
     }
 
     #[test]
-    fn all_three_nulls_are_told_apart_only_as_arrays() {
+    fn only_the_null_array_differs_from_other_nulls() {
         assert_eq!(whole(b"$-1\r\n"), Reply::Nil);
         assert_eq!(whole(b"*-1\r\n"), Reply::NilArray);
         assert_eq!(whole(b"_\r\n"), Reply::Nil);
@@ -279,7 +281,7 @@ mod tests {
     }
 
     #[test]
-    fn resp3_scalars_are_told_apart() {
+    fn resp3_scalars_decode_to_their_own_variants() {
         assert_eq!(whole(b"#t\r\n"), Reply::Boolean(true));
         assert_eq!(whole(b",1.5\r\n"), Reply::Double(1.5));
         assert_eq!(whole(b"(123456789012345678901\r\n"), Reply::BigNumber(b"123456789012345678901".to_vec()));
@@ -296,7 +298,7 @@ mod tests {
     }
 
     #[test]
-    fn attributes_are_passed_over() {
+    fn attributes_are_skipped() {
         assert_eq!(whole(b"|1\r\n+ttl\r\n:9\r\n+OK\r\n"), Reply::Status(b"OK".to_vec()));
     }
 

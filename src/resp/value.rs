@@ -1,10 +1,10 @@
-//! Replies as values, for everything that is not hot: composed first, encoded for the connection's protocol
-//! afterwards.
+//! Server replies as trees of values, which are built first and then encoded for the connection's protocol.
+//! Hot paths use [`mod@write`] instead.
 //!
-//! Encoding is left to the `redis-protocol` crate. It cannot express three things: a null array in RESP2
-//! (its null is always the null string), an error that is not UTF-8 (texts quote what clients sent), and a
-//! RESP3 map whose keys repeat or are aggregates (its maps are hash maps). A value with one of these in it is
-//! written by [`mod@write`], which the tests hold against the same crate.
+//! The `redis-protocol` crate does the encoding. It cannot express three things: a null array in RESP2 (its
+//! null is always the null string), an error that is not UTF-8 (errors quote what clients sent), and a RESP3
+//! map whose keys repeat or are aggregates (its maps are hash maps). A value that contains one of these is
+//! encoded by [`mod@write`], which the tests compare with the crate.
 
 use redis_protocol::resp2::{encode as encode2, types::OwnedFrame as Frame2, types::Resp2Frame};
 use redis_protocol::resp3::types::{FrameMap, OwnedFrame as Frame3, Resp3Frame};
@@ -23,9 +23,9 @@ pub enum Value {
     Int(i64),
     /// A string of any bytes.
     Bulk(Vec<u8>),
-    /// Nothing, where something would be a string.
+    /// A null in place of a string.
     NullBulk,
-    /// Nothing, where something would be an array.
+    /// A null in place of an array.
     NullArray,
     /// A list of values.
     Array(Vec<Value>),
@@ -54,7 +54,7 @@ impl Value {
         Value::Bulk(bytes.into())
     }
 
-    /// Appends the bytes that tell this value in `protocol`. Line ends in errors and statuses become blanks.
+    /// Appends the encoding of this value in `protocol`. Line ends in errors and statuses become spaces.
     pub fn encode(&self, protocol: Protocol, out: &mut Vec<u8>) {
         let start = out.len();
         let len = match protocol {
@@ -67,15 +67,15 @@ impl Value {
                 encode3::encode(&mut out[start..], &frame, false).ok()
             }),
         };
-        // The crate counts digits with floating point and may announce a byte too many for integers of 16
-        // digits and more; what it says it wrote is right.
+        // The crate counts digits with floating point, so `encode_len` can be one too high for integers of 16
+        // or more digits. The length that `encode` returns is correct.
         out.truncate(start + len.unwrap_or(0));
         if len.is_none() {
             self.write(protocol, out);
         }
     }
 
-    /// The same without the crate: this level is written, the levels below try the crate again.
+    /// Encodes the top level of this value without the crate. Nested values try the crate again.
     fn write(&self, protocol: Protocol, out: &mut Vec<u8>) {
         match self {
             Value::Status(text) => write::status(out, text.as_bytes()),
@@ -98,7 +98,7 @@ impl Value {
         }
     }
 
-    /// The value as the crate sees it, if it can.
+    /// Converts the value to the crate's RESP2 frame, or returns `None` if the crate cannot express it.
     fn frame2(&self) -> Option<Frame2> {
         Some(match self {
             Value::Status(text) => Frame2::SimpleString(one_line(text).into_bytes()),
@@ -286,7 +286,7 @@ mod tests {
         })
     }
 
-    /// The value with the crate left out on every level.
+    /// Encodes a value without using the crate at any level.
     fn plain(value: &Value, protocol: Protocol, out: &mut Vec<u8>) {
         match value {
             Value::Array(list) => {

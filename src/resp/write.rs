@@ -1,50 +1,51 @@
-//! Replies written straight into a buffer, for those too frequent to become a [`Value`](super::Value) first.
+//! Functions that append RESP replies directly to a buffer, for replies that are too frequent to build a
+//! [`Value`](super::Value) first.
 //!
-//! A reply of one job is some dozen pieces; as a tree of frames, building it costs more than everything else
-//! GETJOB does. The tests decode all of this with the same crate that encodes values.
+//! A reply with one job has about a dozen elements, and building it as a tree would cost more than the rest
+//! of GETJOB. The tests decode this output with the crate that encodes values.
 
 use super::Protocol;
 
-/// A status, such as `OK`. Line ends inside become blanks, since they would end the reply.
+/// Appends a status, such as `OK`. Line ends in it become spaces, because they would end the reply.
 pub fn status(out: &mut Vec<u8>, text: &[u8]) {
     line(out, b'+', text);
 }
 
-/// A status that is known to have no line end inside.
+/// Appends a status that must not contain a line end.
 pub fn plain_status(out: &mut Vec<u8>, text: &[u8]) {
     out.push(b'+');
     out.extend_from_slice(text);
     out.extend_from_slice(b"\r\n");
 }
 
-/// An error: its code and text, without the leading dash. Line ends inside become blanks.
+/// Appends an error. `text` is its code and message, without the leading dash. Line ends become spaces.
 pub fn error(out: &mut Vec<u8>, text: &[u8]) {
     line(out, b'-', text);
 }
 
-/// An integer.
+/// Appends an integer.
 pub fn int(out: &mut Vec<u8>, value: i64) {
     number_line(out, b':', value < 0, value.unsigned_abs());
 }
 
-/// A string of any bytes.
+/// Appends a bulk string.
 pub fn bulk(out: &mut Vec<u8>, bytes: &[u8]) {
     bulk_header(out, bytes.len());
     out.extend_from_slice(bytes);
     out.extend_from_slice(b"\r\n");
 }
 
-/// What precedes a string whose `len` bytes, and the CR LF after them, the caller adds.
+/// Appends the header of a bulk string. The caller appends the `len` bytes and CR LF.
 pub fn bulk_header(out: &mut Vec<u8>, len: usize) {
     number_line(out, b'$', false, len as u64);
 }
 
-/// What precedes the `len` elements of an array.
+/// Appends the header of an array of `len` elements.
 pub fn array(out: &mut Vec<u8>, len: usize) {
     number_line(out, b'*', false, len as u64);
 }
 
-/// What precedes `pairs` keys, each followed by its value: in RESP2 they are a flat array.
+/// Appends the header of a map with `pairs` entries, which is a flat array in RESP2.
 pub fn map(out: &mut Vec<u8>, pairs: usize, protocol: Protocol) {
     match protocol {
         Protocol::Resp2 => array(out, pairs * 2),
@@ -52,7 +53,7 @@ pub fn map(out: &mut Vec<u8>, pairs: usize, protocol: Protocol) {
     }
 }
 
-/// Nothing, where something would be a string.
+/// Appends a null in place of a string.
 pub fn null(out: &mut Vec<u8>, protocol: Protocol) {
     out.extend_from_slice(match protocol {
         Protocol::Resp2 => b"$-1\r\n",
@@ -60,7 +61,7 @@ pub fn null(out: &mut Vec<u8>, protocol: Protocol) {
     });
 }
 
-/// Nothing, where something would be an array.
+/// Appends a null in place of an array.
 pub fn null_array(out: &mut Vec<u8>, protocol: Protocol) {
     out.extend_from_slice(match protocol {
         Protocol::Resp2 => b"*-1\r\n",
@@ -75,11 +76,11 @@ fn line(out: &mut Vec<u8>, sigil: u8, text: &[u8]) {
     out.extend_from_slice(b"\r\n");
 }
 
-/// Sigil, a sign if `negative`, digits and line end.
+/// Appends the type byte `sigil`, a minus sign if `negative`, the digits and a line end.
 #[inline(always)]
 fn number_line(out: &mut Vec<u8>, sigil: u8, negative: bool, magnitude: u64) {
     let digit = |unit: u64| b'0' + (magnitude / unit % 10) as u8;
-    // Nearly all numbers are short, and a slice of fixed length is appended without a loop and a call.
+    // Nearly all numbers are short, and a fixed-length slice is appended without a loop or a call.
     match magnitude {
         _ if negative => long_number_line(out, sigil, negative, magnitude),
         0..10 => out.extend_from_slice(&[sigil, digit(1), b'\r', b'\n']),
@@ -89,7 +90,7 @@ fn number_line(out: &mut Vec<u8>, sigil: u8, negative: bool, magnitude: u64) {
     }
 }
 
-/// The same for any number, made from the right and appended in one go.
+/// The general case of `number_line`. Builds the line from right to left, and appends it at once.
 #[inline(never)]
 fn long_number_line(out: &mut Vec<u8>, sigil: u8, negative: bool, magnitude: u64) {
     const LEN: usize = 1 + 1 + 20 + 2;

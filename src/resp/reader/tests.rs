@@ -1,3 +1,5 @@
+//! Tests of the incremental request parser, with input that is split into chunks in many ways.
+
 use std::io::Read;
 
 use proptest::prelude::*;
@@ -7,18 +9,18 @@ use super::*;
 
 type Request = Vec<Vec<u8>>;
 
-/// A connection as the shell keeps one.
+/// A model of how the network layer buffers a connection's input.
 #[derive(Default)]
 struct Connection {
     reader: RequestReader,
     buffer: Vec<u8>,
     requests: Vec<Request>,
-    /// Bytes of `pieces` so far.
+    /// The number of bytes fed so far.
     fed: usize,
     calls: usize,
 }
 
-/// Where a connection reads bytes of a large argument to.
+/// Where the connection stores the incoming bytes of a large argument.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Into {
     Buffer,
@@ -26,19 +28,19 @@ enum Into {
 }
 
 impl Connection {
-    fn feed(&mut self, mut piece: &[u8], into: Into) -> Result<(), ProtocolError> {
-        self.fed += piece.len();
+    fn feed(&mut self, mut chunk: &[u8], into: Into) -> Result<(), ProtocolError> {
+        self.fed += chunk.len();
         if into == Into::Large {
             while let Some(LargeArg { bytes, room }) = self.reader.large() {
                 let capacity = bytes.capacity();
-                let read = piece.by_ref().take(room as u64).read_to_end(bytes).expect("memory");
+                let read = chunk.by_ref().take(room as u64).read_to_end(bytes).expect("memory");
                 assert_eq!(bytes.capacity(), capacity, "reading within the room does not allocate");
                 if read < room {
                     break;
                 }
             }
         }
-        self.buffer.extend_from_slice(piece);
+        self.buffer.extend_from_slice(chunk);
         loop {
             self.calls += 1;
             match self.reader.next(&self.buffer)? {
@@ -59,17 +61,17 @@ impl Connection {
     }
 }
 
-fn read_pieces<'a>(
-    pieces: impl IntoIterator<Item = &'a [u8]>,
+fn read_chunks<'a>(
+    chunks: impl IntoIterator<Item = &'a [u8]>,
     into: Into,
 ) -> (Vec<Request>, Option<ProtocolError>, usize) {
     let mut connection = Connection::default();
-    let error = pieces.into_iter().find_map(|piece| connection.feed(piece, into).err());
+    let error = chunks.into_iter().find_map(|chunk| connection.feed(chunk, into).err());
     (connection.requests, error, connection.buffer.len())
 }
 
 fn read(bytes: &[u8]) -> (Vec<Request>, Option<ProtocolError>) {
-    let (requests, error, _) = read_pieces([bytes], Into::Buffer);
+    let (requests, error, _) = read_chunks([bytes], Into::Buffer);
     (requests, error)
 }
 
@@ -200,7 +202,7 @@ fn nothing_but_canonical_numbers_is_a_length() {
 }
 
 #[test]
-fn nothing_is_read_behind_an_error() {
+fn nothing_is_read_after_an_error() {
     let (got, error) = read(b"PING\r\n*x\r\nPING\r\n");
     assert_eq!((got, error), (requests(&[&["PING"]]), Some(ProtocolError::InvalidCount)));
 }
@@ -222,12 +224,12 @@ fn large_arguments_get_a_block_of_their_own_as_they_come() {
     let args = reader.args(&buffer).to_vecs();
     assert_eq!((&args[0][..], args[1].len(), &args[1][..4]), (&b"a"[..], 40_000, &b"xyz-"[..]));
     reader.finish();
-    assert!(reader.held_bytes() <= KEEP_SPANS * size_of::<Span>());
+    assert!(reader.held_bytes() <= IDLE_SPANS * size_of::<Span>());
     assert_eq!(reader.taken_bytes(), 0, "memory kept for the next request is not part of one");
 }
 
 #[test]
-fn arguments_that_are_there_or_small_stay_in_the_buffer() {
+fn complete_or_small_arguments_stay_in_the_buffer() {
     for (len, there) in [(LARGE_FROM, LARGE_FROM), (LARGE_FROM - 1, 10)] {
         let mut reader = RequestReader::new();
         let mut buffer = format!("*1\r\n${len}\r\n").into_bytes();
@@ -238,10 +240,10 @@ fn arguments_that_are_there_or_small_stay_in_the_buffer() {
 }
 
 #[test]
-fn announcing_reserves_little() {
+fn announced_lengths_reserve_little_memory() {
     let mut connection = Connection::default();
     connection.feed(b"*1048576\r\n$536870912\r\n", Into::Large).expect("no error");
-    let few_spans = 2 * KEEP_SPANS * size_of::<Span>();
+    let few_spans = 2 * IDLE_SPANS * size_of::<Span>();
     assert!(connection.reader.held_bytes() <= FIRST_RESERVATION + few_spans);
 }
 
@@ -252,8 +254,8 @@ fn large_arguments_end_with_exactly_their_length() {
     for into in [Into::Buffer, Into::Large] {
         let mut connection = Connection::default();
         let last = bytes.len() - 1;
-        for piece in bytes[..last].chunks(60_000) {
-            connection.feed(piece, into).expect("no error");
+        for chunk in bytes[..last].chunks(60_000) {
+            connection.feed(chunk, into).expect("no error");
         }
         assert_eq!(connection.reader.large[0].capacity(), len);
         connection.feed(&bytes[last..], into).expect("no error");
@@ -263,7 +265,7 @@ fn large_arguments_end_with_exactly_their_length() {
 }
 
 #[test]
-fn long_argument_lists_are_given_back() {
+fn long_argument_lists_are_freed() {
     let mut reader = RequestReader::new();
     let bytes = multibulk(&vec![b"x".to_vec(); 10_000]);
     assert_eq!(reader.next(&bytes), Ok(Next::Request { end: bytes.len() }));
@@ -273,15 +275,15 @@ fn long_argument_lists_are_given_back() {
 }
 
 #[test]
-fn hundred_thousand_arguments_in_small_pieces_are_linear_work() {
+fn hundred_thousand_arguments_in_small_chunks_are_linear_work() {
     let args: Vec<_> = (0..100_000u32).map(|i| i.to_string().into_bytes()).collect();
     let bytes = multibulk(&args);
     let mut connection = Connection::default();
-    // Not through `feed`, whose checks are not linear.
+    // Bypasses `feed`, whose checks are not linear.
     let Connection { reader, buffer, .. } = &mut connection;
     let mut complete = false;
-    for piece in bytes.chunks(7) {
-        buffer.extend_from_slice(piece);
+    for chunk in bytes.chunks(7) {
+        buffer.extend_from_slice(chunk);
         complete = reader.next(buffer).expect("no error") == Next::Request { end: bytes.len() };
     }
     assert!(complete);
@@ -290,7 +292,7 @@ fn hundred_thousand_arguments_in_small_pieces_are_linear_work() {
 }
 
 #[test]
-fn line_in_small_pieces_is_linear_work() {
+fn line_in_small_chunks_is_linear_work() {
     let bytes = long("a", 60_000, "\n");
     let mut reader = RequestReader::new();
     for end in (1..=bytes.len()).step_by(3) {
@@ -307,8 +309,8 @@ fn argument() -> impl Strategy<Value = Vec<u8>> {
     ]
 }
 
-/// A request, or nothing, and bytes that tell it.
-fn told() -> impl Strategy<Value = (Option<Request>, Vec<u8>)> {
+/// Generates a request, or `None` for an empty one, with its encoding.
+fn encoded_request() -> impl Strategy<Value = (Option<Request>, Vec<u8>)> {
     let list = prop::collection::vec(argument(), 1..6);
     let words = prop::collection::vec("[a-z0-9\0]{1,9}", 1..5);
     let end = prop::sample::select(vec!["\n", "\r\n", " \t\r\n"]);
@@ -325,24 +327,25 @@ fn told() -> impl Strategy<Value = (Option<Request>, Vec<u8>)> {
 }
 
 fn stream() -> impl Strategy<Value = (Vec<Request>, Vec<u8>)> {
-    prop::collection::vec(told(), 1..6).prop_map(|list| {
+    prop::collection::vec(encoded_request(), 1..6).prop_map(|list| {
         let bytes = list.iter().flat_map(|(_, bytes)| bytes).copied().collect();
         (list.into_iter().filter_map(|(request, _)| request).collect(), bytes)
     })
 }
 
-/// Cuts of very different sizes, so that all of a length line, all of a payload and more are cut.
-fn cut<'a>(bytes: &'a [u8], sizes: &[usize]) -> Vec<&'a [u8]> {
-    let (mut pieces, mut rest) = (Vec::new(), bytes);
+/// Splits the bytes into chunks of the given sizes, which vary so that length lines and payloads are both
+/// split.
+fn split_into_chunks<'a>(bytes: &'a [u8], sizes: &[usize]) -> Vec<&'a [u8]> {
+    let (mut chunks, mut rest) = (Vec::new(), bytes);
     for size in sizes.iter().cycle() {
         if rest.is_empty() {
             break;
         }
-        let (piece, after) = rest.split_at((*size).clamp(1, rest.len()));
-        pieces.push(piece);
+        let (chunk, after) = rest.split_at((*size).clamp(1, rest.len()));
+        chunks.push(chunk);
         rest = after;
     }
-    pieces
+    chunks
 }
 
 fn sizes() -> impl Strategy<Value = Vec<usize>> {
@@ -357,25 +360,25 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(192))]
 
     #[test]
-    fn pieces_tell_the_same_requests_as_the_whole((requests, bytes) in stream(), sizes in sizes(), into in into()) {
-        let (got, error, rest) = read_pieces([&bytes[..]], into);
+    fn chunked_input_yields_the_same_requests((requests, bytes) in stream(), sizes in sizes(), into in into()) {
+        let (got, error, rest) = read_chunks([&bytes[..]], into);
         prop_assert!(got == requests && error.is_none() && rest == 0);
-        let (got, error, rest) = read_pieces(cut(&bytes, &sizes), into);
+        let (got, error, rest) = read_chunks(split_into_chunks(&bytes, &sizes), into);
         prop_assert!(got == requests && error.is_none() && rest == 0);
     }
 
     #[test]
-    fn every_single_cut_tells_the_same_requests((requests, bytes) in stream(), into in into()) {
-        // Inside long payloads nothing changes from byte to byte.
+    fn every_split_point_yields_the_same_requests((requests, bytes) in stream(), into in into()) {
+        // Samples long inputs, because all split points inside a payload behave alike.
         let long = bytes.len() > 4000;
         for at in (0..bytes.len()).step_by(if long { 1013 } else { 1 }) {
-            let (got, error, rest) = read_pieces([&bytes[..at], &bytes[at..]], into);
+            let (got, error, rest) = read_chunks([&bytes[..at], &bytes[at..]], into);
             prop_assert!(got == requests && error.is_none() && rest == 0, "cut at {}", at);
         }
     }
 
     #[test]
-    fn lists_are_understood_as_the_crate_does(args in prop::collection::vec(argument(), 1..8)) {
+    fn arrays_are_parsed_as_by_the_redis_protocol_crate(args in prop::collection::vec(argument(), 1..8)) {
         let bytes = multibulk(&args);
         let expected = resp2::decode::decode(&bytes).expect("valid").expect("complete");
         let mut reader = RequestReader::new();
@@ -385,7 +388,7 @@ proptest! {
     }
 
     #[test]
-    fn any_bytes_are_survived_in_any_pieces(
+    fn chunking_does_not_change_the_result_for_any_bytes(
         bytes in prop::collection::vec(prop_oneof![
             4 => prop::sample::select(vec!["*1\r\n", "*3\r\n", "$3\r\nabc\r\n", "$0\r\n\r\n", "$", "*", "\r\n", "-",
                 "99999", "0", "$40000\r\n", "$999999999999\r\n", "*1048576\r\n", " ", "\"", "'", "\\", "ab"])
@@ -397,8 +400,8 @@ proptest! {
     ) {
         // Feeding asserts that the memory held stays bounded.
         let bytes = bytes.concat();
-        let (whole, whole_error, _) = read_pieces([&bytes[..]], into);
-        let (got, error, _) = read_pieces(cut(&bytes, &sizes), into);
+        let (whole, whole_error, _) = read_chunks([&bytes[..]], into);
+        let (got, error, _) = read_chunks(split_into_chunks(&bytes, &sizes), into);
         prop_assert_eq!((got, error), (whole, whole_error));
     }
 }
