@@ -1,48 +1,51 @@
-//! Bytes through TLS, over any socket: for clients, links between nodes, HTTP and the benchmark.
+//! A TLS stream over any socket, used for clients, links between nodes, HTTP and the benchmark.
 //!
-//! A [`Tunnel`] owns no socket and decides nothing about certificates. It waits if the socket that it is given does, and says
-//! `WouldBlock` if that does.
+//! A [`Tunnel`] wraps a `rustls` connection. It does not own the socket, and leaves certificate policy to the
+//! `rustls` configuration. It blocks if the socket blocks, and returns `WouldBlock` if the socket does.
 
 use std::io::{self, ErrorKind, IoSlice, Read, Write};
 
 use rustls::Connection;
 
-/// One end of an encrypted connection.
+/// One end of a TLS connection.
 #[derive(Debug)]
 pub struct Tunnel {
     tls: Connection,
-    /// The socket has ended or failed, or has brought what is no TLS: nothing more is read from it.
+    /// Set once the socket has closed, failed or delivered invalid TLS. Nothing more is read from it.
     has_ended: bool,
 }
 
 impl Tunnel {
-    /// The end of a client or of a server. Reading and writing do the handshake.
+    /// Wraps a client or server connection. The first reads and writes perform the handshake.
     pub fn new(tls: impl Into<Connection>) -> Tunnel {
         Tunnel { tls: tls.into(), has_ended: false }
     }
 
-    /// Whether the two ends have yet to agree.
+    /// Returns whether the handshake is still in progress.
     pub fn is_shaking_hands(&self) -> bool {
         self.tls.is_handshaking()
     }
 
-    /// Whether the other end has shown a certificate that was accepted.
+    /// Returns whether the peer has presented a certificate that was accepted.
     pub fn is_certified(&self) -> bool {
         !self.tls.is_handshaking() && self.tls.peer_certificates().is_some_and(|chain| !chain.is_empty())
     }
 
-    /// Whether something that was written waits for the socket.
+    /// Returns whether encrypted bytes are waiting to be written to the socket.
     pub fn has_unsent(&self) -> bool {
         self.tls.wants_write()
     }
 
-    /// Whether a read has met the end. If it had bytes to return, the next read tells the end, though the socket asks for none.
+    /// Returns whether a read has reached the end of the stream. If that read returned bytes, the caller must
+    /// read again to get the 0, although the socket will not become readable again.
     pub fn has_ended(&self) -> bool {
         self.has_ended
     }
 
-    /// Reads until there is something; 0 is the end. Many close without a word, and so that is an end like any other: requests and
-    /// frames tell by themselves whether they are whole.
+    /// Reads at least one byte of plaintext, or returns 0 at the end of the stream.
+    ///
+    /// Many peers close without `close_notify`, so that counts as a normal end. Truncation is still detected,
+    /// because requests and frames are self-delimiting.
     pub fn read(&mut self, socket: &mut (impl Read + Write), buf: &mut [u8]) -> io::Result<usize> {
         while !self.has_ended && !buf.is_empty() {
             match self.tls.reader().read(buf) {
@@ -54,7 +57,8 @@ impl Tunnel {
         Ok(0)
     }
 
-    /// Fills `buf` as far as a socket allows that does not wait, so that a short read means that it is drained or has ended.
+    /// Reads as much as a non-blocking socket has, so that a short result means that the socket is drained or
+    /// closed.
     pub fn fill(&mut self, socket: &mut (impl Read + Write), buf: &mut [u8]) -> io::Result<usize> {
         let mut filled = self.read(socket, buf)?;
         while let Ok(n @ 1..) = self.read(socket, &mut buf[filled..]) {
@@ -63,17 +67,18 @@ impl Tunnel {
         Ok(filled)
     }
 
-    /// Takes nothing as long as something of before waits, so that little is held here.
+    /// Encrypts plaintext, sends what the socket accepts, and returns the number of plaintext bytes taken.
+    /// Returns `WouldBlock` while earlier output is unsent, which keeps the internal buffer small.
     pub fn write(&mut self, socket: &mut impl Write, bufs: &[IoSlice<'_>]) -> io::Result<usize> {
         self.send(socket)?;
         match self.tls.writer().write_vectored(bufs)? {
-            // While the connection begins, only so much is kept.
+            // During the handshake, `rustls` buffers only a limited amount of plaintext.
             0 => Err(ErrorKind::WouldBlock.into()),
             taken => self.send_what_fits(socket).map(|()| taken),
         }
     }
 
-    /// Hands what is encrypted to the socket; `WouldBlock` if it does not take all.
+    /// Writes the pending encrypted bytes to the socket. Returns `WouldBlock` if it does not accept them all.
     pub fn send(&mut self, socket: &mut impl Write) -> io::Result<()> {
         while self.tls.wants_write() {
             match self.tls.write_tls(socket) {
@@ -85,13 +90,14 @@ impl Tunnel {
         Ok(())
     }
 
-    /// The same, and a full socket is no error.
+    /// Like `send`, but a full socket is not an error.
     pub fn send_what_fits(&mut self, socket: &mut impl Write) -> io::Result<()> {
         self.send(socket)
             .or_else(|error| if error.kind() == ErrorKind::WouldBlock { Ok(()) } else { Err(error) })
     }
 
-    /// Tells the other end that nothing more comes, if the socket takes it, so that it can tell the end from a cut.
+    /// Sends `close_notify` if the socket accepts it, so that the peer can tell a clean close from a
+    /// truncation.
     pub fn say_end(&mut self, socket: &mut impl Write) {
         self.tls.send_close_notify();
         let _ = self.send(socket);
@@ -109,7 +115,7 @@ impl Tunnel {
             }
             Ok(_) => {
                 let state = self.tls.process_new_packets();
-                // After an error this tells the other end why.
+                // After an error, this sends the TLS alert to the peer.
                 let sent = self.send_what_fits(socket);
                 state.map_err(|error| io::Error::new(ErrorKind::InvalidData, error)).and(sent)
             }
