@@ -1,4 +1,5 @@
-//! Who may read the files of a log. A new file is no more accessible than those that it joins or replaces.
+//! The Unix permissions of new AOF files. A new file is no more accessible than the files that it joins or
+//! replaces.
 
 use std::fs::{self, File, Permissions};
 use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _, fchown};
@@ -15,7 +16,8 @@ pub(crate) struct Access {
 }
 
 impl Access {
-    /// The rights that all bases and logs with these names grant. `None` if there are none.
+    /// Returns the permissions that all bases and logs of an AOF have in common, with the owner and group of
+    /// one of them. Returns `None` if there are no such files.
     pub(crate) fn of_log(dir: &Path, names: &Names) -> Option<Access> {
         let entries = fs::read_dir(dir).ok()?.flatten();
         let ours =
@@ -26,9 +28,10 @@ impl Access {
             .reduce(|first, next| Access { mode: first.mode & next.mode, ..first })
     }
 
-    /// Applies it to a file that only its owner can read so far. Where the system refuses, the file stays so.
+    /// Applies the owner, group and mode to a file that only its owner can read so far. If the system refuses
+    /// the group, the file's group gets only the permissions of other users. Errors are ignored.
     pub(super) fn grant(self, file: &File) {
-        // Only root can give a file away.
+        // Only root can change the owner, so the fallback changes only the group.
         let has_group = fchown(file, Some(self.owner), Some(self.group))
             .or_else(|_| fchown(file, None, Some(self.group)))
             .is_ok();

@@ -1,4 +1,5 @@
-//! A directory of the operating system.
+//! The [`FileLayer`] for a real directory, through which the append-only file (AOF) reaches the operating
+//! system.
 
 use std::fs::{self, File, OpenOptions};
 use std::io;
@@ -9,25 +10,26 @@ use std::sync::Arc;
 use super::Access;
 use crate::aof::{FileLayer, Names};
 
-/// The files of one directory, which is named once: it stays the same when the process goes elsewhere.
+/// The files of one directory. Its path is resolved once, so a later change of the working directory has no
+/// effect.
 #[derive(Clone, Debug)]
 pub struct OsFiles {
     dir: PathBuf,
     is_read_only: bool,
-    /// For new files. Without it, they follow the other files of their log.
+    /// The permissions of new files. If `None`, they follow the other files of their AOF.
     access: Option<Access>,
 }
 
-/// The bytes of a file system.
+/// The size and free space of a file system, in bytes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Capacity {
     pub(crate) total: u64,
-    /// What this process may still fill.
+    /// The space that is available to this process.
     pub(crate) free: u64,
 }
 
 impl OsFiles {
-    /// The directory with this path; a relative one is resolved now.
+    /// Resolves `dir` to an absolute path. The directory must exist.
     pub fn new(dir: &Path) -> io::Result<OsFiles> {
         Ok(OsFiles { dir: dir.canonicalize()?, is_read_only: false, access: None })
     }
@@ -37,7 +39,7 @@ impl OsFiles {
         OsFiles { is_read_only: true, ..self }
     }
 
-    /// Gives new files these rights.
+    /// Sets the permissions of new files.
     pub(crate) fn with_access(self, access: Option<Access>) -> OsFiles {
         OsFiles { access, ..self }
     }
@@ -46,7 +48,7 @@ impl OsFiles {
         &self.dir
     }
 
-    /// Where a file is.
+    /// Returns the full path of a file.
     pub fn path(&self, name: &str) -> PathBuf {
         self.dir.join(name)
     }
@@ -55,7 +57,7 @@ impl OsFiles {
         File::open(&self.dir)
     }
 
-    /// `None` if the file system does not tell.
+    /// Returns the capacity of the directory's file system, or `None` if that does not report it.
     pub(crate) fn capacity(&self) -> Option<Capacity> {
         let stats = rustix::fs::statvfs(&self.dir).ok().filter(|stats| stats.f_blocks > 0)?;
         let bytes = |blocks: u64| blocks.saturating_mul(stats.f_frsize);
@@ -115,7 +117,7 @@ impl FileLayer for OsFiles {
     fn list(&mut self) -> io::Result<Vec<String>> {
         let mut names = Vec::new();
         for entry in fs::read_dir(&self.dir)? {
-            // Names that are not UTF-8 are none of ours.
+            // A name that is not UTF-8 cannot belong to the AOF.
             names.extend(entry?.file_name().into_string().ok());
         }
         Ok(names)

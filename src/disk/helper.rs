@@ -1,6 +1,8 @@
-//! The threads beside the writer, for calls that may take long and need no order with the writes of the log: one for its
-//! syncs once a second, and one for the files of a rewrite. The syncs must not wait until a large base is on the disk, or
-//! its predecessor removed.
+//! The two helper threads of the AOF writer thread (`threads.rs`). They make slow calls that need no ordering
+//! with the writes to the log.
+//!
+//! One thread performs the background syncs of the log, and the other writes the files of a rewrite. They are
+//! separate so that a sync never waits until a large base is written or its predecessor is removed.
 
 use std::sync::Arc;
 use std::sync::mpsc::Receiver;
@@ -8,48 +10,48 @@ use std::sync::mpsc::Receiver;
 use super::threads::{Event, Shared};
 use crate::aof::{FileLayer, LogFile, Origin, Rewriter, SyncTask};
 
-/// What the helper is to do.
-pub(super) enum Errand {
-    /// Make a log and begin the base that goes with it; the loop is told.
+/// A task for the rewrite thread.
+pub(super) enum HelperTask {
+    /// Create a log, start its base, and report the result to the event loop.
     Begin { number: u64, log: Origin, base: Origin, incremental_sync: bool },
-    /// Begin another base for a log that exists.
+    /// Start another base for an existing log.
     BeginAgain { number: u64, base: Origin },
-    /// Whether the records of the next files may refer to segments, and share bodies.
+    /// Set whether the records of the next files may refer to segments, and share bodies.
     Format { allows_references: bool, shares_bodies: bool },
     /// Append frames to the base.
     Base(Vec<u8>),
-    /// The base is whole.
+    /// Finish the base, whose frames have all been sent.
     Finish,
     /// Drop the handle of a log that may be removed. Closing the last one frees the file's blocks, which can take long.
     Close(Box<dyn Send>),
 }
 
-/// Runs errands until nobody can send any.
+/// The rewrite thread. Runs tasks until all senders are dropped.
 pub(super) fn run<L: FileLayer>(
     mut rewriter: Rewriter<L>,
-    errands: &Receiver<Errand>,
+    helper_tasks: &Receiver<HelperTask>,
     shared: &Arc<Shared<L>>,
 ) {
-    // After a failure the rest of the base that is on its way is dropped.
+    // After a failure, the remaining frames of that base are dropped.
     let mut failed = false;
-    while let Ok(errand) = errands.recv() {
-        match errand {
-            Errand::Begin { number, log, base, incremental_sync } => {
+    while let Ok(task) = helper_tasks.recv() {
+        match task {
+            HelperTask::Begin { number, log, base, incremental_sync } => {
                 rewriter.set_incremental_sync(incremental_sync);
                 let begun = begin(&mut rewriter, number, log, base);
                 failed = begun.is_err();
-                shared.tell(begun.map_or_else(Event::Failed, Event::Begun));
+                shared.report(begun.map_or_else(Event::Failed, Event::Begun));
             }
-            Errand::BeginAgain { number, base } => {
+            HelperTask::BeginAgain { number, base } => {
                 let failure = rewriter.begin(number, base).err();
                 failed = failure.is_some();
-                failure.into_iter().for_each(|failure| shared.tell(Event::Failed(failure)));
+                failure.into_iter().for_each(|failure| shared.report(Event::Failed(failure)));
             }
-            Errand::Format { allows_references, shares_bodies } => {
+            HelperTask::Format { allows_references, shares_bodies } => {
                 rewriter.allow_references(allows_references);
                 rewriter.share_bodies(shares_bodies);
             }
-            Errand::Base(bytes) => {
+            HelperTask::Base(bytes) => {
                 shared.base_written(bytes.len());
                 if failed {
                     continue;
@@ -57,24 +59,24 @@ pub(super) fn run<L: FileLayer>(
                 if let Err(failure) = rewriter.write(&bytes) {
                     failed = true;
                     rewriter.give_up();
-                    shared.tell(Event::Failed(failure));
+                    shared.report(Event::Failed(failure));
                 }
             }
-            Errand::Close(file) => drop(file),
-            Errand::Finish if failed => {}
-            Errand::Finish => match rewriter.finish() {
+            HelperTask::Close(file) => drop(file),
+            HelperTask::Finish if failed => {}
+            HelperTask::Finish => match rewriter.finish() {
                 Ok(finished) => {
                     shared.anchored(finished.number);
-                    shared.tell(Event::Finished(finished));
+                    shared.report(Event::Finished(finished));
                 }
-                Err(failure) => shared.tell(Event::Failed(failure)),
+                Err(failure) => shared.report(Event::Failed(failure)),
             },
         }
     }
     rewriter.give_up();
 }
 
-/// Syncs the log until nobody can ask for it; the writer is told.
+/// The sync thread. Performs syncs and reports them to the writer thread, until the sender is dropped.
 pub(super) fn run_syncs<L: FileLayer>(
     mut layer: L,
     tasks: &Receiver<SyncTask<L::File>>,

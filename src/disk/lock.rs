@@ -1,20 +1,20 @@
-//! One process at a time uses the files.
+//! The lock file that keeps two processes from using the same append-only file (AOF).
 
 use std::fmt;
 use std::fs::{File, OpenOptions, TryLockError};
 use std::io;
 use std::path::{Path, PathBuf};
 
-/// Holds the files of a log; given back when it is dropped, or when the process ends, however it ends.
+/// An exclusive lock on an AOF. It is released when it is dropped, or when the process ends for any reason.
 #[derive(Debug)]
 pub struct Lock {
     file: File,
 }
 
-/// Why the files cannot be held.
+/// Why the lock cannot be taken.
 #[derive(Debug)]
 pub enum LockError {
-    /// Another process holds them.
+    /// Another process holds the lock file with this path.
     Held(PathBuf),
     /// The lock file cannot be used.
     Io(PathBuf, io::Error),
@@ -39,8 +39,8 @@ impl fmt::Display for LockError {
 impl std::error::Error for LockError {}
 
 impl Lock {
-    /// Takes the lock file, which is made if it is not there and never removed: two processes must not hold two
-    /// files of the same name.
+    /// Locks the file, and creates it if necessary. The file is never removed, because two processes could
+    /// then lock different files with the same name.
     pub fn take(path: &Path) -> Result<Lock, LockError> {
         let io = |error| LockError::Io(path.to_owned(), error);
         let file = OpenOptions::new().write(true).create(true).truncate(false).open(path).map_err(io)?;
@@ -51,7 +51,7 @@ impl Lock {
         }
     }
 
-    /// Sets disk space aside in the lock file, whose length stays 0. False if the system cannot.
+    /// Reserves disk space in the lock file, whose length stays 0. Returns false if the system cannot.
     pub(crate) fn allocate(&self, bytes: u64) -> bool {
         #[cfg(target_os = "linux")]
         let is_allocated =
@@ -61,7 +61,7 @@ impl Lock {
         is_allocated
     }
 
-    /// Frees that space, even if an earlier process has set it aside.
+    /// Frees the reserved space, even if an earlier process reserved it.
     pub(crate) fn deallocate(&self) {
         let _ = self.file.set_len(0);
     }

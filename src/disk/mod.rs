@@ -1,7 +1,8 @@
-//! The append-only file on a real disk: files, the lock, and the threads that wait for them.
+//! Runs the append-only file (AOF) on a real disk: the files, the lock, and the threads that perform blocking
+//! I/O.
 //!
-//! What is done, and when, is decided in `aof/`; here it is driven. The loop never waits for anything here: it
-//! puts orders into a box, and is woken when something has come of them.
+//! `aof/` decides what is written and when, and this module drives it. The event loop never blocks on these
+//! threads: it queues work for them, and is woken when there is a result.
 
 mod access;
 mod files;

@@ -1,4 +1,5 @@
-//! The threads that write, read and delete segments. The loop hands them work, and is woken when some is done.
+//! The threads that write, read and delete segments, the files of job bodies that do not fit in memory. The
+//! event loop queues work for them, and is woken when there is a result.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::fs::{File, TryLockError};
@@ -17,22 +18,22 @@ use crate::aof::{
 use crate::types::{PendingBody, ReadFailure, SpilledBody};
 
 const READERS: usize = 2;
-/// How many reads a thread takes at once.
-const READS_AT_ONCE: usize = 32;
-const MOST_OPEN_FILES: usize = 32;
-/// Longer bodies are left to the threads even if they are in the page cache.
-const LONGEST_CACHED_READ: usize = 64 << 10;
+/// The most reads that a thread takes from a queue at once.
+const READ_BATCH_LEN: usize = 32;
+const MAX_OPEN_FILES: usize = 32;
+/// The event loop leaves longer reads to the threads, even if the bytes are in the page cache.
+const MAX_CACHED_READ: usize = 64 << 10;
 
-/// What the writing thread is to do.
+/// A task for the segment writer thread.
 #[derive(Debug)]
 pub(crate) enum Order {
-    /// Unless that would leave less than `reserve` bytes of the disk.
+    /// Write a segment, unless that would leave less than `reserve` bytes of free disk space.
     Write {
         segment: Arc<NewSegment>,
         reserve: u64,
     },
     Delete(Vec<u32>),
-    /// Mark them as emptied, and cut off everything behind their headers.
+    /// Mark these segments as emptied, and truncate them to their headers.
     Empty(Vec<u32>),
 }
 
@@ -43,7 +44,7 @@ pub(crate) enum NotWritten {
     Failed(Failure),
 }
 
-/// What has come of an order.
+/// The result of an [`Order`].
 #[derive(Debug)]
 pub(crate) enum Report {
     Written {
@@ -51,18 +52,18 @@ pub(crate) enum Report {
         size: u64,
         result: Result<Unmoved, NotWritten>,
     },
-    /// The new sizes of those that could be deleted or emptied.
+    /// The segments that were emptied, with their new sizes, or deleted, with `None`.
     Freed(Vec<(u32, Option<u64>)>),
 }
 
 #[derive(Debug, Default)]
 struct Queues {
-    /// Reads that clients wait for, and the others.
+    /// Two queues by priority: first the reads that clients wait for, then the others.
     waiting: [VecDeque<PendingBody>; 2],
     is_closed: bool,
 }
 
-/// The most recently used files, each with the count of uses at its last one.
+/// An LRU cache of open segment files. Each entry has the value of `uses` at its last access.
 #[derive(Debug, Default)]
 struct OpenFiles {
     files: BTreeMap<u32, (Arc<File>, u64)>,
@@ -77,15 +78,15 @@ impl OpenFiles {
         Some(Arc::clone(file))
     }
 
-    /// Returns the file that makes way, so that it is closed without the lock.
+    /// Adds a file, and returns the evicted one, so that the caller can close it outside the lock.
     fn insert(&mut self, number: u32, file: Arc<File>) -> Option<(Arc<File>, u64)> {
         self.files.insert(number, (file, self.uses));
         let oldest = self.files.iter().min_by_key(|(_, (_, used))| *used).map(|(number, _)| *number)?;
-        if self.files.len() > MOST_OPEN_FILES { self.files.remove(&oldest) } else { None }
+        if self.files.len() > MAX_OPEN_FILES { self.files.remove(&oldest) } else { None }
     }
 }
 
-/// No lock is held during a call of the system.
+/// The state that the event loop and the threads share. No lock is held during a system call.
 struct Shared {
     files: OsFiles,
     names: Names,
@@ -97,7 +98,8 @@ struct Shared {
     wake: Wake,
 }
 
-/// The loop's handle. The threads end when it is dropped; nobody waits for them, since an unfinished segment is only a leftover.
+/// The event loop's handle to the threads, which end when it is dropped. They are not joined, because an
+/// unfinished segment is only a leftover file.
 pub(crate) struct SegmentDisk {
     shared: Arc<Shared>,
     orders: Sender<Order>,
@@ -119,9 +121,9 @@ impl SegmentDisk {
         let disk = SegmentDisk { shared: Arc::clone(&shared), orders };
         for _ in 0..READERS {
             let shared = Arc::clone(&shared);
-            thread::Builder::new().name("spill-reader".to_owned()).spawn(move || shared.run_reads())?;
+            thread::Builder::new().name("spill-reader".to_owned()).spawn(move || shared.run_reader())?;
         }
-        thread::Builder::new().name("spill-writer".to_owned()).spawn(move || shared.run_orders(&receiver))?;
+        thread::Builder::new().name("spill-writer".to_owned()).spawn(move || shared.run_writer(&receiver))?;
         Ok(disk)
     }
 
@@ -133,22 +135,24 @@ impl SegmentDisk {
         mem::take(&mut self.shared.reports.lock())
     }
 
-    /// Completes a read if that needs no waiting: its file is open, and the page cache has the right bytes.
+    /// Completes a read on the calling thread if that cannot block: the file is open, and the page cache has
+    /// valid bytes. Returns whether it did.
     pub(crate) fn read_cached(&self, body: &PendingBody) -> bool {
         let at = body.at();
         let file =
-            if body.wanted() <= LONGEST_CACHED_READ { self.shared.open.lock().get(at.segment) } else { None };
+            if body.wanted() <= MAX_CACHED_READ { self.shared.open.lock().get(at.segment) } else { None };
         let bytes = file.and_then(|file| read_without_waiting(&file, at, body.wanted()));
         bytes.and_then(|bytes| verify_body(at, bytes).ok()).map(|bytes| body.complete(Ok(bytes))).is_some()
     }
 
-    /// Hands reads to the threads. They come back from [`SegmentDisk::finished_reads`].
+    /// Queues reads for the reader threads. [`SegmentDisk::finished_reads`] returns them.
     pub(crate) fn read(&self, bodies: Vec<PendingBody>, is_urgent: bool) {
         self.shared.queues.lock().waiting[usize::from(!is_urgent)].extend(bodies);
         self.shared.filled.notify_one();
     }
 
-    /// One that nobody waited for any more comes back incomplete.
+    /// Takes the reads that the threads have processed. A read that was abandoned meanwhile is returned
+    /// incomplete.
     pub(crate) fn finished_reads(&self) -> Vec<PendingBody> {
         mem::take(&mut self.shared.finished.lock())
     }
@@ -170,14 +174,14 @@ fn read_without_waiting(file: &File, at: SpilledBody, wanted: usize) -> Option<V
     (read == Ok(bytes.len())).then_some(bytes)
 }
 
-/// Other systems have no such call.
+/// Only Linux has a non-blocking read for files.
 #[cfg(not(target_os = "linux"))]
 fn read_without_waiting(_: &File, _: SpilledBody, _: usize) -> Option<Vec<u8>> {
     None
 }
 
 impl Shared {
-    fn run_reads(&self) {
+    fn run_reader(&self) {
         let mut files = self.files.clone().read_only();
         while let Some(mut bodies) = self.next_reads() {
             for body in bodies.iter().filter(|body| !body.is_abandoned()) {
@@ -188,7 +192,7 @@ impl Shared {
                 match file.and_then(|file| read_body_with_reason(&mut files, &file, at, body.wanted())) {
                     Ok(bytes) => body.complete(Ok(bytes)),
                     Err((failure, reason)) => {
-                        // The next read must find a file that is put in this one's place.
+                        // Closes the file, so that the next read finds a replacement.
                         let _closed = self.open.lock().files.remove(&at.segment);
                         body.fail(failure, self.files.path(&name()).display().to_string(), reason);
                     }
@@ -203,7 +207,7 @@ impl Shared {
         let mut queues = self.queues.lock();
         while !queues.is_closed {
             if let Some(queue) = queues.waiting.iter_mut().find(|queue| !queue.is_empty()) {
-                let bodies = queue.drain(..READS_AT_ONCE.min(queue.len())).collect();
+                let bodies = queue.drain(..READ_BATCH_LEN.min(queue.len())).collect();
                 if queues.waiting.iter().any(|queue| !queue.is_empty()) {
                     self.filled.notify_one();
                 }
@@ -224,7 +228,7 @@ impl Shared {
         Ok(file)
     }
 
-    fn run_orders(&self, orders: &Receiver<Order>) {
+    fn run_writer(&self, orders: &Receiver<Order>) {
         let mut files = self.files.clone();
         while let Ok(order) = orders.recv() {
             let report = match order {
@@ -247,7 +251,8 @@ impl Shared {
         }
     }
 
-    /// Empties segments, which leaves them this size, or deletes them. Does nothing while a backup or a check holds the directory's lock.
+    /// Empties segments if `size`, their remaining size, is given, and otherwise deletes them. Does nothing
+    /// while a backup or a check holds the directory's lock.
     fn free(&self, files: &mut OsFiles, numbers: Vec<u32>, size: Option<u64>) -> Vec<(u32, Option<u64>)> {
         let directory = files.open_directory();
         if directory

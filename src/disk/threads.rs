@@ -1,7 +1,9 @@
-//! The writer thread, and the loop's handle to it and to its helpers.
+//! The thread that writes the append-only file (AOF), and the event loop's handle to it and its helper
+//! threads.
 //!
-//! The loop puts the records of a turn into the box and goes on; the writer takes all that has gathered
-//! since it last looked. So the more there is to do, the more is done at once.
+//! The event loop puts the records of each iteration into a shared inbox, and continues. The writer thread
+//! takes everything that has accumulated since it last looked, so its batches grow with the load (group
+//! commit).
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
@@ -12,17 +14,17 @@ use std::{io, mem, thread};
 
 use parking_lot::{Condvar, Mutex};
 
-use super::helper::{self, Errand};
+use super::helper::{self, HelperTask};
 use crate::aof::{
     Failure, FileLayer, Finished, Health, LogFile, Origin, Overlap, Rewriter, Seq, SyncPolicy, SyncTask,
     Writer,
 };
 use crate::types::Millis;
 
-/// Wakes the loop.
+/// A callback that wakes the event loop.
 pub type Wake = Box<dyn Fn() + Send + Sync>;
 
-/// Milliseconds since the threads were started.
+/// A monotonic clock that counts milliseconds since the threads were started.
 #[derive(Clone, Copy, Debug)]
 pub struct Clock(Instant);
 
@@ -32,56 +34,57 @@ impl Clock {
     }
 }
 
-/// What the loop is told of a rewrite.
+/// The progress of a rewrite, as reported to the event loop.
 #[derive(Debug)]
 pub enum Event<F> {
-    /// The log is there to be switched to, and the base is begun.
+    /// The new log is ready to be switched to, and its base has been started.
     Begun(LogFile<F>),
-    /// The base is finished and has its name.
+    /// The base is complete and has its final name.
     Finished(Finished),
-    /// It has failed, and was given up.
+    /// The rewrite has failed and was abandoned.
     Failed(Failure),
 }
 
-/// The writer, as the loop sees it.
+/// The state of the writer thread, as published to the event loop.
 #[derive(Clone, Debug, Default)]
 pub struct DiskStatus {
-    /// Whether the file can be written, and is believed.
+    /// Whether the log can be written and trusted.
     pub health: Health,
     /// How far the log is durable.
     pub durable: Seq,
-    /// Number of the log at hand.
+    /// The number of the current log.
     pub log_number: u64,
-    /// Whether a sync is under way.
+    /// Whether a sync is in progress.
     pub syncing: bool,
-    /// How often a sync was due while the one before was under way.
+    /// How often a sync was due while the previous one was still in progress.
     pub delayed_syncs: u64,
 }
 
-/// What the loop, the writer and its helpers share.
+/// The state that the event loop, the writer thread and its helpers share.
 pub(super) struct Shared<L: FileLayer> {
     inbox: Mutex<Inbox<L>>,
     filled: Condvar,
     written: AtomicU64,
     durable: AtomicU64,
-    /// The loop wants to be woken when this much is written, or durable.
+    /// Set if the event loop wants to be woken when `written` or `durable` next advances.
     awaited: AtomicBool,
     status: Mutex<DiskStatus>,
     status_changed: AtomicBool,
-    /// Number of the last log that was to be switched to.
+    /// The number of the last log for which a switch was requested.
     newest_log: AtomicU64,
-    /// Number of the last log whose predecessor needs nothing more.
+    /// The number of the last log that is in use and whose predecessor needs no more syncs.
     settled_log: AtomicU64,
     events: Mutex<Vec<Event<L::File>>>,
     base_backlog: AtomicUsize,
     wake: Wake,
 }
 
+/// The work that is queued for the writer thread.
 struct Inbox<L: FileLayer> {
     bytes: Vec<u8>,
     switch: Option<(LogFile<L::File>, Option<Overlap>)>,
-    /// Frames for the log that is switched to.
-    behind: Vec<u8>,
+    /// The frames for the log in `switch`. `bytes` holds those for the log before it.
+    bytes_after_switch: Vec<u8>,
     want_sync: Seq,
     policy: Option<SyncPolicy>,
     anchored: Option<u64>,
@@ -95,7 +98,7 @@ impl<L: FileLayer> Default for Inbox<L> {
         Inbox {
             bytes: Vec::new(),
             switch: None,
-            behind: Vec::new(),
+            bytes_after_switch: Vec::new(),
             want_sync: Seq(0),
             policy: None,
             anchored: None,
@@ -119,7 +122,8 @@ impl<L: FileLayer> Inbox<L> {
 }
 
 impl<L: FileLayer> Shared<L> {
-    fn order(&self, put: impl FnOnce(&mut Inbox<L>)) {
+    /// Changes the inbox, and wakes the writer thread if it is idle.
+    fn update_inbox(&self, put: impl FnOnce(&mut Inbox<L>)) {
         let mut inbox = self.inbox.lock();
         put(&mut inbox);
         if mem::take(&mut inbox.idle) {
@@ -129,11 +133,11 @@ impl<L: FileLayer> Shared<L> {
     }
 
     pub(super) fn synced(&self, task: SyncTask<L::File>, result: io::Result<()>) {
-        self.order(|inbox| inbox.synced = Some((task, result)));
+        self.update_inbox(|inbox| inbox.synced = Some((task, result)));
     }
 
     pub(super) fn anchored(&self, number: u64) {
-        self.order(|inbox| inbox.anchored = Some(number));
+        self.update_inbox(|inbox| inbox.anchored = Some(number));
     }
 
     pub(super) fn base_written(&self, len: usize) {
@@ -141,16 +145,17 @@ impl<L: FileLayer> Shared<L> {
         (self.wake)();
     }
 
-    pub(super) fn tell(&self, event: Event<L::File>) {
+    pub(super) fn report(&self, event: Event<L::File>) {
         self.events.lock().push(event);
         (self.wake)();
     }
 }
 
-/// The loop's handle. Dropping it without [`Disk::stop`] loses the records that are not written yet.
+/// The event loop's handle to the AOF threads. Dropping it without [`Disk::stop`] loses the records that are
+/// not written yet.
 pub struct Disk<L: FileLayer> {
     shared: Arc<Shared<L>>,
-    errands: Sender<Errand>,
+    helper_tasks: Sender<HelperTask>,
     writer: JoinHandle<()>,
     syncer: JoinHandle<()>,
     helper: JoinHandle<()>,
@@ -161,7 +166,7 @@ where
     L: FileLayer + Clone + Send + 'static,
     L::File: Send + Sync,
 {
-    /// Starts the threads on a log that was loaded. `wake` is called when there is something for the loop.
+    /// Starts the threads for a loaded log. They call `wake` when there is a result for the event loop.
     pub fn start(
         layer: L,
         log: LogFile<L::File>,
@@ -183,7 +188,7 @@ where
             base_backlog: AtomicUsize::new(0),
             wake,
         });
-        let (errands, receiver) = channel();
+        let (helper_tasks, receiver) = channel();
         let helper_shared = Arc::clone(&shared);
         let helper = thread::Builder::new()
             .name("aof-helper".to_owned())
@@ -195,136 +200,144 @@ where
             .spawn(move || helper::run_syncs(syncer_layer, &tasks, &syncer_shared))?;
         let clock = Clock(Instant::now());
         let writer = Writer::new(layer, log, policy, clock.now());
-        let mut driver =
-            Driver { writer, policy, clock, shared: Arc::clone(&shared), syncs, errands: errands.clone() };
+        let mut driver = Driver {
+            writer,
+            policy,
+            clock,
+            shared: Arc::clone(&shared),
+            syncs,
+            helper_tasks: helper_tasks.clone(),
+        };
         let writer = thread::Builder::new().name("aof-writer".to_owned()).spawn(move || driver.run())?;
-        Ok(Disk { shared, errands, writer, syncer, helper })
+        Ok(Disk { shared, helper_tasks, writer, syncer, helper })
     }
 
-    /// Hands over framed records. The buffer is empty afterwards, and is often a reused one.
+    /// Queues framed records for writing. Leaves `bytes` empty, often with a recycled allocation.
     pub fn write(&self, bytes: &mut Vec<u8>) {
-        self.shared.order(|inbox| {
-            let into = if inbox.switch.is_some() { &mut inbox.behind } else { &mut inbox.bytes };
+        self.shared.update_inbox(|inbox| {
+            let into = if inbox.switch.is_some() { &mut inbox.bytes_after_switch } else { &mut inbox.bytes };
             if into.is_empty() { mem::swap(into, bytes) } else { into.append(bytes) }
         });
     }
 
-    /// What is written from now on goes to this log. What was framed for the old one must have been handed over, and
-    /// the last switch must be over.
+    /// Directs later writes to this log. All frames for the old log must have been passed to `write`, and the
+    /// previous switch must be complete.
     pub fn switch(&self, log: LogFile<L::File>) {
         self.switch_with(log, None);
     }
 
-    /// The same. With an overlap, writes do not wait until the old log is synced.
+    /// Like `switch`, but with an overlap mark, writes do not wait until the old log is synced.
     #[doc(hidden)]
     pub fn switch_with(&self, log: LogFile<L::File>, overlap: Option<Overlap>) {
         self.shared.newest_log.store(log.number, Ordering::Relaxed);
-        self.shared.order(|inbox| {
+        self.shared.update_inbox(|inbox| {
             assert!(inbox.switch.is_none(), "one log after the other");
             inbox.switch = Some((log, overlap));
         });
     }
 
-    /// Whether a log waits to be switched to, or the one before it to be synced; no rewrite can begin before.
+    /// Returns whether a switch is pending, or the previous log is still being synced. No rewrite may begin
+    /// meanwhile.
     pub fn is_switching(&self) -> bool {
         self.shared.newest_log.load(Ordering::Relaxed) != self.shared.settled_log.load(Ordering::Acquire)
     }
 
-    /// Everything up to here is to be synced, whatever the policy.
+    /// Requests that everything up to this position be synced, whatever the policy.
     pub fn want_sync(&self, up_to: Seq) {
-        self.shared.order(|inbox| inbox.want_sync = inbox.want_sync.max(up_to));
+        self.shared.update_inbox(|inbox| inbox.want_sync = inbox.want_sync.max(up_to));
     }
 
     /// Changes when written records are synced.
     pub fn set_policy(&self, policy: SyncPolicy) {
-        self.shared.order(|inbox| inbox.policy = Some(policy));
+        self.shared.update_inbox(|inbox| inbox.policy = Some(policy));
     }
 
-    /// How far the log is written.
+    /// Returns the position up to which the log is written.
     pub fn written(&self) -> Seq {
         Seq(self.shared.written.load(Ordering::Acquire))
     }
 
-    /// How far it is durable.
+    /// Returns the position up to which the log is durable.
     pub fn durable(&self) -> Seq {
         Seq(self.shared.durable.load(Ordering::Acquire))
     }
 
-    /// The loop waits for progress: it wants to be woken by the next. To be called before it looks how far the
-    /// log is, so that nothing is missed.
+    /// Requests a wake-up at the next progress. Call this before reading the positions, so that no progress
+    /// is missed.
     pub fn await_progress(&self) {
         self.shared.awaited.store(true, Ordering::SeqCst);
     }
 
-    /// How the writer is, if that has changed.
+    /// Returns the writer's status if its health has changed since the last call.
     pub fn changed_status(&self) -> Option<DiskStatus> {
         self.shared.status_changed.swap(false, Ordering::AcqRel).then(|| self.shared.status.lock().clone())
     }
 
-    /// How the writer is.
+    /// Returns the writer's status.
     pub fn status(&self) -> DiskStatus {
         self.shared.status.lock().clone()
     }
 
-    /// What has become of a rewrite.
+    /// Takes the pending events of a rewrite.
     pub fn events(&self) -> Vec<Event<L::File>> {
         mem::take(&mut self.shared.events.lock())
     }
 
-    /// Begins a rewrite: log and base with this number are made. An [`Event`] tells.
+    /// Starts a rewrite by creating the log and the base with this number. An [`Event`] reports the result.
     pub fn begin_rewrite(&self, number: u64, log: Origin, base: Origin, incremental_sync: bool) {
-        self.errand(Errand::Begin { number, log, base, incremental_sync });
+        self.send_to_helper(HelperTask::Begin { number, log, base, incremental_sync });
     }
 
-    /// Begins another base for the log that was switched to last. Frames may follow at once.
+    /// Starts another base for the newest log. Its frames may follow at once.
     pub(crate) fn begin_base_again(&self, number: u64, base: Origin) {
-        self.errand(Errand::BeginAgain { number, base });
+        self.send_to_helper(HelperTask::BeginAgain { number, base });
     }
 
     /// Chooses the format of the next rewrite.
     pub(crate) fn set_format(&self, allows_references: bool, shares_bodies: bool) {
-        self.errand(Errand::Format { allows_references, shares_bodies });
+        self.send_to_helper(HelperTask::Format { allows_references, shares_bodies });
     }
 
     /// Appends frames to the base.
     pub fn write_base(&self, bytes: Vec<u8>) {
         self.shared.base_backlog.fetch_add(bytes.len(), Ordering::Relaxed);
-        self.errand(Errand::Base(bytes));
+        self.send_to_helper(HelperTask::Base(bytes));
     }
 
-    /// How many bytes of the base are handed over and not written.
+    /// Returns the number of base bytes that are queued for writing.
     pub fn base_backlog(&self) -> usize {
         self.shared.base_backlog.load(Ordering::Relaxed)
     }
 
-    /// The base is whole. An [`Event`] tells when it is in force.
+    /// Finishes the base after its last frames. An [`Event`] reports when it has replaced the old files.
     pub fn finish_rewrite(&self) {
-        self.errand(Errand::Finish);
+        self.send_to_helper(HelperTask::Finish);
     }
 
-    fn errand(&self, errand: Errand) {
-        self.errands.send(errand).expect("the helper runs until its errands end");
+    fn send_to_helper(&self, task: HelperTask) {
+        self.helper_tasks.send(task).expect("the helper runs until its errands end");
     }
 
-    /// Writes and syncs everything, and ends the threads. Waits for the disk. Returns how far it came.
+    /// Writes and syncs everything, stops the threads, and returns the final status. Blocks until the disk is
+    /// done.
     pub fn stop(self) -> DiskStatus {
-        self.shared.order(|inbox| inbox.stop = true);
+        self.shared.update_inbox(|inbox| inbox.stop = true);
         self.writer.join().expect("a panic of a thread ends the process");
         self.syncer.join().expect("a panic of a thread ends the process");
-        drop(self.errands);
+        drop(self.helper_tasks);
         self.helper.join().expect("a panic of a thread ends the process");
         self.shared.status.lock().clone()
     }
 }
 
-/// The writer thread.
+/// The state of the writer thread, which drives the [`Writer`] state machine.
 struct Driver<L: FileLayer> {
     writer: Writer<L>,
     policy: SyncPolicy,
     clock: Clock,
     shared: Arc<Shared<L>>,
     syncs: Sender<SyncTask<L::File>>,
-    errands: Sender<Errand>,
+    helper_tasks: Sender<HelperTask>,
 }
 
 impl<L> Driver<L>
@@ -345,8 +358,8 @@ where
         }
     }
 
-    /// Writes and syncs all there is. A sync that is under way is waited for: if it fails, the system may report success
-    /// to the next one.
+    /// Writes and syncs everything at shutdown. It first waits for a sync in progress, because if that one
+    /// fails, the system may falsely report success for the next.
     fn end(&mut self, taken: &mut Inbox<L>) {
         while self.writer.is_syncing() {
             self.wait(taken);
@@ -357,7 +370,7 @@ where
         self.publish();
     }
 
-    /// Waits until there is something to do, and takes all of it. Emptied buffers are left in exchange.
+    /// Waits for work or for the writer's next deadline, and swaps the inbox with the emptied `taken`.
     fn wait(&mut self, taken: &mut Inbox<L>) {
         let mut inbox = self.shared.inbox.lock();
         let deadline = self.writer.next_time().map(|at| self.clock.0 + Duration::from_millis(at.0));
@@ -379,6 +392,7 @@ where
         inbox.idle = false;
     }
 
+    /// Passes the contents of the inbox to the writer.
     fn take(&mut self, taken: &mut Inbox<L>) {
         let synced = taken.synced.take().map(|(task, result)| {
             self.writer.synced(&task, result);
@@ -387,16 +401,17 @@ where
         self.writer.feed(&mut taken.bytes);
         if let Some((log, overlap)) = taken.switch.take() {
             self.writer.switch_with(log, overlap);
-            self.writer.feed(&mut taken.behind);
+            self.writer.feed(&mut taken.bytes_after_switch);
         }
         if let Some(number) = taken.anchored.take() {
             self.writer.anchored(number);
         }
         if let Some(task) = synced.filter(|task| task.number() != self.writer.log().number) {
-            let _ = self.errands.send(Errand::Close(Box::new(task)));
+            let _ = self.helper_tasks.send(HelperTask::Close(Box::new(task)));
         }
         self.writer.want_sync(mem::take(&mut taken.want_sync));
-        // It came behind some of the bytes; for those before it what was promised then counts.
+        // Changes the policy last, because some of the bytes were queued earlier and must keep the old
+        // guarantee.
         if let Some(policy) = taken.policy.take() {
             self.policy = policy;
             self.writer.set_policy(policy);
@@ -404,11 +419,12 @@ where
         taken.stop = false;
     }
 
-    /// Writes, syncs or has synced, tells.
+    /// Writes the pending bytes, performs or delegates the due syncs, and publishes the progress.
     fn work(&mut self) {
         while let Some(task) = self.writer.run(self.clock.now()) {
-            // Whoever waits for this sync waits for the writer anyway, and what is written meanwhile would only
-            // make the disk's work longer. A sync that one client asked for holds up no other.
+            // Under `always` or during a switch, clients wait for this sync anyway, and concurrent writes
+            // would only prolong it. Other syncs run on the sync thread, so that one client's request delays
+            // no other client.
             if self.policy == SyncPolicy::Always || self.writer.is_switching() {
                 self.writer.perform(&task);
             } else if self.syncs.send(task).is_err() {
