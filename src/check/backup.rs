@@ -1,9 +1,10 @@
-//! `--backup`: copies all that a node stores, while it runs.
+//! `disque-check-aof --backup`: copies everything that a node stores, while the node keeps running.
 //!
-//! Records are only appended, and no file of the AOF is written any more once the next one has been begun. So sizes are taken from the
-//! last file to the first: a file that has a successor with records is then whole. All files are open before the first is
-//! copied, and a rewrite that removes them meanwhile takes nothing away. The node table is replaced atomically, and is opened
-//! after the AOF, so it knows every policy and member that a copied job depends on.
+//! The copy is consistent for these reasons. Records are only appended, and a file of the append-only file
+//! (AOF) is no longer written once the next one has been started. Sizes are therefore taken from the last
+//! file to the first, so a file whose successor has records is complete. All files are opened before the
+//! first is copied, so a rewrite that removes them meanwhile does no harm. The node table is replaced
+//! atomically and is opened after the AOF, so it has every policy and member that a copied job depends on.
 //!
 //! Segments never change, and a lock keeps the node from deleting any. Those that the copied records refer to are copied last.
 
@@ -13,21 +14,22 @@ use std::io::{self, Read as _};
 use std::os::unix::fs::{OpenOptionsExt as _, PermissionsExt as _};
 use std::path::{Path, PathBuf};
 
-use super::files::{self, cut, read, split};
+use super::files::{self, read, split, truncate};
 use super::manifest::{Entry, MANIFEST, Manifest, Role};
 use super::segments;
 use super::verify::{read_nodes, summary};
-use super::{INVALID, Terminal, VALID, bytes, say, shown};
+use super::{INVALID, Terminal, VALID, bytes, path_text, print_line};
 use crate::aof::{FileLayer as _, Names};
 use crate::bus::cluster_name_file;
 use crate::config::{self, Invocation};
 use crate::disk::OsFiles;
 use crate::types::{UnixMillis, counted};
 
-/// A rewrite may remove files between the moments in which they are listed and opened, but hardly so often.
+/// How often to try opening the files. A rewrite can remove one between listing and opening, but hardly this
+/// often.
 const ATTEMPTS: usize = 100;
 
-/// Where a node's files are, as far as the command line says.
+/// The paths of a node's files that the command line gives.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(super) struct Locations {
     /// The node's configuration file, which names the others.
@@ -38,13 +40,13 @@ pub(super) struct Locations {
 }
 
 impl Locations {
-    /// What to say if the AOF has no files.
+    /// Returns the error message for an AOF without files.
     fn not_found(&self, aof: &Path) -> String {
         let hint = if self.aof.is_none() { RELATIVE_DIR } else { "" };
-        format!("Cannot open file: {}{hint}", shown(aof))
+        format!("Cannot open file: {}{hint}", path_text(aof))
     }
 
-    /// The name of the AOF, and the other files to copy.
+    /// Returns the path of the AOF, and the other files to copy.
     fn resolve(&self) -> io::Result<(PathBuf, Vec<(Role, PathBuf)>)> {
         let (mut aof, mut nodes, mut acl) = (self.aof.clone(), self.nodes.clone(), self.acl.clone());
         if let Some(path) = &self.config {
@@ -57,7 +59,7 @@ impl Locations {
             if aof.is_none() && !config.appendonly {
                 return Err(io::Error::other(format!(
                     "{} does not set appendonly yes, so the AOF may be missing or old; to copy it anyway, name it",
-                    shown(path)
+                    path_text(path)
                 )));
             }
             aof.get_or_insert(config.path_of(config.appendfilename.path()));
@@ -78,26 +80,29 @@ pub(super) fn backup(locations: &Locations, to: &Path, terminal: &mut Terminal<'
     let (dir, name) = split(&path);
     let names = Names::new(&name);
     if !dir.is_dir() {
-        return say(terminal, &locations.not_found(&path)).map(|()| INVALID);
+        return print_line(terminal, &locations.not_found(&path)).map(|()| INVALID);
     }
-    // Jobs and password hashes are not for other users.
+    // Other users must not read the jobs and password hashes.
     files::create_dir_durably(to, 0o700)?;
     if !names.all(&OsFiles::new(to)?.list()?).is_empty() || to.join(MANIFEST).exists() {
-        say(terminal, &format!("{} has files of {name} already; name an empty directory", shown(to)))?;
+        print_line(
+            terminal,
+            &format!("{} has files of {name} already; name an empty directory", path_text(to)),
+        )?;
         return Ok(INVALID);
     }
     let (created, _lock) = (files::now(), segments::keep_segments(&dir));
     let mut sources: Vec<(Role, Source)> = match open(&dir, &names)? {
         Ok(files) if files.is_empty() => {
-            say(terminal, &locations.not_found(&path))?;
+            print_line(terminal, &locations.not_found(&path))?;
             return Ok(INVALID);
         }
         Ok(files) => files.into_iter().map(|file| (Role::Aof, file)).collect(),
-        Err(missing) => return say(terminal, &format!("ERROR: {missing}")).map(|()| INVALID),
+        Err(missing) => return print_line(terminal, &format!("ERROR: {missing}")).map(|()| INVALID),
     };
     for (role, path) in others {
         let file =
-            File::open(&path).map_err(|error| io::Error::other(format!("{}: {error}", shown(&path))))?;
+            File::open(&path).map_err(|error| io::Error::other(format!("{}: {error}", path_text(&path))))?;
         // Scripts for earlier releases copy the node table themselves, perhaps beforehand.
         let target = to.join(split(&path).1);
         if target.exists() {
@@ -106,7 +111,7 @@ pub(super) fn backup(locations: &Locations, to: &Path, terminal: &mut Terminal<'
             {
                 return Err(io::Error::other(format!(
                     "{} exists already; name an empty directory",
-                    shown(&target)
+                    path_text(&target)
                 )));
             }
             std::fs::remove_file(target)?;
@@ -123,24 +128,27 @@ pub(super) fn backup(locations: &Locations, to: &Path, terminal: &mut Terminal<'
         total += copy(&File::open(dir.join(&segment))?, u64::MAX, &to.join(&segment))?;
         copied.push((Role::Aof, segment));
     }
-    say(terminal, &format!("copied {}, {}", counted(copied.len() as u64, "file", "files"), bytes(total)))?;
+    print_line(
+        terminal,
+        &format!("copied {}, {}", counted(copied.len() as u64, "file", "files"), bytes(total)),
+    )?;
     match copied.iter().find(|(role, _)| *role == Role::Nodes) {
-        Some((_, name)) => say(terminal, &summary(&read_nodes(&to.join(name))?))?,
-        None => say(terminal, NO_NODE_TABLE)?,
+        Some((_, name)) => print_line(terminal, &summary(&read_nodes(&to.join(name))?))?,
+        None => print_line(terminal, NO_NODE_TABLE)?,
     }
     let outcome = verify(&to.join(&name), to, terminal)?;
     let files = copied.iter().map(|(role, name)| Entry::of(to, *role, name)).collect::<io::Result<_>>()?;
     Manifest { created, aof_name: name, files }.write(to).map(|()| outcome)
 }
 
-/// The segments in `dir` that a copied log refers to.
+/// Returns the names of the segments in `dir` that the copied AOF refers to.
 fn segments_of(copy: &Path, dir: &Path, terminal: &mut Terminal<'_>) -> io::Result<Vec<String>> {
     let (names, listed) = (Names::new(&split(copy).1), BTreeSet::from_iter(OsFiles::new(dir)?.list()?));
     if listed.iter().all(|name| names.segment_number(name).is_none()) {
         return Ok(Vec::new());
     }
     let Some(report) = files::read_records(copy, terminal)? else { return Ok(Vec::new()) };
-    // With the expired ones, in case the clock is earlier when the backup is restored.
+    // Includes expired jobs, in case the clock is earlier when the backup is restored.
     let mut numbers = BTreeSet::new();
     numbers.extend(report.jobs.references(UnixMillis(0)).map(|reference| reference.at.segment));
     Ok(numbers.into_iter().map(|number| names.segment(number)).filter(|name| listed.contains(name)).collect())
@@ -152,10 +160,10 @@ const RELATIVE_DIR: &str = "\nIf the configuration has a relative dir or none, r
 const NO_NODE_TABLE: &str = "WARNING: there is no nodes.conf beside the AOF, so this backup lacks the node's identity, policies, \
      pauses, schedules, bindings and users; name the file with --nodes, or use --config";
 
-/// A file by its name, and how many of its bytes belong to the copy.
+/// A file's name, its handle, and the number of bytes to copy.
 type Source = (String, File, u64);
 
-/// The files to copy, or why they are not whole.
+/// Opens the base and the logs. The inner error describes a missing file.
 fn open(dir: &Path, names: &Names) -> io::Result<Result<Vec<Source>, String>> {
     let mut attempts = 0;
     loop {
@@ -168,7 +176,7 @@ fn open(dir: &Path, names: &Names) -> io::Result<Result<Vec<Source>, String>> {
                 .collect::<io::Result<Vec<_>>>()
         });
         match opened {
-            Ok(Ok(files)) => return measured(files).map(Ok),
+            Ok(Ok(files)) => return with_sizes(files).map(Ok),
             Ok(Err(error)) if error.kind() != io::ErrorKind::NotFound || attempts == ATTEMPTS => {
                 return Err(error);
             }
@@ -178,14 +186,15 @@ fn open(dir: &Path, names: &Names) -> io::Result<Result<Vec<Source>, String>> {
     }
 }
 
-fn measured(files: Vec<(String, File)>) -> io::Result<Vec<Source>> {
-    let mut measured = Vec::new();
+/// Takes the sizes from the last file to the first. The module documentation explains why.
+fn with_sizes(files: Vec<(String, File)>) -> io::Result<Vec<Source>> {
+    let mut sources = Vec::new();
     for (name, file) in files.into_iter().rev() {
         let size = file.metadata()?.len();
-        measured.push((name, file, size));
+        sources.push((name, file, size));
     }
-    measured.reverse();
-    Ok(measured)
+    sources.reverse();
+    Ok(sources)
 }
 
 /// Copies up to `size` bytes into a new file, which has the permissions of the old one and is writable by its owner.
@@ -197,12 +206,13 @@ pub(super) fn copy(from: &File, size: u64, to: &Path) -> io::Result<u64> {
     Ok(copied)
 }
 
-/// Says what the copy holds. A record that was being written when its file was measured is cut off: nobody was told of it.
+/// Verifies the copy and prints its summary. Truncates a record that was being written when its file was
+/// measured, which is safe because that record had not been confirmed.
 fn verify(path: &Path, dir: &Path, terminal: &mut Terminal<'_>) -> io::Result<u8> {
     let Some(mut report) = read(path, terminal)? else { return Ok(INVALID) };
     for tail in std::mem::take(&mut report.found.tails) {
-        cut(&dir.join(&tail.file), tail.at)?;
+        truncate(&dir.join(&tail.file), tail.at)?;
     }
-    say(terminal, &report.text())?;
+    print_line(terminal, &report.text())?;
     Ok(if report.is_valid() { VALID } else { INVALID })
 }

@@ -1,8 +1,9 @@
-//! From our files to one of RC1, and back, and from files with segments to files without.
+//! The conversions of `disque-check-aof`: to and from the format of Disque 1.0-rc1 (RC1), and from files with
+//! segments to files without (`--inline`).
 //!
-//! The output has the jobs that a restart would load. The files are read twice, first for the state of each job at the
-//! end, then for the jobs themselves. So memory holds some hundred bytes per job, whatever their
-//! bodies.
+//! The output has the jobs that a restart would load. The input is read twice: first for the final state of
+//! each job, then for the jobs themselves. Memory use is therefore a few hundred bytes per job, whatever the
+//! size of the bodies.
 
 use std::io;
 use std::path::Path;
@@ -15,17 +16,17 @@ use rand::rngs::SysRng;
 
 use super::files::{self, append, split};
 use super::segments::{self, Inliner};
-use super::{INVALID, Terminal, VALID, say, shown};
+use super::{INVALID, Terminal, VALID, path_text, print_line};
 use crate::aof::{
     BaseFrames, Chain, FileLayer as _, JobRecord, Names, Origin, Record, Rewriter, Standing, encode_rc1,
 };
 use crate::disk::{Lock, OsFiles};
 use crate::types::{JobId, NodeId, UnixMillis};
 
-/// How a job stands at the end.
+/// The state of a job after all records.
 #[derive(Debug, Default)]
-struct Final {
-    /// Which of the records is the job's last.
+struct FinalState {
+    /// The ordinal number of the `Job` record that counts.
     record: u64,
     standing: Option<Standing>,
     holders: Option<Vec<NodeId>>,
@@ -33,26 +34,26 @@ struct Final {
 }
 
 #[derive(Debug)]
-struct Finals {
-    jobs: HashMap<JobId, Final, FixedState>,
+struct FinalStates {
+    jobs: HashMap<JobId, FinalState, FixedState>,
     records: u64,
 }
 
-/// How many bytes are gathered before they are written.
-pub(super) const PIECE: usize = 1 << 20;
+/// How many bytes are buffered before they are written.
+pub(super) const BATCH_BYTES: usize = 1 << 20;
 
-impl Finals {
-    fn new() -> Finals {
-        Finals { jobs: HashMap::with_hasher(FixedState::with_seed(0)), records: 0 }
+impl FinalStates {
+    fn new() -> FinalStates {
+        FinalStates { jobs: HashMap::with_hasher(FixedState::with_seed(0)), records: 0 }
     }
 
-    fn learn(&mut self, record: &Record<'_>) {
+    fn apply(&mut self, record: &Record<'_>) {
         self.records += 1;
         match record {
             Record::Job(job) => match self.jobs.entry(job.image.id) {
-                // As the server takes it: done is done, and of RC1's records of a job the first counts.
+                // As in the server: an acknowledgement is final, and the first RC1 record of a job wins.
                 Entry::Occupied(known) if known.get().acked || job.requeue_at == JobRecord::DUE_UNKNOWN => {}
-                entry => drop(entry.insert(Final { record: self.records, ..Final::default() })),
+                entry => drop(entry.insert(FinalState { record: self.records, ..FinalState::default() })),
             },
             Record::Standing(standing) => {
                 if let Some(job) = self.jobs.get_mut(&standing.id) {
@@ -73,8 +74,9 @@ impl Finals {
         }
     }
 
-    /// The record number `number` is read again: the job as it stands at the end, if this is its record.
-    fn last<'a>(&self, number: u64, record: Record<'a>) -> Option<Record<'a>> {
+    /// For the second pass: returns the job in its final state, if `record`, the record with this ordinal
+    /// number, is the one that counts for a live job.
+    fn final_record<'a>(&self, number: u64, record: Record<'a>) -> Option<Record<'a>> {
         let Record::Job(JobRecord { mut image, mut requeue_at }) = record else { return None };
         let job = self.jobs.get(&image.id).filter(|job| job.record == number && !job.acked)?;
         if let Some(standing) = &job.standing {
@@ -91,20 +93,20 @@ impl Finals {
     }
 }
 
-/// Reads `source` twice and gives each remaining job to `write`. Returns the number of jobs and the faults found.
+/// Reads `source` twice, and passes each live job to `write`. Returns the numbers of jobs and of faults.
 fn convert(
     source: &Path,
     terminal: &mut Terminal<'_>,
     mut write: impl FnMut(&Record<'_>) -> io::Result<()>,
 ) -> io::Result<Result<(u64, u64), String>> {
     let _lock = segments::keep_segments(&split(source).0);
-    let mut finals = Finals::new();
+    let mut finals = FinalStates::new();
     let Some(found) = files::records(source, terminal, |record| {
-        finals.learn(&record);
+        finals.apply(&record);
         Ok(())
     })?
     else {
-        return Ok(Err(format!("Cannot open file: {}", shown(source))));
+        return Ok(Err(format!("Cannot open file: {}", path_text(source))));
     };
     if let Err(error) = found {
         return Ok(Err(error));
@@ -112,7 +114,7 @@ fn convert(
     let (mut number, mut jobs, mut lost, mut inliner) = (0, 0, 0, Inliner::new(source)?);
     let again = files::records(source, terminal, |record| {
         number += 1;
-        let Some(record) = finals.last(number, record) else { return Ok(()) };
+        let Some(record) = finals.final_record(number, record) else { return Ok(()) };
         let Some(record) = inliner.inline(record) else {
             lost += 1;
             return Ok(());
@@ -123,26 +125,28 @@ fn convert(
     Ok(match again {
         Some(Ok(damages)) => Ok((jobs, damages + lost)),
         Some(Err(error)) => Err(error),
-        None => Err(format!("Cannot open file: {}", shown(source))),
+        None => Err(format!("Cannot open file: {}", path_text(source))),
     })
 }
 
-/// Says how it went.
-fn verdict(
+/// Prints the outcome of a conversion, and returns the exit status.
+fn report_outcome(
     outcome: Result<(u64, u64), String>,
     output: &Path,
     terminal: &mut Terminal<'_>,
 ) -> io::Result<u8> {
     match outcome {
-        Ok((jobs, 0)) => say(terminal, &format!("{jobs} jobs written to {}", shown(output))).map(|()| VALID),
+        Ok((jobs, 0)) => {
+            print_line(terminal, &format!("{jobs} jobs written to {}", path_text(output))).map(|()| VALID)
+        }
         Ok((jobs, damages)) => {
             let text = format!(
                 "{jobs} jobs written to {}; {damages} damaged places of the source are left out",
-                shown(output)
+                path_text(output)
             );
-            say(terminal, &text).map(|()| INVALID)
+            print_line(terminal, &text).map(|()| INVALID)
         }
-        Err(error) => say(terminal, &error).map(|()| INVALID),
+        Err(error) => print_line(terminal, &error).map(|()| INVALID),
     }
 }
 
@@ -151,36 +155,39 @@ pub(super) fn to_rc1(source: &Path, output: &Path, terminal: &mut Terminal<'_>) 
     files::create_dir_durably(&dir, 0o700)?;
     let mut layer = OsFiles::new(&dir)?.with_access(files::access_of(source));
     if output.exists() {
-        return say(terminal, &format!("{} exists; choose another name", shown(output))).map(|()| INVALID);
+        return print_line(terminal, &format!("{} exists; choose another name", path_text(output)))
+            .map(|()| INVALID);
     }
-    let beside = format!("{name}.tmp");
-    let file = layer.create(&beside)?;
+    let temp_name = format!("{name}.tmp");
+    let file = layer.create(&temp_name)?;
     let (mut bytes, mut at) = (Vec::new(), 0);
     let outcome = convert(source, terminal, |record| {
         encode_rc1(record, &mut bytes);
-        if bytes.len() > PIECE {
+        if bytes.len() > BATCH_BYTES {
             at = append(&mut layer, &file, at, &mut bytes)?;
         }
         Ok(())
     })?;
     if outcome.is_err() {
-        layer.remove(&beside)?;
-        return verdict(outcome, output, terminal);
+        layer.remove(&temp_name)?;
+        return report_outcome(outcome, output, terminal);
     }
     append(&mut layer, &file, at, &mut bytes)?;
     layer.sync(&file)?;
-    layer.rename(&beside, &name)?;
+    layer.rename(&temp_name, &name)?;
     layer.sync_dir()?;
-    verdict(outcome, output, terminal)
+    report_outcome(outcome, output, terminal)
 }
 
 pub(super) fn from_rc1(source: &Path, output: &Path, terminal: &mut Terminal<'_>) -> io::Result<u8> {
     if !super::options::is_rc1(source)? {
-        return say(terminal, &format!("{} is no append-only file of RC1", shown(source))).map(|()| INVALID);
+        return print_line(terminal, &format!("{} is no append-only file of RC1", path_text(source)))
+            .map(|()| INVALID);
     }
     if !files::is_single(source) {
-        let text = format!("{0} goes on in files of this server; --to-rc1 converts them all", shown(source));
-        return say(terminal, &text).map(|()| INVALID);
+        let text =
+            format!("{0} goes on in files of this server; --to-rc1 converts them all", path_text(source));
+        return print_line(terminal, &text).map(|()| INVALID);
     }
     write_base(source, output, terminal, |terminal, write| convert(source, terminal, write))
 }
@@ -189,7 +196,7 @@ pub(super) fn from_rc1(source: &Path, output: &Path, terminal: &mut Terminal<'_>
 pub(super) fn inline(source: &Path, output: &Path, terminal: &mut Terminal<'_>) -> io::Result<u8> {
     let _lock = segments::keep_segments(&split(source).0);
     let Some(report) = files::read(source, terminal)?.filter(|_| !files::is_single(source)) else {
-        return say(terminal, &format!("{} is no appendfilename with files", shown(source)))
+        return print_line(terminal, &format!("{} is no appendfilename with files", path_text(source)))
             .map(|()| INVALID);
     };
     let (jobs, lost) = (report.jobs.totals(report.now).jobs(), report.segments.lost.len() as u64);
@@ -199,15 +206,15 @@ pub(super) fn inline(source: &Path, output: &Path, terminal: &mut Terminal<'_>) 
         let read = files::records(source, terminal, |record| {
             inliner.inline(record).map_or(Ok(()), |record| write(&record))
         })?;
-        let damages = read.unwrap_or_else(|| Err(format!("Cannot open file: {}", shown(source))));
+        let damages = read.unwrap_or_else(|| Err(format!("Cannot open file: {}", path_text(source))));
         Ok(damages.map(|damages| (jobs.saturating_sub(lost), damages + lost)))
     })
 }
 
-/// How many jobs were written and how many places were damaged, or why nothing was written.
+/// The numbers of written jobs and of faults, or the reason why nothing was written.
 type Outcome = Result<(u64, u64), String>;
 
-/// Makes a base with the records that `fill` writes, and its empty log.
+/// Creates a base with the records that `fill` writes, and its empty log.
 fn write_base(
     source: &Path,
     output: &Path,
@@ -220,8 +227,8 @@ fn write_base(
     let _lock = Lock::take(&dir.join(names.lock())).map_err(io::Error::other)?;
     let mut layer = OsFiles::new(&dir)?.with_access(files::access_of(source));
     if names.chain(&layer.list()?) != Ok(Chain::default()) {
-        let text = format!("there are files of {} already; choose another name", shown(output));
-        return say(terminal, &text).map(|()| INVALID);
+        let text = format!("there are files of {} already; choose another name", path_text(output));
+        return print_line(terminal, &text).map(|()| INVALID);
     }
     let mut rewriter = Rewriter::new(layer, names, &Chain::default());
     rewriter.make_log(1, origin()?).map_err(failed)?;
@@ -230,7 +237,7 @@ fn write_base(
     let (mut frames, mut bytes) = (BaseFrames::new(base.salt), Vec::new());
     let outcome = fill(terminal, &mut |record| {
         frames.add(record, &mut bytes);
-        if bytes.len() > PIECE {
+        if bytes.len() > BATCH_BYTES {
             rewriter.write(&bytes).map_err(failed)?;
             bytes.clear();
         }
@@ -238,19 +245,20 @@ fn write_base(
     })?;
     if outcome.is_err() {
         rewriter.give_up();
-        return verdict(outcome, output, terminal);
+        return report_outcome(outcome, output, terminal);
     }
     frames.end(&mut bytes);
     rewriter.write(&bytes).map_err(failed)?;
     rewriter.finish().map_err(failed)?;
-    verdict(outcome, output, terminal)
+    report_outcome(outcome, output, terminal)
 }
 
 pub(super) fn failed(failure: crate::aof::Failure) -> io::Error {
     io::Error::other(format!("{}: {}", failure.call, failure.reason))
 }
 
-/// No node wrote this file.
+/// Returns the header fields for a file that this program writes. The node ID is zero, because no node wrote
+/// it.
 pub(super) fn origin() -> io::Result<Origin> {
     let mut salt = [0; 8];
     SysRng.try_fill_bytes(&mut salt).map_err(io::Error::other)?;

@@ -1,9 +1,10 @@
-//! `--restore --extend-ttl`: gives the jobs of a backup the time to live that they had left when it was made.
+//! `disque-check-aof --restore --extend-ttl`: gives the jobs of a backup the time to live that they had left
+//! when the backup was made.
 
 use std::io;
 use std::path::Path;
 
-use super::convert::{PIECE, failed, origin};
+use super::convert::{BATCH_BYTES, failed, origin};
 use crate::aof::internal::Entry;
 use crate::aof::{BaseFrames, FileLayer as _, Loader, Names, Record, Rewriter, Step};
 use crate::disk::OsFiles;
@@ -27,7 +28,7 @@ pub(super) fn extend_ttls(dir: &Path, aof_name: &str, extension: Millis) -> io::
     let mut step = Step::More;
     while step == Step::More {
         let mut copy = |entry: Entry<'_>| frames.add_entry(&extended(entry, extension), &mut bytes);
-        step = loader.step_entries(PIECE, &mut copy).map_err(io::Error::other)?;
+        step = loader.step_entries(BATCH_BYTES, &mut copy).map_err(io::Error::other)?;
         rewriter.write(&std::mem::take(&mut bytes)).map_err(failed)?;
     }
     frames.end(&mut bytes);
@@ -35,7 +36,8 @@ pub(super) fn extend_ttls(dir: &Path, aof_name: &str, extension: Millis) -> io::
     rewriter.finish().map(drop).map_err(failed)
 }
 
-/// An end is extended like its job: another node's backup may hold that job as unfinished.
+/// Extends the expiry of a job or an acknowledgement. An acknowledgement must last as long as its job,
+/// because another node's backup may hold that job as unfinished.
 fn extended(mut entry: Entry<'_>, extension: Millis) -> Entry<'_> {
     match &mut entry {
         Entry::Record(Record::Job(job)) => job.image.expires_at += extension,

@@ -1,7 +1,8 @@
-//! Files of this server: verified one by one or as the log they make, and repaired.
+//! Verifies and repairs files in this server's format for `disque-check-aof`: a single file, or all files of
+//! an append-only file (AOF). It also has the file helpers of the other subcommands.
 //!
-//! Repairing cuts off what stands behind the last record, and writes files with damage in the middle anew without
-//! it. A file is replaced by rename when its successor is on the disk.
+//! A repair truncates torn tails, and rewrites a file with damage in the middle without the damaged bytes.
+//! The rewritten file replaces the original by a rename once it is durable.
 
 use std::fs::{DirBuilder, File};
 use std::io::{self, Read as _};
@@ -14,7 +15,7 @@ use super::options::Options;
 use super::progress::Progress;
 use super::report::Report;
 use super::segments::{self, Segments};
-use super::{INVALID, Terminal, VALID, bytes, confirmed, say, shown};
+use super::{INVALID, Terminal, VALID, bytes, confirmed, path_text, print_line};
 use crate::aof::{
     Damage, Entry, FileHeader, FileKind, FileLayer as _, Format, Framer, HEADER_LEN, LoadError, Loader,
     Names, Next, OwnerRecord, Reader, Record, Step, Summary,
@@ -31,14 +32,15 @@ pub(super) fn verify(options: &Options, terminal: &mut Terminal<'_>) -> io::Resu
     let report = match read(&options.file, terminal) {
         Ok(Some(report)) => report,
         Ok(None) => {
-            return say(terminal, &format!("Cannot open file: {}", shown(&options.file))).map(|()| INVALID);
+            return print_line(terminal, &format!("Cannot open file: {}", path_text(&options.file)))
+                .map(|()| INVALID);
         }
         Err(error) => return Err(error),
     };
     if options.json {
-        say(terminal, &report.json().to_string())?;
+        print_line(terminal, &report.json().to_string())?;
     } else {
-        say(terminal, &report.text())?;
+        print_line(terminal, &report.text())?;
     }
     if report.is_valid() {
         return Ok(VALID);
@@ -49,8 +51,8 @@ pub(super) fn verify(options: &Options, terminal: &mut Terminal<'_>) -> io::Resu
     repair(&options.file, &report, terminal)
 }
 
-/// Whether this is a file by itself, and not the name of a log that has others, too: those of RC1 and of this server may
-/// have the same name.
+/// Returns whether `path` means one file, instead of the `appendfilename` of an AOF with further files. It
+/// can be both, because a file of Disque 1.0-rc1 (RC1) has that same name.
 pub(super) fn is_single(path: &Path) -> bool {
     let (dir, name) = split(path);
     let names = Names::new(&name);
@@ -59,7 +61,7 @@ pub(super) fn is_single(path: &Path) -> bool {
     alone && path.is_file()
 }
 
-/// Reads one file, or all that belong to a name with their segments; `None` if there is neither.
+/// Reads one file, or all files of an AOF with their segments. Returns `None` if there is neither.
 pub(super) fn read(path: &Path, terminal: &mut Terminal<'_>) -> io::Result<Option<Report>> {
     let _lock = segments::keep_segments(&split(path).0);
     let Some(mut report) = read_records(path, terminal)? else { return Ok(None) };
@@ -69,7 +71,7 @@ pub(super) fn read(path: &Path, terminal: &mut Terminal<'_>) -> io::Result<Optio
     Ok(Some(report))
 }
 
-/// The same without the segments.
+/// Like `read`, but does not verify the segments.
 pub(super) fn read_records(path: &Path, terminal: &mut Terminal<'_>) -> io::Result<Option<Report>> {
     if is_single(path) {
         return read_file(path, terminal).map(Some);
@@ -79,18 +81,18 @@ pub(super) fn read_records(path: &Path, terminal: &mut Terminal<'_>) -> io::Resu
     let loader = match Loader::new(layer, Names::new(&name)) {
         Ok(loader) if loader.files().is_empty() => return Ok(None),
         Ok(loader) => loader,
-        Err(error) => return Ok(Some(failed(error.to_string()))),
+        Err(error) => return Ok(Some(error_report(error.to_string()))),
     };
     read_chain(loader, terminal).map(Some)
 }
 
-/// Reads this one file, of whatever format.
+/// Reads a single file in any format.
 pub(super) fn read_one(path: &Path, terminal: &mut Terminal<'_>) -> io::Result<Report> {
     read_file(path, terminal)
 }
 
-/// Gives all records of one file, or of all that belong to a name, to `visit`; how many places were damaged, or
-/// why reading ended early. `None` if there is neither.
+/// Passes all records of one file, or of a whole AOF, to `visit`. Returns the number of damaged ranges, or
+/// the reason why reading ended early. Returns `None` if there are no files.
 pub(super) fn records(
     path: &Path,
     terminal: &mut Terminal<'_>,
@@ -98,13 +100,13 @@ pub(super) fn records(
 ) -> io::Result<Option<Result<u64, String>>> {
     if is_single(path) {
         let mut damages = 0;
-        let outcome = walk(path, |_, piece| match piece {
-            Piece::Record(record) => visit(record),
-            Piece::Damaged(_) => {
+        let outcome = walk(path, |_, item| match item {
+            Item::Record(record) => visit(record),
+            Item::Damaged(_) => {
                 damages += 1;
                 Ok(())
             }
-            Piece::Owner(_) | Piece::Unknown | Piece::Tail(_) => Ok(()),
+            Item::Owner(_) | Item::Unknown | Item::Tail(_) => Ok(()),
         })?;
         return Ok(Some(outcome.map(|_| damages)));
     }
@@ -118,7 +120,7 @@ pub(super) fn records(
     let mut progress = Progress::new(terminal.progress, loader.summary().bytes);
     let mut outcome = Ok(());
     loop {
-        let step = loader.step(STEP, &mut |record| {
+        let step = loader.step(PROGRESS_STEP_BYTES, &mut |record| {
             if outcome.is_ok() {
                 outcome = visit(record);
             }
@@ -133,16 +135,16 @@ pub(super) fn records(
     Ok(Some(Ok(loader.summary().damage_count)))
 }
 
-/// How much is read between two looks at the progress.
-const STEP: usize = 16 << 20;
+/// How many bytes are read between two progress updates.
+const PROGRESS_STEP_BYTES: usize = 16 << 20;
 
-/// The directory of a path, and the name in it.
+/// Splits a path into its directory and its file name.
 pub(super) fn split(path: &Path) -> (PathBuf, String) {
     let dir = path.parent().filter(|dir| !dir.as_os_str().is_empty()).unwrap_or(Path::new("."));
     (dir.to_owned(), path.file_name().unwrap_or_default().to_string_lossy().into_owned())
 }
 
-/// The rights of one file or of the log with this name, for files that are made of it.
+/// Returns the permissions of a file or an AOF, for the files that are derived from it.
 pub(super) fn access_of(path: &Path) -> Option<Access> {
     let (dir, name) = split(path);
     Access::of_log(&dir, &Names::new(&name))
@@ -151,14 +153,15 @@ pub(super) fn access_of(path: &Path) -> Option<Access> {
 /// Creates a directory and its missing parents, so that they survive a power loss.
 pub(super) fn create_dir_durably(dir: &Path, mode: u32) -> io::Result<()> {
     let dir = std::path::absolute(dir)?;
-    // The directory itself may have been made a moment ago, by a script.
+    // Syncs at least one parent, because a script may have created the directory a moment ago.
     let new = dir.ancestors().take_while(|dir| !dir.exists()).count().max(1);
     let with_path =
         |error: io::Error| io::Error::new(error.kind(), format!("cannot create {}: {error}", dir.display()));
     DirBuilder::new().recursive(true).mode(mode).create(&dir).map_err(with_path)?;
     for parent in dir.ancestors().skip(1).take(new) {
         match File::open(parent).and_then(|parent| parent.sync_all()) {
-            // A parent that this user cannot read, or that is on a read-only file system, has no new entry of ours.
+            // A parent that this user cannot read, or on a read-only file system, has no entry that was
+            // created here.
             Err(error)
                 if matches!(
                     error.kind(),
@@ -172,7 +175,7 @@ pub(super) fn create_dir_durably(dir: &Path, mode: u32) -> io::Result<()> {
     Ok(())
 }
 
-fn failed(error: String) -> Report {
+fn error_report(error: String) -> Report {
     Report {
         files: Vec::new(),
         found: Summary::default(),
@@ -183,9 +186,9 @@ fn failed(error: String) -> Report {
     }
 }
 
-/// As the server loads it, without changing anything.
+/// Reads an AOF as the server would load it, without changing anything.
 fn read_chain(mut loader: Loader<OsFiles>, terminal: &mut Terminal<'_>) -> io::Result<Report> {
-    let mut report = failed(String::new());
+    let mut report = error_report(String::new());
     report.error = None;
     let mut layer = loader.layer().clone();
     for file in loader.files() {
@@ -195,7 +198,7 @@ fn read_chain(mut loader: Loader<OsFiles>, terminal: &mut Terminal<'_>) -> io::R
     let mut progress = Progress::new(terminal.progress, loader.summary().bytes);
     let jobs = &mut report.jobs;
     let outcome: Result<(), LoadError> = loop {
-        match loader.step(STEP, &mut |record| jobs.apply(&record)) {
+        match loader.step(PROGRESS_STEP_BYTES, &mut |record| jobs.apply(&record)) {
             Ok(Step::More) => progress.at(loader.summary().bytes_read),
             Ok(Step::Done) => break Ok(()),
             Err(error) => break Err(error),
@@ -206,30 +209,30 @@ fn read_chain(mut loader: Loader<OsFiles>, terminal: &mut Terminal<'_>) -> io::R
     Ok(report)
 }
 
-/// One file by itself. Records about jobs that another file has are not counted.
+/// Reads a single file. Records about jobs that are in another file do not count.
 fn read_file(path: &Path, terminal: &mut Terminal<'_>) -> io::Result<Report> {
     let name = split(path).1;
     let size = path.metadata()?.len();
-    let mut report = failed(String::new());
+    let mut report = error_report(String::new());
     report.error = None;
     report.files.push((name.clone(), size));
     report.found.bytes = size;
-    let mut sealed = false;
+    let mut is_complete = false;
     let mut progress = Progress::new(terminal.progress, size);
-    let header = walk(path, |at, piece| {
+    let header = walk(path, |at, item| {
         progress.at(at);
-        match piece {
-            Piece::Record(record) => {
-                sealed = record == Record::End { records: report.found.records + report.found.unknown };
+        match item {
+            Item::Record(record) => {
+                is_complete = record == Record::End { records: report.found.records + report.found.unknown };
                 report.found.records += 1;
                 report.jobs.apply(&record);
             }
-            Piece::Owner(_) => {}
-            Piece::Unknown => report.found.unknown += 1,
-            Piece::Damaged(len) => {
+            Item::Owner(_) => {}
+            Item::Unknown => report.found.unknown += 1,
+            Item::Damaged(len) => {
                 report.found.add(Damage { file: name.clone(), at, len });
             }
-            Piece::Tail(len) => report.found.tails.push(Damage { file: name.clone(), at, len }),
+            Item::Tail(len) => report.found.tails.push(Damage { file: name.clone(), at, len }),
         }
         Ok(())
     })?;
@@ -239,7 +242,7 @@ fn read_file(path: &Path, terminal: &mut Terminal<'_>) -> io::Result<Report> {
             if damaged {
                 report.found.add(Damage { file: name.clone(), at: 0, len: 0 });
             }
-            if header.kind == FileKind::Base && !sealed {
+            if header.kind == FileKind::Base && !is_complete {
                 report.error = Some(format!("{name} is a base, and its last part is missing"));
             }
         }
@@ -248,7 +251,8 @@ fn read_file(path: &Path, terminal: &mut Terminal<'_>) -> io::Result<Report> {
     Ok(report)
 }
 
-enum Piece<'a> {
+/// An item that `walk` finds in a file. `Damaged` and `Tail` hold a length in bytes.
+enum Item<'a> {
     Record(Record<'a>),
     Owner(OwnerRecord),
     Unknown,
@@ -256,24 +260,25 @@ enum Piece<'a> {
     Tail(u64),
 }
 
+/// A file's header and whether one copy of it is damaged, `None` if it has no header, or a read error.
 type Header = Result<Option<(FileHeader, bool)>, String>;
 
-/// Reads a file of this server from start to end. Returns the kind of its header, or why it cannot be read.
-fn walk(path: &Path, mut visit: impl FnMut(u64, Piece<'_>) -> io::Result<()>) -> io::Result<Header> {
+/// Reads a file from start to end, and passes each item with its offset to `visit`.
+fn walk(path: &Path, mut visit: impl FnMut(u64, Item<'_>) -> io::Result<()>) -> io::Result<Header> {
     let mut file = File::open(path)?;
     let mut reader = Reader::new();
     loop {
         match reader.advance() {
             Err(error) => return Ok(Err(error.to_string())),
-            Ok(Next::Record { at, record, .. }) => visit(at, Piece::Record(record))?,
+            Ok(Next::Record { at, record, .. }) => visit(at, Item::Record(record))?,
             Ok(Next::Unknown { at, .. }) => {
-                visit(at, reader.owner_record().map_or(Piece::Unknown, Piece::Owner))?
+                visit(at, reader.owner_record().map_or(Item::Unknown, Item::Owner))?
             }
-            Ok(Next::Damaged { at, len }) => visit(at, Piece::Damaged(len))?,
+            Ok(Next::Damaged { at, len }) => visit(at, Item::Damaged(len))?,
             Ok(Next::NeedMore) => drop(reader.fill(|room| file.read(room))?),
             Ok(Next::End { at, tail }) => {
                 if tail > 0 {
-                    visit(at, Piece::Tail(tail))?;
+                    visit(at, Item::Tail(tail))?;
                 }
                 return Ok(Ok(match reader.format() {
                     Some(Format::Framed { header, damaged }) => Some((header, damaged)),
@@ -290,10 +295,10 @@ fn repair(path: &Path, report: &Report, terminal: &mut Terminal<'_>) -> io::Resu
     let lost: u64 = damaged.chain(tails.iter().map(|tail| &tail.len)).sum();
     let jobs = &report.segments.lost;
     if jobs.is_empty() || !damaged_files.is_empty() || !tails.is_empty() {
-        say(terminal, &format!("This will remove {} that are not a record", bytes(lost)))?;
+        print_line(terminal, &format!("This will remove {} that are not a record", bytes(lost)))?;
     }
     if !jobs.is_empty() {
-        say(
+        print_line(
             terminal,
             &format!("This will drop {} without a body from this node", counted(jobs.len(), "job", "jobs")),
         )?;
@@ -308,7 +313,7 @@ fn repair(path: &Path, report: &Report, terminal: &mut Terminal<'_>) -> io::Resu
             "{name} is a file of Disque 1.0, from which damage cannot be removed; the server's next rewrite leaves it out"
         )));
     }
-    // A server that writes to the file would go on at a place that is no longer its end.
+    // A running server would keep appending at an offset that is no longer the end of the file.
     let _lock = if one_file {
         None
     } else {
@@ -318,34 +323,34 @@ fn repair(path: &Path, report: &Report, terminal: &mut Terminal<'_>) -> io::Resu
         let path = dir.join(file);
         match header_of(&path) {
             Ok(header) => rewrite(&path, header)?,
-            // Nothing in it can be told from chance. An empty log is a good one.
-            Err(_) => cut(&path, 0)?,
+            // Without the salt in the header, no frame can be validated. An empty file is a valid log.
+            Err(_) => truncate(&path, 0)?,
         }
     }
-    // What was rewritten has no tail.
+    // Rewriting a file has already removed its tail.
     for tail in tails.iter().filter(|tail| damaged_files.iter().all(|(file, _)| *file != tail.file)) {
-        cut(&dir.join(&tail.file), tail.at)?;
+        truncate(&dir.join(&tail.file), tail.at)?;
     }
     if !jobs.is_empty() {
-        segments::give_up(&dir, &Names::new(&name), jobs)?;
+        segments::drop_lost_jobs(&dir, &Names::new(&name), jobs)?;
     }
-    say(terminal, "Successfully repaired AOF")?;
+    print_line(terminal, "Successfully repaired AOF")?;
     Ok(VALID)
 }
 
-pub(super) fn cut(path: &Path, at: u64) -> io::Result<()> {
+pub(super) fn truncate(path: &Path, at: u64) -> io::Result<()> {
     let file = File::options().write(true).open(path)?;
     file.set_len(at)?;
     file.sync_all()
 }
 
-/// Writes the file anew with the records that can be read. Those of later versions, which cannot be, are kept
-/// only by leaving the file alone.
+/// Rewrites a file with only its readable records. Fails if it has records of a later version, which would be
+/// lost.
 fn rewrite(path: &Path, (header, major): (FileHeader, u16)) -> io::Result<()> {
     let (dir, name) = split(path);
     let mut layer = OsFiles::new(&dir)?.with_access(access_of(path));
-    let beside = format!("{name}.repaired");
-    let file = layer.create(&beside)?;
+    let temp_name = format!("{name}.repaired");
+    let file = layer.create(&temp_name)?;
     let mut bytes = Vec::new();
     let (mut framer, mut payload) = (None, Vec::new());
     let mut written = 0;
@@ -353,13 +358,13 @@ fn rewrite(path: &Path, (header, major): (FileHeader, u16)) -> io::Result<()> {
     let mut unknown = 0;
     framer.replace(Framer::new(header.salt, HEADER_LEN as u64));
     bytes.extend_from_slice(&header.encode_as(major));
-    let outcome = walk(path, |_, piece| {
-        let entry = match piece {
-            Piece::Record(Record::End { .. }) => return Ok(()),
-            Piece::Record(record) => Entry::Record(record),
-            Piece::Owner(owner) => Entry::Owner(owner),
-            piece => {
-                unknown += u64::from(matches!(piece, Piece::Unknown));
+    let outcome = walk(path, |_, item| {
+        let entry = match item {
+            Item::Record(Record::End { .. }) => return Ok(()),
+            Item::Record(record) => Entry::Record(record),
+            Item::Owner(owner) => Entry::Owner(owner),
+            item => {
+                unknown += u64::from(matches!(item, Item::Unknown));
                 return Ok(());
             }
         };
@@ -386,18 +391,18 @@ fn rewrite(path: &Path, (header, major): (FileHeader, u16)) -> io::Result<()> {
     }
     append(&mut layer, &file, written, &mut bytes)?;
     layer.sync(&file)?;
-    layer.rename(&beside, &name)?;
+    layer.rename(&temp_name, &name)?;
     layer.sync_dir()
 }
 
-/// The header of a file, and its major version.
+/// Reads the header of a file, and its major version.
 fn header_of(path: &Path) -> io::Result<(FileHeader, u16)> {
     let mut bytes = [0; HEADER_LEN];
     File::open(path)?.read_exact(&mut bytes)?;
     Ok((FileHeader::decode(&bytes).map_err(io::Error::other)?.0, FileHeader::major_version(&bytes)))
 }
 
-/// Appends the bytes to a file that has `at`; returns how many it has then.
+/// Writes `bytes` at the offset `at` and clears the buffer. Returns the offset after them.
 pub(super) fn append(
     layer: &mut OsFiles,
     file: &<OsFiles as crate::aof::FileLayer>::File,

@@ -1,4 +1,5 @@
-//! What the records of a log come to: which jobs there are, in which state, in which queue.
+//! Replays the records of an append-only file for `disque-check-aof`, to find out which jobs exist, in which
+//! state and in which queue. It keeps no bodies.
 
 use std::collections::BTreeMap;
 use std::hash::BuildHasher as _;
@@ -10,21 +11,22 @@ use super::segments::Reference;
 use crate::aof::{JobRecord, Record, Standing};
 use crate::types::{JobId, SpilledBody, UnixMillis};
 
-/// The jobs that the records read so far leave.
+/// The jobs that exist after the records applied so far.
 #[derive(Debug)]
 pub(super) struct Jobs {
     known: Table,
     queues: HashMap<Vec<u8>, u32, FixedState>,
     names: Vec<Vec<u8>>,
     paused: u64,
-    /// The outcomes with spilled bodies, and when they end.
+    /// The retained outcomes whose bodies are spilled, with their expiry times.
     retained: BTreeMap<JobId, (SpilledBody, UnixMillis)>,
 }
 
-/// Jobs by ID. A hash map of whole rows would need up to three times the memory, which is more than the server needs.
+/// Jobs by ID, as a dense vector with a hash index. A hash map of whole rows would need up to three times the
+/// memory, which is more than the server needs.
 #[derive(Debug, Default)]
 struct Table {
-    rows: Vec<(JobId, Known)>,
+    rows: Vec<(JobId, JobSummary)>,
     index: HashTable<u32>,
 }
 
@@ -33,12 +35,12 @@ fn hash(id: &JobId) -> u64 {
 }
 
 impl Table {
-    fn get_mut(&mut self, id: &JobId) -> Option<&mut Known> {
+    fn get_mut(&mut self, id: &JobId) -> Option<&mut JobSummary> {
         let row = *self.index.find(hash(id), |row| self.rows[*row as usize].0 == *id)?;
         Some(&mut self.rows[row as usize].1)
     }
 
-    fn insert(&mut self, id: JobId, known: Known) {
+    fn insert(&mut self, id: JobId, known: JobSummary) {
         if let Some(earlier) = self.get_mut(&id) {
             *earlier = known;
             return;
@@ -59,13 +61,13 @@ impl Table {
         }
     }
 
-    fn values(&self) -> impl Iterator<Item = &Known> {
+    fn values(&self) -> impl Iterator<Item = &JobSummary> {
         self.rows.iter().map(|(_, known)| known)
     }
 }
 
 #[derive(Clone, Copy, Debug)]
-struct Known {
+struct JobSummary {
     state: State,
     delivered: bool,
     queue: u32,
@@ -82,7 +84,7 @@ enum State {
     Acked,
 }
 
-/// Numbers about the jobs of one queue, or of all.
+/// Statistics about the jobs of one queue, or of all queues.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Counts {
     pub(super) active: u64,
@@ -97,12 +99,12 @@ pub(super) struct Counts {
 }
 
 impl Counts {
-    /// Jobs of all states, expired ones not.
+    /// Returns the number of unexpired jobs in any state.
     pub(super) fn jobs(&self) -> u64 {
         self.active + self.queued + self.acked
     }
 
-    fn add(&mut self, job: &Known, now: UnixMillis) {
+    fn add(&mut self, job: &JobSummary, now: UnixMillis) {
         if job.expires_at <= now {
             self.expired += 1;
             return;
@@ -120,7 +122,7 @@ impl Counts {
     }
 }
 
-/// For acknowledgements of jobs that are not known.
+/// The queue index for the acknowledgement of an unknown job.
 const NO_QUEUE: u32 = u32::MAX;
 
 impl Jobs {
@@ -144,7 +146,7 @@ impl Jobs {
                 }
             }
             Record::Acked(acked) => {
-                let unknown = Known {
+                let unknown = JobSummary {
                     state: State::Acked,
                     delivered: false,
                     queue: NO_QUEUE,
@@ -175,7 +177,7 @@ impl Jobs {
 
     fn put(&mut self, job: &JobRecord<'_>) {
         let image = &job.image;
-        // As the server takes it: done is done, and of RC1's records of a job the first counts.
+        // As in the server: an acknowledgement is final, and the first record of a job in an RC1 file wins.
         if let Some(known) = self.known.get_mut(&image.id)
             && (known.state == State::Acked || job.requeue_at == JobRecord::DUE_UNKNOWN)
         {
@@ -191,7 +193,7 @@ impl Jobs {
             }
         };
         let spilled = SpilledBody::of(&image.extras);
-        let known = Known {
+        let known = JobSummary {
             state: if image.state == JobRecord::QUEUED { State::Queued } else { State::Active },
             delivered: image.flags & JobRecord::DELIVERED != 0,
             queue,
@@ -203,12 +205,14 @@ impl Jobs {
         self.known.insert(image.id, known);
     }
 
-    /// The spilled bodies that a server may need, in the order of their places. An expired job may still become a dead letter.
+    /// Returns the spilled bodies that a server may need, ordered by location. Expired jobs are included,
+    /// because they may still become dead letters.
     pub(super) fn references(&self, now: UnixMillis) -> impl Iterator<Item = Reference> {
         let retained = self.retained.iter().filter(|(_, (_, until))| *until > now);
         let retained =
             Vec::from_iter(retained.map(|(id, (at, _))| Reference { at: *at, id: *id, is_retained: true }));
-        // Jobs and outcomes are numbered through, since a sorted list of all references would be ten times as large.
+        // Sorts indexes that run over the jobs and then the outcomes, because a list of the references
+        // themselves would be ten times as large.
         let (rows, count) = (&self.known.rows, (self.known.rows.len() + retained.len()) as u32);
         let reference = move |number: u32| match rows.get(number as usize) {
             Some((_, job)) if job.state == State::Acked => None,
@@ -220,14 +224,14 @@ impl Jobs {
         order.into_iter().filter_map(reference)
     }
 
-    /// Numbers about all jobs.
+    /// Returns the statistics of all jobs.
     pub(super) fn totals(&self, now: UnixMillis) -> Counts {
         let mut totals = Counts::default();
         self.known.values().for_each(|job| totals.add(job, now));
         totals
     }
 
-    /// How many unfinished jobs have a TTL that ends after `from`, and no later than `to`.
+    /// Counts the unfinished jobs whose TTL ends after `from`, and no later than `to`.
     pub(super) fn expiring_between(&self, from: UnixMillis, to: UnixMillis) -> u64 {
         self.known
             .values()
@@ -235,7 +239,7 @@ impl Jobs {
             .count() as u64
     }
 
-    /// Numbers about the jobs of each queue, by its name.
+    /// Returns the statistics of each queue that has jobs, by its name.
     pub(super) fn by_queue(&self, now: UnixMillis) -> BTreeMap<&[u8], Counts> {
         let mut queues: BTreeMap<&[u8], Counts> = BTreeMap::new();
         for job in self.known.values().filter(|job| job.queue != NO_QUEUE) {

@@ -1,4 +1,5 @@
-//! `backup.json`: the files of a backup, with their sizes and checksums. It is written last, so an interrupted backup has none.
+//! The manifest `backup.json`, which lists the files of a backup with their sizes and checksums. It is
+//! written last, so an interrupted backup has none.
 
 use std::fs::File;
 use std::io::{self, Read as _, Write as _};
@@ -7,7 +8,7 @@ use std::path::Path;
 use serde_json::{Value, json};
 use sha2::{Digest as _, Sha256};
 
-use super::shown;
+use super::path_text;
 use crate::types::{UnixMillis, text};
 
 pub(super) const MANIFEST: &str = "backup.json";
@@ -37,7 +38,7 @@ pub(super) struct Entry {
 }
 
 impl Entry {
-    /// Reads a file of the directory.
+    /// Reads a file in `dir` to compute its size and checksum.
     pub(super) fn of(dir: &Path, role: Role, name: &str) -> io::Result<Entry> {
         let (mut file, mut buffer) = (File::open(dir.join(name))?, vec![0; 1 << 20]);
         let (mut hash, mut bytes) = (Sha256::new(), 0);
@@ -49,7 +50,7 @@ impl Entry {
         Ok(Entry { role, name: name.to_owned(), bytes, sha256 })
     }
 
-    /// Whether the file in `dir` is as it was when the backup was made.
+    /// Checks that the file in `dir` has not changed since the backup was made.
     pub(super) fn check(&self, dir: &Path) -> Result<(), String> {
         match Entry::of(dir, self.role, &self.name) {
             Ok(found) if found == *self => Ok(()),
@@ -59,7 +60,7 @@ impl Entry {
             Ok(_) => Err("has another checksum".to_owned()),
             Err(error) => Err(format!("cannot be read: {error}")),
         }
-        .map_err(|why| format!("{} {why}", shown(&dir.join(&self.name))))
+        .map_err(|why| format!("{} {why}", path_text(&dir.join(&self.name))))
     }
 
     fn parse(value: &Value) -> Option<Entry> {
@@ -100,17 +101,17 @@ impl Manifest {
     pub(super) fn read(dir: &Path) -> Result<Manifest, String> {
         let path = dir.join(MANIFEST);
         let text = std::fs::read(&path).and_then(|bytes| Ok(text::decode(&bytes)?)).map_err(|error| {
-            format!("{}: {error}; this is no backup, an unfinished one, or one of an older version, whose files are copied by hand", shown(&path))
+            format!("{}: {error}; this is no backup, an unfinished one, or one of an older version, whose files are copied by hand", path_text(&path))
         })?;
         let value: Value =
-            serde_json::from_slice(&text).map_err(|error| format!("{}: {error}", shown(&path)))?;
+            serde_json::from_slice(&text).map_err(|error| format!("{}: {error}", path_text(&path)))?;
         if value["format"].as_u64().is_some_and(|format| format > FORMAT) {
             return Err(format!(
                 "{} is of a later version; use the disque-check-aof of that version",
-                shown(&path)
+                path_text(&path)
             ));
         }
-        Manifest::parse(&value).ok_or_else(|| format!("{} is damaged", shown(&path)))
+        Manifest::parse(&value).ok_or_else(|| format!("{} is damaged", path_text(&path)))
     }
 
     fn parse(value: &Value) -> Option<Manifest> {
@@ -123,7 +124,7 @@ impl Manifest {
     }
 }
 
-/// A name without a directory, so that a restore writes only into its target.
+/// Accepts only a name without a directory, which prevents path traversal out of the restore's target.
 fn file_name(value: &Value) -> Option<String> {
     value
         .as_str()

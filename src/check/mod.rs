@@ -1,9 +1,9 @@
-//! The program `disque-check-aof`: shows the contents of an append-only file, repairs it, converts it, and makes and
-//! restores backups.
+//! The program `disque-check-aof`, which verifies, repairs and converts an append-only file (AOF), and makes
+//! and restores backups.
 //!
-//! It understands the files of this server, one by one or all that belong to a name, and those of RC1, for which
-//! usage and output are those of RC1's program, except that characters that were expected and found
-//! are told in their right roles.
+//! It reads this server's files, either singly or all that belong to one `appendfilename`. It also reads the
+//! files of Disque 1.0-rc1 (RC1). For those, usage and output match RC1's program, except that an error does
+//! not swap the expected and the found character.
 
 mod backup;
 mod convert;
@@ -26,31 +26,31 @@ use std::process::ExitCode;
 
 use options::{Action, Options};
 
-/// What the program talks to.
+/// The program's standard streams.
 pub struct Terminal<'a> {
-    /// Where answers come from.
+    /// The user's answers to confirmation prompts.
     pub input: &'a mut dyn BufRead,
-    /// Where results go.
+    /// Results and errors.
     pub output: &'a mut dyn Write,
-    /// Where progress goes; nothing else.
+    /// Progress lines, and nothing else.
     pub progress: &'a mut dyn Write,
 }
 
-/// Everything is in order.
+/// The exit status if everything is in order.
 const VALID: u8 = 0;
-/// Something is damaged, missing or cannot be read.
+/// The exit status if something is damaged, missing or unreadable.
 const INVALID: u8 = 1;
 
 /// Runs the program with these arguments, the first of which is its name.
 pub fn run(arguments: impl IntoIterator<Item = OsString>, terminal: &mut Terminal<'_>) -> ExitCode {
     let outcome = match options::parse(arguments) {
         Ok(options) => act(&options, terminal),
-        Err(text) => say(terminal, &text).map(|()| INVALID),
+        Err(text) => print_line(terminal, &text).map(|()| INVALID),
     };
     match outcome {
         Ok(code) => ExitCode::from(code),
         Err(error) => {
-            // Nobody reads any more, or the disk refuses; either way there is only this left to say.
+            // The output is closed or the disk has failed. If this write fails too, nothing more can be done.
             let _ = writeln!(terminal.output, "Error: {error}");
             ExitCode::from(INVALID)
         }
@@ -59,7 +59,7 @@ pub fn run(arguments: impl IntoIterator<Item = OsString>, terminal: &mut Termina
 
 fn act(options: &Options, terminal: &mut Terminal<'_>) -> io::Result<u8> {
     match &options.action {
-        Action::Help(text) => say(terminal, text).map(|()| VALID),
+        Action::Help(text) => print_line(terminal, text).map(|()| VALID),
         Action::Backup { output, locations } => backup::backup(locations, output, terminal),
         Action::VerifyBackups(dirs) => verify::verify(dirs, terminal),
         Action::Restore { backup, changes } => restore::restore(backup, &options.file, changes, terminal),
@@ -73,11 +73,11 @@ fn act(options: &Options, terminal: &mut Terminal<'_>) -> io::Result<u8> {
     }
 }
 
-fn say(terminal: &mut Terminal<'_>, text: &str) -> io::Result<()> {
+fn print_line(terminal: &mut Terminal<'_>, text: &str) -> io::Result<()> {
     writeln!(terminal.output, "{text}")
 }
 
-/// Asks before something is changed. The end of input is a no.
+/// Asks the user to confirm a change. The end of input counts as no.
 fn confirmed(terminal: &mut Terminal<'_>) -> io::Result<bool> {
     write!(terminal.output, "Continue? [y/N]: ")?;
     terminal.output.flush()?;
@@ -85,17 +85,17 @@ fn confirmed(terminal: &mut Terminal<'_>) -> io::Result<bool> {
     terminal.input.read_line(&mut answer)?;
     let yes = answer.starts_with(['y', 'Y']);
     if !yes {
-        say(terminal, "Aborting...")?;
+        print_line(terminal, "Aborting...")?;
     }
     Ok(yes)
 }
 
-/// The name of a file without its directory, as far as it can be shown.
-fn shown(path: &Path) -> String {
+/// Formats a path for a message.
+fn path_text(path: &Path) -> String {
     path.display().to_string()
 }
 
-/// So many bytes, for people.
+/// Formats a byte count with its unit.
 fn bytes(count: u64) -> String {
     crate::types::counted(count, "byte", "bytes")
 }

@@ -1,4 +1,5 @@
-//! The command line. RC1's usage and its refusals come first: `[--fix] <file>`.
+//! Parses the command line of `disque-check-aof`. The usage `[--fix] <file>` and its error messages match the
+//! program of Disque 1.0-rc1 (RC1).
 
 use std::ffi::OsString;
 use std::fs::File;
@@ -8,7 +9,7 @@ use std::path::{Path, PathBuf};
 use super::backup::Locations;
 use super::restore::Changes;
 
-/// What is to be done with which file.
+/// The parsed command line.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct Options {
     pub(super) action: Action,
@@ -51,7 +52,7 @@ NAME is an appendfilename that no running server uses.
 
 Exit status: 0 valid or repaired, 1 damaged, incomplete or unreadable.";
 
-/// Reads the arguments; an error is the text to print.
+/// Parses the arguments. An error is the text to print.
 pub(super) fn parse(arguments: impl IntoIterator<Item = OsString>) -> Result<Options, String> {
     let mut arguments = arguments.into_iter();
     let program = arguments.next().map(|name| PathBuf::from(name).display().to_string());
@@ -146,7 +147,8 @@ fn usage(program: &str) -> String {
     format!("Usage: {program} [--fix] <file.aof>")
 }
 
-/// Whether the file is one of RC1: it is there under just this name, and does not begin as ours do.
+/// Returns whether `path` is an RC1 file: it exists, and is empty or begins with neither this server's magic
+/// nor zeros.
 pub(super) fn is_rc1(path: &Path) -> io::Result<bool> {
     let Ok(file) = File::open(path) else { return Ok(false) };
     let mut magic = Vec::new();
@@ -163,7 +165,7 @@ mod tests {
     }
 
     #[test]
-    fn what_rc1_refuses_is_refused_in_its_words() {
+    fn usage_errors_have_the_same_text_as_in_rc1() {
         for (words, text) in [
             ("check", "Usage: check [--fix] <file.aof>"),
             ("check --fix", "Usage: check [--fix] <file.aof>"),
@@ -177,7 +179,7 @@ mod tests {
     }
 
     #[test]
-    fn options_stand_anywhere() {
+    fn options_may_come_in_any_position() {
         let verify = |fix, json| Options { action: Action::Verify, file: "f".into(), fix, json };
         assert_eq!(parse("check f"), Ok(verify(false, false)));
         assert_eq!(parse("check --fix f"), Ok(verify(true, false)));

@@ -1,26 +1,27 @@
-//! Files of RC1, as RC1's own program sees them: arrays of byte strings, whatever is in them.
+//! Verifies and repairs an append-only file of Disque 1.0-rc1 (RC1) as RC1's own `disque-check-aof` does: it
+//! checks only that the file consists of RESP arrays of bulk strings.
 //!
-//! When the framing is right, the contents are looked at too, which RC1 leaves to the server.
+//! If that framing is valid, the contents of the records are checked too, which RC1 leaves to the server.
 
 use std::fs::{File, OpenOptions};
 use std::io::{self, BufRead, BufReader, Read as _};
 
 use super::options::Options;
 use super::progress::Progress;
-use super::{INVALID, Terminal, VALID, confirmed, files, say, shown};
+use super::{INVALID, Terminal, VALID, confirmed, files, path_text, print_line};
 
 /// Longest line that RC1's program reads.
 const MAX_LINE: u64 = 127;
 
 pub(super) fn verify(options: &Options, terminal: &mut Terminal<'_>) -> io::Result<u8> {
     let path = &options.file;
-    // For writing too, as RC1 does: who checks a file that he could not repair should know it.
+    // Opens for writing too, as RC1 does, so that the user learns if the file could not be repaired.
     let Ok(file) = OpenOptions::new().read(true).write(true).open(path) else {
-        return say(terminal, &format!("Cannot open file: {}", shown(path))).map(|()| INVALID);
+        return print_line(terminal, &format!("Cannot open file: {}", path_text(path))).map(|()| INVALID);
     };
     let size = file.metadata()?.len();
     if size == 0 {
-        return say(terminal, &format!("Empty file: {}", shown(path))).map(|()| INVALID);
+        return print_line(terminal, &format!("Empty file: {}", path_text(path))).map(|()| INVALID);
     }
     if options.json {
         return report(options, terminal);
@@ -28,17 +29,17 @@ pub(super) fn verify(options: &Options, terminal: &mut Terminal<'_>) -> io::Resu
     let mut scan = Scan { input: BufReader::with_capacity(1 << 20, &file), at: 0 };
     let (ok_up_to, error) = scan.records(&mut Progress::new(terminal.progress, size))?;
     if let Some(Flaw { at, what }) = error {
-        say(terminal, &format!("0x{at:>16x}: {what}"))?;
+        print_line(terminal, &format!("0x{at:>16x}: {what}"))?;
     }
     let diff = size - ok_up_to;
-    say(terminal, &format!("AOF analyzed: size={size}, ok_up_to={ok_up_to}, diff={diff}"))?;
+    print_line(terminal, &format!("AOF analyzed: size={size}, ok_up_to={ok_up_to}, diff={diff}"))?;
     if diff == 0 {
         return contents(options, terminal);
     }
     if !options.fix {
-        return say(terminal, "AOF is not valid").map(|()| INVALID);
+        return print_line(terminal, "AOF is not valid").map(|()| INVALID);
     }
-    say(
+    print_line(
         terminal,
         &format!("This will shrink the AOF from {size} bytes, with {diff} bytes, to {ok_up_to} bytes"),
     )?;
@@ -46,32 +47,32 @@ pub(super) fn verify(options: &Options, terminal: &mut Terminal<'_>) -> io::Resu
         return Ok(INVALID);
     }
     match file.set_len(ok_up_to).and_then(|()| file.sync_all()) {
-        Ok(()) => say(terminal, "Successfully truncated AOF").map(|()| VALID),
-        Err(_) => say(terminal, "Failed to truncate AOF").map(|()| INVALID),
+        Ok(()) => print_line(terminal, "Successfully truncated AOF").map(|()| VALID),
+        Err(_) => print_line(terminal, "Failed to truncate AOF").map(|()| INVALID),
     }
 }
 
-/// The framing is right; whether the records say something.
+/// Checks the contents of the records, once the framing is known to be valid.
 fn contents(options: &Options, terminal: &mut Terminal<'_>) -> io::Result<u8> {
     let report = files::read_one(&options.file, terminal)?;
     for damage in &report.found.damages {
-        say(
+        print_line(
             terminal,
             &format!("0x{:>16x}: a record of {} bytes holds no job and no job ID", damage.at, damage.len),
         )?;
     }
     if let Some(error) = &report.error {
-        say(terminal, error)?;
+        print_line(terminal, error)?;
     }
     let (verdict, code) =
         if report.is_valid() { ("AOF is valid", VALID) } else { ("AOF is not valid", INVALID) };
-    say(terminal, verdict)?;
+    print_line(terminal, verdict)?;
     Ok(code)
 }
 
 fn report(options: &Options, terminal: &mut Terminal<'_>) -> io::Result<u8> {
     let report = files::read_one(&options.file, terminal)?;
-    say(terminal, &report.json().to_string())?;
+    print_line(terminal, &report.json().to_string())?;
     Ok(if report.is_valid() { VALID } else { INVALID })
 }
 
@@ -85,7 +86,7 @@ struct Flaw {
     what: String,
 }
 
-/// A part of a record: read, wrong, or not there because the file ends.
+/// The result of parsing part of a record. `Missing` means that the file ended before it.
 enum Part<T> {
     Read(T),
     Wrong(Flaw),
@@ -93,7 +94,7 @@ enum Part<T> {
 }
 
 impl Scan<'_> {
-    /// Where the last whole record ends, and the fault of the next.
+    /// Scans the file. Returns the end of the last complete record, and the error in the next one, if any.
     fn records(&mut self, progress: &mut Progress<'_>) -> io::Result<(u64, Option<Flaw>)> {
         loop {
             let start = self.at;
@@ -143,7 +144,7 @@ impl Scan<'_> {
         })
     }
 
-    /// A line of a sign and a number; numbers are read as far as they are some.
+    /// Parses a line that consists of `sign` and a number. Anything after the leading digits is ignored.
     fn number(&mut self, sign: char) -> io::Result<Part<u64>> {
         let at = self.at;
         let mut line = Vec::new();

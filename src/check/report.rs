@@ -1,4 +1,4 @@
-//! What was found, for people and for programs.
+//! The result of a check by `disque-check-aof`, formatted as text or as JSON.
 
 use serde_json::{Map, Value, json};
 
@@ -8,7 +8,7 @@ use super::segments::Segments;
 use crate::aof::{Damage, Summary};
 use crate::types::{UnixMillis, counted};
 
-/// What was found in the files.
+/// The files, damage and jobs that a check found.
 #[derive(Debug)]
 pub(super) struct Report {
     pub(super) files: Vec<(String, u64)>,
@@ -20,7 +20,7 @@ pub(super) struct Report {
     pub(super) now: UnixMillis,
 }
 
-/// So many queues are listed for people; programs get all.
+/// The most queues in the text report. The JSON report has all.
 const QUEUES_SHOWN: usize = 20;
 
 impl Report {
@@ -31,7 +31,7 @@ impl Report {
             && self.segments.lost.is_empty()
     }
 
-    /// Lines for people, the verdict last.
+    /// Formats the report as text, with the verdict on the last line.
     pub(super) fn text(&self) -> String {
         let mut lines = Vec::new();
         for (file, size) in &self.files {
@@ -47,9 +47,9 @@ impl Report {
         for damage in &self.found.damages {
             lines.push(format!("DAMAGED: {damage}"));
         }
-        let untold = self.found.damage_count - self.found.damages.len() as u64;
-        if untold > 0 {
-            lines.push(format!("DAMAGED: {}", counted(untold, "more place", "more places")));
+        let unlisted = self.found.damage_count - self.found.damages.len() as u64;
+        if unlisted > 0 {
+            lines.push(format!("DAMAGED: {}", counted(unlisted, "more place", "more places")));
         }
         for Damage { file, at, len } in &self.found.tails {
             lines.push(format!("CUT OFF: {file}: {} after offset {at} are not a record", bytes(*len)));
@@ -63,7 +63,7 @@ impl Report {
         lines.join("\n")
     }
 
-    /// What the jobs are, in a few lines.
+    /// Summarizes the jobs in a few lines.
     pub(super) fn summary(&self) -> Vec<String> {
         let totals = self.jobs.totals(self.now);
         let mut lines = vec![format!(
@@ -114,7 +114,7 @@ impl Report {
         }
     }
 
-    /// One JSON object.
+    /// Formats the report as one JSON object.
     pub(super) fn json(&self) -> Value {
         let damage = |damage: &Damage| json!({"file": damage.file, "at": damage.at, "bytes": damage.len});
         let queues: Map<String, Value> = self

@@ -1,7 +1,8 @@
-//! `--restore`: makes the data directory of a node from its backup.
+//! `disque-check-aof --restore`: creates the data directory of a node from its backup.
 //!
-//! A separate cluster keeps the node IDs, since jobs name their holders by them. It cannot reach the original: its node table
-//! has no addresses, and its cluster name is exclusive.
+//! With `--separate`, the restored cluster keeps the node IDs, because jobs name their holders by ID. It
+//! cannot reach the original cluster: its node table has no addresses, and its cluster name is exclusive
+//! (`bus/cluster_mark.rs`).
 
 use std::fs::{self, File};
 use std::io::{self, Write as _};
@@ -12,7 +13,7 @@ use super::backup::copy;
 use super::extend::extend_ttls;
 use super::manifest::Role;
 use super::verify::Backup;
-use super::{Terminal, VALID, say, shown};
+use super::{Terminal, VALID, path_text, print_line};
 use crate::aof::{FileLayer as _, Names};
 use crate::bus::{EXCLUSIVE_NAME_PREFIX, NodeFlags, NodesConf, cluster_name_file, restored_file};
 use crate::disk::OsFiles;
@@ -24,7 +25,7 @@ const STAGING: &str = "restore.tmp";
 /// How the restored node is to differ from its backup.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(super) struct Changes {
-    /// It belongs to a new cluster with this name.
+    /// The name of the new, separate cluster that the node is to belong to.
     pub(super) separate: Option<String>,
     /// The time since the backup does not count against the TTLs of its jobs.
     pub(super) extends_ttl: bool,
@@ -38,7 +39,7 @@ pub(super) fn restore(
     terminal: &mut Terminal<'_>,
 ) -> io::Result<u8> {
     let backup = Backup::open(from, terminal)?;
-    let name_file = shown(&cluster_name_file(Path::new(&backup.nodes_name)));
+    let name_file = path_text(&cluster_name_file(Path::new(&backup.nodes_name)));
     let cluster_name = changes.separate.as_ref().map(|name| format!("{EXCLUSIVE_NAME_PREFIX}{name}"));
     if cluster_name.is_some()
         && fs::read_to_string(from.join(&name_file)).ok().as_deref().map(str::trim) == cluster_name.as_deref()
@@ -68,10 +69,10 @@ pub(super) fn restore(
         extend_ttls(&staging, &backup.manifest.aof_name, age)?;
     }
     install(&staging, to, &backup.nodes_name)?;
-    say(terminal, &advice(&backup, to, cluster_name.as_deref()))?;
+    print_line(terminal, &advice(&backup, to, cluster_name.as_deref()))?;
     let expired = counted(backup.expired_jobs, "job", "jobs");
     if changes.extends_ttl {
-        say(
+        print_line(
             terminal,
             &format!(
                 "All TTLs are extended by {} s, which saves {expired} from expiring at once.",
@@ -79,8 +80,8 @@ pub(super) fn restore(
             ),
         )?;
     } else if backup.expired_jobs > 0 {
-        let remedy = format!("To keep them, empty {} and restore again with --extend-ttl", shown(to));
-        say(
+        let remedy = format!("To keep them, empty {} and restore again with --extend-ttl", path_text(to));
+        print_line(
             terminal,
             &format!(
                 "WARNING: {expired} will expire when the node starts, since their TTL has ended. {remedy}."
@@ -104,7 +105,7 @@ fn check_unused(from: &Path, to: &Path, backup: &Backup, name_file: &str) -> io:
     match used.first() {
         Some(name) => Err(io::Error::other(format!(
             "{} already has {name}; restore into an empty directory",
-            shown(to)
+            path_text(to)
         ))),
         None => Ok(()),
     }
@@ -126,13 +127,15 @@ fn write(path: &Path, text: &str) -> io::Result<()> {
     file.sync_all()
 }
 
-/// Moves the prepared files into place, the node table last: without the files beside it, the node could join the original cluster.
+/// Moves the prepared files into place. The node table goes last, because without the other files the node
+/// could join the original cluster.
 fn install(staging: &Path, to: &Path, nodes_name: &str) -> io::Result<()> {
     let owner = fs::metadata(to)?;
     let mut names = OsFiles::new(staging)?.list()?;
     names.sort_by_key(|name| name == nodes_name);
     for name in names {
-        // Lets root restore into the directory of the server's user. Other users cannot give files away, and need not.
+        // Lets root restore into the directory of the server's user. Other users cannot change the owner, and
+        // need not.
         let _ = chown(staging.join(&name), Some(owner.uid()), Some(owner.gid()));
         fs::rename(staging.join(&name), to.join(&name))?;
         File::open(to)?.sync_all()?;
@@ -142,7 +145,7 @@ fn install(staging: &Path, to: &Path, nodes_name: &str) -> io::Result<()> {
 
 fn advice(backup: &Backup, to: &Path, cluster_name: Option<&str>) -> String {
     let word = |text: &str| crate::types::quoting::shell_word(text.as_bytes()).into_owned();
-    let mut options = format!("--dir {} --appendonly yes", word(&shown(to)));
+    let mut options = format!("--dir {} --appendonly yes", word(&path_text(to)));
     if backup.manifest.aof_name != "disque.aof" {
         options += &format!(" --appendfilename {}", word(&backup.manifest.aof_name));
     }

@@ -1,4 +1,5 @@
-//! The segments that a log refers to: verifying them, giving up the jobs whose bodies are lost, and reading bodies back.
+//! The segments (files of spilled job bodies) in `disque-check-aof`: verifies them, drops the jobs whose
+//! bodies are lost, and reads bodies back into their records.
 
 use std::collections::BTreeMap;
 use std::fs::File;
@@ -22,7 +23,7 @@ pub(super) fn keep_segments(dir: &Path) -> Option<File> {
     File::open(dir).ok().filter(|dir| dir.lock_shared().is_ok())
 }
 
-/// A spilled body, and whether an outcome has it or a job.
+/// A reference to a spilled body from a job or, if `is_retained`, from a retained outcome.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Reference {
     pub(super) at: SpilledBody,
@@ -30,16 +31,16 @@ pub(super) struct Reference {
     pub(super) is_retained: bool,
 }
 
-/// What was found in the segments.
+/// The result of verifying the segments.
 #[derive(Debug, Default)]
 pub(super) struct Segments {
-    /// Number and size of those that are referred to.
+    /// The number of referenced segments. `bytes` is their total size.
     pub(super) count: u64,
     pub(super) bytes: u64,
     pub(super) bodies: u64,
-    /// What is wrong with which file, and for how many bodies.
+    /// The number of affected bodies for each file and kind of fault.
     pub(super) damaged: BTreeMap<(String, &'static str), u64>,
-    /// The bodies that are gone for good.
+    /// The bodies that cannot be read.
     pub(super) lost: Vec<Reference>,
 }
 
@@ -93,7 +94,7 @@ pub(super) fn verify(
 }
 
 /// Appends a log that removes these jobs and outcomes.
-pub(super) fn give_up(dir: &Path, names: &Names, lost: &[Reference]) -> io::Result<()> {
+pub(super) fn drop_lost_jobs(dir: &Path, names: &Names, lost: &[Reference]) -> io::Result<()> {
     let mut layer = OsFiles::new(dir)?;
     let chain = names.chain(&layer.list()?).map_err(io::Error::other)?;
     let (number, origin) = (chain.logs.last().map_or(1, |last| last + 1), convert::origin()?);
@@ -132,7 +133,8 @@ impl Inliner {
         })
     }
 
-    /// The record without a reference; `None` if its body cannot be read.
+    /// Replaces the record's reference to a spilled body with the body. Returns `None` if that cannot be
+    /// read.
     pub(super) fn inline<'a>(&mut self, mut record: Record<'a>) -> Option<Record<'a>> {
         let mut read =
             |at: SpilledBody| self.reader.read(&mut self.layer, &self.names, at, at.len as usize).ok();

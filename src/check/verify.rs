@@ -1,11 +1,12 @@
-//! `--verify`: whether backups are intact, what they hold, and whether they cover their cluster.
+//! `disque-check-aof --verify`: checks that backups are intact, prints what they hold, and checks that they
+//! cover their cluster.
 
 use std::collections::BTreeSet;
 use std::io;
 use std::path::{Path, PathBuf};
 
 use super::manifest::{Manifest, Role};
-use super::{INVALID, Terminal, VALID, files, say, shown};
+use super::{INVALID, Terminal, VALID, files, path_text, print_line};
 use crate::bus::NodesConf;
 use crate::types::{NodeId, PolicyRow, counted};
 
@@ -23,19 +24,20 @@ impl Backup {
     pub(super) fn open(dir: &Path, terminal: &mut Terminal<'_>) -> io::Result<Backup> {
         let manifest = Manifest::read(dir).map_err(io::Error::other)?;
         manifest.files.iter().try_for_each(|entry| entry.check(dir)).map_err(io::Error::other)?;
-        let incomplete =
-            || io::Error::other(format!("{} is incomplete: it was made without the node table", shown(dir)));
+        let incomplete = || {
+            io::Error::other(format!("{} is incomplete: it was made without the node table", path_text(dir)))
+        };
         let nodes_name = manifest.file(Role::Nodes).ok_or_else(incomplete)?.to_owned();
         let nodes = read_nodes(&dir.join(&nodes_name))?;
         let age = files::now().since(manifest.created).0 / 1000;
-        say(terminal, &format!("{}: made {age} s ago\n{}", shown(dir), summary(&nodes)))?;
+        print_line(terminal, &format!("{}: made {age} s ago\n{}", path_text(dir), summary(&nodes)))?;
         let expired_jobs = match files::read(&dir.join(&manifest.aof_name), terminal)? {
             Some(report) if report.is_valid() => {
-                say(terminal, &report.summary().join("\n"))?;
+                print_line(terminal, &report.summary().join("\n"))?;
                 report.jobs.expiring_between(manifest.created, report.now)
             }
             Some(report) => return Err(io::Error::other(report.text())),
-            None => return Err(io::Error::other(format!("{} has no append-only file", shown(dir)))),
+            None => return Err(io::Error::other(format!("{} has no append-only file", path_text(dir)))),
         };
         Ok(Backup { manifest, nodes_name, nodes, expired_jobs })
     }
@@ -47,10 +49,10 @@ impl Backup {
 
 pub(super) fn read_nodes(path: &Path) -> io::Result<NodesConf> {
     NodesConf::parse(&std::fs::read(path)?)
-        .map_err(|error| io::Error::other(format!("{}: {error}", shown(path))))
+        .map_err(|error| io::Error::other(format!("{}: {error}", path_text(path))))
 }
 
-/// What a node table holds, in one line.
+/// Summarizes a node table in one line.
 pub(super) fn summary(nodes: &NodesConf) -> String {
     let rows = || nodes.policies.iter().filter(|row| row.value.is_some());
     let count = |is: fn(&PolicyRow) -> bool| rows().filter(|row| is(row)).count();
@@ -88,13 +90,13 @@ pub(super) fn verify(dirs: &[PathBuf], terminal: &mut Terminal<'_>) -> io::Resul
         problems = gaps(&backups);
     }
     for problem in &problems {
-        say(terminal, &format!("ERROR: {problem}"))?;
+        print_line(terminal, &format!("ERROR: {problem}"))?;
     }
-    say(terminal, if problems.is_empty() { "Backup is valid" } else { "Backup is not valid" })?;
+    print_line(terminal, if problems.is_empty() { "Backup is valid" } else { "Backup is not valid" })?;
     Ok(if problems.is_empty() { VALID } else { INVALID })
 }
 
-/// Why backups are not those of exactly one cluster.
+/// Lists the reasons why the backups do not cover exactly one cluster.
 fn gaps(backups: &[Backup]) -> Vec<String> {
     let members = |backup: &Backup| backup.nodes.nodes.iter().map(|line| line.id).collect::<BTreeSet<_>>();
     let first = members(&backups[0]);
