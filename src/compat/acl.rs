@@ -1,4 +1,4 @@
-//! The released items of `acl`.
+//! The released API of `acl`, as a facade over the server's internal types (see `compat/mod.rs`).
 
 use super::command::{CommandSpec, ShellCommand};
 use super::engine::Request;
@@ -8,24 +8,25 @@ use crate::engine::{Global, KeyRequest, OnceAdded, ReplayJobs};
 use crate::types::{Args, JobId};
 
 impl User {
-    /// Whether a command is among its commands. Single subcommands may be exceptions.
+    /// Checks that the user may run a command. Individual subcommands may have other permissions.
     pub fn may_run(&self, spec: &CommandSpec) -> Result<(), Denied> {
         self.may_run_command(&spec.to_core())
     }
 }
 
-/// The commands of a category; `None` if there is no such category.
+/// Returns the commands of a category, or `None` if there is no such category.
 pub fn commands_of(category: &[u8]) -> Option<impl Iterator<Item = &'static CommandSpec>> {
     Some(internal::commands_of(category)?.filter_map(CommandSpec::released))
 }
 
-/// What a command of the shell needs, if it needs anything.
+/// Returns the permission that a command outside the engine needs, if any.
 pub fn shell_needs(command: ShellCommand, args: &Args<'_>) -> Option<Need<'static>> {
     internal::shell_needs(command.to_core(), args)
 }
 
-// Needs borrow from their request, so it cannot be converted first. A test compares this function with the core's.
-/// Tells all that a request needs.
+// This repeats the core's function, because a `Need` borrows from the request, which therefore cannot be
+// converted first. A test compares the two.
+/// Calls `see` with each permission that a request needs.
 pub fn needs<'a>(request: &'a Request<'a>, see: &mut dyn FnMut(Need<'a>)) {
     let mut jobs = |ids: &crate::types::ArgList<'a>, right| {
         ids.iter().filter_map(|id| JobId::parse(id).ok()).for_each(|id| see(Need::Job(id, right)));
@@ -76,9 +77,9 @@ pub fn needs<'a>(request: &'a Request<'a>, see: &mut dyn FnMut(Need<'a>)) {
         Request::Topic(topic) => needs_of_topic(topic, see),
         Request::JScan(scan) => match (scan.queue, &scan.filter) {
             (Some(queue), _) => see(Need::Queue(queue, Right::Read)),
-            // The cursor would tell whether jobs of others pass the filter.
+            // The cursor would reveal whether other users' jobs match the filter.
             (None, Some(_)) => see(Need::Queue(b"*", Right::Read)),
-            // The shell takes out of the reply what is not the user's, as it does for QSCAN.
+            // The network layer filters the reply by the user's permissions, as it does for QSCAN.
             (None, None) => {}
         },
         Request::QScan(_) => {}
@@ -87,7 +88,7 @@ pub fn needs<'a>(request: &'a Request<'a>, see: &mut dyn FnMut(Need<'a>)) {
         }
         Request::Cron(cron) => needs_of_cron(cron, see),
         Request::AskPiece(_) => see(Need::AllQueues),
-        // The cursor of this scan is made of the name of a queue.
+        // The cursor of this scan is derived from a queue's name.
         Request::Global(Global::Scan { .. }) => see(Need::Queue(b"*", Right::Read)),
         Request::Hello => {}
         Request::Cluster(_) | Request::FlushAll => see(Need::Operator),

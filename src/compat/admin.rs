@@ -1,4 +1,5 @@
-//! The released items of `admin`.
+//! The released API of `admin` (INFO and metrics), as a facade over the server's internal types (see
+//! `compat/mod.rs`).
 
 use crate::admin::{
     AofFacts, BusFacts, ClientFacts, ClusterFacts, CommandUse, CpuFacts, Histogram, HttpFacts, JobCounts,
@@ -6,10 +7,10 @@ use crate::admin::{
 };
 use crate::types::UnixMillis;
 
-/// Everything INFO tells.
+/// The data from which INFO is rendered.
 #[derive(Clone, Debug)]
 pub struct InfoSource<'a> {
-    /// The time of the request; [`Traffic::turn`] must have heard of it.
+    /// The time of the request. [`Traffic::turn`] must have been called with it.
     pub now: UnixMillis,
     /// The process.
     pub server: ServerFacts<'a>,
@@ -19,7 +20,7 @@ pub struct InfoSource<'a> {
     pub memory: MemoryFacts<'a>,
     /// Jobs that this node knows, in any state.
     pub registered_jobs: u64,
-    /// The jobs by state, if somebody counts them.
+    /// The jobs by state, if they are counted.
     pub jobs: Option<JobCounts>,
     /// Queues in memory, empty ones included.
     pub registered_queues: u64,
@@ -31,7 +32,7 @@ pub struct InfoSource<'a> {
     pub aof: AofFacts,
     /// Totals and rates.
     pub traffic: &'a Traffic,
-    /// How long the turns of the event loop took.
+    /// The durations of the event loop's iterations.
     pub loop_turns: &'a Histogram,
     /// The processor.
     pub cpu: CpuFacts,
@@ -43,16 +44,16 @@ pub struct InfoSource<'a> {
     pub commands: Vec<CommandUse<'a>>,
 }
 
-/// What the metrics of a node are made of.
+/// The data from which the metrics of a node are rendered.
 #[derive(Clone, Debug)]
 pub struct MetricsSource<'a> {
-    /// What INFO tells.
+    /// The data of INFO.
     pub info: InfoSource<'a>,
     /// Whether this node is leaving its cluster.
     pub leaving: bool,
     /// The nodes of the cluster by their state as this node sees it.
     pub nodes: NodeCounts,
-    /// What serving HTTP has cost.
+    /// The statistics of the HTTP server.
     pub http: &'a HttpFacts,
 }
 
@@ -85,15 +86,14 @@ impl<'a> InfoSource<'a> {
     }
 }
 
-/// The text of INFO: of the sections that are named, each once, in their own order. A section that does not exist is
-/// empty.
+/// Renders the named sections of INFO, each once and in their fixed order. Unknown sections are ignored.
 ///
 /// `default` and no name mean all sections but commandstats, `all` and `everything` mean all.
 pub fn render<'a>(source: &InfoSource<'_>, sections: impl Iterator<Item = &'a [u8]>) -> String {
     internal::render(&source.to_core(), sections)
 }
 
-/// The metrics of the node.
+/// Renders the metrics of the node.
 pub fn node_metrics(source: &MetricsSource<'_>) -> String {
     let mut text = internal::node_metrics(&internal::MetricsSource {
         info: source.info.to_core(),
@@ -103,7 +103,7 @@ pub fn node_metrics(source: &MetricsSource<'_>) -> String {
         refused_scheduled_jobs: 0,
         certificate_expiry: None,
     });
-    // The released source has no figures for this family and those behind it.
+    // The released source has no data for this metric family and those after it.
     text.truncate(text.rfind("# HELP disque_memory_part_bytes ").expect("the family exists"));
     text
 }

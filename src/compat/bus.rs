@@ -1,8 +1,9 @@
-//! The released items of `bus`.
+//! The released API of `bus`, as a facade over the server's internal types, the *core* (see `compat/mod.rs`).
 //!
-//! A message that only the core knows appears as KEPT with the request ID 0. If that is its form on the wire, it stays so.
-//! Any other is wrapped: it is the one row, encoded, behind a kind that the wire does not have. So released engines and codecs
-//! pass on every later message.
+//! A message that only the core knows appears here as KEPT with the request ID 0. Extension messages already
+//! have that form on the wire. Any other is wrapped in a KEPT with one row: the byte `WRAPPED`, which is no
+//! kind on the wire, followed by the message's batch encoding. Programs that use the released engine and
+//! codec can therefore pass on every later message.
 
 use std::borrow::Cow;
 
@@ -19,93 +20,101 @@ use crate::types::{
 };
 
 released_enum! {
-    /// One message.
+    /// A message between two nodes. A field named `question` is a request ID.
     #[derive(Clone, Debug, PartialEq, Eq)]
     pub enum Message<'a> = CoreMessage {
-        /// "Are you there?" Answered with PONG on the same link.
+        /// A heartbeat, which is answered with PONG on the same link.
         Ping { gossip: Vec<Gossip> },
-        /// "I am." The only message that goes back on the link of another.
+        /// Answers PING or MEET. It is the only message that is sent on a link that the peer opened.
         Pong { gossip: Vec<Gossip> },
         /// A PING from a node that wants to be a member.
         Meet { gossip: Vec<Gossip> },
-        /// A node is failing by majority.
+        /// A majority considers a node failed.
         Fail { node: NodeId },
-        /// "Keep a copy of this job."
+        /// Asks the receiver to store a replica.
         ReplJob { job: JobImage<'a>, no_reply: bool },
-        /// "Keep copies of all these jobs, or of none." Only for peers with [`Features::SKIPS`](crate::bus::Features::SKIPS); others get
-        /// a REPLJOB for each.
+        /// Asks the receiver to store replicas of all these jobs, or of none. Peers without
+        /// [`Features::SKIPS`](crate::bus::Features::SKIPS) get a REPLJOB for each.
         ReplJobs { first: Box<JobImage<'a>>, others: Vec<Sibling<'a>> },
-        /// "I keep copies of these jobs", which came with one message.
+        /// Confirms the replicas that arrived in one message.
         GotJobs { jobs: Vec<JobId> },
-        /// "Which jobs of this queue that are over have you kept?"
+        /// Requests the ended jobs of a queue that the receiver has retained.
         AskKept { question: u64, queue: Cow<'a, [u8]>, from: Ctime, to: Ctime, count: u32, filter: Cow<'a, [u8]> },
-        /// The answer.
+        /// Answers ASKKEPT. With the request ID 0, it carries messages that have no variant here.
         Kept { question: u64, whole: bool, jobs: Vec<(JobId, Vec<u8>)> },
-        /// "In which queues whose names begin so do jobs wait?" No answer means none.
+        /// Requests the names of the queues with this prefix that have waiting jobs. There is no reply if
+        /// none has.
         AskNames { prefix: Cow<'a, [u8]> },
-        /// The answer.
+        /// Answers ASKNAMES.
         Names { prefix: Cow<'a, [u8]>, names: Vec<Box<[u8]>> },
-        /// Something about a job that both may know, by its ID alone.
+        /// A message that refers to a job only by its ID.
         Notice { job: JobId, notice: Notice },
-        /// "I have hungry clients."
+        /// Requests jobs for the sender's waiting workers.
         NeedJobs { queue: Cow<'a, [u8]>, count: u32 },
-        /// "Here are some jobs for your clients."
+        /// Transfers jobs to the receiver's queue, for its workers.
         YourJobs { jobs: Vec<JobImage<'a>> },
-        /// "Pause this queue", or go on with it.
+        /// Pauses or resumes a queue.
         Pause { queue: Cow<'a, [u8]>, input: bool, output: bool },
-        /// "These nodes may hold this job, too." Only for peers with [`Features::BATCH`](crate::bus::Features::BATCH).
-        Holders { job: JobId, nodes: Cow<'a, [NodeId]> },
-        /// "Jobs wait here in this queue, for which you asked in vain." Only for peers with
+        /// Names further nodes that may hold a job. Only for peers with
         /// [`Features::BATCH`](crate::bus::Features::BATCH).
+        Holders { job: JobId, nodes: Cow<'a, [NodeId]> },
+        /// The sender now has jobs in a queue for which the receiver had asked without success. Only for
+        /// peers with [`Features::BATCH`](crate::bus::Features::BATCH).
         HaveJobs { queue: Cow<'a, [u8]> },
-        /// "Keep a copy of this job, and confirm it when it is on your disk." Only for peers with
+        /// Asks the receiver to store a replica, and to confirm it once it is on disk. Only for peers with
         /// [`Features::DISK`](crate::bus::Features::DISK).
         SyncJob { job: JobImage<'a> },
-        /// "I have lost records: tell me which jobs I am to hold." Only for peers with
+        /// The sender has lost records, and asks which jobs it should hold. Only for peers with
         /// [`Features::LOSSES`](crate::bus::Features::LOSSES).
         LostJobs,
-        /// "A worker could not do this job: do not queue it before so much time has passed." Only for peers with
-        /// [`Features::SKIPS`](crate::bus::Features::SKIPS).
+        /// A worker has failed a job, which must not be queued before the backoff `pause` has passed. Only
+        /// for peers with [`Features::SKIPS`](crate::bus::Features::SKIPS).
         HeldBack { job: JobId, pause: Millis, totals: Totals },
-        /// What the sender knows of the policies of queues, as digests: one of everything, or, in answer to one that differs, one
-        /// for each part of them.
+        /// Digests of the sender's queue policies, for anti-entropy. It is one digest of all policies or, in
+        /// reply to a digest that differs, one for each partition of them.
         PolicyDigests { digests: Vec<u64> },
         /// Policies of queues.
         Policies { rows: Vec<PolicyRow> },
-        /// "What do you know about this queue?", or about the next ones in an order that all nodes compute alike.
+        /// Requests the statistics of one queue, or of the next page of queues in an order that all nodes
+        /// share.
         AskFigures { question: u64, queue: Option<Cow<'a, [u8]>>, after: u64, count: u32 },
-        /// The answer.
+        /// Answers ASKFIGURES.
         Figures { question: u64, whole: bool, queues: Vec<QueueFigures> },
-        /// "Tell me a piece of what you know", for whoever looks at the whole cluster.
+        /// Requests one page of jobs or queues for a cluster-wide listing.
         AskPiece { question: u64, cursor: u64, search: Option<Box<JobSearch<'a>>> },
-        /// The answer.
+        /// Answers ASKPIECE.
         Piece { question: u64, piece: Box<Piece<'a>> },
-        /// "Do this to all jobs that the search finds at your place", for a client of the sender.
+        /// Runs a bulk operation on the receiver's jobs that match a search, on behalf of a client of the
+        /// sender.
         Order { number: u64, ends: bool, search: Box<JobSearch<'a>> },
-        /// The answer.
+        /// Answers ORDER when the bulk operation has finished.
         OrderDone { number: u64, jobs: u64 },
-        /// An operator has ended these jobs. Their acknowledgement comes apart; this is for workers who ask.
+        /// An operator has ended these jobs. This only informs workers that ask; the acknowledgement is sent
+        /// separately.
         Cancelled { jobs: Vec<JobId> },
-        /// Where the jobs and the workers of a queue are. Only for peers with
-        /// [`Features::MATCHES`](crate::bus::Features::MATCHES).
+        /// A message between a queue's coordinator and another node, about supply, demand or permits. Only
+        /// for peers with [`Features::MATCHES`](crate::bus::Features::MATCHES).
         Match { queue: Cow<'a, [u8]>, word: Matching },
-        /// "This job has ended thus", or, without extras, "I know this job, and it is not over."
+        /// Reports how a job ended. Without extras, it reports that the sender knows the job and it has not
+        /// ended.
         Trace { job: JobId, left: Millis, extras: Extras<'a> },
-        /// A question or an answer about a group. Only for peers with [`Features::KEYS`](crate::bus::Features::KEYS).
+        /// A request or reply about the delivery order of a job group. Only for peers with
+        /// [`Features::KEYS`](crate::bus::Features::KEYS).
         Group(value: Box<GroupWord>),
-        /// "Send me the waiting jobs that this filter lets pass", for MOVE.
+        /// Requests the waiting jobs that match a filter, for MOVE.
         NeedMatches { queue: Box<[u8]>, filter: Box<[u8]> },
-        /// "Queue those of these jobs that are prepared": the sender holds none of them.
+        /// Asks the receiver to queue those of these jobs that are prepared. The sender holds none of them.
         Commit { jobs: Vec<JobId> },
-        /// "Queue these jobs for your workers": YOURJOBS for a node that has their copies.
+        /// Like YOURJOBS, but sends only the IDs, because the receiver has replicas.
         TakeJobs { jobs: Vec<JobId> },
-        /// "Send these jobs whole": the answer to TAKEJOBS of a node that has lost its copies.
+        /// Answers TAKEJOBS if the sender has lost its replicas, and requests the jobs in full.
         LackJobs { jobs: Vec<JobId> },
-        /// "How did this job end?"
+        /// Asks how a job ended.
         AskEnd { job: JobId },
-        /// "Do you know the job that has this key?" Only for peers with [`Features::KEYS`](crate::bus::Features::KEYS).
+        /// Asks which job has a unique key. Only for peers with
+        /// [`Features::KEYS`](crate::bus::Features::KEYS).
         AskKey { key: KeyMark, question: u64, job: JobId, adds: bool },
-        /// The answer.
+        /// Answers ASKKEY.
         KeyIs { key: KeyMark, question: u64, answer: KeyAnswer, job: Option<Box<JobImage<'a>>> },
     }
     from_core -> Message<'a> {
@@ -115,7 +124,7 @@ released_enum! {
 
 /// The first byte of the row of a wrapped message.
 const WRAPPED: u8 = u8::MAX;
-/// The time from which the spans of a wrapped message count.
+/// The time against which the deadlines in a wrapped message are encoded as durations.
 const EPOCH: UnixMillis = UnixMillis(0);
 
 fn wrap(message: &CoreMessage<'_>) -> Message<'static> {
@@ -126,7 +135,7 @@ fn wrap(message: &CoreMessage<'_>) -> Message<'static> {
 }
 
 impl<'a> Message<'a> {
-    /// The message of the core that has the same bytes on the wire.
+    /// Converts to the core's message that has the same encoding on the wire, which undoes `wrap`.
     pub(super) fn into_wire(self) -> CoreMessage<'a> {
         if let Message::Kept { question: CARRIER, jobs, .. } = &self
             && let [(_, row)] = &jobs[..]
@@ -138,7 +147,7 @@ impl<'a> Message<'a> {
         self.convert()
     }
 
-    /// Shows the messages of the core that this one stands for.
+    /// Calls `see` with each core message that this one represents. A carrier can hold several.
     pub(super) fn for_each_core(self, mut see: impl FnMut(CoreMessage<'_>)) {
         match self.into_wire() {
             CoreMessage::Kept { question: CARRIER, jobs, .. } => {
@@ -151,13 +160,14 @@ impl<'a> Message<'a> {
 }
 
 impl Message<'_> {
-    /// A copy that borrows nothing.
+    /// Returns an owned copy.
     pub fn to_static(&self) -> Message<'static> {
         let message: CoreMessage<'_> = self.clone().convert();
         message.to_static().convert()
     }
 
-    /// Puts the bytes of these reads into the jobs that they belong to. The reads are in the order of the jobs.
+    /// Copies the bytes of completed reads into the jobs that they belong to. `reads` must be in the order of
+    /// the message's jobs.
     pub fn fill_bodies(&mut self, reads: &[PendingBody]) {
         let mut message = std::mem::replace(self, Message::LostJobs).into_wire();
         message.fill_bodies(reads);
@@ -165,11 +175,13 @@ impl Message<'_> {
     }
 }
 
-/// These methods are `const`, so they cannot convert the message and ask the core.
+/// Generates `needs` and `name` from a table. They are `const`, so they cannot convert the message and call
+/// the core.
 macro_rules! kinds {
     ($($needs:expr => $($variant:ident $name:literal),+;)+) => {
         impl Message<'_> {
-            /// The feature without which a peer does not know such a message; none for those of RC1.
+            /// Returns the features that a peer needs to understand the message, or `None` if Disque 1.0-rc1
+            /// understands it.
             pub const fn needs(&self) -> Option<Features> {
                 match self {
                     Message::Notice { .. } => None,
@@ -177,7 +189,7 @@ macro_rules! kinds {
                 }
             }
 
-            /// The name in the protocol, for people.
+            /// Returns the message's name in the protocol, for display.
             pub const fn name(&self) -> &'static str {
                 match self {
                     Message::Notice { notice, .. } => notice.name(),
@@ -211,27 +223,29 @@ kinds! {
 }
 
 impl FrameWriter {
-    /// Puts a message behind the others. False if the peer does not know such messages, and nothing was done.
+    /// Appends a message. Returns false, and appends nothing, if the peer does not support it.
     ///
-    /// `now` is the time of sending, for what is told as time left. Jobs of a YOURJOBS that are too many or too long
-    /// for one message go in several; there must be one.
+    /// `now` is the send time, against which deadlines are converted to durations. A YOURJOBS must have at
+    /// least one job, and is split if its jobs are too many or too large for one message.
     pub fn push(&mut self, header: &Header, message: &Message<'_>, now: UnixMillis) -> bool {
         self.push_message(header, &message.clone().into_wire(), now)
     }
 }
 
-/// Reads one frame, as [`FrameReader`](crate::bus::FrameReader) cut it; queue names and bodies stay where they are.
+/// Decodes one frame from [`FrameReader`](crate::bus::FrameReader). Queue names and bodies borrow from the
+/// frame.
 ///
-/// Looks at the length first, then at the version, the checksum if there is one, the type and the sender. Whether the
-/// sender is known, and may say this, is not asked here.
+/// Checks the length, the version, the checksum if there is one, the type and the sender's ID, in that order.
+/// The caller decides whether the sender is known and may send these messages.
 pub fn decode(frame: &[u8], now: UnixMillis) -> Result<(Header, Messages<'_>), BusError> {
     internal::decode(frame, now).map(|(header, messages)| (header, Messages { core: messages.packed() }))
 }
 
-/// The messages of a frame, in the order in which they were said: one, or those of a batch.
+/// An iterator over the messages of a frame, in the order in which they were sent. Only a batch has more than
+/// one.
 ///
-/// Errors come from batches alone, and do not close the link. After one there are no more, unless the faulty message
-/// had its length in front.
+/// Only batches yield errors, and these do not close the link. An error ends the iteration, unless the faulty
+/// message had a length prefix.
 #[derive(Clone, Debug)]
 pub struct Messages<'a> {
     core: internal::Messages<'a>,

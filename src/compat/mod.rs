@@ -1,8 +1,9 @@
 //! The released Rust API, as a facade over the core.
 //!
-//! Programs may match released enums exhaustively and construct released structs, so neither can gain a member. Those that the core
-//! must be able to extend are repeated here as they were released, and convert at the boundary. Their modules re-export them, and
-//! keep the core's own types in `internal`. The server never runs this code.
+//! Programs may match released enums exhaustively and construct released structs, so neither can gain a
+//! member. The types that the core (the server's own code) must be able to extend are therefore repeated here
+//! as they were released, and converted at the boundary. Modules such as `engine` re-export these copies, and
+//! keep the core's types in `internal`. The server never runs this code.
 //!
 //! The unit tests are built without this module and its re-exports, so core code that uses a released type does not compile.
 
@@ -18,7 +19,7 @@ trait Convert<T> {
     fn convert(self) -> T;
 }
 
-/// Shared types pass as they are.
+/// Types that the facade and the core share convert to themselves.
 impl<T> Convert<T> for T {
     fn convert(self) -> T {
         self
@@ -27,8 +28,8 @@ impl<T> Convert<T> for T {
 
 /// Declares a released enum, and its conversion to the core's enum with the same variants.
 ///
-/// Behind `;` stand the values of the fields that the core has added to a variant. `from_core` adds the opposite conversion, with
-/// match arms for the variants that only the core has.
+/// After `;` follow the values of the fields that the core has added to a variant. `from_core` adds the
+/// opposite conversion, with match arms for the variants that only the core has.
 macro_rules! released_enum {
     (
         $(#[$meta:meta])* pub enum $name:ident $(<$life:lifetime>)? = $core:ident $rows:tt

@@ -1,4 +1,4 @@
-//! The released `CommandError`.
+//! The released `CommandError`, a frozen copy of the server's internal enum (see `compat/mod.rs`).
 
 use std::borrow::Cow;
 use std::fmt;
@@ -10,16 +10,16 @@ use crate::types::FilterError;
 use crate::types::value::ValueError;
 
 released_enum! {
-    /// Why a command is refused before it runs: the arguments are wrong, or dispatch does not let it through.
+    /// Why a command is refused before it runs: its arguments are invalid, or a check during dispatch fails.
     #[derive(Clone, Debug, PartialEq, Eq)]
     pub enum CommandError = CoreError {
-        /// There is no such command; the name as it was sent.
+        /// There is no command with this name, which is given as it was sent.
         UnknownCommand(value: Vec<u8>),
         /// Wrong number of arguments for the command with this built-in name.
         WrongArity(value: &'static str),
         /// The password has not been given.
         NoAuth,
-        /// The user may not do this; why.
+        /// The user lacks a permission. The value is the reason.
         NoPermission(value: String),
         /// More memory is used than `maxmemory` allows.
         OutOfMemory,
@@ -59,27 +59,27 @@ released_enum! {
         KeyLength,
         /// ADDJOB has an option that only works together with DEDUP, and no DEDUP.
         KeyMissing,
-        /// ADDJOBS without BODIES.
+        /// ADDJOBS has no BODIES.
         BodiesMissing,
-        /// ADDJOBS with too many.
+        /// ADDJOBS has too many bodies.
         TooManyBodies,
         /// ADDJOBS with an option that gives a key.
         KeyForSeveral,
-        /// PREPARED is no duration above zero.
+        /// PREPARED is not a positive duration.
         PreparedNotPositive,
         /// PATTERN of GETJOB does not end with a star.
         PatternForm,
-        /// COUNT of QREAD out of its range.
+        /// COUNT of QREAD is out of its range.
         ReadCount,
-        /// FROM or TO of QREAD and REPLAY is no time.
+        /// FROM or TO of QREAD or REPLAY is not a time.
         NotACreation,
-        /// A filter that cannot be read.
+        /// A filter is malformed.
         Filter(value: FilterError),
         /// QBIND with the same name twice.
         BoundToItself,
         /// WINDOW is not a duration.
         WindowNotADuration,
-        /// THEN of ACKJOB is not followed by an ADDJOB, or stands behind several jobs.
+        /// THEN of ACKJOB is not followed by an ADDJOB, or follows several jobs.
         ThenForm,
         /// A result is too long.
         ResultTooLong,
@@ -99,11 +99,11 @@ released_enum! {
         GlobalGoesWithCount,
         /// STATE of JSCAN names a state that jobs cannot be in.
         BadJobState,
-        /// ENQUEUE IN, CANCEL IN: the state is missing, or not one of those that they take.
+        /// The state of ENQUEUE IN or CANCEL IN is missing or not allowed.
         BadOrderState,
         /// REPLY of JSCAN is neither ID nor ALL.
         BadReplyType,
-        /// A client sent LOADJOB, which only stands in files of Disque 1.0.
+        /// A client sent LOADJOB, which is valid only in the append-only files of Disque 1.0.
         LoadjobFromClient,
         /// CLUSTER has no such subcommand, or the subcommand has a wrong number of arguments.
         ClusterSubcommand,
@@ -119,11 +119,11 @@ released_enum! {
         UnknownNode(value: Vec<u8>),
         /// CLUSTER LEAVING got neither yes nor no.
         LeavingArgument,
-        /// CRON does not take this, or an error that has no variant here; the text says which.
+        /// An invalid CRON command, or a later error that has no variant here. The value is the error text.
         Cron(value: &'static str),
         /// The times of a schedule cannot be read.
         Timing(value: TimingError),
-        /// MOVE does not understand what follows the name of the queue.
+        /// The arguments of MOVE after the queue's name are malformed.
         MoveForm,
         /// QCONF has no such subcommand, or the subcommand has a wrong number of arguments.
         QconfSubcommand,
@@ -145,7 +145,7 @@ released_enum! {
         ExecAborted,
         /// More commands or bytes between MULTI and EXEC than one connection may have.
         TransactionTooLarge,
-        /// A command that must not stand inside MULTI, by its built-in name.
+        /// The command with this built-in name is not allowed inside MULTI.
         NotInsideMulti(value: &'static str),
     }
     from_core -> CommandError {
@@ -157,7 +157,7 @@ released_enum! {
 }
 
 impl CommandError {
-    /// The text of the error reply, its first word included, the leading `-` not. One line, whatever was sent.
+    /// Returns the text of the error reply, with its code and without the leading `-`. It is always one line.
     pub fn text(&self) -> Cow<'static, [u8]> {
         CoreError::text(&self.clone().convert())
     }

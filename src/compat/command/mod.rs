@@ -1,4 +1,4 @@
-//! The released items of `command`.
+//! The released API of `command`, as a facade over the server's internal types (see `compat/mod.rs`).
 
 mod error;
 mod spec;
@@ -14,36 +14,36 @@ use crate::types::{Args, Millis};
 pub use error::CommandError;
 pub use spec::{COMMANDS, CommandSpec, Parser, Runs, ShellCommand};
 
-/// The commands of one server: all of them, but some perhaps under another name, or under none.
+/// The commands of one server, some of which may be renamed or disabled.
 #[derive(Clone, Debug, Default)]
 pub struct CommandTable {
     core: internal::CommandTable,
 }
 
 impl CommandTable {
-    /// All commands under their built-in names.
+    /// Creates a table with all commands under their built-in names.
     pub const fn new() -> CommandTable {
         CommandTable { core: internal::CommandTable::new() }
     }
 
-    /// Gives a command another name, or none if `new` is empty. The command keeps its built-in name wherever
-    /// it is shown: COMMAND, statistics, errors.
+    /// Renames a command, or disables it if `new` is empty. COMMAND, statistics and errors still show its
+    /// built-in name.
     pub fn rename(&mut self, old: &[u8], new: &[u8]) -> Result<(), RenameError> {
         self.core.rename(old, new)
     }
 
-    /// The command with this name, in any case.
+    /// Finds a command by its current name, ignoring case.
     pub fn find(&self, name: &[u8]) -> Option<&'static CommandSpec> {
         self.core.find(name).and_then(CommandSpec::released)
     }
 
-    /// The commands that have a name, in the order of [`COMMANDS`].
+    /// Iterates over the commands that are not disabled, in the order of [`COMMANDS`].
     pub fn iter(&self) -> impl Iterator<Item = &'static CommandSpec> {
         self.core.iter().filter_map(CommandSpec::released)
     }
 }
 
-/// The command with this built-in name, in any case.
+/// Finds a command by its built-in name, ignoring case.
 pub fn lookup(name: &[u8]) -> Option<&'static CommandSpec> {
     internal::lookup(name).and_then(CommandSpec::released)
 }
@@ -56,17 +56,18 @@ pub fn resolve(table: &CommandTable, args: &Args<'_>) -> Result<&'static Command
     Ok(spec.with_arguments.filter(|_| args.len() > 1).unwrap_or(spec))
 }
 
-/// Reads an integer of 64 bits with an optional sign; the empty string is zero.
+/// Parses a 64-bit integer with an optional sign. The empty string is zero.
 pub fn integer(text: &[u8]) -> Result<i64, CommandError> {
     internal::integer(text).map_err(Convert::convert)
 }
 
-/// Reads a timeout: milliseconds, or a duration with a unit. Zero is "no timeout"; so is what no one lives to see.
+/// Parses a timeout: milliseconds, or a duration with a unit. Zero means no timeout, and so does an extremely
+/// long duration.
 pub fn timeout(text: &[u8]) -> Result<Millis, CommandError> {
     internal::timeout(text).map_err(Convert::convert)
 }
 
-/// COMMAND with whatever subcommand.
+/// Builds the reply to COMMAND with any subcommand.
 pub fn command_reply(
     table: &CommandTable,
     args: &Args<'_>,
@@ -100,12 +101,13 @@ pub fn command_docs(table: &CommandTable, names: &[&[u8]]) -> Value {
     internal::command_docs(&table.core, names)
 }
 
-/// Appends the reply to the output. Rows of jobs lie in the effects among which the reply stands.
+/// Appends an encoded reply to `out`. `effects` must be those that contain the reply, because they hold its
+/// jobs.
 pub fn encode(reply: &Reply, effects: &Effects, ctx: &ReplyContext, out: &mut Output) {
     internal::encode_reply(&effects.core_reply(reply), effects.core(), ctx, out);
 }
 
-/// The text of a refusal, its first word included.
+/// Returns the error text of a refusal, including its code.
 pub fn refusal_text(refusal: Refusal) -> Cow<'static, [u8]> {
     internal::refusal_text(refusal.convert())
 }

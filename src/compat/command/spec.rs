@@ -1,4 +1,5 @@
-//! The released rows of the command table.
+//! The released command table, whose rows are derived at compile time from the server's internal table, the
+//! *core* (see `compat/mod.rs`).
 
 use super::CommandError;
 use crate::command::{ArgDoc, Arity, Flags, Group, internal};
@@ -6,38 +7,38 @@ use crate::compat::Convert;
 use crate::compat::engine::Request;
 use crate::types::Args;
 
-/// One command.
+/// The description of one command.
 #[derive(Clone, Copy, Debug)]
 pub struct CommandSpec {
     /// Its built-in name, lower case.
     pub name: &'static str,
     /// How many arguments it takes.
     pub arity: Arity,
-    /// How many more it takes than the reference server's command, whose number COMMAND goes on showing.
+    /// How many more arguments it accepts than in Disque 1.0-rc1, whose arity COMMAND still shows.
     pub beyond: u8,
-    /// What dispatch must know about it.
+    /// The flags that dispatch checks.
     pub flags: Flags,
-    /// The chapter of the documentation in which it stands.
+    /// Its chapter in the documentation.
     pub group: Group,
     /// The first release that has it.
     pub since: &'static str,
     /// What it does, in one sentence.
     pub summary: &'static str,
-    /// How its cost grows.
+    /// Its time complexity.
     pub complexity: &'static str,
-    /// The arguments that have their place, before the options.
+    /// The positional arguments, which precede the options.
     pub args: &'static [ArgDoc],
     /// The options, as the parser knows them.
     pub options: &'static [ArgDoc],
     /// Where and how it runs.
     pub runs: Runs,
-    /// The row that takes over as soon as there is any argument: HELLO is two commands with one name.
+    /// The row that applies instead if there are any arguments. HELLO is two commands with one name.
     pub with_arguments: Option<&'static CommandSpec>,
-    /// Its place in [`COMMANDS`], for whoever keeps something per command.
+    /// Its index in [`COMMANDS`], for per-command tables.
     pub index: u8,
 }
 
-/// Makes a request of the arguments, whose number has been checked.
+/// Parses the arguments, whose number has been checked, into a request.
 pub type Parser = for<'a> fn(Args<'a>) -> Result<Request<'a>, CommandError>;
 
 /// Where and how a command runs.
@@ -45,14 +46,14 @@ pub type Parser = for<'a> fn(Args<'a>) -> Result<Request<'a>, CommandError>;
 pub enum Runs {
     /// In the engine, with the request that the parser makes.
     InEngine(Parser),
-    /// In the shell, which looks at the arguments itself.
+    /// In the shell (the network layer around the engine), which parses the arguments itself.
     InShell(ShellCommand),
 }
 
 /// Like `released_enum`, with conversions that the constant table can use.
 macro_rules! shell_commands {
     ($($(#[$doc:meta])* $variant:ident,)+) => {
-        /// The commands of the shell.
+        /// The commands that the network layer runs without the engine.
         #[derive(Clone, Copy, Debug, PartialEq, Eq)]
         pub enum ShellCommand {
             $($(#[$doc])* $variant,)+
@@ -130,7 +131,7 @@ macro_rules! rows {
     ($($index:literal)+) => { [$(row::<$index>()),+] };
 }
 
-/// All commands. The first 32 are those of the reference server in its order, which INFO commandstats keeps.
+/// All commands. The first 32 are those of Disque 1.0-rc1, in its order, which INFO commandstats keeps.
 pub static COMMANDS: [CommandSpec; 56] = rows!(
     0 1 2 3 4 5 6 7 8 9 10 11 12 13 14 15 16 17 18 19 20 21 22 23 24 25 26 27
     28 29 30 31 32 33 34 35 36 37 38 39 40 41 42 43 44 45 46 47 48 49 50 51 52 53 54 55
@@ -147,7 +148,7 @@ const fn row<const INDEX: usize>() -> CommandSpec {
     CommandSpec { with_arguments, ..CommandSpec::of(&internal::COMMANDS[INDEX], parse::<INDEX>) }
 }
 
-/// A request that only the core has is a syntax error here.
+/// Parses with the core's parser. A request that has no released variant becomes a syntax error.
 fn parse<const INDEX: usize>(args: Args<'_>) -> Result<Request<'_>, CommandError> {
     let internal::Runs::InEngine(parse) = internal::COMMANDS[INDEX].runs else {
         unreachable!("only such rows have a parser")
@@ -193,12 +194,12 @@ impl CommandSpec {
         }
     }
 
-    /// The released row of a command, if it has one.
+    /// Returns the released row of a core command, if it has one.
     pub(in crate::compat) fn released(spec: &internal::CommandSpec) -> Option<&'static CommandSpec> {
         COMMANDS.get(usize::from(spec.index))
     }
 
-    /// A row of the core that describes the same command. It cannot parse.
+    /// Builds a core row that describes the same command. Its parser always fails.
     pub(in crate::compat) const fn to_core(self) -> internal::CommandSpec {
         let CommandSpec {
             name,
@@ -235,53 +236,54 @@ impl CommandSpec {
         }
     }
 
-    /// All arguments in the order in which they are documented.
+    /// Returns all arguments in the order in which they are documented.
     pub fn arguments(&self) -> impl Iterator<Item = &'static ArgDoc> + use<> {
         self.to_core().arguments()
     }
 
-    /// Whether it takes so many arguments, its name included.
+    /// Returns whether the command accepts `len` arguments, including its name.
     pub const fn takes(&self, len: usize) -> bool {
         self.to_core().takes(len)
     }
 
-    /// Whether it runs before the client has given the password.
+    /// Returns whether the command may run before the client has authenticated.
     pub const fn is_allowed_without_auth(&self) -> bool {
         self.to_core().is_allowed_without_auth()
     }
 
-    /// Whether it is ADDJOB, of which a client may have several under way.
+    /// Returns whether the command is ADDJOB, of which a client may have several in progress.
     pub fn adds_a_job(&self) -> bool {
         self.to_core().adds_a_job()
     }
 
-    /// Whether it is GETJOB, whose reply hands jobs over.
+    /// Returns whether the command is GETJOB, whose reply delivers jobs.
     pub fn fetches_jobs(&self) -> bool {
         self.to_core().fetches_jobs()
     }
 
-    /// Whether it waits while clients are paused (CLIENT PAUSE): what is about jobs and queues does. What is about the
-    /// server and its connections goes on, so that an operator can look, and end the pause.
+    /// Returns whether the command waits during CLIENT PAUSE. Commands about jobs and queues do. Those about
+    /// the server and its connections still run, so that an operator can inspect the server and end the
+    /// pause.
     pub const fn waits_for_pause(&self) -> bool {
         self.to_core().waits_for_pause()
     }
 
-    /// Whether it runs while the data is being loaded.
+    /// Returns whether the command may run while the data is being loaded.
     pub const fn is_allowed_while_loading(&self) -> bool {
         self.to_core().is_allowed_while_loading()
     }
 
-    /// Whether it is refused after the append-only file could not be written.
+    /// Returns whether the command is refused while the append-only file cannot be written.
     pub const fn needs_working_aof(&self) -> bool {
         self.to_core().needs_working_aof()
     }
 
-    /// How the command is written: `QPEEK queue count`.
+    /// Returns the command's syntax, such as `QPEEK queue count`.
     pub fn syntax(&self) -> String {
         self.to_core().syntax()
     }
 
-    /// What the table says about the command, in Markdown, for its section of the manual.
+    /// Returns the command's section of the manual, in Markdown.
     pub fn manual(&self) -> String {
         self.to_core().manual()
     }

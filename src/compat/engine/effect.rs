@@ -1,4 +1,5 @@
-//! The released effects.
+//! The released types for the engine's output, as a facade over the server's internal types, the *core* (see
+//! `compat/mod.rs`). The *driver* is the program that steps the engine and performs its effects.
 
 use std::borrow::Cow;
 use std::net::SocketAddr;
@@ -13,22 +14,23 @@ use crate::engine::{BodyRef, ClientId, Hold, Image, Images, JobRow, LinkId, Rows
 use crate::types::{Extras, JobId, PendingBody};
 
 released_enum! {
-    /// One thing to do. Effects stand in one list, and their order is part of the promise.
+    /// An action that the driver must perform. Effects must be performed in order.
     #[derive(Debug)]
     pub enum Effect = CoreEffect {
         /// Answer a client's request.
         Reply { client: ClientId, reply: Reply },
         /// Write the node table to disk, durably.
         SaveNodes(value: Box<NodesConf>),
-        /// Connect to another node, and tell with [`Input::LinkUp`](crate::engine::Input::LinkUp) or
-        /// [`Input::LinkDown`](crate::engine::Input::LinkDown) how it went.
+        /// Connect to another node, and report the result with
+        /// [`Input::LinkUp`](crate::engine::Input::LinkUp) or
+        /// [`Input::LinkDown`](crate::engine::Input::LinkDown).
         OpenLink { link: LinkId, address: SocketAddr },
-        /// Give up a link that this node opened, at once. Nothing more is heard of it.
+        /// Close a link that this node opened, at once. No further input is reported for it.
         CloseLink { link: LinkId },
-        /// What the node at the other end of a link that this node opened understands beyond RC1's protocol. A link
-        /// begins with `None`; what is sent after this effect may use the features, what was sent before may not.
+        /// Set the features of the peer on a link that this node opened. A link begins with `None`. Only
+        /// messages that are sent after this effect may use the features.
         PeerFeatures { link: LinkId, features: Option<Features> },
-        /// Say something to another node. If the link is not up (any more), nothing is done.
+        /// Send a message to another node. Nothing is done if the link is not up.
         Send { to: SendTo, message: Outgoing },
     }
     from_core -> Option<Effect> {
@@ -37,7 +39,7 @@ released_enum! {
 }
 
 released_enum! {
-    /// A message on its way out; [`Effects::message`] shows it whole.
+    /// An outgoing message in compact form. [`Effects::message`] expands it.
     #[derive(Clone, Debug)]
     pub enum Outgoing = CoreOutgoing {
         /// About one job, by its ID.
@@ -50,7 +52,7 @@ released_enum! {
         SyncJob { image: Image, late_holder: bool },
         /// YOURJOBS.
         YourJobs { images: Images },
-        /// Anything else; none of it is frequent.
+        /// Any other message. These are infrequent.
         Other(value: Box<Message<'static>>),
     }
     from_core -> Outgoing {
@@ -71,9 +73,10 @@ impl Convert<Box<Message<'static>>> for Box<CoreMessage<'static>> {
 }
 
 impl Outgoing {
-    /// Whether it tells another node that something is stored here, lets it forget what is stored here, hands it what must
-    /// not be here any more, or makes a holder of it that this node must go on knowing: then it must not leave before what
-    /// the step appends is as safe as the operator wants it.
+    /// Returns whether the message must wait until the step's records are as durable as the configuration
+    /// requires. That applies if it confirms that something is stored here, lets the receiver forget
+    /// something that is stored here, hands over something that must no longer be here, or makes the receiver
+    /// a holder that this node must remember.
     pub fn is_promise(&self) -> bool {
         match self {
             Outgoing::Other(message) => matches!(
@@ -99,31 +102,32 @@ impl Outgoing {
 pub struct Effects {
     core: internal::Effects,
     list: Vec<Effect>,
-    /// For each of the list, its place among the core's effects.
-    places: Vec<usize>,
+    /// The index among the core's effects of each entry of `list`.
+    core_indexes: Vec<usize>,
 }
 
 impl Default for Effects {
     fn default() -> Effects {
-        Effects { core: internal::Effects::with_whole_tables(), list: Vec::new(), places: Vec::new() }
+        Effects { core: internal::Effects::with_whole_tables(), list: Vec::new(), core_indexes: Vec::new() }
     }
 }
 
 impl Effects {
-    /// An empty list.
+    /// Creates an empty list.
     pub fn new() -> Effects {
         Effects::default()
     }
 
-    /// Lets the core add effects, and returns them.
+    /// Runs `step` on the core's effects, and converts the effects that it adds. Returns the added core
+    /// effects.
     pub(in crate::compat) fn record(&mut self, step: impl FnOnce(&mut internal::Effects)) -> &[CoreEffect] {
         let before = self.core.iter().len();
         step(&mut self.core);
         let added = &self.core.iter().as_slice()[before..];
-        for (place, effect) in (before..).zip(added) {
+        for (index, effect) in (before..).zip(added) {
             if let Some(effect) = Convert::<Option<Effect>>::convert(effect.clone()) {
                 self.list.push(effect);
-                self.places.push(place);
+                self.core_indexes.push(index);
             }
         }
         added
@@ -133,11 +137,15 @@ impl Effects {
         &self.core
     }
 
-    /// The core's form of a reply. A released reply has no room for what the core has added, so one that stands among these
-    /// effects is recognized by its address.
+    /// Returns the core's form of a reply. A released reply lacks the fields that the core has added, so a
+    /// reply inside `list` is recognized by its address, and its original is returned.
     pub(in crate::compat) fn core_reply(&self, reply: &Reply) -> Cow<'_, internal::Reply> {
         let offset = std::ptr::from_ref(reply).addr().wrapping_sub(self.list.as_ptr().addr());
-        match self.places.get(offset / size_of::<Effect>()).and_then(|place| self.core.iter().nth(*place)) {
+        match self
+            .core_indexes
+            .get(offset / size_of::<Effect>())
+            .and_then(|index| self.core.iter().nth(*index))
+        {
             Some(CoreEffect::Reply { reply, .. }) => Cow::Borrowed(reply),
             _ => Cow::Owned(reply.clone().convert()),
         }
@@ -153,14 +161,14 @@ impl Effects {
         self.list.is_empty()
     }
 
-    /// Forgets everything; buffers that grew far beyond the usual are given back.
+    /// Removes all effects, and frees buffers that have grown unusually large.
     pub fn clear(&mut self) {
         self.core.clear();
         self.list.clear();
-        self.places.clear();
+        self.core_indexes.clear();
     }
 
-    /// A message as the codec takes it.
+    /// Expands an outgoing message into the form that the bus codec encodes.
     pub fn message<'a>(&'a self, outgoing: &'a Outgoing) -> Message<'a> {
         self.core.message(&outgoing.to_core()).convert()
     }
@@ -185,28 +193,28 @@ impl Effects {
         self.core.body(row)
     }
 
-    /// What only some jobs have.
+    /// Returns the optional attributes (extras) of a job.
     pub fn extras(&self, row: &JobRow) -> Extras<'_> {
         self.core.extras(row)
     }
 
-    /// What is to be appended to the append-only file: kinds and payloads of records. It must be appended before any
-    /// other effect is performed.
+    /// Returns the kinds and payloads of the records for the append-only file. They must be appended before
+    /// any other effect is performed.
     pub fn appended(&self) -> impl Iterator<Item = (u8, &[u8])> {
         self.core.appended()
     }
 
-    /// What replies, and messages that confirm something, must wait for.
+    /// Returns how durable the records must be before replies and confirming messages are sent.
     pub fn hold(&self) -> Hold {
         self.core.hold()
     }
 
-    /// Bytes held for rows: what the shell counts while a large reply is being written.
+    /// Returns the bytes held for job rows, which the driver accounts for while it writes a large reply.
     pub fn scratch_len(&self) -> usize {
         self.core.scratch_len()
     }
 
-    /// Whether the step has left something to read.
+    /// Returns whether the step needs spilled bodies to be read.
     pub fn needs_reads(&self) -> bool {
         self.core.needs_reads()
     }
@@ -216,12 +224,12 @@ impl Effects {
         self.core.pending_bodies()
     }
 
-    /// Takes out the reads that the engine itself waits for.
+    /// Takes the reads that the engine itself waits for.
     pub fn take_fetches(&mut self) -> Vec<Fetch> {
         self.core.take_fetches()
     }
 
-    /// The read for a job whose details lack their body.
+    /// Returns the pending read for a job whose details lack their body.
     pub fn shown_body(&self, id: &JobId) -> Option<&PendingBody> {
         self.core.shown_body(id)
     }

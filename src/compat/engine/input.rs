@@ -1,4 +1,5 @@
-//! The released inputs and requests.
+//! The released types for the engine's input, which are frozen copies of the server's internal enums (see
+//! `compat/mod.rs`). The *driver* is the program that steps the engine and performs its effects.
 
 use std::net::SocketAddr;
 
@@ -14,51 +15,54 @@ use crate::engine::{
 use crate::types::{ArgList, Filter, JobId, JobSearch, Millis};
 
 released_enum! {
-    /// One thing that happened. The driver hands it over with the time, and performs the effects before the next.
+    /// An event for the engine. The driver passes it with the time, and performs the effects before the next
+    /// one.
     #[derive(Debug)]
     pub enum Input<'a> = CoreInput {
-        /// A client asks for something. It has no other request in the engine: the driver holds the next one
-        /// back until the reply to this one has come.
+        /// A client's request. The driver must hold back that client's next request until this one is
+        /// answered.
         Request { client: ClientId, request: Request<'a> },
-        /// The connection is gone, or its owner no longer waits for an answer.
+        /// The connection has closed, or its client no longer waits for a reply.
         ClientGone { client: ClientId },
-        /// These jobs were handed to a worker, and the connection ended before their reply reached it.
+        /// These jobs were delivered to a worker, but the connection closed before the reply reached it.
         NotReached { jobs: &'a [HandedJob] },
-        /// A link that the engine wanted open is connected: what is sent on it arrives, unless it breaks.
+        /// A link that the engine requested is connected. Messages sent on it arrive unless it breaks.
         LinkUp { link: LinkId },
-        /// A link that the engine wanted open could not be opened, or is gone.
+        /// A link that the engine requested could not be opened, or has closed.
         LinkDown { link: LinkId },
-        /// Another node says something. Nothing vouches for the sender but the header itself.
+        /// A message from another node. The sender is known only from the header, which is not verified.
         Message { via: Via, header: &'a Header, message: Message<'a> },
-        /// The operator or the shell changes something.
+        /// A change by the operator or the driver.
         Control(value: Control),
     }
 }
 
 released_enum! {
-    /// Changes that come from the operator or from the shell, not from a client's request.
+    /// Changes that come from the operator or the driver, instead of a client's request.
     #[derive(Debug)]
     pub enum Control = CoreControl {
-        /// Steps are to tell what must be appended to the append-only file, or no longer.
+        /// Sets whether steps produce records for the append-only file.
         Persist(value: Persistence),
-        /// The append-only file that was loaded lacks records: other nodes are asked what this one is to hold.
+        /// The loaded append-only file lacks records, so the engine asks other nodes which jobs it should
+        /// hold.
         RecordsLost,
-        /// The append-only file cannot be written, or can again. While it cannot, no copies are taken in.
+        /// Whether the append-only file cannot be written. While it cannot, the engine accepts no replicas.
         DiskFailing(value: bool),
-        /// How many milliseconds the wall clock is ahead of the time that the engine is told. Records tell times by the wall
-        /// clock, since that is what the next process starts from. Those written before must be written anew.
+        /// How many milliseconds the wall clock is ahead of the engine's time. Records use the wall clock,
+        /// because the next process starts from it. Records that were written before this change must be
+        /// rewritten.
         WallClock { ahead: i64 },
         /// An operator has changed users on this node.
         Users(value: Box<UsersChange>),
-        /// Whether only nodes that know the cluster's secret are heard. Only then do nodes tell each other their users.
+        /// Whether the bus accepts only nodes that know the cluster secret. Only then do nodes exchange their
+        /// users.
         BusClosed(value: bool),
         /// New settings are in force.
         Settings(value: EngineSettings),
         /// The links between nodes hold this many bytes, mostly of jobs; they count against `maxmemory`.
         ShellMemory(value: u64),
-        /// The addresses of `cluster-seeds`, as far as their names could be resolved: nodes to meet while this node is
-        /// not in a cluster with them. The ports are those for clients. They take the place of those told before; CLUSTER
-        /// RESET drops them.
+        /// The resolved addresses of `cluster-seeds`, with their client ports: the nodes to meet while this
+        /// node is not in a cluster with them. They replace the previous list, and CLUSTER RESET clears it.
         Seeds(value: Vec<SocketAddr>),
     }
 }
@@ -71,7 +75,7 @@ released_enum! {
         AddJob(value: AddJob<'a>),
         /// ADDJOBS: adds several jobs, or none.
         AddJobs(value: Box<AddJobs<'a>>),
-        /// ADDJOB … DEDUP, and what follows from another job: adds a job unless there is one with its key.
+        /// ADDJOB … DEDUP, or a job derived from another: adds a job unless one with its key exists.
         AddUnique(value: Box<AddUnique<'a>>),
         /// SHOW KEY and CANCEL KEY.
         Key(value: KeyRequest<'a>),
@@ -85,7 +89,7 @@ released_enum! {
         WaitJob(value: WaitJob<'a>; Default::default()),
         /// ACKJOB, NACK or WORKING with TOKEN.
         Fenced(value: Box<Fenced<'a>>; None; Attempt::Counted),
-        /// ACKJOB: acknowledges jobs. All lists of IDs hold only well-shaped ones.
+        /// ACKJOB: acknowledges jobs. All lists of IDs hold only well-formed ones.
         AckJob { ids: ArgList<'a>, result: Option<&'a [u8]> },
         /// FASTACK: deletes jobs everywhere without waiting for confirmations.
         FastAck { ids: ArgList<'a> },
@@ -97,41 +101,41 @@ released_enum! {
         Nack { ids: ArgList<'a>, failure: Failure<'a>; attempt: Attempt::Counted },
         /// DEQUEUE: takes jobs out of their queue.
         Dequeue { ids: ArgList<'a> },
-        /// WORKING: a worker needs more time. `None` is a well-shaped ID that no job can have.
+        /// WORKING: a worker needs more time. `None` is a well-formed ID that no job can have.
         Working { id: Option<JobId>, lease: Option<Millis>; progress: None },
-        /// SHOW: everything about one job. `None` is a well-shaped ID that no job can have.
+        /// SHOW: the details of one job. `None` is a well-formed ID that no job can have.
         Show { id: Option<JobId>, worker: bool; history: false },
         /// QLEN: how many jobs are queued here.
         QLen { queue: &'a [u8] },
-        /// QPEEK: jobs at either end of a queue, not taken.
+        /// QPEEK: jobs at either end of a queue, without dequeuing them.
         QPeek { queue: &'a [u8], count: i64 },
         /// QSTAT: everything about one queue.
         QStat { queue: &'a [u8] },
-        /// QSCAN: queues, piece by piece.
+        /// QSCAN: one page of queues.
         QScan(value: QScan),
-        /// JSCAN: jobs, piece by piece.
+        /// JSCAN: one page of jobs.
         JScan(value: JScan<'a>),
         /// PAUSE: stops jobs from entering or leaving a queue.
         Pause { queue: &'a [u8], change: Option<PauseState>, broadcast: bool },
-        /// QCONF: what queues are told to do.
+        /// QCONF: reads or changes queue policies.
         QConf(value: QConf<'a>),
-        /// QLEN, QSTAT and QSCAN with GLOBAL: what all nodes know.
+        /// QLEN, QSTAT and QSCAN with GLOBAL: the statistics of the whole cluster.
         Global(value: Global<'a>),
-        /// QREAD: jobs that are over and were kept.
+        /// QREAD: reads retained jobs.
         ReadKept(value: Box<ReadKept<'a>>),
-        /// REPLAY: they are delivered again.
+        /// REPLAY: delivers retained jobs again.
         Replay { queue: &'a [u8], what: Box<ReplayJobs<'a>>; restriction: None },
         /// QBIND, QUNBIND and QBINDINGS.
         Topic(value: TopicRequest<'a>; Default::default()),
-        /// No command: the web page looks through what one node knows. See `features/query/dashboard.rs`.
+        /// Not a command: the dashboard requests one page of a node's jobs or queues.
         AskPiece(value: Box<AskPiece>),
-        /// ENQUEUE IN, CANCEL IN: something is done to all jobs that are looked for, on all nodes.
+        /// ENQUEUE IN and CANCEL IN: a bulk operation on all matching jobs, on all nodes.
         Order { order: Order, search: Box<JobSearch<'static>>; restriction: None },
         /// MOVE: jobs go to another queue.
         Move { from: &'a [u8], what: MoveJobs<'a>; restriction: None },
         /// QPURGE: ends all jobs of a queue that exist now, on all nodes.
         QPurge { queue: &'a [u8], filter: Option<Box<Filter>> },
-        /// CANCEL: ends jobs that nobody is to work on any more, on all nodes.
+        /// CANCEL: ends jobs on all nodes, so that no worker processes them any more.
         Cancel { ids: ArgList<'a> },
         /// HELLO without arguments: the cluster as clients need to know it.
         Hello,

@@ -1,4 +1,5 @@
-//! The released items of `engine`.
+//! The released `Engine`, a facade that converts inputs and effects for the server's internal engine (see
+//! `compat/mod.rs`). The *driver* is the program that steps the engine and performs its effects.
 
 mod effect;
 mod input;
@@ -22,19 +23,19 @@ pub struct Engine {
     pub(super) core: internal::Engine,
 }
 
-/// The driver is about to stop the process on purpose. Tells the other nodes what they must know in its absence.
+/// Sends the other nodes what they must know before this node stops. Call this before a planned shutdown.
 #[doc(hidden)]
 pub fn prepare_to_stop(engine: &mut Engine, now: UnixMillis, out: &mut Effects) {
     out.record(|out| engine.core.step(now, internal::Input::Control(internal::Control::Shutdown), out));
 }
 
 impl Engine {
-    /// An engine without jobs. `nodes` is what the node table of the last run says, or [`NodesConf::alone`].
+    /// Creates an engine without jobs. `nodes` is the node table of the last run, or [`NodesConf::alone`].
     pub fn new(settings: EngineSettings, nodes: &NodesConf, seed: Seed, now: UnixMillis) -> Engine {
         Engine { core: internal::Engine::new(settings, nodes, seed, now) }
     }
 
-    /// Takes in one thing that happened.
+    /// Processes one input, and appends its effects to `out`.
     pub fn step(&mut self, now: UnixMillis, input: Input<'_>, out: &mut Effects) {
         out.record(|out| match input {
             Input::Message { via, header, message } => message.for_each_core(|message| {
@@ -44,13 +45,14 @@ impl Engine {
         });
     }
 
-    /// Does what is due; bounded per call. If more is due, [`Engine::next_deadline`] says so.
+    /// Performs a bounded amount of due work. [`Engine::next_deadline`] shows whether more is due.
     pub fn advance(&mut self, now: UnixMillis, out: &mut Effects) {
         out.record(|out| self.core.advance(now, out));
     }
 
-    /// Whether a message that has waited for the disk confirms a copy that this node has given away meanwhile. The shell must
-    /// drop such a message: its receiver may be leaving by now, and would remove the last copy.
+    /// Returns whether a message that has waited for the disk confirms a replica that this node has since
+    /// handed off. The driver must drop such a message, because its receiver may be leaving by now, and would
+    /// remove the last replica.
     pub fn is_withdrawn(&self, message: &Message<'_>) -> bool {
         let mut is_withdrawn = false;
         message.clone().for_each_core(|message| is_withdrawn |= self.core.is_withdrawn(&message));
@@ -78,7 +80,7 @@ impl Engine {
         self.core.job_count()
     }
 
-    /// How many of them are in each state, in the order of [`JobState::ALL`](crate::engine::JobState::ALL).
+    /// How many jobs are in each state, in the order of [`JobState::ALL`](crate::engine::JobState::ALL).
     pub fn job_counts(&self) -> [u64; 4] {
         self.core.job_counts()
     }
@@ -88,7 +90,7 @@ impl Engine {
         self.core.queue_count()
     }
 
-    /// How many clients wait for a job, or for copies of theirs.
+    /// How many clients wait for a job, or for the replication of their job.
     pub fn blocked_count(&self) -> usize {
         self.core.blocked_count()
     }
@@ -103,7 +105,7 @@ impl Engine {
         self.core.is_alone()
     }
 
-    /// Whether other members are missing, or there are none: it is of use to look for them where `cluster-seeds` says.
+    /// Whether members are missing or there are no others, so that the driver should resolve `cluster-seeds`.
     pub fn looks_for_nodes(&self) -> bool {
         self.core.looks_for_nodes()
     }
@@ -113,13 +115,14 @@ impl Engine {
         self.core.me()
     }
 
-    /// All records were taken in: queues what is to be queued, and sets the timers. Returns how many jobs were queued.
+    /// Finishes loading after the last record: queues the jobs that are due, and sets the timers. Returns how
+    /// many jobs were queued.
     pub fn finish_restore(&mut self, now: UnixMillis, requeueing: Requeueing) -> u64 {
         self.core.finish_restore(now, requeueing)
     }
 
-    /// Shows the queues in `slots` slots from `from` on. Returns where to go on; `None` means that this was the end. A
-    /// queue that exists throughout is seen once.
+    /// Calls `see` for the queues in `slots` slots, starting at `from`. Returns the next cursor, or `None` at
+    /// the end. A queue that exists throughout the scan is visited once.
     pub fn queues_from(&self, from: usize, slots: usize, see: impl FnMut(QueueFacts)) -> Option<usize> {
         self.core.queues_from(from, slots, see)
     }
@@ -154,7 +157,7 @@ impl Engine {
         self.core.is_leaving()
     }
 
-    /// How many jobs with keys were added here since the start, and how often they were there already.
+    /// How many jobs with unique keys were added here since the start, and how many were duplicates.
     pub fn key_totals(&self) -> KeyTotals {
         self.core.key_totals()
     }
@@ -169,11 +172,11 @@ impl Engine {
         self.core.schedules()
     }
 
-    /// Shows a record for each job and each outcome, in pieces: one call looks at about `slots` slots, and returns where the next
-    /// call goes on. A call also stops after 256 KiB of bodies.
+    /// Calls `show` with a record for each job and each outcome, in batches. One call scans about `slots`
+    /// slots, or stops after 256 KiB of bodies, and returns the cursor for the next call.
     ///
-    /// A job that exists from the first call to the last is shown exactly once. The steps in between write records of
-    /// what they change.
+    /// A job that exists from the first call to the last is visited exactly once. The steps in between write
+    /// records of their own changes.
     pub fn walk(&self, walk: Walk, slots: usize, show: impl FnMut(&Record<'_>)) -> Walk {
         self.core.walk(walk, slots, show)
     }
@@ -183,7 +186,7 @@ impl Engine {
         self.core.ended()
     }
 
-    /// Accounted bytes.
+    /// The memory that the engine accounts for, in bytes.
     pub fn memory_use(&self) -> MemoryUse {
         self.core.memory_use()
     }
@@ -198,7 +201,7 @@ impl Engine {
         self.core.nodes_conf()
     }
 
-    /// Takes in one record. All records of the file must come in their order, before any step, and then
+    /// Loads one record. Pass all records of the file in order, before any step, and then call
     /// [`Engine::finish_restore`].
     pub fn restore(&mut self, record: Record<'_>) {
         self.core.restore(record)
@@ -209,9 +212,10 @@ impl Engine {
         self.core.connection_limits()
     }
 
-    /// Compares index, slab, lanes, timers, waiting clients, nodes and the memory account with each other.
+    /// Checks that the index, slab, lanes, timers, waiting clients, nodes and memory accounting are
+    /// consistent.
     ///
-    /// An error says which two things contradict each other; it is always a defect of the engine.
+    /// An error names the two things that contradict each other. It always indicates a bug in the engine.
     pub fn audit(&self) -> Result<(), String> {
         self.core.audit()
     }
@@ -221,7 +225,7 @@ impl Engine {
         self.core.header()
     }
 
-    /// What CLUSTER INFO tells.
+    /// The data of CLUSTER INFO.
     pub fn cluster_info(&self) -> ClusterInfo {
         self.core.cluster_info()
     }
@@ -236,17 +240,17 @@ impl Engine {
         self.core.stored().users_version()
     }
 
-    /// Whether this node has heard of any user, be it a removed one.
+    /// Whether this node knows any user, including removed ones.
     pub fn knows_users(&self) -> bool {
         self.core.stored().knows_users()
     }
 
-    /// What the file of users held when this node last read or wrote it.
+    /// The users that the ACL file held when this node last read or wrote it.
     pub fn users_in_file(&self) -> &UserRules {
         self.core.stored().users_in_file()
     }
 
-    /// Whether there is room for these users. There is always room to remove one.
+    /// Whether these users fit within the capacity for stored users. Removing a user always fits.
     pub fn has_room_for_users(&self, users: &UserRules) -> bool {
         self.core.stored().has_room_for_users(users)
     }

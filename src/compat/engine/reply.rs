@@ -1,4 +1,5 @@
-//! The released replies and refusals.
+//! The released `Reply` and `Refusal` of the engine, which are frozen copies of the server's internal enums
+//! (see `compat/mod.rs`).
 
 use crate::bus::NodesConf;
 use crate::compat::{Convert, released_enum};
@@ -33,7 +34,7 @@ released_enum! {
         NoSuchQueue,
         /// SHOW.
         Job(value: Box<JobDetails>),
-        /// SHOW … WORKER. The shell adds which connection has the job.
+        /// SHOW … WORKER. The network layer adds which connection has the job.
         JobAndWorker(value: Box<JobDetails>),
         /// QSTAT.
         Queue(value: Box<QueueDetails>),
@@ -55,7 +56,8 @@ released_enum! {
         Words(value: Vec<Vec<Vec<u8>>>),
         /// QLEN, QSTAT and QSCAN with GLOBAL.
         Global(value: Box<GlobalFigures>),
-        /// What a node knows, for the web page. It names the question, and no client.
+        /// One page of a node's jobs or queues for the dashboard. `question` is the request ID, and there is
+        /// no client.
         Piece { question: u64, piece: Box<Piece<'static>> },
         /// HELLO.
         Hello { me: NodeId, nodes: Vec<HelloNode> },
@@ -76,76 +78,78 @@ released_enum! {
 }
 
 released_enum! {
-    /// Why a request was refused. The texts are in `command::reply`; they are published behaviour.
+    /// Why a request was refused. The error texts in `command::reply` are part of the public interface.
     ///
-    /// A later reason appears as the nearest of these, and `command::reply::encode` writes its own text.
+    /// A reason that was added later appears as the closest of these, but `command::reply::encode` writes its
+    /// own text.
     #[derive(Clone, Copy, Debug, PartialEq, Eq)]
     pub enum Refusal = CoreRefusal {
-        /// RETRY 0 with more than one copy.
+        /// RETRY 0 with more than one replica.
         AtMostOnceReplicated,
         /// DELAY is not below TTL.
         DelayNotBelowTtl,
-        /// Fewer nodes can be reached than copies were asked for.
+        /// Fewer nodes are reachable than replicas were requested.
         NotEnoughNodes,
-        /// The same, and it is this node's leaving that makes the difference.
+        /// Too few nodes are reachable, but only because this node is leaving.
         NotEnoughNodesLeaving,
-        /// No other node takes this one for a member, so nobody would fetch the job.
+        /// No other node considers this one a member, so no worker would fetch the job.
         NoMember,
-        /// SYNC, and fewer nodes that keep an append-only file can be reached than copies were asked for.
+        /// SYNC, and fewer nodes with an append-only file are reachable than replicas were requested.
         NotEnoughDisks,
         /// SYNC at a node that keeps no append-only file.
         NoFile,
-        /// The time to wait for copies is over.
+        /// Replication has timed out.
         NotReplicated,
-        /// The job was deleted, or its life was over, before it had its copies.
+        /// The job was deleted, or expired, before it was replicated.
         GoneBeforeReplicated,
         /// MAXLEN is reached.
         QueueTooLong,
-        /// The queue is as long as it may be.
+        /// The queue has reached its maximum length.
         QueueFull,
-        /// The queues of a tenant together hold as many jobs or bytes as they may.
+        /// The queues of a tenant have reached their limit of jobs or bytes.
         TenantFull,
-        /// Clients add jobs to the queues of a tenant faster than they may.
+        /// The tenant's rate limit for adding jobs is exceeded.
         TenantTooFast,
         /// The queue is paused in input.
         Paused,
         /// The job was cancelled, or its queue was purged.
         Cancelled,
-        /// MOVE is at work on this queue already.
+        /// A MOVE is already running on this queue.
         IsMoving,
-        /// MOVE is at work on as many queues as it can.
+        /// The limit of concurrent MOVEs is reached.
         TooManyMoves,
-        /// The same for REPLAY.
+        /// The limit of concurrent REPLAYs is reached.
         TooManyReplays,
         /// CRON: there is no schedule with this name.
         NoSchedule,
-        /// There is no room for more values of QCONF.
+        /// QCONF: the capacity for policy values is exhausted.
         PoliciesFull,
         /// ADDJOB with RETRY 0 to a topic.
         TopicAtMostOnce,
         /// GROUP with RETRY 0 or ASYNC.
         GroupUnconfirmed,
-        /// GROUP in a strict queue, while most nodes are out of reach.
+        /// GROUP in a strict queue, while no majority of nodes is reachable.
         NoMajority,
         /// The worker's token is not the job's last one.
         Stale,
-        /// QBIND: the topic has as many bindings as it can, or there is no room for more values.
+        /// QBIND: the topic has reached its limit of bindings, or the capacity for policy values is
+        /// exhausted.
         TooManyBindings,
         /// This node is leaving and has no job.
         Leaving,
         /// WORKING: the job is not known here.
         UnknownJob,
-        /// WORKING: half of the job's life is over.
+        /// WORKING: half of the job's TTL has passed.
         TooLate,
-        /// WORKING: the job is older than its queue allows for that.
+        /// WORKING: the job is older than its queue's limit for WORKING.
         OlderThanWorkingLimit,
         /// WORKING: the job is acknowledged.
         Acked,
         /// More memory is used than `maxmemory` allows.
         OutOfMemory,
-        /// CLUSTER MEET: no row is left for another node.
+        /// CLUSTER MEET: the node table is full.
         TooManyNodes,
-        /// CLUSTER MEET: as many handshakes are under way as there may be.
+        /// CLUSTER MEET: the limit of concurrent handshakes is reached.
         TooManyHandshakes,
         /// CLUSTER FORGET of this node.
         ForgetMyself,
