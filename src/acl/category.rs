@@ -1,13 +1,14 @@
-//! The categories of each command and subcommand: `+@produce`, `-@admin`.
+//! The ACL categories of each command and subcommand, as in the rules `+@produce` and `-@admin`.
 //!
-//! They are declared here and not derived from the flags of COMMAND. Those follow RC1, where `readonly` only means
-//! "changes no job" and so includes SHUTDOWN.
+//! They are declared here instead of being derived from the flags of COMMAND. Those flags follow Disque
+//! 1.0-rc1, where `readonly` only means "changes no job" and so includes SHUTDOWN.
 
 use super::command_set::{CommandSet, Form};
 use crate::command::Flags;
 use crate::command::internal::{COMMANDS, CommandSpec};
 
-/// The names behind the `@`. The last ones are those of Redis, so that rules from there mean something.
+/// The category names that may follow `@`. The last ones come from Redis, so that its rules have an effect
+/// here.
 pub const CATEGORIES: [&str; 13] = [
     "all",
     "produce",
@@ -59,7 +60,7 @@ pub(super) const DECLARED: [(&[&str], &str); 9] = [
 ];
 
 impl Form {
-    /// Whether it belongs to a category, named in lower case.
+    /// Returns whether this command or subcommand belongs to a category, named in lower case.
     pub(crate) fn is_in(&self, category: &str) -> bool {
         match category {
             "fast" => self.spec.flags.has(Flags::FAST),
@@ -71,7 +72,7 @@ impl Form {
     }
 }
 
-/// The members of a category; `None` if there is none with this name.
+/// Returns the members of a category, or `None` if there is no such category.
 pub(super) fn members(category: &[u8]) -> Option<CommandSet> {
     match CATEGORIES.into_iter().find(|name| name.as_bytes().eq_ignore_ascii_case(category))? {
         "all" => Some(CommandSet::ALL),
@@ -79,13 +80,14 @@ pub(super) fn members(category: &[u8]) -> Option<CommandSet> {
     }
 }
 
-/// The commands of a category, without those that are in it only by a subcommand; `None` if there is no such category.
+/// Returns the commands whose main form is in a category, or `None` if there is no such category.
 pub fn commands_of(category: &[u8]) -> Option<impl Iterator<Item = &'static CommandSpec>> {
     let members = members(category)?;
     Some(COMMANDS.iter().filter(move |spec| members.contains(Form::main(spec))))
 }
 
-/// What ACL CAT lists: commands, and the subcommands of those that are in the category only in part.
+/// Returns what ACL CAT lists: commands, and the subcommands of commands that are only partly in the
+/// category.
 pub(crate) fn names_in(category: &[u8]) -> Option<impl Iterator<Item = &'static str>> {
     let members = members(category)?;
     let is_implied =

@@ -1,4 +1,4 @@
-//! The units in which commands are allowed, and sets of them.
+//! The units in which ACL rules allow commands, called *forms*, and a bit set of them for each user.
 
 use std::sync::LazyLock;
 
@@ -8,7 +8,7 @@ use crate::command::internal::{COMMANDS, CommandSpec, lookup};
 /// A subcommand, or the main form of a command: all its uses that name no declared subcommand.
 #[derive(Debug)]
 pub(crate) struct Form {
-    /// As rules write it: `config|get`, or `config`.
+    /// The name in rules, such as `config|get` or `config`.
     pub(crate) name: &'static str,
     pub(super) spec: &'static CommandSpec,
     pub(super) subcommand: Option<&'static str>,
@@ -36,7 +36,7 @@ static FORMS: LazyLock<Vec<Vec<Form>>> = LazyLock::new(|| {
     table
 });
 
-/// Stands for the commands of later versions, which only `+@all` allows.
+/// The bit for the commands of later versions, which only `+@all` allows.
 const FUTURE_COMMANDS: u128 = 1 << 127;
 
 impl Form {
@@ -52,13 +52,13 @@ impl Form {
         &Form::all_of(spec)[0]
     }
 
-    /// The form with this name, in any case.
+    /// Finds a form by its name, ignoring case.
     pub(crate) fn named(name: &[u8]) -> Option<&'static Form> {
         let spec = lookup(name.split(|byte| *byte == b'|').next()?)?;
         Form::all_of(spec).iter().find(|form| form.name.as_bytes().eq_ignore_ascii_case(name))
     }
 
-    /// The form that a request uses. `words` begins with the command's name.
+    /// Returns the form that a request uses. `words` begins with the command's name.
     pub(crate) fn of_request<'a>(
         spec: &CommandSpec,
         mut words: impl Iterator<Item = &'a [u8]>,
@@ -83,7 +83,7 @@ impl CommandSet {
     /// All commands, those of later versions too.
     pub(super) const ALL: CommandSet = CommandSet(u128::MAX);
 
-    /// A command with all its subcommands.
+    /// Returns the set of a command's main form and all its subcommands.
     pub(super) fn of(spec: &CommandSpec) -> CommandSet {
         Form::all_of(spec).iter().collect()
     }

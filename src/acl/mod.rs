@@ -1,10 +1,11 @@
-//! Users: which commands each may run, on which queues, and how they prove who they are.
+//! Access control lists (ACL): users, their passwords, and their permissions for commands and queues.
 //!
-//! The grammar is that of ACL in Redis 7, with queues where Redis has keys. What a request does to which queue is told by
-//! `touch.rs` for every request that there is: one that is forgotten there does not compile.
+//! The rules follow the ACL grammar of Redis 7, with queues in place of keys. `touch.rs` lists the
+//! permissions that each request needs, in an exhaustive `match`, so a new request cannot be forgotten.
 //!
-//! Nothing here touches connections or files. Passwords are kept as SHA-256, as Redis keeps them, so that rules can be taken over from there:
-//! a slow hash would hold up everybody on the one thread that there is, and a long random password (ACL GENPASS) needs none.
+//! The module handles no connections or files. Passwords are stored as SHA-256 hashes, as in Redis, so that
+//! rules can be copied from there. A slow hash would block the single event loop, and a long random password
+//! (ACL GENPASS) needs none.
 
 mod category;
 mod command_set;
@@ -30,7 +31,7 @@ pub use user::{Denied, User};
 pub(crate) use users::without_final_newline;
 pub use users::{LogEntry, Users, Verified};
 
-/// The functions that name the core's own types.
+/// The functions that take or return the server's internal types. `compat` has their released counterparts.
 pub(crate) mod internal {
     pub use super::category::commands_of;
     pub use super::touch::{needs, shell_needs};

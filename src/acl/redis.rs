@@ -1,6 +1,8 @@
-//! Names in rules written for Redis that stand for nothing here, such as `-@scripting` and `-flushall`.
+//! The Redis categories and commands that do not exist in Disque, as in the ACL rules `-@scripting` and
+//! `-flushall`.
 //!
-//! They are accepted and have no effect. Any other unknown name is an error, since a misspelled `-shutdown` must not pass.
+//! Rules with these names are accepted and have no effect. Any other unknown name is an error, because a
+//! misspelled `-shutdown` must not pass.
 
 const NAMES: &str = "\
     @keyspace @string @list @set @sortedset @hash @bitmap @hyperloglog @geo @stream @pubsub @scripting \

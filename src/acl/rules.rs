@@ -1,4 +1,4 @@
-//! The grammar of rules: `on >password ~tenant1.* +@produce`.
+//! Parses and prints the ACL rules of a user, such as `on >password ~tenant1.* +@produce`.
 
 use std::fmt::Write as _;
 
@@ -10,7 +10,8 @@ use super::user::{PasswordHash, QueueRule, User, hash};
 use crate::command::internal::{COMMANDS, CommandSpec};
 
 impl User {
-    /// Applies one rule; why not, if it is none. The reason never quotes the rule, which may be a mistyped password.
+    /// Applies one rule, or returns why it is invalid. The error never quotes the rule, which may be a
+    /// mistyped password.
     pub(super) fn apply(&mut self, rule: &[u8]) -> Result<(), String> {
         let word = rule.to_ascii_lowercase();
         match (word.as_slice(), rule) {
@@ -23,7 +24,8 @@ impl User {
             (b"allcommands", _) => self.commands = CommandSet::ALL,
             (b"nocommands", _) => self.commands = CommandSet::NONE,
             (b"reset", _) => *self = User::new(&self.name),
-            // There are no channels, and payloads need no cleaning; rules for Redis have these words.
+            // These Redis rules are accepted and ignored, because Disque has no channels, selectors or
+            // payload sanitizing.
             (
                 b"allchannels"
                 | b"resetchannels"
@@ -79,7 +81,7 @@ impl User {
         }
     }
 
-    /// The rules that make this user of a new one.
+    /// Returns the rules that recreate this user when they are applied to a new one.
     pub fn rules(&self) -> String {
         format!("{} {}", self.rules_without_commands(), self.command_rules())
     }
@@ -94,7 +96,7 @@ impl User {
         text
     }
 
-    /// Its passwords as hexadecimal digits of their hashes.
+    /// Returns the hashes of the user's passwords, in hexadecimal.
     pub fn password_hashes(&self) -> impl Iterator<Item = String> {
         self.passwords.iter().map(|hash| {
             let mut text = String::new();
@@ -103,7 +105,7 @@ impl User {
         })
     }
 
-    /// Its rights to queues.
+    /// Returns the rules for the user's queue permissions.
     pub fn queue_rules(&self) -> impl Iterator<Item = String> {
         self.queues.iter().map(|rule| {
             let right = match rule.right {
@@ -115,12 +117,13 @@ impl User {
         })
     }
 
-    /// Its commands.
+    /// Returns the rules for the user's command permissions.
     pub fn command_rules(&self) -> String {
         self.write_commands(|spec| self.commands.contains(Form::main(spec)), |form| form.name.to_owned())
     }
 
-    /// `+@all` or `-@all`, then the commands that differ from it as a whole, each followed by its forms that differ again.
+    /// Formats command rules: `+@all` or `-@all`, then each command that differs from that default, followed
+    /// by its forms that differ from the command.
     pub(super) fn write_commands(
         &self,
         is_allowed: impl Fn(&CommandSpec) -> bool,
@@ -141,7 +144,7 @@ impl User {
         text
     }
 
-    /// The flags that ACL GETUSER tells.
+    /// Returns the flags that ACL GETUSER shows.
     pub fn flags(&self) -> Vec<&'static str> {
         let mut flags = vec![if self.is_on { "on" } else { "off" }];
         flags.extend(self.needs_no_password.then_some("nopass"));
@@ -149,7 +152,8 @@ impl User {
     }
 }
 
-/// Files and other nodes get rules as text with blanks between them: a blank inside of one would begin another.
+/// Checks that a pattern or name is UTF-8 without whitespace or NUL. Rules are stored and replicated as
+/// space-separated text, so a space would inject another rule.
 pub(super) fn one_word(bytes: &[u8]) -> Result<&[u8], String> {
     let has_blank = bytes.iter().any(|byte| byte.is_ascii_whitespace() || *byte == 0);
     if has_blank || std::str::from_utf8(bytes).is_err() {

@@ -1,4 +1,4 @@
-//! Users as nodes.conf stores them and nodes send them to each other.
+//! The form in which ACL users are stored in `nodes.conf` and sent between nodes.
 //!
 //! The text is a list of rules with categories expanded. Nodes before 0.2.0 know no subcommands: they disable a user
 //! whose rules contain `|`, and skip unknown commands made of letters. So each command is first allowed or denied
@@ -14,8 +14,8 @@ impl User {
         format!("{} {commands}", self.rules_without_commands())
     }
 
-    /// Reads [`User::stored_rules`], perhaps of a later version. Commands that this version lacks mean nothing
-    /// here. Any other rule that it cannot read might take something away, so such a user may do nothing.
+    /// Parses [`User::stored_rules`], possibly of a later version. Unknown commands are ignored. Any other
+    /// unknown rule might be a restriction, so it yields a user without any permission.
     pub(super) fn of_stored_rules(name: &[u8], rules: &[u8]) -> User {
         let mut user = User::new(name);
         for rule in rules.split(|byte| *byte == b' ') {
@@ -32,8 +32,8 @@ impl User {
         user
     }
 
-    /// Whether allowing the whole command gives no more than the user has. Users without CONFIG can use only the
-    /// `@connection` subcommands of CLIENT and ACL, at any node.
+    /// Returns whether allowing the whole command grants no more than the user has. On every version, users
+    /// without CONFIG can use only the `@connection` subcommands of CLIENT and ACL.
     fn is_allowed_at_older_nodes(&self, spec: &CommandSpec) -> bool {
         let is_guarded = matches!(spec.name, "client" | "acl") && !self.is_operator();
         let mut usable = Form::all_of(spec).iter().filter(|form| !is_guarded || form.is_in("connection"));

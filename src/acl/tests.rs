@@ -1,4 +1,4 @@
-//! Rules, what they allow, and that they read back.
+//! Tests of ACL rules: what they allow, and that they survive printing and parsing.
 
 use proptest::prelude::*;
 
@@ -20,7 +20,7 @@ fn may(rules: &str, queue: &str, right: Right) -> bool {
 }
 
 #[test]
-fn a_right_to_some_queues_is_none_to_others() {
+fn a_queue_permission_covers_only_matching_queues() {
     use Right::{Both, Read, Write};
     assert!(may("~tenant1.*", "tenant1.mail", Both) && !may("~tenant1.*", "tenant2.mail", Read));
     assert!(!may("~tenant1.*", "Tenant1.mail", Read), "letters count as they are");
@@ -30,7 +30,7 @@ fn a_right_to_some_queues_is_none_to_others() {
             && !may("%R~in %W~out", "out", Read)
     );
     assert!(may("%R~q* %W~q", "q", Both) && !may("%R~q* %W~q", "q1", Both));
-    // Names that stand for many.
+    // A name that ends with a star stands for all queues with that prefix.
     assert!(
         may("~a.*", "a.*", Both)
             && may("~a.*", "a.b.*", Both)
@@ -52,7 +52,7 @@ fn a_new_user_may_do_nothing_and_the_default_user_everything() {
 }
 
 #[test]
-fn passwords_are_right_or_wrong_and_kept_as_hashes() {
+fn passwords_are_verified_and_stored_as_hashes() {
     let users = users("ann", "on >one >two");
     let right = |name: &[u8], password: &[u8]| users.verify(name, password, Some(b"all")).is_some();
     assert!(right(b"ann", b"one") && right(b"ann", b"two") && right(b"default", b"all"));
@@ -63,7 +63,7 @@ fn passwords_are_right_or_wrong_and_kept_as_hashes() {
 }
 
 #[test]
-fn every_command_has_a_purpose_and_workers_need_no_right_of_operators() {
+fn each_command_has_one_main_category_and_workers_need_no_admin_permission() {
     let is_in = |name: &str, category: &str| {
         commands_of(category.as_bytes()).expect("it is one").any(|spec| spec.name == name)
     };
@@ -126,7 +126,7 @@ fn rule() -> impl Strategy<Value = String> {
 
 proptest! {
     #[test]
-    fn what_a_file_says_makes_the_same_users(
+    fn users_round_trip_through_the_acl_file_and_stored_rules(
         ann in prop::collection::vec(rule(), 0..12), default in prop::collection::vec(rule(), 0..6),
     ) {
         let mut users = Users::default();

@@ -1,4 +1,7 @@
-//! What each request does to which queues.
+//! The ACL permissions that each request needs: which queues it reads or writes, or whether it needs an
+//! operator.
+//!
+//! `User::may` checks them. The *shell* is the network layer around the engine.
 
 use super::command_set::Form;
 use crate::command::internal::{ShellCommand, lookup};
@@ -8,10 +11,10 @@ use crate::engine::{
 };
 use crate::types::{Args, JobId};
 
-/// What a user may do to a queue.
+/// A permission on a queue.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Right {
-    /// Fetch, end and look at its jobs: `%R~`.
+    /// Fetch, end and inspect its jobs: `%R~`.
     Read,
     /// Add jobs to it: `%W~`.
     Write,
@@ -19,20 +22,20 @@ pub enum Right {
     Both,
 }
 
-/// What a request needs.
+/// A permission that a request needs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Need<'a> {
-    /// A right to a queue, or with `*` at the end to all whose names begin so.
+    /// A permission on a queue or, if the name ends with `*`, on all queues with that prefix.
     Queue(&'a [u8], Right),
-    /// A right to the queue that a job is in.
+    /// A permission on the queue that a job is in.
     Job(JobId, Right),
-    /// All rights to all queues: it tells of them or changes them, whatever their names are.
+    /// All permissions on all queues, because the request reveals or changes queues of any name.
     AllQueues,
-    /// All rights to all queues, and to CONFIG: it is about the server itself, or about other users.
+    /// All permissions on all queues, and CONFIG, because the request concerns the server or other users.
     Operator,
 }
 
-/// Tells all that a request needs.
+/// Calls `see` with each permission that a request needs.
 pub fn needs<'a>(request: &'a Request<'a>, see: &mut dyn FnMut(Need<'a>)) {
     let mut jobs = |ids: &crate::types::ArgList<'a>, right| {
         ids.iter().filter_map(|id| JobId::parse(id).ok()).for_each(|id| see(Need::Job(id, right)));
@@ -85,9 +88,9 @@ pub fn needs<'a>(request: &'a Request<'a>, see: &mut dyn FnMut(Need<'a>)) {
         Request::Topic(topic, _) => needs_of_topic(topic, see),
         Request::JScan(scan) => match (scan.queue, &scan.filter) {
             (Some(queue), _) => see(Need::Queue(queue, Right::Read)),
-            // The cursor would tell whether jobs of others pass the filter.
+            // The cursor would reveal whether other users' jobs match the filter.
             (None, Some(_)) => see(Need::Queue(b"*", Right::Read)),
-            // The shell takes out of the reply what is not the user's, as it does for QSCAN.
+            // The shell filters the reply by the user's permissions, as it does for QSCAN.
             (None, None) => {}
         },
         Request::QScan(_) => {}
@@ -96,7 +99,7 @@ pub fn needs<'a>(request: &'a Request<'a>, see: &mut dyn FnMut(Need<'a>)) {
         }
         Request::Cron(cron) => needs_of_cron(cron, see),
         Request::AskPiece(_) | Request::AskPages(_) | Request::FindQueues(_) => see(Need::AllQueues),
-        // The cursor of this scan is made of the name of a queue.
+        // The cursor of this scan is derived from a queue's name.
         Request::Global(Global::Scan { .. }) => see(Need::Queue(b"*", Right::Read)),
         Request::Hello => {}
         Request::Cluster(_) | Request::FlushAll => see(Need::Operator),
@@ -111,7 +114,8 @@ pub(crate) fn needs_of_cron<'a>(request: &'a CronRequest<'a>, see: &mut dyn FnMu
     schedule_of(request).into_iter().for_each(|(name, right)| see(Need::Queue(name, right)));
 }
 
-/// The schedule that a request names, and the right that it needs to its name and to its present queue.
+/// Returns the schedule that a request names, and the permission that it needs on both the schedule's name
+/// and its current queue.
 pub(crate) fn schedule_of<'a>(request: &CronRequest<'a>) -> Option<(&'a [u8], Right)> {
     match request {
         CronRequest::List => None,
@@ -148,7 +152,7 @@ pub(crate) fn needs_of_qconf<'a>(request: &'a QConf<'a>, see: &mut dyn FnMut(Nee
 
 pub(crate) fn needs_of_topic<'a>(request: &TopicRequest<'a>, see: &mut dyn FnMut(Need<'a>)) {
     match request {
-        // Jobs that others add go to the queue, and no longer to workers of the topic.
+        // A binding diverts the jobs that other users add from the topic's workers to the queue.
         TopicRequest::Bind { topic, queue, .. } | TopicRequest::Unbind { topic, queue } => {
             see(Need::Queue(topic, Right::Both));
             see(Need::Queue(queue, Right::Write));
@@ -159,17 +163,18 @@ pub(crate) fn needs_of_topic<'a>(request: &TopicRequest<'a>, see: &mut dyn FnMut
     }
 }
 
-/// What MOVE does to other queues than the one it takes jobs from.
+/// Returns the permission that MOVE needs on the destination queues.
 pub(crate) fn moved_into<'a>(what: &MoveJobs<'a>) -> Option<Need<'a>> {
     match what {
         MoveJobs::Start { to: Some(to), .. } => Some(Need::Queue(to, Right::Write)),
-        // Each goes back to where it came from. The shell narrows this to the queues whose dead letters go there.
+        // Each job returns to its original queue. The shell narrows this need to the queues that send their
+        // dead letters to the source queue.
         MoveJobs::Start { to: None, .. } => Some(Need::AllQueues),
         MoveJobs::State | MoveJobs::Stop => None,
     }
 }
 
-/// What a command of the shell needs, if it needs anything.
+/// Returns the permission that a shell command needs in addition to the command itself, if any.
 pub fn shell_needs(command: ShellCommand, args: &Args<'_>) -> Option<Need<'static>> {
     let unless_own = |name: &[u8]| {
         let is_own = lookup(name).is_some_and(|spec| Form::of_request(spec, args.iter()).is_in("connection"));

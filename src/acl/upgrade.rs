@@ -1,7 +1,8 @@
-//! Users that a version before 0.2.0 stored. There, `@read` and `@write` followed the flags of COMMAND, and
-//! `@connection` had all of CLIENT and ACL.
+//! Migrates the ACL users that a version before 0.2.0 stored. In those versions, `@read` and `@write`
+//! followed the flags of COMMAND, and `@connection` included all of CLIENT and ACL.
 //!
-//! Stored rules name commands, not categories. Only the ACL file can tell that a right came from a category.
+//! Stored rules name commands, not categories. Only the ACL file shows that a permission came from a
+//! category.
 
 use super::category::members;
 use super::command_set::{CommandSet, Form};
@@ -28,7 +29,8 @@ pub(crate) fn migrate_file_users(text: &[u8], last_read: &UserRules, current: &U
         };
         let Some(mut user) = current.get(name).map(|user| User::clone(user)) else { return false };
         let line = User::of_stored_rules(name, rules);
-        // Rewriting a user could override a change that this node has missed, so rights without effect stay.
+        // Rewriting a user could override a change that this node has missed, so permissions without effect
+        // stay.
         let has_effect = |form: &Form| user.is_operator() || !matches!(form.spec.name, "client" | "acl");
         let dropped =
             Form::all().filter(|form| stored.commands.contains(form) && !line.commands.contains(form));
@@ -41,7 +43,8 @@ pub(crate) fn migrate_file_users(text: &[u8], last_read: &UserRules, current: &U
 }
 
 impl User {
-    /// Whether it has everything that `+@read` gave before 0.2.0, but neither `+@all` nor `+@admin`.
+    /// Returns whether the user has everything that `+@read` gave before 0.2.0, but neither `+@all` nor
+    /// `+@admin`.
     pub(crate) fn has_earlier_read_category(&self) -> bool {
         let has = |category: &[u8]| {
             earlier_members(category).all(|spec| self.commands.includes(CommandSet::of(spec)))
@@ -60,7 +63,7 @@ fn earlier_members(category: &[u8]) -> impl Iterator<Item = &'static CommandSpec
     })
 }
 
-/// The file with each category replaced by the commands that it had.
+/// Returns the ACL file with each category replaced by the commands that it had before 0.2.0.
 fn with_earlier_categories(text: &[u8]) -> Vec<u8> {
     let mut expanded = Vec::new();
     for piece in text.split_inclusive(u8::is_ascii_whitespace) {

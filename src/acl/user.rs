@@ -1,4 +1,5 @@
-//! One user.
+//! An ACL user, and the checks of its permissions for commands and queues. `rules.rs` parses and prints its
+//! rules.
 
 use std::fmt;
 
@@ -10,12 +11,12 @@ use crate::command::internal::{CommandSpec, Runs, ShellCommand};
 use crate::engine::internal::Restriction;
 use crate::types::{Args, JobId, glob};
 
-/// A user and what it may do.
+/// A user with its passwords and permissions.
 #[derive(Clone, PartialEq, Eq)]
 pub struct User {
     pub(super) name: Vec<u8>,
     pub(super) is_on: bool,
-    /// Any password is right.
+    /// Whether any password is accepted (`nopass`).
     pub(super) needs_no_password: bool,
     pub(super) passwords: Vec<PasswordHash>,
     pub(super) commands: CommandSet,
@@ -25,28 +26,28 @@ pub struct User {
 /// SHA-256 of a password.
 pub(super) type PasswordHash = [u8; 32];
 
-/// A right to the queues that match a pattern.
+/// A permission on the queues that match a glob pattern.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct QueueRule {
     pub(super) pattern: Vec<u8>,
     pub(super) right: Right,
 }
 
-/// Why a user may not do something.
+/// The permission that a user lacks.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Denied {
-    /// Not this command.
+    /// The user may not run this command.
     Command(&'static str),
-    /// Not with this queue.
+    /// The user may not access this queue.
     Queue(Vec<u8>),
-    /// It takes all rights to all queues.
+    /// The request needs all permissions on all queues.
     AllQueues,
-    /// It takes an operator.
+    /// The request needs an operator.
     Operator,
 }
 
 impl Denied {
-    /// What the user is told, in the words of Redis where it has some.
+    /// Returns the error text, which matches that of Redis where Redis has one.
     pub fn text(&self, user: &User) -> String {
         match self {
             Denied::Command(name) => {
@@ -64,7 +65,7 @@ impl Denied {
     }
 }
 
-/// Not for logs: the hashes of short passwords can be turned back.
+/// Shows only the name, because the hashes of short passwords can be cracked and must not reach a log.
 impl fmt::Debug for User {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "User({})", String::from_utf8_lossy(&self.name))
@@ -76,7 +77,7 @@ pub(super) fn hash(password: &[u8]) -> PasswordHash {
 }
 
 impl User {
-    /// A user as `ACL SETUSER name` makes it: switched off, without any right.
+    /// Creates a user as `ACL SETUSER name` does: disabled, and without any permission.
     pub(super) fn new(name: &[u8]) -> User {
         User {
             name: name.to_vec(),
@@ -88,7 +89,8 @@ impl User {
         }
     }
 
-    /// The user of connections that name none: everybody may do everything until somebody says otherwise.
+    /// Creates the initial `default` user, which needs no password and may do everything. Connections use it
+    /// until they authenticate as another user.
     pub(super) fn default_user() -> User {
         let all = QueueRule { pattern: b"*".to_vec(), right: Right::Both };
         User {
@@ -100,27 +102,28 @@ impl User {
         }
     }
 
-    /// Its name.
+    /// Returns the user's name.
     pub fn name(&self) -> &[u8] {
         &self.name
     }
 
-    /// Whether it may do everything, so that nothing need be asked any more.
+    /// Returns whether the user may do everything, so that further checks can be skipped.
     pub fn is_unrestricted(&self) -> bool {
         self.is_on && self.commands == CommandSet::ALL && self.has_all_queues()
     }
 
-    /// Whether a command is among its commands. Single subcommands may be exceptions.
+    /// Checks that the user may run a command. Individual subcommands may have other permissions.
     pub(crate) fn may_run_command(&self, spec: &CommandSpec) -> Result<(), Denied> {
         self.may_run_form(Form::main(spec))
     }
 
-    /// The same for a name such as `cron|list`, which must exist.
+    /// Checks that the user may run a command or subcommand such as `cron|list`, which must exist.
     pub(crate) fn may_run_named(&self, name: &str) -> Result<(), Denied> {
         self.may_run_form(Form::named(name.as_bytes()).expect("callers name commands that exist"))
     }
 
-    /// Checks all that a request's command and subcommand decide. Its queues are checked once it is parsed.
+    /// Checks the permissions that depend only on a request's command and subcommand. Its queues are checked
+    /// after parsing.
     pub(crate) fn may_send(&self, spec: &CommandSpec, args: &Args<'_>) -> Result<(), Denied> {
         self.may_run_form(Form::of_request(spec, args.iter()))?;
         match spec.runs {
@@ -140,17 +143,18 @@ impl User {
         Err(Denied::Command(if self.commands.has_part_of(form.spec) { form.name } else { form.spec.name }))
     }
 
-    /// Whether it has all queues and CONFIG SET, be it switched on or not.
+    /// Returns whether the user has all queues and CONFIG SET, even if it is disabled.
     pub(super) fn is_operator(&self) -> bool {
         self.has_all_queues() && Form::named(b"config|set").is_some_and(|form| self.commands.contains(form))
     }
 
-    /// Whether it may fetch and look at the jobs of a queue; with `*`, of all.
+    /// Returns whether the user may fetch and inspect the jobs of a queue, or of all queues for `*`.
     pub fn may_read(&self, queue: &[u8]) -> bool {
         self.may_use(queue, Right::Read).is_ok()
     }
 
-    /// Whether it is a user of a tenant: one of its patterns lies within the tenant's queues. Those who have all queues belong to none.
+    /// Returns whether the user belongs to a tenant, because one of its patterns lies within the tenant's
+    /// queues. A user with all queues belongs to no tenant.
     pub fn belongs_to(&self, tenant: &[u8]) -> bool {
         let is_within = |rule: &QueueRule| {
             tenant
@@ -160,15 +164,17 @@ impl User {
         self.queues.iter().any(is_within) && !self.has_all_queues()
     }
 
-    /// Whether it still has each right that it had as `earlier`.
+    /// Returns whether the user still has every permission that it had as `earlier`.
     pub fn has_kept_rights_of(&self, earlier: &User) -> bool {
         let has_queues =
             self.has_all_queues() || earlier.queues.iter().all(|rule| self.queues.contains(rule));
         self.is_on && self.commands.includes(earlier.commands) && has_queues
     }
 
-    /// Whether it has what a request needs. `queue_of` tells where a job is. A job whose queue is not known is no reason to
-    /// refuse, since workers name jobs that are just over: the caller must leave such jobs out.
+    /// Checks one need of a request. `queue_of` looks up a job's queue.
+    ///
+    /// A job with an unknown queue passes, because workers name jobs that have just ended. The caller must
+    /// leave such jobs out of the request.
     pub fn may(
         &self,
         need: Need<'_>,
@@ -193,12 +199,12 @@ impl User {
         if may { Ok(()) } else { Err(Denied::Queue(queue.to_vec())) }
     }
 
-    /// The patterns of its queues.
+    /// Returns the user's queue patterns.
     pub(crate) fn patterns(&self) -> impl Iterator<Item = &[u8]> {
         self.queues.iter().map(|rule| rule.pattern.as_slice())
     }
 
-    /// What the engine checks the user's background work against.
+    /// Returns the restriction against which the engine checks the user's background work.
     pub(crate) fn restriction(&self) -> Restriction {
         let writable = self.queues.iter().filter(|rule| rule.gives(Right::Write));
         Restriction {
@@ -207,7 +213,7 @@ impl User {
         }
     }
 
-    /// Whether it has all rights to all queues.
+    /// Returns whether the user has all permissions on all queues.
     pub fn has_all_queues(&self) -> bool {
         self.may_use(b"*", Right::Both).is_ok()
     }
@@ -218,12 +224,12 @@ impl QueueRule {
         self.right == Right::Both || self.right == right
     }
 
-    /// Whether a queue matches. A name that ends with a star stands for all that begin so, and these match only if the pattern
-    /// says nothing about what follows.
+    /// Returns whether the pattern matches a queue. A name that ends with a star stands for all queues with
+    /// that prefix, and is covered only by a pattern that is a literal prefix of it, followed by a star.
     fn covers(&self, queue: &[u8]) -> bool {
-        let Some(beginning) = queue.strip_suffix(b"*") else { return glob::matches(&self.pattern, queue) };
-        let Some(own) = self.pattern.strip_suffix(b"*") else { return false };
-        let is_plain = !own.iter().any(|byte| b"*?[\\".contains(byte));
-        is_plain && beginning.starts_with(own)
+        let Some(queue_prefix) = queue.strip_suffix(b"*") else { return glob::matches(&self.pattern, queue) };
+        let Some(rule_prefix) = self.pattern.strip_suffix(b"*") else { return false };
+        let is_plain = !rule_prefix.iter().any(|byte| b"*?[\\".contains(byte));
+        is_plain && queue_prefix.starts_with(rule_prefix)
     }
 }

@@ -1,4 +1,5 @@
-//! All users of a server, the file that holds them, and what was denied lately.
+//! The table of a server's ACL users: authentication, the ACL file format, and the log of recent denials (ACL
+//! LOG).
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -11,9 +12,9 @@ use crate::types::text::{self, TextError};
 
 /// How many denials are remembered.
 const LOG_LEN: usize = 128;
-/// The same denial again within this time is counted, not remembered once more.
-const LOG_SAME: u64 = 60_000;
-/// How much of a name a denial keeps: clients choose how long names are.
+/// A repeated denial within this many milliseconds increments the count of the existing entry.
+const LOG_MERGE_WINDOW_MS: u64 = 60_000;
+/// The longest name in a log entry. Names are truncated because clients control their length.
 const LOG_NAME_LEN: usize = 512;
 const DEFAULT: &[u8] = b"default";
 
@@ -24,27 +25,27 @@ pub struct Users {
     log: VecDeque<LogEntry>,
 }
 
-/// Who somebody has proved to be.
+/// The result of a successful authentication.
 #[derive(Clone, Debug)]
 pub enum Verified {
-    /// A user with a password.
+    /// The client has authenticated as this user.
     User(Arc<User>),
-    /// The default user, which has none: nothing was proved.
+    /// The default user needs no password, so the client has proved nothing.
     Anybody,
 }
 
-/// Something that was denied.
+/// An entry of the denial log.
 #[derive(Clone, Debug)]
 pub struct LogEntry {
-    /// How often.
+    /// How often the denial occurred.
     pub count: u64,
     /// `auth`, `command` or `key`.
     pub reason: &'static str,
     /// The command or the queue.
     pub object: Vec<u8>,
-    /// The user, as it called itself.
+    /// The user name that the client gave.
     pub username: Vec<u8>,
-    /// Where it came from.
+    /// The client's address.
     pub peer: String,
     /// When it was denied last.
     pub at: UnixMillis,
@@ -58,23 +59,24 @@ impl Default for Users {
 }
 
 impl Users {
-    /// Whether anything was said about users. If not, nobody need be asked who they are, but for the password.
+    /// Returns whether any user was added or changed. If not, only `requirepass` needs to be checked.
     pub fn are_told(&self) -> bool {
         self.users.len() > 1 || *self.default_user().as_ref() != User::default_user()
     }
 
-    /// The user of connections that have named none.
+    /// Returns the user of connections that have not named one.
     pub fn default_user(&self) -> &Arc<User> {
         self.users.get(DEFAULT).expect("it cannot be deleted")
     }
 
-    /// Whether connections are the default user without a password. `requirepass` is its password, too.
+    /// Returns whether connections get the default user without a password. `requirepass` counts as a
+    /// password of that user.
     pub fn is_open(&self, requirepass: Option<&[u8]>) -> bool {
         let default = self.default_user();
         requirepass.is_none() && default.is_on && default.needs_no_password
     }
 
-    /// The user with this name.
+    /// Returns the user with this name.
     pub fn get(&self, name: &[u8]) -> Option<&Arc<User>> {
         self.users.get(name)
     }
@@ -84,7 +86,7 @@ impl Users {
         self.users.values()
     }
 
-    /// Makes or changes a user. If one rule is wrong nothing changes.
+    /// Creates or changes a user. If any rule is invalid, nothing changes.
     pub fn set<'a>(&mut self, name: &[u8], rules: impl Iterator<Item = &'a [u8]>) -> Result<(), String> {
         let is_new = !self.users.contains_key(name);
         if name.is_empty() || one_word(name).is_err() || (is_new && has_unusual_space(name)) {
@@ -104,24 +106,28 @@ impl Users {
         Ok(())
     }
 
-    /// Removes a user. False if there is none, or it is the default user.
+    /// Removes a user. Returns false if there is no such user, or it is the default user.
     pub fn remove(&mut self, name: &[u8]) -> bool {
         name != DEFAULT && self.users.remove(name).is_some()
     }
 
-    /// Who this is, if the password is right. Takes as long for names that do not exist.
+    /// Authenticates a user. Hashes the password even for an unknown name, so that timing does not reveal
+    /// which users exist.
     pub fn verify(&self, name: &[u8], password: &[u8], requirepass: Option<&[u8]>) -> Option<Verified> {
         let given = hash(password);
         let user = self.users.get(name);
         let is_default = name == DEFAULT;
         let own = user.map_or(&[][..], |user| user.passwords.as_slice());
         let required = requirepass.filter(|_| is_default).map(hash);
-        let right = own.iter().chain(&required).fold(false, |right, known| right | is_same(known, &given));
+        let is_correct =
+            own.iter().chain(&required).fold(false, |found, known| found | constant_time_eq(known, &given));
         // A client may read the same secret as the server does for DISQUE_REQUIREPASS, but with its newline.
-        let right = right
-            | required.as_ref().is_some_and(|known| is_same(known, &hash(without_final_newline(password))));
+        let is_correct = is_correct
+            | required
+                .as_ref()
+                .is_some_and(|known| constant_time_eq(known, &hash(without_final_newline(password))));
         let user = user.filter(|user| user.is_on)?;
-        if right {
+        if is_correct {
             return Some(Verified::User(Arc::clone(user)));
         }
         match user.needs_no_password && required.is_none() {
@@ -131,19 +137,19 @@ impl Users {
         }
     }
 
-    /// A line for each user, as a file has them.
+    /// Formats the users as an ACL file, one per line.
     pub fn file(&self) -> String {
         let line =
             |user: &Arc<User>| format!("user {} {}\n", String::from_utf8_lossy(&user.name), user.rules());
         self.iter().map(line).collect()
     }
 
-    /// Takes the users of a file instead of those that there are. If one line is wrong nothing changes.
+    /// Replaces all users with those of an ACL file. If any line is invalid, nothing changes.
     pub fn load(&mut self, text: &[u8]) -> Result<(), String> {
         self.load_with_warnings(text).map(drop)
     }
 
-    /// The same, and returns what the operator should know about the file.
+    /// Like `load`, but also returns warnings for the operator.
     pub(crate) fn load_with_warnings(&mut self, file: &[u8]) -> Result<Vec<String>, String> {
         let file = plain_text(file).map_err(|error| error.to_string())?;
         let (mut loaded, mut defined_at, mut warnings) = (Users::default(), BTreeMap::new(), Vec::new());
@@ -169,7 +175,7 @@ impl Users {
                             "line {number} is not UTF-8, so clients may encode its password differently"
                         ));
                     }
-                    // Each line tells all about its user.
+                    // Each line defines its user completely.
                     loaded.users.insert(name.to_vec(), Arc::new(User::new(name)));
                     loaded.set(name, words)
                 }
@@ -184,26 +190,27 @@ impl Users {
         Ok(warnings)
     }
 
-    /// The rules of all users, as nodes store them and tell them each other. The default user has none until it is changed.
+    /// Returns the rules of all users in the form that nodes store and exchange. An unchanged default user is
+    /// omitted.
     pub fn rules(&self) -> UserRules {
         rules_of(self.iter())
     }
 
-    /// A copy of the default user and of those with these names, on which a change can be tried.
+    /// Copies the default user and those with these names, so that a change can be tried on the copy.
     pub(crate) fn copy_of<'a>(&self, names: impl Iterator<Item = &'a [u8]>) -> Users {
         let known =
             names.chain([DEFAULT]).filter_map(|name| Some((name.to_vec(), Arc::clone(self.get(name)?))));
         Users { users: known.collect(), log: VecDeque::new() }
     }
 
-    /// The table of these users.
+    /// Builds a table of these users, plus the default user if they do not include it.
     pub(crate) fn of(users: Vec<Arc<User>>) -> Users {
         let mut table = Users::default();
         table.users.extend(users.into_iter().map(|user| (user.name().to_vec(), user)));
         table
     }
 
-    /// Makes one user what it is in another table.
+    /// Copies one user from another table, or removes it if that table lacks it.
     pub(crate) fn copy_user(&mut self, name: &[u8], from: &Users) {
         match from.get(name) {
             Some(user) => self.users.insert(name.to_vec(), Arc::clone(user)),
@@ -211,19 +218,20 @@ impl Users {
         };
     }
 
-    /// Whether a file has only blank lines and comments.
+    /// Returns whether a file has only blank lines and comments.
     pub(crate) fn is_empty_file(file: &[u8]) -> bool {
         let is_blank = |line: &[u8]| matches!(line.trim_ascii_start(), [] | [b'#', ..]);
         plain_text(file).is_ok_and(|file| text::lines(&file).all(is_blank))
     }
 
-    /// Takes the users that these rules describe instead of those that there are.
+    /// Replaces all users with those that these stored rules describe.
     pub fn adopt(&mut self, rules: &UserRules) {
         self.users = Users::default().users;
         rules.iter().for_each(|(name, rules)| self.adopt_user(name, Some(rules)));
     }
 
-    /// Takes the stored rules of one user. Without rules it is removed, or reset if it is the default user.
+    /// Sets one user from its stored rules. Without rules the user is removed, or reset if it is the default
+    /// user.
     pub(crate) fn adopt_user(&mut self, name: &[u8], rules: Option<&[u8]>) {
         match rules
             .map(|rules| User::of_stored_rules(name, rules))
@@ -234,7 +242,7 @@ impl Users {
         };
     }
 
-    /// Remembers that something was denied.
+    /// Records a denial.
     pub fn log(&mut self, mut entry: LogEntry) {
         for name in [&mut entry.object, &mut entry.username] {
             name.truncate(LOG_NAME_LEN);
@@ -242,7 +250,7 @@ impl Users {
         }
         let is_same = |old: &LogEntry| {
             (old.reason, &old.object, &old.username) == (entry.reason, &entry.object, &entry.username)
-                && entry.at.since(old.at).0 < LOG_SAME
+                && entry.at.since(old.at).0 < LOG_MERGE_WINDOW_MS
         };
         let count = match self.log.iter().position(is_same).and_then(|at| self.log.remove(at)) {
             Some(old) => old.count + entry.count,
@@ -252,39 +260,39 @@ impl Users {
         self.log.truncate(LOG_LEN);
     }
 
-    /// What was denied, the latest first.
+    /// Returns the recorded denials, the latest first.
     pub fn denials(&self) -> impl Iterator<Item = &LogEntry> {
         self.log.iter()
     }
 
-    /// Forgets what was denied.
+    /// Clears the denial log.
     pub fn forget_denials(&mut self) {
         self.log.clear();
     }
 }
 
 fn rules_of<'a>(users: impl Iterator<Item = &'a Arc<User>>) -> UserRules {
-    let untold = User::default_user();
-    let told = users.filter(|user| ***user != untold);
-    told.map(|user| (user.name().into(), user.stored_rules().into_bytes().into())).collect()
+    let unchanged_default = User::default_user();
+    let changed = users.filter(|user| ***user != unchanged_default);
+    changed.map(|user| (user.name().into(), user.stored_rules().into_bytes().into())).collect()
 }
 
-/// An ACL file in UTF-8, with plain spaces and LF.
+/// Normalizes an ACL file to UTF-8 with plain spaces and LF.
 pub(super) fn plain_text(file: &[u8]) -> Result<Vec<u8>, TextError> {
     Ok(text::with_plain_spaces(&text::normalize(file)?).into_owned())
 }
 
-/// Whether a word would be read differently from a file.
+/// Returns whether a word has a non-breaking or invisible space, which would not survive loading from a file.
 fn has_unusual_space(word: &[u8]) -> bool {
     std::str::from_utf8(word).is_ok_and(|word| word.contains(text::is_unusual_space))
 }
 
-/// Takes the same time whatever differs.
-fn is_same(a: &[u8; 32], b: &[u8; 32]) -> bool {
+/// Compares two hashes in constant time.
+fn constant_time_eq(a: &[u8; 32], b: &[u8; 32]) -> bool {
     std::hint::black_box(a.iter().zip(b).fold(0, |differing, (a, b)| differing | (a ^ b))) == 0
 }
 
-/// A secret without the line ending that `echo` and most editors add to it.
+/// Strips the line ending that `echo` and most editors add to a secret.
 pub(crate) fn without_final_newline(secret: &[u8]) -> &[u8] {
     secret.strip_suffix(b"\n").map_or(secret, |line| line.strip_suffix(b"\r").unwrap_or(line))
 }
