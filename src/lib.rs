@@ -2,27 +2,29 @@
 //!
 //! The modules, from the bottom up; ARCHITECTURE.md describes their dependencies.
 //!
-//! * [`types`]: leaf vocabulary: IDs, times, bodies, arguments, limits.
-//! * [`resp`]: bytes to client protocol values and back, incremental.
-//! * [`bus`]: what nodes tell each other, and the node table as text.
-//! * [`aof`]: what is kept on disk: records, frames, reading them back, the duties of the writer.
-//! * [`disk`]: the append-only file on a real disk: files, the lock, and the threads that wait for them.
-//! * [`engine`]: the state machine. No I/O, no clock, no entropy.
-//! * [`command`]: the command table; arguments to requests, replies to RESP.
-//! * [`config`]: the parameter table; file, command line, CONFIG.
-//! * [`admin`]: what operators look at: INFO, SLOWLOG, LATENCY, statistics.
-//! * [`net`]: the event loop, connections, signals: everything that touches the world.
-//! * [`client`]: a client of the server for programs in Rust.
+//! * [`types`]: the basic types: IDs, times, bodies, arguments, limits.
+//! * [`resp`]: the incremental codec of the client protocol.
+//! * [`bus`]: the codec of the messages between nodes, and the format of the node table.
+//! * [`aof`]: the format of the append-only file (AOF), and the logic that writes and loads it.
+//! * [`disk`]: the AOF on a real disk: files, the lock, and the I/O threads.
+//! * [`engine`]: the deterministic state machine, which uses no I/O, clock or system entropy.
+//! * [`command`]: the command table, which parses requests and encodes replies.
+//! * [`acl`]: users and their permissions.
+//! * [`config`]: the parameter table, for the configuration file, the command line and CONFIG.
+//! * [`admin`]: INFO, SLOWLOG, LATENCY and statistics.
+//! * [`net`]: the event loop, connections and signals.
+//! * [`client`]: a client library for Rust programs.
 //! * [`cli`]: the command line client `disque`.
-//! * [`check`]: the program `disque-check-aof`: verifies, repairs and converts append-only files.
-//! * [`benchmark`]: the program `disque-benchmark`: load for this server and for Redis, and what it costs them.
+//! * [`check`]: the program `disque-check-aof`, which verifies, repairs and converts append-only files.
+//! * [`benchmark`]: the program `disque-benchmark`, a load generator for this server and for Redis.
 //!
-//! `types`, `resp` and `client` are always there. The feature `tools` adds `cli` and `benchmark`, the feature `server` all
-//! others; both are on unless a program that only uses the client says `default-features = false`.
+//! `types`, `resp` and `client` are always built. The feature `tools` adds `cli` and `benchmark`, and the
+//! feature `server` adds all others. Both are default features, which a program that only uses the client can
+//! turn off with `default-features = false`.
 
 #![cfg_attr(
     not(all(feature = "server", feature = "tools")),
-    allow(dead_code, reason = "the rooms that are left out would use them")
+    allow(dead_code, reason = "the modules that are left out would use them")
 )]
 #![cfg_attr(not(feature = "internals"), allow(unreachable_pub, reason = "`internals` would export them"))]
 #![cfg_attr(
@@ -62,7 +64,8 @@ pub mod resp;
 pub mod tunnel;
 pub mod types;
 
-/// The core, for this package's own tests and tools. Unsupported: it changes in any release.
+/// The server's internal types, for this package's own tests and tools. Unsupported: they may change in any
+/// release.
 #[cfg(all(feature = "server", feature = "internals"))]
 #[doc(hidden)]
 pub mod internals {
@@ -73,7 +76,7 @@ pub mod internals {
     pub use crate::engine::internal::*;
 }
 
-/// The examples in Rust of the documents for users, which the tests compile.
+/// Includes the user documentation, so that its Rust examples are compiled as doctests.
 #[cfg(doctest)]
 mod documents {
     #[doc = include_str!("../README.md")]

@@ -1,4 +1,4 @@
-//! The load generator: parses arguments, calls the library.
+//! The entry point of the load generator `disque-benchmark`. The library's `benchmark` module implements it.
 
 fn main() -> std::process::ExitCode {
     disque::benchmark::run()

@@ -1,4 +1,5 @@
-//! Verifies, repairs and converts append-only files: calls the library.
+//! The entry point of `disque-check-aof`, which verifies, repairs and converts append-only files. The
+//! library's `check` module implements it.
 
 use std::io;
 use std::process::ExitCode;

@@ -1,4 +1,5 @@
-//! The server: parses arguments, calls the library.
+//! The entry point of `disque-server`. It parses the configuration, and runs the event loop of the library's
+//! `net` module.
 
 use std::process::ExitCode;
 

@@ -1,4 +1,4 @@
-//! The command line client: parses arguments, calls the library.
+//! The entry point of the command line client `disque`. The library's `cli` module implements it.
 
 fn main() -> std::process::ExitCode {
     disque::cli::run()
