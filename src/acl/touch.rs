@@ -76,7 +76,7 @@ pub fn needs<'a>(request: &'a Request<'a>, see: &mut dyn FnMut(Need<'a>)) {
         Request::QConf(request) => needs_of_qconf(request, see),
         Request::Move { from, what, .. } => {
             see(Need::Queue(from, Right::Both));
-            moved_into(what).into_iter().for_each(see);
+            need_of_move_target(what).into_iter().for_each(see);
         }
         Request::ReadKept(read) => see(Need::Queue(read.queue, Right::Read)),
         Request::Replay { queue, what, .. } => {
@@ -164,7 +164,7 @@ pub(crate) fn needs_of_topic<'a>(request: &TopicRequest<'a>, see: &mut dyn FnMut
 }
 
 /// Returns the permission that MOVE needs on the destination queues.
-pub(crate) fn moved_into<'a>(what: &MoveJobs<'a>) -> Option<Need<'a>> {
+pub(crate) fn need_of_move_target<'a>(what: &MoveJobs<'a>) -> Option<Need<'a>> {
     match what {
         MoveJobs::Start { to: Some(to), .. } => Some(Need::Queue(to, Right::Write)),
         // Each job returns to its original queue. The shell narrows this need to the queues that send their

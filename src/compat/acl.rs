@@ -2,7 +2,7 @@
 
 use super::command::{CommandSpec, ShellCommand};
 use super::engine::Request;
-use crate::acl::touch::{moved_into, needs_of_cron, needs_of_qconf, needs_of_topic};
+use crate::acl::touch::{need_of_move_target, needs_of_cron, needs_of_qconf, needs_of_topic};
 use crate::acl::{Denied, Need, Right, User, internal};
 use crate::engine::{Global, KeyRequest, OnceAdded, ReplayJobs};
 use crate::types::{Args, JobId};
@@ -65,7 +65,7 @@ pub fn needs<'a>(request: &'a Request<'a>, see: &mut dyn FnMut(Need<'a>)) {
         Request::QConf(request) => needs_of_qconf(request, see),
         Request::Move { from, what } => {
             see(Need::Queue(from, Right::Both));
-            moved_into(what).into_iter().for_each(see);
+            need_of_move_target(what).into_iter().for_each(see);
         }
         Request::ReadKept(read) => see(Need::Queue(read.queue, Right::Read)),
         Request::Replay { queue, what } => {
