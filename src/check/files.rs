@@ -314,11 +314,11 @@ fn repair(path: &Path, report: &Report, terminal: &mut Terminal<'_>) -> io::Resu
         )));
     }
     // A running server would keep appending at an offset that is no longer the end of the file.
-    let _lock = if one_file {
-        None
-    } else {
-        Some(Lock::take(&dir.join(Names::new(&name).lock())).map_err(io::Error::other)?)
-    };
+    let lock =
+        dir.join(Names::of_file(&name).filter(|_| one_file).unwrap_or_else(|| Names::new(&name)).lock());
+    // A file that was copied elsewhere has no lock beside it, and gets none.
+    let _lock =
+        (!one_file || lock.exists()).then(|| Lock::take(&lock)).transpose().map_err(io::Error::other)?;
     for (file, _) in damaged_files {
         let path = dir.join(file);
         match header_of(&path) {

@@ -26,6 +26,7 @@ mod bulky;
 mod bus;
 mod certificates;
 mod check_aof;
+mod check_aof_single;
 mod cli;
 mod cli_cluster;
 mod cli_live;
