@@ -217,17 +217,18 @@ fn read_file(path: &Path, terminal: &mut Terminal<'_>) -> io::Result<Report> {
     report.error = None;
     report.files.push((name.clone(), size));
     report.found.bytes = size;
-    let mut is_complete = false;
+    let (mut is_complete, mut owner_records) = (false, 0);
     let mut progress = Progress::new(terminal.progress, size);
     let header = walk(path, |at, item| {
         progress.at(at);
         match item {
             Item::Record(record) => {
-                is_complete = record == Record::End { records: report.found.records + report.found.unknown };
+                is_complete = record
+                    == Record::End { records: report.found.records + report.found.unknown + owner_records };
                 report.found.records += 1;
                 report.jobs.apply(&record);
             }
-            Item::Owner(_) => {}
+            Item::Owner(_) => owner_records += 1,
             Item::Unknown => report.found.unknown += 1,
             Item::Damaged(len) => {
                 report.found.add(Damage { file: name.clone(), at, len });

@@ -4,7 +4,7 @@ use std::fs::File;
 use std::os::unix::fs::FileExt as _;
 
 use crate::aof;
-use crate::spill::{add, join};
+use crate::spill::{add, join, rewrite};
 use crate::spill_faults::tool;
 use crate::support::Scratch;
 
@@ -24,4 +24,16 @@ fn a_log_that_a_server_writes_is_not_repaired() {
     let fixed = tool(dir.path(), &format!("--fix {log}"), "y\n");
     assert!(fixed.code != Some(0) && !fixed.stdout.contains("Successfully"), "{fixed:?}");
     assert_eq!(dir.path().join(&log).metadata().expect("it is there").len(), len);
+}
+
+#[test]
+fn a_base_with_ownership_records_is_valid() {
+    let dirs = [Scratch::new(), Scratch::new()];
+    let (first, mut producer) = join(dirs[0].path(), &[]);
+    let (_second, mut worker) = join(dirs[1].path(), &[&first]);
+    add(&mut producer, "q", 0..1, "REPLICATE 2");
+    worker.run("GETJOB FROM q");
+    rewrite(&mut worker);
+    let checked = tool(dirs[1].path(), &file_ending(&dirs[1], ".base"), "");
+    assert_eq!(checked.code, Some(0), "{checked:?}");
 }
