@@ -316,6 +316,54 @@ fn all_jobs_of_a_full_disk_can_fail_and_become_dead_letters() {
 }
 
 #[test]
+fn workers_empty_a_disk_that_is_full_of_chained_jobs() {
+    let Some(disk) = SmallDisk::mount("8m") else { return };
+    let (_server, mut client) = start(&disk, "");
+    while let Value::Array(_) =
+        client.run(&format!("ADDJOBS first 0 BODIES{}", format!(" {:01000}", 0).repeat(20)))
+    {}
+    while let ids @ [_, ..] = &ids_of(&client.run("GETJOB NOHANG COUNT 20 FROM first"))[..] {
+        let replies =
+            pipeline(&mut client, ids.iter().map(|id| format!("ACKJOB {id} THEN ADDJOB second x 0")));
+        assert_eq!(replies.iter().find(|reply| matches!(reply, Value::Error(_))).map(text), None);
+        let successors = ids_of(&client.run("GETJOB COUNT 20 FROM second"));
+        client.run(&format!("ACKJOB {}", successors.join(" ")));
+    }
+    assert_eq!(info_number(&mut client, "registered_jobs"), 0);
+}
+
+/// `docs/operations/sizing.md` gives the disk as four times the memory, 300 bytes for each job, and a margin.
+#[test]
+fn a_disk_holds_as_many_small_replicated_jobs_as_the_manual_says() {
+    const SIZE: u64 = 8 << 20;
+    let Some(disk) = SmallDisk::mount(&SIZE.to_string()) else { return };
+    for body in ["x".to_owned(), "x".repeat(100)] {
+        let dirs = [Scratch::new(), Scratch::new()];
+        let (small, mut client) = crate::spill::join(disk.path(), &[]);
+        let (second, _) = crate::spill::join(dirs[0].path(), &[&small]);
+        let (third, _) = crate::spill::join(dirs[1].path(), &[&small, &second]);
+        for server in [&small, &second, &third] {
+            server.connect().run("CONFIG SET maxmemory 1gb");
+        }
+        let batch = format!("ADDJOBS q 0 REPLICATE 3 BODIES{}", format!(" {body}").repeat(100));
+        while let Value::Array(_) = client.run(&batch) {}
+        let (jobs, memory) =
+            (info_number(&mut client, "registered_jobs"), info_number(&mut client, "mem_jobs"));
+        // The margin and the spare space of the lock file each take a 32nd of a small disk.
+        assert!(4 * memory + 300 * jobs + SIZE / 16 >= SIZE, "{jobs} jobs of {} bytes", body.len());
+        while let ids @ [_, ..] = &ids_of(&client.run("GETJOB NOHANG COUNT 100 FROM q"))[..] {
+            client.run(&format!("ACKJOB {}", ids.join(" ")));
+        }
+        assert_eq!(info(&mut client, "aof_last_write_status"), "ok");
+        kill(small);
+        fs::read_dir(disk.path())
+            .expect("it is mounted")
+            .flatten()
+            .for_each(|file| _ = fs::remove_file(file.path()));
+    }
+}
+
+#[test]
 fn results_that_a_full_disk_has_no_room_for_are_dropped() {
     fill_and_work("KEEP 1h", &["ACKJOB ID RESULT TEXT"], |_, _| {});
 }

@@ -42,6 +42,7 @@ mod cluster;
 mod crowd;
 mod emails;
 mod full_disk;
+mod full_memory;
 mod groups;
 mod guard;
 mod hardened;
