@@ -16,17 +16,17 @@ fn disque(args: &[&str]) -> Command {
 }
 
 /// Runs `disque --cluster` and returns its exit code and what it printed, both streams in a row.
-fn cluster(args: &[&str]) -> (Option<i32>, String) {
+pub fn cluster(args: &[&str]) -> (Option<i32>, String) {
     let Output { status, stdout, stderr } =
         disque(&[&["--cluster"], args].concat()).output().expect("the client runs");
     (status.code(), String::from_utf8_lossy(&[stdout, stderr].concat()).into_owned())
 }
 
-fn start<const N: usize>() -> [Server; N] {
+pub fn start<const N: usize>() -> [Server; N] {
     std::array::from_fn(|_| Server::start(&[]))
 }
 
-fn address(server: &Server) -> String {
+pub fn address(server: &Server) -> String {
     format!("127.0.0.1:{}", server.port)
 }
 
@@ -37,11 +37,11 @@ fn text(server: &Server, command: &str) -> String {
     }
 }
 
-fn members(server: &Server) -> usize {
+pub fn members(server: &Server) -> usize {
     text(server, "CLUSTER NODES").lines().count()
 }
 
-fn created(servers: &[Server]) {
+pub fn created(servers: &[Server]) {
     let addresses: Vec<_> = servers.iter().map(address).collect();
     let words: Vec<_> = ["create"].into_iter().chain(addresses.iter().map(String::as_str)).collect();
     let (code, output) = cluster(&words);

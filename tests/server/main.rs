@@ -19,6 +19,7 @@ mod aof_files;
 #[cfg(all(target_os = "linux", target_arch = "x86_64"))]
 mod aof_kill;
 mod attacks;
+mod attempts;
 mod backup;
 mod benchmark;
 mod budgets;
@@ -29,6 +30,7 @@ mod check_aof;
 mod check_aof_single;
 mod cli;
 mod cli_cluster;
+mod cli_cluster_repairs;
 mod cli_live;
 mod cli_prompt;
 mod cli_trouble;

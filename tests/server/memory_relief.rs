@@ -188,6 +188,16 @@ fn results_beyond_the_limit_evict_older_ones_or_are_refused() {
 }
 
 #[test]
+fn jobs_that_match_no_binding_are_counted() {
+    let server = Server::start(&[]);
+    let mut client = server.connect();
+    client.send(&["QBIND", "topic", "q", "WHERE", "BODY(n) = 1"]);
+    assert_eq!(client.reply(), Value::ok());
+    pipeline(&mut client, [r#"{"n":1}"#, r#"{"n":2}"#, "text"].map(|body| format!("ADDJOB topic {body} 0")));
+    assert_eq!((client.run("QLEN q"), info_number(&mut client, "jobs_unmatched")), (Value::Int(1), 2));
+}
+
+#[test]
 fn bodies_of_a_topic_are_shared_again_after_a_restart() {
     let dir = Scratch::new();
     let server = start_durable(dir.path());

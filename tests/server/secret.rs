@@ -163,10 +163,12 @@ fn secrets_come_from_the_environment_and_an_empty_one_stops_the_start() {
     let refused = finish(command(&dir, port, ""), b"");
     assert!(refused.stderr.contains("DISQUE_REQUIREPASS must hold a password"), "{refused:?}");
     let port = free_port();
-    let server = Server { port, child: command(&dir, port, "sesame").spawn().expect("it was built"), dir };
+    let server = Server { port, child: command(&dir, port, "sesame\n").spawn().expect("it was built"), dir };
     wait_until("it answers", || answers(server.child.id(), port));
     let mut client = server.connect();
     assert_eq!(client.run("AUTH sesame"), Value::ok());
+    client.send(&["AUTH", "sesame\n"]);
+    assert_eq!(client.reply(), Value::ok(), "a client may read the same secret as the server");
     assert_eq!(crate::acl::all_text(&client.run("CONFIG GET cluster-secret")), "cluster-secret (set)");
 }
 

@@ -43,6 +43,21 @@ fn expect_reported(dir: &Path, segment: &Path, fault: &str) {
 }
 
 #[test]
+fn a_segment_that_cannot_be_opened_is_named() {
+    let dir = Scratch::new();
+    backlog(dir.path(), 0);
+    let segment = segments(dir.path()).remove(0);
+    // Root can read any file, but not a link to itself.
+    fs::remove_file(&segment)
+        .and_then(|()| std::os::unix::fs::symlink(&segment, &segment))
+        .expect("it is ours");
+    let refused =
+        run_to_end(dir.path(), &["--port", "0", "--unixsocket", "socket", "--appendonly", "yes"], b"");
+    let name = segment.file_name().expect("it is a file").to_string_lossy();
+    assert!(refused.code == Some(1) && refused.stderr.contains(&*name), "{refused:?}");
+}
+
+#[test]
 fn no_replica_is_dropped_while_no_node_can_read_its_segments() {
     let dirs: [Scratch; 3] = std::array::from_fn(|_| Scratch::new());
     let (first, mut client) = join(dirs[0].path(), &[]);

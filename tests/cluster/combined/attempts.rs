@@ -37,6 +37,19 @@ fn all_holders_list_the_first_and_the_last_four_failures() {
 }
 
 #[test]
+fn takeovers_are_no_attempts() {
+    let mut net = cluster(5);
+    let id = net.add_job(0, "ADDJOB q b 0 REPLICATE 5");
+    for place in 0..2 {
+        fail(&mut net, place, "q", &format!("REASON e{place}"));
+        net.kill(place);
+        net.run(Millis(8000));
+    }
+    fail(&mut net, 2, "q", "REASON e2");
+    assert_eq!(history(&mut net, 3, &id), ["1 nack e0", "2 nack e1", "3 nack e2"]);
+}
+
+#[test]
 fn a_failure_keeps_its_time_through_a_restart_a_kill_and_a_drain() {
     each(["restart", "kill", "drain"], |event| {
         let mut net = cluster(3);

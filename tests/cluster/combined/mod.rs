@@ -23,6 +23,7 @@ mod queue_controls;
 mod rates_per_key;
 mod replay;
 mod retries;
+mod routing;
 mod successors;
 pub mod support;
 mod uncommitted;

@@ -149,6 +149,65 @@ fn a_disk_that_hangs_stops_neither_reading_nor_taking_nor_gossip() {
     }
 }
 
+/// Commands in the forms that store something. `ID` stands for a job, and `PEER` for the port of another node.
+const STORING: &[&str] = &[
+    "ADDJOB q x 0 REPLICATE 1 SYNC",
+    "NACK ID REASON why",
+    "ACKJOB ID RESULT done THEN ADDJOB next x 0 REPLICATE 1",
+    "PAUSE q out",
+    "PAUSE q all bcast FOR 1ms",
+    "QCONF SET q max-deliveries 3",
+    "QCONF DEL q",
+    "QBIND topic q",
+    "QUNBIND topic q",
+    "QPURGE next",
+    "CRON SET tick EVERY 1 QUEUE ticks BODY x",
+    "CRON DEL tick",
+    "ACL SETUSER ann on >secret +@all",
+    "ACL DELUSER ann",
+    "CLUSTER MEET 127.0.0.1 PEER",
+    "CLUSTER LEAVING yes",
+    "CLUSTER LEAVING no",
+    "CLUSTER SAVECONFIG",
+    "CONFIG SET appendfsync always",
+    "BGREWRITEAOF",
+    "INFO everything",
+];
+
+#[test]
+fn the_event_loop_makes_no_call_that_can_wait_for_a_disk() {
+    if !in_own_process("hang::the_event_loop_makes_no_call_that_can_wait_for_a_disk") {
+        return;
+    }
+    let (dir, other_dir) = (Scratch::new(), Scratch::new());
+    let (port, other_port) = (free_port(), free_port());
+    let other = spawn(other_dir.path(), arguments(other_port, "--appendonly no"));
+    trace(dir.path(), arguments(port, "--appendonly yes --maxmemory 4mb"), move |hang| {
+        let mut client = connect(port);
+        connect(other_port);
+        assert!(!hang.take_calls_of_loop().is_empty(), "the files are opened at startup");
+        let expect_no_call = |what: &str| assert_eq!(hang.take_calls_of_loop(), [""; 0], "{what}");
+        let job = id(&client.run("ADDJOB q x 0 REPLICATE 1"));
+        for command in STORING {
+            let reply = client.run(&command.replace("ID", &job).replace("PEER", &other_port.to_string()));
+            assert!(!matches!(reply, Value::Error(_)), "{command}: {reply:?}");
+            expect_no_call(command);
+        }
+        let body = "x".repeat(100_000);
+        (0..60).for_each(|_| _ = id(&client.run(&format!("ADDJOB large {body} 0 REPLICATE 1"))));
+        client.run("GETJOB COUNT 10 FROM large");
+        expect_no_call("spilling bodies, and reading them");
+        for spec in disque::internals::COMMANDS.iter().filter(|spec| spec.name != "shutdown") {
+            for arguments in ["", " q", " q 1"] {
+                let mut client = connect(port);
+                client.run(&format!("{}{arguments}", spec.name));
+            }
+            expect_no_call(spec.name);
+        }
+    });
+    other.end_now();
+}
+
 #[test]
 fn sync_waits_for_the_disk_of_another_node_and_makes_nobody_else_wait() {
     if !in_own_process("hang::sync_waits_for_the_disk_of_another_node_and_makes_nobody_else_wait") {

@@ -3,6 +3,7 @@
 use std::cell::RefCell;
 use std::path::Path;
 use std::process::{Child, Command, Stdio};
+use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use nix::sys::ptrace::{self, Options};
@@ -129,6 +130,11 @@ impl Traced {
             }
             match status {
                 WaitStatus::PtraceSyscall(thread) => {
+                    if thread == self.pid
+                        && let Some(call) = waits_for_a_disk(thread)
+                    {
+                        hang.calls_of_loop.lock().expect("no holder panics").push(call);
+                    }
                     let wanted = hang.call.load(Ordering::SeqCst);
                     if still.is_none() && wanted != 0 && touches_the_files(thread) == Some(wanted) {
                         still = Some(thread);
@@ -202,6 +208,7 @@ pub struct Hang {
     /// The call that does not return; 0: the disk answers.
     call: AtomicU64,
     hangs: AtomicBool,
+    calls_of_loop: Mutex<Vec<String>>,
 }
 
 impl Hang {
@@ -218,6 +225,11 @@ impl Hang {
         self.call.store(call, Ordering::SeqCst);
     }
 
+    /// The calls that could wait for a disk, which the event loop has made since the last look.
+    pub fn take_calls_of_loop(&self) -> Vec<String> {
+        std::mem::take(&mut self.calls_of_loop.lock().expect("no holder panics"))
+    }
+
     /// Whether a thread waits for the disk.
     pub fn hangs(&self) -> bool {
         self.hangs.load(Ordering::SeqCst)
@@ -229,10 +241,11 @@ impl Hang {
     }
 }
 
+/// What a call returns is "no such call" until it has been made.
+const NOT_YET: u64 = -38_i64 as u64;
+
 /// The call about the append-only file that a thread is about to make, if it is.
 fn touches_the_files(thread: Pid) -> Option<u64> {
-    // What a call returns is "no such call" until it has been made.
-    const NOT_YET: u64 = -38_i64 as u64;
     let regs = ptrace::getregs(thread).ok()?;
     if regs.rax != NOT_YET {
         return None;
@@ -247,6 +260,28 @@ fn touches_the_files(thread: Pid) -> Option<u64> {
     };
     let ours = name.contains("disque.aof") || (regs.orig_rax == 74 && name.contains("disque-test"));
     ours.then_some(regs.orig_rax)
+}
+
+/// Describes the call that a thread is about to make, if it names a path or an open file outside `/proc`, `/sys` and `/dev`.
+fn waits_for_a_disk(thread: Pid) -> Option<String> {
+    use nix::libc::*;
+    let regs = ptrace::getregs(thread).ok().filter(|regs| regs.rax == NOT_YET)?;
+    #[expect(non_upper_case_globals, reason = "these are the names in libc")]
+    let name = match regs.orig_rax as i64 {
+        SYS_open | SYS_stat | SYS_lstat | SYS_statfs | SYS_access | SYS_rename | SYS_unlink | SYS_link
+        | SYS_mkdir | SYS_chdir | SYS_readlink | SYS_chmod | SYS_truncate => path_at(thread, regs.rdi),
+        SYS_openat | SYS_newfstatat | SYS_statx | SYS_renameat | SYS_renameat2 | SYS_unlinkat
+        | SYS_linkat | SYS_mkdirat => path_at(thread, regs.rsi),
+        SYS_read | SYS_write | SYS_writev | SYS_pread64 | SYS_pwrite64 | SYS_fsync | SYS_fdatasync
+        | SYS_ftruncate | SYS_fallocate | SYS_fstat | SYS_fstatfs | SYS_getdents64 | SYS_close => {
+            let path = std::fs::read_link(format!("/proc/{thread}/fd/{}", regs.rdi)).ok()?;
+            path.to_str().filter(|path| path.starts_with('/'))?.to_owned()
+        }
+        _ => return None,
+    };
+    let is_virtual =
+        name.is_empty() || ["/proc/", "/sys/", "/dev/"].iter().any(|start| name.starts_with(start));
+    (!is_virtual).then(|| format!("call {} on {name}", regs.orig_rax))
 }
 
 /// The path at an address of the server.

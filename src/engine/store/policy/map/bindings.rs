@@ -154,6 +154,21 @@ mod tests {
         );
     }
 
+    #[test]
+    fn a_body_is_not_tested_against_bindings_for_other_values() {
+        let mut bindings = Bindings::default();
+        (0..1000)
+            .for_each(|n| bindings.insert(binding(n, &format!("BODY(customer.id) IN (c{n}, {n})")), STAMP));
+        for body in [r#"{"customer": {"id": "c7"}}"#, r#"{"customer": {"id": 7}}"#] {
+            let body = JsonBody::new(body.as_bytes());
+            assert_eq!(bindings.candidates(&Extras::NONE, &body).count(), 1);
+            assert_eq!(bindings.queues_for(&Extras::NONE, &body), [b"7"]);
+        }
+        assert_eq!(bindings.queues_for(&Extras::NONE, &JsonBody::unknown()).len(), 1000);
+        (0..1000).for_each(|n| bindings.remove(n.to_string().as_bytes(), STAMP));
+        assert!(bindings.keyed_fields.is_empty() && bindings.by_key.is_empty());
+    }
+
     proptest! {
         #[test]
         fn the_index_finds_what_the_filters_admit(
