@@ -1,11 +1,11 @@
-//! Whether the other members still accept this node, and so whether its replicas are current enough to be delivered.
+//! Decides whether the other members still accept this node, and so whether it may deliver its replicated jobs.
 //!
-//! While a node is away, other holders take over its jobs and finish them. A member learns of those ends when it reconnects.
-//! Two kinds of node do not, and must not deliver the jobs that they share with others:
+//! While a node is away, other holders take over its jobs and finish them. A member learns which jobs ended when it
+//! reconnects. Two kinds of node have not learned this, and must not deliver the jobs that they share with others:
 //!
-//! * A **removed** node. Members that were told to forget it say so in each PONG.
-//! * A **restarted** node that no member has called back yet. It waits for as long as any member answers its pings, and
-//!   otherwise for `cluster-restart-hold`: the others may be gone for good.
+//! * A **removed** node. Members that ran CLUSTER FORGET for it say so in each PONG.
+//! * A **restarted** node that no member has connected back to yet. It holds its jobs back for as long as any
+//!   member answers its pings, and otherwise for `cluster-restart-hold`, since the others may be gone for good.
 
 use super::gossip::without_address;
 use super::{Cluster, Event, Turn};
@@ -13,7 +13,7 @@ use crate::bus::{Gossip, NodeFlags};
 use crate::types::limits::DEFAULT_RESTART_HOLD;
 use crate::types::{Millis, NodeId, NodeIndex, UnixMillis};
 
-/// A restarted node logs its hold after this time. Members that are up call back much sooner.
+/// How long the restart hold lasts before it is logged. Members that are up connect back much sooner.
 const LOG_HOLD_AFTER: Millis = Millis(1000);
 
 /// The flags of the gossip entry by which a PONG tells its receiver that it was forgotten. Earlier releases ignore gossip about
@@ -21,15 +21,17 @@ const LOG_HOLD_AFTER: Millis = Millis(1000);
 const FORGOTTEN: NodeFlags =
     NodeFlags::from_bits(NodeFlags::HANDSHAKE.bits() | NodeFlags::NOADDR.bits() | NodeFlags::LEAVING.bits());
 
+/// Whether this node has been removed, or is still in its restart hold.
 #[derive(Debug)]
 pub(super) struct Acceptance {
-    /// Most members that answer were told to forget this node.
+    /// Whether the members that have forgotten this node outnumber those that answer and accept it.
     is_removed: bool,
     hold: Option<Hold>,
-    longest_hold: Millis,
+    /// The value of `cluster-restart-hold`.
+    max_hold: Millis,
 }
 
-/// The wait of a restarted node for its first member.
+/// The period in which a restarted node waits for a member to connect back to it.
 #[derive(Debug)]
 struct Hold {
     since: UnixMillis,
@@ -38,7 +40,7 @@ struct Hold {
 
 impl Default for Acceptance {
     fn default() -> Acceptance {
-        Acceptance { is_removed: false, hold: None, longest_hold: DEFAULT_RESTART_HOLD }
+        Acceptance { is_removed: false, hold: None, max_hold: DEFAULT_RESTART_HOLD }
     }
 }
 
@@ -53,16 +55,16 @@ impl Cluster {
         self.acceptance.is_removed || self.acceptance.hold.is_some()
     }
 
-    /// Begins the hold of a node that has loaded shared jobs.
+    /// Begins the restart hold, unless this node is alone. Call this after loading shared jobs.
     pub(in crate::engine) fn begin_restart_hold(&mut self, now: UnixMillis) {
         self.acceptance.hold = (!self.is_alone()).then_some(Hold { since: now, is_logged: false });
     }
 
     pub(in crate::engine) fn set_restart_hold(&mut self, longest: Millis) {
-        self.acceptance.longest_hold = longest;
+        self.acceptance.max_hold = longest;
     }
 
-    /// The gossip entry for a node that this one was told to forget.
+    /// Returns the gossip entry that tells `node` that it was forgotten here, or `None` if it was not.
     pub(super) fn removal_notice(&self, node: NodeId, now: UnixMillis) -> Option<Gossip> {
         self.forgotten.contains(&node, now).then(|| without_address(node, FORGOTTEN))
     }
@@ -73,20 +75,20 @@ impl Cluster {
         self.table.update(sender, |row| row.has_forgotten_me = has_notice);
     }
 
-    /// Decides anew whether this node is removed, and whether its hold is over.
+    /// Re-evaluates whether this node is removed, and whether its restart hold is over.
     pub(super) fn review_acceptance(&mut self, turn: &Turn<'_>) {
         self.review_removal();
         self.review_hold(turn);
     }
 
     fn review_removal(&mut self) {
-        let (mut banning, mut accepting) = (0, 0);
+        let (mut rejecting, mut accepting) = (0, 0);
         for row in self.table.members().iter().map(|node| &self.table[node]) {
             // A member that has forgotten this node counts even while it is down.
-            banning += u32::from(row.has_forgotten_me);
+            rejecting += u32::from(row.has_forgotten_me);
             accepting += u32::from(!row.has_forgotten_me && row.answers());
         }
-        let is_removed = banning > accepting;
+        let is_removed = rejecting > accepting;
         if is_removed != std::mem::replace(&mut self.acceptance.is_removed, is_removed) && is_removed {
             self.events.push(Event::Removed);
         }
@@ -98,7 +100,7 @@ impl Cluster {
         let is_accepted = rows().any(|row| row.heard.is_some() && row.answers() && !row.has_forgotten_me);
         let waited = turn.now.since(hold.since);
         let has_timed_out =
-            waited >= self.acceptance.longest_hold && !rows().any(|row| row.answers() && !row.pfail);
+            waited >= self.acceptance.max_hold && !rows().any(|row| row.answers() && !row.pfail);
         if is_accepted || self.table.is_alone() {
             if hold.is_logged {
                 tracing::info!("this node delivers its replicated jobs again");
@@ -112,13 +114,13 @@ impl Cluster {
         } else {
             if waited >= LOG_HOLD_AFTER && !std::mem::replace(&mut hold.is_logged, true) {
                 tracing::warn!(
-                    cluster_restart_hold_ms = self.acceptance.longest_hold.0,
+                    cluster_restart_hold_ms = self.acceptance.max_hold.0,
                     "this node holds back its replicated jobs until it reaches another node, which may have finished them"
                 );
             }
             return;
         }
         self.acceptance.hold = None;
-        self.seeds.look_again(turn.now);
+        self.seeds.retry_soon(turn.now);
     }
 }

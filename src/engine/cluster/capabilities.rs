@@ -1,4 +1,5 @@
-//! Which members understand a feature, for those who have to ask or tell them something.
+//! Selects members by the protocol features that they have announced, so that no node is sent a message it cannot
+//! read.
 
 use super::Cluster;
 use crate::bus::Features;
@@ -7,45 +8,45 @@ use crate::engine::api::Effects;
 use crate::types::NodeSet;
 
 impl Cluster {
-    /// The nodes that understand HELDBACK.
+    /// Returns the members that understand the HELDBACK message, which announces a job's backoff.
     pub(crate) fn those_with_backoff(&self) -> NodeSet {
         self.those_with(Features::BATCH.and(Features::SKIPS))
     }
 
-    /// The other members that can be asked now.
+    /// Returns the other members that have a link up and can be sent a request (they announced `SKIPS`).
     pub(crate) fn responsive(&self) -> NodeSet {
         self.those_with(Features::SKIPS).intersection(self.linked())
     }
 
-    /// The other members that can be asked now, and are expected to answer in time.
+    /// Returns the responsive members that are not lagging, and so are expected to answer in time.
     pub(crate) fn prompt(&self) -> NodeSet {
         self.responsive().without(self.lagging())
     }
 
-    /// The other members that have no link, or are suspected.
+    /// Returns the other members that have no link, are suspected, or have failed.
     pub(crate) fn unresponsive(&self) -> NodeSet {
         let unlinked = self.members().without(self.linked());
         self.out_of_reach().fold(unlinked, |nodes, node| nodes.union(NodeSet::only(node)))
     }
 
-    /// The nodes that hold jobs with keys.
+    /// Returns the members that support jobs with keys.
     pub(crate) fn holders_of_keys(&self) -> NodeSet {
         self.those_with(KEYS)
     }
 
-    /// The nodes that have not said on their present link what they know.
+    /// Returns the members that have not yet announced their features on their current link.
     pub(crate) fn silent_nodes(&self) -> NodeSet {
         self.those_maybe_with(Features::EXTRAS).without(self.those_with(Features::EXTRAS))
     }
 
-    /// Whether a member lacks some of these features, or lacked them when it was last heard.
+    /// Whether any member lacks some of `features`, or lacked them when it last announced its features.
     pub(crate) fn has_member_without(&self, features: Features) -> bool {
         let lacks = |node| self.table[node].last_features.is_some_and(|known| !known.contains(features));
         self.members().iter().any(lacks)
             || !self.those_known_without(features).union(self.those_of_rc1()).is_empty()
     }
 
-    /// Sends a message to those of these nodes that have the features that it needs.
+    /// Sends `message` to each of `nodes` that has the features which the message needs.
     pub(crate) fn send_if_supported(
         &mut self,
         nodes: NodeSet,
@@ -56,16 +57,16 @@ impl Cluster {
         self.send_all(able, message, out);
     }
 
-    /// Those of these nodes that have the features that a message needs.
+    /// Returns those of `nodes` that have the features which `message` needs.
     pub(crate) fn able_to_read(&self, nodes: NodeSet, message: &Message<'_>) -> NodeSet {
         message.needs().map_or(nodes, |features| nodes.intersection(self.those_with(features)))
     }
 
-    /// More than half of the members.
+    /// Returns the smallest number of members that is more than half of the cluster.
     pub(crate) fn majority(&self) -> u16 {
         (self.size() / 2 + 1) as u16
     }
 }
 
-/// What a node must announce to hold jobs with keys.
+/// The features that a node must announce to hold jobs with keys.
 pub(crate) const KEYS: Features = Features::BATCH.and(Features::EXTRAS).and(Features::KEYS);

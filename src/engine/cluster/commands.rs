@@ -1,4 +1,4 @@
-//! What operators tell this node about others: CLUSTER MEET, FORGET, RESET, LEAVING.
+//! The operator commands that change membership: CLUSTER MEET, FORGET, RESET and LEAVING.
 
 use std::net::IpAddr;
 
@@ -10,7 +10,7 @@ use crate::engine::api::Refusal;
 use crate::types::{NodeId, NodeIndex, UnixMillis};
 
 impl Cluster {
-    /// CLUSTER MEET.
+    /// Runs CLUSTER MEET: begins a handshake with the address. An address that no node can have is ignored.
     pub(in crate::engine) fn meet(
         &mut self,
         ip: IpAddr,
@@ -22,17 +22,18 @@ impl Cluster {
         self.invite(address, Origin::Operator, turn)
     }
 
-    /// CLUSTER LEAVING: the others are told at once.
+    /// Runs CLUSTER LEAVING: sets the flag and pings the linked members, so that they learn of it at once.
     pub(in crate::engine) fn set_leaving(&mut self, leaving: bool, turn: &mut Turn<'_>) {
         self.leaving = leaving;
         self.unsaved = true;
-        // RC1 lets the others find out with the next ping, which may take half the node timeout.
+        // Disque 1.0-rc1 waits for the next regular ping, which may take half the node timeout.
         for node in self.table.linked().iter() {
             self.ping(node, turn);
         }
     }
 
-    /// CLUSTER FORGET.
+    /// Runs CLUSTER FORGET: removes a node and bans it from rejoining through gossip, or cancels the handshake that
+    /// is listed under `id`.
     pub(in crate::engine) fn forget(&mut self, id: NodeId, turn: &mut Turn<'_>) -> Result<(), Refusal> {
         if id == self.me() {
             return Err(Refusal::ForgetMyself);
@@ -58,20 +59,24 @@ impl Cluster {
         Ok(())
     }
 
-    /// A member was told to forget this node. Only an operator removes a member, but jobs need not wait for a stranger.
+    /// Forgets a non-member that jobs name as a holder, after a member has reported it as forgotten.
+    ///
+    /// Does nothing if `id` is a member: only an operator removes members.
     pub(in crate::engine) fn forget_stranger(&mut self, id: NodeId, turn: &mut Turn<'_>) {
         if self.table.find(&id).is_some_and(|node| self.is_stranger(node)) {
             _ = self.forget(id, turn);
         }
     }
 
-    /// Whether this node was told to forget that one.
+    /// Whether `id` is on this node's list of forgotten nodes.
     pub(in crate::engine) fn has_forgotten(&self, id: &NodeId, now: UnixMillis) -> bool {
         self.forgotten.contains(id, now)
     }
 
-    /// CLUSTER RESET: removes all others; what was forgotten is forgotten no more, and seeds are not met again before
-    /// the next start. No job may refer to another node any more. `me` is the new identity, if there is to be one.
+    /// Runs CLUSTER RESET: removes all other nodes, clears the list of forgotten nodes, and drops the seeds until
+    /// the next start.
+    ///
+    /// No job may still refer to another node. `me` is this node's new ID, if it gets one.
     pub(in crate::engine) fn reset(&mut self, me: Option<NodeId>, turn: &mut Turn<'_>) {
         while !self.handshakes.is_empty() {
             self.drop_handshake(0, turn);

@@ -1,4 +1,5 @@
-//! What this node says about itself and the others: the header of its frames, the node table as it is stored and shown, HELLO.
+//! Builds the views of the cluster that leave the engine: the bus frame header, `nodes.conf`, and the replies to
+//! CLUSTER NODES, CLUSTER INFO and HELLO.
 
 use std::net::IpAddr;
 
@@ -9,15 +10,15 @@ use crate::engine::api::EngineSettings;
 use crate::engine::api::reply::{ClusterInfo, HelloNode};
 use crate::types::{NodeIndex, UnixMillis, limits};
 
-/// HELLO's numbers: a node that should be used, one without a link, one that is suspected, and one
-/// that is failing or leaving.
+/// The priorities in a HELLO reply, best first: a healthy node, one without a link, a suspected one, and one that
+/// has failed or is leaving.
 const PRIORITY_GOOD: u8 = 1;
 const PRIORITY_UNLINKED: u8 = 5;
 const PRIORITY_SUSPECTED: u8 = 10;
 const PRIORITY_BAD: u8 = 100;
 
 impl Cluster {
-    /// What the driver writes into the header of every frame that it sends.
+    /// Returns the header that the event loop writes into every frame that it sends.
     pub(in crate::engine) fn header(&self, settings: &EngineSettings, features: Features) -> Header {
         let &EngineSettings { port, bus_port, announce_ip, .. } = settings;
         let usual = port.checked_add(limits::BUS_PORT_OFFSET);
@@ -31,12 +32,12 @@ impl Cluster {
         }
     }
 
-    /// The node table as it is stored.
+    /// Returns the node table to store in `nodes.conf`.
     ///
-    /// Suspicions are left out: they are no older than a node timeout, and say nothing to a later run.
+    /// PFAIL flags are left out: a suspicion is short-lived, and means nothing after a restart.
     pub(in crate::engine) fn nodes_conf(&self, settings: &EngineSettings, now: UnixMillis) -> NodesConf {
         let mut myself = self.own_line(settings);
-        // A run that nobody has connected to yet leaves to the next one what it knows itself.
+        // Until a peer connects, this node does not know its own IP address. Keep the one from the previous run.
         myself.ip = myself.ip.or(self.seeds.former().map(|address| address.ip));
         let mut nodes = vec![myself];
         for node in self.table.members().iter() {
@@ -47,7 +48,7 @@ impl Cluster {
         NodesConf { nodes, forgotten: self.forgotten.list(now), ..NodesConf::default() }
     }
 
-    /// The node table as CLUSTER NODES shows it.
+    /// Returns the node table for CLUSTER NODES, which includes handshakes.
     pub(in crate::engine) fn nodes_shown(&self, settings: &EngineSettings) -> NodesConf {
         let members = self.table.members();
         let members = members.iter().map(|node| self.table[node].line());
@@ -89,12 +90,13 @@ impl Cluster {
         self.unsaved
     }
 
-    /// The node table is being stored.
+    /// Marks the node table as stored.
     pub(in crate::engine) fn saved(&mut self) {
         self.unsaved = false;
     }
 
-    /// What CLUSTER INFO tells, but for the jobs that change their node.
+    /// Returns the CLUSTER INFO statistics. The counters for job transfers are left at zero for the caller to fill
+    /// in.
     pub(in crate::engine) fn info(&self) -> ClusterInfo {
         ClusterInfo {
             known_nodes: self.known(),
@@ -110,12 +112,12 @@ impl Cluster {
         }
     }
 
-    /// How the log names a member: by its address and the start of its ID.
+    /// Returns a member's name for the log: its address and the start of its ID.
     pub(in crate::engine) fn name(&self, node: NodeIndex) -> String {
         self.table[node].name()
     }
 
-    /// What HELLO tells: this node first.
+    /// Returns the node list of a HELLO reply, with this node first.
     pub(in crate::engine) fn hello(&self, settings: &EngineSettings) -> Vec<HelloNode> {
         let priority = if self.leaving { PRIORITY_BAD } else { PRIORITY_GOOD };
         let myself = HelloNode { id: self.me(), ip: self.own_ip(settings), port: settings.port, priority };

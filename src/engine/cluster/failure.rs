@@ -1,11 +1,12 @@
-//! Which nodes are taken for failing: PFAIL by this node's own experience, FAIL by majority; docs/internals/protocol/bus.md, "Failures".
+//! The failure detector. A node is marked PFAIL (suspected) when it misses this node's ping timeout, and FAIL when
+//! a majority agrees. See "Failures" in docs/internals/protocol/bus.md.
 //!
-//! It decides who is asked to keep copies, whose jobs are taken over, and what HELLO recommends. A node that answers is not failing:
-//! a PONG ends both states at once.
+//! These states decide which nodes get replicas, whose jobs are taken over, and which nodes HELLO recommends. A
+//! PONG clears both states at once.
 //!
-//! RC1 believes any FAIL message, so that one confused node makes all others avoid a healthy one until its next PONG.
-//! Here a FAIL about a node that answered within half the node timeout is the sender's report and no
-//! more; the node is pinged at once, and what it does then decides.
+//! Disque 1.0-rc1 accepts every FAIL message, so one mistaken node makes all others avoid a healthy node until its
+//! next PONG. Here, a FAIL about a node that answered within half the node timeout counts only as the sender's
+//! failure report. The node is pinged at once, and the outcome of that ping decides.
 
 use rand::Rng as _;
 
@@ -13,21 +14,21 @@ use super::{Cluster, Event, Turn};
 use crate::bus::internal::Message;
 use crate::types::{Millis, NodeId, NodeIndex, NodeSet, UnixMillis, limits};
 
-/// How often one node is pinged that need not be.
-const RANDOM_PING: Millis = Millis(1000);
-/// Of how many nodes the one is pinged that has been silent for longest.
+/// The interval of the extra ping to a randomly chosen member.
+const RANDOM_PING_INTERVAL: Millis = Millis(1000);
+/// How many nodes are drawn for the random ping. The one that has been silent longest is pinged.
 const PING_DRAWS: u32 = 5;
-/// How long a node may take to call back one that has introduced itself.
-const ACCEPTANCE: Millis = Millis(5000);
-/// How long a node that seems to have moved has got to answer at its old address.
-const PROBE: Millis = Millis(1000);
+/// How long a member may take to connect back after this node has sent it MEET.
+const CONNECT_BACK_TIMEOUT: Millis = Millis(5000);
+/// How long a node that seems to have moved may take to answer at its old address.
+const ADDRESS_PROBE_TIMEOUT: Millis = Millis(1000);
 
-/// How long a ping may be unanswered before the address that it went to is doubted.
-pub(super) fn probe(turn: &Turn<'_>) -> Millis {
-    PROBE.min(Millis(turn.settings.node_timeout.0 / 2))
+/// Returns how long a ping may go unanswered before the node's alternate address is tried.
+pub(super) fn probe_timeout(turn: &Turn<'_>) -> Millis {
+    ADDRESS_PROBE_TIMEOUT.min(Millis(turn.settings.node_timeout.0 / 2))
 }
 
-/// A span as the log tells it.
+/// Formats a duration for the log.
 fn seconds(span: Millis) -> String {
     if span.0 < 10_000 {
         format!("{}.{} s", span.0 / 1000, span.0 % 1000 / 100)
@@ -36,17 +37,17 @@ fn seconds(span: Millis) -> String {
     }
 }
 
-/// How long a report counts.
-fn report_life(turn: &Turn<'_>) -> Millis {
+/// Returns how long a failure report stays valid.
+fn report_lifetime(turn: &Turn<'_>) -> Millis {
     Millis(turn.settings.node_timeout.0.saturating_mul(2))
 }
 
 impl Cluster {
-    /// Pings, gives up broken links, suspects: what is looked at with every tick.
+    /// Sends the pings that are due, closes broken links, and suspects silent members. Runs on every tick.
     pub(super) fn watch_nodes(&mut self, turn: &mut Turn<'_>) {
         if self.random_ping_at <= turn.now {
-            self.random_ping_at = turn.now + RANDOM_PING;
-            self.ping_somebody(turn);
+            self.random_ping_at = turn.now + RANDOM_PING_INTERVAL;
+            self.ping_random_member(turn);
         }
         for node in self.table.members().iter() {
             self.watch(node, turn);
@@ -55,11 +56,13 @@ impl Cluster {
         self.review_lag(turn);
     }
 
+    /// Pings a member if a ping is due. If a ping is outstanding, tries the alternate address, closes the link or
+    /// suspects the member, depending on how long the ping has waited.
     fn watch(&mut self, node: NodeIndex, turn: &mut Turn<'_>) {
         let row = &self.table[node];
         let timeout = turn.settings.node_timeout;
-        let owes_since = row.ping_sent.map(|ping| turn.now.since(ping));
-        if owes_since.is_none() {
+        let ping_age = row.ping_sent.map(|ping| turn.now.since(ping));
+        if ping_age.is_none() {
             let (watched, interval) = self.watched;
             let interval = if watched.contains(node) { interval } else { self.ping_interval() };
             let quiet = row.pong_received.is_none_or(|pong| turn.now.since(pong) > Millis(timeout.0 / 2))
@@ -70,33 +73,33 @@ impl Cluster {
             }
             return;
         }
-        if let Some(elsewhere) = row.elsewhere
-            && owes_since > Some(probe(turn))
-            && row.link.is_some_and(|link| turn.now.since(link.opened) > probe(turn))
+        if let Some(alternate_address) = row.alternate_address
+            && ping_age > Some(probe_timeout(turn))
+            && row.link.is_some_and(|link| turn.now.since(link.opened) > probe_timeout(turn))
         {
-            return self.move_node(node, elsewhere, turn);
+            return self.move_node(node, alternate_address, turn);
         }
         // A node that has lost its address to another one will not restart there, so nothing is gained by waiting for it.
         let is_replaced = row.address.is_none() && row.absence.has_exited(turn.now);
-        let suspect = (owes_since > Some(timeout) || is_replaced) && !row.pfail && !row.fail;
-        if self.is_link_spent(node, turn) {
+        let suspect = (ping_age > Some(timeout) || is_replaced) && !row.pfail && !row.fail;
+        if self.should_close_link(node, turn) {
             self.close_link(node, turn);
         }
 
         if suspect {
             self.table.update(node, |row| row.pfail = true);
-            self.is_away(node, turn.now);
+            self.mark_away(node, turn.now);
             let row = &self.table[node];
             let silence = row.away_since.map_or(timeout, |since| turn.now.since(since));
             tracing::warn!(
                 "node {} does not answer since {}{}",
                 row.name(),
                 seconds(silence),
-                self.consequence()
+                self.refusal_log_suffix()
             );
-            self.seeds.look_again(turn.now);
+            self.seeds.retry_soon(turn.now);
             self.events.push(Event::Suspected(node));
-            self.judge(node, turn);
+            self.fail_if_majority_agrees(node, turn);
             if self.table[node].pfail {
                 // Heartbeats carry the suspicion, and the node's jobs wait until a majority shares it.
                 self.table
@@ -108,9 +111,10 @@ impl Cluster {
         }
     }
 
-    /// Notices whether any of the nodes that answer takes this one for a member. A node gets a PONG from everybody, and would
-    /// else believe that all is well.
-    pub(super) fn notice_refusal(&mut self, turn: &Turn<'_>) {
+    /// Detects that other nodes answer, but that none of them treats this node as a member, and logs each change.
+    ///
+    /// PONGs alone do not show membership, since non-members get them too. Only a ping from the peer does.
+    pub(super) fn detect_refusal(&mut self, turn: &Turn<'_>) {
         let timeout = turn.settings.node_timeout;
         let (mut answering, mut accepting) = (0, 0);
         for node in self.table.members().iter() {
@@ -118,12 +122,15 @@ impl Cluster {
             let answers = row.pong_received.is_some_and(|pong| turn.now.since(pong) <= timeout);
             let Some(link) = row.link.filter(|link| link.answered && answers && !row.pfail) else { continue };
             answering += 1;
-            // Members ping each other twice per node timeout. A new one is called back at once.
-            // A short node timeout shortens neither by much: a busy machine must not make a member refuse jobs.
-            let patience =
-                if row.introduce { ACCEPTANCE } else { Millis(timeout.0 * 2).max(Millis(ACCEPTANCE.0 * 2)) };
+            // Members ping each other twice per node timeout, and connect back to a new member at once. The limits
+            // have a floor, so that a short node timeout on a busy machine does not make a member refuse jobs.
+            let limit = if row.needs_meet {
+                CONNECT_BACK_TIMEOUT
+            } else {
+                Millis(timeout.0 * 2).max(Millis(CONNECT_BACK_TIMEOUT.0 * 2))
+            };
             let since = row.heard.unwrap_or_default().max(link.opened);
-            accepting += u64::from(turn.now.since(since) <= patience);
+            accepting += u64::from(turn.now.since(since) <= limit);
         }
         let refused = answering > 0 && accepting == 0;
         if refused == std::mem::replace(&mut self.refused, refused) {
@@ -146,30 +153,32 @@ impl Cluster {
         }
     }
 
-    /// Notes since when a node is silent: since it answered last.
-    pub(super) fn is_away(&mut self, node: NodeIndex, now: UnixMillis) {
+    /// Records when a node became unreachable, unless that is already recorded. Uses the time of its last PONG, if
+    /// any.
+    pub(super) fn mark_away(&mut self, node: NodeIndex, now: UnixMillis) {
         self.table.update(node, |row| {
             let since = row.pong_received.or(row.ping_sent).unwrap_or(now);
             row.away_since.get_or_insert(since);
         });
     }
 
-    /// What it means for producers that fewer nodes can be reached.
-    fn consequence(&self) -> String {
-        let (copies, size) = (u64::from(self.table.reachable().len()) + 1, self.size());
-        match copies {
+    /// Returns a suffix for the log that says which jobs are refused now that fewer nodes are reachable.
+    fn refusal_log_suffix(&self) -> String {
+        let (replicas, size) = (u64::from(self.table.reachable().len()) + 1, self.size());
+        match replicas {
             1 => {
                 "; no other node can be reached, and jobs that need 2 replicas or more are refused".to_owned()
             }
-            copies if copies < size.min(limits::DEFAULT_REPLICATE_MAX.into()) => {
-                format!("; jobs that need {} replicas or more are refused", copies + 1)
+            replicas if replicas < size.min(limits::DEFAULT_REPLICATE_MAX.into()) => {
+                format!("; jobs that need {} replicas or more are refused", replicas + 1)
             }
             _ => String::new(),
         }
     }
 
-    /// One node a second, so that even long before the timeout something is known of each.
-    fn ping_somebody(&mut self, turn: &mut Turn<'_>) {
+    /// Pings the longest-silent of a few randomly drawn members. Called once a second, so that this node has recent
+    /// information well before the node timeout.
+    fn ping_random_member(&mut self, turn: &mut Turn<'_>) {
         let total = self.known();
         let mut oldest: Option<NodeIndex> = None;
         for _ in 0..PING_DRAWS {
@@ -188,7 +197,8 @@ impl Cluster {
         }
     }
 
-    /// This node did not run for a while, and may not have read the answers yet.
+    /// Restarts the timeouts of all outstanding pings. Call this after this process has stalled, since the answers
+    /// may be waiting unread.
     pub(super) fn restart_ping_clocks(&mut self, now: UnixMillis) {
         self.lag.note_resumption(now);
         for node in self.table.members().iter() {
@@ -196,7 +206,8 @@ impl Cluster {
         }
     }
 
-    /// A PONG came on the link to a member.
+    /// Handles a PONG on this node's link to a member: clears PFAIL and FAIL, and reports the member as back if it
+    /// was away.
     pub(super) fn pong(&mut self, node: NodeIndex, turn: &mut Turn<'_>) {
         let now = turn.now;
         let is_late = self.measure_round_trip(node, now);
@@ -233,8 +244,9 @@ impl Cluster {
         }
     }
 
-    /// A member says how it finds another one.
-    pub(super) fn take_report(
+    /// Records or withdraws the report of member `source` that `node` is failing, and drops expired reports about
+    /// `node`.
+    pub(super) fn record_report(
         &mut self,
         source: NodeIndex,
         node: NodeIndex,
@@ -242,8 +254,8 @@ impl Cluster {
         turn: &mut Turn<'_>,
     ) {
         let now = turn.now;
-        let life = report_life(turn);
-        let is_fresh = |at| now.since(at) <= life;
+        let lifetime = report_lifetime(turn);
+        let is_fresh = |at| now.since(at) <= lifetime;
         if !failing && self.table[node].reports.is_empty() {
             return;
         }
@@ -254,21 +266,21 @@ impl Cluster {
             }
         });
         if failing {
-            self.judge(node, turn);
+            self.fail_if_majority_agrees(node, turn);
         }
     }
 
     /// Marks a node as failed if this node suspects it and a majority does.
     ///
     /// Members that have failed before do not count: they cannot vote, and replaced nodes stay members until they are removed.
-    fn judge(&mut self, node: NodeIndex, turn: &mut Turn<'_>) {
+    fn fail_if_majority_agrees(&mut self, node: NodeIndex, turn: &mut Turn<'_>) {
         let row = &self.table[node];
         if !row.pfail || row.fail {
             return;
         }
-        let life = report_life(turn);
+        let lifetime = report_lifetime(turn);
         let counts = |(reporter, at): &&(NodeIndex, UnixMillis)| {
-            turn.now.since(*at) <= life && !self.table[*reporter].fail
+            turn.now.since(*at) <= lifetime && !self.table[*reporter].fail
         };
         let votes = 1 + row.reports.iter().filter(counts).count() as u32;
         if votes <= self.alive().len() / 2 {
@@ -292,7 +304,7 @@ impl Cluster {
         self.events.push(Event::Failed(node));
     }
 
-    /// FAIL: a member says that another one is failing by majority.
+    /// Handles a FAIL message, in which `sender` says that a majority considers node `id` failed.
     pub(in crate::engine) fn fail_message(&mut self, sender: NodeIndex, id: NodeId, turn: &mut Turn<'_>) {
         let Some(node) = self.table.find_member(&id) else { return };
         let row = &self.table[node];
@@ -302,40 +314,40 @@ impl Cluster {
         let recent = Millis(turn.settings.node_timeout.0 / 2);
         let answers =
             row.link_up().is_some() && row.pong_received.is_some_and(|pong| turn.now.since(pong) <= recent);
-        let owes = row.ping_sent.is_some();
+        let is_ping_pending = row.ping_sent.is_some();
         if answers && !row.pfail {
             let (name, by) = (row.name(), self.table[sender].name());
             tracing::info!("node {name} answers, although node {by} says that it has failed");
-            self.take_report(sender, node, true, turn);
+            self.record_report(sender, node, true, turn);
         } else {
             let (name, by) = (row.name(), self.table[sender].name());
             tracing::warn!("node {name} has failed, says node {by}; its jobs get new replicas");
             self.set_fail(node);
         }
-        if !owes {
+        if !is_ping_pending {
             self.ping(node, turn);
         }
     }
 
-    /// What a node said about others means nothing any more.
+    /// Discards the failure reports that `source` has made about other nodes.
     pub(super) fn drop_reports_of(&mut self, source: NodeIndex) {
         for node in self.table.members().iter() {
             self.table.update(node, |row| row.reports.retain(|(reporter, _)| *reporter != source));
         }
     }
 
-    /// Members that this node suspects, not yet taken for failing.
+    /// Returns the members that this node suspects (PFAIL), but that are not marked as failed.
     pub(in crate::engine) fn suspects(&self) -> impl Iterator<Item = NodeIndex> {
         let members: NodeSet = self.table.members();
         members.iter().filter(|node| self.table[*node].pfail)
     }
 
-    /// The suspects, and behind them the members that are taken for failing.
+    /// Returns the suspected members, followed by the failed ones.
     pub(in crate::engine) fn out_of_reach(&self) -> impl Iterator<Item = NodeIndex> {
         self.suspects().chain(self.table.members().iter().filter(|node| self.table[*node].fail))
     }
 
-    /// This node, and the members whose last word about a suspect was that they cannot reach it either.
+    /// Returns this node and the members whose latest report says that they cannot reach `suspect` either.
     pub(in crate::engine) fn cut_off_from(&self, suspect: NodeIndex) -> NodeSet {
         let reporters = self.table[suspect].reports.iter().map(|(reporter, _)| NodeSet::only(*reporter));
         reporters

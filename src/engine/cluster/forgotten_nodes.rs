@@ -1,36 +1,36 @@
-//! Who was forgotten, so that gossip does not bring them back.
+//! The ban list of nodes removed by CLUSTER FORGET, which keeps gossip from adding them again.
 
 use crate::types::{Millis, NodeId, UnixMillis};
 
 /// How long a forgotten node stays forgotten: seven days.
 ///
-/// RC1 remembers for a minute, and a node that was away longer than that gossips the forgotten one back into the
-/// cluster. It must exceed the time for which a member may be away and still return.
-const MEMORY: Millis = Millis(7 * 86_400_000);
+/// Disque 1.0-rc1 bans a node for one minute, so a member that was away for longer gossips the forgotten node back
+/// into the cluster. The ban must outlast the longest absence from which a member may return.
+const BAN_DURATION: Millis = Millis(7 * 86_400_000);
 
-/// Most nodes that are remembered; the one that would be let in again first makes room.
+/// The maximum length of the list. When it is full, the ban that expires first is dropped.
 const MAX_FORGOTTEN: usize = 256;
 
-/// The forgotten nodes, and until when each stays so.
+/// The forgotten nodes, each with the time at which its ban expires.
 #[derive(Debug, Default)]
 pub(super) struct Forgotten {
     nodes: Vec<(NodeId, UnixMillis)>,
 }
 
 impl Forgotten {
-    /// What a node table remembers.
+    /// Restores the list from `nodes.conf`.
     pub(super) fn new(nodes: &[(NodeId, UnixMillis)], now: UnixMillis) -> Forgotten {
         let mut forgotten = Forgotten::default();
         for (id, until) in nodes {
-            // A clock that was wrong when the file was written must not make it for ever.
-            forgotten.add(*id, (*until).min(now + MEMORY), now);
+            // Cap the expiry, in case the clock was wrong when the file was written.
+            forgotten.add(*id, (*until).min(now + BAN_DURATION), now);
         }
         forgotten
     }
 
-    /// Remembers a node from now on.
+    /// Bans a node for [`BAN_DURATION`], starting now.
     pub(super) fn remember(&mut self, id: NodeId, now: UnixMillis) {
-        self.add(id, now + MEMORY, now);
+        self.add(id, now + BAN_DURATION, now);
     }
 
     fn add(&mut self, id: NodeId, until: UnixMillis, now: UnixMillis) {
@@ -45,8 +45,8 @@ impl Forgotten {
         self.nodes.push((id, until));
     }
 
-    /// The node may come back. True if it was forgotten.
-    pub(super) fn pardon(&mut self, id: &NodeId) -> bool {
+    /// Lifts a node's ban. Returns true if the node was on the list.
+    pub(super) fn unban(&mut self, id: &NodeId) -> bool {
         let before = self.nodes.len();
         self.nodes.retain(|(other, _)| other != id);
         self.nodes.len() < before
@@ -56,12 +56,12 @@ impl Forgotten {
         self.nodes.clear();
     }
 
-    /// Whether gossip about this node means nothing.
+    /// Whether the node is banned, so that gossip about it must be ignored.
     pub(super) fn contains(&self, id: &NodeId, now: UnixMillis) -> bool {
         self.nodes.iter().any(|(other, until)| other == id && *until > now)
     }
 
-    /// What is to be stored.
+    /// Returns the bans that have not expired, for `nodes.conf`.
     pub(super) fn list(&self, now: UnixMillis) -> Vec<(NodeId, UnixMillis)> {
         self.nodes.iter().copied().filter(|(_, until)| *until > now).collect()
     }
@@ -80,17 +80,17 @@ mod tests {
     }
 
     #[test]
-    fn a_node_stays_forgotten_for_a_week_unless_it_is_pardoned() {
+    fn a_node_stays_forgotten_for_a_week_unless_it_is_unbanned() {
         let mut forgotten = Forgotten::default();
         forgotten.remember(id(1), NOW);
-        let last = UnixMillis((NOW + MEMORY).0 - 1);
-        assert!(forgotten.contains(&id(1), last) && !forgotten.contains(&id(1), NOW + MEMORY));
-        assert!(forgotten.pardon(&id(1)) && !forgotten.pardon(&id(1)));
+        let last = UnixMillis((NOW + BAN_DURATION).0 - 1);
+        assert!(forgotten.contains(&id(1), last) && !forgotten.contains(&id(1), NOW + BAN_DURATION));
+        assert!(forgotten.unban(&id(1)) && !forgotten.unban(&id(1)));
         assert!(!forgotten.contains(&id(1), NOW));
     }
 
     #[test]
-    fn the_memory_is_bounded_and_drops_who_would_be_let_in_first() {
+    fn a_full_list_drops_the_ban_that_expires_first() {
         let mut forgotten = Forgotten::default();
         for n in 0..=MAX_FORGOTTEN as u16 {
             forgotten.remember(id(n), NOW + Millis(u64::from(n)));
@@ -100,9 +100,9 @@ mod tests {
     }
 
     #[test]
-    fn what_a_wrong_clock_stored_does_not_last_for_ever() {
+    fn a_stored_expiry_is_capped_at_the_ban_duration() {
         let forgotten = Forgotten::new(&[(id(1), UnixMillis::NEVER), (id(2), NOW)], NOW);
-        assert!(forgotten.contains(&id(1), NOW) && !forgotten.contains(&id(1), NOW + MEMORY));
-        assert_eq!(forgotten.list(NOW), [(id(1), NOW + MEMORY)]);
+        assert!(forgotten.contains(&id(1), NOW) && !forgotten.contains(&id(1), NOW + BAN_DURATION));
+        assert_eq!(forgotten.list(NOW), [(id(1), NOW + BAN_DURATION)]);
     }
 }

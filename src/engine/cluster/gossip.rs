@@ -1,13 +1,14 @@
-//! PING, PONG and MEET: what nodes tell each other about themselves and about others; docs/internals/protocol/bus.md.
+//! Sends and handles the heartbeats PING, PONG and MEET, which carry the sender's state and gossip about other
+//! nodes. See docs/internals/protocol/bus.md.
 //!
-//! Who is no member gets a PONG and nothing else, and only a MEET makes this node look who it is. Gossip is believed
-//! from members alone, so that two clusters do not become one because a node of the one greets the other; a MEET that
-//! is meant does join them, as with RC1. A frame with this node's own identity changes nothing at all, whoever sent it.
+//! A non-member only gets a PONG, and only its MEET starts a handshake. Gossip is accepted only from members, so
+//! that a stray PING from another cluster does not merge the two. A deliberate MEET does merge them, as in Disque
+//! 1.0-rc1 (RC1). Gossip in a frame that carries this node's own ID is ignored, whoever sent it.
 
 use rand::Rng as _;
 use std::net::IpAddr;
 
-use super::failure::probe;
+use super::failure::probe_timeout;
 use super::handshake::Origin;
 use super::links::Owner;
 use super::node_table::{Address, Dial};
@@ -19,26 +20,27 @@ use crate::engine::api::input::Via;
 use crate::engine::api::{Effect, Outgoing};
 use crate::types::{NodeId, NodeIndex, NodeSet};
 
-/// Which of the three messages that look alike.
+/// The kind of a heartbeat. All three kinds have the same layout.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Heartbeat {
-    /// "Are you there?"
+    /// Asks for a PONG.
     Ping,
-    /// "I am."
+    /// Answers a PING or MEET.
     Pong,
-    /// "Let me be a member."
+    /// Asks for a PONG, and asks the receiver to add the sender as a member.
     Meet,
 }
 
-/// Fewest nodes that are mentioned if there are as many; one tenth of the cluster if that is more.
+/// How many random nodes a heartbeat mentions, if there are that many. A tenth of the cluster is used if that is
+/// more.
 const MIN_GOSSIP: u64 = 3;
-/// Most suspects that are mentioned besides.
+/// The maximum number of unreachable nodes that a heartbeat mentions in addition.
 const MAX_SUSPECTS: usize = 10;
-/// Most nodes of one frame that are looked at: no cluster has more.
-const MAX_TAKEN: usize = 256;
+/// The maximum number of gossip entries that are read from one frame. No cluster has more nodes.
+const MAX_GOSSIP_ENTRIES: usize = 256;
 
 impl Cluster {
-    /// Takes in a PING, PONG or MEET.
+    /// Handles a received PING, PONG or MEET.
     pub(in crate::engine) fn heartbeat(
         &mut self,
         via: Via,
@@ -55,7 +57,7 @@ impl Cluster {
             },
         };
         if header.sender == self.me() {
-            return self.heard_myself(via, owner, heartbeat, turn);
+            return self.on_own_id(via, owner, heartbeat, turn);
         }
         if heartbeat != Heartbeat::Pong {
             self.answer(via, header, heartbeat, turn);
@@ -63,7 +65,7 @@ impl Cluster {
         match owner {
             Some(Owner::Handshake(at)) if !self.complete_handshake(at, header, turn) => return,
             Some(Owner::Node(node)) if self.table.id(node) != header.sender => {
-                return self.another_answers(node, header, turn);
+                return self.on_answer_from_other_node(node, header, turn);
             }
             _ => {}
         }
@@ -76,29 +78,33 @@ impl Cluster {
         let answers_first =
             heartbeat == Heartbeat::Pong && self.table[sender].link.is_some_and(|link| !link.answered);
         match via {
-            Via::Peer { from, .. } if heartbeat != Heartbeat::Pong => self.heard(sender, header, from, turn),
+            Via::Peer { from, .. } if heartbeat != Heartbeat::Pong => {
+                self.on_member_ping(sender, header, from, turn)
+            }
             Via::Own(_) if heartbeat == Heartbeat::Pong => {
                 self.read_removal_notice(sender, gossip);
-                self.answered(sender, header, turn)
+                self.on_member_pong(sender, header, turn)
             }
             _ => {}
         }
         if heartbeat == Heartbeat::Meet {
             self.events.push(Event::MeetsAgain(sender));
         }
-        self.learn_about(sender, header, turn);
+        self.learn_from_header(sender, header, turn);
         if answers_first && matches!(via, Via::Own(_)) {
             self.events.push(Event::Answers(sender));
         }
         self.review_acceptance(turn);
-        // The nodes that it names are members of a cluster to which this one no longer belongs.
+        // Ignore the gossip of a member that has forgotten this node: it describes a cluster that this node has
+        // left.
         if !self.table[sender].has_forgotten_me {
-            self.take_gossip(sender, gossip, turn);
+            self.apply_gossip(sender, gossip, turn);
         }
     }
 
-    /// Says PING, PONG or MEET on a link that is up, to a node that has announced these features on it.
-    pub(super) fn say(
+    /// Sends a heartbeat with fresh gossip on a link that is up. `features` are those that the receiver announced
+    /// on that link.
+    pub(super) fn send_with_gossip(
         &mut self,
         to: SendTo,
         heartbeat: Heartbeat,
@@ -118,7 +124,7 @@ impl Cluster {
         turn: &mut Turn<'_>,
     ) {
         if features.is_none() {
-            // The bus port of others is told only to nodes that understand it. They would call at the usual one in vain.
+            // Leave out nodes with a non-default bus port. A receiver without features would dial the default port.
             gossip.retain(|about| about.bus_port.is_none());
         }
         let message = match heartbeat {
@@ -130,8 +136,9 @@ impl Cluster {
         turn.out.push(Effect::Send { to, message: Outgoing::Other(Box::new(message)) });
     }
 
-    /// A frame in this node's own name: it met itself, or another one uses its identity.
-    fn heard_myself(&mut self, via: Via, owner: Option<Owner>, heartbeat: Heartbeat, turn: &mut Turn<'_>) {
+    /// Handles a heartbeat that carries this node's own ID: either this node has connected to itself, or another
+    /// node uses the same ID.
+    fn on_own_id(&mut self, via: Via, owner: Option<Owner>, heartbeat: Heartbeat, turn: &mut Turn<'_>) {
         match owner {
             Some(Owner::Handshake(at)) => {
                 let handshake = self.drop_handshake(at, turn);
@@ -141,13 +148,13 @@ impl Cluster {
             }
             Some(Owner::Node(node)) => self.lose_address(node, turn),
             None => {
-                // If this is the other end of a handshake with itself, the answer ends that.
+                // If this is the accepting end of a handshake with this node itself, the PONG ends that handshake.
                 if let Via::Peer { link, .. } = via
                     && heartbeat != Heartbeat::Pong
                 {
-                    self.say(SendTo::Peer(link), Heartbeat::Pong, None, turn);
+                    self.send_with_gossip(SendTo::Peer(link), Heartbeat::Pong, None, turn);
                 }
-                if self.handshakes.is_empty() && self.complaints.own_id.is_due(turn.now) {
+                if self.handshakes.is_empty() && self.warnings.own_id.is_due(turn.now) {
                     let from =
                         if let Via::Peer { from, .. } = via { from.to_string() } else { String::new() };
                     tracing::warn!(
@@ -159,14 +166,14 @@ impl Cluster {
         }
     }
 
-    /// Answers a PING or MEET, and looks who a stranger is that wants to be met.
+    /// Answers a PING or MEET with a PONG. A MEET from a non-member also begins a handshake with it.
     fn answer(&mut self, via: Via, header: &Header, heartbeat: Heartbeat, turn: &mut Turn<'_>) {
         let to = match via {
             Via::Own(link) => SendTo::Own(link),
             Via::Peer { link, from, to } => {
                 self.learn_own_ip(to, heartbeat, turn);
                 if heartbeat == Heartbeat::Meet && self.table.find_member(&header.sender).is_none() {
-                    self.asked_to_meet(header, from, turn);
+                    self.on_meet_from_non_member(header, from, turn);
                 }
                 SendTo::Peer(link)
             }
@@ -176,32 +183,35 @@ impl Cluster {
         self.send_heartbeat(to, Heartbeat::Pong, gossip, header.features, turn);
     }
 
-    fn asked_to_meet(&mut self, header: &Header, from: IpAddr, turn: &mut Turn<'_>) {
+    fn on_meet_from_non_member(&mut self, header: &Header, from: IpAddr, turn: &mut Turn<'_>) {
         let Some(address) = Address::announced(header, from) else { return };
-        // Whoever is told to meet this node may, even if this node was told to forget him.
-        self.unsaved |= self.forgotten.pardon(&header.sender);
-        // If there is no room now, the node will ask again.
+        // A MEET lifts the sender's ban, even if this node was told to forget it.
+        self.unsaved |= self.forgotten.unban(&header.sender);
+        // If the handshake is refused for lack of capacity, the sender will repeat its MEET.
         let _ = self.invite(address, Origin::Stranger, turn);
     }
 
-    /// A node sees its own address only in what others connect to. One that nobody has used for a node timeout gives way to
-    /// another: this machine's address may change while the process runs.
+    /// Learns this node's IP address from `to`, the local address of an incoming link, which is the only place to
+    /// see it.
+    ///
+    /// The known address is replaced on a MEET, or when no peer has used it for a node timeout: the machine's
+    /// address may change while the process runs.
     fn learn_own_ip(&mut self, to: IpAddr, heartbeat: Heartbeat, turn: &Turn<'_>) {
         let to = to.to_canonical();
         let is_unused = turn.now.since(self.ip_used) > turn.settings.node_timeout;
-        let is_news = heartbeat == Heartbeat::Meet || self.ip.is_none() || is_unused;
-        if self.ip == Some(to) || is_news {
+        let may_replace = heartbeat == Heartbeat::Meet || self.ip.is_none() || is_unused;
+        if self.ip == Some(to) || may_replace {
             self.ip_used = turn.now;
         }
-        if is_news && !to.is_unspecified() && self.ip != Some(to) {
+        if may_replace && !to.is_unspecified() && self.ip != Some(to) {
             self.ip = Some(to);
             self.unsaved = true;
         }
     }
 
-    /// Somebody else answers at a member's address. If he is a member, too, this is where he is now: nodes that are restarted
-    /// together may get each other's addresses.
-    fn another_answers(&mut self, node: NodeIndex, header: &Header, turn: &mut Turn<'_>) {
+    /// Handles an answer from a different node at the address of member `node`. If the sender is a member too,
+    /// records that it was seen there: nodes that restart together may swap addresses.
+    fn on_answer_from_other_node(&mut self, node: NodeIndex, header: &Header, turn: &mut Turn<'_>) {
         let address = self.table[node].address;
         self.lose_address(node, turn);
         if let (Some(other), Some(address)) = (self.table.find_member(&header.sender), address) {
@@ -209,34 +219,34 @@ impl Cluster {
         }
     }
 
-    /// A member is not at its address any more.
+    /// Drops a member's address because another node answers there, and switches to the alternate address, if any.
     fn lose_address(&mut self, node: NodeIndex, turn: &mut Turn<'_>) {
         tracing::warn!(
             "another node answers at the address of node {}; it is looked for",
             self.table[node].name()
         );
-        self.is_away(node, turn.now);
-        let elsewhere = self.table.update(node, |row| row.elsewhere.take());
+        self.mark_away(node, turn.now);
+        let alternate_address = self.table.update(node, |row| row.alternate_address.take());
         self.close_link(node, turn);
         let now = turn.now;
         self.table.update(node, |row| {
-            row.address = elsewhere;
+            row.address = alternate_address;
             row.answered_at = None;
             row.ping_sent.get_or_insert(now);
-            if elsewhere.is_none() {
-                // Its process has left that address as surely as if the port refused connections.
+            if alternate_address.is_none() {
+                // The member's process has left that address, so treat this like a refused connection.
                 row.absence.note_refusal(now);
             }
         });
-        self.seeds.look_again(turn.now);
+        self.seeds.retry_soon(turn.now);
         self.unsaved = true;
     }
 
-    /// A member says PING or MEET on a link of its own: it knows this node.
-    fn heard(&mut self, node: NodeIndex, header: &Header, from: IpAddr, turn: &mut Turn<'_>) {
+    /// Handles a PING or MEET on a link that the member opened, which proves that the member knows this node.
+    fn on_member_ping(&mut self, node: NodeIndex, header: &Header, from: IpAddr, turn: &mut Turn<'_>) {
         let (now, address) = (turn.now, Address::announced(header, from));
         self.table.update(node, |row| {
-            row.introduce = false;
+            row.needs_meet = false;
             row.heard = Some(now);
             row.is_translated = row.answers() && address != row.address;
         });
@@ -245,17 +255,17 @@ impl Cluster {
         }
     }
 
-    /// A member says PONG on this node's link to it.
-    fn answered(&mut self, node: NodeIndex, header: &Header, turn: &mut Turn<'_>) {
+    /// Handles a PONG on this node's link to a member, which confirms the address that was dialed.
+    fn on_member_pong(&mut self, node: NodeIndex, header: &Header, turn: &mut Turn<'_>) {
         self.learn_client_port(node, header);
         let row = &self.table[node];
-        // What it announces itself, at the very place where it was found, is beyond doubt.
+        // An address that the member announces explicitly, on a link that has reached it, can be trusted.
         let announced = header.ip.and_then(|ip| Address::announced(header, ip));
-        if let Some(elsewhere) = row.elsewhere
-            && row.answered_at != Some(elsewhere)
-            && self.complaints.two_places.is_due(turn.now)
+        if let Some(alternate_address) = row.alternate_address
+            && row.answered_at != Some(alternate_address)
+            && self.warnings.two_addresses.is_due(turn.now)
         {
-            let (node, from) = (row.name(), elsewhere.ip);
+            let (node, from) = (row.name(), alternate_address.ip);
             tracing::warn!(
                 "node {node} answers at its address, but its connections come from {from}: set \
                 cluster-announce-ip there if addresses are translated, or else two nodes have the same ID"
@@ -263,7 +273,7 @@ impl Cluster {
         }
         let (address, before) = (row.address, row.answered_at);
         self.table.update(node, |row| {
-            row.elsewhere = None;
+            row.alternate_address = None;
             row.answered_at = row.address;
         });
         if let (Some(address), Some(before)) = (address, before)
@@ -275,13 +285,14 @@ impl Cluster {
         self.pong(node, turn);
         if let Some(address) = announced
             && self.table[node].address != Some(address)
-            && self.may_doubt(node, turn)
+            && self.may_probe_address(node, turn)
         {
             self.move_node(node, address, turn);
         }
     }
 
-    /// A member that answers at the bus address which it announces also knows its client port better than CLUSTER MEET did.
+    /// Corrects a member's client port from its header, if it answers at the bus address that it announces. The
+    /// port given to CLUSTER MEET may have been wrong.
     fn learn_client_port(&mut self, node: NodeIndex, header: &Header) {
         if let Some(dialed) = self.table[node].address
             && let Some(own) = Address::announced(header, dialed.ip)
@@ -293,67 +304,69 @@ impl Cluster {
         }
     }
 
-    /// A member was seen at an address.
+    /// Handles evidence that a member is at `address`, which may differ from its known address.
     ///
-    /// RC1 follows at once, and two nodes with the same ID make it run from one to the other. Here an address that
-    /// answers is kept: it is asked first, and given up if it is silent. That question is asked once per node timeout and no more:
-    /// where addresses are translated, all connections come from elsewhere, and two nodes whose questions make the other ask as
-    /// well would never end.
+    /// RC1 switches at once, so two nodes with the same ID make it flip between them. Here the known address is
+    /// pinged first, and dropped only if it stays silent. This probe runs at most once per node timeout: behind
+    /// NAT, every connection comes from a different address, and two nodes would otherwise trigger each other's
+    /// probes for ever.
     pub(super) fn seen_at(&mut self, node: NodeIndex, address: Address, turn: &mut Turn<'_>) {
         let row = &self.table[node];
         if row.address == Some(address) {
-            return self.hasten_link(node, turn);
+            return self.reconnect_now(node, turn);
         }
         let answers = row.link.is_some_and(|link| link.up && link.answered)
-            && row.ping_sent.is_none_or(|ping| turn.now.since(ping) <= probe(turn));
+            && row.ping_sent.is_none_or(|ping| turn.now.since(ping) <= probe_timeout(turn));
         if !answers {
-            // A connection to the known address that has just begun gets its chance.
-            let begins =
-                row.link.is_some_and(|link| !link.answered && turn.now.since(link.opened) <= probe(turn));
-            if begins {
-                return self.table.update(node, |row| row.elsewhere = Some(address));
+            // Give a connection to the known address that was just opened time to succeed.
+            let is_connecting = row
+                .link
+                .is_some_and(|link| !link.answered && turn.now.since(link.opened) <= probe_timeout(turn));
+            if is_connecting {
+                return self.table.update(node, |row| row.alternate_address = Some(address));
             }
             return self.move_node(node, address, turn);
         }
-        let owes = row.ping_sent.is_some();
-        if !self.may_doubt(node, turn) {
+        let is_ping_pending = row.ping_sent.is_some();
+        if !self.may_probe_address(node, turn) {
             return;
         }
-        self.table.update(node, |row| row.elsewhere = Some(address));
-        if !owes {
+        self.table.update(node, |row| row.alternate_address = Some(address));
+        if !is_ping_pending {
             self.ping(node, turn);
         }
     }
 
-    /// Whether it is time to look if a node that answers is rather to be found elsewhere. That is so once per node timeout.
-    fn may_doubt(&mut self, node: NodeIndex, turn: &Turn<'_>) -> bool {
+    /// Whether a member's address may be probed now. If so, records the probe, which limits probes to one per node
+    /// timeout.
+    fn may_probe_address(&mut self, node: NodeIndex, turn: &Turn<'_>) -> bool {
         let now = turn.now;
         self.table.update(node, |row| {
-            let may = row.doubted.is_none_or(|at| now.since(at) >= turn.settings.node_timeout);
+            let may = row.probed_at.is_none_or(|at| now.since(at) >= turn.settings.node_timeout);
             if may {
-                row.doubted = Some(now);
+                row.probed_at = Some(now);
             }
             may
         })
     }
 
-    /// Goes to another address with a member's link. The one before is kept in mind: the node may only be seen there, and not
-    /// be reached.
+    /// Reconnects to a member at `address`. Keeps the previous address as the alternate, since the new one may be a
+    /// source address that accepts no connections.
     pub(super) fn move_node(&mut self, node: NodeIndex, address: Address, turn: &mut Turn<'_>) {
         let before = self.table[node].address;
-        self.table.update(node, |row| row.elsewhere = None);
+        self.table.update(node, |row| row.alternate_address = None);
         self.close_link(node, turn);
         let now = turn.now;
         self.table.update(node, |row| {
             row.address = Some(address);
-            row.elsewhere = before;
+            row.alternate_address = before;
             row.dial = Dial::now(now);
         });
         self.wake(now);
     }
 
-    /// What a member's header says about it.
-    fn learn_about(&mut self, node: NodeIndex, header: &Header, turn: &mut Turn<'_>) {
+    /// Updates a member's leaving flag and features from its header.
+    fn learn_from_header(&mut self, node: NodeIndex, header: &Header, turn: &mut Turn<'_>) {
         let row = &self.table[node];
         if row.leaving != header.leaving {
             self.table.update(node, |row| row.leaving = header.leaving);
@@ -361,7 +374,7 @@ impl Cluster {
                 if header.leaving { "is leaving, and gets no more replicas" } else { "is no longer leaving" };
             tracing::info!("node {} {does}", self.table[node].name());
             if !header.leaving {
-                // It stays, and can take the copies that it had given up.
+                // The member stays after all, and can take back the replicas that it gave away.
                 self.events.push(Event::Back(node));
             }
             self.unsaved = true;
@@ -378,15 +391,16 @@ impl Cluster {
             turn.out.push(Effect::PeerFeatures { link, features });
             let members = self.table.members();
             if features.is_some() && members.iter().any(|node| self.table[node].has_unusual_port()) {
-                // The greeting left these members out, and the node should not have to wait for them.
+                // The first heartbeat left out members with a non-default bus port. Send them now.
                 self.ping(node, turn);
             }
         }
     }
 
-    /// What a member thinks of others.
-    fn take_gossip(&mut self, source: NodeIndex, gossip: &[Gossip], turn: &mut Turn<'_>) {
-        for about in gossip.iter().take(MAX_TAKEN) {
+    /// Applies a member's gossip: records its failure reports, and begins handshakes with nodes that are unknown
+    /// here.
+    fn apply_gossip(&mut self, source: NodeIndex, gossip: &[Gossip], turn: &mut Turn<'_>) {
+        for about in gossip.iter().take(MAX_GOSSIP_ENTRIES) {
             let address = about.ip.and_then(|ip| Address::new(ip, about.port, about.bus_port));
             let is_lost = about.flags.has(NodeFlags::NOADDR);
             if about.node == self.me() {
@@ -395,8 +409,8 @@ impl Cluster {
             match (self.table.find_member(&about.node), address) {
                 (Some(node), address) => {
                     let failing = about.flags.has(NodeFlags::PFAIL) || about.flags.has(NodeFlags::FAIL);
-                    self.take_report(source, node, failing, turn);
-                    self.look_elsewhere(node, about, address, turn);
+                    self.record_report(source, node, failing, turn);
+                    self.search_at_gossiped_address(node, about, address, turn);
                 }
                 (None, _)
                     if about.flags.has(NodeFlags::HANDSHAKE)
@@ -405,7 +419,7 @@ impl Cluster {
                     let address = address.filter(|_| !is_lost);
                     self.unmet.note(about, address.is_some(), turn);
                     if let Some(address) = address {
-                        // A node that there is no room for is mentioned again.
+                        // If there is no capacity now, later gossip will mention the node again.
                         let _ = self.invite(address, Origin::Gossip, turn);
                     }
                 }
@@ -413,8 +427,9 @@ impl Cluster {
         }
     }
 
-    /// A node that does not answer here may answer where another one sees it.
-    fn look_elsewhere(
+    /// Searches for an unreachable member at the address that gossip gives for it, if that differs from the known
+    /// one.
+    fn search_at_gossiped_address(
         &mut self,
         node: NodeIndex,
         about: &Gossip,
@@ -438,10 +453,11 @@ impl Cluster {
         }
     }
 
-    /// What this node thinks of some others.
+    /// Chooses the gossip entries for one heartbeat.
     ///
-    /// Draws as RC1 does, with two differences: nodes out of reach are always mentioned, and need no link for it. That finds
-    /// a majority sooner, and tells each side of a cut which nodes belong to it.
+    /// Draws nodes at random as RC1 does, with two differences: unreachable nodes are always included, and need no
+    /// link to be included. A majority on a failure then forms sooner, and each side of a network partition learns
+    /// which nodes belong to it.
     fn gossip(&mut self, turn: &mut Turn<'_>) -> Vec<Gossip> {
         let mut chosen = NodeSet::EMPTY;
         self.out_of_reach().take(MAX_SUSPECTS).for_each(|node| chosen.insert(node));
@@ -453,10 +469,10 @@ impl Cluster {
             if drawn == wanted || available == 0 {
                 break;
             }
-            let place = turn.chance.next_u64() % total;
-            let Some(node) = self.nth_member(place) else {
-                // Place 0 is this node; the last ones are handshakes.
-                available -= u64::from(place != 0);
+            let position = turn.chance.next_u64() % total;
+            let Some(node) = self.nth_member(position) else {
+                // Position 0 is this node, and the last positions are handshakes.
+                available -= u64::from(position != 0);
                 continue;
             };
             let row = &self.table[node];
@@ -495,7 +511,7 @@ impl Cluster {
     }
 }
 
-/// A gossip entry that says no more about a node than these flags.
+/// Returns a gossip entry that has only a node's ID and flags.
 pub(super) fn without_address(node: NodeId, flags: NodeFlags) -> Gossip {
     Gossip { node, ping_sent: 0, pong_received: 0, ip: None, port: 0, bus_port: None, flags }
 }

@@ -1,8 +1,9 @@
-//! Nodes on their way to become members; docs/internals/protocol/bus.md, "Becoming a member".
+//! Handshakes, by which nodes become members. See "Becoming a member" in docs/internals/protocol/bus.md.
 //!
-//! A handshake is an address without an identity: a link is opened to it, and whoever answers there is the member. It
-//! has no row in the table, so that a flood of them cannot take the rows of nodes. Invariants: at most one handshake
-//! per address, at most [`MAX_PER_ORIGIN`] of each origin.
+//! A handshake has an address but no node ID yet: this node opens a link to the address, and the node that answers
+//! becomes a member. Handshakes have no row in the node table, so a flood of them cannot crowd out real nodes.
+//!
+//! Invariants: there is at most one handshake per address, and at most [`MAX_PER_ORIGIN`] per origin.
 
 use rand::Rng as _;
 
@@ -13,44 +14,46 @@ use crate::bus::Header;
 use crate::engine::api::{Effect, Refusal};
 use crate::types::{Millis, NodeId, NodeSet, UnixMillis};
 
-/// Most handshakes of one origin at a time: strangers cannot take the place of those that this node wants.
+/// The maximum number of concurrent handshakes per origin. The limit is per origin so that MEETs from non-members
+/// cannot crowd out the handshakes that this node starts.
 const MAX_PER_ORIGIN: usize = NodeSet::CAPACITY as usize;
-/// A handshake lasts as long as a node may be silent, but not less than this.
-const SHORTEST_HANDSHAKE: Millis = Millis(1000);
+/// A handshake times out after the node timeout, or after this time if that is longer.
+const MIN_HANDSHAKE_TIMEOUT: Millis = Millis(1000);
 
-/// Why a handshake began. A later one is the stronger reason.
+/// Why a handshake began. The variants are in order of increasing priority.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Origin {
-    /// A member may be there that is missing. Nobody else is met so.
+    /// A missing member may be at the address. Such a handshake never adds a new member.
     Search,
-    /// The node sent a MEET.
+    /// A non-member sent a MEET. The name of this variant appears in the log.
     Stranger,
-    /// A member mentioned it.
+    /// A member's gossip mentioned the node.
     Gossip,
-    /// It stands in `cluster-seeds`.
+    /// The address is listed in `cluster-seeds`.
     Seed,
-    /// CLUSTER MEET.
+    /// An operator ran CLUSTER MEET.
     Operator,
 }
 
-/// One handshake.
+/// A handshake in progress.
 #[derive(Debug)]
 pub(super) struct Handshake {
-    /// What CLUSTER NODES shows as long as the true identity is not known.
+    /// A random placeholder ID, which CLUSTER NODES shows until the real ID is known.
     pub(super) name: NodeId,
     pub(super) address: Address,
     pub(super) origin: Origin,
     pub(super) began: UnixMillis,
     pub(super) link: Option<Link>,
     pub(super) dial: Dial,
-    /// When MEET or PING was sent last.
+    /// When the last MEET or PING was sent.
     pub(super) greeted: UnixMillis,
-    /// Whether the other side has greeted this node, too: then this node is a member there in a moment.
+    /// Whether the peer has sent this node a heartbeat too, which means that it is about to add this node as a
+    /// member.
     pub(super) is_mutual: bool,
 }
 
 impl Handshake {
-    /// Who asked to be met knows us already, and so does a member; all others must be told.
+    /// Returns the heartbeat to send: PING if the peer already knows this node, otherwise MEET.
     pub(super) fn greeting(&self) -> Heartbeat {
         match self.origin {
             Origin::Search | Origin::Stranger => Heartbeat::Ping,
@@ -60,7 +63,7 @@ impl Handshake {
 }
 
 impl Cluster {
-    /// Begins a handshake with a node that is not known, if there is room for it.
+    /// Begins a handshake with an unknown node, unless the node table is full.
     pub(super) fn invite(
         &mut self,
         address: Address,
@@ -68,7 +71,7 @@ impl Cluster {
         turn: &mut Turn<'_>,
     ) -> Result<(), Refusal> {
         if self.table.is_full() {
-            if self.complaints.table_full.is_due(turn.now) {
+            if self.warnings.table_full.is_due(turn.now) {
                 tracing::warn!(ip = %address.ip, port = address.port, "the node table is full; another node cannot join");
             }
             return Err(Refusal::TooManyNodes);
@@ -76,7 +79,7 @@ impl Cluster {
         self.begin_handshake(address, origin, turn)
     }
 
-    /// Begins a handshake, or lends its authority to the one that is under way with that address.
+    /// Begins a handshake. If one with `address` is already in progress, only raises its origin to `origin`.
     pub(super) fn begin_handshake(
         &mut self,
         address: Address,
@@ -89,7 +92,7 @@ impl Cluster {
             return Ok(());
         }
         if handshakes.iter().filter(|other| other.origin == origin).count() >= MAX_PER_ORIGIN {
-            if self.complaints.handshakes.is_due(turn.now) {
+            if self.warnings.handshakes.is_due(turn.now) {
                 tracing::warn!(ip = %address.ip, port = address.port, ?origin, "too many handshakes, no more for now");
             }
             return Err(Refusal::TooManyHandshakes);
@@ -111,14 +114,14 @@ impl Cluster {
         Ok(())
     }
 
-    /// A node that is no member yet has greeted this one. If this node greets it as well, they know each other.
+    /// Records that a non-member at `address` has sent a heartbeat. A handshake with that address is then mutual.
     pub(super) fn greeted_by(&mut self, address: Option<Address>) {
         if let Some(handshake) = self.handshakes.iter_mut().find(|other| Some(other.address) == address) {
             handshake.is_mutual = true;
         }
     }
 
-    /// Gives up a handshake and its link.
+    /// Removes the handshake at index `at` and closes its link.
     pub(super) fn drop_handshake(&mut self, at: usize, turn: &mut Turn<'_>) -> Handshake {
         let handshake = self.handshakes.remove(at);
         if let Some(link) = handshake.link {
@@ -127,21 +130,21 @@ impl Cluster {
         handshake
     }
 
-    /// Gives up handshakes that nobody answered in time.
+    /// Removes the handshakes that have timed out.
     pub(super) fn drop_old_handshakes(&mut self, turn: &mut Turn<'_>) {
-        let life = turn.settings.node_timeout.max(SHORTEST_HANDSHAKE);
+        let timeout = turn.settings.node_timeout.max(MIN_HANDSHAKE_TIMEOUT);
         let mut at = 0;
         while let Some(handshake) = self.handshakes.get(at) {
-            if turn.now.since(handshake.began) > life {
+            if turn.now.since(handshake.began) > timeout {
                 let gone = self.drop_handshake(at, turn);
-                self.nobody_answered(&gone, turn.now);
+                self.log_handshake_timeout(&gone, turn.now);
             } else {
                 at += 1;
             }
         }
     }
 
-    fn nobody_answered(&mut self, handshake: &Handshake, now: UnixMillis) {
+    fn log_handshake_timeout(&mut self, handshake: &Handshake, now: UnixMillis) {
         let address = handshake.address.bus();
         match handshake.origin {
             Origin::Operator => {
@@ -149,7 +152,7 @@ impl Cluster {
                     "CLUSTER MEET led to nothing: no node answers at {address}, the address for nodes"
                 );
             }
-            Origin::Seed if self.complaints.seeds.is_due(now) => {
+            Origin::Seed if self.warnings.seeds.is_due(now) => {
                 tracing::warn!(
                     "no node answers at {address}, which cluster-seeds names; it will be tried again"
                 );
@@ -158,8 +161,8 @@ impl Cluster {
         }
     }
 
-    /// Somebody answered on the link of a handshake. True if he is a member from now on; false if the handshake
-    /// led to nothing new and is dropped.
+    /// Completes the handshake at index `at`, whose link has been answered. Returns true if the sender has become a
+    /// member, and false if the handshake was dropped without adding one.
     pub(super) fn complete_handshake(&mut self, at: usize, header: &Header, turn: &mut Turn<'_>) -> bool {
         let Handshake { address, origin, .. } = self.handshakes[at];
         let id = header.sender;
@@ -184,12 +187,12 @@ impl Cluster {
         self.admit(at, id, turn)
     }
 
-    /// Makes the node at the other end of a handshake a member. False if there is no room.
+    /// Makes the peer of a handshake a member. Returns false if the node table is full.
     fn admit(&mut self, at: usize, id: NodeId, turn: &mut Turn<'_>) -> bool {
         let now = turn.now;
         let row = match self.table.find(&id) {
             Some(row) => row,
-            None => match self.table.insert(Node::new(id, Standing::Stranger, None, now)) {
+            None => match self.table.insert(Node::new(id, Standing::NonMember, None, now)) {
                 Some(row) => row,
                 None => {
                     tracing::warn!(node = %id, "the node table is full; another node cannot join");
@@ -199,12 +202,13 @@ impl Cluster {
             },
         };
         let handshake = self.handshakes.remove(at);
-        // Of what was known of a forgotten node, only its row is kept: jobs refer to it.
+        // A former non-member or forgotten node keeps its row number, since jobs refer to it. The contents are
+        // reset.
         let mut member = Node::new(id, Standing::Member, Some(handshake.address), now);
-        member.introduce = handshake.greeting() == Heartbeat::Meet && !handshake.is_mutual;
+        member.needs_meet = handshake.greeting() == Heartbeat::Meet && !handshake.is_mutual;
         member.link = handshake.link;
         self.table.update(row, |node| *node = member);
-        self.forgotten.pardon(&id);
+        self.forgotten.unban(&id);
         self.unmet.remove(id);
         self.unsaved = true;
         tracing::info!("node {} is a member now", self.table[row].name());

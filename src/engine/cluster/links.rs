@@ -1,10 +1,12 @@
-//! The links that this node opens: one to each member whose address is known, and one for each handshake
-//! (docs/internals/protocol/bus.md, "Links").
+//! Manages the outgoing links: one to each member whose address is known, and one for each handshake. See "Links"
+//! in docs/internals/protocol/bus.md.
 //!
-//! A link that breaks is opened again after 100 ms, like RC1 does it; if nobody answers, less and less often, until
-//! the node is heard of again. RC1 sends MEET once, and a lost one leaves a cluster that only one side believes in.
-//! Here MEET is said until it is answered, and as long as the new member has not been heard on a link of
-//! its own, which proves that it has us in its table, it is greeted with MEET instead of PING.
+//! A broken link is reopened after 100 ms, as in Disque 1.0-rc1 (RC1). Repeated failures back off exponentially,
+//! until a heartbeat from the node arrives.
+//!
+//! RC1 sends MEET once, so a lost MEET leaves a membership that only one side knows of. Here MEET is repeated, in
+//! place of PING, until the new member sends a heartbeat on a link of its own. That proves that it has this node in
+//! its table.
 
 use rand::Rng as _;
 
@@ -16,27 +18,27 @@ use crate::engine::api::effect::SendTo;
 use crate::engine::api::input::LinkId;
 use crate::types::{ExpBackoff, Millis, NodeIndex};
 
-/// How often links, pings and failures are looked at while there are other nodes.
+/// The interval at which links, pings and failures are checked while there are other nodes.
 pub(super) const TICK: Millis = Millis(100);
-/// A tick that comes so late means that this node did not run, and that its unanswered pings prove nothing.
-const LATE: Millis = Millis(1000);
-/// How long a connection may take. The operating system would try for minutes, in growing intervals.
+/// A tick that is later than this means that the process has stalled, so its unanswered pings prove nothing.
+const STALL_THRESHOLD: Millis = Millis(1000);
+/// The timeout for connecting. The operating system would keep trying for minutes, at growing intervals.
 const CONNECT_TIMEOUT: Millis = Millis(3000);
-/// When a node is heard of, a connection that has taken so long is begun anew.
+/// When a node proves to be alive, a connection attempt to it that is at least this old is restarted.
 const SLOW_CONNECTION: Millis = Millis(500);
-/// How long after an unanswered greeting the next one is sent on the link of a handshake.
+/// The interval at which an unanswered MEET or PING is repeated on the link of a handshake.
 const GREETING_INTERVAL: Millis = Millis(1000);
-/// The pause before a link is opened again, at first and at most.
+/// The backoff before a link is reopened: its initial and its maximum delay.
 const REDIAL: ExpBackoff = ExpBackoff::new(Millis(100), Millis(5000));
-/// How many times the pause is the shortest before it begins to double.
+/// How many retries use the initial delay before the delay begins to double.
 const QUICK_RETRIES: u32 = 5;
 
-/// Whose link it is.
+/// What an outgoing link belongs to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Owner {
-    /// A member's.
+    /// A member.
     Node(NodeIndex),
-    /// That of a handshake, by its place in the list.
+    /// A handshake, identified by its index in the list of handshakes.
     Handshake(usize),
 }
 
@@ -85,7 +87,7 @@ impl Cluster {
             None => {}
             Some(Owner::Node(node)) => {
                 if self.table[node].link.is_some_and(|link| link.answered) {
-                    self.is_away(node, turn.now);
+                    self.mark_away(node, turn.now);
                     tracing::info!("lost the connection to node {}", self.table[node].name());
                 }
                 self.redial(node, turn);
@@ -99,19 +101,19 @@ impl Cluster {
         }
     }
 
-    /// Does what is due about other nodes.
+    /// Runs the periodic membership work: seeds, handshakes, failure detection and reconnection.
     pub(in crate::engine) fn tick(&mut self, turn: &mut Turn<'_>) {
-        if turn.now.since(self.tick_at) > LATE {
+        if turn.now.since(self.tick_at) > STALL_THRESHOLD {
             self.restart_ping_clocks(turn.now);
         }
         self.try_seeds(turn);
         self.drop_old_handshakes(turn);
         self.watch_nodes(turn);
-        self.notice_refusal(turn);
+        self.detect_refusal(turn);
         self.review_acceptance(turn);
         self.open_links(turn);
         self.repeat_greetings(turn);
-        // Last, since the links that the steps above wake the tick for are open by now.
+        // Set this last. The steps above call `wake` to get links opened, and those links are open by now.
         self.tick_at = turn.now + TICK;
     }
 
@@ -126,7 +128,7 @@ impl Cluster {
                 let link = self.new_link(address, turn);
                 self.table.update(node, |row| {
                     row.link = Some(link);
-                    // From here on the node owes an answer, whether or not the link comes up.
+                    // Start the ping timeout now, so that a link which never comes up also leads to a suspicion.
                     row.ping_sent.get_or_insert(now);
                 });
             }
@@ -155,31 +157,31 @@ impl Cluster {
         }
     }
 
-    /// Says MEET or PING on the link of a handshake, which is up.
+    /// Sends MEET or PING on the link of a handshake. The link must be up.
     fn greet(&mut self, at: usize, turn: &mut Turn<'_>) {
         let handshake = &mut self.handshakes[at];
         handshake.greeted = turn.now;
         let greeting = handshake.greeting();
         if let Some(link) = handshake.link {
-            self.say(SendTo::Own(link.id), greeting, None, turn);
+            self.send_with_gossip(SendTo::Own(link.id), greeting, None, turn);
         }
     }
 
-    /// Pings a member on its link, if that is up. A ping that was not answered stays the one that counts.
+    /// Pings a member if its link is up. The timeout keeps running from the oldest unanswered ping.
     pub(super) fn ping(&mut self, node: NodeIndex, turn: &mut Turn<'_>) {
         let Some(link) = self.table.link_up(node) else { return };
         let now = turn.now;
-        let (introduce, features) = self.table.update(node, |row| {
+        let (needs_meet, features) = self.table.update(node, |row| {
             row.ping_sent.get_or_insert(now);
-            (row.introduce, row.features)
+            (row.needs_meet, row.features)
         });
-        let greeting = if introduce { Heartbeat::Meet } else { Heartbeat::Ping };
-        self.say(SendTo::Own(link), greeting, features, turn);
+        let greeting = if needs_meet { Heartbeat::Meet } else { Heartbeat::Ping };
+        self.send_with_gossip(SendTo::Own(link), greeting, features, turn);
     }
 
-    /// Whether a member's link has to be given up: because it does not come up, or because it may be broken although
-    /// the node is alive.
-    pub(super) fn is_link_spent(&self, node: NodeIndex, turn: &Turn<'_>) -> bool {
+    /// Whether a member's link should be closed: connecting has timed out, or the link is silent and may be broken
+    /// although the node is alive.
+    pub(super) fn should_close_link(&self, node: NodeIndex, turn: &Turn<'_>) -> bool {
         let row = &self.table[node];
         let Some(link) = row.link else { return false };
         let age = turn.now.since(link.opened);
@@ -193,8 +195,8 @@ impl Cluster {
         silent && age > timeout
     }
 
-    /// A member is alive, since it was heard: it is worth a connection now.
-    pub(super) fn hasten_link(&mut self, node: NodeIndex, turn: &mut Turn<'_>) {
+    /// Reconnects to a member without waiting for the backoff. Call this when the member has proved to be alive.
+    pub(super) fn reconnect_now(&mut self, node: NodeIndex, turn: &mut Turn<'_>) {
         let now = turn.now;
         self.table.update(node, |row| row.absence.note_heartbeat());
         match self.table[node].link {
@@ -206,7 +208,7 @@ impl Cluster {
         self.wake(now);
     }
 
-    /// Gives up a member's link; another one is opened when its time has come.
+    /// Closes a member's link, if it has one, and schedules the next connection attempt.
     pub(super) fn close_link(&mut self, node: NodeIndex, turn: &mut Turn<'_>) {
         if let Some(link) = self.table[node].link {
             turn.out.push(Effect::CloseLink { link: link.id });
@@ -214,15 +216,16 @@ impl Cluster {
         }
     }
 
-    /// A member's link is gone. What it understood it may not understand when it is back.
+    /// Clears a member's closed link and schedules the next attempt. Also clears its features, since the member may
+    /// come back as another version.
     fn redial(&mut self, node: NodeIndex, turn: &mut Turn<'_>) {
         let row = &self.table[node];
         let answered = row.link.is_some_and(|link| link.answered);
         let dial = next_dial(row.dial, answered, turn);
         self.table.update(node, |row| {
-            if !answered && let Some(elsewhere) = row.elsewhere {
-                // Both places are tried in turn until the node answers at one of them.
-                row.elsewhere = row.address.replace(elsewhere);
+            if !answered && let Some(alternate_address) = row.alternate_address {
+                // Alternate between the two addresses until the node answers at one of them.
+                row.alternate_address = row.address.replace(alternate_address);
             }
             row.spoke_rc1 = row.speaks_rc1();
             row.link = None;
@@ -232,15 +235,15 @@ impl Cluster {
     }
 }
 
-/// When to connect again after a link on which a PONG came, or none.
+/// Schedules the next connection attempt. `answered` says whether a PONG arrived on the link that has closed.
 fn next_dial(dial: Dial, answered: bool, turn: &mut Turn<'_>) -> Dial {
     let failures = if answered { 0 } else { dial.failures.saturating_add(1) };
     let doublings = failures.saturating_sub(QUICK_RETRIES);
-    // Quick retries are not spread: RC1 does not spread them either, and tests count on 100 ms.
-    let pause = if doublings == 0 {
+    // Quick retries have no jitter: RC1 has none either, and tests rely on 100 ms.
+    let delay = if doublings == 0 {
         REDIAL.delay(doublings)
     } else {
         REDIAL.jittered(doublings, turn.chance.next_u64())
     };
-    Dial { at: turn.now + pause, failures }
+    Dial { at: turn.now + delay, failures }
 }

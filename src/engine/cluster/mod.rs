@@ -1,9 +1,12 @@
-//! Membership: which nodes there are, how they are reached, and which of them fail.
+//! Cluster membership: which nodes exist, how they are reached, and which of them have failed.
 //!
-//! [`Cluster`] owns all of it. It takes what happened to this node's links, what other nodes say about themselves and each other,
-//! and what the operator wants; it sends heartbeats, opens links, and tells the job half what came of it as [`Event`]s. It knows
-//! neither jobs nor queues, and the job half knows of the cluster only sets of nodes and these events. `router/membership.rs`
-//! is where the two meet; `tests/docs/layers.rs` holds the direction.
+//! [`Cluster`] owns this state. Its inputs are link changes, heartbeats from other nodes, and operator commands. It
+//! sends heartbeats, opens links, and reports changes to the rest of the engine as [`Event`]s.
+//!
+//! It knows nothing of jobs or queues, and the job code sees the cluster only as sets of nodes and these events.
+//! `router/membership.rs` connects the two, and `tests/docs/layers.rs` enforces the direction of the dependency.
+//!
+//! "RC1" in this folder means Disque 1.0-rc1, whose bus protocol this server also speaks.
 
 mod acceptance;
 pub(super) mod capabilities;
@@ -16,11 +19,11 @@ mod handshake;
 mod lag;
 mod links;
 mod node_table;
+mod non_members;
 pub(super) mod placement;
 mod presence;
 pub(super) mod references;
 mod seeds;
-mod strangers;
 #[cfg(test)]
 mod tests;
 mod unmet;
@@ -43,26 +46,28 @@ use seeds::Seeds;
 
 pub(crate) use gossip::Heartbeat;
 
-/// What happened to a member, as far as it matters to those who keep jobs.
+/// A membership change that the job code must react to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(in crate::engine) enum Event {
-    /// It can be talked to again: it answers on a new link, or after it was taken for failing.
+    /// The member is available again: it answers on a new link, answers after being suspected or marked as failed,
+    /// or has stopped leaving.
     Back(NodeIndex),
-    /// It has answered on a new link for the first time, and its features are known.
+    /// The member has sent its first PONG on a new link, so its features are known.
     Answers(NodeIndex),
-    /// It introduces itself as strangers do: it had forgotten this node, with all that this node said meanwhile.
+    /// The member sent a MEET. It had forgotten this node, and has ignored this node's messages in the meantime.
     MeetsAgain(NodeIndex),
-    /// This node suspects it.
+    /// This node suspects the member (PFAIL).
     Suspected(NodeIndex),
-    /// It is failing by majority.
+    /// A majority considers the member failed (FAIL).
     Failed(NodeIndex),
-    /// It was forgotten. Its row stays until the job half releases it.
+    /// The node was forgotten. Its row stays until the job code releases it.
     Forgotten(NodeIndex),
     /// The other members have removed this node.
     Removed,
 }
 
-/// What the cluster half gets with everything that happens: the time, the settings, chance, and where its effects go.
+/// The context of one engine step, as the membership code needs it: the time, the settings, the random number
+/// generator, and the list that collects effects.
 pub(in crate::engine) struct Turn<'a> {
     pub(in crate::engine) now: UnixMillis,
     pub(in crate::engine) settings: &'a EngineSettings,
@@ -70,10 +75,10 @@ pub(in crate::engine) struct Turn<'a> {
     pub(in crate::engine) out: &'a mut Effects,
 }
 
-/// Most rows for nodes that jobs name as holders, but that are no members.
-const MAX_STRANGERS: usize = 16;
+/// The maximum number of rows for non-members that jobs name as holders.
+const MAX_NON_MEMBERS: usize = 16;
 
-/// Which nodes there are.
+/// This node's view of the cluster: the node table, handshakes, seeds and failure detection.
 #[derive(Debug)]
 pub(in crate::engine) struct Cluster {
     table: NodeTable,
@@ -84,51 +89,51 @@ pub(in crate::engine) struct Cluster {
     unmet: unmet::Unmet,
     acceptance: acceptance::Acceptance,
     lag: lag::Lag,
-    /// This node's own address, as others see it; not known until one of them connects.
+    /// This node's IP address as its peers see it. Unknown until a peer connects.
     ip: Option<IpAddr>,
-    /// When somebody used it last.
+    /// When a peer last connected to `ip` with a PING or MEET.
     ip_used: UnixMillis,
     leaving: bool,
     messages_sent: u64,
     messages_received: u64,
-    /// Holders of jobs that got no row.
-    strangers_refused: u64,
-    /// Other nodes answer, but none of them takes this one for a member.
+    /// How often a non-member holder could not be given a row.
+    non_members_refused: u64,
+    /// Whether other nodes answer, but none of them treats this node as a member.
     refused: bool,
-    /// When links and failures are looked at next, if there are others.
+    /// When the next tick is due, if there are other nodes.
     tick_at: UnixMillis,
     random_ping_at: UnixMillis,
-    /// Members that are pinged at least once in this interval.
+    /// The members that are monitored closely, and the longest interval between pings to them.
     watched: (NodeSet, Millis),
     next_link: u64,
-    /// Whether the stored table is out of date.
+    /// Whether `nodes.conf` is out of date.
     unsaved: bool,
-    complaints: Complaints,
-    /// What the job half has not been told yet.
+    warnings: WarningThrottles,
+    /// The events that the job code has not taken yet.
     events: Vec<Event>,
 }
 
-/// What is wrong for a while is said once a minute.
+/// One throttle per recurring warning, so that a lasting problem is logged once a minute.
 #[derive(Debug, Default)]
-struct Complaints {
-    own_id: Complaint,
-    two_places: Complaint,
-    table_full: Complaint,
-    handshakes: Complaint,
-    seeds: Complaint,
-    strangers: Complaint,
+struct WarningThrottles {
+    own_id: WarningThrottle,
+    two_addresses: WarningThrottle,
+    table_full: WarningThrottle,
+    handshakes: WarningThrottle,
+    seeds: WarningThrottle,
+    non_members: WarningThrottle,
 }
 
-/// When something was said last.
+/// Limits how often one warning is logged. Holds the time at which it was last logged.
 #[derive(Debug, Default)]
-struct Complaint(Option<UnixMillis>);
+struct WarningThrottle(Option<UnixMillis>);
 
-impl Complaint {
+impl WarningThrottle {
     const INTERVAL: Millis = Millis(60_000);
 
-    /// Whether it is to be said now.
+    /// Whether the warning may be logged now. If so, starts the next interval.
     fn is_due(&mut self, now: UnixMillis) -> bool {
-        let due = self.0.is_none_or(|last| now.since(last) >= Complaint::INTERVAL);
+        let due = self.0.is_none_or(|last| now.since(last) >= WarningThrottle::INTERVAL);
         if due {
             self.0 = Some(now);
         }
@@ -144,7 +149,7 @@ impl Cluster {
             if line.flags.has(NodeFlags::HANDSHAKE) || table.find(&line.id).is_some() {
                 continue;
             }
-            if table.insert(loaded(line, now)).is_none() {
+            if table.insert(node_from_line(line, now)).is_none() {
                 tracing::error!(node = %line.id, "the node table is full; a node of the last run is left out");
             }
         }
@@ -163,14 +168,14 @@ impl Cluster {
             leaving: myself.flags.has(NodeFlags::LEAVING),
             messages_sent: 0,
             messages_received: 0,
-            strangers_refused: 0,
+            non_members_refused: 0,
             refused: false,
             tick_at: now,
             random_ping_at: now,
             watched: (NodeSet::EMPTY, Millis(0)),
             next_link: 1,
             unsaved: false,
-            complaints: Complaints::default(),
+            warnings: WarningThrottles::default(),
             events: Vec::new(),
         }
     }
@@ -183,27 +188,29 @@ impl Cluster {
         self.leaving
     }
 
-    /// The identity of a node.
+    /// Returns the ID of the node in a row.
     pub(in crate::engine) fn id(&self, node: NodeIndex) -> NodeId {
         self.table.id(node)
     }
 
-    /// Members, this node and failing ones included.
+    /// Returns the number of members, including this node and failed ones.
     pub(in crate::engine) fn size(&self) -> u64 {
         self.table.size()
     }
 
-    /// Members and handshakes, this node included.
+    /// Returns the number of members and handshakes, including this node.
     pub(in crate::engine) fn known(&self) -> u64 {
         self.size() + self.handshakes.len() as u64
     }
 
-    /// The member at a place among all that are known. `None` is this node, at place 0, or a handshake.
-    pub(in crate::engine) fn nth_member(&self, place: u64) -> Option<NodeIndex> {
-        self.table.members().iter().nth(usize::try_from(place).ok()?.checked_sub(1)?)
+    /// Returns the member at a position in `0..self.known()`. Returns `None` for position 0, which is this node,
+    /// and for the last positions, which are handshakes.
+    pub(in crate::engine) fn nth_member(&self, position: u64) -> Option<NodeIndex> {
+        self.table.members().iter().nth(usize::try_from(position).ok()?.checked_sub(1)?)
     }
 
-    /// Whether other nodes answer, and none of them takes this one for a member. Nobody would fetch jobs from it.
+    /// Whether the other nodes do not treat this node as a member, or have removed it. No node would fetch jobs
+    /// from it.
     pub(in crate::engine) fn is_refused(&self) -> bool {
         self.refused || self.is_removed()
     }
@@ -213,7 +220,7 @@ impl Cluster {
         self.table.members().iter().any(|node| !self.table[node].answers())
     }
 
-    /// The members that answer, or to which no attempt to connect has failed yet.
+    /// Returns the members that answer, or to which no connection attempt has failed yet.
     pub(in crate::engine) fn maybe_up(&self) -> NodeSet {
         let up = |node: &NodeIndex| self.table[*node].dial.failures == 0 || self.table[*node].answers();
         self.table
@@ -223,90 +230,91 @@ impl Cluster {
             .fold(NodeSet::EMPTY, |set, node| set.union(NodeSet::only(node)))
     }
 
-    /// Whether a handshake may soon make a member.
+    /// Whether a seed or a handshake may soon add a member.
     pub(in crate::engine) fn is_meeting(&self) -> bool {
         self.has_untried_seeds() || self.handshakes.iter().any(|handshake| handshake.dial.failures == 0)
     }
 
-    /// Whether nobody else is known.
+    /// Whether this node is the only member.
     pub(in crate::engine) fn is_alone(&self) -> bool {
         self.table.is_alone()
     }
 
-    /// The other members.
+    /// Returns the other members.
     pub(in crate::engine) fn members(&self) -> NodeSet {
         self.table.members()
     }
 
-    /// Other members that a message can be sent to now.
+    /// Returns the other members whose link is up.
     pub(in crate::engine) fn linked(&self) -> NodeSet {
         self.table.linked()
     }
 
-    /// Other members that a message can be sent to now and that take this node for a member, too.
+    /// Returns the linked members that are known to treat this node as a member too.
     pub(in crate::engine) fn acquainted(&self) -> NodeSet {
         self.table.acquainted()
     }
 
-    /// Other members that can be counted on to keep copies, now or as soon as their link is up.
+    /// Returns the other members that can take replicas, now or as soon as their link is up.
     pub(in crate::engine) fn reachable(&self) -> NodeSet {
         self.table.reachable()
     }
 
-    /// Members that know more than RC1's protocol ([`Features::BATCH`]).
+    /// Returns the members that support extensions to RC1's protocol ([`Features::BATCH`]).
     pub(in crate::engine) fn extended(&self) -> NodeSet {
         self.table.extended()
     }
 
-    /// Members that announced all of these features.
+    /// Returns the members that have announced all of `features`.
     pub(in crate::engine) fn those_with(&self, features: Features) -> NodeSet {
         self.table.those_with(features)
     }
 
-    /// Members that announced all of these features, or may do so when their link is up.
+    /// Returns the members that have announced all of `features`, or whose features are not known yet.
     pub(in crate::engine) fn those_maybe_with(&self, features: Features) -> NodeSet {
         self.table.those_maybe_with(features)
     }
 
-    /// Members that have said on their present link what they know, and lack some of these features.
+    /// Returns the members that have announced their features on their current link, and lack some of `features`.
     pub(in crate::engine) fn those_known_without(&self, features: Features) -> NodeSet {
         self.table.members().without(self.table.those_maybe_with(features))
     }
 
-    /// Members that know only RC1's protocol, or did so when they were last heard.
+    /// Returns the members that speak only RC1's protocol, or did when they last answered.
     pub(in crate::engine) fn those_of_rc1(&self) -> NodeSet {
         self.table.those_of_rc1()
     }
 
-    /// The member with this identity; this node is not its own member.
+    /// Finds another member by its ID. Returns `None` for this node's own ID.
     pub(in crate::engine) fn find_member(&self, id: &NodeId) -> Option<NodeIndex> {
         self.table.find_member(id)
     }
 
-    /// This node and the members that are not failing by majority.
+    /// Returns this node and the members that are not marked as failed.
     pub(in crate::engine) fn alive(&self) -> NodeSet {
         let alive = self.table.members().iter().filter(|node| !self.table[*node].fail);
         alive.fold(NodeSet::only(NodeIndex::MYSELF), |set, node| set.union(NodeSet::only(node)))
     }
 
-    /// This node and the members that it does not suspect: those whose replicas count.
+    /// Returns this node and the members that are neither suspected nor failed. Only their replicas count.
     pub(in crate::engine) fn trusted(&self) -> NodeSet {
         self.table.trusted().union(NodeSet::only(NodeIndex::MYSELF))
     }
 
-    /// These nodes without the other nodes that leave: those give their copies away, although jobs go on naming them.
+    /// Returns `nodes` without the other members that are leaving. Those give their replicas away, although jobs
+    /// still list them as holders.
     pub(in crate::engine) fn without_leaving(&self, nodes: NodeSet) -> NodeSet {
         let leaving = nodes.iter().filter(|node| self.table.get(*node).is_some_and(|row| row.leaving));
         leaving.fold(nodes, |set, node| set.without(NodeSet::only(node)))
     }
 
-    /// Nodes that are no members, and that jobs name as holders.
+    /// Returns the non-members that jobs name as holders.
     pub(in crate::engine) fn strangers(&self) -> NodeSet {
-        let strangers = self.table.iter().filter(|(_, row)| row.standing == Standing::Stranger);
+        let strangers = self.table.iter().filter(|(_, row)| row.standing == Standing::NonMember);
         strangers.fold(NodeSet::EMPTY, |set, (node, _)| set.union(NodeSet::only(node)))
     }
 
-    /// Whether a row belongs to a node: this one, a member, a stranger, or a forgotten node.
+    /// Whether a row is in use, by this node, a member, a non-member holder or a forgotten node.
     pub(in crate::engine) fn has_row(&self, node: NodeIndex) -> bool {
         node == NodeIndex::MYSELF || self.table.get(node).is_some()
     }
@@ -321,7 +329,7 @@ impl Cluster {
         self.table.link_up(node)
     }
 
-    /// How many replicas a job gets if nothing says otherwise.
+    /// Returns the number of replicas for a job that does not specify one.
     pub(in crate::engine) fn default_replicate(&self) -> u16 {
         // A node that is joining has heard of more members than it has met.
         let is_meeting_more =
@@ -330,7 +338,8 @@ impl Cluster {
         self.table.default_replicate(self.unmet_seeds().max(is_meeting_more.into()))
     }
 
-    /// Recounts what is kept twice, and looks whether links and addresses of handshakes have one owner each.
+    /// Checks the invariants: the cached node sets match the rows, each link has one owner, only members and
+    /// handshakes have links, and no two handshakes share an address.
     pub(in crate::engine) fn audit(&self) -> Result<(), String> {
         self.table.audit()?;
         let rows = self.table.iter().filter_map(|(_, node)| node.link);
@@ -354,39 +363,39 @@ impl Cluster {
         Ok(())
     }
 
-    /// When other nodes must be looked at; never, if there are none.
+    /// Returns when the next tick or seed attempt is due, or `None` if there are no other nodes to contact.
     pub(in crate::engine) fn next_deadline(&self) -> Option<UnixMillis> {
         let others = !self.table.is_alone() || !self.handshakes.is_empty();
         let tick = others.then_some(self.tick_at);
         tick.into_iter().chain(self.seeds.next_deadline()).min()
     }
 
-    /// There is something to do about other nodes that should not wait for the next tick.
+    /// Makes the next tick due now, for work that should not wait.
     pub(in crate::engine) fn wake(&mut self, now: UnixMillis) {
         let others = !self.table.is_alone() || !self.handshakes.is_empty();
         self.tick_at = if others { self.tick_at.min(now) } else { now };
     }
 }
 
-/// A member as the last run left it.
-fn loaded(line: &NodeLine, now: UnixMillis) -> Node {
+/// Builds a member's row from its line in `nodes.conf`.
+fn node_from_line(line: &NodeLine, now: UnixMillis) -> Node {
     let address = line.ip.and_then(|ip| Address::new(ip, line.port, line.bus_port));
     let address = address.filter(|_| !line.flags.has(NodeFlags::NOADDR));
     let mut node = Node::new(line.id, Standing::Member, address, now);
     node.leaving = line.flags.has(NodeFlags::LEAVING);
     node.fail = line.flags.has(NodeFlags::FAIL);
     node.pfail = line.flags.has(NodeFlags::PFAIL) && !node.fail;
-    // Their clocks are not this run's.
+    // Timestamps of the previous run are not comparable with this run's clock, so they restart from now.
     node.ping_sent = (line.ping_sent.0 != 0 || address.is_none()).then_some(now);
     node.pong_received = (line.pong_received.0 != 0).then_some(now);
     node
 }
 
 impl Cluster {
-    /// The row of a node that somebody names: this node's, a member's, or one that is kept for a stranger until
+    /// Returns the row for a node ID. An unknown node gets a non-member row, which is kept until
     /// [`Cluster::release_row`].
     ///
-    /// `None` for a node that was forgotten, and for strangers that there is no room for.
+    /// Returns `None` for a forgotten node, and for a non-member when no row is available.
     pub(in crate::engine) fn row_of(&mut self, id: NodeId, now: UnixMillis) -> Option<NodeIndex> {
         if let Some(node) = self.table.find(&id) {
             return Some(node).filter(|node| !self.is_forgotten(*node));
@@ -394,33 +403,33 @@ impl Cluster {
         if self.forgotten.contains(&id, now) {
             return None;
         }
-        let room = self.table.count(Standing::Stranger) < MAX_STRANGERS;
-        let stranger = || Node::new(id, Standing::Stranger, None, UnixMillis::NEVER);
-        let row = if room { self.table.insert(stranger()) } else { None };
+        let has_capacity = self.table.count(Standing::NonMember) < MAX_NON_MEMBERS;
+        let non_member = || Node::new(id, Standing::NonMember, None, UnixMillis::NEVER);
+        let row = if has_capacity { self.table.insert(non_member()) } else { None };
         if row.is_none() {
-            self.strangers_refused += 1;
-            if self.complaints.strangers.is_due(now) {
-                let refused = self.strangers_refused;
+            self.non_members_refused += 1;
+            if self.warnings.non_members.is_due(now) {
+                let refused = self.non_members_refused;
                 tracing::warn!(node = %id, refused, "jobs name more holders that are no members than can be kept");
             }
         }
         row
     }
 
-    /// Whether a row is kept for a node that is no member.
+    /// Whether a row belongs to a non-member that jobs name as a holder.
     pub(in crate::engine) fn is_stranger(&self, node: NodeIndex) -> bool {
-        self.table.get(node).is_some_and(|row| row.standing == Standing::Stranger)
+        self.table.get(node).is_some_and(|row| row.standing == Standing::NonMember)
     }
 
-    /// Frees the row of a stranger, or of a node that was forgotten, to which no job refers any more. The row of a
-    /// member stays.
+    /// Frees the row of a non-member or a forgotten node, and does nothing for a member. No job may still refer to
+    /// the row.
     pub(in crate::engine) fn release_row(&mut self, node: NodeIndex) {
         if self.table.get(node).is_some_and(|row| !row.is_member()) {
             self.table.remove(node);
         }
     }
 
-    /// Sends a message to one node. True if there was a link for it.
+    /// Sends a message to one node. Returns false if the node has no link that is up.
     ///
     /// Inlined, so that the message is built in its place: copying it right after it was written stalls the processor.
     #[inline(always)]
@@ -443,22 +452,22 @@ impl Cluster {
         }
     }
 
-    /// The member that sent a message which is not about membership.
+    /// Finds the member that sent a non-membership message, and notes the message for lag detection.
     pub(in crate::engine) fn sender(&mut self, id: &NodeId) -> Option<NodeIndex> {
         self.table.sender(id).inspect(|sender| self.lag.note_message(*sender))
     }
 
-    /// What happened since the last call.
+    /// Takes the events that have occurred since the last call.
     pub(in crate::engine) fn take_events(&mut self) -> Vec<Event> {
         std::mem::take(&mut self.events)
     }
 
-    /// The stored table is out of date.
+    /// Marks `nodes.conf` as out of date.
     pub(in crate::engine) fn must_be_saved(&mut self) {
         self.unsaved = true;
     }
 
-    /// Counts a message that came, whoever it is for.
+    /// Counts a received bus message of any kind.
     pub(in crate::engine) fn received(&mut self) {
         self.messages_received += 1;
     }

@@ -1,10 +1,10 @@
-//! The nodes that this one knows: members, nodes that jobs name as holders, and handshakes under way.
+//! The node table: the members, and the non-members and forgotten nodes that jobs still name as holders.
 //!
-//! A row is the number of a node in the sets that jobs keep. It belongs to one identity for as long as a job may
-//! refer to it. This file only keeps the table; what is done with it is said in `gossip.rs`, `failure.rs`, `links.rs`
-//! and `commands.rs`.
+//! A node's row number ([`NodeIndex`]) is its bit in the node sets that jobs store, so a row belongs to one node ID
+//! for as long as any job may refer to it. This file only stores the table. The logic that changes it is in
+//! `gossip.rs`, `failure.rs`, `links.rs` and `commands.rs`. "RC1" means Disque 1.0-rc1.
 //!
-//! Invariants: row 0 is this node; an identity has at most one row; the cached sets agree with the rows; a link is
+//! Invariants: row 0 is this node; a node ID has at most one row; the cached sets agree with the rows; a link is
 //! owned by one row or one handshake.
 
 use std::net::{IpAddr, SocketAddr};
@@ -28,30 +28,31 @@ pub(super) struct Address {
 }
 
 impl Address {
-    /// An address whose bus port is the usual one unless told. `None` if there is no node to be found at it.
+    /// Builds an address. The bus port defaults to the client port plus the standard offset. Returns `None` if no
+    /// node can listen there.
     pub(super) fn new(ip: IpAddr, port: u16, bus_port: Option<u16>) -> Option<Address> {
         let ip = ip.to_canonical();
         let bus_port = bus_port.or_else(|| port.checked_add(limits::BUS_PORT_OFFSET))?;
-        let is_place = !ip.is_unspecified() && !ip.is_multicast() && port != 0 && bus_port != 0;
-        is_place.then_some(Address { ip, port, bus_port })
+        let is_valid = !ip.is_unspecified() && !ip.is_multicast() && port != 0 && bus_port != 0;
+        is_valid.then_some(Address { ip, port, bus_port })
     }
 
-    /// Where the sender of a frame that came from `from` wants to be reached.
+    /// Returns the address that a frame's sender announces. `from`, the source IP, is used if the header has no IP.
     pub(super) fn announced(header: &Header, from: IpAddr) -> Option<Address> {
         Address::new(header.ip.unwrap_or(from), header.port, header.bus_port)
     }
 
-    /// Where to connect to.
+    /// Returns the socket address of the cluster bus.
     pub(super) fn bus(self) -> SocketAddr {
         SocketAddr::new(self.ip, self.bus_port)
     }
 
-    /// Where clients connect to.
+    /// Returns the socket address for clients.
     pub(super) fn client(self) -> SocketAddr {
         SocketAddr::new(self.ip, self.port)
     }
 
-    /// The bus port, if it is not the one that RC1 expects.
+    /// Returns the bus port if it differs from the default, which RC1 assumes.
     pub(super) fn unusual_bus_port(self) -> Option<u16> {
         let usual = self.port.checked_add(limits::BUS_PORT_OFFSET);
         Some(self.bus_port).filter(|_| usual != Some(self.bus_port))
@@ -69,12 +70,12 @@ pub(super) struct Link {
     pub(super) answered: bool,
 }
 
-/// When to connect to a node, and how often that failed in a row.
+/// The reconnection schedule of a node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Dial {
-    /// Not before.
+    /// The earliest time of the next attempt.
     pub(super) at: UnixMillis,
-    /// Connections in a row on which no PONG came.
+    /// The number of consecutive connections on which no PONG arrived.
     pub(super) failures: u32,
 }
 
@@ -84,61 +85,61 @@ impl Dial {
     }
 }
 
-/// What makes a node have a row.
+/// Why a node has a row.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Standing {
-    /// It is a member.
+    /// The node is a member.
     Member,
-    /// A job names it as a holder, but it is no member, or not yet.
-    Stranger,
-    /// It was forgotten, and the row stays until no job refers to it.
+    /// A job names the node as a holder, but it is not a member, or not yet.
+    NonMember,
+    /// The node was forgotten, and its row stays until no job refers to it.
     Forgotten,
 }
 
-/// A row of the table.
+/// A row of the table: everything that is known about one other node.
 #[derive(Clone, Debug)]
 pub(super) struct Node {
     pub(super) id: NodeId,
     pub(super) standing: Standing,
-    /// `None` is NOADDR.
+    /// `None` if the address is unknown, which is shown as the flag NOADDR.
     pub(super) address: Option<Address>,
-    /// Another address that it may have: it spoke from there, or was there before. It is tried when the known one does not
-    /// answer.
-    pub(super) elsewhere: Option<Address>,
-    /// When the known address was doubted last, because the node spoke from another one.
-    pub(super) doubted: Option<UnixMillis>,
-    /// Where it has answered last.
+    /// An address to try when `address` does not answer: one that the node has connected from, or its previous one.
+    pub(super) alternate_address: Option<Address>,
+    /// When `address` was last probed because the node appeared at another one.
+    pub(super) probed_at: Option<UnixMillis>,
+    /// The address at which the node last answered.
     pub(super) answered_at: Option<Address>,
-    /// When it said PING or MEET last on a link of its own, which shows that it takes this node for a member.
+    /// When the node last sent PING or MEET on a link of its own, which shows that it treats this node as a member.
     pub(super) heard: Option<UnixMillis>,
-    /// Its links come from another address than it is known by, at which it answers.
+    /// Whether the node answers at `address` but connects from a different one, as happens behind NAT.
     pub(super) is_translated: bool,
-    /// Since when it has not answered, if it did before.
+    /// Since when the node has been unreachable, if it is.
     pub(super) away_since: Option<UnixMillis>,
     pub(super) leaving: bool,
     /// Suspected by this node.
     pub(super) pfail: bool,
-    /// Failing by majority.
+    /// Considered failed by a majority.
     pub(super) fail: bool,
-    /// What it announced; `None` is a node of RC1, or one that was not heard yet.
+    /// The features announced on the current link. `None` for an RC1 node, and until the node has announced any.
     pub(super) features: Option<Features>,
-    /// The same, but kept when the link closes.
+    /// The features that the node last announced. Unlike `features`, they are kept when the link closes.
     pub(super) last_features: Option<Features>,
-    /// Whether it knew only RC1's protocol when it answered on a link that is gone.
+    /// Whether the node spoke only RC1's protocol when it last answered on a link that has since closed.
     pub(super) spoke_rc1: bool,
     pub(super) link: Option<Link>,
-    /// When the ping was sent that is not answered.
+    /// When the oldest unanswered ping was sent.
     pub(super) ping_sent: Option<UnixMillis>,
-    /// When the last pong came on the own link.
+    /// When the last PONG arrived on this node's link to the node.
     pub(super) pong_received: Option<UnixMillis>,
-    /// Who reported it as failing, and when last.
+    /// The members that report the node as failing, each with the time of its latest report.
     pub(super) reports: Vec<(NodeIndex, UnixMillis)>,
     pub(super) dial: Dial,
     pub(super) absence: Absence,
     pub(super) lag: PeerLag,
-    /// Whether it is greeted with MEET, since it may not know that this node is a member (see `links.rs`).
-    pub(super) introduce: bool,
-    /// Its last PONG said that it was told to forget this node.
+    /// Whether to send MEET instead of PING, because the node may not have this node as a member yet (see
+    /// `links.rs`).
+    pub(super) needs_meet: bool,
+    /// Whether the node's last PONG said that it has forgotten this node.
     pub(super) has_forgotten_me: bool,
 }
 
@@ -148,8 +149,8 @@ impl Node {
             id,
             standing,
             address,
-            elsewhere: None,
-            doubted: None,
+            alternate_address: None,
+            probed_at: None,
             answered_at: address,
             heard: None,
             is_translated: false,
@@ -167,7 +168,7 @@ impl Node {
             dial: Dial::now(now),
             absence: Absence::default(),
             lag: PeerLag::default(),
-            introduce: false,
+            needs_meet: false,
             has_forgotten_me: false,
         }
     }
@@ -176,17 +177,18 @@ impl Node {
         self.standing == Standing::Member
     }
 
-    /// When messages last passed both ways. A node pings again only after it has its answer, so its PING shows that too.
+    /// Returns when messages last passed in both directions. A PING from the node counts too, since a node pings
+    /// again only after it has received its PONG.
     pub(super) fn last_exchange(&self) -> Option<UnixMillis> {
         self.pong_received.max(self.heard)
     }
 
-    /// Whether its bus port is not the one that RC1 expects.
+    /// Whether the node's bus port differs from the default, which RC1 assumes.
     pub(super) fn has_unusual_port(&self) -> bool {
         self.address.is_some_and(|address| address.unusual_bus_port().is_some())
     }
 
-    /// Whether it has answered on the link that there is now.
+    /// Whether the current link is up and the node has answered on it.
     pub(super) fn answers(&self) -> bool {
         self.link.is_some_and(|link| link.up && link.answered)
     }
@@ -196,18 +198,18 @@ impl Node {
         self.link.filter(|link| link.up && self.is_member()).map(|link| link.id)
     }
 
-    /// Whether it can be counted on to keep copies. A node whose link is down and that nobody suspects yet is restarting,
-    /// most probably, and will answer in a moment.
+    /// Whether the node can take replicas. A link is not required: an unsuspected node whose link is down is most
+    /// likely restarting, and will answer shortly.
     fn is_reachable(&self) -> bool {
         self.is_member() && self.address.is_some() && !self.leaving && !self.pfail && !self.fail
     }
 
-    /// Whether it has said on its present link what it is able to do.
-    fn has_introduced_itself(&self) -> bool {
+    /// Whether the node has answered on its current link, so that its features are known.
+    fn has_announced_features(&self) -> bool {
         self.link.is_some_and(|link| link.answered)
     }
 
-    /// Its state, as it is gossiped, stored and shown.
+    /// Returns the node's flags for gossip, `nodes.conf` and CLUSTER NODES.
     pub(super) fn flags(&self) -> NodeFlags {
         let mut flags = NodeFlags::NONE;
         flags.set(NodeFlags::PFAIL, self.pfail);
@@ -217,7 +219,7 @@ impl Node {
         flags
     }
 
-    /// How the log names it: `10.0.0.3:7711 (8da610a6)`.
+    /// Returns the node's name for the log, such as `10.0.0.3:7711 (8da610a6)`.
     pub(super) fn name(&self) -> String {
         let id = self.id.to_string();
         match self.address {
@@ -226,13 +228,15 @@ impl Node {
         }
     }
 
-    /// Its line in the node table.
+    /// Returns the node's line for CLUSTER NODES.
     pub(super) fn line(&self) -> NodeLine {
         self.line_at(self.address)
     }
 
-    /// The same for the file. A place where the node has only been seen may be one where nobody answers, since addresses are
-    /// translated; a later run that knew no other would never find it again.
+    /// Returns the node's line for `nodes.conf`, with the address at which it last answered.
+    ///
+    /// Behind NAT, an address that the node has only connected from may accept no connections. If only that address
+    /// were stored, the next run would never find the node.
     pub(super) fn stored_line(&self) -> NodeLine {
         self.line_at(self.address.and(self.answered_at).or(self.address))
     }
@@ -250,9 +254,9 @@ impl Node {
         }
     }
 
-    /// Whether it knows only RC1's protocol, or did so when it was last heard.
+    /// Whether the node speaks only RC1's protocol, or did when it last answered.
     pub(super) fn speaks_rc1(&self) -> bool {
-        if self.has_introduced_itself() { !self.knows(Features::BATCH) } else { self.spoke_rc1 }
+        if self.has_announced_features() { !self.knows(Features::BATCH) } else { self.spoke_rc1 }
     }
 
     fn knows(&self, features: Features) -> bool {
@@ -260,17 +264,17 @@ impl Node {
     }
 }
 
-/// All rows.
+/// The rows of all known nodes, with cached sets of members for the frequent queries.
 #[derive(Debug)]
 pub(super) struct NodeTable {
     me: NodeId,
     /// Row 0 stays empty: it is this node.
     rows: Vec<Option<Node>>,
     by_id: HashMap<NodeId, NodeIndex, FixedState>,
-    /// The row that was found last by [`NodeTable::sender`]; any row at first.
+    /// A one-entry cache for [`NodeTable::sender`]. Its initial value is arbitrary.
     last_sender: NodeIndex,
     members: NodeSet,
-    /// How many members there are, this node included. ADDJOB asks for it.
+    /// The number of members, including this node. Cached because ADDJOB reads it.
     size: u16,
     linked: NodeSet,
     acquainted: NodeSet,
@@ -304,69 +308,71 @@ impl NodeTable {
         self.me
     }
 
-    /// Takes another identity; only a node without jobs and without others may.
+    /// Changes this node's ID. Only allowed when it has no jobs and knows no other nodes.
     pub(super) fn rename_me(&mut self, me: NodeId) {
         self.me = me;
     }
 
-    /// The other members.
+    /// Returns the other members.
     pub(super) fn members(&self) -> NodeSet {
         self.members
     }
 
-    /// Other members that a message can be sent to now.
+    /// Returns the other members whose link is up.
     pub(super) fn linked(&self) -> NodeSet {
         self.linked
     }
 
-    /// Other members that a message can be sent to now and that take this node for a member, too. Jobs that others are sent
-    /// they do not read.
+    /// Returns the linked members that are known to treat this node as a member too. Any other node would ignore
+    /// the jobs that this node sends it.
     pub(super) fn acquainted(&self) -> NodeSet {
         self.acquainted
     }
 
-    /// Other members that can be counted on to keep copies, now or as soon as their link is up.
+    /// Returns the other members that can take replicas, now or as soon as their link is up.
     pub(super) fn reachable(&self) -> NodeSet {
         self.reachable
     }
 
-    /// Other members that are neither suspected nor failed.
+    /// Returns the other members that are neither suspected nor failed.
     pub(super) fn trusted(&self) -> NodeSet {
         self.trusted
     }
 
-    /// Members that know more than RC1's protocol ([`Features::BATCH`]).
+    /// Returns the members that support extensions to RC1's protocol ([`Features::BATCH`]).
     pub(super) fn extended(&self) -> NodeSet {
         self.extended
     }
 
-    /// Members that announced all of these features.
+    /// Returns the members that have announced all of `features`.
     pub(super) fn those_with(&self, features: Features) -> NodeSet {
         let able = self.members.iter().filter(|node| self[*node].knows(features));
         able.fold(NodeSet::EMPTY, |set, node| set.union(NodeSet::only(node)))
     }
 
-    /// Members that announced all of these features, or may do so when their link is up.
+    /// Returns the members that have announced all of `features`, or whose features are not known yet.
     pub(super) fn those_maybe_with(&self, features: Features) -> NodeSet {
-        let unknown = self.members.iter().filter(|node| !self[*node].has_introduced_itself());
+        let unknown = self.members.iter().filter(|node| !self[*node].has_announced_features());
         unknown.fold(self.those_with(features), |set, node| set.union(NodeSet::only(node)))
     }
 
-    /// Members that know only RC1's protocol, or did so when they were last heard.
+    /// Returns the members that speak only RC1's protocol, or did when they last answered.
     pub(super) fn those_of_rc1(&self) -> NodeSet {
         let old = self.members.iter().filter(|node| self[*node].speaks_rc1());
         old.fold(NodeSet::EMPTY, |set, node| set.union(NodeSet::only(node)))
     }
 
+    /// Returns the members that have announced the ownership protocol.
     pub(super) fn current(&self) -> NodeSet {
         self.current
     }
 
+    /// Returns the members that have answered on their current link without announcing the ownership protocol.
     pub(super) fn legacy(&self) -> NodeSet {
         self.legacy
     }
 
-    /// Members, this node and failing ones included.
+    /// Returns the number of members, including this node and failed ones.
     pub(super) fn size(&self) -> u64 {
         u64::from(self.size)
     }
@@ -376,27 +382,28 @@ impl NodeTable {
         self.by_id.len() + 1 >= usize::from(NodeSet::CAPACITY)
     }
 
-    /// Rows of nodes with this standing.
+    /// Counts the rows that have this standing.
     pub(super) fn count(&self, standing: Standing) -> usize {
         self.iter().filter(|(_, node)| node.standing == standing).count()
     }
 
-    /// The row that owns a link of this node.
+    /// Finds the row that owns an outgoing link.
     pub(super) fn find_link(&self, link: LinkId) -> Option<NodeIndex> {
         let mut rows = self.iter();
         rows.find(|(_, node)| node.link.is_some_and(|own| own.id == link)).map(|(row, _)| row)
     }
 
-    /// Whether nobody else is known.
+    /// Whether this node is the only member.
     pub(super) fn is_alone(&self) -> bool {
         self.members.is_empty()
     }
 
+    /// Returns the default number of replicas, counting `expected` nodes that are yet to join as members.
     pub(super) fn default_replicate(&self, expected: u16) -> u16 {
         self.size.saturating_add(expected).min(limits::DEFAULT_REPLICATE_MAX)
     }
 
-    /// The row of an identity, this node's included.
+    /// Finds the row of a node ID, which may be this node's.
     pub(super) fn find(&self, id: &NodeId) -> Option<NodeIndex> {
         if *id == self.me {
             return Some(NodeIndex::MYSELF);
@@ -404,12 +411,13 @@ impl NodeTable {
         self.by_id.get(id).copied()
     }
 
-    /// The member with this identity; this node is not its own member.
+    /// Finds another member by its ID. Returns `None` for this node's own ID.
     pub(super) fn find_member(&self, id: &NodeId) -> Option<NodeIndex> {
         self.by_id.get(id).copied().filter(|node| self.members.contains(*node))
     }
 
-    /// The member that sent a message: most often the same as before, since many come in one frame.
+    /// Finds the member that sent a message. Tries the previous sender first, since one frame carries many
+    /// messages.
     pub(super) fn sender(&mut self, id: &NodeId) -> Option<NodeIndex> {
         if self.get(self.last_sender).is_none_or(|node| node.id != *id) {
             self.last_sender = *self.by_id.get(id)?;
@@ -417,7 +425,7 @@ impl NodeTable {
         Some(self.last_sender).filter(|node| self.members.contains(*node))
     }
 
-    /// The identity in a row.
+    /// Returns the ID of the node in a row.
     pub(super) fn id(&self, node: NodeIndex) -> NodeId {
         if node == NodeIndex::MYSELF { self.me } else { self[node].id }
     }
@@ -427,18 +435,18 @@ impl NodeTable {
         self.rows.get(usize::from(node.0))?.as_ref()?.link_up()
     }
 
-    /// The node in a row, unless that is free or this node's.
+    /// Returns the node in a row, or `None` if the row is free or is this node's.
     pub(super) fn get(&self, node: NodeIndex) -> Option<&Node> {
         self.rows.get(usize::from(node.0))?.as_ref()
     }
 
-    /// All rows but this node's, in order.
+    /// Iterates in order over the rows in use, except this node's.
     pub(super) fn iter(&self) -> impl Iterator<Item = (NodeIndex, &Node)> {
         let rows = self.rows.iter().enumerate();
         rows.filter_map(|(row, node)| Some((NodeIndex(row as u16), node.as_ref()?)))
     }
 
-    /// Gives an identity that has none a row. `None` if all rows are in use.
+    /// Adds a node, which must not have a row yet. Returns `None` if all rows are in use.
     pub(super) fn insert(&mut self, node: Node) -> Option<NodeIndex> {
         assert!(self.find(&node.id).is_none(), "{} has a row", node.id);
         let free = self.rows.iter().skip(1).position(Option::is_none).map(|row| row + 1);
@@ -452,7 +460,7 @@ impl NodeTable {
         let index = NodeIndex(row as u16);
         self.by_id.insert(node.id, index);
         self.rows[row] = Some(node);
-        self.recount(index);
+        self.refresh_sets(index);
         Some(index)
     }
 
@@ -460,52 +468,53 @@ impl NodeTable {
     pub(super) fn remove(&mut self, node: NodeIndex) -> Node {
         let removed = self.rows[usize::from(node.0)].take().expect("the row is in use");
         self.by_id.remove(&removed.id);
-        self.recount(node);
+        self.refresh_sets(node);
         removed
     }
 
-    /// Changes a row.
+    /// Applies `change` to a row, and then updates the cached sets.
     pub(super) fn update<T>(&mut self, node: NodeIndex, change: impl FnOnce(&mut Node) -> T) -> T {
         let row = self.rows[usize::from(node.0)].as_mut().expect("the row is in use");
         let id = row.id;
         let result = change(row);
         assert_eq!(row.id, id, "the identity of a row stays");
-        self.recount(node);
+        self.refresh_sets(node);
         result
     }
 
-    /// When the unanswered ping to a member was sent, and its record of answers, on which no cached set depends.
+    /// Returns when the unanswered ping to a member was sent, and its lag state. This bypasses
+    /// [`NodeTable::update`], which is safe because no cached set depends on the lag state.
     pub(super) fn lag_mut(&mut self, node: NodeIndex) -> (Option<UnixMillis>, &mut PeerLag) {
         let row = self.rows[usize::from(node.0)].as_mut().expect("the row is in use");
         (row.ping_sent, &mut row.lag)
     }
 
     /// Brings the cached sets up to date with a row.
-    fn recount(&mut self, node: NodeIndex) {
+    fn refresh_sets(&mut self, node: NodeIndex) {
         let row = self.rows[usize::from(node.0)].as_ref();
-        let facts = row.map(|row| {
+        let state = row.map(|row| {
             let member = row.is_member();
             (member, row.link_up().is_some(), row.is_reachable(), member && row.knows(Features::BATCH))
         });
-        let (member, linked, reachable, extended) = facts.unwrap_or_default();
+        let (member, linked, reachable, extended) = state.unwrap_or_default();
         self.members.set(node, member);
         self.size = 1 + self.members.len() as u16;
         self.linked.set(node, linked);
-        self.acquainted.set(node, linked && row.is_some_and(|row| !row.introduce));
+        self.acquainted.set(node, linked && row.is_some_and(|row| !row.needs_meet));
         self.reachable.set(node, reachable);
         self.trusted.set(node, member && row.is_some_and(|row| !row.pfail && !row.fail));
         self.extended.set(node, extended);
         let is_current = member && row.is_some_and(|row| row.knows(Features::OWNERSHIP));
         self.current.set(node, is_current);
-        self.legacy.set(node, member && !is_current && row.is_some_and(Node::has_introduced_itself));
+        self.legacy.set(node, member && !is_current && row.is_some_and(Node::has_announced_features));
     }
 
-    /// Recounts the cached sets.
+    /// Checks the ID index and the cached sets against the rows.
     pub(super) fn audit(&self) -> Result<(), String> {
-        let mut again = NodeTable::new(self.me, 0);
-        again.rows = self.rows.clone();
+        let mut rebuilt = NodeTable::new(self.me, 0);
+        rebuilt.rows = self.rows.clone();
         for (node, row) in self.iter() {
-            again.recount(node);
+            rebuilt.refresh_sets(node);
             if self.by_id.get(&row.id) != Some(&node) {
                 return Err(format!("{} is not found in its row {node:?}", row.id));
             }
@@ -513,8 +522,8 @@ impl NodeTable {
         let sets = |table: &NodeTable| {
             [table.members, table.linked, table.acquainted, table.reachable, table.trusted, table.extended]
         };
-        if sets(&again) != sets(self) || self.by_id.len() != self.iter().count() {
-            return Err(format!("sets of nodes: {:?} kept, {:?} exist", sets(self), sets(&again)));
+        if sets(&rebuilt) != sets(self) || self.by_id.len() != self.iter().count() {
+            return Err(format!("sets of nodes: {:?} kept, {:?} exist", sets(self), sets(&rebuilt)));
         }
         Ok(())
     }

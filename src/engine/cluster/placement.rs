@@ -1,31 +1,33 @@
-//! Which nodes a name belongs to: every node puts all nodes into the same order, which follows from the name and the
-//! nodes' IDs alone (rendezvous hashing). The first of those that can be reached is the home of the name. So two nodes find
-//! the same place without asking anybody, and when a node comes or goes only the names move for which it is the first.
+//! Rendezvous hashing, which selects the node that coordinates a queue, key, group or schedule.
+//!
+//! Every node ranks the nodes in the same order, computed only from the name and the node IDs. The first reachable
+//! node is the name's coordinator (its "home" in the method names). Nodes therefore agree on it without exchanging
+//! messages, and when a node joins or leaves, only the names for which it ranks first move.
 
 use super::Cluster;
 use crate::types::{NodeId, NodeIndex, NodeSet};
 
-/// What is looked for: the name of a queue, or of something in a queue.
+/// The hash of a name for which a coordinator is selected.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct PlaceName(u64);
 
 impl PlaceName {
-    /// A queue.
+    /// Hashes the name of a queue.
     pub(crate) fn of_queue(queue: &[u8]) -> PlaceName {
         PlaceName(hash(FNV_START, queue))
     }
 
-    /// A name that counts within a queue: a key, or a group.
+    /// Hashes a name that is scoped to a queue: a key or a group.
     pub(crate) fn within_queue(queue: &[u8], name: &[u8]) -> PlaceName {
         PlaceName(hash(hash(hash(FNV_START, queue), b"\0"), name))
     }
 
-    /// A schedule.
+    /// Hashes the name of a schedule.
     pub(crate) fn of_schedule(name: &[u8]) -> PlaceName {
         PlaceName(hash(hash(FNV_START, b"schedule\0"), name))
     }
 
-    /// How much a node is drawn to the name.
+    /// Returns a node's rendezvous weight for this name. The highest weight ranks first.
     fn weight(self, node: NodeId) -> u64 {
         let start = *node.bytes().first_chunk().expect("an ID has 20 bytes");
         let mut mixed = self.0 ^ u64::from_be_bytes(start);
@@ -38,32 +40,32 @@ impl PlaceName {
 
 const FNV_START: u64 = 0xcbf2_9ce4_8422_2325;
 
-/// The same on all nodes and machines: FNV-1a.
+/// Computes FNV-1a, which gives the same result on all nodes and platforms.
 fn hash(start: u64, bytes: &[u8]) -> u64 {
     bytes.iter().fold(start, |hash, byte| (hash ^ u64::from(*byte)).wrapping_mul(0x0000_0100_0000_01b3))
 }
 
 impl Cluster {
-    /// The first of these nodes, which may contain this one, in the order of a name.
+    /// Returns the coordinator of `name`: the highest-ranked of `nodes`, which may include this node.
     pub(crate) fn home_of(&self, name: PlaceName, nodes: NodeSet) -> Option<NodeIndex> {
-        nodes.iter().max_by_key(|node| self.draw(name, *node))
+        nodes.iter().max_by_key(|node| self.rank(name, *node))
     }
 
-    /// These nodes, which may contain this one, in the order of a name: its home first.
+    /// Returns `nodes`, which may include this node, sorted by their rank for `name`, coordinator first.
     pub(crate) fn homes_of(&self, name: PlaceName, nodes: NodeSet) -> Vec<NodeIndex> {
         let mut order: Vec<NodeIndex> = nodes.iter().collect();
-        order.sort_by_cached_key(|node| std::cmp::Reverse(self.draw(name, *node)));
+        order.sort_by_cached_key(|node| std::cmp::Reverse(self.rank(name, *node)));
         order
     }
 
-    /// The set of the first `count` of these nodes in the order of a name.
+    /// Returns the `count` highest-ranked of `nodes` for `name`.
     pub(crate) fn nearest_to(&self, name: PlaceName, nodes: NodeSet, count: usize) -> NodeSet {
         let mut nearest = NodeSet::EMPTY;
         self.homes_of(name, nodes).into_iter().take(count).for_each(|node| nearest.insert(node));
         nearest
     }
 
-    fn draw(&self, name: PlaceName, node: NodeIndex) -> (u64, NodeId) {
+    fn rank(&self, name: PlaceName, node: NodeIndex) -> (u64, NodeId) {
         let id = self.id(node);
         (name.weight(id), id)
     }
@@ -79,13 +81,13 @@ mod tests {
         NodeId::from_bytes(bytes)
     }
 
-    /// Of 10,000 names, how many belong to each node.
+    /// Counts how many of 10,000 names each node coordinates.
     fn shares(nodes: &[NodeId]) -> Vec<usize> {
         let mut shares = vec![0; nodes.len()];
         for number in 0..10_000 {
             let name = PlaceName::within_queue(b"mails", format!("order-{number}").as_bytes());
-            let home = (0..nodes.len()).max_by_key(|node| name.weight(nodes[*node]));
-            shares[home.expect("there are nodes")] += 1;
+            let coordinator = (0..nodes.len()).max_by_key(|node| name.weight(nodes[*node]));
+            shares[coordinator.expect("there are nodes")] += 1;
         }
         shares
     }

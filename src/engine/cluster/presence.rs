@@ -1,28 +1,30 @@
-//! What is known of a member's process, for the holders of its jobs: it answers, it is silent, or it is gone.
+//! Tracks whether each member's process is answering, silent or gone. The holders of a member's jobs use this to
+//! decide when to take them over.
 
 use super::links::Owner;
 use super::{Cluster, Turn};
 use crate::engine::api::input::LinkId;
 use crate::types::{Millis, NodeIndex, NodeSet, UnixMillis};
 
-/// How long a node's port must refuse connections. Meanwhile its workers reconnect, and renew the leases that it did not announce.
-const REFUSED_FOR: Millis = Millis(1000);
-/// How long after STOPPING a PONG may still come from the process that stops.
-const LAST_WORDS: Millis = Millis(2000);
+/// How long a node's port must refuse connections before its process counts as ended. In this time its workers
+/// reconnect to other nodes, and renew the leases that it did not announce.
+const REFUSAL_GRACE: Millis = Millis(1000);
+/// How long after STOPPING a PONG may still come from the stopping process, and so does not indicate a restart.
+const LATE_PONG_GRACE: Millis = Millis(2000);
 
 /// The evidence that a member's process has ended.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Absence {
     /// Since when its port refuses connections, or another node answers there.
     refused_since: Option<UnixMillis>,
-    /// When it said that it stops.
+    /// When the member sent STOPPING.
     stopped_at: Option<UnixMillis>,
 }
 
 impl Absence {
-    /// Since when the process counts as ended.
+    /// Returns the time from which the process counts as ended, if it does.
     fn exited_at(&self, now: UnixMillis) -> Option<UnixMillis> {
-        self.stopped_at.or(self.refused_since.map(|since| since + REFUSED_FOR).filter(|at| *at <= now))
+        self.stopped_at.or(self.refused_since.map(|since| since + REFUSAL_GRACE).filter(|at| *at <= now))
     }
 
     pub(super) fn has_exited(&self, now: UnixMillis) -> bool {
@@ -35,17 +37,17 @@ impl Absence {
 
     pub(super) fn note_pong(&mut self, is_new_link: bool, now: UnixMillis) {
         self.refused_since = None;
-        self.stopped_at.take_if(|at| is_new_link || now.since(*at) > LAST_WORDS);
+        self.stopped_at.take_if(|at| is_new_link || now.since(*at) > LATE_PONG_GRACE);
     }
 
-    /// It speaks, so a process runs under its name.
+    /// Records a heartbeat from the member, which proves that a process with its ID is running.
     pub(super) fn note_heartbeat(&mut self) {
         self.refused_since = None;
     }
 }
 
 impl Cluster {
-    /// Nothing listens at the address of a link.
+    /// Handles a refused connection: nothing listens at the link's address.
     pub(in crate::engine) fn link_refused(&mut self, link: LinkId, turn: &mut Turn<'_>) {
         if let Some(Owner::Node(node)) = self.owner(link) {
             self.table.update(node, |row| row.absence.note_refusal(turn.now));
@@ -53,22 +55,23 @@ impl Cluster {
         self.link_closed(link, turn);
     }
 
-    /// STOPPING: a member has announced all its leases, and delivers nothing more.
+    /// Handles STOPPING, which says that a member has announced all its leases and will deliver no more jobs.
     pub(in crate::engine) fn stopping_message(&mut self, node: NodeIndex, now: UnixMillis) {
         self.table.update(node, |row| row.absence.stopped_at = Some(now));
     }
 
-    /// A member has sent what only a process that goes on running sends. That may come before its first PONG.
+    /// Clears the evidence that a member has exited. Call this on a message that only a running process sends,
+    /// which may arrive before its first PONG.
     pub(in crate::engine) fn note_running(&mut self, node: NodeIndex) {
         self.table.update(node, |row| row.absence = Absence::default());
     }
 
-    /// Whether a member has stopped in order, so that nothing is unknown of its jobs.
+    /// Whether a member has shut down gracefully, so that the state of all its jobs is known.
     pub(in crate::engine) fn has_stopped(&self, node: NodeIndex) -> bool {
         self.stopped_at(node).is_some()
     }
 
-    /// When it said so.
+    /// Returns when a member sent STOPPING.
     pub(in crate::engine) fn stopped_at(&self, node: NodeIndex) -> Option<UnixMillis> {
         self.table.get(node)?.absence.stopped_at
     }
@@ -80,13 +83,13 @@ impl Cluster {
         })
     }
 
-    /// The members whose process has ended: they have stopped, or refuse connections.
+    /// Returns the members whose process has ended: they have stopped, or refuse connections.
     pub(in crate::engine) fn exited(&self, now: UnixMillis) -> NodeSet {
         let exited = self.members().iter().filter(|node| self.table[*node].absence.has_exited(now));
         exited.fold(NodeSet::EMPTY, |nodes, node| nodes.union(NodeSet::only(node)))
     }
 
-    /// The members whose address another node has taken, and that have not been found elsewhere.
+    /// Returns the members whose address another node has taken, and that have not been found elsewhere.
     pub(in crate::engine) fn replaced(&self) -> NodeSet {
         self.members().without(self.table.trusted()).filter(|node| self.table[node].address.is_none())
     }
@@ -100,42 +103,44 @@ impl Cluster {
             .max(self.last_down_at())
     }
 
-    /// When a member last answered, if a ping has been unanswered for longer than `patience` since.
+    /// Returns since when a member has been silent, if a ping to it has been unanswered for at least `timeout`.
     pub(in crate::engine) fn silent_since(
         &self,
         node: NodeIndex,
-        patience: Millis,
+        timeout: Millis,
         now: UnixMillis,
     ) -> Option<UnixMillis> {
         let row = self.table.get(node)?;
-        let ping = row.ping_sent.filter(|ping| now.since(*ping) >= patience)?;
+        let ping = row.ping_sent.filter(|ping| now.since(*ping) >= timeout)?;
         Some(row.last_exchange().map_or(ping, |at| at.min(ping)))
     }
 
-    /// Since when a member answers pings but sends none, if that is longer than `timeout`: it has forgotten this node.
+    /// Returns since when a member has answered pings without sending any, if that has lasted longer than
+    /// `timeout`. Such a member has forgotten this node.
     pub(in crate::engine) fn ignoring_since(&self, node: NodeIndex, timeout: Millis) -> Option<UnixMillis> {
         let row = self.table.get(node)?;
         let since = row.heard.unwrap_or_default().max(row.link.filter(|link| link.answered)?.opened);
         (row.pong_received?.since(since) > timeout).then_some(since)
     }
 
-    /// Whether a member has answered on a link that is still up.
+    /// Whether a member has answered on a link that is still up, and is neither suspected nor failed.
     pub(in crate::engine) fn is_answering(&self, node: NodeIndex) -> bool {
         self.table.get(node).is_some_and(|row| row.answers() && !row.pfail && !row.fail)
     }
 
-    /// These members are pinged at least once in this interval, in place of those that were named before.
+    /// Pings `nodes` at least once per `interval` from now on. Replaces the set of the previous call.
     pub(in crate::engine) fn watch_closely(&mut self, nodes: NodeSet, interval: Millis) {
         self.watched = (nodes, interval);
     }
 
-    /// The members that are known to speak the ownership protocol.
+    /// Returns the members that are known to speak the ownership protocol.
     #[inline]
     pub(in crate::engine) fn current(&self) -> NodeSet {
         self.table.current()
     }
 
-    /// The members that are known not to: Disque 1.0-rc1, and versions before 0.4.
+    /// Returns the members that are known not to speak the ownership protocol: Disque 1.0-rc1, and versions before
+    /// 0.4.
     #[inline]
     pub(in crate::engine) fn legacy(&self) -> NodeSet {
         self.table.legacy()

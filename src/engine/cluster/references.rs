@@ -1,12 +1,13 @@
-//! Rows for the nodes that jobs name as holders. That of a stranger is freed when no job names it any more.
+//! Garbage collection of node table rows. A non-member keeps its row while any job names it as a holder. Each pass
+//! of the repair scan marks the rows that jobs refer to, and then frees the unmarked non-member rows.
 
 use super::Cluster;
 use crate::types::{Millis, NodeId, NodeIndex, NodeSet, UnixMillis};
 
-/// How often this node checks whether jobs still refer to strangers.
-const STRANGERS_PERIOD: Millis = Millis(60_000);
+/// How often this node checks whether jobs still refer to non-members.
+const NON_MEMBER_CHECK_INTERVAL: Millis = Millis(60_000);
 
-/// Which rows of the node table jobs refer to, as far as the repair scan has to know before it frees rows.
+/// The marks that the repair scan needs before it can free rows of the node table.
 #[derive(Debug, Default)]
 pub(crate) struct NodeReferences {
     /// The nodes that jobs have referred to since the running pass began.
@@ -24,12 +25,12 @@ impl NodeReferences {
         self.check_at
     }
 
-    /// Whether a pass is due for the sake of non-members. True once for each time.
+    /// Whether a pass is due to check the non-member rows. Returns true once per scheduled check.
     pub(crate) fn take_due_check(&mut self, now: UnixMillis) -> bool {
         self.check_at.take_if(|at| *at <= now).is_some()
     }
 
-    /// A pass begins that removes these nodes from all jobs.
+    /// Clears the marks for a new pass, which removes the `forgotten` nodes from all jobs.
     pub(crate) fn begin_pass(&mut self, forgotten: NodeSet) {
         (self.referred, self.removing) = (NodeSet::EMPTY, forgotten);
     }
@@ -38,19 +39,22 @@ impl NodeReferences {
         self.unanswered = self.unanswered.union(nodes);
     }
 
-    /// Whether this node owes that one such an answer. True once.
+    /// Whether `node` must still be told that this node lacks some of its replicas. Clears the flag.
     pub(crate) fn take_unanswered(&mut self, node: NodeIndex) -> bool {
         let is_owed = self.unanswered.contains(node);
         self.unanswered.remove(node);
         is_owed
     }
 
+    /// Marks `nodes` as referred to by a job.
     pub(crate) fn note(&mut self, nodes: NodeSet) {
         self.referred = self.referred.union(nodes);
     }
 
-    /// Those of a job's nodes that a new job, which follows from that job, may name too. The new job may get a slot that the
-    /// pass has left behind, so this does at once what the pass would do.
+    /// Returns the holders that a derived job may inherit from its source job, and marks them.
+    ///
+    /// The new job may get a slot that the running pass has already visited, so this applies the pass to it at
+    /// once.
     pub(crate) fn inherit(&mut self, nodes: NodeSet) -> NodeSet {
         self.note(nodes);
         nodes.without(self.removing)
@@ -58,25 +62,25 @@ impl NodeReferences {
 }
 
 impl Cluster {
-    /// The pass has seen all jobs: frees the rows of the non-members that no job refers to.
+    /// Frees the rows of the non-members that no job refers to. Call this when a pass has visited all jobs.
     pub(crate) fn release_unused_rows(&mut self, now: UnixMillis) {
         self.references.removing = NodeSet::EMPTY;
         for node in self.strangers().iter() {
             if self.references.referred.contains(node) {
-                self.references.check_at.get_or_insert(now + STRANGERS_PERIOD);
+                self.references.check_at.get_or_insert(now + NON_MEMBER_CHECK_INTERVAL);
             } else {
                 self.release_row(node);
             }
         }
     }
 
-    /// The row of a node that a job names as a holder; that of a stranger is kept as long as jobs refer to it. `None` for a
-    /// node that was forgotten, and for strangers that there is no room for.
+    /// Returns the row of a node that a job names as a holder, and marks it if it is a non-member's. Returns `None`
+    /// for a forgotten node, and for a non-member when no row is available.
     pub(crate) fn holder_row(&mut self, id: NodeId, now: UnixMillis) -> Option<NodeIndex> {
         let row = self.row_of(id, now)?;
         if self.is_stranger(row) {
             self.references.referred.insert(row);
-            self.references.check_at.get_or_insert(now + STRANGERS_PERIOD);
+            self.references.check_at.get_or_insert(now + NON_MEMBER_CHECK_INTERVAL);
         }
         Some(row)
     }

@@ -1,9 +1,9 @@
-//! The addresses of `cluster-seeds`: nodes that are met without anybody typing CLUSTER MEET, and found again when all nodes have
-//! new addresses.
+//! Discovery through `cluster-seeds`: addresses that this node contacts to join a cluster without CLUSTER MEET, and
+//! to find its members again when all their addresses have changed.
 //!
-//! A seed is tried again and again, less and less often, until the node that is there is a member and answers. A seed that turns
-//! out to be this node, or one that was forgotten on purpose, is left alone. The address that this node had in its last run is
-//! tried as well while a member is missing: nodes that are restarted together may swap their addresses.
+//! A seed is retried with exponential backoff until the node there is a member and answers. A seed that turns out
+//! to be this node, or a forgotten node, is skipped. While a member is missing, this node's own address from its
+//! previous run is tried too, since nodes that restart together may swap addresses.
 //!
 //! A new node counts the seeds that it has not met as members that are down, so that its jobs get the replicas of the cluster
 //! that it is to join.
@@ -18,29 +18,29 @@ use crate::bus::NodeLine;
 use crate::engine::api::input::UnresolvedSeeds;
 use crate::types::{ExpBackoff, Millis, NodeId, UnixMillis};
 
-/// Most seeds that are kept: as many as there can be nodes.
+/// The maximum number of seeds, which equals the maximum size of a cluster.
 const MAX_SEEDS: usize = 64;
-/// The pause after the first attempt; it doubles with each.
+/// The backoff between attempts: its initial and its maximum delay.
 const RETRY: ExpBackoff = ExpBackoff::new(Millis(1000), Millis(30_000));
 
 #[derive(Clone, Copy, Debug)]
 struct Seed {
     address: Address,
-    /// Who answered there.
+    /// The node that answered at this address.
     met: Option<NodeId>,
 }
 
-/// All seeds.
+/// The seed addresses and the schedule for trying them.
 #[derive(Debug)]
 pub(super) struct Seeds {
     list: Vec<Seed>,
-    /// Where this node was in its last run.
+    /// This node's own address in its previous run.
     former: Option<Seed>,
     next_try: UnixMillis,
     tries: u32,
-    /// The names that stand for no address yet.
+    /// The host names that have not been resolved yet.
     unresolved: UnresolvedSeeds,
-    /// This node started without members, and nobody has removed one.
+    /// Whether this node started without members, and no member has been removed since.
     is_new: bool,
     /// How many seeds a new node has yet to meet.
     unmet: u16,
@@ -59,22 +59,24 @@ impl Seeds {
         }
     }
 
-    /// No seeds but the address that a node table tells of its owner.
+    /// Starts without seeds, except for this node's previous address from `nodes.conf`.
     pub(super) fn of_last_run(myself: &NodeLine, is_new: bool, now: UnixMillis) -> Seeds {
         let address = myself.ip.and_then(|ip| Address::new(ip, myself.port, myself.bus_port));
         let former = address.map(|address| Seed { address, met: None });
-        // Most often all nodes are where they were, and found before this is over.
+        // Delay the first attempt: usually no address has changed, and all members are found before then.
         let next_try = if former.is_some() { now + RETRY.delay(0_u8) } else { UnixMillis::NEVER };
         Seeds { former, next_try, is_new, ..Seeds::none() }
     }
 
-    /// A member was removed on purpose, so the seeds no longer tell the size of the cluster.
+    /// Stops counting unmet seeds as members. Call this when a member is removed, since the seeds then no longer
+    /// give the size of the cluster.
     pub(super) fn stop_counting(&mut self) {
         (self.is_new, self.unmet) = (false, 0);
     }
 
     fn count_unmet(&mut self) {
-        // A name may stand for an address in each family, of which a node listens on one.
+        // A host name may resolve to both an IPv4 and an IPv6 address, while its node listens on only one. Once
+        // seeds of just one family have answered, the other family is not counted.
         let has_answered =
             |is_ipv4| self.list.iter().any(|seed| seed.met.is_some() && seed.address.ip.is_ipv4() == is_ipv4);
         let counts = |is_ipv4: bool| has_answered(is_ipv4) || !has_answered(!is_ipv4);
@@ -83,25 +85,25 @@ impl Seeds {
         self.unmet = if self.is_new { self.unresolved.count.saturating_add(unmet as u16) } else { 0 };
     }
 
-    /// Where this node was in its last run.
+    /// Returns this node's address in its previous run.
     pub(super) fn former(&self) -> Option<Address> {
         self.former.map(|seed| seed.address)
     }
 
-    /// When to look at them again.
+    /// Returns when the seeds are next tried.
     pub(super) fn next_deadline(&self) -> Option<UnixMillis> {
         Some(self.next_try).filter(|at| !at.is_never())
     }
 
-    /// A node was lost: maybe it is found at a seed's address again.
-    pub(super) fn look_again(&mut self, now: UnixMillis) {
+    /// Resets the backoff and schedules an attempt, because a lost node may be found again at a seed's address.
+    pub(super) fn retry_soon(&mut self, now: UnixMillis) {
         if !self.list.is_empty() || self.former.is_some() {
             self.tries = 0;
             self.next_try = self.next_try.min(now + RETRY.delay(0_u8));
         }
     }
 
-    /// Somebody answered at this address.
+    /// Records that node `id` answered at `address`.
     pub(super) fn met(&mut self, address: Address, id: NodeId) {
         for seed in self.list.iter_mut().chain(&mut self.former).filter(|seed| seed.address == address) {
             seed.met = Some(id);
@@ -111,7 +113,7 @@ impl Seeds {
 }
 
 impl Cluster {
-    /// Takes over the addresses of nodes to meet, in place of those it had.
+    /// Replaces the seed addresses, and schedules an immediate attempt.
     pub(in crate::engine) fn meet_seeds(&mut self, seeds: Vec<SocketAddr>, turn: &Turn<'_>) {
         let mut list: Vec<Seed> = Vec::new();
         for seed in seeds {
@@ -141,14 +143,14 @@ impl Cluster {
         self.seeds.unmet
     }
 
-    /// Whether there are seeds that this node, which is new, has not even tried.
+    /// Whether this node is new and has seeds that it has not tried yet, or is still resolving.
     pub(in crate::engine) fn has_untried_seeds(&self) -> bool {
         self.seeds.unmet > 0
             && (self.seeds.unresolved.is_pending
                 || (self.seeds.tries == 0 && self.seeds.next_deadline().is_some()))
     }
 
-    /// Begins a handshake with every seed that is not known, when it is time to.
+    /// Begins a handshake with every unsettled seed, if an attempt is due.
     pub(super) fn try_seeds(&mut self, turn: &mut Turn<'_>) {
         if self.seeds.next_try > turn.now {
             return;
@@ -162,8 +164,9 @@ impl Cluster {
             self.seeds.next_try = UnixMillis::NEVER;
             return;
         }
-        // What is refused now is tried again. A full table has no room for another node, but one of its own may be there.
-        // A node with outdated jobs must not introduce itself to a newcomer, which would take it for a member.
+        // A handshake that is refused now is retried in the next attempt. Two cases only search for existing
+        // members: a full table cannot take a new node, and a node with possibly outdated jobs must not send MEET
+        // to a new node, which would accept it as a member.
         let origin =
             if self.table.is_full() || self.holds_back_shared_jobs() { Origin::Search } else { Origin::Seed };
         for address in open {
@@ -173,13 +176,13 @@ impl Cluster {
             let _ = self.begin_handshake(address, Origin::Search, turn);
         }
         let seeds = &mut self.seeds;
-        let pause = RETRY.jittered(seeds.tries, turn.chance.next_u64());
+        let delay = RETRY.jittered(seeds.tries, turn.chance.next_u64());
         seeds.tries = seeds.tries.saturating_add(1);
-        seeds.next_try = turn.now + pause;
+        seeds.next_try = turn.now + delay;
     }
 
-    /// Whether it is of no use to look who is at a seed's address: the node there answers already, or its link tries that
-    /// address by itself.
+    /// Whether a seed needs no handshake: it is this node or a forgotten one, its node already answers, or a
+    /// member's link already dials its address.
     fn is_settled(&self, seed: &Seed, now: UnixMillis) -> bool {
         let table = &self.table;
         let answers = |id| table.find_member(&id).is_some_and(|node| table[node].answers());

@@ -1,4 +1,4 @@
-//! Rows, and what commands change; on whole engines.
+//! Tests the node table's rows and the CLUSTER commands, through a whole engine.
 
 use super::*;
 use crate::bus::Header;
@@ -27,7 +27,7 @@ fn ask(engine: &mut Engine, request: ClusterRequest) -> Effects {
     out
 }
 
-/// The node at an address is met, and says who it is.
+/// Makes node `n` a member: runs CLUSTER MEET for its address, and answers the handshake.
 fn join(engine: &mut Engine, n: u8) {
     let ip = IpAddr::from([10, 0, 0, n]);
     ask(engine, ClusterRequest::Meet { ip, port: 7711, bus_port: 17_711 });
@@ -50,8 +50,8 @@ fn pong(engine: &mut Engine, link: LinkId, n: u8) {
     assert_eq!(engine.audit(), Ok(()));
 }
 
-/// Where addresses are translated, nobody answers where a node's connections seem to come from. A node that was restarted while
-/// it looked for another one there never found it again (simulator, seed 100).
+/// Behind NAT, a node's source address accepts no connections. If that address were stored, a node that restarts
+/// while trying it would never find the peer again.
 #[test]
 fn an_address_is_stored_when_the_node_has_answered_there() {
     let mut engine = engine(&format!("{} 10.0.0.2:7711 noflags 0 0 connected\n", id(2)));
@@ -126,12 +126,12 @@ fn a_holder_that_is_no_member_keeps_its_row_when_it_becomes_one() {
 }
 
 #[test]
-fn strangers_are_bounded_and_their_rows_can_be_freed() {
+fn non_member_rows_are_bounded_and_can_be_freed() {
     let mut engine = engine("");
     let rows: Vec<NodeIndex> =
-        (10..10 + MAX_STRANGERS as u8).filter_map(|n| engine.local.holder_row(id(n))).collect();
-    assert_eq!(rows.len(), MAX_STRANGERS);
-    assert_eq!((engine.local.holder_row(id(99)), engine.local.nodes.strangers_refused), (None, 1));
+        (10..10 + MAX_NON_MEMBERS as u8).filter_map(|n| engine.local.holder_row(id(n))).collect();
+    assert_eq!(rows.len(), MAX_NON_MEMBERS);
+    assert_eq!((engine.local.holder_row(id(99)), engine.local.nodes.non_members_refused), (None, 1));
     engine.local.nodes.release_row(rows[3]);
     assert_eq!(engine.local.holder_row(id(99)), Some(rows[3]));
     assert_eq!(engine.audit(), Ok(()));
@@ -157,9 +157,9 @@ fn a_forgotten_node_keeps_its_row_until_it_is_released_or_returns() {
     assert_eq!(engine.local.holder_row(id(2)), None, "it is still forgotten");
 }
 
-/// A stranger that holds jobs and will never come back can be forgotten like a member.
+/// A non-member that holds jobs and will never come back can be forgotten like a member.
 #[test]
-fn a_stranger_can_be_forgotten() {
+fn a_non_member_can_be_forgotten() {
     let mut engine = engine("");
     let row = engine.local.holder_row(id(2)).expect("there is room");
     let out = ask(&mut engine, ClusterRequest::Forget { id: id(2) });
@@ -167,7 +167,7 @@ fn a_stranger_can_be_forgotten() {
     assert_eq!(engine.local.nodes.table[row].standing, Standing::Forgotten);
 }
 
-/// The reply says OK only about what is on disk.
+/// OK must mean that the change is on disk.
 #[test]
 fn what_a_command_changes_is_stored_once_and_before_the_reply() {
     let mut engine = engine(&format!("{} 10.0.0.2:7711 noflags 0 0 connected\n", id(2)));

@@ -1,4 +1,4 @@
-//! Members that this node has only heard of.
+//! Tracks members that this node knows only from gossip, and has not completed a handshake with.
 //!
 //! A node that joins during a partition cannot meet them, yet they may hold jobs. And a node that joins after another has died
 //! counts towards the majority that must agree on the failure, so it has to vote on a node that it has never met.
@@ -7,25 +7,26 @@ use super::{Cluster, Turn};
 use crate::bus::{Gossip, NodeFlags};
 use crate::types::{Millis, NodeId, UnixMillis};
 
-/// A cluster has no more nodes than this.
+/// The maximum number of tracked nodes, which equals the maximum size of a cluster.
 const MAX_UNMET: usize = 64;
 
-/// Gossip names a node at random, so it counts for this long and two node timeouts after each mention.
+/// A mention stays valid for this long plus two node timeouts. Gossip picks nodes at random, so mentions have gaps.
 const MENTION_LIFETIME: Millis = Millis(10_000);
 
-/// How long this node tries to meet a suspect before it reports that it cannot reach it either.
+/// How long this node tries to reach a suspected node before it reports the node as unreachable too.
 const TIME_TO_MEET: Millis = Millis(1000);
 
 /// The flags of such a report. HANDSHAKE says that the suspect is no member here, so that other newcomers do not repeat it.
 const UNMET_SUSPECT: NodeFlags =
     NodeFlags::from_bits(NodeFlags::PFAIL.bits() | NodeFlags::NOADDR.bits() | NodeFlags::HANDSHAKE.bits());
 
+/// What gossip has said about one node that is not a member here.
 #[derive(Debug)]
 struct Mention {
     node: NodeId,
     first_at: UnixMillis,
     expires_at: UnixMillis,
-    /// What the last member that named the node has said about it.
+    /// Whether the latest mention gave an address. `is_suspected` also comes from the latest mention.
     has_address: bool,
     is_suspected: bool,
 }
@@ -52,7 +53,7 @@ impl Unmet {
         }
     }
 
-    /// The node has become a member.
+    /// Stops tracking a node that has become a member.
     pub(super) fn remove(&mut self, node: NodeId) {
         self.0.retain(|mention| mention.node != node);
     }
@@ -73,7 +74,8 @@ impl Cluster {
             || self.unmet_members(now).any(|mention| mention.has_address)
     }
 
-    /// This node's failure reports about the suspects of other members that it cannot meet.
+    /// Returns this node's failure reports, as gossip, about the nodes that other members suspect and that it
+    /// cannot reach.
     pub(super) fn unmet_suspects(&self, now: UnixMillis) -> impl Iterator<Item = Gossip> {
         let is_unreachable =
             move |mention: &&Mention| mention.is_suspected && now.since(mention.first_at) >= TIME_TO_MEET;

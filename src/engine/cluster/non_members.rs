@@ -1,4 +1,5 @@
-//! Finds out whether the strangers that jobs name as holders have been removed, perhaps before this node joined.
+//! Asks the members whether the non-members that jobs name as holders have been forgotten, which may have happened
+//! before this node joined.
 
 use super::Cluster;
 use crate::bus::internal::Message;
@@ -6,15 +7,15 @@ use crate::engine::api::Effects;
 use crate::types::{NodeId, NodeIndex, NodeSet, UnixMillis};
 
 impl Cluster {
-    /// Asks the members about each stranger.
+    /// Asks every member whether it has forgotten each non-member holder.
     pub(crate) fn ask_about_strangers(&mut self, out: &mut Effects) {
         for node in self.strangers().iter() {
-            let question = Message::AskForgotten { node: self.id(node) };
-            self.send_if_supported(self.members(), &question, out);
+            let request = Message::AskForgotten { node: self.id(node) };
+            self.send_if_supported(self.members(), &request, out);
         }
     }
 
-    /// Another node asks that.
+    /// Answers such a request from `sender` if `node` is forgotten here. Otherwise sends nothing.
     pub(crate) fn ask_forgotten_message(
         &mut self,
         sender: NodeIndex,
