@@ -1,18 +1,19 @@
 //! Refuses a second process that claims the ID of a live member, such as a backup that was restored beside its original.
 //!
-//! The process that answers at a member's known address owns its ID. A link that another node opens is held until that is
-//! settled, and the engine sees none of its messages meanwhile:
+//! The process that answers at a member's known address owns its ID. The first frame on a link that another node
+//! opens is a *claim* to an ID. The link is held until the claim is decided, and the engine sees none of its
+//! messages meanwhile:
 //!
 //! | at the known address                                          | the link is                               |
 //! |---------------------------------------------------------------|-------------------------------------------|
 //! | the same process answers                                      | accepted                                  |
 //! | nobody is reached, or another node is: the member has moved   | accepted, unless it is a restored backup  |
-//! | something accepts connections and does not answer             | closed, and judged anew when it is opened |
+//! | something accepts connections and does not answer             | closed, and decided afresh when reopened  |
 //! | another process answers a PING that was sent after the claim  | refused                                   |
 //!
-//! An original that only seemed gone gets its ID back (`owners.rs`).
-//! A refused process stays refused, so that it cannot take over while the original restarts. This guards against mistakes;
-//! `cluster-secret` guards against attacks.
+//! An original that only seemed to be gone gets its ID back (`owners.rs`). A refused process stays refused, so that
+//! it cannot take over while the original restarts. This guards against mistakes; `cluster-secret` guards against
+//! attacks.
 
 use std::collections::VecDeque;
 use std::net::IpAddr;
@@ -36,7 +37,7 @@ const REVIEW_INTERVAL: Millis = Millis(50);
 /// How many refused processes are remembered.
 const MAX_REFUSED: usize = 256;
 
-/// What tells one process from another with the same node ID.
+/// Distinguishes processes that have the same node ID.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Process {
     Instance(InstanceId),
@@ -58,7 +59,7 @@ impl Sender {
         Sender { node: header.sender, process }
     }
 
-    /// Whether it differs from every other process, also from one at the same address.
+    /// Whether the sender has an instance ID, which distinguishes it even from another process at the same address.
     pub(super) fn is_unique(&self) -> bool {
         matches!(self.process, Process::Instance(_))
     }
@@ -68,19 +69,19 @@ impl Sender {
     }
 }
 
-/// Who is at the other end of a link.
+/// What is known about the process at the other end of a link.
 #[derive(Debug, Default)]
 pub(super) struct Identity {
-    /// On an own link, who sent the last PONG. On a peer's link, whose claim was accepted.
+    /// On an outgoing link, the sender of the last PONG. On an incoming link, the sender whose claim was accepted.
     sender: Option<Sender>,
-    /// PINGs and MEETs sent on an own link, and how many of them were answered.
+    /// How many PINGs and MEETs were sent on an outgoing link, and how many of them were answered.
     pings: u64,
     pongs: u64,
     held: Option<Box<Claim>>,
 }
 
 impl Identity {
-    /// Whether frames in the name of this node are heard on a peer's link.
+    /// Whether the link's accepted sender is this node, so that its frames need no new claim.
     pub(super) fn is(&self, node: &NodeId) -> bool {
         self.sender.as_ref().is_some_and(|sender| sender.node == *node)
     }
@@ -107,17 +108,17 @@ impl Identity {
     }
 }
 
-/// The first frame of a link that is held.
+/// An undecided claim to a node ID, with the frame that made it.
 #[derive(Debug)]
 struct Claim {
     sender: Sender,
     since: UnixMillis,
-    /// The link on which the known address was pinged since, and the number of that PING.
+    /// The outgoing link on which the known address was pinged after the claim arrived, and that PING's number.
     probe: Option<(LinkId, u64)>,
     frame: Vec<u8>,
 }
 
-/// The claims that are open, and those that were refused.
+/// The slots of the links with undecided claims, and the processes that were refused.
 #[derive(Debug, Default)]
 pub(super) struct Claims {
     held: Vec<u32>,
@@ -131,10 +132,11 @@ impl Claims {
     }
 }
 
+/// The decision on a claim.
 enum Verdict {
     Accept,
     Refuse,
-    /// The original may be alive. The link is closed, and the next one is judged anew.
+    /// The original may be alive. The link is closed, and the claim on the next link is decided afresh.
     Unconfirmed,
     Wait,
     /// Ping the known address on the link in this slot, and wait.
@@ -142,7 +144,8 @@ enum Verdict {
 }
 
 impl Peers {
-    fn judge(&self, claim: &Claim, now: UnixMillis, node_timeout: Millis) -> Verdict {
+    /// Decides a claim according to the table in the module documentation.
+    fn decide_claim(&self, claim: &Claim, now: UnixMillis, node_timeout: Millis) -> Verdict {
         if self.owners.is_evicted(&claim.sender) {
             return Verdict::Refuse;
         }
@@ -166,7 +169,7 @@ impl Peers {
         // A connected process that is silent may just be busy.
         let timeout =
             if own.is_some() { CONNECT_TIMEOUT.max(Millis(node_timeout.0 / 2)) } else { CONNECT_TIMEOUT };
-        // Nodes that are restored together have never heard the originals, and accept each other.
+        // Nodes that are restored together have never been in contact with the originals, and accept each other.
         let is_peer = self.instance.is_restored() && !self.owners.has_owner(&claim.sender.node);
         let is_copy = claim.sender.is_restored() && !is_peer;
         let may_be_alive = is_copy || own.is_some() || reach == Reach::Silent;
@@ -192,7 +195,8 @@ impl Peers {
 }
 
 impl Peers {
-    /// Judges the first frame in a node's name on a peer's link. False if the link is held or closed.
+    /// Handles the first frame that carries a given node ID on an incoming link. Returns false if the link is held
+    /// or closed.
     #[cold]
     pub(super) fn take_claim(
         &mut self,
@@ -204,7 +208,7 @@ impl Peers {
     ) -> bool {
         let claim =
             Claim { sender: Sender::of(header, frame), since: by.now, probe: None, frame: Vec::new() };
-        let verdict = self.judge(&claim, by.now, by.config.cluster_node_timeout);
+        let verdict = self.decide_claim(&claim, by.now, by.config.cluster_node_timeout);
         let Some(link) = self.links.get_mut(slot) else { return false };
         match verdict {
             Verdict::Accept => self.admit_sender(slot, claim.sender, by),
@@ -213,20 +217,21 @@ impl Peers {
             Verdict::Wait | Verdict::Probe(_) => {
                 link.identity.held = Some(Box::new(Claim { frame: frame.to_vec(), ..claim }));
                 self.claims.held.push(slot);
-                // The other node may be holding this node's link in turn, until it has an answer.
+                // Answer now: the other node may itself be holding this node's link until it gets a PONG.
                 self.send_on(slot, &engine.header(), &Message::Pong { gossip: Vec::new() }, by);
             }
         }
         matches!(verdict, Verdict::Accept)
     }
 
-    /// The links that are held. Each must be passed to [`Peers::review_claim`].
+    /// Takes the slots of the held links. Each must be passed to [`Peers::review_claim`].
     pub(in crate::net) fn take_held_links(&mut self, now: UnixMillis) -> Vec<u32> {
         self.claims.reviewed_at = now;
         std::mem::take(&mut self.claims.held)
     }
 
-    /// Decides the claim of a held link if that is possible by now. Returns the first frame of one that is accepted.
+    /// Tries again to decide the claim of a held link. If the claim is accepted, returns the held frame for
+    /// processing.
     pub(in crate::net) fn review_claim(
         &mut self,
         slot: u32,
@@ -234,7 +239,7 @@ impl Peers {
         by: Carrier<'_>,
     ) -> Option<(Via, Vec<u8>)> {
         let mut claim = self.links.get_mut(slot)?.identity.held.take()?;
-        match self.judge(&claim, by.now, by.config.cluster_node_timeout) {
+        match self.decide_claim(&claim, by.now, by.config.cluster_node_timeout) {
             Verdict::Accept => {
                 self.admit_sender(slot, claim.sender, by);
                 self.mark_resume(slot);
@@ -277,7 +282,7 @@ impl Peers {
             );
         }
         self.write(slot, by.registry);
-        self.lose(slot, by.registry, "claims the ID of a node that may be alive");
+        self.drop_link(slot, by.registry, "claims the ID of a node that may be alive");
     }
 
     fn refuse_claim(&mut self, slot: u32, sender: Sender, engine: &Engine, by: Carrier<'_>) {
@@ -296,7 +301,7 @@ impl Peers {
             );
         }
         self.write(slot, by.registry);
-        self.lose(slot, by.registry, "claims the ID of a live node");
+        self.drop_link(slot, by.registry, "claims the ID of a live node");
     }
 }
 

@@ -1,4 +1,4 @@
-//! One link to another node: its socket, the frame that is coming in, what waits to be sent.
+//! One bus link to another node: its socket, its input and output buffers, and its TCP options.
 
 use std::io::{self, IoSlice, Write as _};
 use std::net::{IpAddr, SocketAddr};
@@ -9,7 +9,7 @@ use mio::net::TcpStream;
 use socket2::{Domain, Protocol, SockRef, Socket, TcpKeepalive, Type};
 
 use super::claims::Identity;
-use super::wrapping::Wrapping;
+use super::transport::Transport;
 use crate::bus::internal::TransitClock;
 use crate::bus::{FrameReader, FrameWriter, MAX_FRAME_LEN, Session};
 use crate::config::BindAddress;
@@ -17,66 +17,68 @@ use crate::engine::{LinkId, PeerLinkId, Via};
 use crate::net::socket::stream::ReadEnd;
 use crate::types::UnixMillis;
 
-/// A link of either direction.
+/// An outgoing or incoming link.
 #[derive(Debug)]
 pub(super) struct Link {
     pub(super) side: Side,
     pub(super) stream: TcpStream,
-    pub(super) wrapping: Wrapping,
+    pub(super) transport: Transport,
     pub(super) reader: FrameReader,
     pub(super) clock: TransitClock,
     pub(super) output: FrameWriter,
-    /// What seals it, if the cluster has a secret.
+    /// The state of the link's authenticated encryption, if the cluster has a secret.
     pub(super) session: Option<Box<Session>>,
     pub(super) identity: Identity,
-    /// The host name last announced on it: by the other end on an own link, by this node on a peer's link.
+    /// The host name last announced on the link: by the peer on an outgoing link, by this node on an incoming one.
     pub(super) hostname: String,
-    /// The same for the TLS port; 0 is none.
+    /// The TLS port last announced on the link, by the same side as `hostname`. 0 means none.
     pub(super) tls_port: u16,
-    /// The socket may have bytes to read; edge-triggered readiness will not say so again.
+    /// Whether the socket may have unread bytes. Readiness is edge-triggered, so it will not be reported again.
     pub(super) readable: bool,
-    /// The other end will send nothing more: a short read is not the last one.
+    /// Whether the peer has closed its side. Reading must then continue after a short read, to reach the end of
+    /// file.
     pub(super) hung_up: bool,
-    /// Stands in the list of links to be flushed at the end of the turn.
+    /// Whether the link is in the list to flush at the end of this event-loop iteration.
     pub(super) dirty: bool,
-    /// Stands in the list of links that are flushed soon.
+    /// Whether the link is in the list for a delayed flush.
     pub(super) lazy: bool,
-    /// Stands in the list of links to go on with in the next turn.
+    /// Whether the link is in the list to continue reading in the next iteration.
     pub(super) resuming: bool,
-    /// When bytes last came.
+    /// When bytes were last received.
     pub(super) last_input: UnixMillis,
-    /// Since when it has used up its share of each turn.
+    /// Since when the link has used up its read budget in every iteration.
     pub(super) busy_since: Option<UnixMillis>,
 }
 
-/// Who opened the link.
+/// The direction of a link.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Side {
-    /// This node.
+    /// An outgoing link, opened by this node.
     Own {
         id: LinkId,
-        /// The other end.
+        /// The remote address.
         address: SocketAddr,
-        /// Until when it must be connected; `None` if it is.
+        /// The deadline for connecting, or `None` once the link is connected.
         connect_by: Option<UnixMillis>,
     },
-    /// The other.
+    /// An incoming link, opened by the peer.
     Peer {
         id: PeerLinkId,
-        /// The other end.
+        /// The remote address.
         address: SocketAddr,
-        /// The address of this node that the other used.
+        /// The local IP address that the peer connected to.
         to: IpAddr,
     },
 }
 
-/// Silence after which the system probes whether a node that opened a link is still there. Its connection would
-/// otherwise stay for ever if its machine vanished: nothing but answers is sent to it.
+/// The idle time after which TCP keep-alive probes an incoming link. This node only sends answers on such a link,
+/// so without probes it would stay open for ever if the peer's machine vanished.
 const KEEP_ALIVE: Duration = Duration::from_secs(60);
-/// For how long a sent byte may be on its way. Well below the time for which IDs of forgotten jobs are remembered.
+/// How long sent bytes may stay unacknowledged. Must be well below the time for which the IDs of deleted jobs are
+/// remembered.
 #[cfg(target_os = "linux")]
-const OLDEST_BYTES: Duration = Duration::from_secs(30);
-/// How much one link may write in one turn.
+const TCP_USER_TIMEOUT: Duration = Duration::from_secs(30);
+/// How many bytes one link may write in one event-loop iteration.
 const WRITE_BUDGET: usize = 4 * 1024 * 1024;
 
 impl Link {
@@ -84,7 +86,7 @@ impl Link {
         Link {
             side,
             stream,
-            wrapping: Wrapping::Plain,
+            transport: Transport::Plain,
             reader: FrameReader::new(MAX_FRAME_LEN),
             clock: TransitClock::default(),
             output: FrameWriter::new(),
@@ -102,14 +104,14 @@ impl Link {
         }
     }
 
-    /// The other end.
+    /// Returns the remote address.
     pub(super) fn address(&self) -> SocketAddr {
         match self.side {
             Side::Own { address, .. } | Side::Peer { address, .. } => address,
         }
     }
 
-    /// How the engine knows it.
+    /// Returns the link's identity as the engine knows it.
     pub(super) fn via(&self) -> Via {
         match self.side {
             Side::Own { id, .. } => Via::Own(id),
@@ -117,19 +119,19 @@ impl Link {
         }
     }
 
-    /// Whether messages can be sent on it.
+    /// Whether the link is connected, so that messages can be sent.
     pub(super) fn is_up(&self) -> bool {
         !matches!(self.side, Side::Own { connect_by: Some(_), .. })
     }
 
-    /// Whether a begun connection is there now; an error if it failed.
+    /// Checks a non-blocking connect. Returns whether it has completed, or the error if it has failed.
     pub(super) fn is_connected(&self) -> io::Result<bool> {
         if let Some(error) = self.stream.take_error()? {
             return Err(error);
         }
         match self.stream.peer_addr() {
-            // Where nobody listens, the system may give a connection the very port that it looks for, and then it
-            // meets itself.
+            // TCP self-connect: if nothing listens on a local port, the kernel may pick that same port as the
+            // source, and the socket connects to itself.
             Ok(peer) if self.stream.local_addr()? == peer => Err(io::ErrorKind::ConnectionRefused.into()),
             Ok(_) => Ok(true),
             Err(error) if error.kind() == io::ErrorKind::NotConnected => Ok(false),
@@ -137,10 +139,10 @@ impl Link {
         }
     }
 
-    /// Reads once into `scratch`; how many bytes, and whether another read may find more.
+    /// Reads once into `scratch`. Returns the number of bytes, and whether another read may find more.
     pub(super) fn read(&mut self, scratch: &mut [u8]) -> io::Result<(usize, ReadEnd)> {
         loop {
-            return match self.read_unwrapped(scratch) {
+            return match self.read_plaintext(scratch) {
                 Ok(0) => Ok((0, ReadEnd::Eof)),
                 Ok(n) if n == scratch.len() || self.hung_up => Ok((n, ReadEnd::More)),
                 Ok(n) => Ok((n, ReadEnd::Drained)),
@@ -151,10 +153,10 @@ impl Link {
         }
     }
 
-    /// Writes what the socket takes, within the turn's share; how many bytes, and whether the next turn is to go on
-    /// although the socket will not ask for it.
+    /// Writes as much output as the socket accepts, up to [`WRITE_BUDGET`]. Returns the number of bytes, and
+    /// whether the budget ran out. In that case the caller must flush again, since no readiness event will follow.
     pub(super) fn flush(&mut self) -> io::Result<(usize, bool)> {
-        if let Wrapping::Tls(tunnel) = &mut self.wrapping {
+        if let Transport::Tls(tunnel) = &mut self.transport {
             tunnel.send_what_fits(&mut self.stream)?;
         }
         let mut written = 0;
@@ -166,10 +168,10 @@ impl Link {
             if bytes.is_empty() {
                 break;
             }
-            let taken = match &mut self.wrapping {
-                Wrapping::Plain => self.stream.write(bytes),
-                Wrapping::Tls(tunnel) => tunnel.write(&mut self.stream, &[IoSlice::new(bytes)]),
-                Wrapping::Unknown(_) => break,
+            let taken = match &mut self.transport {
+                Transport::Plain => self.stream.write(bytes),
+                Transport::Tls(tunnel) => tunnel.write(&mut self.stream, &[IoSlice::new(bytes)]),
+                Transport::Unknown(_) => break,
             };
             match taken {
                 Ok(0) => return Err(io::ErrorKind::WriteZero.into()),
@@ -185,19 +187,18 @@ impl Link {
         Ok((written, false))
     }
 
-    /// Bytes of memory held.
+    /// Returns the heap memory of the link's buffers.
     pub(super) fn heap_bytes(&self) -> usize {
         self.reader.heap_bytes() + self.output.heap_bytes()
     }
 }
 
-/// Begins to connect, from `source` if there is one. Others take the address that it comes from for the address of
-/// this node.
+/// Starts a non-blocking connect, from `source` if given. The peer takes the source address as this node's address.
 pub(super) fn connect(address: SocketAddr, source: Option<IpAddr>) -> io::Result<TcpStream> {
     let socket = Socket::new(Domain::for_address(address), Type::STREAM, Some(Protocol::TCP))?;
     socket.set_nonblocking(true)?;
     socket.set_tcp_nodelay(true)?;
-    limit_age(&SockRef::from(&socket))?;
+    set_user_timeout(&SockRef::from(&socket))?;
     if let Some(source) = source {
         socket.bind(&SocketAddr::new(source, 0).into())?;
     }
@@ -208,36 +209,38 @@ pub(super) fn connect(address: SocketAddr, source: Option<IpAddr>) -> io::Result
     Ok(TcpStream::from_std(socket.into()))
 }
 
-/// The first address that this node listens on from which the other can be reached: of its family, and of the
-/// machine itself only if the other is there too. `None` leaves the choice to the system.
+/// Chooses the source IP for connecting to `address`: the first `bind` address of the same family, skipping
+/// loopback addresses unless `address` is one. `None` leaves the choice to the operating system.
 pub(super) fn source_for(address: SocketAddr, bind: &[BindAddress]) -> Option<IpAddr> {
     let reaches =
         |ip: &&IpAddr| ip.is_ipv4() == address.is_ipv4() && (!ip.is_loopback() || address.ip().is_loopback());
-    // One that may be missing may be missing here.
+    // Skip optional addresses, which this machine may not have.
     let certain = bind.iter().filter(|address| !address.optional).map(|address| address.ip);
     certain.clone().find(|ip| reaches(&ip)).filter(|ip| !ip.is_unspecified())
 }
 
-/// Prepares the socket of a link that another node opened.
+/// Sets the TCP options of an incoming link.
 pub(super) fn prepare_accepted(stream: &TcpStream) -> io::Result<()> {
     stream.set_nodelay(true)?;
     let probes = TcpKeepalive::new().with_time(KEEP_ALIVE).with_interval(KEEP_ALIVE / 3).with_retries(3);
     let fd = stream.as_fd();
-    limit_age(&SockRef::from(&fd))?;
+    set_user_timeout(&SockRef::from(&fd))?;
     SockRef::from(&fd).set_tcp_keepalive(&probes)
 }
 
-/// Has the system give up bytes that are not acknowledged in time, also those of a closed connection or of a process that
-/// is gone. Else a cut in the network could keep them for minutes, and a job that has been forgotten meanwhile would begin
-/// anew with its REPLJOB.
+/// Makes the kernel discard sent bytes that are not acknowledged in time, even after the socket is closed or the
+/// process has exited.
+///
+/// Otherwise a network partition could delay them for minutes, and a late REPLJOB would revive a job that has been
+/// deleted in the meantime.
 #[cfg(target_os = "linux")]
-fn limit_age(socket: &SockRef<'_>) -> io::Result<()> {
-    socket.set_tcp_user_timeout(Some(OLDEST_BYTES))
+fn set_user_timeout(socket: &SockRef<'_>) -> io::Result<()> {
+    socket.set_tcp_user_timeout(Some(TCP_USER_TIMEOUT))
 }
 
-/// Other systems have no such limit.
+/// Does nothing: only Linux has `TCP_USER_TIMEOUT`.
 #[cfg(not(target_os = "linux"))]
-fn limit_age(_: &SockRef<'_>) -> io::Result<()> {
+fn set_user_timeout(_: &SockRef<'_>) -> io::Result<()> {
     Ok(())
 }
 
@@ -246,7 +249,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_connection_that_met_itself_is_none() {
+    fn a_self_connection_counts_as_refused() {
         let socket = Socket::new(Domain::IPV4, Type::STREAM, Some(Protocol::TCP)).unwrap();
         socket.bind(&SocketAddr::from(([127, 0, 0, 1], 0)).into()).unwrap();
         let address = socket.local_addr().unwrap();

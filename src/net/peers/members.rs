@@ -1,4 +1,5 @@
-//! What the links know about the members: where each is expected, and the host name and TLS port that it announces.
+//! The network layer's view of the members: each one's bus address, and the host name and TLS port that it
+//! announces.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -7,7 +8,7 @@ use crate::bus::{NodeFlags, NodesConf};
 use crate::types::NodeId;
 use crate::types::limits::BUS_PORT_OFFSET;
 
-/// What the latest link to an address has shown.
+/// The outcome of the latest link to an address.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Reach {
     /// A node has answered, or nothing is known.
@@ -20,14 +21,14 @@ pub(super) enum Reach {
 /// The members of the stored node table.
 #[derive(Debug, Default)]
 pub(in crate::net) struct Members {
-    /// The bus address at which each has answered last, and whether it still does.
+    /// The bus address at which each member last answered, and whether it still does.
     addresses: BTreeMap<NodeId, (SocketAddr, Reach)>,
     tls_ports: BTreeMap<NodeId, u16>,
     hostnames: BTreeMap<NodeId, String>,
 }
 
 impl Members {
-    /// Follows a change of the node table.
+    /// Updates the addresses from a changed node table, and drops the nodes that are no longer in it.
     pub(in crate::net) fn update(&mut self, table: &NodesConf) {
         let earlier = std::mem::take(&mut self.addresses);
         for line in table.nodes.iter().filter(|line| !line.flags.has(NodeFlags::MYSELF)) {
@@ -41,7 +42,7 @@ impl Members {
         self.tls_ports.retain(|id, _| table.nodes.iter().any(|line| line.id == *id));
     }
 
-    /// The bus address of a member, and whether it answers there.
+    /// Returns a member's bus address, and whether it answers there.
     pub(super) fn address(&self, id: &NodeId) -> Option<(SocketAddr, Reach)> {
         self.addresses.get(id).copied()
     }
@@ -52,7 +53,7 @@ impl Members {
         }
     }
 
-    /// The port for TLS clients that a node announced when it answered last, if it is not its client port.
+    /// Returns the TLS port that a node announced when it last answered, if that is separate from its client port.
     pub(in crate::net) fn tls_port(&self, id: &NodeId) -> Option<u16> {
         self.tls_ports.get(id).copied().filter(|port| *port != 0)
     }
@@ -61,7 +62,7 @@ impl Members {
         self.tls_ports.insert(id, port);
     }
 
-    /// The host name that a node announced when it answered last.
+    /// Returns the host name that a node announced when it last answered.
     pub(in crate::net) fn hostname(&self, id: &NodeId) -> Option<&str> {
         self.hostnames.get(id).map(String::as_str)
     }

@@ -1,31 +1,31 @@
-//! The links between nodes: one that this node opens to each other node, and those that others open to it.
+//! The cluster bus links: an outgoing link to each other node, and the incoming links that other nodes open.
 //!
-//! * On an own link goes out all that this node says but PONG, and PONG comes back; on a link of a peer it is the
-//!   other way around. Any message is taken from either.
-//! * The engine decides which links there are and what is said; here are sockets, bytes and limits.
-//! * What is to be sent is gathered and written once per turn, so that all messages of a turn for one node share a
-//!   system call.
-//! * One link may bring so much in one turn and no more; a link that brings garbage, stalls in the middle of a frame
-//!   or does not take what it is sent is closed. A link that is closed comes again, and the nodes repair what was
-//!   lost with it.
+//! * An outgoing link (`Own` in the code) carries all messages of this node except PONGs, and brings PONGs back. On
+//!   an incoming link (`Peer`) the directions are reversed. Any message is accepted on either kind.
+//! * The engine decides which links exist and what is sent. This module handles sockets, bytes and limits.
+//! * Output is buffered and written once per event-loop iteration, so that all messages for one node share a system
+//!   call.
+//! * Each link has a read budget per iteration. A link is closed if it delivers malformed data, stalls in the
+//!   middle of a frame, or does not accept its output. A closed link is reopened, and the nodes repair what was
+//!   lost.
 //!
-//! Invariants: `own` names exactly the links that this node opened; a link in `dirty` or `resume` says so;
-//! `input_held` is the sum over the readers of the links.
+//! Invariants: `own` lists exactly the outgoing links; a link in `dirty` or `resume` has the matching flag set;
+//! `input_held` is the sum of the bytes pending in the links' readers.
 
 mod claims;
+mod encryption;
 mod link;
 mod members;
 mod owners;
 mod receive;
-mod seal;
 mod seeds;
 mod send;
 mod slots;
 #[cfg(test)]
 mod tests;
+mod transport;
 mod verifier;
 mod watch;
-mod wrapping;
 
 use std::collections::{BTreeSet, VecDeque};
 use std::io;
@@ -47,89 +47,91 @@ use crate::config::Configuration;
 use crate::engine::{LinkId, PeerLinkId};
 use crate::types::{JobId, Millis, UnixMillis};
 use claims::Claims;
+use encryption::LinkEncryption;
 use link::{Link, Side};
 use members::Reach;
 use owners::Owners;
-use seal::Seal;
 use slots::Slots;
-use wrapping::Wrapping;
+use transport::Transport;
 
 pub(super) use members::Members;
 pub(super) use seeds::Resolver;
 pub(super) use send::Carrier;
+pub(super) use transport::LinkTls;
 pub(super) use verifier::NodeVerifier;
-pub(super) use wrapping::LinkTls;
 
-/// The owner of the links to other nodes, and of the search for seeds.
+/// Owns the links to other nodes, and the resolver for seed host names.
 #[derive(Debug)]
 pub(super) struct Peers {
-    /// Where other nodes connect. They are watched once the AOF is loaded.
+    /// The bus listeners. They are registered with the poller once the AOF is loaded.
     listeners: Vec<BusListener>,
     is_listening: bool,
     resolver: Option<Resolver>,
     /// The read buffer that all links share.
     scratch: Box<[u8]>,
     links: Slots<Link>,
-    /// The slots of own links. Their names are numbers that the engine counts up, so nobody can make them collide.
+    /// The slots of the outgoing links. A fixed hash seed is safe, since the keys come from a counter in the
+    /// engine.
     own: HashMap<LinkId, u32, FixedState>,
-    /// Number of links that others opened.
+    /// The number of incoming links.
     inbound: usize,
-    last_peer: u64,
-    /// Links to flush at the end of the turn.
+    last_inbound_serial: u64,
+    /// The links to flush at the end of this iteration.
     dirty: Vec<u32>,
-    /// Links that have only such messages to carry as nobody waits for.
+    /// The links whose pending output is not urgent.
     lazy: Vec<u32>,
-    /// When those are flushed at the latest.
+    /// The deadline for flushing the `lazy` links.
     lazy_until: Option<UnixMillis>,
-    /// Links to read on from in the next turn.
+    /// The links to continue reading in the next iteration.
     resume: Vec<u32>,
-    /// Links that had more to write than a turn's share.
+    /// The links that have used up their write budget and still have output.
     unwritten: Vec<u32>,
-    /// Own links that ended, which the engine must be told, and whether they were refused.
+    /// The outgoing links whose end has yet to be reported to the engine, each with whether the connection was
+    /// refused.
     downs: VecDeque<(LinkId, bool)>,
-    /// The notices of the frame at hand that the engine has yet to get. Kept for its capacity.
+    /// A reusable buffer for the current frame's notices, until they are passed to the engine.
     notices: Vec<(JobId, Notice)>,
-    /// Own links that are being connected, by when they must be.
+    /// The outgoing links that are still connecting, ordered by deadline.
     connecting: BTreeSet<(UnixMillis, u32)>,
-    /// Bus listeners at which nodes may be waiting although no more readiness will be reported.
+    /// The listeners that may have pending connections for which no further readiness event will come.
     accept_again: Vec<usize>,
-    /// Bytes of frames that are not finished, or wait for the next turn.
+    /// The bytes in all readers: incomplete frames, and frames that wait for the next iteration.
     input_held: usize,
-    /// Whether an idle link was already looked for in this turn, to make room for another.
-    made_room: bool,
+    /// Whether this iteration has already looked for an incoming link to evict.
+    has_tried_eviction: bool,
     next_check: UnixMillis,
     log: LogLimit,
     traffic: BusTraffic,
-    /// What links are sealed with; `None` without a secret.
-    seal: Option<Seal>,
-    /// What stands for `cluster-name`, if there is one.
+    /// The settings for authenticated encryption with the cluster secret. `None` without a secret.
+    encryption: Option<LinkEncryption>,
+    /// The marker derived from `cluster-name`, if that is set.
     mark: Option<ClusterMark>,
-    /// Tells this process from others with the same node ID.
+    /// Distinguishes this process from others with the same node ID.
     instance: InstanceId,
     members: Members,
     claims: Claims,
     owners: Owners,
-    /// What links are encrypted with; `None` with `tls-cluster no`.
+    /// The TLS settings for links. `None` with `tls-cluster no`.
     tls: Option<LinkTls>,
-    /// Steps of handshakes that may still be done in this turn.
+    /// How many TLS handshake steps may still run in this iteration.
     handshake_steps: u32,
 }
 
-/// Most links that others may have open: four for each node of the largest cluster, since a node that comes back
-/// opens new ones before the old ones are known to be dead.
+/// The maximum number of incoming links: four for each node of the largest cluster, since a restarted node opens
+/// new links before its old ones are known to be dead.
 const MAX_PEER_LINKS: usize = 256;
 const READ_BUFFER: usize = 64 * 1024;
 /// The low bits of a [`PeerLinkId`] are the slot.
 const SLOT_BITS: u32 = 24;
-/// Most bytes of unfinished frames on all links together: one frame of the greatest length, and some.
+/// The maximum of buffered input over all links: one frame of the greatest length, plus headroom.
 const MAX_INPUT_HELD: usize = crate::bus::MAX_FRAME_LEN + 64 * 1024 * 1024;
-/// How often links are looked at that stall in the middle of a frame.
+/// How often links are checked for having stalled in the middle of a frame.
 const CHECK_PERIOD: Millis = Millis(500);
-/// How long messages that nobody waits for may wait for others to share their frame.
-const LAZINESS: Millis = Millis(1);
+/// How long a non-urgent message may wait for other messages to share its frame.
+const LAZY_FLUSH_DELAY: Millis = Millis(1);
 
 impl Peers {
-    /// `members` is the stored node table.
+    /// Sets up the bus without any links. `members` is the stored node table.
     pub(in crate::net) fn start(
         listeners: Vec<BusListener>,
         resolver: Option<Resolver>,
@@ -152,7 +154,7 @@ impl Peers {
             links: Slots::new(),
             own: HashMap::default(),
             inbound: 0,
-            last_peer: 0,
+            last_inbound_serial: 0,
             dirty: Vec::new(),
             lazy: Vec::new(),
             lazy_until: None,
@@ -163,11 +165,11 @@ impl Peers {
             connecting: BTreeSet::new(),
             accept_again: Vec::new(),
             input_held: 0,
-            made_room: false,
+            has_tried_eviction: false,
             next_check: now,
             log: LogLimit::default(),
             traffic: BusTraffic::default(),
-            seal: None,
+            encryption: None,
             mark: None,
             instance: InstanceId(
                 NonZeroU64::MIN | SysRng.try_next_u64().expect("the system gave random bytes before"),
@@ -180,12 +182,12 @@ impl Peers {
         }
     }
 
-    /// Whether the next turn must not wait.
+    /// Whether work is pending, so that the next poll must not block.
     pub(super) fn has_work(&self) -> bool {
         !(self.resume.is_empty() && self.unwritten.is_empty() && self.downs.is_empty())
     }
 
-    /// When the links must next be looked at, whatever happens.
+    /// Returns when the links next need attention, even without I/O.
     pub(super) fn next_deadline(&self) -> Option<UnixMillis> {
         let connect_by = self.connecting.first().map(|(at, _)| *at);
         let stalled = (self.input_held > 0).then_some(self.next_check);
@@ -193,7 +195,7 @@ impl Peers {
         [connect_by, stalled, self.lazy_until, self.claims.next_deadline(), seeds].into_iter().flatten().min()
     }
 
-    /// Bytes that the links hold, for the memory account.
+    /// Returns the memory used by all links, for memory accounting.
     pub(super) fn heap_bytes(&self) -> usize {
         self.links.iter().map(|(_, link)| size_of::<Link>() + link.heap_bytes()).sum()
     }
@@ -211,24 +213,24 @@ impl Peers {
         }
     }
 
-    /// The slot of an own link.
+    /// Finds the slot of an outgoing link.
     fn own_slot(&self, link: LinkId) -> Option<u32> {
         self.own.get(&link).copied()
     }
 
-    /// The slot of a link that a peer opened.
+    /// Finds the slot of an incoming link.
     fn peer_slot(&self, link: PeerLinkId) -> Option<u32> {
         let slot = (link.0 & ((1 << SLOT_BITS) - 1)) as u32;
         let side = self.links.get(slot)?.side;
         matches!(side, Side::Peer { id, .. } if id == link).then_some(slot)
     }
 
-    /// Begins to open a link; that it cannot be opened is told later, too.
+    /// Starts connecting an outgoing link. Even an immediate failure is reported later, through `downs`.
     fn open(&mut self, id: LinkId, address: SocketAddr, source: Option<IpAddr>, open: Opening<'_>) {
-        let connect_by = open.now + open.patience;
-        let wrapping = Wrapping::opening(self.tls.as_ref(), address.ip());
-        let (mut stream, wrapping) =
-            match link::connect(address, source).and_then(|stream| Ok((stream, wrapping?))) {
+        let connect_by = open.now + open.connect_timeout;
+        let transport = Transport::opening(self.tls.as_ref(), address.ip());
+        let (mut stream, transport) =
+            match link::connect(address, source).and_then(|stream| Ok((stream, transport?))) {
                 Ok(opened) => opened,
                 Err(error) => {
                     tracing::debug!(%address, %error, "cannot connect to a node");
@@ -247,17 +249,18 @@ impl Peers {
             }
             let mut link =
                 Link::new(Side::Own { id, address, connect_by: Some(connect_by) }, stream, open.now);
-            link.wrapping = wrapping;
+            link.transport = transport;
             link.output.set_mark(self.mark);
             link.output.set_instance(self.instance);
-            link.session = self.seal.as_ref().map(|seal| seal.opening(&mut link.output));
+            link.session = self.encryption.as_ref().map(|encryption| encryption.opening(&mut link.output));
             link
         });
         self.own.insert(id, slot);
         self.connecting.insert((connect_by, slot));
     }
 
-    /// The own link that is connected now, if it is.
+    /// Checks a link that is connecting, and returns its ID if it is now connected. Ends the link if connecting
+    /// failed.
     pub(in crate::net) fn finish_connecting(&mut self, slot: u32, registry: &Registry) -> Option<LinkId> {
         let link = self.links.get_mut(slot)?;
         match (link.is_connected(), &mut link.side) {
@@ -274,12 +277,12 @@ impl Peers {
         }
     }
 
-    /// The turn is over: slots that were left in it may be used again.
+    /// Makes the slots that were freed in this iteration available again. Call this at the end of the iteration.
     pub(super) fn recycle_slots(&mut self) {
         self.links.recycle();
     }
 
-    /// Takes in a link that a peer opened.
+    /// Registers an accepted connection as an incoming link.
     fn admit(
         &mut self,
         mut stream: mio::net::TcpStream,
@@ -289,25 +292,25 @@ impl Peers {
     ) {
         let prepared = stream.local_addr().and_then(|to| {
             link::prepare_accepted(&stream)?;
-            Ok((to.ip().to_canonical(), Wrapping::accepting(self.tls.as_ref())?))
+            Ok((to.ip().to_canonical(), Transport::accepting(self.tls.as_ref())?))
         });
-        let (to, wrapping) = match prepared {
+        let (to, transport) = match prepared {
             Ok(prepared) => prepared,
-            // It is gone already.
+            // The connection has already been closed.
             Err(error) => return tracing::debug!(%address, %error, "a node connected in vain"),
         };
-        self.last_peer += 1;
-        let serial = self.last_peer;
+        self.last_inbound_serial += 1;
+        let serial = self.last_inbound_serial;
         let mut registered = Ok(());
         let slot = self.links.insert(|slot| {
             let interest = Interest::READABLE | Interest::WRITABLE;
             registered = registry.register(&mut stream, tokens::link(slot), interest);
             let id = PeerLinkId(serial << SLOT_BITS | u64::from(slot));
             let mut link = Link::new(Side::Peer { id, address, to }, stream, now);
-            link.wrapping = wrapping;
+            link.transport = transport;
             link.output.set_mark(self.mark);
             link.output.set_instance(self.instance);
-            link.session = self.seal.as_ref().map(Seal::accepting);
+            link.session = self.encryption.as_ref().map(LinkEncryption::accepting);
             link
         });
         self.inbound += 1;
@@ -317,7 +320,7 @@ impl Peers {
         }
     }
 
-    /// Forgets a link and closes its socket.
+    /// Removes and deregisters a link. Dropping the returned link closes its socket.
     fn remove(&mut self, slot: u32, registry: &Registry) -> Option<Link> {
         let mut link = self.links.remove(slot)?;
         self.input_held -= link.reader.pending();
@@ -336,8 +339,8 @@ impl Peers {
         Some(link)
     }
 
-    /// Ends a link that did not end by the engine's will.
-    fn lose(&mut self, slot: u32, registry: &Registry, why: &str) {
+    /// Ends a link that the engine did not ask to close. The engine is notified if the link is an outgoing one.
+    fn drop_link(&mut self, slot: u32, registry: &Registry, why: &str) {
         self.end_link(slot, registry, why, false);
     }
 
@@ -349,7 +352,7 @@ impl Peers {
         }
     }
 
-    /// Sees to it that a link is flushed at the end of the turn.
+    /// Schedules a link to be flushed at the end of this iteration.
     fn mark_dirty(&mut self, slot: u32) {
         if let Some(link) = self.links.get_mut(slot)
             && !link.dirty
@@ -359,7 +362,7 @@ impl Peers {
         }
     }
 
-    /// Sees to it that a link is flushed soon, if nothing urgent makes that sooner.
+    /// Schedules a link to be flushed within [`LAZY_FLUSH_DELAY`]. An urgent message flushes it sooner.
     fn mark_lazy(&mut self, slot: u32, now: UnixMillis) {
         if let Some(link) = self.links.get_mut(slot)
             && !link.dirty
@@ -367,12 +370,12 @@ impl Peers {
         {
             link.lazy = true;
             self.lazy.push(slot);
-            self.lazy_until.get_or_insert(now + LAZINESS);
+            self.lazy_until.get_or_insert(now + LAZY_FLUSH_DELAY);
         }
     }
 
-    /// Sees to it that the links that could wait are flushed at the end of the turn.
-    fn wake_lazy(&mut self) {
+    /// Schedules the links with a delayed flush to be flushed at the end of this iteration.
+    fn promote_lazy(&mut self) {
         self.lazy_until = None;
         for slot in std::mem::take(&mut self.lazy) {
             if let Some(link) = self.links.get_mut(slot)
@@ -384,7 +387,7 @@ impl Peers {
         }
     }
 
-    /// Sees to it that a link is read on from in the next turn.
+    /// Schedules a link to be read again in the next iteration.
     fn mark_resume(&mut self, slot: u32) {
         if let Some(link) = self.links.get_mut(slot)
             && !link.resuming
@@ -394,36 +397,37 @@ impl Peers {
         }
     }
 
-    /// Room for one more link of a peer: one that has been silent for so long that its node must be gone makes way, and so does
-    /// one that must prove something and has not.
-    fn make_room(&mut self, registry: &Registry, now: UnixMillis, silence: Millis) -> bool {
+    /// Returns whether another incoming link can be accepted. At the limit, evicts at most one link per iteration:
+    /// one that has yet to authenticate, or else one that has been silent for longer than `silence`.
+    fn make_capacity(&mut self, registry: &Registry, now: UnixMillis, silence: Millis) -> bool {
         if self.inbound < MAX_PEER_LINKS {
             return true;
         }
-        if std::mem::replace(&mut self.made_room, true) {
+        if std::mem::replace(&mut self.has_tried_eviction, true) {
             return false;
         }
         let peers = self.links.iter().filter(|(_, link)| matches!(link.side, Side::Peer { .. }));
-        let must_prove = self.seal.as_ref().is_some_and(|seal| seal.required);
-        let unproved = |link: &Link| (must_prove && !link.is_sealed()) || link.is_shaking_hands();
-        let least = peers.min_by_key(|(_, link)| (!unproved(link), link.last_input));
-        let spare = least.filter(|(_, link)| unproved(link) || now.since(link.last_input) > silence);
-        let Some((slot, _)) = spare else { return false };
-        self.lose(slot, registry, "idle or a non-member, and others want to connect");
+        let requires_auth = self.encryption.as_ref().is_some_and(|encryption| encryption.required);
+        let is_unauthenticated = |link: &Link| (requires_auth && !link.is_sealed()) || link.is_handshaking();
+        let candidate = peers.min_by_key(|(_, link)| (!is_unauthenticated(link), link.last_input));
+        let evictable =
+            candidate.filter(|(_, link)| is_unauthenticated(link) || now.since(link.last_input) > silence);
+        let Some((slot, _)) = evictable else { return false };
+        self.drop_link(slot, registry, "idle or a non-member, and others want to connect");
         true
     }
 }
 
-/// What opening a link needs of the loop.
+/// What opening a link needs from the event loop.
 struct Opening<'a> {
     registry: &'a Registry,
     now: UnixMillis,
     /// How long connecting may take.
-    patience: Millis,
+    connect_timeout: Millis,
 }
 
 impl Peers {
-    /// Nodes connect to this one.
+    /// Accepts incoming links on the listener at `offset`, up to a limit per call.
     pub(super) fn accept(&mut self, offset: usize, by: Carrier<'_>) {
         const ACCEPTS_PER_EVENT: usize = 100;
         for _ in 0..ACCEPTS_PER_EVENT {
@@ -443,7 +447,7 @@ impl Peers {
     fn admit_peer(&mut self, stream: mio::net::TcpStream, address: SocketAddr, by: Carrier<'_>) {
         let address = SocketAddr::new(address.ip().to_canonical(), address.port());
         let silence = Millis(by.config.cluster_node_timeout.0 * 2);
-        if self.make_room(by.registry, by.now, silence) {
+        if self.make_capacity(by.registry, by.now, silence) {
             tracing::debug!(%address, "a node connected");
             return self.admit(stream, address, by.registry, by.now);
         }
@@ -453,13 +457,13 @@ impl Peers {
         }
     }
 
-    /// The links that are to be gone on with in this turn.
+    /// Takes the slots of the links to continue reading in this iteration, and resets the TLS handshake budget.
     pub(super) fn take_resumed_links(&mut self) -> Vec<u32> {
         self.handshake_steps = HANDSHAKE_STEPS;
         std::mem::take(&mut self.resume)
     }
 
-    /// Lets other nodes connect from now on.
+    /// Starts accepting links from other nodes. Further calls do nothing.
     pub(in crate::net) fn listen(&mut self, registry: &Registry) -> io::Result<()> {
         if !std::mem::replace(&mut self.is_listening, true) {
             for (offset, listener) in self.listeners.iter_mut().enumerate() {
@@ -478,13 +482,13 @@ impl Peers {
         self.links.get(slot).is_some_and(|link| !link.is_up())
     }
 
-    /// Takes the readiness of a link's socket. True if the link is to be read now.
+    /// Records a readiness event of a link's socket. Returns true if the link should be read now.
     pub(in crate::net) fn take_event(&mut self, slot: u32, event: &mio::event::Event) -> bool {
         let Some(link) = self.links.get_mut(slot) else { return false };
         let is_readable = event.is_readable() || event.is_read_closed() || event.is_error();
         link.readable |= is_readable;
         link.hung_up |= event.is_read_closed();
-        // One that is resumed gets its budget then.
+        // A link in the resume list is read when it is resumed, so that it gets only one budget per iteration.
         let reads = is_readable && !link.resuming;
         if event.is_writable() && link.has_output() {
             self.mark_dirty(slot);
@@ -492,7 +496,7 @@ impl Peers {
         reads
     }
 
-    /// Takes a link off the list of those to resume. False if it is gone.
+    /// Clears a link's `resuming` flag. Returns false if the link no longer exists.
     pub(in crate::net) fn resume(&mut self, slot: u32) -> bool {
         self.links.get_mut(slot).map(|link| link.resuming = false).is_some()
     }
@@ -501,7 +505,7 @@ impl Peers {
         &self.members
     }
 
-    /// Follows a change of the node table.
+    /// Updates the member addresses from a changed node table.
     pub(in crate::net) fn update_members(&mut self, table: &NodesConf) {
         self.members.update(table);
     }

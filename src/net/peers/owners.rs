@@ -1,7 +1,8 @@
-//! Which process has each node ID, and which had it before.
+//! Records which process owns each node ID, and which processes owned it before. `claims.rs` decides claims with
+//! this.
 //!
-//! A node that moves is a new process, and the old one is gone. If the old one returns, it was only cut off and its successor is
-//! a copy. The original then gets its ID back.
+//! A node that moves is a new process, and the old process is normally gone. If the old one returns, it was only
+//! partitioned away, and its successor is a copy. The original then gets its ID back, and the copy is evicted.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::path::PathBuf;
@@ -33,7 +34,7 @@ impl Owners {
         self.current.contains_key(node)
     }
 
-    /// Whether the process has its ID, or gets it back.
+    /// Whether the process owns its ID, or owned it earlier and is entitled to get it back.
     pub(super) fn has_right(&self, sender: &Sender) -> bool {
         sender.is_unique()
             && (self.current.get(&sender.node) == Some(sender) || self.replaced.contains(sender))
@@ -43,7 +44,8 @@ impl Owners {
         self.evicted.contains(sender)
     }
 
-    /// A member has connected, so this node's next start is an ordinary one.
+    /// Removes the file that marks this node as restored, so that its next start is an ordinary one. Call this when
+    /// a member has connected.
     pub(super) fn end_restore(&mut self) {
         let Some(path) = self.restored_file.take() else { return };
         match fs::remove_file(&path) {
@@ -56,7 +58,8 @@ impl Owners {
 }
 
 impl Peers {
-    /// Announces it if this process runs on a restored backup. Called before any link is opened.
+    /// Flags this process's instance ID as restored if it runs on a restored backup. Call this before any link is
+    /// opened.
     pub(super) fn note_restore(&mut self, config: &Configuration) {
         let path = restored_file(&config.path_of(config.cluster_config_file.path()));
         if path.exists() {
@@ -65,7 +68,7 @@ impl Peers {
         }
     }
 
-    /// A process has a member's ID from now on. The links of the one before it are closed.
+    /// Makes `sender` the owner of its node ID, and closes the links of the previous owner.
     pub(super) fn set_owner(&mut self, sender: Sender, registry: &Registry) {
         let owners = &mut self.owners;
         let before = owners.current.insert(sender.node, sender);
@@ -78,14 +81,14 @@ impl Peers {
             owners.replaced.retain(|replaced| replaced.node != sender.node);
             remember(&mut owners.evicted, before);
         } else if sender.is_restored() {
-            // An operator has put it there.
+            // An operator restored this node on purpose, so earlier processes lose their right to the ID.
             owners.replaced.retain(|replaced| replaced.node != sender.node);
         } else {
             remember(&mut owners.replaced, before);
         }
         let links = self.links.iter().filter(|(_, link)| link.identity.sender() == Some(before));
         for slot in links.map(|(slot, _)| slot).collect::<Vec<_>>() {
-            self.lose(slot, registry, "another process has the node's ID");
+            self.drop_link(slot, registry, "another process has the node's ID");
         }
     }
 }

@@ -1,4 +1,5 @@
-//! Reading what other nodes say: so much in one turn, that clients and other nodes need not wait for one.
+//! Reads and checks the frames of bus links. Each link has a budget per event-loop iteration, so that one busy node
+//! cannot delay clients or other nodes.
 
 use std::io;
 
@@ -17,34 +18,35 @@ use crate::net::log_limit::Said;
 use crate::net::socket::stream::ReadEnd;
 use crate::types::{JobId, Millis, UnixMillis, tls_advice};
 
-/// How much one link may bring in one turn. More than a client's share, since a link carries what all clients of
-/// another node cause.
+/// How much is read from one link in one iteration. This exceeds a client's budget, since a link carries the
+/// traffic of all clients of another node.
 const BUDGET_BYTES: usize = 256 * 1024;
 const BUDGET_MESSAGES: usize = 2048;
-/// Most messages that are taken of one frame. Nodes close their batches at 64 KiB, and the shortest message takes two
-/// bytes.
+/// The maximum number of messages taken from one frame. Senders end a batch at 64 KiB, and the shortest message has
+/// two bytes.
 const MAX_BATCH_MESSAGES: usize = 32 * 1024;
-/// A link that uses up its share for so long without a pause is worth a line in the log.
-const BUSY: Millis = Millis(5_000);
+/// A link that uses up its budget in every iteration for this long is logged.
+const BUSY_WARNING_AFTER: Millis = Millis(5_000);
 
 /// Why reading a link stopped.
 enum Stop {
-    /// Nothing more is there.
+    /// The socket has no more bytes.
     Drained,
-    /// It had its share.
-    Share,
+    /// The link's budget for this iteration is used up.
+    BudgetSpent,
     /// The link waits until its sender is accepted.
     Held,
-    /// The link is gone, or must go.
+    /// The link has been closed.
     Gone,
 }
 
-/// A link while it is read. The engine may close it at any message, so its reader is taken out of it.
+/// The state of reading one link in one iteration. It owns the link's frame reader, since the engine may close the
+/// link while it handles any message.
 pub(in crate::net) struct LinkReading {
     slot: u32,
     via: Via,
     reader: FrameReader,
-    /// What is left of its budget.
+    /// The remaining budget, in bytes and in messages.
     bytes: usize,
     messages: usize,
     stop: Option<Stop>,
@@ -66,7 +68,7 @@ impl Peers {
         })
     }
 
-    /// The next complete frame, within the budget. [`Peers::charge`] must follow.
+    /// Returns the next complete frame, unless reading has stopped. [`Peers::charge`] must follow.
     #[inline]
     pub(in crate::net) fn next_frame<'a>(
         &mut self,
@@ -79,25 +81,26 @@ impl Peers {
         match reading.reader.next_frame_mut() {
             Ok(frame) => Some((reading.via, frame?)),
             Err(error) => {
-                self.cut_garbage(reading.slot, error, by);
+                self.close_malformed(reading.slot, error, by);
                 reading.stop = Some(Stop::Gone);
                 None
             }
         }
     }
 
-    /// Counts a frame against the budget, as so many messages.
+    /// Charges a frame's messages (at least one) to the budget, and stops reading if the link is now closed or
+    /// held.
     #[inline]
     pub(in crate::net) fn charge(&self, reading: &mut LinkReading, messages: usize) {
         reading.messages = reading.messages.saturating_sub(messages.max(1));
         reading.stop = match self.links.get(reading.slot) {
             None => Some(Stop::Gone),
             Some(link) if link.identity.is_held() => Some(Stop::Held),
-            Some(_) => (reading.messages == 0).then_some(Stop::Share),
+            Some(_) => (reading.messages == 0).then_some(Stop::BudgetSpent),
         };
     }
 
-    /// Reads from the socket once. False if the reading is over for this iteration.
+    /// Reads from the socket once. Returns false if reading is over for this iteration.
     pub(in crate::net) fn read_more(&mut self, reading: &mut LinkReading, by: Carrier<'_>) -> bool {
         if reading.stop.is_none() {
             reading.stop = self.read_link(reading, by).err();
@@ -111,21 +114,21 @@ impl Peers {
             return Err(Stop::Drained);
         }
         if reading.bytes == 0 {
-            return Err(Stop::Share);
+            return Err(Stop::BudgetSpent);
         }
-        let shakes_hands = link.is_shaking_hands();
-        if shakes_hands {
-            self.handshake_steps = self.handshake_steps.checked_sub(1).ok_or(Stop::Share)?;
+        let is_handshake_step = link.is_handshaking();
+        if is_handshake_step {
+            self.handshake_steps = self.handshake_steps.checked_sub(1).ok_or(Stop::BudgetSpent)?;
         }
         let n = match read_once(link, &mut self.scratch, by.now) {
             Ok(n) => n,
             Err(error) => {
-                self.cut_unreadable(reading.slot, &error, by);
+                self.close_unreadable(reading.slot, &error, by);
                 return Err(Stop::Gone);
             }
         };
-        if shakes_hands {
-            // Frames may have waited for it.
+        if is_handshake_step {
+            // Output may have been waiting for the handshake to finish.
             self.mark_dirty(reading.slot);
         }
         reading.bytes = reading.bytes.saturating_sub(n);
@@ -142,32 +145,34 @@ impl Peers {
         match reading.stop {
             None | Some(Stop::Gone | Stop::Held) => {}
             Some(Stop::Drained) => link.busy_since = None,
-            Some(Stop::Share) => self.after_share(reading.slot, by),
+            Some(Stop::BudgetSpent) => self.on_budget_spent(reading.slot, by),
         }
-        self.bound_input(by);
+        self.enforce_input_limit(by);
     }
 
-    /// Decrypts a frame in place, and checks that it is of this cluster. False if it has nothing for the engine.
+    /// Decrypts a frame in place, and checks that it belongs to this cluster. Returns false if the frame is
+    /// rejected, or is only part of the key agreement.
     pub(in crate::net) fn admit_frame(&mut self, slot: u32, frame: &mut [u8], by: Carrier<'_>) -> bool {
         self.traffic.count_frame_in();
-        if self.is_sealing() {
+        if self.has_secret() {
             match self.unseal(slot, frame) {
                 Ok(Admitted::Frame) => {}
                 Ok(Admitted::Agreement) => return false,
                 Err(error) => {
-                    self.cut_distrusted(slot, error, by);
+                    self.close_unauthenticated(slot, error, by);
                     return false;
                 }
             }
         }
         if ClusterMark::excludes(self.mark, frame) {
-            self.cut_other_cluster(slot, by);
+            self.close_other_cluster(slot, by);
             return false;
         }
         true
     }
 
-    /// The header and the messages of an admitted frame, unless it is malformed or its sender is not accepted.
+    /// Decodes an admitted frame into its header and messages. Returns `None` if the frame is malformed or its
+    /// sender is not accepted.
     pub(in crate::net) fn decode_frame<'a>(
         &mut self,
         slot: u32,
@@ -185,7 +190,8 @@ impl Peers {
             }
         };
         if let (Via::Peer { .. }, Some(link)) = (via, self.links.get_mut(slot)) {
-            // What is answered on a link of the peer's own; for links of this node the engine tells.
+            // Answers on an incoming link use the features in the peer's header. For outgoing links, the engine
+            // sets them.
             link.output.set_features(header.features);
             if !link.identity.is(&header.sender) && !self.take_claim(slot, &header, frame, engine, by) {
                 return None;
@@ -201,13 +207,14 @@ impl Peers {
         self.traffic.count_message_in();
     }
 
-    /// Whether the link in this slot is still there.
+    /// Whether the link in this slot still exists.
     #[inline]
     pub(in crate::net) fn has_link(&self, slot: u32) -> bool {
         self.links.get(slot).is_some()
     }
 
-    /// An empty buffer for the notices of a frame. Returning it saves an allocation for the next one.
+    /// Takes the empty buffer for a frame's notices. Returning it afterwards saves an allocation for the next
+    /// frame.
     pub(in crate::net) fn take_notice_buffer(&mut self) -> Vec<(JobId, Notice)> {
         std::mem::take(&mut self.notices)
     }
@@ -216,7 +223,8 @@ impl Peers {
         self.notices = notices;
     }
 
-    /// Records who answers on an own link; its notes came before. False if the link is closed.
+    /// Records the sender of a PONG on an outgoing link, with the host name and TLS port from the notes that
+    /// preceded it. Returns false if the link is closed.
     pub(in crate::net) fn take_pong(
         &mut self,
         slot: u32,
@@ -226,7 +234,7 @@ impl Peers {
     ) -> bool {
         let sender = Sender::of(header, frame);
         if self.owners.is_evicted(&sender) {
-            self.lose(slot, by.registry, "a copy of a live node answers");
+            self.drop_link(slot, by.registry, "a copy of a live node answers");
         }
         let Some(link) = self.links.get_mut(slot) else { return false };
         let address = link.address();
@@ -268,11 +276,12 @@ impl Peers {
         }
     }
 
-    fn after_share(&mut self, slot: u32, by: Carrier<'_>) {
+    /// Resumes a link that has used up its budget in the next iteration, and warns if that keeps happening.
+    fn on_budget_spent(&mut self, slot: u32, by: Carrier<'_>) {
         self.mark_resume(slot);
         let Some(link) = self.links.get_mut(slot) else { return };
         let since = *link.busy_since.get_or_insert(by.now);
-        if by.now.since(since) >= BUSY {
+        if by.now.since(since) >= BUSY_WARNING_AFTER {
             link.busy_since = Some(by.now);
             let address = link.address();
             if let Some(unsaid) = self.log.due(Said::Busy, by.now) {
@@ -284,8 +293,8 @@ impl Peers {
         }
     }
 
-    /// Links end all the time. Only those that TLS has refused are worth a warning.
-    fn cut_unreadable(&mut self, slot: u32, error: &io::Error, by: Carrier<'_>) {
+    /// Closes a link after a read error. Only TLS failures are logged as warnings, since links end routinely.
+    fn close_unreadable(&mut self, slot: u32, error: &io::Error, by: Carrier<'_>) {
         if error.kind() == io::ErrorKind::InvalidData {
             self.traffic.count_cut(Cut::Distrusted);
             if let (Some(link), Some(unsaid)) =
@@ -297,20 +306,21 @@ impl Peers {
                 );
             }
         }
-        self.lose(slot, by.registry, &error.to_string());
+        self.drop_link(slot, by.registry, &error.to_string());
     }
 
-    fn cut_garbage(&mut self, slot: u32, error: BusError, by: Carrier<'_>) {
+    fn close_malformed(&mut self, slot: u32, error: BusError, by: Carrier<'_>) {
         self.traffic.count_cut(Cut::Garbage);
         if let (Some(link), Some(unsaid)) = (self.links.get(slot), self.log.due(Said::Garbage, by.now)) {
             let address = link.address();
             tracing::warn!(%address, %error, unsaid, "closing a link between nodes: it brings no frames");
         }
-        self.lose(slot, by.registry, "garbage");
+        self.drop_link(slot, by.registry, "garbage");
     }
 
-    /// Nothing that follows would be believed, either. A node that was not understood opens another link.
-    fn cut_distrusted(&mut self, slot: u32, error: BusError, by: Carrier<'_>) {
+    /// Closes a link on which a frame failed authentication, since later frames could not be trusted either. A
+    /// legitimate node reconnects.
+    fn close_unauthenticated(&mut self, slot: u32, error: BusError, by: Carrier<'_>) {
         self.traffic.count_dropped(reason(error));
         self.traffic.count_cut(Cut::Distrusted);
         if let (Some(link), Some(unsaid)) = (self.links.get(slot), self.log.due(Said::Distrusted, by.now)) {
@@ -321,15 +331,15 @@ impl Peers {
                  same cluster-secret"
             );
         }
-        self.lose(slot, by.registry, "not proved to be of this cluster");
+        self.drop_link(slot, by.registry, "not proved to be of this cluster");
     }
 
-    fn cut_other_cluster(&mut self, slot: u32, by: Carrier<'_>) {
+    fn close_other_cluster(&mut self, slot: u32, by: Carrier<'_>) {
         self.traffic.count_cut(Cut::Distrusted);
         if let (Some(link), Some(unsaid)) = (self.links.get(slot), self.log.due(Said::OtherCluster, by.now)) {
             tracing::warn!(address = %link.address(), unsaid, "closing a link between nodes: the other has another cluster-name");
         }
-        self.lose(slot, by.registry, "of another cluster");
+        self.drop_link(slot, by.registry, "of another cluster");
     }
 
     pub(in crate::net) fn drop_frame(&mut self, slot: u32, error: BusError, by: Carrier<'_>) {
@@ -339,8 +349,8 @@ impl Peers {
         }
     }
 
-    /// All unfinished frames together take no more than [`MAX_INPUT_HELD`]; the longest goes first.
-    fn bound_input(&mut self, by: Carrier<'_>) {
+    /// Closes links, the one with the most buffered input first, until the total is within [`MAX_INPUT_HELD`].
+    fn enforce_input_limit(&mut self, by: Carrier<'_>) {
         while self.input_held > MAX_INPUT_HELD {
             let longest = self.links.iter().max_by_key(|(_, link)| link.reader.pending());
             let Some((slot, link)) = longest else { return };
@@ -349,12 +359,12 @@ impl Peers {
             if let Some(unsaid) = self.log.due(Said::Stalled, by.now) {
                 tracing::warn!(%address, bytes, unsaid, "closing a link between nodes: too many unfinished frames");
             }
-            self.lose(slot, by.registry, "unfinished frames take too much memory");
+            self.drop_link(slot, by.registry, "unfinished frames take too much memory");
         }
     }
 }
 
-/// Reads once; why the link ended, if it did.
+/// Reads once, and returns the number of bytes. The end of file is returned as an error.
 fn read_once(link: &mut Link, scratch: &mut [u8], now: UnixMillis) -> io::Result<usize> {
     let (n, end) = link.read(scratch)?;
     link.readable = end == ReadEnd::More;

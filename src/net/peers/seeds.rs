@@ -1,4 +1,4 @@
-//! Looking up the names of `cluster-seeds` on a thread of its own, since the system may take its time.
+//! Resolves the host names of `cluster-seeds` on a background thread, since DNS lookups block.
 
 use std::net::{SocketAddr, ToSocketAddrs as _};
 use std::sync::Arc;
@@ -12,22 +12,22 @@ use crate::config::Seed;
 use crate::engine::internal::{Engine, UnresolvedSeeds};
 use crate::types::{Millis, UnixMillis};
 
-/// How long after one look-up comes the next while nodes are looked for, at first and at last.
+/// The initial and the maximum delay between lookups while this node is searching for other nodes.
 const FIRST_DELAY: Millis = Millis(1_000);
-const LAST_DELAY: Millis = Millis(30_000);
+const MAX_DELAY: Millis = Millis(30_000);
 /// How often to check whether nodes are missing.
 const JOINED_DELAY: Millis = Millis(5_000);
-/// Most addresses of one name that are taken.
+/// The maximum number of addresses used per host name.
 const MAX_ADDRESSES: usize = 64;
 
-/// The thread that looks names up, as the loop sees it. It ends when this is dropped, or with the process: nobody
-/// waits for it.
+/// The event loop's handle to the resolver thread. The thread is never joined: it ends after this is dropped, or
+/// with the process.
 #[derive(Debug)]
 pub(in crate::net) struct Resolver {
-    questions: Sender<()>,
+    requests: Sender<()>,
     answers: Receiver<Answer>,
-    /// A look-up is under way.
-    asked: bool,
+    /// Whether a lookup is in progress.
+    is_resolving: bool,
     next: UnixMillis,
     delay: Millis,
 }
@@ -43,33 +43,33 @@ struct Answer {
 impl Resolver {
     /// Starts the thread; it wakes the loop when it has an answer.
     pub(in crate::net) fn start(seeds: &[Seed], waker: Arc<Waker>, now: UnixMillis) -> io::Result<Resolver> {
-        let (questions, asked) = mpsc::channel();
+        let (requests, request_receiver) = mpsc::channel();
         let (answer, answers) = mpsc::channel();
         let mut names: Vec<Name> = seeds.iter().cloned().map(Name::new).collect();
         let run = move || {
-            while asked.recv().is_ok() {
+            while request_receiver.recv().is_ok() {
                 if !look_up(&mut names, &answer, &waker) {
                     return;
                 }
             }
         };
         thread::Builder::new().name("seeds".to_owned()).spawn(run)?;
-        Ok(Resolver { questions, answers, asked: false, next: now, delay: FIRST_DELAY })
+        Ok(Resolver { requests, answers, is_resolving: false, next: now, delay: FIRST_DELAY })
     }
 
     pub(in crate::net) fn next_deadline(&self) -> Option<UnixMillis> {
-        (!self.asked).then_some(self.next)
+        (!self.is_resolving).then_some(self.next)
     }
 }
 
-/// A seed, and what it stood for when it was last looked up.
+/// A seed, with the addresses from its latest lookup (`None` before the first).
 struct Name {
     seed: Seed,
     addresses: Option<Vec<SocketAddr>>,
 }
 
-/// Looks up all names, and tells after each what is known: one that takes long holds up no other that was found.
-/// False if nobody listens any more.
+/// Resolves all names and sends the results so far after each one, so that a slow name does not delay those already
+/// resolved. Returns false if the event loop no longer receives.
 fn look_up(names: &mut [Name], answer: &Sender<Answer>, waker: &Waker) -> bool {
     for at in 0..names.len() {
         names[at].look_up();
@@ -102,7 +102,7 @@ impl Name {
         Name { seed, addresses: None }
     }
 
-    /// Says so in the log when a name begins or ceases to be found.
+    /// Resolves the name, and logs when it stops or starts resolving.
     fn look_up(&mut self) {
         let Seed { host, port } = &self.seed;
         let was_missing = self.addresses.as_ref().is_some_and(Vec::is_empty);
@@ -121,28 +121,29 @@ impl Name {
 }
 
 impl Peers {
-    /// Looks the seeds up again while the node is alone, or members are missing: all may have new addresses.
+    /// Requests a new lookup, with backoff, while this node is alone or members are missing: the seeds may have new
+    /// addresses.
     pub(in crate::net) fn look_for_seeds(&mut self, engine: &Engine, now: UnixMillis) {
-        let looks = engine.looks_for_nodes();
+        let is_searching = engine.looks_for_nodes();
         let Some(resolver) = &mut self.resolver else { return };
-        if resolver.asked || now < resolver.next {
+        if resolver.is_resolving || now < resolver.next {
             return;
         }
-        if !looks {
+        if !is_searching {
             resolver.delay = FIRST_DELAY;
             resolver.next = now + JOINED_DELAY;
             return;
         }
-        resolver.asked = resolver.questions.send(()).is_ok();
+        resolver.is_resolving = resolver.requests.send(()).is_ok();
         resolver.next = now + resolver.delay;
-        resolver.delay = Millis(resolver.delay.0 * 2).min(LAST_DELAY);
+        resolver.delay = Millis(resolver.delay.0 * 2).min(MAX_DELAY);
     }
 
-    /// The next answer of the resolver: the seeds that it has not found, and the addresses of the others.
+    /// Takes the resolver's next result: the seeds that are unresolved, and the addresses of the others.
     pub(in crate::net) fn take_seeds(&mut self) -> Option<(UnresolvedSeeds, Vec<SocketAddr>)> {
         let resolver = self.resolver.as_mut()?;
         let Answer { addresses, unresolved, is_last } = resolver.answers.try_recv().ok()?;
-        resolver.asked &= !is_last;
+        resolver.is_resolving &= !is_last;
         Some((unresolved, addresses))
     }
 }
@@ -169,13 +170,13 @@ mod tests {
         let poll = mio::Poll::new().expect("the system has event loops");
         let waker = Waker::new(poll.registry(), mio::Token(0)).expect("it can be woken");
         let (answer, answers) = mpsc::channel();
-        // A label of 64 characters is refused without asking anybody.
+        // A label of 64 characters is rejected without a DNS query.
         let mut names = [name("10.0.0.1"), name(&"n".repeat(64)), name("10.0.0.2")];
         assert!(look_up(&mut names, &answer, &waker));
-        let told = answers
+        let results = answers
             .try_iter()
             .map(|answer| (answer.addresses.len(), answer.unresolved.count, answer.is_last));
-        assert_eq!(told.collect::<Vec<_>>(), [(1, 2, false), (1, 2, false), (2, 1, true)]);
+        assert_eq!(results.collect::<Vec<_>>(), [(1, 2, false), (1, 2, false), (2, 1, true)]);
         drop(answers);
         assert!(!look_up(&mut names, &answer, &waker), "nobody listens");
     }

@@ -1,4 +1,4 @@
-//! Opening and closing links and saying things on them, as the engine wants it.
+//! Performs the engine's bus effects: opens and closes links, and buffers and writes messages.
 
 use std::net::SocketAddr;
 
@@ -16,12 +16,12 @@ use crate::net::log_limit::Said;
 use crate::net::reactor::Reactor;
 use crate::types::{Millis, UnixMillis};
 
-/// Shortest time that connecting may take.
-const MIN_PATIENCE: Millis = Millis(1_000);
-/// Most bytes that may wait on a link of a peer: it is only sent PONGs.
+/// The lower bound of the connect timeout.
+const MIN_CONNECT_TIMEOUT: Millis = Millis(1_000);
+/// The output limit of an incoming link. It is small, since only PONGs are sent on such a link.
 const MAX_PEER_OUTPUT: usize = 1024 * 1024;
 
-/// What carrying out the engine's wishes needs of the loop.
+/// The event-loop context that link operations need: the poll registry, the configuration and the current time.
 #[derive(Clone, Copy)]
 pub(in crate::net) struct Carrier<'a> {
     pub(super) registry: &'a Registry,
@@ -49,16 +49,16 @@ impl Peers {
             }
             return self.downs.push_back((id, false));
         }
-        let patience = Millis(by.config.cluster_node_timeout.0 / 2).max(MIN_PATIENCE);
+        let connect_timeout = Millis(by.config.cluster_node_timeout.0 / 2).max(MIN_CONNECT_TIMEOUT);
         let source = link::source_for(address, by.config.bind.addresses());
-        self.open(id, address, source, Opening { registry: by.registry, now: by.now, patience });
+        self.open(id, address, source, Opening { registry: by.registry, now: by.now, connect_timeout });
     }
 
-    /// Gives up a link; nothing more is heard of it.
+    /// Closes an outgoing link at the engine's request. The engine gets no further input about it.
     pub(in crate::net) fn close_link(&mut self, id: LinkId, by: Carrier<'_>) {
         self.downs.retain(|(down, _)| *down != id);
         if let Some(slot) = self.own_slot(id) {
-            // What was said before closing is still said if the socket takes it.
+            // Send as much of the pending output as the socket accepts.
             self.write(slot, by.registry);
             self.downs.retain(|(down, _)| *down != id);
             if let Some(link) = self.remove(slot, by.registry).filter(|link| link.is_up()) {
@@ -67,14 +67,14 @@ impl Peers {
         }
     }
 
-    /// What the other end of an own link understands, as the engine found out.
+    /// Sets the features of an outgoing link's peer, which determine how messages are encoded.
     pub(in crate::net) fn set_features(&mut self, id: LinkId, features: Option<Features>) {
         if let Some(link) = self.own_slot(id).and_then(|slot| self.links.get_mut(slot)) {
             link.output.set_features(features);
         }
     }
 
-    /// Says something on a link, if it is there.
+    /// Buffers a message on a link. Drops the message if the link no longer exists.
     pub(in crate::net) fn send(
         &mut self,
         to: SendTo,
@@ -91,7 +91,8 @@ impl Peers {
         }
     }
 
-    /// The same for the link in a slot.
+    /// Buffers a message on the link in `slot`, and schedules a flush. Drops the message if the link is not
+    /// connected.
     #[inline]
     pub(super) fn send_on(&mut self, slot: u32, header: &Header, message: &Message<'_>, by: Carrier<'_>) {
         let Some(link) = self.links.get(slot) else { return };
@@ -99,7 +100,7 @@ impl Peers {
             return;
         }
         let limit = output_limit(&link.side, by.config);
-        if link.output.pending() >= limit && !self.has_room_after_writing(slot, limit, by) {
+        if link.output.pending() >= limit && !self.has_capacity_after_writing(slot, limit, by) {
             return;
         }
         let Some(link) = self.links.get_mut(slot) else { return };
@@ -131,8 +132,9 @@ impl Peers {
         }
     }
 
-    /// A link that takes nothing is closed before what waits for it fills the memory.
-    fn has_room_after_writing(&mut self, slot: u32, limit: usize, by: Carrier<'_>) -> bool {
+    /// Flushes a link whose output has reached `limit`. If the output is still at the limit, closes the link to
+    /// bound memory use and returns false.
+    fn has_capacity_after_writing(&mut self, slot: u32, limit: usize, by: Carrier<'_>) -> bool {
         self.write(slot, by.registry);
         let Some(link) = self.links.get(slot) else { return false };
         let (address, bytes) = (link.address(), link.output.pending());
@@ -146,33 +148,33 @@ impl Peers {
                 "closing a link between nodes: the other takes too slowly what it is sent"
             );
         }
-        self.lose(slot, by.registry, "too much waited to be sent");
+        self.drop_link(slot, by.registry, "too much waited to be sent");
         false
     }
 
-    /// Writes what the socket takes.
+    /// Writes as much of a link's output as the socket accepts. Ends the link on an error.
     pub(super) fn write(&mut self, slot: u32, registry: &Registry) {
         let Some(link) = self.links.get_mut(slot) else { return };
         if !link.is_up() {
             return;
         }
         match link.flush() {
-            Ok((written, go_on)) => {
+            Ok((written, has_more)) => {
                 self.traffic.count_output(written);
-                if go_on {
+                if has_more {
                     self.unwritten.push(slot);
                 }
             }
-            Err(error) => self.lose(slot, registry, &error.to_string()),
+            Err(error) => self.drop_link(slot, registry, &error.to_string()),
         }
     }
 }
 
 impl Peers {
-    /// Writes what is to be said on all links: one system call for each, most often.
+    /// Writes the output of all links that are due, usually with one system call each.
     pub(in crate::net) fn flush(&mut self, reactor: &Reactor) {
         if reactor.ending().is_some() || self.lazy_until.is_some_and(|until| until <= reactor.now()) {
-            self.wake_lazy();
+            self.promote_lazy();
         }
         for slot in std::mem::take(&mut self.dirty) {
             if let Some(link) = self.links.get_mut(slot) {
@@ -183,8 +185,8 @@ impl Peers {
     }
 }
 
-/// Whether somebody waits for a message, or would be misled for as long as it is not there. All others only let
-/// nodes forget what is acknowledged, and need no frame and no system call of their own.
+/// Whether a message must be sent in this iteration, because a node waits for it or acts on outdated state without
+/// it. GOTACK and DELJOB only clean up acknowledged jobs, so they can wait to share a frame and a system call.
 fn is_urgent(message: &Message<'_>) -> bool {
     !matches!(message, Message::Notice { notice: Notice::GotAck { .. } | Notice::DelJob, .. })
 }

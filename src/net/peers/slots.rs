@@ -1,17 +1,17 @@
-//! Things with small numbers that serve as tokens of the event loop.
+//! A slab whose slot numbers serve as event-loop tokens.
 
-/// Things by number. A number that became free is not given again before [`Slots::recycle`], since what the system
-/// still reports about it in this turn is about the thing that left.
+/// Stores items by slot number. A freed slot is not reused before [`Slots::recycle`], since readiness events of the
+/// current iteration may still refer to the removed item.
 #[derive(Debug)]
 pub(super) struct Slots<T> {
     items: Vec<Option<T>>,
     free: Vec<u32>,
-    left: Vec<u32>,
+    freed: Vec<u32>,
 }
 
 impl<T> Slots<T> {
     pub(super) fn new() -> Slots<T> {
-        Slots { items: Vec::new(), free: Vec::new(), left: Vec::new() }
+        Slots { items: Vec::new(), free: Vec::new(), freed: Vec::new() }
     }
 
     pub(super) fn insert(&mut self, make: impl FnOnce(u32) -> T) -> u32 {
@@ -25,7 +25,7 @@ impl<T> Slots<T> {
 
     pub(super) fn remove(&mut self, slot: u32) -> Option<T> {
         let item = self.items.get_mut(slot as usize)?.take()?;
-        self.left.push(slot);
+        self.freed.push(slot);
         Some(item)
     }
 
@@ -45,9 +45,9 @@ impl<T> Slots<T> {
         self.items.iter_mut().flatten()
     }
 
-    /// The turn is over: free numbers may be given again.
+    /// Makes the freed slots available again. Call this at the end of each event-loop iteration.
     pub(super) fn recycle(&mut self) {
-        self.free.append(&mut self.left);
+        self.free.append(&mut self.freed);
     }
 }
 
@@ -56,7 +56,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_number_is_given_again_only_after_the_turn() {
+    fn a_slot_is_reused_only_after_recycling() {
         let mut slots = Slots::new();
         let first = slots.insert(|slot| slot);
         assert_eq!((slots.remove(first), slots.remove(first)), (Some(first), None));

@@ -1,4 +1,4 @@
-//! Own links against sockets of the test, without an engine.
+//! Tests outgoing links against local sockets, without an engine.
 
 use std::io::Read as _;
 use std::net::{Ipv4Addr, TcpListener};
@@ -15,17 +15,17 @@ use crate::net::reactor::tokens::{Source, source};
 use crate::types::NodeId;
 
 const NOW: UnixMillis = UnixMillis(1_795_314_519_500);
-const PATIENCE: Duration = Duration::from_secs(20);
+const TEST_TIMEOUT: Duration = Duration::from_secs(20);
 
-struct Shell {
+struct Harness {
     bus: Peers,
     poll: Poll,
     config: Configuration,
 }
 
-impl Shell {
-    fn new() -> Shell {
-        Shell { bus: Peers::new(NOW), poll: Poll::new().unwrap(), config: Configuration::default() }
+impl Harness {
+    fn new() -> Harness {
+        Harness { bus: Peers::new(NOW), poll: Poll::new().unwrap(), config: Configuration::default() }
     }
 
     fn open(&mut self, id: u64, address: SocketAddr) {
@@ -53,7 +53,7 @@ impl Shell {
     /// Waits until a link is connected or lost.
     fn connect(&mut self) -> Option<LinkId> {
         let mut events = Events::with_capacity(8);
-        let until = Instant::now() + PATIENCE;
+        let until = Instant::now() + TEST_TIMEOUT;
         while Instant::now() < until && self.bus.downs.is_empty() {
             self.poll.poll(&mut events, Some(Duration::from_millis(100))).unwrap();
             for event in &events {
@@ -84,19 +84,19 @@ fn ping() -> Message<'static> {
 }
 
 #[test]
-fn what_is_said_on_a_link_arrives_in_order_and_at_once() {
+fn messages_arrive_in_order_after_one_flush() {
     let (listener, address) = listen();
-    let mut shell = Shell::new();
-    shell.open(1, address);
-    shell.send(1, &ping());
-    assert_eq!(shell.bus.facts().links_connecting, 1);
-    assert_eq!(shell.connect(), Some(LinkId(1)));
-    assert_eq!((shell.bus.facts().links_connecting, shell.bus.facts().links_own), (0, 1));
-    assert_eq!(shell.bus.facts().output_bytes, 0, "what was said before it was up is not kept");
+    let mut harness = Harness::new();
+    harness.open(1, address);
+    harness.send(1, &ping());
+    assert_eq!(harness.bus.facts().links_connecting, 1);
+    assert_eq!(harness.connect(), Some(LinkId(1)));
+    assert_eq!((harness.bus.facts().links_connecting, harness.bus.facts().links_own), (0, 1));
+    assert_eq!(harness.bus.facts().output_bytes, 0, "what was said before it was up is not kept");
     for count in 1..=50 {
-        shell.send(1, &Message::NeedJobs { queue: b"q".as_slice().into(), count });
+        harness.send(1, &Message::NeedJobs { queue: b"q".as_slice().into(), count });
     }
-    shell.flush();
+    harness.flush();
     let (mut peer, _) = listener.accept().unwrap();
     let mut reader = FrameReader::new(MAX_FRAME_LEN);
     let mut counts = Vec::new();
@@ -113,77 +113,77 @@ fn what_is_said_on_a_link_arrives_in_order_and_at_once() {
         }
     }
     assert!(counts.into_iter().eq(1..=50));
-    assert_eq!(shell.bus.facts().output_bytes, 0);
+    assert_eq!(harness.bus.facts().output_bytes, 0);
 }
 
 #[test]
-fn a_link_that_cannot_be_opened_is_told_once() {
+fn a_link_that_cannot_be_opened_is_reported_once() {
     let (listener, address) = listen();
     drop(listener);
-    let mut shell = Shell::new();
-    shell.open(1, address);
-    assert_eq!(shell.connect(), None);
-    assert_eq!(shell.bus.downs[0].0, LinkId(1));
-    assert!(shell.bus.own.is_empty() && shell.bus.connecting.is_empty());
-    // The machine itself cannot be reached from an address that no interface has.
-    shell.bus.downs.clear();
-    let by = Opening { registry: shell.poll.registry(), now: NOW, patience: Millis(1) };
-    shell.bus.open(LinkId(2), address, Some("192.0.2.1".parse().unwrap()), by);
-    assert_eq!(shell.bus.downs[0].0, LinkId(2));
+    let mut harness = Harness::new();
+    harness.open(1, address);
+    assert_eq!(harness.connect(), None);
+    assert_eq!(harness.bus.downs[0].0, LinkId(1));
+    assert!(harness.bus.own.is_empty() && harness.bus.connecting.is_empty());
+    // Connecting fails at once from a source address that no interface has.
+    harness.bus.downs.clear();
+    let by = Opening { registry: harness.poll.registry(), now: NOW, connect_timeout: Millis(1) };
+    harness.bus.open(LinkId(2), address, Some("192.0.2.1".parse().unwrap()), by);
+    assert_eq!(harness.bus.downs[0].0, LinkId(2));
 }
 
 #[test]
 fn connecting_ends_in_half_the_node_timeout_but_not_below_a_second() {
-    for (timeout, patience) in [("15000", 7_500), ("100", 1_000)] {
+    for (timeout, connect_timeout) in [("15000", 7_500), ("100", 1_000)] {
         let (_listener, address) = listen();
-        let mut shell = Shell::new();
-        shell.config.set(b"cluster-node-timeout", timeout.as_bytes()).unwrap();
-        shell.open(1, address);
-        assert_eq!(shell.bus.next_deadline(), Some(NOW + Millis(patience)));
+        let mut harness = Harness::new();
+        harness.config.set(b"cluster-node-timeout", timeout.as_bytes()).unwrap();
+        harness.open(1, address);
+        assert_eq!(harness.bus.next_deadline(), Some(NOW + Millis(connect_timeout)));
     }
 }
 
 #[test]
-fn a_link_that_the_engine_closes_is_heard_of_no_more() {
+fn a_link_that_the_engine_closes_is_not_reported_as_down() {
     let (listener, address) = listen();
-    let mut shell = Shell::new();
-    shell.open(1, address);
-    assert_eq!(shell.connect(), Some(LinkId(1)));
-    shell.send(1, &ping());
-    shell.close(1);
-    assert!(shell.bus.downs.is_empty() && shell.bus.own.is_empty());
+    let mut harness = Harness::new();
+    harness.open(1, address);
+    assert_eq!(harness.connect(), Some(LinkId(1)));
+    harness.send(1, &ping());
+    harness.close(1);
+    assert!(harness.bus.downs.is_empty() && harness.bus.own.is_empty());
     let (mut peer, _) = listener.accept().unwrap();
-    let mut said = Vec::new();
-    peer.read_to_end(&mut said).unwrap();
-    assert_eq!(said.len(), 144, "what was said before still arrives");
-    // One whose end was not told yet.
+    let mut received = Vec::new();
+    peer.read_to_end(&mut received).unwrap();
+    assert_eq!(received.len(), 144, "what was said before still arrives");
+    // Closing also cancels a failure that has not been reported yet.
     drop(listener);
-    shell.open(2, address);
-    assert_eq!(shell.connect(), None);
-    shell.close(2);
-    assert!(shell.bus.downs.is_empty());
+    harness.open(2, address);
+    assert_eq!(harness.connect(), None);
+    harness.close(2);
+    assert!(harness.bus.downs.is_empty());
 }
 
 #[test]
-fn a_node_that_takes_nothing_loses_its_link_at_the_limit() {
+fn a_node_that_does_not_read_loses_its_link_at_the_output_limit() {
     let (listener, address) = listen();
-    let mut shell = Shell::new();
+    let mut harness = Harness::new();
     const LIMIT: usize = 1 << 20;
-    shell.config.cluster_link_sendbuf_limit = ByteSize(LIMIT as u64);
-    shell.open(1, address);
-    assert_eq!(shell.connect(), Some(LinkId(1)));
+    harness.config.cluster_link_sendbuf_limit = ByteSize(LIMIT as u64);
+    harness.open(1, address);
+    assert_eq!(harness.connect(), Some(LinkId(1)));
     let _peer = listener.accept().unwrap();
     let queue = vec![b'q'; 10_000];
     let mut most = 0;
     for _ in 0..100_000 {
-        shell.send(1, &Message::NeedJobs { queue: queue.as_slice().into(), count: 1 });
-        most = most.max(shell.bus.facts().output_bytes);
-        if !shell.bus.downs.is_empty() {
+        harness.send(1, &Message::NeedJobs { queue: queue.as_slice().into(), count: 1 });
+        most = most.max(harness.bus.facts().output_bytes);
+        if !harness.bus.downs.is_empty() {
             break;
         }
     }
-    assert_eq!(shell.bus.downs[0].0, LinkId(1));
+    assert_eq!(harness.bus.downs[0].0, LinkId(1));
     assert!((LIMIT as u64..LIMIT as u64 + 10_200).contains(&most), "{most} bytes waited");
-    assert_eq!(shell.bus.facts().output_bytes, 0);
-    assert!(shell.bus.dirty.iter().all(|slot| shell.bus.links.get(*slot).is_none()));
+    assert_eq!(harness.bus.facts().output_bytes, 0);
+    assert!(harness.bus.dirty.iter().all(|slot| harness.bus.links.get(*slot).is_none()));
 }

@@ -1,7 +1,8 @@
-//! Which certificate makes the other end of a link a node: one that the authority has issued for a server.
+//! Verifies the TLS certificates of other nodes. A node must present a server certificate issued by the configured
+//! CA.
 //!
-//! That holds for the end that opens the link, too, so a certificate that is for clients only opens none. The names in it do not
-//! count: nodes know each other by addresses, which change.
+//! This also applies to the node that opens the link, so a client-only certificate cannot open one. The names in
+//! the certificate are not checked: nodes know each other by IP addresses, which change.
 
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::client::verify_server_cert_signed_by_trust_anchor;
@@ -13,7 +14,7 @@ use rustls::{DigitallySignedStruct as Signed, DistinguishedName, Error, RootCert
 
 type Signature = Result<HandshakeSignatureValid, Error>;
 
-/// Judges the certificates of other nodes.
+/// The `rustls` verifier for both ends of a bus link.
 #[derive(Debug)]
 pub(in crate::net) struct NodeVerifier {
     pub(in crate::net) roots: RootCertStore,
@@ -23,33 +24,49 @@ pub(in crate::net) struct NodeVerifier {
 impl NodeVerifier {
     fn verify(
         &self,
-        own: &CertificateDer<'_>,
-        between: &[CertificateDer<'_>],
+        certificate: &CertificateDer<'_>,
+        intermediates: &[CertificateDer<'_>],
         now: UnixTime,
     ) -> Result<(), Error> {
-        let own = ParsedCertificate::try_from(own)?;
-        verify_server_cert_signed_by_trust_anchor(&own, &self.roots, between, now, self.algorithms.all)
+        let certificate = ParsedCertificate::try_from(certificate)?;
+        verify_server_cert_signed_by_trust_anchor(
+            &certificate,
+            &self.roots,
+            intermediates,
+            now,
+            self.algorithms.all,
+        )
     }
 }
 
 impl ServerCertVerifier for NodeVerifier {
     fn verify_server_cert(
         &self,
-        own: &CertificateDer<'_>,
-        between: &[CertificateDer<'_>],
+        certificate: &CertificateDer<'_>,
+        intermediates: &[CertificateDer<'_>],
         _name: &ServerName<'_>,
         _ocsp: &[u8],
         now: UnixTime,
     ) -> Result<ServerCertVerified, Error> {
-        self.verify(own, between, now).map(|()| ServerCertVerified::assertion())
+        self.verify(certificate, intermediates, now).map(|()| ServerCertVerified::assertion())
     }
 
-    fn verify_tls12_signature(&self, message: &[u8], own: &CertificateDer<'_>, signed: &Signed) -> Signature {
-        verify_tls12_signature(message, own, signed, &self.algorithms)
+    fn verify_tls12_signature(
+        &self,
+        message: &[u8],
+        certificate: &CertificateDer<'_>,
+        signed: &Signed,
+    ) -> Signature {
+        verify_tls12_signature(message, certificate, signed, &self.algorithms)
     }
 
-    fn verify_tls13_signature(&self, message: &[u8], own: &CertificateDer<'_>, signed: &Signed) -> Signature {
-        verify_tls13_signature(message, own, signed, &self.algorithms)
+    fn verify_tls13_signature(
+        &self,
+        message: &[u8],
+        certificate: &CertificateDer<'_>,
+        signed: &Signed,
+    ) -> Signature {
+        verify_tls13_signature(message, certificate, signed, &self.algorithms)
     }
 
     fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
@@ -64,19 +81,29 @@ impl ClientCertVerifier for NodeVerifier {
 
     fn verify_client_cert(
         &self,
-        own: &CertificateDer<'_>,
-        between: &[CertificateDer<'_>],
+        certificate: &CertificateDer<'_>,
+        intermediates: &[CertificateDer<'_>],
         now: UnixTime,
     ) -> Result<ClientCertVerified, Error> {
-        self.verify(own, between, now).map(|()| ClientCertVerified::assertion())
+        self.verify(certificate, intermediates, now).map(|()| ClientCertVerified::assertion())
     }
 
-    fn verify_tls12_signature(&self, message: &[u8], own: &CertificateDer<'_>, signed: &Signed) -> Signature {
-        verify_tls12_signature(message, own, signed, &self.algorithms)
+    fn verify_tls12_signature(
+        &self,
+        message: &[u8],
+        certificate: &CertificateDer<'_>,
+        signed: &Signed,
+    ) -> Signature {
+        verify_tls12_signature(message, certificate, signed, &self.algorithms)
     }
 
-    fn verify_tls13_signature(&self, message: &[u8], own: &CertificateDer<'_>, signed: &Signed) -> Signature {
-        verify_tls13_signature(message, own, signed, &self.algorithms)
+    fn verify_tls13_signature(
+        &self,
+        message: &[u8],
+        certificate: &CertificateDer<'_>,
+        signed: &Signed,
+    ) -> Signature {
+        verify_tls13_signature(message, certificate, signed, &self.algorithms)
     }
 
     fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {

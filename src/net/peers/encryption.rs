@@ -1,4 +1,5 @@
-//! The secret of the cluster: which links are sealed with it, and what happens to them when it changes.
+//! Applies `cluster-secret`: sets up authenticated encryption ("sealing") on new links, and closes the existing
+//! links that a changed secret no longer allows. The cryptography is in [`Session`].
 
 use std::path::Path;
 use std::sync::Arc;
@@ -12,23 +13,23 @@ use super::link::Link;
 use crate::bus::{Admitted, BusError, ClusterMark, ClusterSecrets, FrameWriter, LinkNonce, Session};
 use crate::config::{ClusterAuth, ClusterSecret, Configuration, ValueError};
 
-/// What new links are sealed with.
+/// The settings for the authenticated encryption of new links.
 #[derive(Debug)]
-pub(super) struct Seal {
+pub(super) struct LinkEncryption {
     secrets: Arc<ClusterSecrets>,
-    /// As configured, to notice a change.
+    /// The configured value, kept to detect a change.
     secret: ClusterSecret,
-    /// Whether nodes are refused that do not seal.
+    /// Whether nodes that do not authenticate are refused.
     pub(super) required: bool,
 }
 
-impl Seal {
-    /// For a link that this node opens.
+impl LinkEncryption {
+    /// Starts the session of an outgoing link.
     pub(super) fn opening(&self, output: &mut FrameWriter) -> Box<Session> {
         Box::new(Session::opening(Arc::clone(&self.secrets), self.required, nonce(), output))
     }
 
-    /// For a link that another node has opened.
+    /// Starts the session of an incoming link.
     pub(super) fn accepting(&self) -> Box<Session> {
         Box::new(Session::accepting(Arc::clone(&self.secrets), self.required, nonce()))
     }
@@ -40,7 +41,7 @@ fn nonce() -> LinkNonce {
     nonce
 }
 
-/// The secret that holds: that of the file, if one is named.
+/// Returns the secret in effect: the contents of `cluster-secret-file` if that is set, otherwise `cluster-secret`.
 fn secret_of(config: &Configuration) -> Result<ClusterSecret, String> {
     let Some(path) = &config.cluster_secret_file else { return Ok(config.cluster_secret.clone()) };
     let path = config.path_of(path);
@@ -57,43 +58,43 @@ fn read_secret(path: &Path) -> Result<ClusterSecret, String> {
 }
 
 impl Peers {
-    /// Seals links with this secret from now on. Links that it would not have let in end, and are opened again.
-    fn seal_with(&mut self, secret: ClusterSecret, auth: ClusterAuth, registry: &Registry) {
+    /// Uses this secret from now on. Closes the links that it would not have admitted, which are then reopened.
+    fn set_secret(&mut self, secret: ClusterSecret, auth: ClusterAuth, registry: &Registry) {
         let required = auth == ClusterAuth::Required;
         let secrets = ClusterSecrets::new(secret.secrets()).filter(|_| auth != ClusterAuth::Off);
-        let seal = secrets.map(|secrets| Seal { secrets, secret, required });
-        let is_same_secret = match (&self.seal, &seal) {
+        let encryption = secrets.map(|secrets| LinkEncryption { secrets, secret, required });
+        let is_same_secret = match (&self.encryption, &encryption) {
             (None, None) => return,
             (Some(old), Some(new)) => old.secret == new.secret,
             _ => false,
         };
-        self.seal = seal;
+        self.encryption = encryption;
         let stays = |link: &Link| is_same_secret && (link.is_sealed() || !required);
         let ending: Vec<u32> = self.links.iter().filter(|(_, l)| !stays(l)).map(|(slot, _)| slot).collect();
         for slot in ending {
-            // What was said before is still said if the socket takes it.
+            // Send as much of the pending output as the socket accepts.
             self.write(slot, registry);
-            self.lose(slot, registry, "the secret of the cluster has changed");
+            self.drop_link(slot, registry, "the secret of the cluster has changed");
         }
     }
 
-    /// Whether only nodes that know the secret are heard.
+    /// Whether only nodes that know the secret are accepted.
     pub(in crate::net) fn is_closed(&self) -> bool {
-        self.seal.as_ref().is_some_and(|seal| seal.required)
+        self.encryption.as_ref().is_some_and(|encryption| encryption.required)
     }
 
-    pub(super) fn is_sealing(&self) -> bool {
-        self.seal.is_some()
+    pub(super) fn has_secret(&self) -> bool {
+        self.encryption.is_some()
     }
 
-    /// Opens a frame that came on a link.
+    /// Authenticates and decrypts a received frame in place.
     #[cold]
     #[inline(never)]
     pub(super) fn unseal(&mut self, slot: u32, frame: &mut [u8]) -> Result<Admitted, BusError> {
         let Some(link) = self.links.get_mut(slot) else { return Ok(Admitted::Agreement) };
         let Some(session) = &mut link.session else { return Ok(Admitted::Frame) };
         let admitted = session.admit(frame, &mut link.output)?;
-        // What waited for the agreement can leave, and what follows a first plain frame, too.
+        // Output may have been waiting for the key agreement, or for the peer's first unencrypted frame.
         if link.output.pending() > 0 {
             self.mark_dirty(slot);
         }
@@ -102,7 +103,8 @@ impl Peers {
 }
 
 impl Peers {
-    /// Marks and seals links as this configuration wants it; what is wrong with the file that holds the secret, if something is.
+    /// Applies the configured cluster name and secret to all links. Fails if the secret file is unreadable or
+    /// invalid.
     pub(in crate::net) fn seal_links(
         &mut self,
         config: &Configuration,
@@ -111,7 +113,7 @@ impl Peers {
         let secret = secret_of(config)?;
         self.mark = ClusterMark::of(config.cluster_name.bytes());
         self.links.values_mut().for_each(|link| link.output.set_mark(self.mark));
-        self.seal_with(secret, config.cluster_auth, registry);
+        self.set_secret(secret, config.cluster_auth, registry);
         Ok(())
     }
 }
