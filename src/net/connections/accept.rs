@@ -1,4 +1,4 @@
-//! Accepting client connections, or turning them away.
+//! Accepts client connections, and refuses those that exceed `maxclients` or violate protected mode.
 
 use std::io::{self, Write as _};
 use std::os::unix::net::UnixStream;
@@ -31,8 +31,8 @@ impl Connections {
                 Err(error) if error.kind() == io::ErrorKind::WouldBlock => return,
                 Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
                 Err(error) => {
-                    // Out of descriptors, or the client gave up in between. Others wait in the kernel's queue;
-                    // readiness is not reported again for them, so the next turn tries again.
+                    // The process is out of file descriptors, or the client has aborted. No further readiness event
+                    // will come for the connections in the kernel's queue, so retry in the next iteration.
                     tracing::warn!(%error, "cannot accept a connection");
                     self.accept_again.push(offset);
                     return;
@@ -42,7 +42,7 @@ impl Connections {
         self.accept_again.push(offset);
     }
 
-    /// Takes in a connection, unless there are too many or it comes from where none may come. Returns its slot.
+    /// Registers a connection and returns its slot. Returns `None` if `maxclients` or protected mode refuses it.
     pub(in crate::net) fn admit(
         &mut self,
         mut stream: Stream,
@@ -53,7 +53,7 @@ impl Connections {
     ) -> Option<u32> {
         if self.len() >= config.maxclients as usize {
             traffic.count_rejected();
-            // The socket's buffer is empty, so a short write does not happen; if it does, the close says enough.
+            // The socket's buffer is empty, so the write should be complete. If it fails, closing is signal enough.
             let _ = stream.write(b"-ERR max number of clients reached\r\n");
             return None;
         }
@@ -107,7 +107,7 @@ impl Connections {
         let slot =
             self.admit(Stream::Unix(mio::net::UnixStream::from_std(ours)), peer, registry, config, traffic);
         let slot = slot.ok_or_else(|| io::Error::other("max number of clients reached"))?;
-        self.acting(slot).about.relayed = Some(deliveries);
+        self.acting(slot).details.relayed = Some(deliveries);
         Ok(theirs)
     }
 }

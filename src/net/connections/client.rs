@@ -1,11 +1,11 @@
-//! One client connection: its socket, what it sent and was not run yet, what it is to be sent, its standing.
+//! The state of one client connection: its socket, its unprocessed input, its pending output and its login.
 
 use std::collections::VecDeque;
 use std::io::{self, IoSlice, Read as _, Write as _};
 use std::sync::Arc;
 
 use super::deliveries::Deliveries;
-use super::handed::{Handed, Leaving};
+use super::unconfirmed::{Disconnect, RecentDeliveries};
 use crate::acl::User;
 use crate::command::internal::CommandSpec;
 use crate::engine::internal::Request;
@@ -21,66 +21,68 @@ pub(crate) struct Client {
     pub(super) id: ClientId,
     pub(super) stream: Stream,
     pub(super) reader: RequestReader,
-    /// Bytes received and not yet run; starts with the first byte of a request. Empty and without heap when idle.
+    /// Received bytes that have not been run yet, starting at a request boundary. Empty when the client is idle.
     pub(super) input: Vec<u8>,
     pub(super) output: Output,
     pub(super) protocol: Protocol,
     pub(super) replies: ReplyMode,
     pub(super) closing: Closing,
-    /// It may do everything: it gave the password, or its user may. Asked for only while there is a password, or users.
+    /// Whether the client may run every command, because it gave the password or its user is unrestricted. Only
+    /// consulted while a password or users are configured.
     pub(super) authenticated: bool,
     pub(super) input_state: InputState,
-    /// Jobs that it adds, one behind the other, without waiting for the answers, and answers that must stand behind
-    /// theirs. The first one is not answered yet.
-    pub(super) awaiting: VecDeque<Awaited>,
+    /// The reply queue for pipelined ADDJOBs: those that the engine has not answered, and later replies that must
+    /// wait behind them to keep the order. The first entry is always unanswered.
+    pub(super) awaiting: VecDeque<PendingReply>,
     pub(super) is_monitor: bool,
-    /// Its current command is a GETJOB with WITHATTEMPT.
+    /// Whether the current command is a GETJOB with WITHATTEMPT.
     pub(in crate::net) wants_attempts: bool,
-    /// The socket may have bytes to read; edge-triggered readiness will not say so again.
+    /// Whether the socket may have unread bytes. Readiness is edge-triggered, so it will not be reported again.
     pub(super) readable: bool,
-    /// The other end will send nothing more.
+    /// Whether the client has closed its sending side.
     pub(super) read_closed: bool,
-    /// What came last ended in the middle of a large argument, so the next is likely to do so too.
-    pub(super) brings_large: bool,
-    /// Jobs that may not have reached it yet.
-    pub(super) handed: Handed,
-    /// What an error has told about how the other end left.
-    pub(super) leaving: Leaving,
-    /// What it held when that was last counted.
+    /// Whether the last read ended inside a large argument, in which case the next request is probably large too.
+    pub(super) sends_large_args: bool,
+    /// The jobs recently delivered to the client, which may not have reached it yet.
+    pub(super) delivered: RecentDeliveries,
+    /// How the client disconnected, as far as a socket error has shown.
+    pub(super) disconnect: Disconnect,
+    /// The client's memory use when it was last counted towards `maxmemory-clients`.
     pub(super) counted: usize,
     pub(super) output_state: OutputState,
-    /// Stands in the list of clients to be flushed at the end of the turn.
+    /// Whether the client is in the list to flush at the end of this event-loop iteration.
     pub(super) dirty: bool,
-    /// Stands in the list of clients to go on with in the next turn.
+    /// Whether the client is in the list to continue reading in the next iteration.
     pub(super) resuming: bool,
     pub(super) last_interaction: UnixMillis,
     /// Since when its output has been over the soft limit.
     pub(super) over_soft_limit: Option<UnixMillis>,
     pub(super) last_command: Option<&'static CommandSpec>,
-    pub(super) about: Box<About>,
+    pub(super) details: Box<ClientDetails>,
 }
 
-/// What is rarely looked at.
+/// The rarely used state of a client, boxed to keep [`Client`] small.
 #[derive(Debug, Default)]
-pub(crate) struct About {
+pub(crate) struct ClientDetails {
     pub(super) serial: u64,
     pub(super) peer: String,
     pub(super) created: UnixMillis,
     pub(super) name: Vec<u8>,
     pub(super) lib_name: Vec<u8>,
     pub(super) lib_ver: Vec<u8>,
-    /// Who has logged in.
+    /// The user who has logged in.
     pub(super) user: Option<Arc<User>>,
-    /// The login came while the AOF was loading, so it was checked against users that may be out of date.
+    /// Whether the login came while the AOF was loading, and so was checked against users that may be out of date.
     pub(super) is_login_provisional: bool,
     /// The queues of its last GETJOB, recorded while the dashboard is on.
     pub(super) fetched_queues: Vec<Vec<u8>>,
     pub(super) transaction: Option<Transaction>,
-    /// What is left of an EXEC whose command at hand waits.
+    /// The remaining commands of a running EXEC, kept while its current command is blocked.
     pub(super) executing: VecDeque<(&'static CommandSpec, Vec<Vec<u8>>)>,
-    /// How much that was at its beginning.
+    /// The size in bytes of that transaction when EXEC began.
     pub(super) executing_bytes: usize,
-    /// The replies of its EXEC have exceeded the limit, so the connection ends with the transaction.
+    /// Whether the replies of the running EXEC have exceeded the limit, so that the connection is closed when it
+    /// ends.
     pub(super) has_lost_replies: bool,
     /// For an HTTP session: the jobs that have yet to reach the HTTP client.
     pub(super) relayed: Option<Arc<Deliveries>>,
@@ -90,18 +92,18 @@ pub(crate) struct About {
 #[derive(Debug, Default)]
 pub(crate) struct Transaction {
     pub(super) commands: Vec<(&'static CommandSpec, Vec<Vec<u8>>)>,
-    /// Bytes of all commands together; bounded.
+    /// The total size of the commands, which is limited.
     pub(super) bytes: usize,
-    /// A command was refused: EXEC will run none.
+    /// Whether a command was refused, in which case EXEC runs none of them.
     pub(super) failed: bool,
 }
 
-/// A place in the order of answers.
+/// An entry in a client's reply queue.
 #[derive(Debug)]
-pub(crate) struct Awaited {
-    /// What the engine calls the one who asked.
+pub(crate) struct PendingReply {
+    /// The ID under which the engine knows the request.
     pub(super) id: ClientId,
-    /// The answer, if it has come.
+    /// The encoded reply, once it is available.
     pub(super) reply: Option<Vec<u8>>,
 }
 
@@ -111,40 +113,41 @@ pub(crate) enum ReplyMode {
     #[default]
     On,
     Off,
-    /// Not to the command at hand, nor to the next.
+    /// Suppress the replies to the current command and to the next one.
     SkipNext,
-    /// Not to the command at hand.
+    /// Suppress the reply to the current command.
     Skip,
 }
 
 /// What a connection's next request waits for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum InputState {
-    /// It runs as soon as it is complete, and the connection has budget left.
+    /// Nothing: the request runs as soon as it is complete and the connection has budget left.
     Ready,
-    /// The request before it is not answered yet.
+    /// The reply to the previous request.
     Blocked,
-    /// Pipelined ADDJOBs before it are not answered yet.
+    /// The replies to earlier pipelined ADDJOBs.
     BehindReplies,
-    /// CLIENT PAUSE, the start barrier, or bodies that must first move to disk.
+    /// The end of CLIENT PAUSE, the start barrier, or bodies that must first move to disk.
     Paused,
 }
 
-/// What a connection's output waits for. Replies have an order, so all of them wait for the last hold.
+/// What a connection's output waits for. Replies are sent in order, so the whole output waits for the latest
+/// [`Hold`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum OutputState {
-    /// It is written as fast as the socket takes it.
+    /// Nothing: output is written as fast as the socket accepts it.
     Open,
-    /// It depends on records, and the next flush checks whether they are safe.
+    /// The output depends on disk writes, and the next flush checks whether they are durable.
     Unchecked(Hold),
-    /// They were not safe yet. The client is in the list of those that wait for the disk.
+    /// The disk writes were not durable yet. The client is in the list of clients that wait for the disk.
     Held(Hold),
-    /// Everything is written, and the socket stays until the other machine has accepted it.
+    /// All output is written. The socket stays open until the client's machine has accepted or refused the bytes.
     Draining,
 }
 
 impl OutputState {
-    /// A reply with this hold is added to the output.
+    /// Makes the output wait for `hold` too. Call this when adding a reply that depends on it.
     #[inline]
     pub(super) fn wait_for(&mut self, hold: Hold) {
         match self {
@@ -155,26 +158,31 @@ impl OutputState {
     }
 }
 
-/// Whether the connection is to end.
+/// Whether and when the connection is closed.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Closing {
     #[default]
     No,
-    /// Once everything is written; no more requests are run.
+    /// Once all output is written. No more requests are run.
     AfterReply,
-    /// At the end of the turn.
+    /// At the end of this event-loop iteration.
     Now,
 }
 
-/// How much of a GETJOB's queue names is remembered.
+/// How many of a GETJOB's queue names are remembered for the dashboard, and how long each may be.
 const MAX_QUEUES: usize = 8;
 pub(in crate::net) const MAX_NAME_LEN: usize = 256;
 
-/// Most blocks that one system call writes.
+/// The maximum number of buffers in one vectored write.
 const SLICES: usize = 64;
 
 impl Client {
-    pub(in crate::net) fn new(id: ClientId, stream: Stream, about: About, now: UnixMillis) -> Client {
+    pub(in crate::net) fn new(
+        id: ClientId,
+        stream: Stream,
+        details: ClientDetails,
+        now: UnixMillis,
+    ) -> Client {
         Client {
             id,
             stream,
@@ -191,9 +199,9 @@ impl Client {
             wants_attempts: false,
             readable: false,
             read_closed: false,
-            brings_large: false,
-            handed: Handed::default(),
-            leaving: Leaving::Unsuspicious,
+            sends_large_args: false,
+            delivered: RecentDeliveries::default(),
+            disconnect: Disconnect::Normal,
             counted: 0,
             output_state: OutputState::Open,
             dirty: false,
@@ -201,12 +209,12 @@ impl Client {
             last_interaction: now,
             over_soft_limit: None,
             last_command: None,
-            about: Box::new(about),
+            details: Box::new(details),
         }
     }
 
-    /// Reads once into `scratch`; how many bytes, and whether another read may find more. A read that does not
-    /// fill the buffer has drained the socket, which saves the call that would say so.
+    /// Reads once into `scratch`. Returns the number of bytes, and whether another read may find more. A short read
+    /// counts as having drained the socket, which saves a system call.
     pub(in crate::net) fn read(&mut self, scratch: &mut [u8]) -> io::Result<(usize, ReadEnd)> {
         loop {
             return match self.stream.read(scratch) {
@@ -233,7 +241,7 @@ impl Client {
         }
     }
 
-    /// Writes what the socket takes; how many bytes.
+    /// Writes as much output as the socket accepts, and returns the number of bytes.
     pub(in crate::net) fn flush(&mut self) -> io::Result<usize> {
         let mut written = 0;
         if self.stream.has_unsent() {
@@ -246,7 +254,7 @@ impl Client {
             let mut slices = [IoSlice::new(&[]); SLICES];
             let count = self.output.slices(&mut slices);
             let result = match &slices[..count] {
-                // A body has not been read yet.
+                // The next output is a spilled body that has not been read from disk yet.
                 [] => break,
                 [one] => self.stream.write(one),
                 many => self.stream.write_vectored(many),
@@ -265,26 +273,27 @@ impl Client {
         Ok(written)
     }
 
-    /// The requests of this client that the engine has not answered.
-    pub(in crate::net) fn asked(&self) -> impl Iterator<Item = ClientId> {
+    /// Returns the IDs of this client's requests that the engine has not answered.
+    pub(in crate::net) fn pending_requests(&self) -> impl Iterator<Item = ClientId> {
         let awaited =
             self.awaiting.iter().filter(|awaited| awaited.reply.is_none()).map(|awaited| awaited.id);
         self.is_blocked().then_some(self.id).into_iter().chain(awaited)
     }
 
-    /// Puts an answer behind those that are awaited, or straight into the output if there are none.
+    /// Queues a reply behind the pending ADDJOB replies, or writes it straight to the output if there are none.
     pub(super) fn answer_in_order(&mut self, write: impl FnOnce(&mut Output)) {
         if self.awaiting.is_empty() {
             return write(&mut self.output);
         }
         let mut output = Output::default();
         write(&mut output);
-        self.awaiting.push_back(Awaited { id: self.id, reply: Some(output.into_bytes()) });
+        self.awaiting.push_back(PendingReply { id: self.id, reply: Some(output.into_bytes()) });
     }
 
-    /// The answer to one of the jobs that this client adds. False if it is none of them.
+    /// Stores the reply to a pipelined ADDJOB, and moves the replies that are now in order to the output. Returns
+    /// false if `id` is not pending.
     pub(super) fn answer_awaited(&mut self, id: ClientId, write: impl FnOnce(&mut Output)) -> bool {
-        // They are answered in order unless something goes wrong, so it is near the front.
+        // Replies normally arrive in order, so the entry is near the front.
         let Some(at) = self.awaiting.iter().position(|awaited| awaited.id == id && awaited.reply.is_none())
         else {
             return false;
@@ -304,7 +313,7 @@ impl Client {
         true
     }
 
-    /// CLIENT REPLY SKIP is over after one more command; called when a command has been answered.
+    /// Advances CLIENT REPLY SKIP by one command. Call this when a command has been answered.
     pub(super) fn end_skip(&mut self) {
         self.replies = match self.replies {
             ReplyMode::SkipNext => ReplyMode::Skip,
@@ -313,21 +322,21 @@ impl Client {
         };
     }
 
-    /// Reading or writing failed.
+    /// Records what a failed read or write shows about how the client disconnected.
     pub(super) fn note_error(&mut self, error: &io::Error) {
-        self.leaving = Leaving::of(Some(error), self.is_draining());
+        self.disconnect = Disconnect::of(Some(error), self.is_draining());
     }
 
-    /// Bytes that the client makes this connection hold: what it does not read, and what it has begun to send. An idle
-    /// one holds none.
+    /// Returns the memory that counts towards `maxmemory-clients`: unsent replies, incomplete requests, unconfirmed
+    /// deliveries, transactions and names. Empty buffers do not count.
     pub(super) fn held_bytes(&self) -> usize {
         let input = if self.input.is_empty() { 0 } else { self.input.capacity() };
         let output = if self.output.is_empty() { 0 } else { self.output.heap_bytes() };
         let answers = self.awaiting.iter().filter_map(|awaited| awaited.reply.as_ref());
         let answers = answers.map(Vec::capacity).sum::<usize>();
         let begun = if self.reader.has_begun() { self.reader.held_bytes() } else { 0 };
-        let handed = if self.handed.is_empty() { 0 } else { self.handed.heap_bytes() };
-        input + output + answers + begun + handed + self.about.held_bytes()
+        let delivered = if self.delivered.is_empty() { 0 } else { self.delivered.heap_bytes() };
+        input + output + answers + begun + delivered + self.details.held_bytes()
     }
 
     pub(super) fn is_draining(&self) -> bool {
@@ -339,14 +348,14 @@ impl Client {
         self.input_state == InputState::Blocked
     }
 
-    /// Runs no further request until the one with the returned ID is answered.
+    /// Blocks further requests until the current one is answered, and returns the ID for that request.
     #[inline]
     pub(in crate::net) fn block(&mut self) -> ClientId {
         self.input_state = InputState::Blocked;
         self.id
     }
 
-    /// Returns whether it was blocked.
+    /// Unblocks the client, and returns whether it was blocked.
     #[inline]
     pub(in crate::net) fn unblock(&mut self) -> bool {
         let was_blocked = self.is_blocked();
@@ -356,22 +365,22 @@ impl Client {
         was_blocked
     }
 
-    /// The address of the other end.
+    /// Returns the client's address.
     pub(in crate::net) fn peer(&self) -> &str {
-        &self.about.peer
+        &self.details.peer
     }
 
-    /// Who has logged in.
+    /// Returns the user who has logged in.
     pub(in crate::net) fn user(&self) -> Option<&Arc<User>> {
-        self.about.user.as_ref()
+        self.details.user.as_ref()
     }
 
     pub(in crate::net) fn set_user(&mut self, user: Option<Arc<User>>) {
         self.authenticated = user.as_ref().is_some_and(|user| user.is_unrestricted());
-        self.about.user = user;
+        self.details.user = user;
     }
 
-    /// Whether it is known to be allowed everything.
+    /// Whether the client is known to have all permissions.
     #[inline]
     pub(in crate::net) fn is_unrestricted(&self) -> bool {
         self.authenticated
@@ -383,22 +392,23 @@ impl Client {
     }
 
     pub(in crate::net) fn is_login_provisional(&self) -> bool {
-        self.about.is_login_provisional
+        self.details.is_login_provisional
     }
 
     pub(in crate::net) fn set_login_provisional(&mut self, is_provisional: bool) {
-        self.about.is_login_provisional = is_provisional;
+        self.details.is_login_provisional = is_provisional;
     }
 
-    /// Whether it waits, monitors or holds commands under permissions that were checked earlier.
+    /// Whether the client is blocked, monitoring or in a transaction, and so acts on permissions that were checked
+    /// earlier.
     pub(in crate::net) fn relies_on_earlier_checks(&self) -> bool {
         self.is_blocked()
             || self.is_monitor
-            || self.about.transaction.is_some()
-            || !self.about.executing.is_empty()
+            || self.details.transaction.is_some()
+            || !self.details.executing.is_empty()
     }
 
-    /// The next request waits for the end of a pause.
+    /// Makes the next request wait until the client is resumed.
     pub(in crate::net) fn pause(&mut self) {
         self.input_state = InputState::Paused;
     }
@@ -411,7 +421,7 @@ impl Client {
     /// Whether it is between MULTI and EXEC.
     #[inline]
     pub(in crate::net) fn is_in_transaction(&self) -> bool {
-        self.about.transaction.is_some()
+        self.details.transaction.is_some()
     }
 
     pub(in crate::net) fn protocol(&self) -> Protocol {
@@ -421,7 +431,7 @@ impl Client {
     /// Remembers which queues a worker fetches from.
     #[cold]
     pub(in crate::net) fn note_fetched_queues(&mut self, request: &Request<'_>) {
-        let known = &mut self.about.fetched_queues;
+        let known = &mut self.details.fetched_queues;
         match request {
             Request::GetJob(get) => {
                 let names = || get.queues.iter().filter(|name| name.len() <= MAX_NAME_LEN).take(MAX_QUEUES);
@@ -436,9 +446,9 @@ impl Client {
         }
     }
 
-    /// The queues of its last GETJOB, if the dashboard is on.
+    /// Returns the queues of the client's last GETJOB. Empty unless the dashboard is on.
     pub(in crate::net) fn fetched_queues(&self) -> &[Vec<u8>] {
-        &self.about.fetched_queues
+        &self.details.fetched_queues
     }
 
     /// Whether it is blocked in GETJOB.
@@ -446,22 +456,22 @@ impl Client {
         self.is_blocked() && self.last_command.is_some_and(CommandSpec::fetches_jobs)
     }
 
-    /// The deliveries that are remembered, the latest first, with their times.
+    /// Returns the remembered deliveries with their times, the latest first.
     pub(in crate::net) fn deliveries(&self) -> impl Iterator<Item = (HandedJob, UnixMillis)> {
-        self.handed.latest_first()
+        self.delivered.latest_first()
     }
 
-    /// What CLIENT SETNAME has set.
+    /// Returns the name set by CLIENT SETNAME.
     pub(in crate::net) fn name(&self) -> &[u8] {
-        &self.about.name
+        &self.details.name
     }
 
     pub(in crate::net) fn connected_at(&self) -> UnixMillis {
-        self.about.created
+        self.details.created
     }
 }
 
-impl About {
+impl ClientDetails {
     fn held_bytes(&self) -> usize {
         let names = self.name.capacity() + self.lib_name.capacity() + self.lib_ver.capacity();
         let transaction = self.transaction.as_ref().map_or(0, |transaction| transaction.bytes);

@@ -1,4 +1,4 @@
-//! Commands about connections: CLIENT, PING, SELECT, RESET and QUIT.
+//! The commands that concern only connections: CLIENT, PING, SELECT, RESET, QUIT and the reply to HELLO.
 
 use super::Connections;
 use super::client::{Client, Closing, ReplyMode};
@@ -16,7 +16,7 @@ const SYNTAX: &[u8] =
     b"ERR Syntax error, try CLIENT (LIST | KILL ip:port | GETNAME | SETNAME connection-name)";
 
 impl Connections {
-    /// Returns the requests of the clients that it kills.
+    /// Runs a CLIENT subcommand. Returns the pending requests of killed clients, which the engine must cancel.
     #[must_use]
     pub(in crate::net) fn client_command(
         &mut self,
@@ -33,19 +33,19 @@ impl Connections {
                 self.reply(slot, Value::Bulk(line));
             }
             (b"id", 2) => {
-                let id = self.acting(slot).about.serial;
+                let id = self.acting(slot).details.serial;
                 self.reply(slot, Value::Int(id as i64));
             }
             (b"kill", _) => return self.client_kill(slot, args, users),
             (b"getname", 2) => {
-                let name = self.acting(slot).about.name.clone();
+                let name = self.acting(slot).details.name.clone();
                 self.reply(slot, if name.is_empty() { Value::NullBulk } else { Value::Bulk(name) });
             }
             (b"setname", 3) => self.client_set_name(slot, args.at(2)),
             (b"setinfo", 4) => self.client_set_info(slot, args.at(2), args.at(3)),
             (b"pause", 3) => self.client_pause(slot, args.at(2)),
             (b"unpause", 2) => {
-                // The end of the turn ends it, and sets those who wait going.
+                // Let the pause expire now. The end of this iteration then resumes the waiting clients.
                 self.paused_until = self.paused_until.map(|_| self.now);
                 self.reply_ok(slot);
             }
@@ -69,7 +69,7 @@ impl Connections {
     fn client_list(&mut self, slot: u32) {
         let mut lines = Vec::new();
         let mut clients: Vec<&Client> = self.iter().map(|(_, client)| client).collect();
-        clients.sort_by_key(|client| client.about.serial);
+        clients.sort_by_key(|client| client.details.serial);
         clients.iter().for_each(|client| lines.extend(client_line(client, self.now)));
         self.reply(slot, Value::Bulk(lines));
     }
@@ -87,11 +87,12 @@ impl Connections {
             self.refuse(slot, &[b"ERR No such user '", name, b"'"].concat());
             return Vec::new();
         }
-        let caller = self.acting(slot).about.serial;
-        let meant = |client: &Client| {
-            kill.matches_client(client.about.serial, &client.about.peer, user_name(client), caller)
+        let caller = self.acting(slot).details.serial;
+        let is_target = |client: &Client| {
+            kill.matches_client(client.details.serial, &client.details.peer, user_name(client), caller)
         };
-        let slots: Vec<u32> = self.iter().filter(|(_, client)| meant(client)).map(|(slot, _)| slot).collect();
+        let slots: Vec<u32> =
+            self.iter().filter(|(_, client)| is_target(client)).map(|(slot, _)| slot).collect();
         self.reply(slot, kill.answer(slots.len()));
         let mut withdrawn = Vec::new();
         for killed in slots {
@@ -99,7 +100,7 @@ impl Connections {
                 // The caller gets its reply first.
                 self.close(killed, Closing::AfterReply);
             } else {
-                // It goes at the end of the turn, but must not be handed a job before.
+                // The connection closes at the end of this iteration, and must not be given a job before then.
                 withdrawn.extend(self.withdraw(killed));
                 self.close(killed, Closing::Now);
             }
@@ -111,7 +112,7 @@ impl Connections {
         if !is_client_name(name) {
             return self.refuse(slot, BAD_NAME);
         }
-        self.acting(slot).about.name = name.to_vec();
+        self.acting(slot).details.name = name.to_vec();
         self.reply_ok(slot);
     }
 
@@ -120,16 +121,16 @@ impl Connections {
             let text = [field, b" cannot contain spaces, newlines or special characters."].concat();
             return self.refuse(slot, &[b"ERR ", text.as_slice()].concat());
         }
-        let about = &mut self.acting(slot).about;
+        let details = &mut self.acting(slot).details;
         match field.to_ascii_lowercase().as_slice() {
-            b"lib-name" => about.lib_name = value.to_vec(),
-            b"lib-ver" => about.lib_ver = value.to_vec(),
+            b"lib-name" => details.lib_name = value.to_vec(),
+            b"lib-ver" => details.lib_ver = value.to_vec(),
             _ => return self.refuse(slot, &[b"ERR Unrecognized option '", field, b"'"].concat()),
         }
         self.reply_ok(slot);
     }
 
-    /// Until the time has passed no client's requests about jobs and queues are run; a longer pause in force stays.
+    /// Runs CLIENT PAUSE: suspends all clients' job and queue commands for `span`. Never shortens a pause in force.
     fn client_pause(&mut self, slot: u32, span: &[u8]) {
         match timeout(span) {
             Err(error) => self.refuse(slot, &error.text()),
@@ -138,7 +139,7 @@ impl Connections {
                 if until > self.now {
                     self.paused_until = Some(self.paused_until.map_or(until, |pause| pause.max(until)));
                     tracing::info!(
-                        peer = %self.acting(slot).about.peer,
+                        peer = %self.acting(slot).details.peer,
                         "All clients are paused for {} s; CLIENT UNPAUSE ends it", span.0.div_ceil(1000)
                     );
                 }
@@ -190,15 +191,16 @@ impl Connections {
         self.close(slot, Closing::AfterReply);
     }
 
-    /// RESET: as if the connection were new.
+    /// Runs RESET: restores the protocol, reply mode, login and name of a new connection, and ends MULTI and
+    /// MONITOR.
     pub(in crate::net) fn reset(&mut self, slot: u32) {
         let client = self.acting(slot);
         client.protocol = Protocol::Resp2;
         client.replies = ReplyMode::On;
         client.authenticated = false;
-        client.about.user = None;
-        client.about.name.clear();
-        client.about.transaction = None;
+        client.details.user = None;
+        client.details.name.clear();
+        client.details.transaction = None;
         if std::mem::take(&mut client.is_monitor) {
             self.monitors.retain(|monitor| *monitor != slot);
         }
@@ -216,14 +218,14 @@ impl Connections {
         let client = self.acting(slot);
         client.protocol = protocol;
         if let Some(name) = name {
-            client.about.name = name;
+            client.details.name = name;
         }
         let proto = if client.protocol == Protocol::Resp3 { 3 } else { 2 };
         let greeting = Value::Map(vec![
             ("server".into(), "disque".into()),
             ("version".into(), env!("CARGO_PKG_VERSION").into()),
             ("proto".into(), Value::Int(proto)),
-            ("id".into(), Value::Int(client.about.serial as i64)),
+            ("id".into(), Value::Int(client.details.serial as i64)),
             ("mode".into(), "standalone".into()),
             ("role".into(), "master".into()),
             ("modules".into(), Value::Array(Vec::new())),
@@ -233,21 +235,21 @@ impl Connections {
     }
 }
 
-/// A connection that has not logged in counts as the default user's.
+/// Returns the name of the client's user, or `default` if it has not logged in.
 fn user_name(client: &Client) -> &[u8] {
     client.user().map_or(b"default", |user| user.name())
 }
 
-/// The client's line in CLIENT LIST.
+/// Formats the client's line for CLIENT LIST.
 fn client_line(client: &Client, now: UnixMillis) -> Vec<u8> {
     let mut line = Vec::new();
-    let about = &client.about;
+    let details = &client.details;
     ClientLine {
-        id: about.serial,
-        addr: &about.peer,
+        id: details.serial,
+        addr: &details.peer,
         fd: client.stream.fd(),
-        name: &about.name,
-        age: now.since(about.created).0 / 1000,
+        name: &details.name,
+        age: now.since(details.created).0 / 1000,
         idle: now.since(client.last_interaction).0 / 1000,
         flags: ClientFlags {
             monitor: client.is_monitor,
@@ -265,8 +267,8 @@ fn client_line(client: &Client, now: UnixMillis) -> Vec<u8> {
         waits_to_read: true,
         waits_to_write: !client.output.is_empty(),
         cmd: client.last_command.map(|spec| spec.name),
-        lib_name: &about.lib_name,
-        lib_ver: &about.lib_ver,
+        lib_name: &details.lib_name,
+        lib_ver: &details.lib_ver,
         resp: if client.protocol == Protocol::Resp3 { 3 } else { 2 },
     }
     .write_with_user(user_name(client), &mut line);

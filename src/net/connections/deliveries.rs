@@ -1,7 +1,8 @@
-//! Jobs on their way to an HTTP client.
+//! Tracks the jobs that were delivered to an HTTP session but have not yet reached the HTTP client.
 //!
-//! The event loop adds the jobs that it hands to a session, and a response takes them over. Each job is in one list at a time,
-//! so it returns to its queue at most once: a second return could end the lease of the next worker.
+//! The event loop adds each job that it delivers to a session, and the HTTP response takes the jobs over. A job is
+//! in only one list at a time, so it is requeued at most once: a second requeue could end the lease of the next
+//! worker.
 
 use std::sync::Arc;
 
@@ -9,36 +10,37 @@ use parking_lot::Mutex;
 
 use crate::engine::{HandedJob, JobRow};
 
-/// Asks the event loop, from any thread, to take jobs back.
-type GiveBack = dyn Fn(Vec<HandedJob>) + Send + Sync;
+/// A callback, usable from any thread, that asks the event loop to requeue jobs.
+type Requeue = dyn Fn(Vec<HandedJob>) + Send + Sync;
 
-/// The jobs return to their queues when this is dropped unconfirmed, unless they have been delivered again since.
+/// A list of unconfirmed deliveries. Dropping it requeues the jobs, except those that have been delivered again
+/// since.
 pub(crate) struct Deliveries {
     jobs: Mutex<Vec<HandedJob>>,
-    give_back: Arc<GiveBack>,
+    requeue: Arc<Requeue>,
 }
 
 impl Deliveries {
-    pub(in crate::net) fn new(give_back: impl Fn(Vec<HandedJob>) + Send + Sync + 'static) -> Deliveries {
-        Deliveries { jobs: Mutex::default(), give_back: Arc::new(give_back) }
+    pub(in crate::net) fn new(requeue: impl Fn(Vec<HandedJob>) + Send + Sync + 'static) -> Deliveries {
+        Deliveries { jobs: Mutex::default(), requeue: Arc::new(requeue) }
     }
 
     pub(in crate::net) fn add(&self, rows: &[JobRow]) {
         self.jobs.lock().extend(rows.iter().map(HandedJob::of));
     }
 
-    /// The event loop has taken this job back itself.
+    /// Removes a job that the event loop has requeued itself.
     pub(in crate::net) fn remove(&self, job: &HandedJob) {
         self.jobs.lock().retain(|other| other != job);
     }
 
-    /// Moves the jobs, if there are any, to a list of their own.
+    /// Moves all jobs into a new list. Returns `None` if there are none.
     pub(in crate::net) fn take(&self) -> Option<Deliveries> {
         let jobs = std::mem::take(&mut *self.jobs.lock());
-        (!jobs.is_empty())
-            .then(|| Deliveries { jobs: Mutex::new(jobs), give_back: Arc::clone(&self.give_back) })
+        (!jobs.is_empty()).then(|| Deliveries { jobs: Mutex::new(jobs), requeue: Arc::clone(&self.requeue) })
     }
 
+    /// Confirms that the jobs have reached the client, so that they are not requeued.
     pub(in crate::net) fn confirm(mut self) {
         self.jobs.get_mut().clear();
     }
@@ -54,7 +56,7 @@ impl Drop for Deliveries {
     fn drop(&mut self) {
         let jobs = std::mem::take(self.jobs.get_mut());
         if !jobs.is_empty() {
-            (self.give_back)(jobs);
+            (self.requeue)(jobs);
         }
     }
 }

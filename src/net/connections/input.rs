@@ -1,10 +1,10 @@
-//! Reads requests, within a budget per iteration, so that nobody waits for one client's flood.
+//! Reads client requests within a budget per event-loop iteration, so that one busy client cannot delay the others.
 //!
 //! The event loop calls [`Connections::begin_reading`], then [`Connections::next_input`] and [`Connections::keep_rest`] around
 //! each run of requests, and at last [`Connections::end_reading`].
 
 use super::client::{Closing, InputState};
-use super::limits::STRANGER_HOLDS;
+use super::limits::ANONYMOUS_BUFFER_LIMIT;
 use super::{Action, Connections, READ_BUFFER};
 use crate::admin::Traffic;
 use crate::engine::internal::Engine;
@@ -13,42 +13,42 @@ use crate::net::socket::stream::ReadEnd;
 use crate::resp::RequestReader;
 use crate::types::limits::MAX_QUERY_BUFFER;
 
-/// Bytes of one large argument that are read in one turn.
+/// How many bytes of one large argument are read at a time.
 const LARGE_READ: usize = 1024 * 1024;
-/// How much is read of a client whose requests are large: about what precedes the large argument, which is then read
-/// to where it stays. What is read here has to be copied there.
+/// The read size for a client that sends large requests: about the length of what precedes the large argument. The
+/// argument is then read directly into its final buffer, whereas any part read here must be copied there.
 const HEAD_READ: usize = 2 * 1024;
-/// How much of one client's input is run in one turn.
+/// How many bytes are read from one client in one iteration.
 const BUDGET_BYTES: usize = 64 * 1024;
-/// What any request counts against [`Effort::BUDGET`], so that 512 of them fit.
+/// The base cost of a request against [`Effort::BUDGET`], chosen so that 512 requests fit.
 const REQUEST_EFFORT: usize = 4;
-/// How much output one client may produce in one turn; its limits are looked at when the turn ends.
+/// How much output one client may produce in one iteration. Its output limits are checked when the iteration ends.
 const BUDGET_OUTPUT: usize = 1024 * 1024;
 
-/// How many jobs one client may be adding at a time.
-const MOST_AWAITED: usize = 1024;
+/// The maximum length of a client's queue of pipelined ADDJOB replies.
+const MAX_PENDING_REPLIES: usize = 1024;
 
 /// What one client may still do in this iteration.
 pub(in crate::net) struct Budget {
     bytes: usize,
     effort: usize,
-    /// The length at which its output has had its share.
+    /// The output length at which the client's budget is used up.
     output: usize,
 }
 
 impl Budget {
-    /// Counts a request that has taken the engine so much effort.
+    /// Charges one request, plus the engine's `effort` for it.
     #[inline]
     pub(in crate::net) fn charge(&mut self, effort: usize) {
         self.effort = self.effort.saturating_sub(effort.wrapping_add(REQUEST_EFFORT));
     }
 }
 
-/// What became of a piece of input.
+/// The outcome of running the requests in a slice of input.
 pub(in crate::net) enum Ran {
-    /// All requests in it were run; from `at` on, `keep` bytes are the beginning of one.
+    /// All complete requests were run. The `keep` bytes from offset `at` are the start of an incomplete one.
     NeedMore { at: usize, keep: usize },
-    /// The client must not run more now; it goes on at `at`.
+    /// The client may not run more requests now, and continues later at offset `at`.
     Held { at: usize },
 }
 
@@ -57,13 +57,14 @@ pub(in crate::net) enum Ran {
 enum Origin {
     /// In the client's buffer, since an earlier iteration.
     Backlog,
-    /// In the client's buffer or in a large argument, to which a read has just added.
+    /// In the client's buffer or in a large argument, to which the latest read has appended.
     Appended { was_large: bool },
-    /// So many are in the shared buffer, from where they run without a copy.
+    /// This many bytes are in the shared read buffer, and run from there without a copy.
     Scratch(usize),
 }
 
-/// A connection while it is read. Its requests borrow from the buffers, so these are taken out of it.
+/// The state of reading one connection in one iteration. It owns the connection's input buffers, because the parsed
+/// requests borrow from them while the connection is modified.
 pub(in crate::net) struct Reading {
     slot: u32,
     reader: RequestReader,
@@ -76,7 +77,7 @@ pub(in crate::net) struct Reading {
 }
 
 impl Connections {
-    /// Takes the readiness of a client's socket.
+    /// Records a readiness event of a client's socket, and returns what to do with the client.
     pub(in crate::net) fn take_event(&mut self, slot: u32, event: &mio::event::Event) -> Action {
         let Some(client) = self.get_mut(slot) else { return Action::Wait };
         if client.is_draining() {
@@ -86,7 +87,7 @@ impl Connections {
         client.readable |= is_readable;
         // A read that drains the socket stops before it would see the end of file.
         client.read_closed |= event.is_read_closed();
-        // One that is resumed gets its budget then.
+        // A client in the resume list is served when it is resumed, so that it gets only one budget per iteration.
         let action = if is_readable && !client.resuming { Action::Serve } else { Action::Wait };
         if event.is_writable() && (!client.output.is_empty() || client.stream.has_unsent()) {
             self.mark_dirty(slot);
@@ -94,9 +95,10 @@ impl Connections {
         action
     }
 
-    /// The clients that have input left from the previous iteration. Each must be passed to [`Connections::resume`].
+    /// Takes the slots of the clients with input left from the previous iteration. Each must be passed to
+    /// [`Connections::resume`].
     pub(in crate::net) fn take_resumed(&mut self) -> Vec<u32> {
-        // TLS may hold bytes that their sockets will not report again.
+        // A TLS stream may have buffered bytes for which its socket reports no further readiness.
         for slot in self.tls.as_ref().map(|tls| tls.take_unread()).unwrap_or_default() {
             if let Some(client) = self.get_mut(slot) {
                 client.readable = true;
@@ -134,7 +136,8 @@ impl Connections {
         }
     }
 
-    /// The next bytes to run, with their parser and the budget. `None` if the client is drained, held or over its budget.
+    /// Returns the next bytes to run, with their parser and the budget. Returns `None` if the client is drained,
+    /// held or over its budget.
     #[inline]
     pub(in crate::net) fn next_input<'a>(
         &mut self,
@@ -165,14 +168,14 @@ impl Connections {
                 client.read_large(large.bytes, large.room.min(LARGE_READ)).map(|read| (read, true))
             }
             None => {
-                let room = if client.brings_large { HEAD_READ } else { reading.scratch.len() };
-                client.read(&mut reading.scratch[..room]).map(|read| (read, false))
+                let max_read = if client.sends_large_args { HEAD_READ } else { reading.scratch.len() };
+                client.read(&mut reading.scratch[..max_read]).map(|read| (read, false))
             }
         };
         let ((n, end), was_large) = match result {
             Ok(read) => read,
             Err(error) => {
-                tracing::debug!(%error, peer = client.about.peer, "Reading from client");
+                tracing::debug!(%error, peer = client.details.peer, "Reading from client");
                 client.readable = false;
                 client.note_error(&error);
                 self.close(reading.slot, Closing::Now);
@@ -189,7 +192,7 @@ impl Connections {
             return None;
         }
         if client.output.is_empty() {
-            client.handed.arrived(|job| engine.monitoring().is_leased(job));
+            client.delivered.confirm_all(|job| engine.monitoring().is_leased(job));
         }
         if !was_large {
             if reading.input.is_empty() {
@@ -218,14 +221,15 @@ impl Connections {
         if client.awaiting.is_empty() || rest.is_empty() {
             return true;
         }
-        let may_run = (reader.has_begun() || begins_addjob(rest)) && client.awaiting.len() < MOST_AWAITED;
+        let may_run =
+            (reader.has_begun() || begins_addjob(rest)) && client.awaiting.len() < MAX_PENDING_REPLIES;
         if !may_run {
             client.input_state = InputState::BehindReplies;
         }
         may_run
     }
 
-    /// Keeps what has not been run of the bytes of [`Connections::next_input`].
+    /// Saves the part of the bytes from [`Connections::next_input`] that has not been run.
     #[inline]
     pub(in crate::net) fn keep_rest(&mut self, reading: &mut Reading, ran: Ran) {
         let Reading { slot, reader, input, scratch, origin, is_held, .. } = reading;
@@ -237,18 +241,19 @@ impl Connections {
         let origin = origin.take();
         if let Some(Origin::Scratch(len)) = origin {
             input.extend_from_slice(&scratch[at..keep.map_or(len, |keep| at + keep)]);
-            self.acting(*slot).brings_large = reader.is_in_large();
+            self.acting(*slot).sends_large_args = reader.is_in_large();
             return;
         }
         input.drain(..at);
         input.truncate(keep.unwrap_or(input.len()));
         if let Some(Origin::Appended { was_large }) = origin {
             *is_held = *is_held || self.is_over_query_limit(*slot, reader, input);
-            self.acting(*slot).brings_large = was_large || reader.is_in_large();
+            self.acting(*slot).sends_large_args = was_large || reader.is_in_large();
         }
     }
 
-    /// Gives the buffers back. Returns the requests that the client has withdrawn by closing its side.
+    /// Returns the buffers to the connection and schedules its next step. If a blocked client has closed its side,
+    /// returns its pending requests, which the engine must cancel.
     #[inline]
     #[must_use]
     pub(in crate::net) fn end_reading(&mut self, reading: Reading) -> Vec<ClientId> {
@@ -265,7 +270,7 @@ impl Connections {
         match client.input_state {
             _ if client.closing != Closing::No => {}
             InputState::Blocked if client.read_closed => {
-                // What it was answered before still reaches it.
+                // Earlier replies are still sent.
                 self.close(slot, Closing::AfterReply);
                 return self.withdraw(slot);
             }
@@ -280,12 +285,13 @@ impl Connections {
         Vec::new()
     }
 
-    /// One client must not fill the memory with a request that never ends.
+    /// Closes the client and returns true if its buffered input exceeds the limit, so that an endless request
+    /// cannot exhaust memory.
     fn is_over_query_limit(&mut self, slot: u32, reader: &RequestReader, input: &[u8]) -> bool {
-        let limit = if self.is_anonymous(slot) { STRANGER_HOLDS } else { MAX_QUERY_BUFFER };
+        let limit = if self.is_anonymous(slot) { ANONYMOUS_BUFFER_LIMIT } else { MAX_QUERY_BUFFER };
         let over = input.len() + reader.held_bytes() > limit;
         if over {
-            let peer = &self.acting(slot).about.peer;
+            let peer = &self.acting(slot).details.peer;
             tracing::warn!(peer, limit, "Closing client that reached max query buffer length");
             self.close(slot, Closing::Now);
         }
@@ -293,7 +299,8 @@ impl Connections {
     }
 }
 
-/// Whether a request begins like ADDJOB by its own name. Too little of it counts as no.
+/// Whether `bytes` start with a RESP request whose command name is literally ADDJOB. False if they are too short to
+/// tell.
 fn begins_addjob(bytes: &[u8]) -> bool {
     fn line(bytes: &[u8], sign: u8) -> Option<&[u8]> {
         let bytes = bytes.strip_prefix(&[sign])?;
@@ -309,7 +316,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn adding_a_job_is_told_by_the_first_bytes() {
+    fn addjob_is_recognized_by_its_first_bytes() {
         assert!(begins_addjob(b"*4\r\n$6\r\nADDJOB\r\n$1\r\nq"));
         assert!(begins_addjob(b"*12\r\n$6\r\naddJob\r\n"));
         for other in

@@ -1,19 +1,19 @@
 //! Client connections: their sockets, their buffers, and the commands that concern only them.
 //!
-//! * `accept.rs`, `input.rs`, `output.rs` and `teardown.rs` follow a connection through its life;
-//! * `client.rs` is the state of one;
-//! * `commands.rs`, `transaction.rs` and `monitor.rs` have CLIENT, MULTI, MONITOR and their like;
+//! * `accept.rs`, `input.rs`, `output.rs` and `teardown.rs` handle the stages of a connection's life;
+//! * `client.rs` holds the state of one connection;
+//! * `commands.rs`, `transaction.rs` and `monitor.rs` implement CLIENT, MULTI, MONITOR and similar commands;
 //! * `limits.rs` and `pause.rs` close clients or make them wait;
-//! * `unsaved.rs` replaces the replies that a disk has made untrue;
-//! * `handed.rs` and `deliveries.rs` track the jobs that may not have reached their worker.
+//! * `unsaved.rs` turns success replies into errors when a disk write fails;
+//! * `unconfirmed.rs` and `deliveries.rs` track the jobs that may not have reached their worker.
 //!
-//! Nothing here runs a request. Methods return the next bytes to run, an [`Action`], or what the engine must be told.
+//! This module does not run requests. Its methods return the next bytes to run, an [`Action`], or the IDs and jobs
+//! that the caller must pass to the engine.
 
 mod accept;
 mod client;
 mod commands;
 mod deliveries;
-mod handed;
 mod input;
 mod limits;
 mod monitor;
@@ -21,6 +21,7 @@ mod output;
 mod pause;
 mod teardown;
 mod transaction;
+mod unconfirmed;
 mod unsaved;
 
 use std::collections::BTreeSet;
@@ -44,7 +45,7 @@ use crate::engine::internal::{Effects, Engine, Reply};
 use crate::engine::{ClientId, HandedJob, HelloNode, JobDetails, JobRow};
 use crate::resp::{Output, Protocol, Value, write};
 use crate::types::{NodeId, UnixMillis};
-use client::{About, Awaited, InputState, ReplyMode};
+use client::{ClientDetails, InputState, PendingReply, ReplyMode};
 
 pub(super) use client::{Client, Closing, MAX_NAME_LEN};
 pub(super) use commands::BAD_NAME;
@@ -53,54 +54,54 @@ pub(super) use input::{Budget, Ran};
 pub(super) use limits::client_budget;
 pub(super) use transaction::QueuedCommand;
 
-/// The owner of the client connections, which it keeps by slot.
+/// Owns all client connections, indexed by slot.
 ///
-/// The low bits of a [`ClientId`] are the slot. The rest is a number that was not used before, so that an ID is found at once
-/// and never names two connections.
+/// The low bits of a [`ClientId`] are the slot, so a lookup is O(1). The high bits come from a counter, so an ID
+/// never refers to a later connection in the same slot.
 #[derive(Debug, Default)]
 pub(crate) struct Connections {
     listeners: Vec<Listener>,
-    /// What clients of the Unix socket are called.
+    /// The path that is shown as the address of Unix socket clients.
     unix_path: String,
-    /// Listeners at which clients may be waiting although no more readiness will be reported.
+    /// The listeners that may have pending connections for which no further readiness event will come.
     accept_again: Vec<usize>,
-    /// What encrypted connections share, if they are served.
+    /// The state shared by TLS connections, if TLS is enabled.
     tls: Option<Rc<Acceptor>>,
     /// The read buffer that all connections share: an idle connection holds none.
     scratch: Box<[u8]>,
     slots: Vec<Option<Box<Client>>>,
     free: Vec<u32>,
-    /// Slots that were left in this turn. What the system reports about them may be about those who left, so
-    /// nobody else gets them before the next turn.
-    left: Vec<u32>,
+    /// The slots freed in this event-loop iteration. They are not reused before the next one, since pending
+    /// readiness events may still refer to the closed connections.
+    freed: Vec<u32>,
     last_serial: u64,
-    /// Numbers for the engine; see [`Connections::new_id`].
+    /// The counter for [`Connections::new_id`].
     last_id: u64,
     len: usize,
-    /// What all connections held when that was last counted; the sum of [`Client::counted`].
+    /// The memory use of all connections: the sum of [`Client::counted`].
     held: u64,
-    /// Slots with output to flush, or to be closed, at the end of the turn.
+    /// The slots to flush or close at the end of this iteration.
     dirty: Vec<u32>,
-    /// Slots with requests to go on with in the next turn.
+    /// The slots whose requests continue in the next iteration.
     resume: Vec<u32>,
-    /// The time of the turn at hand.
+    /// The time of the current iteration.
     now: UnixMillis,
     /// Slots whose output waits for the AOF or the node table.
     awaiting_aof: Vec<u32>,
     /// The replies that wait for the node table.
     unsaved: Vec<unsaved::UnsavedReply>,
-    /// Slots whose output waits for a spilled body, and when the leases of their jobs are renewed.
+    /// The slots whose output waits for a spilled body. `renew_at` is when their jobs' leases are next renewed.
     awaiting_bodies: BTreeSet<u32>,
     renew_at: UnixMillis,
-    /// Whether a client that has not logged in may do nothing.
+    /// Whether clients must log in before they run commands.
     demands_login: bool,
-    /// Clients of other machines are refused, whatever `bind` says.
+    /// Whether remote clients are refused, regardless of `bind`.
     is_local_only: bool,
-    /// What all connections may hold together (`maxmemory-clients`).
+    /// The limit for `held` (`maxmemory-clients`).
     budget: u64,
-    /// Requests about jobs and queues wait until then (CLIENT PAUSE).
+    /// The end of CLIENT PAUSE, until which job and queue commands wait.
     paused_until: Option<UnixMillis>,
-    /// The start barrier was closed when it was last checked.
+    /// Whether the start barrier was closed when it was last checked (see `pause.rs`).
     is_barrier_closed: bool,
     next_idle_check: UnixMillis,
     log: LogLimit,
@@ -108,12 +109,12 @@ pub(crate) struct Connections {
     monitors: Vec<u32>,
 }
 
-/// The step that a reply comes from.
+/// Describes the engine step that produced a reply.
 #[derive(Clone, Copy, Debug, Default)]
 pub(in crate::net) struct Cause {
     /// The slot whose request is being run. Other clients that get a reply must be resumed.
     pub(in crate::net) requester: Option<u32>,
-    /// What the replies wait for.
+    /// The disk writes that the step's replies must wait for.
     pub(in crate::net) hold: Hold,
 }
 
@@ -131,7 +132,7 @@ pub(in crate::net) enum Action {
 const SLOT_BITS: u32 = 24;
 const READ_BUFFER: usize = 64 * 1024;
 
-/// The slot of the connection that a request belongs to.
+/// Returns the slot of the connection that a request belongs to.
 #[inline]
 pub(in crate::net) fn slot_of(id: ClientId) -> u32 {
     (id.0 & ((1 << SLOT_BITS) - 1)) as u32
@@ -158,7 +159,7 @@ impl Connections {
         })
     }
 
-    /// Whether something is left of what clients have sent.
+    /// Whether any client has unprocessed input, so that the next poll must not block.
     pub(in crate::net) fn has_work(&self) -> bool {
         !self.resume.is_empty() || self.tls.as_ref().is_some_and(|tls| tls.has_unread())
     }
@@ -175,7 +176,7 @@ impl Connections {
         self.len
     }
 
-    /// Takes a connection in; the slot is its token.
+    /// Adds a connection and returns its slot, which also serves as its poll token.
     pub(in crate::net) fn insert(&mut self, stream: Stream, peer: String, now: UnixMillis) -> u32 {
         let slot = self.free.pop().unwrap_or_else(|| {
             self.slots.push(None);
@@ -183,31 +184,33 @@ impl Connections {
         });
         self.last_serial += 1;
         let id = self.new_id(slot);
-        let about = About { serial: self.last_serial, peer, created: now, ..About::default() };
-        self.slots[slot as usize] = Some(Box::new(Client::new(id, stream, about, now)));
+        let details =
+            ClientDetails { serial: self.last_serial, peer, created: now, ..ClientDetails::default() };
+        self.slots[slot as usize] = Some(Box::new(Client::new(id, stream, details, now)));
         self.len += 1;
         slot
     }
 
-    /// A name for a client, or for one more request of it. Numbers begin anew after 2⁴⁰ requests, when no request
-    /// with the same number can be left.
+    /// Returns a new ID for a client, or for its next pipelined request. The counter wraps after 2⁴⁰ IDs, by which
+    /// time no request with the same ID can still be pending.
     fn new_id(&mut self, slot: u32) -> ClientId {
         self.last_id += 1;
         ClientId(self.last_id << SLOT_BITS | u64::from(slot))
     }
 
-    /// The client is adding a job whose copies are not there yet; its next request may be run all the same.
-    fn await_answer(&mut self, slot: u32) {
+    /// Moves the client's blocked ADDJOB, which waits for replicas, into its reply queue, so that its next request
+    /// can run.
+    fn pipeline_addjob(&mut self, slot: u32) {
         let id = self.new_id(slot);
         let client = self.acting(slot);
         client.unblock();
-        let asked = std::mem::replace(&mut client.id, id);
-        client.awaiting.push_back(Awaited { id: asked, reply: None });
+        let pending = std::mem::replace(&mut client.id, id);
+        client.awaiting.push_back(PendingReply { id: pending, reply: None });
     }
 
     pub(in crate::net) fn remove(&mut self, slot: u32) -> Option<Box<Client>> {
         let client = self.slots.get_mut(slot as usize)?.take()?;
-        self.left.push(slot);
+        self.freed.push(slot);
         self.len -= 1;
         self.held -= client.counted as u64;
         if client.is_monitor {
@@ -216,17 +219,17 @@ impl Connections {
         Some(client)
     }
 
-    /// The turn is over: slots that were left in it may be used again.
+    /// Makes the slots that were freed in this iteration available again. Call this at the end of the iteration.
     pub(in crate::net) fn recycle_slots(&mut self) {
-        self.free.append(&mut self.left);
+        self.free.append(&mut self.freed);
     }
 
-    /// What clients make their connections hold: what they do not read, and what they have begun to send.
+    /// Returns the memory use of all connections that counts towards `maxmemory-clients`.
     pub(in crate::net) fn held(&self) -> u64 {
         self.held
     }
 
-    /// Counts anew what a connection holds.
+    /// Recounts the memory use of one connection.
     fn count_held(&mut self, slot: u32) {
         if let Some(client) = self.get_mut(slot) {
             let now = client.held_bytes();
@@ -243,12 +246,13 @@ impl Connections {
         self.slots.get_mut(slot as usize)?.as_deref_mut()
     }
 
-    /// The user as whom a client has logged in.
+    /// Returns the user as whom a client has logged in.
     pub(in crate::net) fn user(&self, id: ClientId) -> Option<&Arc<User>> {
-        self.get(slot_of(id))?.about.user.as_ref()
+        self.get(slot_of(id))?.details.user.as_ref()
     }
 
-    /// The client whose command is being run: it is there until the turn ends.
+    /// Returns the client whose command is being run. Panics if the slot is empty, which cannot happen for such a
+    /// client: connections are removed only at the end of an iteration.
     pub(in crate::net) fn acting(&mut self, slot: u32) -> &mut Client {
         self.get_mut(slot).expect("connections are closed only at the end of a turn")
     }
@@ -257,12 +261,12 @@ impl Connections {
         self.slots.iter().enumerate().filter_map(|(slot, client)| Some((slot as u32, client.as_deref()?)))
     }
 
-    /// All slots in use.
+    /// Returns all slots in use.
     pub(in crate::net) fn slots(&self) -> Vec<u32> {
         self.iter().map(|(slot, _)| slot).collect()
     }
 
-    /// Sees to it that the client is flushed, and closed if it must be, at the end of the turn.
+    /// Schedules the client to be flushed, and closed if necessary, at the end of this iteration.
     pub(in crate::net) fn mark_dirty(&mut self, slot: u32) {
         if let Some(client) = self.get_mut(slot)
             && !client.dirty
@@ -272,7 +276,7 @@ impl Connections {
         }
     }
 
-    /// Sees to it that the client's requests are gone on with in the next turn.
+    /// Schedules the client's requests to continue in the next iteration.
     pub(in crate::net) fn mark_resume(&mut self, slot: u32) {
         if let Some(client) = self.get_mut(slot)
             && !client.resuming
@@ -282,7 +286,7 @@ impl Connections {
         }
     }
 
-    /// Ends a connection at the end of the turn, or once its output is written.
+    /// Schedules a connection to close at the end of this iteration, or once its output is written.
     pub(in crate::net) fn close(&mut self, slot: u32, closing: Closing) {
         if let Some(client) = self.get_mut(slot) {
             client.closing = client.closing.max(closing);
@@ -290,8 +294,8 @@ impl Connections {
         }
     }
 
-    /// Writes the engine's reply to the client's output. `port` is what HELLO tells about this node.
-    /// A reply for a connection that is gone has nowhere to go.
+    /// Encodes the engine's reply into the client's output, or drops it if the connection is gone. `port` is this
+    /// node's port for HELLO.
     pub(in crate::net) fn reply_from_engine(
         &mut self,
         id: ClientId,
@@ -314,11 +318,11 @@ impl Connections {
             }
         });
         if let Reply::Jobs { rows, .. } = reply {
-            self.note_handed(id, effects.rows(*rows));
+            self.record_deliveries(id, effects.rows(*rows));
         }
     }
 
-    /// Writes a job with the connection that has it, which the engine does not know.
+    /// Writes a job's details together with the connection of its worker, which the engine does not know.
     #[cold]
     fn reply_with_worker(&mut self, id: ClientId, job: &JobDetails, effects: &Effects, cause: Cause) {
         let worker = self.worker_of(job);
@@ -357,35 +361,36 @@ impl Connections {
         });
     }
 
-    /// The connection that has a job.
+    /// Finds the connection to which an in-flight job was delivered.
     fn worker_of(&self, job: &JobDetails) -> Option<WorkerFacts> {
         let JobDetails { id, nacks, additional_deliveries, .. } = *job;
-        let handed = HandedJob { id, nacks, additional_deliveries };
+        let delivered = HandedJob { id, nacks, additional_deliveries };
         let mut clients = self.iter().filter(|_| job.in_flight);
         clients.find_map(|(_, client)| {
-            let since = client.handed.since(&handed)?;
-            let About { peer, name, .. } = &*client.about;
+            let since = client.delivered.since(&delivered)?;
+            let ClientDetails { peer, name, .. } = &*client.details;
             Some(WorkerFacts { address: peer.clone(), name: name.clone(), since })
         })
     }
 
-    /// Notes which jobs GETJOB has handed to a client. QPEEK shows jobs as well, and hands over none.
-    fn note_handed(&mut self, id: ClientId, rows: &[JobRow]) {
+    /// Records the jobs that GETJOB has delivered to a client. Ignores other replies with jobs, such as QPEEK's.
+    fn record_deliveries(&mut self, id: ClientId, rows: &[JobRow]) {
         let now = self.now;
         let Some(client) = self.get_mut(slot_of(id)) else { return };
         if client.last_command.is_some_and(CommandSpec::fetches_jobs) {
-            client.handed.hand(rows, client.output.len(), now);
-            if let Some(relayed) = &client.about.relayed {
+            client.delivered.record(rows, client.output.len(), now);
+            if let Some(relayed) = &client.details.relayed {
                 relayed.add(rows);
             }
         }
     }
 
-    /// Answers the client's request in the engine with an error, because an effect before the reply failed.
+    /// Sends an error in place of the engine's reply, because an effect that preceded the reply has failed.
     pub(in crate::net) fn reply_failure(&mut self, id: ClientId, text: &[u8], cause: Cause) {
         self.answer(id, cause, |_| |output: &mut Output| write::error(output.bytes_mut(), text));
     }
 
+    /// Writes the reply to request `id` in request order, and resumes the client if it was waiting for it.
     #[inline]
     fn answer<W: FnOnce(&mut Output)>(
         &mut self,
@@ -399,8 +404,9 @@ impl Connections {
         let write = writer(client);
         if client.id != id {
             if client.answer_awaited(id, write) {
-                let go_on = client.awaiting.is_empty() || client.input_state == InputState::BehindReplies;
-                if go_on && Some(slot) != cause.requester {
+                let should_resume =
+                    client.awaiting.is_empty() || client.input_state == InputState::BehindReplies;
+                if should_resume && Some(slot) != cause.requester {
                     self.mark_resume(slot);
                 }
                 self.mark_dirty(slot);
@@ -418,12 +424,12 @@ impl Connections {
         self.mark_dirty(slot);
     }
 
-    /// Writes a reply of the shell's own.
+    /// Writes a reply that the network layer has produced without the engine.
     pub(in crate::net) fn reply(&mut self, slot: u32, value: Value) {
         self.reply_with(slot, |protocol, out| value.encode(protocol, out));
     }
 
-    /// The same for a reply that is encoded straight into the output.
+    /// Writes a reply by letting `encode` append it directly to the output.
     pub(in crate::net) fn reply_with(&mut self, slot: u32, encode: impl FnOnce(Protocol, &mut Vec<u8>)) {
         if let Some(client) = self.get_mut(slot) {
             if client.replies == ReplyMode::On {
@@ -454,16 +460,18 @@ impl Connections {
         self.mark_dirty(slot);
     }
 
-    /// Stops waiting for the client's requests. The engine must be told, so that it hands nothing more to them.
+    /// Unblocks the client and returns its pending requests. The engine must cancel them, so that it delivers no
+    /// more jobs to them.
     #[must_use]
     fn withdraw(&mut self, slot: u32) -> Vec<ClientId> {
         let client = self.acting(slot);
-        let asked = client.asked().collect();
+        let pending = client.pending_requests().collect();
         client.unblock();
-        asked
+        pending
     }
 
-    /// Ends a connection that has lost its permissions. Returns the requests that it withdraws.
+    /// Closes a connection that has lost its permissions. Returns its pending requests, which the engine must
+    /// cancel.
     #[must_use]
     pub(in crate::net) fn revoke(&mut self, slot: u32) -> Vec<ClientId> {
         self.monitors.retain(|monitor| *monitor != slot);
@@ -485,7 +493,7 @@ impl Connections {
             && self.get(slot).is_some_and(|client| !client.authenticated && client.user().is_none())
     }
 
-    /// The users of the connections other than this one.
+    /// Returns the users of all connections except the one in `slot` and those that are about to be closed.
     pub(in crate::net) fn other_users(&self, slot: u32) -> impl Iterator<Item = &Arc<User>> {
         let others =
             self.iter().filter(move |(other, client)| *other != slot && client.closing != Closing::Now);
@@ -498,7 +506,8 @@ impl Connections {
             .is_some_and(|client| client.id == id && client.is_blocked() && client.closing == Closing::No)
     }
 
-    /// A command has run outside the reading of its connection, which goes on unless the command waits.
+    /// Resumes a client after one of its commands has run outside the normal read loop, unless the command has
+    /// blocked.
     pub(in crate::net) fn resume_if_answered(&mut self, slot: u32) {
         let client = self.acting(slot);
         if !client.is_blocked() {
@@ -507,7 +516,7 @@ impl Connections {
         }
     }
 
-    /// What INFO tells.
+    /// Returns the client statistics for INFO.
     pub(in crate::net) fn facts(&self, engine: &Engine, config: &Configuration) -> ClientFacts {
         let clients = || self.iter().map(|(_, client)| client);
         ClientFacts {
@@ -520,7 +529,8 @@ impl Connections {
         }
     }
 
-    /// A command has run. Pipelined ADDJOBs need not wait for its replicas, so that one connection can keep a cluster busy.
+    /// Finishes a command. An ADDJOB that waits for replicas does not block the ADDJOBs pipelined behind it, so
+    /// that one connection can keep a cluster busy.
     #[inline]
     pub(in crate::net) fn end_command(&mut self, slot: u32) {
         let client = self.acting(slot);
@@ -528,7 +538,7 @@ impl Connections {
             client.end_skip();
         } else if client.last_command.is_some_and(CommandSpec::adds_a_job) && client.replies == ReplyMode::On
         {
-            self.await_answer(slot);
+            self.pipeline_addjob(slot);
         }
     }
 }

@@ -1,4 +1,4 @@
-//! MONITOR: shows every command to the clients that watch.
+//! MONITOR: streams every command that the server receives to the monitoring clients.
 
 use super::Connections;
 use crate::admin::trace_line;
@@ -6,7 +6,7 @@ use crate::command::internal::CommandSpec;
 use crate::types::Args;
 
 impl Connections {
-    /// A second MONITOR on the same connection changes nothing, but it is answered.
+    /// Runs MONITOR. Repeating it on the same connection only replies OK again.
     pub(in crate::net) fn monitor(&mut self, slot: u32) {
         self.reply_ok(slot);
         let client = self.acting(slot);
@@ -21,7 +21,7 @@ impl Connections {
         !self.monitors.is_empty()
     }
 
-    /// Shows the command to everybody who watches (MONITOR), before it runs.
+    /// Sends a command to all monitoring clients. Call this before the command runs.
     pub(in crate::net) fn show_monitors(
         &mut self,
         slot: u32,
@@ -30,9 +30,9 @@ impl Connections {
         now_us: u64,
     ) {
         let client = self.acting(slot);
-        let peer = match client.about.peer.strip_suffix(":0") {
+        let peer = match client.details.peer.strip_suffix(":0") {
             Some(path) if client.stream.is_unix() => format!("unix:{path}"),
-            _ => client.about.peer.clone(),
+            _ => client.details.peer.clone(),
         };
         let mut line = Vec::new();
         trace_line(now_us, &peer, spec.name, args.iter(), &mut line);

@@ -8,16 +8,17 @@ use crate::engine::HandedJob;
 use crate::net::storage::Storage;
 use crate::types::{Millis, UnixMillis};
 
-/// How often the leases are renewed of jobs whose replies wait for a body.
+/// How often a job's lease is renewed while its reply waits for a spilled body.
 const RENEWAL_PERIOD: Millis = Millis(100);
 
 impl Connections {
-    /// The clients with output to write, or that are to be closed. Each must be passed to [`Connections::flush`].
+    /// Takes the slots of the clients to flush or close. Each must be passed to [`Connections::flush`].
     pub(in crate::net) fn take_dirty(&mut self) -> Option<Vec<u32>> {
         (!self.dirty.is_empty()).then(|| std::mem::take(&mut self.dirty))
     }
 
-    /// Writes what the socket takes, unless the output waits for the AOF.
+    /// Writes as much output as the socket accepts, unless it waits for the AOF, and returns whether to close the
+    /// client.
     pub(in crate::net) fn flush(
         &mut self,
         slot: u32,
@@ -40,12 +41,12 @@ impl Connections {
         match result {
             Ok(0) => {}
             Ok(written) => {
-                client.handed.wrote(written);
+                client.delivered.wrote(written);
                 client.last_interaction = now;
                 traffic.count_output(written);
             }
             Err(error) => {
-                tracing::debug!(%error, peer = client.about.peer, "Writing to client");
+                tracing::debug!(%error, peer = client.details.peer, "Writing to client");
                 client.note_error(&error);
                 return Action::Close;
             }
@@ -66,7 +67,7 @@ impl Connections {
         }
     }
 
-    /// Whether a client's output must wait for the AOF. [`Connections::release_held`] then checks it again.
+    /// Whether a client's output must wait for the AOF. If so, lists the client for [`Connections::release_held`].
     fn is_held(&mut self, slot: u32, storage: &Storage) -> bool {
         let Some(client) = self.get_mut(slot).filter(|client| client.closing != Closing::Now) else {
             return false;
@@ -89,7 +90,7 @@ impl Connections {
         !self.awaiting_aof.is_empty()
     }
 
-    /// Schedules a flush for the clients whose records are safe.
+    /// Schedules a flush for the clients whose AOF records have become durable.
     pub(in crate::net) fn release_held(&mut self, storage: &Storage) {
         let mut held = std::mem::take(&mut self.awaiting_aof);
         held.retain(|slot| {
@@ -105,7 +106,8 @@ impl Connections {
         self.awaiting_aof = held;
     }
 
-    /// The AOF was turned off. If records have not reached the disk, whoever waited is closed without a reply.
+    /// Ends all waits for the AOF, because it was turned off. Unless `all_written`, closes the waiting clients
+    /// without a reply.
     pub(in crate::net) fn end_holding(&mut self, all_written: bool) {
         for slot in [std::mem::take(&mut self.awaiting_aof), self.dirty.clone()].concat() {
             if let Some(client) = self.get_mut(slot)
@@ -124,7 +126,7 @@ impl Connections {
         self.awaiting_bodies.insert(slot);
     }
 
-    /// Reads have finished, so the clients that wait for a body are flushed again.
+    /// Schedules a flush for the clients that wait for a spilled body. Call this when disk reads have finished.
     pub(in crate::net) fn bodies_arrived(&mut self) {
         std::mem::take(&mut self.awaiting_bodies).into_iter().for_each(|slot| self.mark_dirty(slot));
     }
@@ -133,7 +135,7 @@ impl Connections {
         (!self.awaiting_bodies.is_empty()).then_some(self.renew_at)
     }
 
-    /// The jobs whose replies wait for a body, if their leases are due for renewal.
+    /// Returns the jobs whose replies wait for a spilled body, if their leases are due for renewal.
     pub(in crate::net) fn leases_to_renew(&mut self) -> Option<Vec<HandedJob>> {
         self.next_renewal().filter(|at| *at <= self.now)?;
         self.renew_at = self.now + RENEWAL_PERIOD;
@@ -142,7 +144,7 @@ impl Connections {
         Some(
             clients
                 .filter(|client| client.output.awaits_read())
-                .flat_map(|client| client.handed.unsent())
+                .flat_map(|client| client.delivered.unsent())
                 .collect(),
         )
     }

@@ -1,12 +1,13 @@
-//! What makes all clients wait: CLIENT PAUSE, and the start barrier.
+//! The two conditions that make all clients wait: CLIENT PAUSE and the start barrier.
 //!
-//! The barrier is closed while the engine catches up with its peers, before the users of clients are even checked.
+//! The barrier is closed while the engine catches up with its peers after a start. Requests wait at the barrier
+//! before their permissions are checked.
 
 use super::Connections;
 use crate::types::UnixMillis;
 
 impl Connections {
-    /// The end of a CLIENT PAUSE that is in force.
+    /// Returns when the current CLIENT PAUSE ends, if there is one.
     #[inline]
     pub(in crate::net) fn paused_until(&self) -> Option<UnixMillis> {
         self.paused_until
@@ -21,7 +22,8 @@ impl Connections {
         }
     }
 
-    /// Lets the clients go on when the barrier has opened. True if its state has changed.
+    /// Records the state of the start barrier, and resumes the clients when it opens. Returns true if the state has
+    /// changed.
     pub(in crate::net) fn set_barrier(&mut self, is_closed: bool) -> bool {
         if is_closed == std::mem::replace(&mut self.is_barrier_closed, is_closed) {
             return false;

@@ -7,39 +7,39 @@ use crate::command::internal::{CommandError, CommandSpec};
 use crate::resp::{Value, write};
 use crate::types::Args;
 
-/// Most commands and bytes that may wait between MULTI and EXEC on one connection.
+/// The limits on the commands queued between MULTI and EXEC on one connection: their number and their total size.
 const TRANSACTION_COMMANDS: usize = 100_000;
 const TRANSACTION_BYTES: usize = 64 * 1024 * 1024;
 
-/// A command between MULTI and EXEC, with its words.
+/// A command queued between MULTI and EXEC, with its arguments.
 pub(in crate::net) type QueuedCommand = (&'static CommandSpec, Vec<Vec<u8>>);
 
 impl Connections {
     pub(in crate::net) fn multi(&mut self, slot: u32) {
-        let about = &mut self.acting(slot).about;
-        if about.transaction.is_some() {
+        let details = &mut self.acting(slot).details;
+        if details.transaction.is_some() {
             return self.refuse(slot, &CommandError::MultiNested.text());
         }
-        about.transaction = Some(Transaction::default());
+        details.transaction = Some(Transaction::default());
         self.reply_ok(slot);
     }
 
     pub(in crate::net) fn discard(&mut self, slot: u32) {
-        match self.acting(slot).about.transaction.take() {
+        match self.acting(slot).details.transaction.take() {
             Some(_) => self.reply_ok(slot),
             None => self.refuse(slot, &CommandError::DiscardWithoutMulti.text()),
         }
     }
 
-    /// WATCH: nothing can change, so outside MULTI it has nothing to do.
+    /// Runs WATCH. There are no keys that could change, so outside MULTI it only replies OK.
     pub(in crate::net) fn watch(&mut self, slot: u32) {
-        match self.acting(slot).about.transaction {
+        match self.acting(slot).details.transaction {
             Some(_) => self.refuse(slot, &CommandError::WatchInsideMulti.text()),
             None => self.reply_ok(slot),
         }
     }
 
-    /// Keeps a command for EXEC.
+    /// Queues a command for EXEC, and replies QUEUED.
     #[cold]
     pub(in crate::net) fn queue_command(
         &mut self,
@@ -48,7 +48,7 @@ impl Connections {
         args: &Args<'_>,
     ) -> Result<(), CommandError> {
         self.acting(slot)
-            .about
+            .details
             .transaction
             .as_mut()
             .map_or(Ok(()), |transaction| transaction.keep(spec, args))?;
@@ -57,9 +57,9 @@ impl Connections {
         Ok(())
     }
 
-    /// EXEC: takes the transaction out of the client, if it may run.
+    /// Takes the client's transaction for EXEC. Fails if there is none, or if one of its commands was rejected.
     pub(in crate::net) fn take_transaction(&mut self, slot: u32) -> Result<Transaction, CommandError> {
-        match self.acting(slot).about.transaction.take() {
+        match self.acting(slot).details.transaction.take() {
             None => Err(CommandError::ExecWithoutMulti),
             Some(transaction) if transaction.failed => Err(CommandError::ExecAborted),
             Some(transaction) => Ok(transaction),
@@ -72,12 +72,13 @@ impl Connections {
         if client.replies == ReplyMode::On {
             write::array(client.output.bytes_mut(), transaction.commands.len());
         }
-        client.about.executing_bytes = transaction.bytes;
-        client.about.executing = transaction.commands.into();
+        client.details.executing_bytes = transaction.bytes;
+        client.details.executing = transaction.commands.into();
         self.mark_dirty(slot);
     }
 
-    /// The next command of an EXEC, unless one waits, and what must be the client's last command again after it.
+    /// Takes the next command of a running EXEC, unless the client is blocked or closing. Also returns the value to
+    /// which the caller must restore `last_command` after running it.
     #[inline]
     pub(in crate::net) fn next_of_exec(
         &mut self,
@@ -88,10 +89,10 @@ impl Connections {
         if client.is_blocked() || client.closing != Closing::No {
             return None;
         }
-        let (spec, words) = client.about.executing.pop_front()?;
+        let (spec, args) = client.details.executing.pop_front()?;
         // The transaction must run to its end, but its replies need not be kept.
-        client.about.has_lost_replies |= client.output.len() > reply_limit;
-        if client.about.has_lost_replies {
+        client.details.has_lost_replies |= client.output.len() > reply_limit;
+        if client.details.has_lost_replies {
             client.replies = ReplyMode::Off;
         }
         // A reply with jobs counts as a delivery only if GETJOB has asked for it.
@@ -99,27 +100,28 @@ impl Connections {
         if spec.fetches_jobs() {
             client.last_command = Some(spec);
         }
-        Some(((spec, words), exec))
+        Some(((spec, args), exec))
     }
 
-    /// No command of an EXEC can run now. False if some are left.
+    /// Call this when [`Connections::next_of_exec`] returns `None`. Returns false if commands of the EXEC remain.
+    /// Closes the connection if the finished transaction had to drop replies.
     #[inline]
     pub(in crate::net) fn pause_exec(&mut self, slot: u32) -> bool {
         let client = self.acting(slot);
         if client.is_blocked() || client.closing != Closing::No {
-            return client.about.executing.is_empty();
+            return client.details.executing.is_empty();
         }
-        if client.about.has_lost_replies {
+        if client.details.has_lost_replies {
             self.log_eviction(slot);
             self.close(slot, Closing::Now);
         }
         true
     }
 
-    /// Refuses a command before it runs or is queued. EXEC then runs nothing.
+    /// Refuses a command before it runs or is queued. Inside MULTI, this also makes EXEC fail.
     #[cold]
     pub(in crate::net) fn reject(&mut self, slot: u32, text: &[u8]) {
-        if let Some(transaction) = &mut self.acting(slot).about.transaction {
+        if let Some(transaction) = &mut self.acting(slot).details.transaction {
             transaction.failed = true;
         }
         self.refuse(slot, text);
@@ -131,7 +133,7 @@ impl Transaction {
         &self.commands
     }
 
-    /// Keeps a command for EXEC.
+    /// Adds a command, unless it is not allowed in a transaction or exceeds the limits.
     pub(super) fn keep(&mut self, spec: &'static CommandSpec, args: &Args<'_>) -> Result<(), CommandError> {
         if spec.flags.has(Flags::NO_MULTI) {
             return Err(CommandError::NotInsideMulti(spec.name));

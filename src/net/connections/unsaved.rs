@@ -1,4 +1,5 @@
-//! Replies that wait for a disk, and what becomes of them if it fails or hangs.
+//! Replies that wait for a disk write. They are replaced by errors if saving the node table fails or the AOF
+//! stalls.
 
 use std::ops::Range;
 
@@ -11,13 +12,13 @@ use crate::resp::write;
 const CHANGE_HOLDS: &str =
     ". The change holds, but this node forgets it if it restarts before the file is saved";
 
-/// A reply that says that a change is stored, while the node table is being saved.
+/// A success reply that is held back until the node table has been saved.
 #[derive(Debug)]
 pub(super) struct UnsavedReply {
     slot: u32,
     serial: u64,
     hold: Hold,
-    /// Its place in the client's output, of which nothing is sent meanwhile.
+    /// The reply's position in the client's output. It stays valid because held output is not sent.
     bytes: Range<usize>,
     /// The errors of CLUSTER keep the wording of Disque 1.0-rc1.
     is_cluster_command: bool,
@@ -30,14 +31,14 @@ fn error_bytes(text: &str) -> Vec<u8> {
 }
 
 impl Connections {
-    /// Makes the output of a client wait.
+    /// Makes a client's output wait for `hold`.
     pub(in crate::net) fn hold_output(&mut self, slot: u32, hold: Hold) {
         if let Some(client) = self.get_mut(slot) {
             client.output_state.wait_for(hold);
         }
     }
 
-    /// Lets `reply` write a reply that is true only once the node table is saved.
+    /// Calls `reply` to write a success reply, and holds that reply until the node table is saved.
     pub(in crate::net) fn reply_when_saved(
         &mut self,
         slot: u32,
@@ -48,34 +49,35 @@ impl Connections {
         reply(self);
         self.hold_output(slot, hold);
         if let Some(client) = self.get(slot).filter(|client| client.output.len() > start && !hold.is_none()) {
-            let (serial, bytes) = (client.about.serial, start..client.output.len());
+            let (serial, bytes) = (client.details.serial, start..client.output.len());
             let is_cluster_command = client.last_command.is_some_and(|spec| spec.name.starts_with("cluster"));
             self.unsaved.push(UnsavedReply { slot, serial, hold, bytes, is_cluster_command });
         }
     }
 
-    /// Changes to the node table are saved.
+    /// Stops tracking the replies whose node table changes have been saved.
     pub(in crate::net) fn confirm_saved(&mut self, storage: &Storage) {
         self.unsaved.retain(|reply| !storage.allows(reply.hold));
     }
 
-    /// The node table could not be saved: turns the replies that wait for it into errors.
+    /// Replaces the replies that wait for the node table with errors, because saving it has failed.
     pub(in crate::net) fn fail_unsaved(&mut self, reason: &str) {
-        // The last one first, so that the places of the others stay right.
+        // Go from last to first, so that the positions of the earlier replies stay valid.
         while let Some(UnsavedReply { slot, serial, bytes, is_cluster_command, .. }) = self.unsaved.pop() {
             let effect = if is_cluster_command { "" } else { CHANGE_HOLDS };
             let error = error_bytes(&format!("ERR error saving the cluster node config: {reason}{effect}"));
-            let Some(client) = self.get_mut(slot).filter(|client| client.about.serial == serial) else {
+            let Some(client) = self.get_mut(slot).filter(|client| client.details.serial == serial) else {
                 continue;
             };
-            if !client.handed.is_empty() || !client.output.replace(bytes, &error) {
+            if !client.delivered.is_empty() || !client.output.replace(bytes, &error) {
                 self.close(slot, Closing::Now);
             }
         }
     }
 
-    /// The AOF hangs: closes the connections whose replies wait for it, with this error in place of the replies. They would
-    /// otherwise wait beyond every timeout. Returns their open requests, which the engine must be told to drop.
+    /// Closes the connections whose replies wait for a stalled AOF, and sends the error `text` in place of the
+    /// replies. They would otherwise wait beyond every timeout. Returns their pending requests, which the engine
+    /// must cancel.
     #[must_use]
     pub(in crate::net) fn fail_held(&mut self, storage: &Storage, text: &str) -> Vec<ClientId> {
         let mut withdrawn = Vec::new();
@@ -84,8 +86,9 @@ impl Connections {
             if !matches!(client.output_state, OutputState::Held(hold) if !storage.allows(hold)) {
                 continue;
             }
-            // Jobs return to their queues only if nothing is written in their place. And a reply may be half sent.
-            if !client.handed.is_empty() || client.output.may_be_partly_sent() {
+            // Close without an error in two cases: jobs are requeued only if no bytes are written in their place,
+            // and an error cannot follow a partly sent reply.
+            if !client.delivered.is_empty() || client.output.may_be_partly_sent() {
                 self.close(slot, Closing::Now);
                 continue;
             }
