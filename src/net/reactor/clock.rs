@@ -1,11 +1,12 @@
-//! The node's one time axis: Unix milliseconds that never go back and never jump (docs/migration/from-rc1.md, "Timers").
+//! The node's clock: Unix milliseconds that never go back and never jump. See "Timers" in
+//! docs/migration/from-rc1.md.
 //!
-//! It starts at the wall clock and moves with the monotonic one. When the two drift apart, because the wall
-//! clock was set or the machine's crystals disagree, it is drawn towards the wall clock slowly: timers then run
-//! at most a little too fast or too slow, and no job expires or is queued again because somebody set a clock.
+//! It starts at the wall clock's time and advances with the monotonic clock. When the two differ, because the wall
+//! clock was set or has drifted, this clock slews slowly towards the wall clock. Timers then run slightly fast or
+//! slow, but no job expires or is requeued because somebody changed the time.
 //!
-//! The monotonic clock is the one that goes on while the machine sleeps, so that delays are not late by the time that it
-//! slept. The system's waiting does not count that time, hence [`MAX_SLEEP`].
+//! The monotonic clock used here keeps counting while the machine is suspended, so that a suspension does not
+//! extend delays. Poll timeouts do not count that time, which is why they are capped at [`MAX_SLEEP`].
 
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
@@ -13,22 +14,23 @@ use nix::time::{ClockId, clock_gettime};
 
 use crate::types::UnixMillis;
 
-/// The time axis of one process.
+/// A monotonic clock that slews towards the wall clock.
 #[derive(Debug)]
 pub(crate) struct Clock {
-    /// Where the axis stood at `origin`, in microseconds; moved by slewing.
+    /// This clock's time at uptime `origin`, in microseconds. Slewing adjusts both.
     base_us: u64,
     origin: Duration,
     latest: Duration,
     next_slew: Duration,
-    /// How many milliseconds the wall clock was ahead when it was looked at last.
+    /// How many milliseconds the wall clock was ahead at the last slew.
     wall_ahead: i64,
 }
 
-/// How long the event loop sleeps at the most while something will be due: so late may it be when the machine wakes.
+/// The longest poll timeout while a deadline is pending. It bounds how late the deadline is after the machine
+/// resumes.
 pub(crate) const MAX_SLEEP: Duration = Duration::from_secs(5);
 
-/// Time since the machine was started, the time included in which it slept.
+/// Returns the time since boot. On Linux this includes the time spent suspended.
 fn uptime() -> Duration {
     #[cfg(target_os = "linux")]
     const CLOCK: ClockId = ClockId::CLOCK_BOOTTIME;
@@ -37,10 +39,10 @@ fn uptime() -> Duration {
     clock_gettime(CLOCK).expect("every system that runs this has the clock").into()
 }
 
-/// How often the wall clock is looked at.
+/// How often the wall clock is read.
 const SLEW_PERIOD: Duration = Duration::from_secs(1);
-/// How much the axis is moved per look: 0.5 ms in a second, so that an hour's jump is made up for in weeks,
-/// while honest drift, some tens of µs per second, is followed.
+/// The largest correction per slew. At 0.5 ms per second, a jump of an hour takes weeks to absorb, while normal
+/// drift (tens of µs per second) is followed at once.
 const SLEW_STEP_US: u64 = 500;
 
 impl Clock {
@@ -49,7 +51,7 @@ impl Clock {
         Clock { base_us: wall_us(), origin, latest: origin, next_slew: origin + SLEW_PERIOD, wall_ahead: 0 }
     }
 
-    /// Reads the clocks; the only place that does so on the way of a request.
+    /// Reads the system clock and returns the new time. Nothing else reads it on the path of a request.
     pub(crate) fn tick(&mut self) -> UnixMillis {
         self.latest = uptime();
         if self.latest >= self.next_slew {
@@ -58,28 +60,29 @@ impl Clock {
         self.now()
     }
 
-    /// The time of the last tick.
+    /// Returns the time of the last tick.
     pub(crate) fn now(&self) -> UnixMillis {
         UnixMillis(self.now_us() / 1000)
     }
 
-    /// The time of the last tick in microseconds.
+    /// Returns the time of the last tick in microseconds.
     pub(crate) fn now_us(&self) -> u64 {
         self.base_us + self.elapsed_us()
     }
 
-    /// How much time has passed since the last tick.
+    /// Returns the time that has passed since the last tick.
     pub(crate) fn since_tick(&self) -> Duration {
         uptime().saturating_sub(self.latest)
     }
 
-    /// How many milliseconds the wall clock is ahead of this one, as seen at most a second before the last tick.
+    /// Returns how many milliseconds the wall clock is ahead of this one, as measured at most a second before the
+    /// last tick.
     pub(crate) fn wall_ahead(&self) -> i64 {
         self.wall_ahead
     }
 
-    /// How long from the last tick until `at`; with the fraction of the millisecond, so that sleeping this long
-    /// does not wake up too early by it.
+    /// Returns the time from the last tick until `at`. The result has microsecond precision, so that a sleep does
+    /// not end a fraction of a millisecond early.
     pub(crate) fn until(&self, at: UnixMillis) -> Duration {
         Duration::from_micros(at.0.saturating_mul(1000).saturating_sub(self.now_us()))
     }
@@ -88,15 +91,13 @@ impl Clock {
         self.latest.saturating_sub(self.origin).as_micros() as u64
     }
 
-    /// Moves the axis towards the wall clock by at most one step. Backwards means that the axis stands still for
-    /// that long relative to the monotonic clock, hence the new origin: `now` itself must not go back.
+    /// Moves this clock towards the wall clock by at most one step, and makes the current uptime the new origin.
     fn slew(&mut self, wall_us: u64) {
         let now_us = self.now_us();
         let period_us = self.latest.saturating_sub(self.next_slew).as_micros() as u64 + 1_000_000;
         let step = SLEW_STEP_US.min(period_us);
         let target = wall_us.clamp(now_us.saturating_sub(step), now_us + step);
-        // Going back is done by starting again from here, a step short, and never handing out a smaller time:
-        // half a millisecond is below the resolution of the axis but for its rounding, which `max` covers.
+        // A backward step stops at the start of the current millisecond, so that `now` never decreases.
         self.base_us = target.max(now_us - now_us % 1000);
         self.origin = self.latest;
         self.next_slew = self.latest + SLEW_PERIOD;

@@ -1,41 +1,43 @@
-//! After a late turn: first what has arrived, then the timers.
+//! Holds timers back after a stall of the event loop, until the pending input has been read.
 //!
-//! A process that was stopped, or a machine that was moved, wakes up with timers that are long due, and with messages
-//! in its sockets that came in time. An acknowledgement among them must be heard before the job's retry time counts as
-//! over. So timers stand still until all that had arrived was taken in.
+//! A process that was stopped, or a virtual machine that was migrated, wakes up with overdue timers, and with
+//! messages in its sockets that arrived in time. An acknowledgement among those must be processed before the job's
+//! retry timer fires.
 
 use std::time::Duration;
 
 use crate::types::{Millis, UnixMillis};
 
-/// From which delay on a turn is late.
-const LATE: Millis = Millis(20);
-/// For how long timers stand still at the most: clients that never cease to send must not stop them.
-const LONGEST: Millis = Millis(1000);
+/// An iteration that begins later than this counts as a stall.
+const STALL_THRESHOLD: Millis = Millis(20);
+/// The longest time for which timers are held back, so that clients that send continuously cannot stop them.
+const MAX_CATCH_UP: Millis = Millis(1000);
 
-/// Whether timers stand still.
+/// Tracks whether timers are held back, and until when at the latest.
 #[derive(Debug, Default)]
 pub(in crate::net) struct Lateness {
     catching_up: Option<UnixMillis>,
 }
 
 impl Lateness {
-    /// A turn begins at `now`. The one before it began at `last`; then the loop meant to sleep for `asked`, for ever if
-    /// that is `None`. `quiet` if nothing had arrived, and nothing is left of what came before. Returns the delay
-    /// of a turn that is late.
-    pub(in crate::net) fn turn_begins(
+    /// Records the start of an iteration at `now`, and returns its delay if it is late.
+    ///
+    /// The previous iteration began at `last`, and was followed by a poll with `timeout` (`None` for no limit).
+    /// `is_idle` says that no input has arrived and none is left over.
+    pub(in crate::net) fn begin_iteration(
         &mut self,
         last: UnixMillis,
         now: UnixMillis,
-        asked: Option<Duration>,
-        quiet: bool,
+        timeout: Option<Duration>,
+        is_idle: bool,
     ) -> Option<Millis> {
-        let late = asked.map(|asked| Millis(now.since(last).0.saturating_sub(asked.as_millis() as u64)));
-        let late = late.filter(|late| *late > LATE);
+        let late =
+            timeout.map(|timeout| Millis(now.since(last).0.saturating_sub(timeout.as_millis() as u64)));
+        let late = late.filter(|late| *late > STALL_THRESHOLD);
         self.catching_up = match self.catching_up {
-            _ if quiet => None,
+            _ if is_idle => None,
             Some(until) => Some(until).filter(|until| *until > now),
-            None => late.map(|late| now + late.min(LONGEST)),
+            None => late.map(|late| now + late.min(MAX_CATCH_UP)),
         };
         late
     }
@@ -50,24 +52,24 @@ mod tests {
     use super::*;
 
     #[test]
-    fn timers_stand_still_after_a_late_turn_until_nothing_more_has_arrived() {
+    fn timers_are_held_back_after_a_stall_until_the_input_is_drained() {
         let mut lateness = Lateness::default();
-        let mut turn = |last, now, asked, quiet| {
-            lateness.turn_begins(
+        let mut iteration = |last, now, timeout, is_idle| {
+            lateness.begin_iteration(
                 UnixMillis(last),
                 UnixMillis(now),
-                Some(Duration::from_millis(asked)),
-                quiet,
+                Some(Duration::from_millis(timeout)),
+                is_idle,
             );
             lateness.is_catching_up()
         };
-        assert!(!turn(0, 1020, 1000, false), "as late as it may be");
-        assert!(!turn(1020, 9000, 1000, true), "nothing has arrived");
-        assert!(turn(9000, 12_021, 3000, false));
-        assert!(turn(12_021, 12_022, 0, false), "there is more");
-        assert!(!turn(12_022, 12_023, 0, true), "that was all");
-        assert!(turn(12_023, 15_023, 0, false), "stopped in the middle of a turn");
-        assert!(turn(15_023, 16_022, 0, false));
-        assert!(!turn(16_022, 16_023, 0, false), "a client that never ceases does not stop the timers");
+        assert!(!iteration(0, 1020, 1000, false), "as late as it may be");
+        assert!(!iteration(1020, 9000, 1000, true), "nothing has arrived");
+        assert!(iteration(9000, 12_021, 3000, false));
+        assert!(iteration(12_021, 12_022, 0, false), "there is more");
+        assert!(!iteration(12_022, 12_023, 0, true), "that was all");
+        assert!(iteration(12_023, 15_023, 0, false), "stopped in the middle of a turn");
+        assert!(iteration(15_023, 16_022, 0, false));
+        assert!(!iteration(16_022, 16_023, 0, false), "a client that never ceases does not stop the timers");
     }
 }

@@ -1,4 +1,4 @@
-//! What the event loop waits on: readiness, time and signals.
+//! The reactor: everything that the event loop waits for, which is socket readiness, deadlines and signals.
 
 mod clock;
 mod lateness;
@@ -35,9 +35,9 @@ pub(crate) enum Ending {
     Shutdown,
     /// SHUTDOWN NOSAVE: without waiting for the disk.
     NoSave,
-    /// DEBUG RESTART: shut down, and start the same program again after this time.
+    /// DEBUG RESTART: shut down, and start the same program again after this delay.
     Restart(Millis),
-    /// DEBUG CRASH-AND-RECOVER: the same without shutting down.
+    /// DEBUG CRASH-AND-RECOVER: start the program again after this delay, without a graceful shutdown.
     CrashAndRestart(Millis),
 }
 
@@ -66,14 +66,14 @@ impl Reactor {
     ) -> io::Result<Option<Millis>> {
         self.poll.poll(events, timeout)?;
         let last = std::mem::replace(&mut self.now, self.clock.tick());
-        Ok(self.lateness.turn_begins(last, self.now, timeout, events.is_empty() && !has_work))
+        Ok(self.lateness.begin_iteration(last, self.now, timeout, events.is_empty() && !has_work))
     }
 
     pub(in crate::net) fn registry(&self) -> &Registry {
         self.poll.registry()
     }
 
-    /// What other threads wake the loop with.
+    /// Returns the handle with which other threads wake the loop.
     pub(in crate::net) fn waker(&self) -> &Arc<Waker> {
         &self.waker
     }
@@ -87,12 +87,12 @@ impl Reactor {
         &self.clock
     }
 
-    /// Reads the clock again, after work that took long.
+    /// Reads the clock again. Call this after slow work within an iteration.
     pub(in crate::net) fn tick(&mut self) {
         self.now = self.clock.tick();
     }
 
-    /// How long to sleep for a deadline.
+    /// Returns the poll timeout for a deadline, capped at [`MAX_SLEEP`].
     pub(in crate::net) fn time_until(&mut self, deadline: UnixMillis) -> Duration {
         self.clock.tick();
         self.clock.until(deadline).min(MAX_SLEEP)

@@ -1,4 +1,5 @@
-//! Signals as readable sockets: the handler only writes a byte, everything else happens in the loop.
+//! Delivers signals to the event loop with the self-pipe trick: the handler only writes a byte to a socket that the
+//! loop polls.
 
 use std::io::{self, Read as _};
 
@@ -9,7 +10,7 @@ use signal_hook::low_level::pipe;
 
 use super::tokens;
 
-/// The signals that the loop answers. SIGPIPE is ignored by the Rust runtime.
+/// The signals that the loop handles. SIGPIPE is ignored by the Rust runtime.
 const SIGNALS: [(i32, &str); 3] = [(SIGTERM, "SIGTERM"), (SIGINT, "SIGINT"), (SIGHUP, "SIGHUP")];
 
 /// One socket per signal.
@@ -44,7 +45,7 @@ impl Signals {
         Ok(Signals { receivers })
     }
 
-    /// What came in under the token with this offset.
+    /// Drains the socket of the signal at `offset`, and returns the signal if it has arrived.
     pub(crate) fn receive(&mut self, offset: usize) -> Option<Signal> {
         let (receiver, number, name) = self.receivers.get_mut(offset)?;
         let mut bytes = [0; 64];

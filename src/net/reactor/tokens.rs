@@ -1,25 +1,25 @@
-//! What the tokens of the event loop stand for.
+//! Encodes and decodes `mio` tokens, which tell the event loop which socket an event belongs to.
 
 use mio::Token;
 
-/// What an event is about.
+/// The source of an event.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(in crate::net) enum Source {
     /// A client, by its slot.
     Client(u32),
     /// A link to another node, by its slot.
     Link(u32),
-    /// Where clients come in.
+    /// A listener for clients, by its index.
     Listener(usize),
-    /// Where other nodes come in.
+    /// A listener for other nodes, by its index.
     BusListener(usize),
-    /// A signal.
+    /// A signal, by its index.
     Signal(usize),
-    /// Another thread has something to tell.
+    /// Another thread has woken the loop.
     Waker,
 }
 
-/// Clients are tokens 0 and up, links come above them; the few others count down from the top.
+/// Client tokens start at 0, and link tokens here. The few other tokens are at the top of the range.
 const FIRST_LINK: usize = 1 << 25;
 const WAKER: usize = usize::MAX - 1;
 const FIRST_SIGNAL: usize = usize::MAX - 16;
@@ -51,7 +51,7 @@ pub(in crate::net) fn waker() -> Token {
     Token(WAKER)
 }
 
-/// What a token stands for.
+/// Decodes a token.
 #[inline]
 pub(in crate::net) fn source(Token(token): Token) -> Source {
     match token {
@@ -69,7 +69,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_token_is_read_as_what_it_was_made_of() {
+    fn every_token_decodes_to_its_source() {
         for slot in [0, 1, 1000, (1 << 24) - 1] {
             assert_eq!(source(client(slot)), Source::Client(slot));
             assert_eq!(source(link(slot)), Source::Link(slot));
