@@ -1,4 +1,4 @@
-//! Where clients and other nodes come in: TCP addresses and the Unix socket.
+//! Opens the listening sockets, on TCP addresses and the Unix socket, and accepts client connections from them.
 
 use std::fmt;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
@@ -28,13 +28,13 @@ pub(crate) enum Listener {
 /// Why a listener could not be opened.
 #[derive(Debug)]
 pub struct ListenError {
-    /// What was to be listened on.
+    /// The address that could not be listened on.
     pub place: Place,
-    /// What the system said.
+    /// The operating system's error.
     pub error: io::Error,
 }
 
-/// Something to listen on.
+/// An address to listen on, with its purpose.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Place {
     /// An address and port.
@@ -86,8 +86,8 @@ impl fmt::Display for ListenError {
 
 impl std::error::Error for ListenError {}
 
-/// Opens all TCP listeners of one port; `place` says what for. Without `bind` addresses it listens on all of IPv6 and
-/// IPv4, and is content with either if the system lacks the other.
+/// Opens all TCP listeners of one port. `place` gives their purpose for error messages. Without `bind` addresses,
+/// listens on all IPv6 and IPv4 addresses, and tolerates a system that lacks one of the two families.
 pub(crate) fn open_tcp(
     bind: &[BindAddress],
     port: u16,
@@ -126,7 +126,7 @@ fn open_all(
     }
 }
 
-/// Opens the addresses that were asked for. Those that may be missing are left out if they are, but not all of them.
+/// Opens the `bind` addresses. Skips optional ones that the machine does not have, but fails if none is left.
 fn open_named(
     bind: &[BindAddress],
     open: impl Fn(IpAddr) -> Result<(SocketAddr, Socket), ListenError>,
@@ -149,7 +149,7 @@ fn open_named(
     }
 }
 
-/// Whether no interface has the address, or the system does not know its kind.
+/// Whether the error means that no interface has the address, or that its address family is unsupported.
 fn is_missing(error: &io::Error) -> bool {
     let unsupported = [Errno::EAFNOSUPPORT, Errno::EPROTONOSUPPORT].map(|errno| Some(errno as i32));
     error.kind() == io::ErrorKind::AddrNotAvailable || unsupported.contains(&error.raw_os_error())
@@ -166,7 +166,8 @@ fn open_one(addr: SocketAddr, backlog: i32) -> io::Result<Socket> {
     Ok(socket)
 }
 
-/// Opens the Unix socket. A socket file that a dead server left is removed; any other file is not.
+/// Opens the Unix socket. Replaces an existing socket file, such as one left by a dead server, but no other kind of
+/// file.
 pub(crate) fn open_unix(path: &Path, permissions: u32) -> Result<Listener, ListenError> {
     let open = || -> io::Result<UnixListener> {
         if let Ok(found) = fs::symlink_metadata(path) {
@@ -194,7 +195,8 @@ impl Listener {
         }
     }
 
-    /// The next connection and the name of its other end, or `WouldBlock`.
+    /// Accepts the next connection, and returns it with the client's address. Fails with `WouldBlock` if there is
+    /// none.
     pub(crate) fn accept(&self, unix_path: &str) -> io::Result<(Stream, String)> {
         match self {
             Listener::Tcp(listener) => {
@@ -215,7 +217,7 @@ impl Listener {
     }
 }
 
-/// `tcp-backlog` as the system takes it.
+/// Returns `tcp-backlog`, clamped to the range that `listen` accepts.
 pub(crate) fn backlog(config: &Configuration) -> i32 {
     config.tcp_backlog.min(i32::MAX as u32) as i32
 }

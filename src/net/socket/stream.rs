@@ -1,4 +1,4 @@
-//! The byte stream to one client, whatever kind of socket it is.
+//! A client's byte stream, with one interface over TCP, Unix and TLS sockets.
 
 use std::io::{self, IoSlice, Read, Write};
 use std::net::{IpAddr, Shutdown};
@@ -21,8 +21,8 @@ pub(crate) enum Stream {
 }
 
 impl Stream {
-    /// Watches for both directions at once: readiness is edge-triggered, so a socket that is merely writable
-    /// wakes nobody, and nothing needs to be registered anew when output is held up.
+    /// Registers the socket for both reading and writing. Readiness is edge-triggered, so a socket that stays
+    /// writable causes no wake-ups, and nothing needs to be re-registered when output is blocked.
     pub(crate) fn register(&mut self, registry: &Registry, token: Token) -> io::Result<()> {
         let interest = Interest::READABLE | Interest::WRITABLE;
         match self {
@@ -43,8 +43,9 @@ impl Stream {
         }
     }
 
-    /// First probe after `idle`, then every third of it, three probes. What the other machine does not accept within
-    /// the same time ends the connection, too: while something is on its way, the system sends no probes.
+    /// Enables TCP keep-alive: three probes, the first after `idle` and the others at a third of that interval. On
+    /// Linux, unacknowledged output ends the connection after the same total time, since the kernel sends no probes
+    /// while output is in flight.
     pub(crate) fn keep_alive(&self, idle: Duration) -> io::Result<()> {
         let Some(stream) = self.tcp() else { return Ok(()) };
         let interval = (idle / 3).max(Duration::from_secs(1));
@@ -57,19 +58,19 @@ impl Stream {
         Ok(())
     }
 
-    /// Whether the other end is on another machine, or came by an address that others can use.
+    /// Whether the client connected over TCP from a non-loopback address.
     pub(crate) fn is_from_outside(&self) -> bool {
         let peer = self.tcp().and_then(|stream| stream.peer_addr().ok());
         peer.is_some_and(|addr| !addr.ip().to_canonical().is_loopback())
     }
 
-    /// Whether the system still keeps the connection up, in one direction at least.
+    /// Whether a TCP connection is still open in at least one direction. Always false for a Unix socket.
     pub(crate) fn is_connected(&self) -> bool {
-        // What was written to a Unix socket lies at the other end already.
+        // A Unix socket has no bytes in flight: whatever was written has already reached the other end.
         self.tcp().is_some_and(|stream| stream.peer_addr().is_ok())
     }
 
-    /// What went wrong with the connection, and was not told yet.
+    /// Takes the socket's pending error, if any.
     pub(crate) fn take_error(&self) -> Option<io::Error> {
         match self {
             Stream::Tcp(stream) => stream.take_error().ok().flatten(),
@@ -83,7 +84,7 @@ impl Stream {
             Stream::Tcp(stream) => stream.shutdown(how),
             Stream::Unix(stream) => stream.shutdown(how),
             Stream::Tls(stream) => {
-                stream.say_end();
+                stream.send_close_notify();
                 stream.socket.shutdown(how)
             }
         }
@@ -101,7 +102,7 @@ impl Stream {
         }
     }
 
-    /// The address at which this client reached us.
+    /// Returns the local IP address that the client connected to.
     pub(crate) fn local_ip(&self) -> Option<IpAddr> {
         self.tcp().and_then(|stream| stream.local_addr().ok()).map(|addr| addr.ip().to_canonical())
     }
@@ -114,7 +115,7 @@ impl Stream {
         }
     }
 
-    /// Whether something that was written has not reached the socket yet, as only encrypted connections have it.
+    /// Whether written data is still buffered before the socket, which happens only with TLS.
     pub(crate) fn has_unsent(&self) -> bool {
         matches!(self, Stream::Tls(stream) if stream.has_unsent())
     }
@@ -155,7 +156,7 @@ impl Write for Stream {
         }
     }
 
-    /// Hands on what [`Stream::has_unsent`] tells of.
+    /// Writes the buffered TLS records to the socket (see [`Stream::has_unsent`]).
     fn flush(&mut self) -> io::Result<()> {
         match self {
             Stream::Tls(stream) => stream.send(),

@@ -1,8 +1,8 @@
-//! Encrypted connections with clients, in the same event loop as all others.
+//! TLS connections with clients, served in the same event loop as plain ones.
 //!
-//! A connection is read and written through [`TlsStream`] as if it were a socket. What costs time is the beginning of one, when
-//! the server signs: so many of these steps are done in a turn and no more ([`Acceptor::may_shake_hands`]), so that a
-//! thousand new connections do not hold up the others.
+//! [`TlsStream`] is read and written like a socket. Handshakes are expensive because the server has to sign, so
+//! only a few handshake steps run per event-loop iteration ([`Acceptor::take_handshake_step`]). A burst of new
+//! connections then does not stall the others.
 
 use std::cell::{Cell, RefCell};
 use std::io::{self, IoSlice, Read, Write};
@@ -19,16 +19,16 @@ use crate::net::log_limit::{LogLimit, Said};
 use crate::tunnel::Tunnel;
 use crate::types::{UnixMillis, tls_advice};
 
-/// Steps of beginning connections in one turn. One takes up to a millisecond, with an RSA key of 2048 bits.
+/// The maximum number of handshake steps per iteration. One takes up to a millisecond with a 2048-bit RSA key.
 pub(in crate::net) const HANDSHAKE_STEPS: u32 = 4;
 
-/// What all encrypted connections share.
+/// The state shared by all TLS connections.
 #[derive(Debug)]
 pub(crate) struct Acceptor {
     config: RefCell<Arc<ServerConfig>>,
-    /// Steps that may still be done in this turn.
+    /// How many handshake steps may still run in this iteration.
     steps: Cell<u32>,
-    /// Slots of connections that are to be read again in the next turn, although their sockets will not say so.
+    /// The slots of connections to read in the next iteration, although their sockets will report no readiness.
     unread: RefCell<Vec<u32>>,
 }
 
@@ -38,7 +38,7 @@ impl Acceptor {
         Rc::new(Acceptor { config: RefCell::new(config), steps, unread })
     }
 
-    /// New connections use this; those that are there stay as they are.
+    /// Sets the configuration for new connections. Existing connections are not affected.
     pub(crate) fn replace(&self, config: Arc<ServerConfig>) {
         self.config.replace(config);
     }
@@ -47,13 +47,15 @@ impl Acceptor {
         !self.unread.borrow().is_empty()
     }
 
-    /// A turn begins: the connections that are to be read in it.
+    /// Takes the slots to read in this iteration, and resets the handshake budget. Call this once per iteration.
     pub(crate) fn take_unread(&self) -> Vec<u32> {
         self.steps.set(HANDSHAKE_STEPS);
         self.unread.take()
     }
 
-    fn may_shake_hands(&self, slot: Option<u32>) -> bool {
+    /// Takes one step from the handshake budget. If none is left, defers `slot` to the next iteration and returns
+    /// false.
+    fn take_handshake_step(&self, slot: Option<u32>) -> bool {
         let left = self.steps.get();
         self.steps.set(left.saturating_sub(1));
         if left == 0 {
@@ -80,7 +82,7 @@ pub(in crate::net) fn log_refused_handshake(peer: Option<SocketAddr>, error: &io
 #[derive(Debug)]
 pub(crate) struct TlsStream {
     pub(crate) socket: TcpStream,
-    /// Kept for the log: a socket that was reset no longer knows it.
+    /// The client's address, kept for the log because a socket that was reset no longer reports it.
     peer: Option<SocketAddr>,
     tls: Tunnel,
     acceptor: Rc<Acceptor>,
@@ -101,17 +103,17 @@ impl TlsStream {
         })
     }
 
-    /// Whether something that was written waits for the socket.
+    /// Whether encrypted output is waiting for the socket.
     pub(crate) fn has_unsent(&self) -> bool {
         self.tls.has_unsent()
     }
 
-    /// Tells the other end that nothing more comes, so that it can tell the end from a cut.
-    pub(crate) fn say_end(&mut self) {
+    /// Sends `close_notify`, so that the client can distinguish a clean end from a truncation.
+    pub(crate) fn send_close_notify(&mut self) {
         self.tls.say_end(&mut self.socket);
     }
 
-    /// Hands what is encrypted to the socket; `WouldBlock` if it does not take all.
+    /// Writes the encrypted output to the socket. Fails with `WouldBlock` if the socket does not accept all of it.
     pub(crate) fn send(&mut self) -> io::Result<()> {
         self.tls.send(&mut self.socket)
     }
@@ -121,7 +123,7 @@ impl Read for TlsStream {
     /// Fills `buf` as far as the socket allows, so that a short read means that the socket is drained.
     fn read(&mut self, buf: &mut [u8]) -> io::Result<usize> {
         let is_shaking_hands = self.tls.is_shaking_hands();
-        if is_shaking_hands && !self.acceptor.may_shake_hands(self.slot) {
+        if is_shaking_hands && !self.acceptor.take_handshake_step(self.slot) {
             return Err(io::ErrorKind::WouldBlock.into());
         }
         let filled = self.tls.fill(&mut self.socket, buf).inspect_err(|error| {
@@ -130,7 +132,7 @@ impl Read for TlsStream {
             }
         })?;
         if filled > 0 && self.tls.has_ended() {
-            // The next read tells the end, and nothing but this one would cause it.
+            // Schedule another read to report the end of the stream, since no readiness event will trigger one.
             self.acceptor.unread.borrow_mut().extend(self.slot);
         }
         Ok(filled)
@@ -153,6 +155,6 @@ impl Write for TlsStream {
 
 impl Drop for TlsStream {
     fn drop(&mut self) {
-        self.say_end();
+        self.send_close_notify();
     }
 }
