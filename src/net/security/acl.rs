@@ -1,4 +1,4 @@
-//! ACL: telling, changing and storing the users.
+//! The ACL command, which lists, changes, saves and loads the users.
 
 use std::sync::Arc;
 
@@ -63,7 +63,7 @@ impl Security {
         change.map_err(|text| connections.refuse(slot, format!("ERR {text}").as_bytes())).ok()
     }
 
-    /// The subcommands that change no user.
+    /// Runs the subcommands that change no user.
     fn acl_query(
         &mut self,
         slot: u32,
@@ -88,7 +88,7 @@ impl Security {
                 connections.reply(slot, Value::Array(lines.lines().map(Value::bulk).collect()));
             }
             (b"getuser", 3) => {
-                let user = self.users.get(args.at(2)).map_or(Value::NullArray, |user| described(user));
+                let user = self.users.get(args.at(2)).map_or(Value::NullArray, |user| describe_user(user));
                 connections.reply(slot, user);
             }
             (b"cat", 2) => connections
@@ -132,7 +132,7 @@ impl Security {
         connections.reply(slot, Value::Array(entries));
     }
 
-    /// Whether a user may run a command, without running it.
+    /// Runs ACL DRYRUN: checks whether a user may run a command, without running it.
     fn acl_dryrun(&self, slot: u32, args: &Args<'_>, connections: &mut Connections, engine: &Engine) {
         let Some(user) = self.users.get(args.at(2)).map(Arc::clone) else {
             let text = [b"ERR User '", args.at(2), b"' not found"].concat();
@@ -148,7 +148,7 @@ impl Security {
         let outcome = user.may_send(spec, &command).and_then(|()| match spec.runs {
             Runs::InShell(_) => Ok(()),
             Runs::InEngine(parse) => {
-                parse(command).map_or(Ok(()), |request| self.judge(&user, &request, engine))
+                parse(command).map_or(Ok(()), |request| self.check_permissions(&user, &request, engine))
             }
         });
         match outcome {
@@ -158,7 +158,8 @@ impl Security {
     }
 }
 
-fn described(user: &User) -> Value {
+/// Builds the reply to ACL GETUSER.
+fn describe_user(user: &User) -> Value {
     let flags = user.flags().into_iter().map(Value::bulk).collect();
     let passwords = user.password_hashes().map(Value::bulk).collect();
     let queues: Vec<String> = user.queue_rules().collect();
@@ -172,7 +173,7 @@ fn described(user: &User) -> Value {
     ])
 }
 
-/// A password that nobody guesses: so many bits, 256 unless said otherwise, as hexadecimal digits.
+/// Runs ACL GENPASS: replies with a random password in hexadecimal, of 256 bits unless another size is given.
 fn acl_genpass(slot: u32, args: &Args<'_>, connections: &mut Connections) {
     let bits = args.get(2).map_or(Ok(256), integer);
     let Ok(bits @ 1..=4096) = bits else {

@@ -1,4 +1,4 @@
-//! `audit-log`: a line for each command by which somebody changes the server, its users or whole queues.
+//! The audit log (`audit-log`): one line for each command that changes the server, its users or whole queues.
 
 use std::fs::{File, OpenOptions};
 use std::io::{self, Write as _};
@@ -15,8 +15,8 @@ use crate::types::Args;
 
 /// The commands outside `@admin` that are logged.
 const ALSO_LOGGED: [&str; 1] = ["cancel"];
-/// The commands and subcommands of `@admin` that change nothing, beside those of `@read`.
-const READING: [&str; 18] = [
+/// The commands and subcommands of `@admin` that change nothing, in addition to those that are also in `@read`.
+const READ_ONLY: [&str; 18] = [
     "config|get",
     "client|list",
     "acl|getuser",
@@ -38,7 +38,8 @@ const READING: [&str; 18] = [
 ];
 
 impl Security {
-    /// Opens the log anew, if there is to be one: at the start, and after SIGHUP. If that fails, the old file stays.
+    /// Opens or reopens the audit log, if one is configured: at startup and after SIGHUP. On failure the old file
+    /// stays in use.
     pub(in crate::net) fn open_audit_log(&mut self, config: &Configuration) -> Result<(), String> {
         let Some(path) = &config.audit_log else { return Ok(()) };
         let path = config.path_of(path);
@@ -48,7 +49,8 @@ impl Security {
         Ok(())
     }
 
-    /// Writes a line if the command is one of those. In the form of MONITOR, with the user behind the address.
+    /// Logs a command if it is an administrative change. The format is that of MONITOR, with the user after the
+    /// address.
     pub(in crate::net) fn audit(
         &mut self,
         client: &Client,
@@ -69,7 +71,7 @@ impl Security {
                 (0..args.len()).map(|at| if is_body(spec, args, at) { REDACTED } else { args.at(at) });
             trace_line(now_us, &peer, spec.name, words, &mut line);
         });
-        // Without the sign and the line end of the protocol.
+        // Strip the RESP framing: the leading `+` and the line ending.
         let text = line.strip_prefix(b"+").unwrap_or(&line).trim_ascii_end();
         let written = self.audit.as_mut().map_or(Ok(()), |file| file.write_all(&[text, b"\n"].concat()));
         if let Err(error) = written {
@@ -96,17 +98,18 @@ fn is_body(spec: &CommandSpec, args: &Args<'_>, at: usize) -> bool {
     spec.name == "cron" && at > 3 && is_word(args, at - 1, "body")
 }
 
-/// Follows the categories, so that a new administrative command is logged without being listed here.
+/// Whether a command is audited. This follows the ACL categories, so that a new administrative command is logged
+/// without being listed here.
 fn is_change(spec: &CommandSpec, args: &Args<'_>) -> bool {
     let form = Form::of_request(spec, args.iter());
     match form.name {
-        // With IDs it is part of a producer's routine: it commits prepared jobs.
+        // ENQUEUE with job IDs is routine for producers, which commit prepared jobs with it.
         "enqueue" => is_word(args, 1, "in"),
         "acl|log" => is_word(args, 2, "reset"),
         "debug" => !is_word(args, 1, "audit") && !is_word(args, 1, "object"),
         name => {
             ALSO_LOGGED.contains(&name)
-                || (form.is_in("admin") && !form.is_in("read") && !READING.contains(&name))
+                || (form.is_in("admin") && !form.is_in("read") && !READ_ONLY.contains(&name))
         }
     }
 }

@@ -1,7 +1,8 @@
-//! What a user with a right to some queues sees of the others: nothing.
+//! ACL filtering: hides other queues and their jobs from a user who has permissions for only some queues.
 //!
-//! The engine knows no rights. So the shell takes jobs out of requests if it cannot tell whose they are, and takes out of replies
-//! what belongs to others. An ID proves no right: that of a job with a key follows from queue and key.
+//! The engine does not check permissions. So this module removes jobs from a request if their queue is unknown, and
+//! removes entries of other queues from replies. Knowing a job's ID proves no permission: the ID of a job with a
+//! key can be computed from its queue and key.
 
 use crate::acl::{Need, Right, User};
 use crate::engine::internal::{Engine, Refusal, Reply, Request};
@@ -9,11 +10,12 @@ use crate::engine::{JobEnd, OnceAdded, QConf, ScheduleDetails, TopicRequest};
 use crate::types::extras::{ENDED, ENDED_IN};
 use crate::types::{Extras, JobId, Span};
 
-/// The request without the jobs whose queues are unknown. Other nodes would act on them unchecked.
+/// Removes the jobs whose queues are unknown from a request, since other nodes would act on them unchecked. `spans`
+/// provides the storage for the filtered list.
 pub(super) fn without_unknown_jobs<'a>(
     mut request: Request<'a>,
     is_unknown: impl Fn(&JobId) -> bool,
-    room: &'a mut Vec<Span>,
+    spans: &'a mut Vec<Span>,
 ) -> Result<Request<'a>, Refusal> {
     match &mut request {
         Request::AckJob { ids, .. }
@@ -23,7 +25,7 @@ pub(super) fn without_unknown_jobs<'a>(
         | Request::Nack { ids, .. }
         | Request::Dequeue { ids }
         | Request::Cancel { ids } => {
-            *ids = ids.filtered(room, |id| !JobId::parse(id).is_ok_and(|id| is_unknown(&id)));
+            *ids = ids.filtered(spans, |id| !JobId::parse(id).is_ok_and(|id| is_unknown(&id)));
         }
         Request::AddUnique(add) => {
             if matches!(&add.unique.once_added, Some(OnceAdded::EndJob { id, .. }) if is_unknown(id)) {
@@ -35,7 +37,8 @@ pub(super) fn without_unknown_jobs<'a>(
     Ok(request)
 }
 
-/// For a request that lists rows of all queues: the right to the queue in its first word that a row needs.
+/// If a request lists rows of all queues, returns the permission needed to see a row. It applies to the queue in
+/// the row's first column.
 pub(in crate::net) fn listing(request: &Request<'_>) -> Option<Right> {
     match request {
         Request::QConf(QConf::List) => Some(Right::Read),
@@ -44,14 +47,14 @@ pub(in crate::net) fn listing(request: &Request<'_>) -> Option<Right> {
     }
 }
 
-/// The rows of such a list that the user may see.
-pub(super) fn narrowed_rows(rows: &[Vec<Vec<u8>>], user: &User, right: Right) -> Reply {
-    Reply::Words(those(rows, |row| {
+/// Returns a reply with the rows whose queue the user has `right` to.
+pub(super) fn visible_rows(rows: &[Vec<Vec<u8>>], user: &User, right: Right) -> Reply {
+    Reply::Words(filtered(rows, |row| {
         row.first().is_some_and(|queue| user.may(Need::Queue(queue, right), |_| None).is_ok())
     }))
 }
 
-/// Whether a reply may tell of queues that its request did not name.
+/// Whether a reply may reveal queues that its request did not name.
 #[inline]
 pub(in crate::net) fn may_tell_of_others(reply: &Reply) -> bool {
     matches!(
@@ -64,23 +67,25 @@ pub(in crate::net) fn may_tell_of_others(reply: &Reply) -> bool {
     )
 }
 
-/// Such a reply with only what the user may see; `None` if it may see all.
+/// Returns a copy of the reply with only what the user may see, or `None` if it needs no filtering.
 #[cold]
 pub(in crate::net) fn narrowed(reply: &Reply, user: &User, engine: &Engine) -> Option<Reply> {
     if user.may_read(b"*") {
         return None;
     }
-    let sees = |id: &JobId| engine.queue_of(id).is_some_and(|queue| user.may_read(queue));
+    let may_see = |id: &JobId| engine.queue_of(id).is_some_and(|queue| user.may_read(queue));
     Some(match reply {
         Reply::QueueScan { cursor, queues } => {
-            Reply::QueueScan { cursor: *cursor, queues: those(queues, |queue| user.may_read(queue)) }
+            Reply::QueueScan { cursor: *cursor, queues: filtered(queues, |queue| user.may_read(queue)) }
         }
-        Reply::JobScan { cursor, jobs } => Reply::JobScan { cursor: *cursor, jobs: those(jobs, sees) },
+        Reply::JobScan { cursor, jobs } => Reply::JobScan { cursor: *cursor, jobs: filtered(jobs, may_see) },
         Reply::JobScanAll { cursor, jobs } => {
-            Reply::JobScanAll { cursor: *cursor, jobs: those(jobs, |job| sees(&job.id)) }
+            Reply::JobScanAll { cursor: *cursor, jobs: filtered(jobs, |job| may_see(&job.id)) }
         }
-        Reply::Schedules(all) => Reply::Schedules(those(all, |one| sees_schedule(user, one))),
-        Reply::Ends(ends) => Reply::Ends(ends.iter().map(|(id, end)| (*id, end_for(user, end))).collect()),
+        Reply::Schedules(all) => Reply::Schedules(filtered(all, |one| sees_schedule(user, one))),
+        Reply::Ends(ends) => {
+            Reply::Ends(ends.iter().map(|(id, end)| (*id, visible_end(user, end))).collect())
+        }
         _ => return None,
     })
 }
@@ -90,20 +95,21 @@ pub(in crate::net) fn sees_schedule(user: &User, details: &ScheduleDetails) -> b
     user.may_read(&details.name) && user.may_read(details.schedule.queue())
 }
 
-fn those<T: Clone>(all: &[T], keeps: impl Fn(&T) -> bool) -> Vec<T> {
+fn filtered<T: Clone>(all: &[T], keeps: impl Fn(&T) -> bool) -> Vec<T> {
     all.iter().filter(|one| keeps(one)).cloned().collect()
 }
 
-/// What WAITJOB tells a user. The trace may have come from another node since the request was judged.
-fn end_for(user: &User, end: &JobEnd) -> JobEnd {
-    let JobEnd::Ended(trace) = end else { return end.clone() };
-    match trace.get(ENDED_IN) {
+/// Filters one WAITJOB outcome. This is checked again in the reply because the completion record may have arrived
+/// from another node after the request was authorized.
+fn visible_end(user: &User, end: &JobEnd) -> JobEnd {
+    let JobEnd::Ended(record) = end else { return end.clone() };
+    match record.get(ENDED_IN) {
         Some(queue) if user.may_read(queue) => end.clone(),
         Some(_) => JobEnd::Unknown,
-        // It may be the user's own job, which has left no trace.
+        // The queue is not recorded, so the job may be the user's own. Reveal only why it ended.
         None => {
             let mut reason = Extras::NONE;
-            reason.set(ENDED, trace.get(ENDED).unwrap_or_default());
+            reason.set(ENDED, record.get(ENDED).unwrap_or_default());
             JobEnd::Ended(reason)
         }
     }

@@ -13,16 +13,17 @@ use crate::resp::Protocol;
 use crate::types::limits::is_client_name;
 use crate::types::{Args, Millis};
 
-/// The user of those who name none.
-const USER: &[u8] = b"default";
+/// The user name for a login that gives none.
+const DEFAULT_USER: &[u8] = b"default";
 const WRONG_PASS: &str = "WRONGPASS invalid username-password pair or user is disabled.";
-const CROWDED: &str = "ERR max number of clients reached for this tenant (tenant-max-connections of QCONF)";
+const TENANT_FULL: &str =
+    "ERR max number of clients reached for this tenant (tenant-max-connections of QCONF)";
 
-/// How long a client waits for the answer to a wrong password. Nothing else of it runs meanwhile, so one connection
-/// makes four guesses in a second, however many it sends.
-const WRONG_PASSWORD: Millis = Millis(250);
+/// The delay before a failed login is answered. The connection is blocked meanwhile, which limits it to four
+/// guesses per second even with pipelining.
+const FAILED_LOGIN_DELAY: Millis = Millis(250);
 
-/// What HELLO was asked for, once everything about it is known to be right.
+/// The validated options of a HELLO command.
 #[derive(Debug, Default)]
 struct Handshake {
     user: Option<Verified>,
@@ -30,7 +31,7 @@ struct Handshake {
 }
 
 impl Security {
-    /// AUTH password, or AUTH user password. A login `is_provisional` while the users may be out of date.
+    /// Runs `AUTH [user] password`. `is_provisional` is set while the users may be out of date.
     pub(in crate::net) fn auth(
         &mut self,
         slot: u32,
@@ -46,13 +47,13 @@ impl Security {
             _ => return connections.refuse(slot, &CommandError::WrongArity("auth").text()),
         };
         let expected = config.requirepass.bytes();
-        let name = user.unwrap_or(USER);
+        let name = user.unwrap_or(DEFAULT_USER);
         match self.users.verify(name, password, expected) {
             Some(Verified::Anybody) if user.is_none() => {
                 connections.refuse(slot, b"ERR Client sent AUTH, but no password is set");
             }
             Some(verified) if is_tenant_full(slot, &verified, connections, engine) => {
-                self.refuse_slowly(slot, CROWDED.as_bytes().into(), connections)
+                self.refuse_after_delay(slot, TENANT_FULL.as_bytes().into(), connections)
             }
             // Libraries send a user and a password whenever the application has them.
             Some(verified) => {
@@ -62,18 +63,18 @@ impl Security {
             None if !self.checks_permissions => connections.refuse(slot, WRONG_PASS.as_bytes()),
             None => {
                 self.log_failed_login(slot, b"AUTH", name, connections);
-                if name != USER {
+                if name != DEFAULT_USER {
                     return self.refuse_password(slot, WRONG_PASS, connections, is_provisional);
                 }
-                // A connection that had authenticated loses it.
+                // A failed login as the default user also ends the connection's earlier login.
                 connections.acting(slot).set_user(None);
                 self.refuse_password(slot, "ERR invalid password", connections, is_provisional);
             }
         }
     }
 
-    /// HELLO with a protocol version: the handshake of Redis clients. Nothing changes unless
-    /// everything about it is right.
+    /// Runs HELLO with a protocol version, the handshake of Redis clients. The connection changes only if all
+    /// options are valid.
     pub(in crate::net) fn handshake(
         &mut self,
         slot: u32,
@@ -93,7 +94,7 @@ impl Security {
         };
         match self.read_handshake(slot, args, connections, config) {
             Ok(Handshake { user: Some(user), .. }) if is_tenant_full(slot, &user, connections, engine) => {
-                self.refuse_slowly(slot, CROWDED.as_bytes().into(), connections);
+                self.refuse_after_delay(slot, TENANT_FULL.as_bytes().into(), connections);
             }
             Ok(handshake) => {
                 if let Some(verified) = handshake.user {
@@ -151,7 +152,8 @@ impl Security {
         self.log_denial(connections.acting(slot), "auth", command.to_vec(), user.to_vec(), now);
     }
 
-    /// Refuses a wrong password, after a while. While the users may be out of date, the client is told to try again.
+    /// Refuses a wrong password after a delay. While the users may be out of date, the error is LOADING, so that
+    /// the client retries.
     fn refuse_password(
         &mut self,
         slot: u32,
@@ -160,18 +162,18 @@ impl Security {
         is_provisional: bool,
     ) {
         if is_provisional {
-            return self.refuse_slowly(slot, CommandError::Loading.text(), connections);
+            return self.refuse_after_delay(slot, CommandError::Loading.text(), connections);
         }
-        self.refuse_slowly(slot, text.as_bytes().into(), connections);
+        self.refuse_after_delay(slot, text.as_bytes().into(), connections);
         if let Some(unsaid) = self.log.due(Said::WrongPassword, connections.now()) {
             tracing::warn!(peer = %connections.acting(slot).peer(), unsaid, "A client gave a wrong password");
         }
     }
 
-    /// Refuses a login after a while, so that a client cannot keep the server busy with trying again.
-    fn refuse_slowly(&mut self, slot: u32, text: Cow<'static, [u8]>, connections: &mut Connections) {
+    /// Refuses a login after [`FAILED_LOGIN_DELAY`], so that retries cannot keep the server busy.
+    fn refuse_after_delay(&mut self, slot: u32, text: Cow<'static, [u8]>, connections: &mut Connections) {
         let client = connections.acting(slot).block();
-        self.refusals.push_back((connections.now() + WRONG_PASSWORD, client, text));
+        self.refusals.push_back((connections.now() + FAILED_LOGIN_DELAY, client, text));
     }
 
     /// Answers the failed logins that have waited long enough.
@@ -186,17 +188,17 @@ impl Security {
 fn log_in(client: &mut Client, verified: Verified, is_provisional: bool) {
     client.set_login_provisional(is_provisional);
     client.set_user(match verified {
-        // Nothing was proved: a password that is set later must still be given.
+        // No password was checked, so a password that is set later must still be given.
         Verified::Anybody => None,
         Verified::User(user) => Some(user),
     });
 }
 
-/// Whether a tenant of this user has all the connections that it may have, without this one.
+/// Whether any tenant of this user has reached its connection limit, not counting the connection in `slot`.
 fn is_tenant_full(slot: u32, verified: &Verified, connections: &Connections, engine: &Engine) -> bool {
     let Verified::User(user) = verified else { return false };
-    engine.connection_limits().filter(|(tenant, _)| user.belongs_to(tenant)).any(|(tenant, most)| {
-        connections.other_users(slot).filter(|user| user.belongs_to(tenant)).count() >= most as usize
+    engine.connection_limits().filter(|(tenant, _)| user.belongs_to(tenant)).any(|(tenant, limit)| {
+        connections.other_users(slot).filter(|user| user.belongs_to(tenant)).count() >= limit as usize
     })
 }
 

@@ -1,7 +1,7 @@
-//! Commands in which a restricted user names jobs at a node without a replica.
+//! Looks up the queues of jobs that a restricted user names on a node that has no replica of them.
 //!
-//! Rights are per queue, and a job ID does not tell its queue. So the command waits while the engine asks the other nodes, and
-//! then runs for the jobs that the user has a right to.
+//! Permissions are per queue, and a job ID does not contain its queue. So the command waits while the engine asks
+//! the other nodes, and then runs for the jobs that the user has permission for.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -25,18 +25,19 @@ pub(in crate::net) struct HeldCommand {
     pub(in crate::net) may_wait: bool,
 }
 
-/// All commands that wait.
+/// The commands that wait for a lookup, and the lookup results.
 #[derive(Debug, Default)]
 pub(in crate::net) struct Lookups {
     held: BTreeMap<ClientId, HeldCommand>,
-    /// The engine's replies. A command cannot run while the effects of a step are being performed.
+    /// The engine's replies. They are queued because a command cannot run while the effects of a step are being
+    /// performed.
     answered: VecDeque<(ClientId, FoundQueues)>,
     /// What was found for the command that is running.
     findings: FoundQueues,
 }
 
 impl Lookups {
-    /// The queue of a job that the running command names.
+    /// Returns the queue of a job that the running command names, from local state or from the lookup.
     pub(super) fn queue_of<'a>(&'a self, id: &JobId, engine: &'a Engine) -> Option<&'a [u8]> {
         engine.queue_of(id).or_else(|| self.findings.queues.get(id).map(Vec::as_slice))
     }
@@ -57,7 +58,8 @@ impl Lookups {
 }
 
 impl Security {
-    /// Blocks the client if its command cannot be checked without other nodes. Returns what the engine must be asked then.
+    /// Blocks the client if its command cannot be authorized without asking other nodes, and returns the lookup
+    /// request for the engine.
     #[cold]
     #[inline(never)]
     pub(in crate::net) fn begin_lookup(
@@ -87,13 +89,14 @@ impl Security {
         Some(Input::Request { client, request: Request::FindQueues(unknown) })
     }
 
-    /// The engine has replied to a lookup.
+    /// Queues the engine's reply to a lookup.
     #[cold]
     pub(in crate::net) fn queues_found(&mut self, client: ClientId, found: &FoundQueues) {
         self.lookups.answered.push_back((client, found.clone()));
     }
 
-    /// The next command that can run. Permissions are checked with what was found for it, until [`Security::end_lookup`].
+    /// Takes the next command whose lookup has finished. Permission checks use its results until
+    /// [`Security::end_lookup`].
     pub(in crate::net) fn next_looked_up(&mut self, connections: &Connections) -> Option<HeldCommand> {
         while let Some((client, found)) = self.lookups.answered.pop_front() {
             if let Some(command) = self.lookups.held.remove(&client)
@@ -106,7 +109,8 @@ impl Security {
         None
     }
 
-    /// The command has run. Its outcomes get the names of their queues.
+    /// Clears the lookup results after the command has run, and stores the queue names in the jobs' completion
+    /// records.
     pub(in crate::net) fn end_lookup(&mut self, engine: &mut Engine) {
         for (id, queue) in std::mem::take(&mut self.lookups.findings).queues {
             engine.set_queue_of_outcome(id, &queue);

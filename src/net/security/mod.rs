@@ -1,4 +1,4 @@
-//! Who may do what: users, permissions, logins, the audit log and certificates.
+//! Authentication and authorization: users, permissions, logins, the audit log and certificates.
 //!
 //! * `login.rs`: AUTH and HELLO;
 //! * `permissions.rs`, `filter.rs` and `lookups.rs`: the requests and replies of restricted users;
@@ -42,12 +42,12 @@ pub(super) use permissions::{Authorized, Denial, HttpDenial, Standing};
 pub(super) use redaction::with_shown_args;
 pub(super) use saving::SaveStep;
 
-/// The owner of the users and of everything that checks them.
+/// Owns the users, the permission checks, the audit log and the certificates.
 pub(in crate::net) struct Security {
-    /// The commands by the names that `rename-command` has left them.
+    /// The command table, after `rename-command` has been applied.
     commands: CommandTable,
     users: Users,
-    /// Which of the engine's versions of the users these are.
+    /// The engine's version number of the users that `users` reflects.
     users_version: u64,
     /// Whether there is a password or a user, so that permissions are checked at all.
     checks_permissions: bool,
@@ -56,17 +56,18 @@ pub(in crate::net) struct Security {
     /// Whether `aclfile` defined no user when it was last read.
     has_empty_file: bool,
     saving: Saving,
-    /// Failed logins that are not answered yet. All wait equally long, so the first is due first.
+    /// The failed logins that wait for their delayed error. All have the same delay, so the queue is sorted by due
+    /// time.
     refusals: VecDeque<(UnixMillis, ClientId, Cow<'static, [u8]>)>,
     lookups: Lookups,
-    /// Where `audit-log` goes.
+    /// The open `audit-log` file.
     audit: Option<File>,
     certificates: Certificates,
     log: LogLimit,
 }
 
 impl Security {
-    /// [`Security::adopt_users`] must follow before a client is served.
+    /// Creates the state without users. [`Security::adopt_users`] must follow before a client is served.
     pub(in crate::net) fn new(commands: CommandTable, acceptor: Option<Rc<Acceptor>>) -> Security {
         Security {
             commands,
@@ -84,7 +85,8 @@ impl Security {
         }
     }
 
-    /// Follows a change of the users or of `requirepass`.
+    /// Recomputes whether logins are required and remote clients are allowed. Call this when the users or
+    /// `requirepass` change.
     pub(in crate::net) fn configure(&mut self, config: &Configuration, connections: &mut Connections) {
         let password = config.requirepass.bytes();
         self.checks_permissions = self.users.are_told() || password.is_some();
@@ -93,7 +95,7 @@ impl Security {
         connections.set_local_only(self.is_local_only(config));
     }
 
-    /// Whether protected mode holds whatever `bind` says: the operator has asked for users, and there are none yet.
+    /// Whether protected mode applies regardless of `bind`: an `aclfile` is configured, but there are no users yet.
     pub(in crate::net) fn is_local_only(&self, config: &Configuration) -> bool {
         self.has_empty_file && !self.checks_permissions && config.protected_mode
     }

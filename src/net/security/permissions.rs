@@ -1,5 +1,7 @@
-//! What connections may do whose users may not do everything. Nobody else comes here: whoever may do everything, or must only give
-//! the one password, is let through by the one check in front of each command.
+//! Checks the commands and requests of restricted users against their ACL permissions.
+//!
+//! Unrestricted clients, including those that only gave `requirepass`, skip all of this after one check per
+//! command: [`Security::is_restricted`].
 
 use std::sync::Arc;
 
@@ -16,37 +18,40 @@ use crate::types::{Args, JobId, Span, UnixMillis};
 
 const SHARE_IS_FULL: &str = "ERR This user's share of the space for policies, bindings and schedules is full";
 
-/// Outcomes record shorter queue names only, and no quota would count the others. This leaves room for `.dead` and `.check`.
+/// The longest queue name that a restricted user may write to. Completion records store names only up to
+/// `MAX_ENDED_IN` bytes, so longer ones would escape the quotas. The margin leaves space for the suffixes `.dead`
+/// and `.check`.
 const MAX_QUEUE_NAME: usize = MAX_ENDED_IN - 96;
 const NAME_IS_TOO_LONG: &str = "ERR This user can write to queues with names of up to 4000 bytes";
 
-/// What becomes of a command of a connection that may not do everything.
+/// The result of a successful [`Security::check_command`].
 pub(in crate::net) enum Standing {
-    /// It may do everything after all.
+    /// The user turns out to have all permissions.
     Unrestricted,
-    /// It may run this command, and the engine must be asked for no more than its queues.
+    /// The user may run the command, but its request must still be checked against the user's queues.
     Restricted,
 }
 
 /// A request that its user may make.
 pub(in crate::net) struct Authorized<'a> {
     pub(in crate::net) request: Request<'a>,
-    /// If it lists rows of all queues: the right that a row needs, for [`Security::filter_reply`].
+    /// If the request lists rows of all queues, the permission needed to see a row. Used by
+    /// [`Security::filter_reply`].
     pub(in crate::net) listing: Option<Right>,
 }
 
 /// Why a request does not reach the engine.
 pub(in crate::net) enum Denial {
-    /// The error that answers it.
+    /// The request is refused with this error.
     Error(Vec<u8>),
-    /// It has a fencing token for a job that no node has. The engine would forward it unchecked.
+    /// The request has a fencing token for a job that no node has. The engine would forward it unchecked.
     UnknownJob(JobId),
 }
 
 /// An HTTP request that was answered with 401 or 403.
 pub(in crate::net) struct HttpDenial {
     pub(in crate::net) status: u16,
-    /// Without the parts that may be arguments.
+    /// The request path, without the segments that may be arguments.
     pub(in crate::net) path: String,
     pub(in crate::net) user: Vec<u8>,
     pub(in crate::net) peer: String,
@@ -59,12 +64,12 @@ impl From<Vec<u8>> for Denial {
 }
 
 impl Security {
-    /// Who is at the other end, if that is known: a user that has logged in, or the default user if it has no password.
+    /// Returns the client's user: the one who has logged in, or else the default user if that needs no password.
     pub(super) fn user_of<'a>(&'a self, client: &'a Client) -> Option<&'a Arc<User>> {
         client.user().or_else(|| self.is_open.then(|| self.users.default_user()))
     }
 
-    /// Judges a command, as far as its name and its words tell.
+    /// Checks a command by its name and arguments, before it is parsed into a request.
     #[cold]
     #[inline(never)]
     pub(in crate::net) fn check_command(
@@ -76,7 +81,8 @@ impl Security {
     ) -> Result<Standing, CommandError> {
         let Some(user) = self.user_of(client).map(Arc::clone) else { return Err(CommandError::NoAuth) };
         if user.is_unrestricted() {
-            // A connection that has proved nothing is judged anew when the default user changes.
+            // Skip further checks. If the client has not logged in, it is checked again when the default user
+            // changes.
             client.set_unrestricted();
             return Ok(Standing::Unrestricted);
         }
@@ -84,18 +90,19 @@ impl Security {
         may.map(|()| Standing::Restricted).map_err(|denied| self.deny_request(client, &user, denied, now))
     }
 
-    /// Whether the commands of a client are checked. This is all that an unrestricted client pays.
+    /// Whether a client's commands must be checked. This test is the only cost of ACLs for an unrestricted client.
     #[inline]
     pub(in crate::net) fn is_restricted(&self, client: &Client) -> bool {
         self.checks_permissions && !client.is_unrestricted()
     }
 
-    /// Checks a request against the queues of its user, and returns what the engine may hear of it.
+    /// Checks a request against the user's queue permissions, and returns it reduced to what the engine may run.
+    /// `spans` provides the storage for a filtered list of job IDs.
     pub(in crate::net) fn authorize<'a>(
         &mut self,
         client: &Client,
         mut request: Request<'a>,
-        room: &'a mut Vec<Span>,
+        spans: &'a mut Vec<Span>,
         engine: &Engine,
         now: UnixMillis,
     ) -> Result<Authorized<'a>, Denial> {
@@ -105,11 +112,11 @@ impl Security {
         let listing = filter::listing(&request);
         let user =
             self.user_of(client).map(Arc::clone).ok_or_else(|| CommandError::NoAuth.text().to_vec())?;
-        // A denial would tell that the job exists.
+        // Treat forbidden jobs of other nodes as unknown, since a denial would reveal that they exist.
         acl::internal::needs(&request, &mut |need| {
             if let Need::Job(id, _) = need
                 && engine.queue_of(&id).is_none()
-                && self.judge_need(&user, &request, need, engine).is_err()
+                && self.check_need(&user, &request, need, engine).is_err()
             {
                 self.lookups.forget(&id);
             }
@@ -129,7 +136,7 @@ impl Security {
             return Err(Denial::UnknownJob(fenced.id));
         }
         let is_unknown = |id: &JobId| self.lookups.queue_of(id, engine).is_none();
-        let request = filter::without_unknown_jobs(request, is_unknown, room)
+        let request = filter::without_unknown_jobs(request, is_unknown, spans)
             .map_err(|why| refusal_text(why).into_owned())?;
         Ok(Authorized { request, listing })
     }
@@ -137,7 +144,8 @@ impl Security {
     /// Limits a permitted request where it can reach jobs or queues that it does not name.
     fn restrict(&self, request: &mut Request<'_>, user: &User, engine: &Engine) {
         match request {
-            // An outcome that does not tell its queue may be anybody's.
+            // A completion record without a queue name may belong to any user, so it needs read access to all
+            // queues.
             Request::Show { id, .. } => {
                 *id = id.filter(|id| user.may_read(engine.queue_of(id).unwrap_or(b"*")))
             }
@@ -161,7 +169,7 @@ impl Security {
         }
     }
 
-    /// Whether the user of a client may make a request. A denial is logged.
+    /// Checks that the client's user may make a request, including the limit on queue names. Logs ACL denials.
     fn check_request(
         &mut self,
         client: &Client,
@@ -171,10 +179,10 @@ impl Security {
     ) -> Result<(), Vec<u8>> {
         let user =
             self.user_of(client).map(Arc::clone).ok_or_else(|| CommandError::NoAuth.text().to_vec())?;
-        self.judge(&user, request, engine)
+        self.check_permissions(&user, request, engine)
             .map_err(|why| self.deny_request(client, &user, why, now).text().to_vec())?;
         let mut has_long_name = false;
-        // A task keeps the name of its queue.
+        // A background task stores the name of its queue, so the limit applies whichever permission it needs.
         let is_task =
             matches!(request, Request::Move { .. } | Request::Replay { .. } | Request::Order { .. });
         acl::internal::needs(request, &mut |need| {
@@ -189,8 +197,13 @@ impl Security {
         }
     }
 
-    /// Whether a user has all that a request needs.
-    pub(super) fn judge(&self, user: &User, request: &Request<'_>, engine: &Engine) -> Result<(), Denied> {
+    /// Checks that a user has every permission that a request needs.
+    pub(super) fn check_permissions(
+        &self,
+        user: &User,
+        request: &Request<'_>,
+        engine: &Engine,
+    ) -> Result<(), Denied> {
         if let Request::AddUnique(_) = request {
             // ACKJOB … THEN makes this request too.
             user.may_run_named("addjob")?;
@@ -198,11 +211,11 @@ impl Security {
         let mut outcome = Ok(());
         acl::internal::needs(request, &mut |need: Need<'_>| {
             if outcome.is_ok() {
-                outcome = self.judge_need(user, request, need, engine);
+                outcome = self.check_need(user, request, need, engine);
             }
         });
         outcome?;
-        // What the request needs beyond that in the present state of the node.
+        // Some requests need further permissions that depend on the node's current state.
         match request {
             Request::Cron(cron) => acl::schedule_of(cron)
                 .and_then(|(name, right)| Some((engine.policies().queue_of_schedule(name)?, right)))
@@ -216,7 +229,7 @@ impl Security {
         }
     }
 
-    fn judge_need(
+    fn check_need(
         &self,
         user: &User,
         request: &Request<'_>,
@@ -224,11 +237,12 @@ impl Security {
         engine: &Engine,
     ) -> Result<(), Denied> {
         let queue_of = |id: &JobId| self.lookups.queue_of(id, engine).map(Into::into);
-        user.may(need, queue_of).or_else(|denied| self.reconsider(user, request, need, denied, engine))
+        user.may(need, queue_of)
+            .or_else(|denied| self.allow_weaker_permission(user, request, need, denied, engine))
     }
 
-    /// Grants a need that was denied if the state of the node shows that a smaller right is enough.
-    fn reconsider(
+    /// Overrides a denial if the node's state shows that a weaker permission is enough.
+    fn allow_weaker_permission(
         &self,
         user: &User,
         request: &Request<'_>,
@@ -238,14 +252,15 @@ impl Security {
     ) -> Result<(), Denied> {
         let may_write = |queue: &[u8]| user.may(Need::Queue(queue, Right::Write), |_| None).is_ok();
         let is_enough = match (request, need) {
-            // Committing a prepared job completes adding it.
-            // Without a replica, ENQUEUE can do nothing else.
+            // Committing a prepared job only completes adding it, so write access is enough. On a node without a
+            // replica, committing is all that ENQUEUE can do.
             (Request::Enqueue { .. }, Need::Job(id, _)) => {
                 self.lookups.queue_of(&id, engine).is_some_and(may_write)
                     && engine.job(&id).is_none_or(|job| job.extras.get(PREPARED).is_some())
             }
-            // Dead letters go back to the queues that send theirs to this one. The engine checks each letter too, since
-            // policies change, and letters can be moved.
+            // Dead letters return to the queues that use `from` as their dead-letter queue, so write access to
+            // those is enough. The engine also checks each dead letter, since policies change and dead letters can
+            // be moved.
             (Request::Move { from, .. }, Need::AllQueues) => {
                 let mut senders = engine.stored().rows().filter(|row| {
                     *row.field == *PolicyField::DeadQueue.name().as_bytes() && row.value == Some(from)
@@ -302,9 +317,11 @@ impl Security {
         });
     }
 
-    /// Users or the password have changed: all connections are judged anew. Those of users that are gone end. So do those
-    /// that have lost a right while they wait, watch or hold commands that were judged by the old rights. Returns the
-    /// requests that they withdraw.
+    /// Re-evaluates all connections after the users or the password have changed.
+    ///
+    /// Closes a connection if its user was removed, if its provisional login is outdated, or if it has lost a
+    /// permission while it is blocked, monitoring or in a transaction. Returns the pending requests of those
+    /// connections, which the engine must cancel.
     #[must_use]
     pub(in crate::net) fn recheck_connections(
         &mut self,
@@ -313,21 +330,21 @@ impl Security {
         connections: &mut Connections,
     ) -> Vec<ClientId> {
         self.configure(config, connections);
-        let anybody = self.is_open.then(|| Arc::clone(self.users.default_user()));
+        let default_user = self.is_open.then(|| Arc::clone(self.users.default_user()));
         let mut withdrawn = Vec::new();
         for slot in connections.slots() {
             let client = connections.acting(slot);
             let earlier = client.user().cloned();
-            let now = earlier.as_ref().map_or(anybody.as_ref(), |user| self.users.get(user.name()));
+            let now = earlier.as_ref().map_or(default_user.as_ref(), |user| self.users.get(user.name()));
             let has_lost =
                 now.is_none_or(|now| !now.has_kept_rights_of(earlier.as_ref().unwrap_or(earlier_default)));
-            let is_midway = client.relies_on_earlier_checks();
+            let relies_on_old_rights = client.relies_on_earlier_checks();
             let is_outdated = |earlier| now.is_some_and(|now| !Arc::ptr_eq(now, earlier));
             let is_gone = earlier.as_ref().is_some_and(|earlier| {
                 now.is_none() || client.is_login_provisional() && is_outdated(earlier)
             });
             client.set_user(earlier.and(now.cloned()));
-            if is_gone || (has_lost && is_midway) {
+            if is_gone || (has_lost && relies_on_old_rights) {
                 withdrawn.extend(connections.revoke(slot));
             }
         }
@@ -352,7 +369,7 @@ impl Security {
             .map_or(Ok(()), |request| self.check_request(client, &request, engine, now))
     }
 
-    /// A reply with only what the user may see; `None` if it may see all of it.
+    /// Returns a copy of the reply with only what the user may see, or `None` if it needs no filtering.
     #[cold]
     pub(in crate::net) fn filter_reply(
         &self,
@@ -363,7 +380,7 @@ impl Security {
     ) -> Option<Reply> {
         let user = user.unwrap_or(self.users.default_user());
         match (reply, listing) {
-            (Reply::Words(rows), Some(right)) => Some(filter::narrowed_rows(rows, user, right)),
+            (Reply::Words(rows), Some(right)) => Some(filter::visible_rows(rows, user, right)),
             _ => filter::narrowed(reply, user, engine),
         }
     }

@@ -22,7 +22,8 @@ pub(in crate::net) fn with_shown_args<T>(
     show(&Args::new(&spans, &[], &mut words))
 }
 
-/// The words of a CONFIG SET, hidden from the first unknown parameter on. `None` if it has none.
+/// Returns the arguments of a CONFIG SET, redacted from the first unknown parameter on. Returns `None` if all
+/// parameters are known.
 #[cold]
 fn without_unknown_values(args: &Args<'_>) -> Option<Vec<Vec<u8>>> {
     args.get(1).filter(|word| word.eq_ignore_ascii_case(b"set"))?;

@@ -1,10 +1,11 @@
 //! ACL SAVE, without stalling the event loop.
 //!
-//! A thread formats and writes a snapshot of the users. The node table then records what the file holds, a piece per iteration,
-//! so that the next start can tell edited lines from saved ones. The clients are answered after that.
+//! A thread formats and writes a snapshot of the users. The node table then records what the file holds, one batch
+//! per event-loop iteration, so that the next start can distinguish edited lines from saved ones. The clients are
+//! answered after that.
 //!
-//! Until that record is stored, a copy of the snapshot lies beside the node table. A start after a crash reads it, or it would
-//! take the saved lines for edits, and undo the changes that came after the snapshot.
+//! Until that record is stored, a copy of the snapshot is kept next to the node table. A start after a crash reads
+//! the copy. Without it, the saved lines would count as edits, and would undo the changes made after the snapshot.
 
 use std::ops::Bound;
 use std::path::PathBuf;
@@ -24,15 +25,15 @@ use crate::net::durable;
 use crate::net::process::os_text;
 
 /// How many users one iteration compares with the record of the file.
-const PIECE: usize = 500;
+const BATCH_SIZE: usize = 500;
 
-/// The save that is under way, and the next one.
+/// The save in progress, and the clients that wait for the next one.
 #[derive(Default)]
 pub(super) struct Saving {
     stage: Stage,
-    /// Who waits for it.
+    /// The clients that wait for the save in progress.
     clients: Vec<ClientId>,
-    /// Who has asked after its snapshot was taken.
+    /// The clients that sent ACL SAVE after the current snapshot was taken.
     next_clients: Vec<ClientId>,
     writer: Option<JoinHandle<()>>,
 }
@@ -42,18 +43,18 @@ enum Stage {
     #[default]
     Idle,
     Writing(Receiver<Result<UserRules, String>>),
-    /// Looks for recorded users that the file lacks, behind this one.
+    /// Removes the users that the file no longer has from the record, continuing after the name `after`.
     Removing {
         saved: UserRules,
         after: Option<Box<[u8]>>,
     },
-    /// Records the users that are left.
+    /// Records the saved users. Holds those that remain to be recorded.
     Recording(UserRules),
 }
 
 /// What the server must do for a save.
 pub(in crate::net) enum SaveStep {
-    /// Tell the engine what the file holds of these users.
+    /// Pass the file's new contents for these users to the engine.
     Record(Vec<ChangedUser>),
     /// Answer these clients.
     Answer(Vec<ClientId>, Result<(), String>),
@@ -73,7 +74,7 @@ impl Saving {
         }
     }
 
-    /// Waits until the file is whole: it may be written in place.
+    /// Waits for the writer thread. The file may be written in place, so it can be incomplete until then.
     pub(super) fn wait_for_file(&mut self) {
         // A panic in any thread ends the process.
         _ = self.writer.take().map(JoinHandle::join);
@@ -93,7 +94,8 @@ impl Saving {
                 durable::make_private(path);
                 durable::update(path, text.as_bytes())
             };
-            // A full data directory must not keep users from being saved elsewhere. The client hears that the table is not.
+            // A full data directory must not prevent saving the users elsewhere. The client still gets an error if
+            // the node table cannot be saved.
             if let Err(error) = write(&copy) {
                 tracing::debug!(%error, path = %copy.display(), "the saved users have no copy");
             }
@@ -124,10 +126,11 @@ impl Drop for Saving {
 }
 
 impl Security {
-    /// The node table has stored what the file holds.
+    /// Removes the snapshot copy unless a save is in progress. Call this once the node table has stored what the
+    /// file holds.
     pub(in crate::net) fn remove_copy_of_saved_users(&self, config: &Configuration) {
         if matches!(self.saving.stage, Stage::Idle) {
-            // Most starts find none.
+            // Usually there is no copy.
             _ = std::fs::remove_file(copy_path(config));
         }
     }
@@ -160,10 +163,10 @@ impl Security {
             Stage::Removing { saved, after } => {
                 let from = after.as_deref().map_or(Bound::Unbounded, Bound::Excluded);
                 let recorded = engine.stored().users_in_file().range::<[u8], _>((from, Bound::Unbounded));
-                let names: Vec<&[u8]> = recorded.take(PIECE).map(|(name, _)| &**name).collect();
+                let names: Vec<&[u8]> = recorded.take(BATCH_SIZE).map(|(name, _)| &**name).collect();
                 let gone = names.iter().filter(|name| !saved.contains_key(**name));
                 let gone = gone.map(|name| ((*name).into(), None)).collect();
-                match names.get(PIECE - 1) {
+                match names.get(BATCH_SIZE - 1) {
                     Some(last) => *after = Some((*last).into()),
                     None => saving.stage = Stage::Recording(std::mem::take(saved)),
                 }
@@ -172,8 +175,8 @@ impl Security {
             Stage::Recording(saved) if saved.is_empty() => Some(saving.finish(Ok(()))),
             Stage::Recording(saved) => {
                 let recorded = engine.stored().users_in_file();
-                let piece = std::iter::from_fn(|| saved.pop_first()).take(PIECE);
-                let changed = piece.filter(|(name, rules)| recorded.get(name) != Some(rules));
+                let batch = std::iter::from_fn(|| saved.pop_first()).take(BATCH_SIZE);
+                let changed = batch.filter(|(name, rules)| recorded.get(name) != Some(rules));
                 Some(SaveStep::Record(changed.map(|(name, rules)| (name, Some(rules))).collect()))
             }
         }
@@ -186,9 +189,9 @@ fn copy_path(config: &Configuration) -> PathBuf {
     path.into()
 }
 
-/// The users of a save that the last run has not finished.
+/// Returns the users of a save that the previous run did not finish.
 pub(super) fn interrupted_save(config: &Configuration) -> Option<UserRules> {
-    // It is created empty, and a snapshot has at least the default user.
+    // An empty copy is an unwritten one: a snapshot has at least the default user.
     let text = std::fs::read(copy_path(config)).ok().filter(|text| !text.is_empty())?;
     let mut users = Users::default();
     users.load(&text).ok()?;

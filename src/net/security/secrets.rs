@@ -1,7 +1,8 @@
-//! Where secrets come from beside the configuration, and where they must not go: lists of processes and core dumps.
+//! Loads secrets from the environment and from files, and guards against leaking them through the process list or
+//! core dumps.
 //!
-//! A file that is named for a secret wins over the environment, and the environment over the configuration. CONFIG REWRITE
-//! writes neither of the two.
+//! A secret file takes precedence over the environment, and the environment over the configuration. CONFIG REWRITE
+//! writes neither of the first two.
 
 use std::os::unix::ffi::OsStrExt as _;
 
@@ -12,14 +13,15 @@ use crate::config::{Configuration, Setting, SettingSet};
 use crate::net::process::os_text;
 use crate::types::text::{self, TextError};
 
-/// The secrets, the variables that may hold them, and what they must be like.
+/// Each secret parameter, with its environment variable and a description of valid values.
 const SECRETS: [(Setting, &str, &str); 2] = [
     (Setting::RequirePass, "DISQUE_REQUIREPASS", PASSWORD),
     (Setting::ClusterSecret, "DISQUE_CLUSTER_SECRET", "one or two secrets of 16 to 512 characters"),
 ];
 const PASSWORD: &str = "a password of 1 to 512 bytes";
 
-/// Takes the secrets of the environment and of `requirepass-file`, and keeps them out of core dumps.
+/// Loads the secrets from the environment and from `requirepass-file`, and disables core dumps unless they are
+/// configured.
 pub(in crate::net) fn take(config: &mut Configuration) -> Result<(), String> {
     if !config.core_dumps {
         forbid_core_dumps();
@@ -51,12 +53,13 @@ fn is_on_command_line(parameter: Setting) -> bool {
     })
 }
 
-/// False if the value is none. An empty one is a secret that did not arrive, and must not open the server.
+/// Sets a secret. Returns false if the value is invalid or empty: an empty value usually means that the secret was
+/// not delivered, and must not leave the server open.
 fn set(config: &mut Configuration, parameter: Setting, value: &[u8]) -> bool {
     !value.is_empty() && config.set(parameter.name().as_bytes(), value).is_ok()
 }
 
-/// Takes the password of `requirepass-file`, if that is set.
+/// Loads the password from `requirepass-file`, if that is set.
 pub(in crate::net) fn read_password(config: &mut Configuration) -> Result<(), String> {
     let Some(path) = config.requirepass_file.as_ref().map(|path| config.path_of(path)) else { return Ok(()) };
     let why = match std::fs::read(&path).and_then(|bytes| Ok(password_in(&bytes)?)) {
@@ -79,10 +82,10 @@ pub(in crate::net) fn read_password(config: &mut Configuration) -> Result<(), St
     Err(format!("requirepass-file {}: {why}", path.display()))
 }
 
-/// The content of a password file, without surrounding line endings and trailing spaces.
+/// Returns the content of a password file, without leading blank lines and trailing whitespace.
 fn password_in(file: &[u8]) -> Result<Vec<u8>, TextError> {
     let decoded = text::decode(file)?;
-    // A CR among random bytes is no line ending.
+    // In binary content, a CR is data and not a line ending.
     if std::str::from_utf8(&decoded).is_err() {
         return Ok(decoded.trim_ascii_end().to_vec());
     }
@@ -124,6 +127,7 @@ fn forbid_core_dumps() {
     {
         tracing::debug!(%error, "cannot limit core dumps");
     }
-    // Linux ignores the limit if a program collects the dumps. This leaves all memory out of them; other systems lack the file.
+    // Linux ignores the limit if dumps are piped to a program, so also exclude all memory from them. Other systems
+    // lack this file.
     let _ = std::fs::write("/proc/self/coredump_filter", "0");
 }

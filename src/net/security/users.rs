@@ -1,7 +1,8 @@
-//! Where users come from and where changes go: commands, `aclfile`, the node table and the other nodes.
+//! Keeps the users in sync between ACL commands, `aclfile` and the engine.
 //!
-//! The engine holds the users that count and shares them. Every change goes there first, and [`Security`] then takes
-//! what the engine has, just as it does after a change on another node.
+//! The engine holds the authoritative users, stores them in the node table and replicates them. Every change goes
+//! to the engine first, and [`Security`] then adopts the engine's users, just as it does after a change on another
+//! node.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -16,8 +17,9 @@ use crate::net::connections::Connections;
 use crate::net::process::os_text;
 
 impl Security {
-    /// At the start: what somebody has edited in `aclfile` since this node last saw it. A line
-    /// that nobody has touched undoes no command, and neither does the file of a new node.
+    /// Returns the edits made to `aclfile` since this node last read or saved it. Used at startup.
+    ///
+    /// An unchanged line never undoes an ACL command, and neither does the file of a new node.
     pub(in crate::net) fn edits_of_aclfile(
         &mut self,
         engine: &Engine,
@@ -44,7 +46,7 @@ impl Security {
         }
     }
 
-    /// ACL SETUSER and DELUSER: `change` gets the users with these names.
+    /// Computes the change for ACL SETUSER or DELUSER, by applying `change` to a copy of the named users.
     pub(super) fn change_users<'a, T>(
         &self,
         names: impl Iterator<Item = &'a [u8]>,
@@ -56,7 +58,7 @@ impl Security {
         Ok((difference(&before, &users.rules()), result))
     }
 
-    /// ACL LOAD: the users of the file, and no others.
+    /// Computes the change for ACL LOAD, which replaces all users with those of the file.
     pub(super) fn load_users(&mut self, config: &Configuration) -> Result<UsersChange, String> {
         self.saving.wait_for_file();
         let (text, file) = read_users(config)?;
@@ -65,7 +67,8 @@ impl Security {
         Ok(UsersChange { file: Some(file), ..change })
     }
 
-    /// An empty file is more often a failed copy than a wish to remove the default user's password.
+    /// Refuses an empty `aclfile` that would remove the default user's password, since that is more likely a failed
+    /// copy than the intent. Records whether the file is empty.
     fn check_empty_file(
         &mut self,
         text: &[u8],
@@ -85,14 +88,14 @@ impl Security {
         Ok(())
     }
 
-    /// Whether the engine has other users by now.
+    /// Whether the engine's users have changed since they were last adopted.
     #[inline]
     pub(in crate::net) fn has_stale_users(&self, engine: &Engine) -> bool {
         self.users_version != engine.stored().users_version()
     }
 
-    /// Takes the users that the engine has. Returns the names of the changed ones, and the requests of connections that lose
-    /// their permissions.
+    /// Adopts the engine's users. Returns the names of the changed users, and the pending requests of the
+    /// connections that lose their permissions.
     #[cold]
     #[must_use]
     pub(in crate::net) fn adopt_users(
@@ -112,7 +115,7 @@ impl Security {
     }
 }
 
-/// The change that makes `new` of `old`.
+/// Returns the change that turns `old` into `new`.
 fn difference(old: &UserRules, new: &UserRules) -> UsersChange {
     let mut set = new.clone();
     set.retain(|name, rules| old.get(name) != Some(rules));
@@ -125,7 +128,7 @@ pub(super) fn aclfile(config: &Configuration) -> Result<PathBuf, String> {
     Ok(config.path_of(path))
 }
 
-/// The text of `aclfile`, and its users.
+/// Reads `aclfile`, and returns its text and its users.
 fn read_users(config: &Configuration) -> Result<(Vec<u8>, UserRules), String> {
     let path = aclfile(config)?;
     let text = std::fs::read(&path).map_err(|error| {

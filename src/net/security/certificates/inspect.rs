@@ -1,4 +1,5 @@
-//! What a certificate says about itself: when it is valid, and properties that TLS libraries refuse.
+//! Inspects the server's own certificate for its validity period and for properties that TLS libraries reject, so
+//! that errors can name the cause.
 
 use rustls::pki_types::CertificateDer;
 use x509_cert::certificate::{CertificateInner, Raw, Version};
@@ -13,7 +14,7 @@ const P256: ObjectIdentifier = ObjectIdentifier::new_unwrap("1.2.840.10045.3.1.7
 const P384: ObjectIdentifier = ObjectIdentifier::new_unwrap("1.3.132.0.34");
 const P521: ObjectIdentifier = ObjectIdentifier::new_unwrap("1.3.132.0.35");
 
-/// The keys that the cryptography provider signs with.
+/// Advice for error messages: the key types that the cryptography provider can sign with.
 pub(super) const SUPPORTED_KEYS: &str = "use ECDSA P-256 or P-384, Ed25519, or RSA of 2048 to 4096 bits";
 
 /// The chain of `tls-cert-file`.
@@ -33,7 +34,7 @@ impl Chain {
         }
     }
 
-    /// When the first of the certificates expires.
+    /// Returns the earliest expiry of the certificates.
     pub(super) fn expiry(&self) -> Option<UnixMillis> {
         self.certificates
             .iter()

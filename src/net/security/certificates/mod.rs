@@ -1,4 +1,4 @@
-//! What the parameters whose names begin with `tls-` come to: for clients, for HTTP and for links between nodes.
+//! Builds the TLS configurations for clients, HTTP and the cluster bus from the `tls-*` parameters.
 
 mod inspect;
 mod pem;
@@ -25,10 +25,10 @@ use crate::types::UnixMillis;
 use crate::types::tls_advice::CA_AS_OWN_CERTIFICATE;
 use inspect::{Chain, SUPPORTED_KEYS};
 
-/// The certificate that the server uses.
+/// The TLS state of the server: the certificate in use and the configurations built from it.
 #[derive(Default)]
 pub(in crate::net) struct Certificates {
-    /// What the TLS port shares with its connections, if it is open.
+    /// The state shared by the connections of the TLS port, if that is open.
     acceptor: Option<Rc<Acceptor>>,
     http: Option<HttpTls>,
     /// `None` while nothing uses TLS.
@@ -57,8 +57,8 @@ impl Certificates {
         Certificates { acceptor, ..Certificates::default() }
     }
 
-    /// Reads the node's certificate and key. An invalid certificate is accepted only at the start, so that the node can serve
-    /// its other ports, and if it is already in use.
+    /// Reads the node's certificate and key. A certificate that is expired or not yet valid is accepted in two
+    /// cases: at startup, so that the node can serve its other ports, and if it is already in use.
     fn read(&self, config: &Configuration) -> Result<(Identity, Loaded), String> {
         // Taken first, so that a change during the read is seen by the next check.
         let files = reload::fingerprint(config);
@@ -79,7 +79,7 @@ impl Certificates {
 }
 
 impl Security {
-    /// New connections and links use the files that this configuration names. If one cannot be used, nothing changes.
+    /// Loads the configured TLS files for new connections and links. If any file is unusable, nothing changes.
     pub(in crate::net) fn load_certificates(
         &mut self,
         config: &Configuration,
@@ -108,18 +108,18 @@ impl Security {
         Ok(())
     }
 
-    /// What new HTTP connections are encrypted with.
+    /// Returns the TLS configuration for new HTTP connections.
     pub(in crate::net) fn http_tls(&self) -> Option<HttpTls> {
         self.certificates.http.clone()
     }
 
-    /// When the certificate in use expires.
+    /// Returns when the certificate in use expires.
     pub(in crate::net) fn certificate_expiry(&self) -> Option<UnixMillis> {
         self.certificates.loaded.as_ref()?.expiry
     }
 }
 
-/// The time that peers check certificates against. The event loop's clock never goes back, so it may differ.
+/// Returns the wall clock time, against which peers check certificates. The event loop's clock may differ from it.
 fn wall_clock() -> UnixMillis {
     UnixMillis(SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |since| since.as_millis() as u64))
 }
@@ -129,14 +129,14 @@ fn about_certificate(config: &Configuration, text: &str) -> String {
     format!("tls-cert-file {}: {text}", path.display())
 }
 
-/// The cryptography: that of `ring`, since it builds with a C compiler alone and in seconds. Its keys are not agreed on in a way that
-/// a quantum computer could not undo one day; `aws-lc-rs` would do that, and takes minutes to build.
+/// Returns the cryptography provider. `ring` builds in seconds with only a C compiler, but has no post-quantum key
+/// exchange. `aws-lc-rs` has one, and takes minutes to build.
 #[expect(deprecated, reason = "the advice is against what is told above")]
 fn provider() -> Arc<CryptoProvider> {
     Arc::new(ring::default_provider())
 }
 
-/// How clients are served, or what is wrong with the parameters.
+/// Builds the TLS configuration for client connections from the configured files.
 pub(in crate::net) fn for_clients(
     config: &Configuration,
     auth: TlsAuthClients,
@@ -160,12 +160,13 @@ fn for_clients_as(
         verifier.build().map_err(|error| format!("tls-ca-cert-file: {error}"))?
     };
     let mut server = server_config(config, own, verifier)?;
-    // Clients that come back need no new signature.
+    // Session tickets let returning clients resume without a new signature.
     server.ticketer = ring::Ticketer::new().map_err(|error| error.to_string())?;
     Ok(Arc::new(server))
 }
 
-/// Health checks have no certificates, so the handshake demands none; all other requests do.
+/// Builds the TLS configuration for HTTP. Health checks have no client certificate, so the handshake never requires
+/// one. `needs_certificate` enforces it for all other requests.
 fn for_http(config: &Configuration, own: &Identity) -> Result<HttpTls, String> {
     let needs_certificate = config.tls_auth_clients == TlsAuthClients::Yes;
     let auth = if needs_certificate { TlsAuthClients::Optional } else { config.tls_auth_clients };
@@ -184,12 +185,12 @@ fn for_links(config: &Configuration, own: &Identity) -> Result<LinkTls, String> 
             .with_client_auth_cert(own.0.clone(), own.1.clone_key())
     });
     let mut opening = opening.map_err(|error| error.to_string())?;
-    // Links are few and live long: each one shows its certificates.
+    // Disable resumption so that every link presents its certificates. Links are few and long-lived.
     opening.resumption = rustls::client::Resumption::disabled();
     Ok(LinkTls { mode: config.tls_cluster, accepting: Arc::new(accepting), opening: Arc::new(opening) })
 }
 
-/// The certificates that this node shows, and its key.
+/// This node's certificate chain and private key.
 type Identity = (Vec<CertificateDer<'static>>, PrivateKeyDer<'static>);
 
 fn identity(config: &Configuration) -> Result<Identity, String> {

@@ -1,4 +1,4 @@
-//! Reading certificates and keys from PEM files, with errors that name the cause.
+//! Reads certificates and keys from PEM files, with errors that name the cause.
 
 use std::path::Path;
 

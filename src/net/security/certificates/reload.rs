@@ -22,9 +22,9 @@ pub(super) fn fingerprint(config: &Configuration) -> Fingerprint {
 }
 
 /// How often the log repeats that the certificate in use has expired.
-const REMINDER: Millis = Millis(3_600_000);
+const EXPIRY_LOG_INTERVAL: Millis = Millis(3_600_000);
 
-/// The state of polling.
+/// The state of polling the TLS files for changes.
 #[derive(Debug, Default)]
 pub(super) struct Watch {
     checked_at: UnixMillis,
@@ -34,7 +34,7 @@ pub(super) struct Watch {
 }
 
 impl Security {
-    /// When the TLS files are checked next; `None` if they are not watched.
+    /// Returns when the TLS files are next checked, or `None` if they are not watched.
     pub(in crate::net::security) fn next_certificate_check(
         &self,
         config: &Configuration,
@@ -44,7 +44,7 @@ impl Security {
             .then(|| self.certificates.watch.checked_at + interval)
     }
 
-    /// Reloads the TLS files if a check is due and they have changed. True if it has tried.
+    /// Reloads the TLS files if a check is due and they have changed. Returns true if a reload was attempted.
     pub(in crate::net) fn watch_certificates(
         &mut self,
         config: &Configuration,
@@ -70,7 +70,7 @@ impl Security {
             self.certificates.watch.failure = failure;
         }
         let has_expired = self.certificate_expiry().is_some_and(|expiry| expiry < super::wall_clock());
-        if has_expired && now.since(self.certificates.watch.reminded_at) >= REMINDER {
+        if has_expired && now.since(self.certificates.watch.reminded_at) >= EXPIRY_LOG_INTERVAL {
             self.certificates.watch.reminded_at = now;
             tracing::error!("the certificate in use has expired; renew tls-cert-file");
         }
