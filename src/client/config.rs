@@ -1,4 +1,4 @@
-//! Where to connect, and how long to try.
+//! The client's configuration: node addresses, credentials, TLS, timeouts and retries.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -10,12 +10,13 @@ use super::session::{Credentials, Protocol, Target, Trust};
 use super::topology::Topology;
 use super::url::{ServerUrl, without_secrets};
 
-/// Addresses, password and time-outs of a client.
+/// The addresses, password and timeouts of a client.
 ///
-/// From a text: URLs or `host:port`, with commas between them, such as `disque://:secret@a,b:7712`. A password counts
-/// for all nodes, since the others of a cluster become known by address only; the first one given is taken. A comma
-/// in a password is written `%2C`. With `disques://` connections are encrypted, those with all nodes.
-/// A node that is announced by IP address may present a certificate for the host name of any of these addresses.
+/// [`Config::new`] takes a comma-separated list of URLs or `host:port` pairs, such as `disque://:secret@a,b:7712`.
+/// The first password in the list is used for all nodes, since nodes that are discovered later have only an
+/// address. Write a comma in a password as `%2C`. If any URL uses `disques://`, the connections to all nodes use
+/// TLS. A node that is announced by IP address may present a certificate for the host name of any of these
+/// addresses.
 ///
 /// Clients made from clones of one `Config` share what they learn about the cluster, so only one of them has to wait
 /// for a node that does not answer.
@@ -36,7 +37,7 @@ pub struct Config {
 }
 
 impl Config {
-    /// The addresses of a text, with the default time-outs.
+    /// Parses a list of addresses, and uses the default timeouts.
     pub fn new(addresses: &str) -> Result<Config, Error> {
         let mut seeds = Vec::new();
         let (mut credentials, mut is_encrypted) = (None, false);
@@ -44,7 +45,7 @@ impl Config {
         for (at, part) in parts.iter().enumerate() {
             let url = if part.contains("://") { part.to_string() } else { format!("disque://{part}") };
             let url: ServerUrl = url.parse().map_err(|fault: super::url::UrlError| Error::BadAddress {
-                // All that stands before a later @ may be a password with a comma in it.
+                // Do not quote an entry that precedes an @: it may be part of a password that contains a comma.
                 address: match parts[at + 1..].iter().any(|later| later.contains('@')) {
                     true => format!("(entry {} of the list)", at + 1),
                     false => without_secrets(part).to_owned(),
@@ -70,42 +71,41 @@ impl Config {
         })
     }
 
-    /// Bounds each attempt to connect, and each step of the handshake. 3 s unless said otherwise.
+    /// Sets the timeout for each connection attempt and for each step of the handshake. The default is 3 s.
     #[must_use]
     pub fn connect_timeout(self, connect_timeout: Duration) -> Config {
         Config { connect_timeout, ..self }
     }
 
-    /// Bounds the wait for a reply, beyond the time that the command itself may take (the timeouts of GETJOB and
-    /// ADDJOB). 10 s unless said otherwise.
+    /// Sets how long to wait for a reply, in addition to the command's own timeout (that of GETJOB or ADDJOB). The
+    /// default is 10 s.
     #[must_use]
     pub fn reply_timeout(self, reply_timeout: Duration) -> Config {
         Config { reply_timeout, ..self }
     }
 
-    /// How often all known nodes are tried before giving up, with doubling pauses of 50 ms to 2 s between. 5 unless
-    /// said otherwise, at least 1.
+    /// Sets how many times all known nodes are tried before a call fails. The delay between rounds doubles from 50
+    /// ms to 2 s. The default is 5, and the minimum 1.
     #[must_use]
     pub fn rounds(self, rounds: u32) -> Config {
         Config { rounds: rounds.max(1), ..self }
     }
 
-    /// How old the knowledge about the cluster may become before the node is asked again, so that a client leaves a
-    /// node that is leaving. 10 s unless said otherwise.
+    /// Sets how often the client refreshes its list of nodes, which is how it notices that its node is leaving. The
+    /// default is 10 s.
     #[must_use]
     pub fn refresh(self, refresh: Duration) -> Config {
         Config { refresh, ..self }
     }
 
-    /// Encrypts connections, and believes servers that the authorities in this file vouch for (PEM), instead of those that
-    /// the system trusts.
+    /// Enables TLS, and trusts the certificate authorities in this PEM file instead of the system's.
     #[must_use]
     pub fn authorities(self, file: impl Into<PathBuf>) -> Config {
         let trust = Trust { authorities: Some(file.into()), ..self.tls.unwrap_or_default() };
         Config { tls: Some(trust), ..self }
     }
 
-    /// Encrypts connections, and shows servers that ask for it this certificate (PEM), with its key.
+    /// Enables TLS, and presents this client certificate to servers that ask for one. Both files are in PEM format.
     #[must_use]
     pub fn certificate(self, certificate: impl Into<PathBuf>, key: impl Into<PathBuf>) -> Config {
         let identity = Some((certificate.into(), key.into()));

@@ -1,7 +1,7 @@
 //! One blocking connection to a server, over TCP or a Unix socket.
 //!
-//! Knows bytes, requests and replies. What to say first, and what to do when the connection is lost, is the
-//! business of the session.
+//! This layer only encodes requests and decodes replies. The handshake and the handling of a lost connection are in
+//! `session.rs`.
 
 use std::fmt;
 use std::io::{self, Read, Write};
@@ -15,10 +15,10 @@ use super::session::Trust;
 use super::tls::TlsStream;
 use crate::resp::{self, Garbled, Reply};
 
-/// The port a server listens on unless told otherwise.
+/// The default port of a server.
 pub(crate) const DEFAULT_PORT: u16 = 7711;
 
-/// What one read asks for at least; more while a long reply arrives.
+/// The minimum size of one read. Reads grow while a long reply arrives.
 const READ_MIN: usize = 64 * 1024;
 
 /// Where a server listens.
@@ -46,7 +46,7 @@ pub(crate) enum Lost {
     Failed(io::Error),
     /// The reply did not come in time.
     TimedOut,
-    /// The other side does not speak the protocol.
+    /// The peer sent something that is not valid RESP.
     Garbled(Garbled),
 }
 
@@ -67,7 +67,7 @@ impl From<io::Error> for Lost {
     }
 }
 
-/// The words of an I/O error without its number.
+/// Returns the message of an I/O error without the `(os error N)` suffix.
 pub(crate) fn reason(error: &io::Error) -> String {
     let text = error.to_string();
     match text.find(" (os error ") {
@@ -76,7 +76,7 @@ pub(crate) fn reason(error: &io::Error) -> String {
     }
 }
 
-/// An open connection, and replies that were read from it ahead of time.
+/// An open connection, with the received bytes that have not been decoded yet.
 pub(crate) struct Connection {
     stream: Stream,
     buffer: Vec<u8>,
@@ -138,7 +138,7 @@ impl Connection {
         Ok(self.stream.write_all(&resp::encode_request(args))?)
     }
 
-    /// Waits for the next reply, as long as it takes. Pushes answer nothing and are passed over.
+    /// Waits for the next reply, without a timeout. Push messages are skipped.
     pub(crate) fn receive(&mut self) -> Result<Reply, Lost> {
         loop {
             match resp::decode_reply(&self.buffer).map_err(Lost::Garbled)? {
@@ -153,8 +153,8 @@ impl Connection {
         }
     }
 
-    /// Waits for the next reply until the deadline. A reply that is late makes the connection useless, since it would
-    /// answer the next request.
+    /// Waits for the next reply until the deadline. After a timeout, no further request may be sent, since the late
+    /// reply would be taken for its answer.
     pub(crate) fn receive_by(&mut self, deadline: Instant) -> Result<Reply, Lost> {
         loop {
             if let Some((reply, length)) = resp::decode_reply(&self.buffer).map_err(Lost::Garbled)? {
@@ -176,18 +176,18 @@ impl Connection {
         }
     }
 
-    /// Sends these requests at once; one reply comes for each.
+    /// Sends the requests as a pipeline. Each gets one reply.
     pub(crate) fn send_many<Word: AsRef<[u8]>>(&mut self, requests: &[Vec<Word>]) -> Result<(), Lost> {
         let wire: Vec<u8> = requests.iter().flat_map(|request| resp::encode_request(request)).collect();
         Ok(self.stream.write_all(&wire)?)
     }
 
-    /// A handle with which another thread sends bytes, while replies are read here.
+    /// Returns a handle with which another thread can send while this one reads replies.
     pub(crate) fn writer(&self) -> io::Result<Writer> {
         self.stream.try_clone().map(Writer)
     }
 
-    /// Bounds each following write.
+    /// Sets the timeout for each following write.
     pub(crate) fn limit_writes(&self, timeout: Duration) -> io::Result<()> {
         match &self.stream {
             Stream::Tcp(stream) => stream.set_write_timeout(Some(timeout)),
@@ -197,7 +197,7 @@ impl Connection {
         }
     }
 
-    /// Bounds each following read, or with `None` waits for ever again.
+    /// Sets the timeout for each following read. `None` removes it.
     pub(crate) fn limit_reads(&self, timeout: Option<Duration>) -> io::Result<()> {
         match &self.stream {
             Stream::Tcp(stream) => stream.set_read_timeout(timeout),
@@ -207,7 +207,7 @@ impl Connection {
         }
     }
 
-    /// Whether the server has closed the connection since the last reply, so that nothing need be sent to know.
+    /// Checks whether the server has closed the connection, with a non-blocking read and without sending anything.
     pub(crate) fn is_closed(&mut self) -> bool {
         if self.set_nonblocking(true).is_err() {
             return true;
@@ -221,7 +221,7 @@ impl Connection {
         self.set_nonblocking(false).is_err() || !still_open
     }
 
-    /// A handle with which another thread ends a wait for a reply.
+    /// Returns a handle with which another thread can interrupt a wait for a reply.
     pub(crate) fn breaker(&self) -> io::Result<Breaker> {
         self.stream.try_clone().map(Breaker)
     }
@@ -235,8 +235,8 @@ impl Connection {
         }
     }
 
-    /// One read. As long as a reply is incomplete it is decoded from its start after each read, so reads grow with
-    /// what is there: a long reply is decoded a few dozen times, not thousands.
+    /// Reads once. An incomplete reply is decoded from its start after each read, so the read size doubles with the
+    /// buffer. A long reply is then decoded a few dozen times instead of thousands.
     fn read_more(&mut self) -> Result<(), Lost> {
         let filled = self.buffer.len();
         self.buffer.resize(filled + filled.max(READ_MIN), 0);
@@ -265,13 +265,13 @@ impl Connection {
 pub(crate) struct Writer(Stream);
 
 impl Writer {
-    /// Sends bytes that are requests, or parts of them.
+    /// Sends raw bytes: encoded requests, or parts of them.
     pub(crate) fn send(&mut self, bytes: &[u8]) -> io::Result<()> {
         self.0.write_all(bytes)
     }
 }
 
-/// Ends the waits of a [`Connection`] from another thread, and the connection with them.
+/// Lets another thread interrupt a blocked [`Connection`] by closing it.
 pub(crate) struct Breaker(Stream);
 
 impl Breaker {

@@ -1,4 +1,5 @@
-//! What a handler gets beside its job: a cancellation signal, and places for its progress and its result.
+//! The context that a worker's handler gets with each job: a cancellation signal, and ways to report progress and a
+//! result.
 
 use std::fmt;
 use std::panic::{RefUnwindSafe, UnwindSafe};
@@ -13,7 +14,7 @@ use crate::types::extras::MAX_PROGRESS;
 
 /// The limit of ACKJOB RESULT.
 const MAX_RESULT_BYTES: usize = 64 * 1024;
-/// How often [`JobContext::sleep`] looks at the signal.
+/// How often [`JobContext::sleep`] checks the signal.
 const POLL: Duration = Duration::from_millis(20);
 
 /// Why a handler should end early.
@@ -43,8 +44,8 @@ impl fmt::Display for Aborted {
 
 impl std::error::Error for Aborted {}
 
-/// What the renewal thread knows about a job. Deadlines are evaluated by the reader, so they hold even while that
-/// thread waits for a node.
+/// A job's cancellation signal, set by the renewal thread and read by the handler. The reader evaluates the
+/// deadlines, so they apply even while the renewal thread waits for a node.
 #[derive(Default)]
 pub(super) struct Signal(Mutex<SignalState>);
 
@@ -56,7 +57,7 @@ struct SignalState {
 }
 
 impl Signal {
-    /// The first reason stays.
+    /// Aborts the job. If it is already aborted, the first reason is kept.
     pub(super) fn abort(&self, reason: Aborted) {
         self.lock().reason.get_or_insert(reason);
     }
@@ -96,7 +97,7 @@ pub struct JobContext {
     grace: Duration,
     result: Option<Vec<u8>>,
     successor: Option<Successor>,
-    /// Whether the handler was told [`Aborted::Shutdown`]. Boxed, so that the type stays `Freeze`.
+    /// Whether [`JobContext::check`] has returned [`Aborted::Shutdown`]. Boxed, so that the type stays `Freeze`.
     was_interrupted: Box<AtomicBool>,
 }
 
@@ -113,7 +114,8 @@ impl JobContext {
         }
     }
 
-    /// An error if the handler should end. Return it with `?`: a handler that returns `Ok` has done its job.
+    /// Returns an error if the handler should stop. Propagate it with `?`, since returning `Ok` acknowledges the
+    /// job.
     pub fn check(&self) -> Result<(), Aborted> {
         let is_grace_over = self.stop.stopped_at().is_some_and(|at| at.elapsed() >= self.grace);
         let reason = self.signal.reason().or(is_grace_over.then_some(Aborted::Shutdown));
@@ -149,8 +151,8 @@ impl JobContext {
         self.result.is_some()
     }
 
-    /// If the handler returns `Ok`, this job is added as its own is acknowledged. If the server refuses it, the handler's
-    /// job fails and is retried. A second call replaces the first.
+    /// Sets a successor job, which is added when the handler returns `Ok` and its own job is acknowledged. If the
+    /// server refuses the successor, the handler's job fails and is retried. A second call replaces the first.
     pub fn then(&mut self, queue: impl AsRef<[u8]>, body: impl AsRef<[u8]>, options: &AddOptions) {
         self.successor = Some(Successor::new(queue.as_ref(), body.as_ref(), options));
     }

@@ -1,13 +1,13 @@
-//! Listing dead letters and sending them back to their queue.
+//! Lists dead letters and sends them back to their original queue.
 
 use std::cmp::Reverse;
 use std::time::{Duration, SystemTime};
 
 use super::jobs::{job_id, jobs, unexpected};
 use super::peers::Peer;
-use super::{Client, Error, Fields, JobId, Reply, Twice, words};
+use super::{Client, Error, Fields, JobId, Reply, Resend, words};
 
-/// A job that failed for good.
+/// A job that has failed permanently.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct DeadLetter {
@@ -30,7 +30,7 @@ pub struct DeadLetter {
 }
 
 impl DeadLetter {
-    /// From the reply to SHOW; `None` if the job is gone or is no dead letter.
+    /// Parses a reply to SHOW. Returns `None` if the job is gone or is not a dead letter.
     fn from_reply(reply: &Reply) -> Option<DeadLetter> {
         let shown = Fields::from_reply(reply)?;
         let origin = Fields::from_reply(shown.get("dead-letter")?)?;
@@ -51,7 +51,7 @@ impl DeadLetter {
 }
 
 impl Client {
-    /// The newest `count` jobs that failed in `queue`, from all reachable nodes.
+    /// Returns the newest `count` dead letters that came from `queue`, from all reachable nodes.
     pub fn dead_letters(&mut self, queue: impl AsRef<[u8]>, count: usize) -> Result<Vec<DeadLetter>, Error> {
         let queue = queue.as_ref();
         let dead_queue = match self.policy(queue)?.remove("dead-queue") {
@@ -74,7 +74,8 @@ impl Client {
         Ok(letters)
     }
 
-    /// Several queues can share a dead-letter queue, so this looks deeper until it has enough.
+    /// Collects the dead letters of `queue` on one node. Several queues can share a dead-letter queue, so this
+    /// peeks deeper until it has found `count` or reached the end.
     fn dead_letters_at(
         &mut self,
         node: &Peer,
@@ -104,6 +105,6 @@ impl Client {
     pub fn redrive(&mut self, queue: impl AsRef<[u8]>, find: Option<&str>) -> Result<u64, Error> {
         let mut command = words(&[b"ENQUEUE", b"IN", queue.as_ref(), b"STATE", b"dead"]);
         command.extend(find.into_iter().flat_map(|text| ["FIND".into(), text.into()]));
-        self.number(&command, Twice::Harmful)
+        self.number(&command, Resend::Unsafe)
     }
 }

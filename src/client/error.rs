@@ -1,4 +1,4 @@
-//! What can go wrong for a program that talks to a cluster, and what to do about it.
+//! The error type of the client library. Its messages name the cause and, where possible, a remedy.
 
 use std::fmt;
 use std::time::Duration;
@@ -9,7 +9,7 @@ use super::JobId;
 #[derive(Debug)]
 #[non_exhaustive]
 pub enum Error {
-    /// An address that cannot be understood; nothing was connected.
+    /// An address could not be parsed. No connection was attempted.
     BadAddress {
         /// The address as given, without its password.
         address: String,
@@ -21,11 +21,11 @@ pub enum Error {
         /// Each address of the last round, and why it failed.
         tried: Vec<(String, String)>,
     },
-    /// A node did not accept the password, or wants one.
+    /// A node rejected the password, or requires one.
     Denied {
         /// The node.
         node: String,
-        /// Its words.
+        /// The node's error message.
         text: String,
     },
     /// The node answered the command with an error; nothing was done.
@@ -37,7 +37,7 @@ pub enum Error {
         /// The whole error.
         text: String,
     },
-    /// The connection was lost while a command was under way. The command may have been done.
+    /// The connection was lost while a command was in progress. The command may have been executed.
     Lost {
         /// The node.
         node: String,
@@ -46,21 +46,21 @@ pub enum Error {
         /// How the connection was lost.
         reason: String,
     },
-    /// A reply that makes no sense as an answer to the command.
+    /// The reply does not have the form that the command should return.
     Unexpected {
         /// The name of the command.
         command: String,
         /// The reply.
         reply: String,
     },
-    /// All connections of a pool were in use for this long.
+    /// No connection of a pool became free in time.
     PoolBusy {
-        /// How many there are.
+        /// The size of the pool.
         size: usize,
-        /// How long was waited.
+        /// How long the caller waited.
         waited: Duration,
     },
-    /// The system refused a thread for the renewal of leases.
+    /// The thread that renews leases could not be started.
     NoThread(std::io::Error),
     /// The job of [`Client::call`](super::Client::call) ended without being acknowledged.
     JobFailed {
@@ -82,7 +82,7 @@ pub enum Error {
 }
 
 impl Error {
-    /// The code of a refusal, such as `NOREPL`; `None` for all other errors.
+    /// Returns the code of a refusal, such as `NOREPL`, and `None` for all other errors.
     pub fn code(&self) -> Option<&str> {
         match self {
             Error::Refused { code, .. } => Some(code),
@@ -90,7 +90,7 @@ impl Error {
         }
     }
 
-    /// Whether the same call may succeed later without anybody changing it or the configuration.
+    /// Whether the error is transient: the same call may succeed later, with the same arguments and configuration.
     pub fn is_passing(&self) -> bool {
         match self {
             Error::Unreachable { .. } | Error::Lost { .. } | Error::PoolBusy { .. } => true,
@@ -154,7 +154,7 @@ impl fmt::Display for Error {
 
 impl std::error::Error for Error {}
 
-/// What helps against a refusal, for the codes whose text does not say so.
+/// Returns advice for the error codes whose message has none.
 fn remedy(code: &str) -> Option<&'static str> {
     Some(match code {
         "NOREPL" => "bring nodes back or ask for fewer replicas (REPLICATE)",
@@ -184,7 +184,7 @@ mod tests {
     }
 
     #[test]
-    fn a_lost_addjob_says_that_nobody_knows() {
+    fn a_lost_addjob_says_that_the_outcome_is_unknown() {
         let lost = Error::Lost { node: "h:1".into(), command: "ADDJOB".into(), reason: "closed".into() };
         assert!(lost.to_string().ends_with("add it again only if twice does no harm"));
     }

@@ -1,4 +1,4 @@
-//! Why a job was not done, and what is to become of it.
+//! [`Failure`]: why a handler failed, and whether and when its job is retried.
 
 use std::backtrace::{Backtrace, BacktraceStatus};
 use std::fmt::Display;
@@ -8,7 +8,7 @@ use super::{Error, JobId, words};
 
 const MAX_CAUSES: usize = 16;
 
-/// What a worker's function says of a job that it could not do. Every error becomes one, so `?` is enough.
+/// The error that a worker's handler returns for a failed job. Every error converts into it, so `?` is enough.
 ///
 /// ```
 /// use disque::client::{Failure, Job};
@@ -24,13 +24,14 @@ const MAX_CAUSES: usize = 16;
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Failure {
     reason: String,
-    pause: Option<Duration>,
+    delay: Option<Duration>,
     pub(super) for_good: bool,
     counts: bool,
 }
 
 impl Failure {
-    /// A failure whose reason lists the causes of `error`. With `RUST_BACKTRACE` set, it ends with the stack of this call.
+    /// Creates a failure whose reason lists `error` and its causes. With `RUST_BACKTRACE` set, the reason ends with
+    /// the backtrace of this call.
     pub fn from_error(error: &(impl std::error::Error + ?Sized)) -> Failure {
         let causes = std::iter::successors(error.source(), |cause| cause.source()).take(MAX_CAUSES);
         let mut reason = causes.fold(error.to_string(), |text, cause| format!("{text}\nCaused by: {cause}"));
@@ -41,31 +42,32 @@ impl Failure {
         Failure::from(reason)
     }
 
-    /// The job is delivered again after so long, and no failure counts towards its `max-deliveries`. Servers without
-    /// NACK's NOCOUNT count one.
+    /// Delivers the job again after this delay, without counting a failure towards its `max-deliveries`. Servers
+    /// without NACK's NOCOUNT option do count one.
     #[must_use]
-    pub fn snooze(self, pause: Duration) -> Failure {
-        Failure { counts: false, ..self.try_again_in(pause) }
+    pub fn snooze(self, delay: Duration) -> Failure {
+        Failure { counts: false, ..self.try_again_in(delay) }
     }
 
-    /// For a handler that a shutdown has ended.
+    /// Marks the failure as caused by a shutdown, so that it does not count as an attempt.
     pub(super) fn interrupted(self) -> Failure {
         Failure { counts: false, ..self }
     }
 
-    /// No other try will help: the job becomes a dead letter at once.
+    /// Marks the failure as permanent: the job is dead-lettered at once.
     #[must_use]
     pub fn for_good(self) -> Failure {
         Failure { for_good: true, ..self }
     }
 
-    /// The job is tried again after so long; its queue decides if this is not said.
+    /// Retries the job after this delay, instead of the backoff of its queue.
     #[must_use]
-    pub fn try_again_in(self, pause: Duration) -> Failure {
-        Failure { pause: Some(pause), ..self }
+    pub fn try_again_in(self, delay: Duration) -> Failure {
+        Failure { delay: Some(delay), ..self }
     }
 
-    /// Reports this failure with NACK, and with fewer options if the server does not know them. A token of 0 is none.
+    /// Reports this failure with NACK, and falls back to fewer options if the server does not know them. A `token`
+    /// of 0 means no fencing token.
     pub(super) fn nack<T>(
         &self,
         id: &JobId,
@@ -76,8 +78,8 @@ impl Failure {
         if token > 0 {
             command.extend([b"TOKEN".to_vec(), token.to_string().into_bytes()]);
         }
-        if let Some(pause) = self.pause {
-            command.extend([b"DELAY".to_vec(), format!("{}ms", pause.as_millis()).into_bytes()]);
+        if let Some(delay) = self.delay {
+            command.extend([b"DELAY".to_vec(), format!("{}ms", delay.as_millis()).into_bytes()]);
         }
         command.extend([b"REASON".to_vec(), self.reason.clone().into_bytes()]);
         if self.for_good {
@@ -95,9 +97,10 @@ impl Failure {
     }
 }
 
-// As with other types that every error becomes, this one is therefore no error itself.
+// This blanket conversion is why `Failure` implements neither `Display` nor `Error`: it would overlap
+// `From<T> for T`.
 impl<Reason: Display> From<Reason> for Failure {
     fn from(reason: Reason) -> Failure {
-        Failure { reason: reason.to_string(), pause: None, for_good: false, counts: true }
+        Failure { reason: reason.to_string(), delay: None, for_good: false, counts: true }
     }
 }

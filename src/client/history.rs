@@ -1,4 +1,4 @@
-//! The attempt history of a job. Only its holders know it, so every node is asked.
+//! Fetches the attempt history of a job. Only the job's holders know it, so every node is asked.
 
 use std::time::{Duration, SystemTime};
 

@@ -1,11 +1,11 @@
-//! The commands on jobs and queues as calls.
+//! The typed methods of [`Client`] for the commands on jobs and queues, and the types that they return.
 
 use std::time::Duration;
 
 use super::options::duration;
-use super::{AddOptions, Client, Error, Failure, GetOptions, JobId, Reply, Twice, lossy, name_of};
+use super::{AddOptions, Client, Error, Failure, GetOptions, JobId, Reply, Resend, lossy, name_of};
 
-/// A job that was fetched or looked at.
+/// A job that was fetched or peeked at.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Job {
     /// The queue it came from.
@@ -14,43 +14,44 @@ pub struct Job {
     pub id: JobId,
     /// Its body.
     pub body: Vec<u8>,
-    /// How often a worker gave it back. 0 from [`Client::peek`], which does not tell.
+    /// How often a worker has returned the job with NACK. Always 0 from [`Client::peek`].
     pub nacks: u64,
     /// How often it was queued again for other reasons, such as a worker that died. 0 from [`Client::peek`].
     pub additional_deliveries: u64,
-    /// What the producer added beside the body; empty unless [`GetOptions::attributes`] asked for them.
+    /// The job's attributes. Empty unless [`GetOptions::attributes`] asked for them.
     pub attributes: Vec<(Vec<u8>, Vec<u8>)>,
-    /// A number that grows with each delivery of the job, or in its group; 0 unless [`GetOptions::tokens`] asked for it.
+    /// The fencing token, which grows with each delivery of the job, or within its group. 0 unless
+    /// [`GetOptions::tokens`] asked for it.
     pub token: u64,
 }
 
-/// What became of a job.
+/// The outcome of a job, as [`Client::wait`] reports it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum End {
-    /// It is not over.
+    /// The job has not ended yet.
     Open,
-    /// It is over.
+    /// The job has ended.
     Done {
-        /// `acknowledged`, `expired`, or another word of the server.
+        /// Why it ended: `acknowledged`, `expired`, or another reason that the server gives.
         reason: String,
-        /// What the worker said came out.
+        /// The result that the worker has stored.
         result: Option<Vec<u8>>,
     },
-    /// No node knows it: it never existed, or ended without a trace, or its trace is gone.
+    /// No node knows the job: it never existed, ended without a completion record, or its record has expired.
     Unknown,
 }
 
-/// Names and values, as SHOW and QSTAT tell them.
+/// The named fields of a reply to SHOW or QSTAT.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Fields(Vec<(String, Reply)>);
 
 impl Fields {
-    /// The value of a field.
+    /// Returns the value of a field.
     pub fn get(&self, name: &str) -> Option<&Reply> {
         self.0.iter().find(|(known, _)| known == name).map(|(_, value)| value)
     }
 
-    /// The value of a field that is a number.
+    /// Returns the value of a field, if it is an integer.
     pub fn number(&self, name: &str) -> Option<i64> {
         match self.get(name)? {
             Reply::Integer(number) => Some(*number),
@@ -58,12 +59,12 @@ impl Fields {
         }
     }
 
-    /// The value of a field that is text.
+    /// Returns the value of a field, if it is a string.
     pub fn text(&self, name: &str) -> Option<String> {
         self.get(name)?.bytes().map(lossy)
     }
 
-    /// All fields in the order of the server.
+    /// Iterates over all fields in the server's order.
     pub fn iter(&self) -> impl Iterator<Item = (&str, &Reply)> {
         self.0.iter().map(|(name, value)| (name.as_str(), value))
     }
@@ -76,12 +77,13 @@ impl Fields {
 }
 
 impl Client {
-    /// ADDJOB with the server's defaults.
+    /// ADDJOB: adds a job with the server's default options.
     pub fn add_job(&mut self, queue: impl AsRef<[u8]>, body: impl AsRef<[u8]>) -> Result<JobId, Error> {
         self.add_job_with(queue, body, &AddOptions::default())
     }
 
-    /// ADDJOB. After [`Error::Lost`] nobody knows whether the job was added, unless it has a [key](AddOptions::key).
+    /// ADDJOB: adds a job with options. After [`Error::Lost`] the job may or may not have been added. A job with a
+    /// [key](AddOptions::key) is safe to add again.
     pub fn add_job_with(
         &mut self,
         queue: impl AsRef<[u8]>,
@@ -91,8 +93,8 @@ impl Client {
         let mut words = vec![b"ADDJOB".to_vec(), queue.as_ref().to_vec(), body.as_ref().to_vec()];
         words.push(options.timeout.as_millis().to_string().into_bytes());
         words.extend(options.words.iter().cloned());
-        let twice = if options.has_key { Twice::Harmless } else { Twice::Harmful };
-        let reply = self.run(&words, twice, options.timeout)?;
+        let resend = if options.has_key { Resend::Safe } else { Resend::Unsafe };
+        let reply = self.run(&words, resend, options.timeout)?;
         job_id(&reply).ok_or_else(|| unexpected(&words, &reply))
     }
 
@@ -111,7 +113,7 @@ impl Client {
         words.extend(options.words.iter().cloned());
         words.push(b"BODIES".to_vec());
         words.extend(bodies.iter().map(|body| body.as_ref().to_vec()));
-        let reply = self.run(&words, Twice::Harmful, options.timeout)?;
+        let reply = self.run(&words, Resend::Unsafe, options.timeout)?;
         let ids = reply.elements().and_then(|ids| ids.iter().map(job_id).collect());
         ids.ok_or_else(|| unexpected(&words, &reply))
     }
@@ -140,8 +142,10 @@ impl Client {
         Ok(value)
     }
 
-    /// CRON SET: adds such a job at each time of the schedule, `0 9 * * mon-fri` or `EVERY 10m`, by the clocks of a place such as
-    /// `Europe/Berlin`. Setting the same once more changes nothing, so a program may do it whenever it starts.
+    /// CRON SET: creates a schedule that adds this job periodically.
+    ///
+    /// `schedule` is a cron expression such as `0 9 * * mon-fri`, or an interval such as `EVERY 10m`. `zone` is a
+    /// time zone such as `Europe/Berlin`. The call is idempotent, so a program may make it at every start.
     pub fn set_schedule(
         &mut self,
         name: impl AsRef<[u8]>,
@@ -159,11 +163,12 @@ impl Client {
         let rest = [b"TZ", zone.as_bytes(), b"QUEUE", queue.as_ref(), b"BODY", body.as_ref()];
         words.extend(rest.into_iter().map(<[u8]>::to_vec));
         words.extend(options.words.iter().cloned());
-        self.run(&words, Twice::Harmless, Duration::ZERO).map(|_| ())
+        self.run(&words, Resend::Safe, Duration::ZERO).map(|_| ())
     }
 
-    /// GETJOB: jobs of the first queue that has any; empty if none came in time. A reply that was lost takes its
-    /// jobs with it until their retry time, as a worker that died would.
+    /// GETJOB: fetches jobs from the first of `queues` that has any. Returns an empty list if none arrives in time.
+    ///
+    /// If the reply is lost, its jobs may wait until their retry time, as they do when a worker dies.
     pub fn get_jobs<Queue: AsRef<[u8]>>(
         &mut self,
         queues: &[Queue],
@@ -173,7 +178,7 @@ impl Client {
         if options.timeout.is_zero() {
             words.push(b"NOHANG".to_vec());
         } else {
-            // 0 would be for ever.
+            // TIMEOUT 0 would mean no timeout.
             let millis = options.timeout.as_millis().max(1);
             words.extend([b"TIMEOUT".to_vec(), millis.to_string().into_bytes()]);
         }
@@ -187,17 +192,18 @@ impl Client {
         }
         words.push(b"FROM".to_vec());
         words.extend(queues.iter().map(|queue| queue.as_ref().to_vec()));
-        let reply = self.run(&words, Twice::Harmless, options.timeout)?;
+        let reply = self.run(&words, Resend::Safe, options.timeout)?;
         jobs(&reply).ok_or_else(|| unexpected(&words, &reply))
     }
 
-    /// ACKJOB: the jobs are done. How many of them the node knew.
+    /// ACKJOB: acknowledges jobs as done. Returns how many of them the node knew.
     pub fn ack(&mut self, ids: &[JobId]) -> Result<u64, Error> {
-        self.on_jobs("ACKJOB", ids, Twice::Harmless)
+        self.on_jobs("ACKJOB", ids, Resend::Safe)
     }
 
-    /// ACKJOB … TOKEN: the job is done, unless another worker has got it since. Then the error is [`Error::Refused`] with the code
-    /// `STALE`. The job must have been fetched with [`GetOptions::tokens`].
+    /// ACKJOB … TOKEN: acknowledges a job unless it has since been delivered to another worker, in which case the
+    /// error is [`Error::Refused`] with the code `STALE`. The job must have been fetched with
+    /// [`GetOptions::tokens`].
     pub fn ack_fenced(&mut self, job: &Job) -> Result<(), Error> {
         let words = [
             b"ACKJOB".to_vec(),
@@ -205,36 +211,39 @@ impl Client {
             b"TOKEN".to_vec(),
             job.token.to_string().into_bytes(),
         ];
-        // A second one would find the job over, and be refused.
-        self.number(&words, Twice::Harmful).map(|_| ())
+        // Do not resend: a second ACKJOB would find the job ended, and be refused.
+        self.number(&words, Resend::Unsafe).map(|_| ())
     }
 
-    /// ACKJOB … RESULT: the job is done, and this came out, up to 64 KiB. Whether the node knew the job.
+    /// ACKJOB … RESULT: acknowledges a job and stores its result, of up to 64 KiB. Returns whether the node knew
+    /// the job.
     pub fn ack_with_result(&mut self, id: &JobId, result: impl AsRef<[u8]>) -> Result<bool, Error> {
         let words = [b"ACKJOB".to_vec(), id.text().to_vec(), b"RESULT".to_vec(), result.as_ref().to_vec()];
-        Ok(self.number(&words, Twice::Harmless)? > 0)
+        Ok(self.number(&words, Resend::Safe)? > 0)
     }
 
-    /// WAITJOB: waits until all these jobs are over, or the time is. What became of each, in the same order. Their traces
-    /// must outlive the call: see [`AddOptions::keep`].
+    /// WAITJOB: waits until all these jobs have ended or the timeout expires, and returns their outcomes in the
+    /// same order. Their completion records must outlive the call: see [`AddOptions::keep`].
     pub fn wait(&mut self, ids: &[JobId], timeout: Duration) -> Result<Vec<End>, Error> {
         let millis = timeout.as_millis().max(1);
         let mut words = vec![b"WAITJOB".to_vec(), b"TIMEOUT".to_vec(), millis.to_string().into_bytes()];
         words.extend(ids.iter().map(|id| id.text().to_vec()));
-        let reply = self.run(&words, Twice::Harmless, timeout)?;
+        let reply = self.run(&words, Resend::Safe, timeout)?;
         let ends = reply.elements().and_then(|rows| rows.iter().map(end).collect());
         ends.ok_or_else(|| unexpected(&words, &reply))
     }
 
-    /// Has a worker do something, and waits for what comes out: adds a job, and waits for its end. `None` if the worker
-    /// gave no result, or none took the job in time. [`Error::JobFailed`] if the job ends without being acknowledged.
+    /// Adds a job and waits for its result, like a remote procedure call.
+    ///
+    /// Returns `None` if the worker stored no result, or if the job has not ended within `timeout`. Fails with
+    /// [`Error::JobFailed`] if the job ends without being acknowledged.
     pub fn call(
         &mut self,
         queue: impl AsRef<[u8]>,
         body: impl AsRef<[u8]>,
         timeout: Duration,
     ) -> Result<Option<Vec<u8>>, Error> {
-        // Nobody waits for the result longer than this.
+        // Keep the result for slightly longer than this call waits.
         let options = AddOptions::new().keep(timeout + Duration::from_secs(60));
         let id = self.add_job_with(queue, body, &options)?;
         match self.wait(&[id], timeout)?.pop() {
@@ -249,49 +258,53 @@ impl Client {
 
     /// CANCEL: ends jobs on all nodes. Their workers learn of it at the next renewal.
     pub fn cancel(&mut self, ids: &[JobId]) -> Result<u64, Error> {
-        self.on_jobs("CANCEL", ids, Twice::Harmless)
+        self.on_jobs("CANCEL", ids, Resend::Safe)
     }
 
-    /// FASTACK: the same with fewer messages; during failures jobs may be delivered again.
+    /// FASTACK: acknowledges jobs with fewer messages than [`Client::ack`]. During failures they may be delivered
+    /// again.
     pub fn fast_ack(&mut self, ids: &[JobId]) -> Result<u64, Error> {
-        self.on_jobs("FASTACK", ids, Twice::Harmless)
+        self.on_jobs("FASTACK", ids, Resend::Safe)
     }
 
-    /// NACK: gives jobs back that could not be done, to be delivered again now.
+    /// NACK: returns failed jobs to their queue for another delivery.
     pub fn nack(&mut self, ids: &[JobId]) -> Result<u64, Error> {
-        self.on_jobs("NACK", ids, Twice::Harmful)
+        self.on_jobs("NACK", ids, Resend::Unsafe)
     }
 
-    /// NACK with REASON: gives a job back, and says why. A server that knows no reasons gets none.
+    /// NACK … REASON: returns a failed job to its queue with the reason. The reason is omitted if the server does
+    /// not support it.
     pub fn nack_because(&mut self, id: &JobId, failure: &Failure) -> Result<u64, Error> {
-        failure.nack(id, 0, |command| self.number(command, Twice::Harmful))
+        failure.nack(id, 0, |command| self.number(command, Resend::Unsafe))
     }
 
-    /// ENQUEUE: queues jobs now that are not queued.
+    /// ENQUEUE: queues those of the jobs that are not queued.
     pub fn enqueue(&mut self, ids: &[JobId]) -> Result<u64, Error> {
-        self.on_jobs("ENQUEUE", ids, Twice::Harmless)
+        self.on_jobs("ENQUEUE", ids, Resend::Safe)
     }
 
     /// DEQUEUE: takes jobs out of their queue on this node until their retry time.
     pub fn dequeue(&mut self, ids: &[JobId]) -> Result<u64, Error> {
-        self.on_jobs("DEQUEUE", ids, Twice::Harmless)
+        self.on_jobs("DEQUEUE", ids, Resend::Safe)
     }
 
     /// DELJOB: deletes jobs from the node in use only.
     pub fn delete(&mut self, ids: &[JobId]) -> Result<u64, Error> {
-        self.on_jobs("DELJOB", ids, Twice::Harmless)
+        self.on_jobs("DELJOB", ids, Resend::Safe)
     }
 
-    /// WORKING: postpones the next delivery of a job. For how long, to the second; zero if it is delivered only once.
+    /// WORKING: renews a job's lease, which postpones its next delivery. Returns the length of the lease in whole
+    /// seconds, or zero for a job that is delivered at most once.
     pub fn working(&mut self, id: &JobId) -> Result<Duration, Error> {
         let words = [b"WORKING".to_vec(), id.text().to_vec()];
-        Ok(Duration::from_secs(self.number(&words, Twice::Harmless)?))
+        Ok(Duration::from_secs(self.number(&words, Resend::Safe)?))
     }
 
-    /// WORKING … PROGRESS: the same, and SHOW reports the text, of up to 1,024 bytes, until the attempt ends.
+    /// WORKING … PROGRESS: renews a lease like [`Client::working`], and sets a progress text of up to 1,024 bytes,
+    /// which SHOW reports until the attempt ends.
     pub fn progress(&mut self, id: &JobId, text: &str) -> Result<Duration, Error> {
         let words = [b"WORKING".to_vec(), id.text().to_vec(), b"PROGRESS".to_vec(), text.into()];
-        Ok(Duration::from_secs(self.number(&words, Twice::Harmless)?))
+        Ok(Duration::from_secs(self.number(&words, Resend::Safe)?))
     }
 
     /// SHOW: all details of a job that the connected node has; `None` if it does not know the job.
@@ -299,31 +312,32 @@ impl Client {
         self.fields(&[b"SHOW".to_vec(), id.text().to_vec()])
     }
 
-    /// QSTAT: the figures of a queue at the connected node; `None` if it does not know the queue.
+    /// QSTAT: returns the statistics of a queue on the connected node, or `None` if the node does not know the
+    /// queue.
     pub fn queue_stat(&mut self, queue: impl AsRef<[u8]>) -> Result<Option<Fields>, Error> {
         self.fields(&[b"QSTAT".to_vec(), queue.as_ref().to_vec()])
     }
 
     /// QLEN: how many jobs the node in use has in a queue.
     pub fn queue_len(&mut self, queue: impl AsRef<[u8]>) -> Result<u64, Error> {
-        self.number(&[b"QLEN".to_vec(), queue.as_ref().to_vec()], Twice::Harmless)
+        self.number(&[b"QLEN".to_vec(), queue.as_ref().to_vec()], Resend::Safe)
     }
 
     /// QPEEK: the oldest jobs of a queue, or with a negative count the newest, without taking them.
     pub fn peek(&mut self, queue: impl AsRef<[u8]>, count: i64) -> Result<Vec<Job>, Error> {
         let words = [b"QPEEK".to_vec(), queue.as_ref().to_vec(), count.to_string().into_bytes()];
-        let reply = self.run(&words, Twice::Harmless, Duration::ZERO)?;
+        let reply = self.run(&words, Resend::Safe, Duration::ZERO)?;
         jobs(&reply).ok_or_else(|| unexpected(&words, &reply))
     }
 
-    fn on_jobs(&mut self, command: &str, ids: &[JobId], twice: Twice) -> Result<u64, Error> {
+    fn on_jobs(&mut self, command: &str, ids: &[JobId], resend: Resend) -> Result<u64, Error> {
         let mut words = vec![command.as_bytes().to_vec()];
         words.extend(ids.iter().map(|id| id.text().to_vec()));
-        self.number(&words, twice)
+        self.number(&words, resend)
     }
 
-    pub(super) fn number(&mut self, words: &[Vec<u8>], twice: Twice) -> Result<u64, Error> {
-        match self.run(words, twice, Duration::ZERO)? {
+    pub(super) fn number(&mut self, words: &[Vec<u8>], resend: Resend) -> Result<u64, Error> {
+        match self.run(words, resend, Duration::ZERO)? {
             Reply::Integer(number) if number >= 0 => Ok(number.unsigned_abs()),
             reply => Err(unexpected(words, &reply)),
         }
@@ -335,13 +349,13 @@ impl Client {
         words: &[Vec<u8>],
         parse: impl Fn(&Reply) -> Option<Row>,
     ) -> Result<Rows, Error> {
-        let reply = self.run(words, Twice::Harmless, Duration::ZERO)?;
+        let reply = self.run(words, Resend::Safe, Duration::ZERO)?;
         let rows = reply.elements().and_then(|rows| rows.iter().map(parse).collect());
         rows.ok_or_else(|| unexpected(words, &reply))
     }
 
     fn fields(&mut self, words: &[Vec<u8>]) -> Result<Option<Fields>, Error> {
-        let reply = self.run(words, Twice::Harmless, Duration::ZERO)?;
+        let reply = self.run(words, Resend::Safe, Duration::ZERO)?;
         if reply.is_nil() {
             return Ok(None);
         }

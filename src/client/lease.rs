@@ -1,4 +1,4 @@
-//! The lease of one job: renewing it at a node that has a replica, and giving the job back there.
+//! A worker's lease on one job: renews it, or returns the job, on a node that has a replica.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -7,30 +7,31 @@ use super::context::{Aborted, Signal};
 use super::jobs::unexpected;
 use super::options::duration;
 use super::peers::Peer;
-use super::{Client, Error, Failure, Fields, Job, JobId, Reply, Twice, words};
+use super::{Client, Error, Failure, Fields, Job, JobId, Reply, Resend, words};
 
 /// The longest time between renewals, which also detect a cancellation.
-const INTERVAL: Duration = Duration::from_secs(5);
+const MAX_RENEWAL_INTERVAL: Duration = Duration::from_secs(5);
 /// The wait after a renewal for which no node could be reached.
-const AFTER_FAILURE: Duration = Duration::from_millis(200);
+const RETRY_DELAY: Duration = Duration::from_millis(200);
 /// The lease counts as lost after this time if no node ever confirms its length.
 const ASSUMED_LENGTH: Duration = Duration::from_secs(30);
 
 #[derive(Clone)]
 pub(super) struct Lease {
     pub(super) id: JobId,
-    /// 0 if the server gave none.
+    /// The fencing token, or 0 if the server gave none.
     token: u64,
     pub(super) signal: Arc<Signal>,
     /// The handler's latest report, which every renewal carries.
     pub(super) progress: Option<String>,
-    /// An older server has refused PROGRESS.
+    /// Whether an older server has refused the PROGRESS option.
     lacks_progress: bool,
     /// The node that delivered the job or last renewed its lease.
     node: Peer,
-    /// Known from the first renewal on; zero for a job that is delivered at most once.
+    /// The length of the lease. Known from the first renewal on, and zero for a job that is delivered at most once.
     length: Option<Duration>,
-    /// Plain WORKING is refused after half of the job's TTL; from then on the length must be named.
+    /// Whether plain WORKING has been refused, as happens after half of the job's TTL. Renewals must then state the
+    /// length with FOR.
     is_late: bool,
     was_tried: bool,
 }
@@ -39,7 +40,7 @@ pub(super) struct Lease {
 pub(super) enum Renewed {
     Yes(Duration),
     No(Duration),
-    /// The job is over.
+    /// The job has ended or the lease is lost, so no further renewal is needed.
     Never,
 }
 
@@ -58,7 +59,7 @@ impl Lease {
         }
     }
 
-    /// Asks one node after the other until one has a replica.
+    /// Renews the lease, trying one node after another until one has a replica.
     pub(super) fn renew(&mut self, client: &mut Client) -> Renewed {
         if !std::mem::replace(&mut self.was_tried, true) {
             self.expire_in(ASSUMED_LENGTH);
@@ -77,7 +78,7 @@ impl Lease {
                 _ => have_all_answered = false,
             }
         }
-        if have_all_answered { self.end(Aborted::LeaseLost) } else { Renewed::No(AFTER_FAILURE) }
+        if have_all_answered { self.end(Aborted::LeaseLost) } else { Renewed::No(RETRY_DELAY) }
     }
 
     fn renew_at(&mut self, client: &mut Client, node: &Peer) -> Result<(), Error> {
@@ -116,19 +117,22 @@ impl Lease {
         client.run_at(node, command)
     }
 
+    /// Finds the length of the lease with SHOW, and updates its expiry from the reply.
     fn look_up_length(&self, client: &mut Client, node: &Peer) -> Duration {
         let reply = client.run_at(node, &words(&[b"SHOW", &self.id.text()]));
         let shown = reply.ok().as_ref().and_then(Fields::from_reply);
         let number = |name| shown.as_ref()?.number(name).map(i64::unsigned_abs);
         let length = number("retry").map_or(ASSUMED_LENGTH, |seconds| Duration::from_secs(seconds.max(1)));
-        // A longer time belongs to the lease of another worker.
+        // Cap at one lease length: a longer remaining time would belong to another worker's lease.
         self.expire_in(number("next-requeue-within").map_or(length, Duration::from_millis).min(length));
         length
     }
 
-    /// Two more attempts fit into the lease if one fails.
+    /// Returns the time between renewals: at most a third of the lease, so that two more attempts fit if one fails.
     fn interval(&self) -> Duration {
-        self.length.filter(|length| !length.is_zero()).map_or(INTERVAL, |length| INTERVAL.min(length / 3))
+        self.length
+            .filter(|length| !length.is_zero())
+            .map_or(MAX_RENEWAL_INTERVAL, |length| MAX_RENEWAL_INTERVAL.min(length / 3))
     }
 
     fn expire_in(&self, left: Duration) {
@@ -142,27 +146,32 @@ impl Lease {
         Renewed::Never
     }
 
-    /// NACK, or ENQUEUE for a job that was not started. Returns whether [`Lease::report_again`] is needed. Other errors
-    /// are ignored: the end of the lease has the same effect.
+    /// Returns the job to its queue: with NACK after a failure, or with ENQUEUE if it was not started.
+    ///
+    /// Returns true if the caller must retry with [`Lease::report_again`]. Other errors are ignored, since the job
+    /// is requeued anyway when its lease expires.
     pub(super) fn give_back(&self, client: &mut Client, failure: Option<&Failure>) -> bool {
         let outcome = match failure {
             Some(failure) => {
-                failure.nack(&self.id, 0, |command| self.send_to_holder(client, command, Twice::Harmful))
+                failure.nack(&self.id, 0, |command| self.send_to_holder(client, command, Resend::Unsafe))
             }
-            None => self.send_to_holder(client, &words(&[b"ENQUEUE", &self.id.text()]), Twice::Harmless),
+            None => self.send_to_holder(client, &words(&[b"ENQUEUE", &self.id.text()]), Resend::Safe),
         };
         // Without a token, a later NACK could take the job from its next worker.
         failure.is_some() && self.token > 0 && outcome.is_err_and(|error| error.is_passing())
     }
 
-    /// Repeats a NACK that no node has confirmed. Any node takes it, by its token. Returns whether it is needed again.
+    /// Repeats an unconfirmed NACK with the fencing token, which lets any node accept it. Returns true if it must
+    /// be repeated again.
     pub(super) fn report_again(&self, client: &mut Client, failure: &Failure) -> bool {
-        let outcome = failure.nack(&self.id, self.token, |command| client.number(command, Twice::Harmless));
+        let outcome = failure.nack(&self.id, self.token, |command| client.number(command, Resend::Safe));
         outcome.is_err_and(|error| error.is_passing())
     }
 
-    /// Only a node with a replica can take the job back, and the client may have moved to another.
-    fn send_to_holder(&self, client: &mut Client, command: &[Vec<u8>], twice: Twice) -> Result<(), Error> {
+    /// Sends a command to the node that holds the lease, and falls back to the current node if that one is
+    /// unavailable. Only a node with a replica can take the job back, and the client may have moved to another
+    /// node.
+    fn send_to_holder(&self, client: &mut Client, command: &[Vec<u8>], resend: Resend) -> Result<(), Error> {
         let is_elsewhere = client.current.as_ref().is_none_or(|current| !current.is(&self.node));
         if is_elsewhere && !client.config.topology.has_failed(&self.node.address) {
             match client.run_at(&self.node, command) {
@@ -173,6 +182,6 @@ impl Lease {
                 Err(_) => {}
             }
         }
-        client.number(command, twice).map(drop)
+        client.number(command, resend).map(drop)
     }
 }

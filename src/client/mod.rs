@@ -1,4 +1,4 @@
-//! A blocking client: jobs as typed calls, several nodes as one, a pool, and a worker loop.
+//! A blocking client, with typed job commands, failover between nodes, a connection pool and a worker loop.
 //!
 //! ```no_run
 //! use disque::client::{AddOptions, Client, Config, Worker};
@@ -22,11 +22,13 @@
 //! # }
 //! ```
 //!
-//! * A client talks to one node and knows the others by HELLO. It goes where the priority is best, leaves a node
-//!   that is leaving, and finds another when the connection is lost, in bounded rounds with growing pauses.
-//! * Nothing waits for ever: connecting, replies and whole calls are bounded by [`Config`].
-//! * A command whose reply was lost is sent again only if doing it twice is the same as once, or as a job delivered
-//!   twice. ADDJOB, NACK and what [`Client::command`] sends are not: the call fails with [`Error::Lost`].
+//! * A client is connected to one node, and discovers the others with HELLO. It prefers the node with the best
+//!   priority, moves away from a node that is leaving, and fails over when the connection is lost, in a bounded
+//!   number of rounds with exponential backoff.
+//! * No call waits for ever: [`Config`] bounds connecting, replies and whole calls.
+//! * A command whose reply was lost is sent again only if it is idempotent, or at worst causes a duplicate
+//!   delivery. ADDJOB without a key, NACK and anything sent with [`Client::command`] are not resent: the call fails
+//!   with [`Error::Lost`].
 
 mod config;
 pub(crate) mod connection;
@@ -59,7 +61,7 @@ mod worker;
 use std::time::{Duration, Instant};
 
 use connection::{Address, Lost};
-use nodes::Greeting;
+use nodes::HelloReply;
 use session::{ConnectError, Session};
 
 pub use crate::resp::Reply;
@@ -80,30 +82,30 @@ pub use stop::Stop;
 pub use topics::Binding;
 pub use worker::{Report, Worker};
 
-/// How often a command is sent at most when nodes turn out to be leaving, loading or gone.
-const SENDINGS_MAX: u32 = 3;
+/// The maximum number of times that one command is sent when nodes turn out to be leaving, loading or gone.
+const MAX_ATTEMPTS: u32 = 3;
 
-/// Whether doing a command twice does harm.
+/// Whether a command may be sent again after its reply was lost.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Twice {
-    Harmless,
-    Harmful,
+enum Resend {
+    Safe,
+    Unsafe,
 }
 
-/// A connection to whichever node of a cluster serves best.
+/// A client of a cluster, connected to the best available node.
 pub struct Client {
     config: Config,
-    /// What the last greeting said, in its order of preference.
+    /// The other nodes according to the last HELLO reply, best first.
     known: Vec<Node>,
     current: Option<Current>,
     /// The connection that [`Client::run_at`] used last.
     direct: Option<Current>,
 }
 
-/// The node in use.
+/// A connection to a node, with that node's last HELLO reply.
 struct Current {
     session: Session,
-    greeting: Greeting,
+    greeting: HelloReply,
     greeted: Instant,
 }
 
@@ -115,43 +117,46 @@ impl Client {
         Ok(client)
     }
 
-    /// A client that connects when it is first used.
+    /// Creates a client that connects when it is first used.
     pub fn new(config: Config) -> Client {
         Client { config, known: Vec::new(), current: None, direct: None }
     }
 
-    /// The node in use, as `host:port`; `None` if there is none at the moment.
+    /// Returns the connected node as `host:port`, or `None` if the client is not connected.
     pub fn node(&self) -> Option<String> {
         self.current.as_ref().map(|current| current.session.address().to_string())
     }
 
-    /// The other nodes of the cluster, best first, as the node in use said lately.
+    /// Returns the other nodes of the cluster, best first, as the connected node last reported them.
     pub fn other_nodes(&self) -> &[Node] {
         &self.known
     }
 
     /// Sends any command once and returns its reply; an error of the server is [`Error::Refused`].
     ///
-    /// Commands that wait, other than those with a method of their own, are bounded by the reply time-out.
+    /// Blocking commands sent this way are bounded by the reply timeout. Those with a method of their own get extra
+    /// time.
     pub fn command<Word: AsRef<[u8]>>(&mut self, words: &[Word]) -> Result<Reply, Error> {
         let words: Vec<_> = words.iter().map(|word| word.as_ref().to_vec()).collect();
-        self.run(&words, Twice::Harmful, Duration::ZERO)
+        self.run(&words, Resend::Unsafe, Duration::ZERO)
     }
 
-    /// Sends a command that may itself take `patience`; finds another node if this one is leaving, still loads, cannot write, or is
-    /// lost while repeating does no harm.
-    fn run(&mut self, words: &[Vec<u8>], twice: Twice, patience: Duration) -> Result<Reply, Error> {
-        let limit = self.config.reply_timeout + patience;
-        for sending in 1.. {
-            let last = sending >= SENDINGS_MAX;
+    /// Sends a command that may block on the server for up to `timeout`.
+    ///
+    /// Retries on another node if this one is leaving, is loading or cannot write to disk. After a lost connection,
+    /// retries only if `resend` allows it.
+    fn run(&mut self, words: &[Vec<u8>], resend: Resend, timeout: Duration) -> Result<Reply, Error> {
+        let limit = self.config.reply_timeout + timeout;
+        for attempt in 1.. {
+            let last = attempt >= MAX_ATTEMPTS;
             let session = self.session()?;
             let address = session.address().clone();
             let node = address.to_string();
             match session.ask_within(words, limit) {
                 Ok(Reply::Error(text)) => {
                     let refused = refusal(node, &text);
-                    let elsewhere = matches!(refused.code(), Some("LEAVING" | "LOADING" | "MISCONF"));
-                    if !elsewhere {
+                    let should_fail_over = matches!(refused.code(), Some("LEAVING" | "LOADING" | "MISCONF"));
+                    if !should_fail_over {
                         return Err(refused);
                     }
                     self.current = None;
@@ -163,7 +168,7 @@ impl Client {
                 Err(lost) => {
                     self.current = None;
                     let error = self.lost(&address, words, &lost);
-                    if last || twice == Twice::Harmful {
+                    if last || resend == Resend::Unsafe {
                         return Err(error);
                     }
                 }
@@ -181,7 +186,8 @@ impl Client {
         Error::Lost { node: node.to_string(), command: name_of(words), reason: lost.to_string() }
     }
 
-    /// The connection in use, made anew or elsewhere if need be.
+    /// Returns the session to use. Reconnects, possibly to another node, if the connection is closed, the node has
+    /// failed, or a refreshed HELLO names a better node.
     fn session(&mut self) -> Result<&mut Session, Error> {
         self.current.take_if(|current| {
             let has_failed =
@@ -192,7 +198,7 @@ impl Client {
             && current.greeted.elapsed() >= self.config.refresh
         {
             match greet(&mut current.session, &self.config) {
-                Ok(greeting) if !greeting.knows_better() => {
+                Ok(greeting) if !greeting.has_better_node() => {
                     self.known = greeting.others();
                     current.greeting = greeting;
                     current.greeted = Instant::now();
@@ -202,61 +208,61 @@ impl Client {
         }
         let current = match self.current.take() {
             Some(current) => current,
-            None => self.find()?,
+            None => self.connect_to_any_node()?,
         };
         Ok(&mut self.current.insert(current).session)
     }
 
-    /// Tries all that is known, round after round.
-    fn find(&mut self) -> Result<Current, Error> {
-        let mut pause = self.config.backoff_min;
+    /// Connects to some node, trying all known addresses in rounds with backoff.
+    fn connect_to_any_node(&mut self) -> Result<Current, Error> {
+        let mut delay = self.config.backoff_min;
         let mut tried = Vec::new();
         for round in 0..self.config.rounds {
             if round > 0 {
-                std::thread::sleep(pause);
-                pause = (pause * 2).min(self.config.backoff_max);
+                std::thread::sleep(delay);
+                delay = (delay * 2).min(self.config.backoff_max);
             }
             tried.clear();
-            if let Some(current) = self.round(&mut tried)? {
+            if let Some(current) = self.try_each_address(&mut tried)? {
                 return Ok(current);
             }
         }
         Err(Error::Unreachable { tried })
     }
 
-    /// Tries each address once, the best first. A node that knows better ones is taken only if those fail.
-    fn round(&mut self, tried: &mut Vec<(String, String)>) -> Result<Option<Current>, Error> {
+    /// Tries each address once, the best first. A node that reports better nodes is used only if those fail.
+    fn try_each_address(&mut self, tried: &mut Vec<(String, String)>) -> Result<Option<Current>, Error> {
         let mut visited: Vec<Address> = Vec::new();
-        let mut second_best: Option<Current> = None;
-        while let Some(address) = self.candidate(&visited, second_best.as_ref()) {
+        let mut fallback: Option<Current> = None;
+        while let Some(address) = self.candidate(&visited, fallback.as_ref()) {
             visited.push(address.clone());
             let current = match open(&self.config, address.clone()) {
                 Ok(current) => current,
-                Err(Attempt::Denied(text)) => {
+                Err(AttemptError::Denied(text)) => {
                     return Err(Error::Denied { node: address.to_string(), text });
                 }
-                Err(Attempt::Failed(reason)) => {
+                Err(AttemptError::Failed(reason)) => {
                     tried.push((address.to_string(), reason));
                     continue;
                 }
             };
             self.known = current.greeting.others();
-            if !current.greeting.knows_better() {
+            if !current.greeting.has_better_node() {
                 return Ok(Some(current));
             }
             let priority = |current: &Current| current.greeting.own_priority();
-            if second_best.as_ref().is_none_or(|second| priority(&current) < priority(second)) {
-                second_best = Some(current);
+            if fallback.as_ref().is_none_or(|second| priority(&current) < priority(second)) {
+                fallback = Some(current);
             }
         }
-        Ok(second_best)
+        Ok(fallback)
     }
 
-    /// The best address not visited yet: nodes that this client knows, the seeds, then nodes that other clients know.
-    /// Load balancers come first, and nodes that failed recently last.
-    fn candidate(&self, visited: &[Address], second_best: Option<&Current>) -> Option<Address> {
+    /// Returns the best address that has not been tried: nodes that this client knows, then the seeds, then nodes
+    /// that other clients know. Load balancers come first, and nodes that failed recently last.
+    fn candidate(&self, visited: &[Address], fallback: Option<&Current>) -> Option<Address> {
         let topology = &self.config.topology;
-        let in_use = second_best.map(|current| current.greeting.id.as_str());
+        let in_use = fallback.map(|current| current.greeting.id.as_str());
         let known = self.known.iter().filter(|node| Some(node.id.as_str()) != in_use).map(Node::address);
         let all = known.chain(self.config.seeds.iter().cloned()).chain(topology.members());
         all.filter(|address| !visited.contains(address))
@@ -265,19 +271,19 @@ impl Client {
 }
 
 /// Why one node cannot be used.
-enum Attempt {
+enum AttemptError {
     Failed(String),
     Denied(String),
 }
 
-fn open(config: &Config, address: Address) -> Result<Current, Attempt> {
+fn open(config: &Config, address: Address) -> Result<Current, AttemptError> {
     let mut session = Session::new(config.target(address));
     session.connect(None).map_err(|error| match error {
         ConnectError::Unreachable { address, reason } => {
             config.topology.record_failure(&address);
-            Attempt::Failed(reason)
+            AttemptError::Failed(reason)
         }
-        ConnectError::Denied(text) | ConnectError::NoResp3(text) => Attempt::Denied(text),
+        ConnectError::Denied(text) | ConnectError::NoResp3(text) => AttemptError::Denied(text),
     })?;
     let greeting = greet(&mut session, config)?;
     // A refusal does no harm: the server may be old, or the user may lack the permission.
@@ -285,27 +291,29 @@ fn open(config: &Config, address: Address) -> Result<Current, Attempt> {
         && let Err(lost) = session.ask_within(&["CLIENT", "SETNAME", name], config.connect_timeout)
     {
         config.topology.record_failure(session.address());
-        return Err(Attempt::Failed(lost.to_string()));
+        return Err(AttemptError::Failed(lost.to_string()));
     }
     Ok(Current { session, greeting, greeted: Instant::now() })
 }
 
-fn greet(session: &mut Session, config: &Config) -> Result<Greeting, Attempt> {
+fn greet(session: &mut Session, config: &Config) -> Result<HelloReply, AttemptError> {
     let reason = match session.ask_within(&["HELLO"], config.connect_timeout) {
-        Ok(Reply::Error(text)) if text.starts_with(b"NOAUTH") => return Err(Attempt::Denied(lossy(&text))),
+        Ok(Reply::Error(text)) if text.starts_with(b"NOAUTH") => {
+            return Err(AttemptError::Denied(lossy(&text)));
+        }
         Ok(Reply::Error(text)) if text.starts_with(b"LOADING") || text.starts_with(b"ERR max number") => {
             lossy(&text)
         }
         Ok(reply) => {
-            // A server that describes no cluster is one without others.
-            let greeting = Greeting::from_reply(&reply).unwrap_or_default();
+            // A server whose HELLO reply describes no cluster is treated as a single node.
+            let greeting = HelloReply::from_reply(&reply).unwrap_or_default();
             config.topology.learn(session.address(), &greeting);
             return Ok(greeting);
         }
         Err(lost) => lost.to_string(),
     };
     config.topology.record_failure(session.address());
-    Err(Attempt::Failed(reason))
+    Err(AttemptError::Failed(reason))
 }
 
 fn refusal(node: String, text: &[u8]) -> Error {
@@ -317,7 +325,7 @@ fn refusal(node: String, text: &[u8]) -> Error {
     }
 }
 
-/// A command from borrowed words.
+/// Builds a command from borrowed arguments.
 fn words(words: &[&[u8]]) -> Vec<Vec<u8>> {
     words.iter().map(|word| word.to_vec()).collect()
 }

@@ -1,14 +1,14 @@
-//! What HELLO says about the nodes of a cluster, and in which order to try them.
+//! Parses the node list in a HELLO reply, and orders the nodes by preference.
 
 use super::connection::Address;
 use crate::resp::Reply;
 
-/// A node as another one describes it.
+/// A node as a HELLO reply describes it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Node {
-    /// Its identity, 40 hexadecimal digits.
+    /// Its node ID, 40 hexadecimal digits.
     pub id: String,
-    /// Its host; empty if the node that was asked does not know its own.
+    /// Its host. Empty if the node that was asked does not know its own address.
     pub host: String,
     /// Its port.
     pub port: u16,
@@ -22,33 +22,33 @@ impl Node {
     }
 }
 
-/// The answer to HELLO.
+/// A parsed HELLO reply.
 #[derive(Clone, Debug, Default, PartialEq)]
-pub(super) struct Greeting {
-    /// The node that answered.
+pub(super) struct HelloReply {
+    /// The ID of the node that answered.
     pub(super) id: String,
     pub(super) nodes: Vec<Node>,
 }
 
-impl Greeting {
-    /// `None` if the reply describes no cluster.
-    pub(super) fn from_reply(reply: &Reply) -> Option<Greeting> {
+impl HelloReply {
+    /// Parses the reply. Returns `None` if it describes no cluster.
+    pub(super) fn from_reply(reply: &Reply) -> Option<HelloReply> {
         let [Reply::Integer(_), id, nodes @ ..] = reply.elements()? else { return None };
         let nodes = nodes.iter().filter_map(node).collect();
-        Some(Greeting { id: word(id)?, nodes })
+        Some(HelloReply { id: word(id)?, nodes })
     }
 
-    /// What the node says about itself; 1 if it says nothing.
+    /// Returns the priority of the node that answered, or 1 if it does not list itself.
     pub(super) fn own_priority(&self) -> u32 {
         self.nodes.iter().find(|node| node.id == self.id).map_or(1, |node| node.priority)
     }
 
     /// Whether another node would serve a client better.
-    pub(super) fn knows_better(&self) -> bool {
+    pub(super) fn has_better_node(&self) -> bool {
         self.nodes.iter().any(|node| !node.host.is_empty() && node.priority < self.own_priority())
     }
 
-    /// The other nodes that can be dialled, best first.
+    /// Returns the other nodes that have an address, best first.
     pub(super) fn others(&self) -> Vec<Node> {
         let others = self.nodes.iter().filter(|node| node.id != self.id && !node.host.is_empty());
         let mut others: Vec<_> = others.cloned().collect();
@@ -79,18 +79,18 @@ mod tests {
         Reply::Text(text.into())
     }
 
-    fn greeting(own: &str, other: &str) -> Greeting {
+    fn greeting(own: &str, other: &str) -> HelloReply {
         let node =
             |id, host, priority| Reply::Array(vec![text(id), text(host), text("7711"), text(priority)]);
         let reply = vec![Reply::Integer(1), text("a"), node("b", "h", other), node("a", "", own)];
-        Greeting::from_reply(&Reply::Array(reply)).expect("well-formed")
+        HelloReply::from_reply(&Reply::Array(reply)).expect("well-formed")
     }
 
     #[test]
-    fn a_leaving_node_knows_better_ones() {
-        assert!(greeting("100", "1").knows_better());
-        assert!(!greeting("1", "100").knows_better());
-        assert!(!greeting("100", "100").knows_better());
+    fn a_leaving_node_reports_better_nodes() {
+        assert!(greeting("100", "1").has_better_node());
+        assert!(!greeting("1", "100").has_better_node());
+        assert!(!greeting("100", "100").has_better_node());
     }
 
     #[test]
@@ -101,7 +101,7 @@ mod tests {
 
     #[test]
     fn other_greetings_describe_no_cluster() {
-        assert_eq!(Greeting::from_reply(&Reply::Status(b"OK".to_vec())), None);
-        assert_eq!(Greeting::from_reply(&Reply::Array(vec![text("x")])), None);
+        assert_eq!(HelloReply::from_reply(&Reply::Status(b"OK".to_vec())), None);
+        assert_eq!(HelloReply::from_reply(&Reply::Array(vec![text("x")])), None);
     }
 }

@@ -12,76 +12,79 @@ pub struct AddOptions {
 }
 
 impl AddOptions {
-    /// Nothing set: no limit of the server's own for the copies but the reply time-out of the client.
+    /// Creates options with nothing set. Replication has no timeout on the server, so only the client's reply
+    /// timeout applies.
     pub fn new() -> AddOptions {
         AddOptions::default()
     }
 
-    /// How long the server may take to make the copies.
+    /// Sets how long the server may take to replicate the job.
     #[must_use]
     pub fn timeout(self, timeout: Duration) -> AddOptions {
         AddOptions { timeout, ..self }
     }
 
-    /// How many nodes keep a copy.
+    /// Sets how many nodes keep a replica.
     #[must_use]
-    pub fn replicate(self, copies: u16) -> AddOptions {
-        self.option("REPLICATE", copies.to_string())
+    pub fn replicate(self, replicas: u16) -> AddOptions {
+        self.option("REPLICATE", replicas.to_string())
     }
 
-    /// How long the job lives at most.
+    /// Sets the job's time to live.
     #[must_use]
     pub fn ttl(self, ttl: Duration) -> AddOptions {
         self.option("TTL", duration(ttl))
     }
 
-    /// After how long without acknowledgement the job is delivered again; zero is never.
+    /// Sets how long after a delivery an unacknowledged job is delivered again. Zero means never.
     #[must_use]
     pub fn retry(self, retry: Duration) -> AddOptions {
         self.option("RETRY", duration(retry))
     }
 
-    /// After so many failed deliveries the job is dead-lettered, whatever its queue's policy says; zero is no limit.
+    /// Dead-letters the job after this many failed deliveries, overriding its queue's policy. Zero means no limit.
     #[must_use]
     pub fn max_deliveries(self, deliveries: u32) -> AddOptions {
         self.option("MAXDELIVERIES", deliveries.to_string())
     }
 
-    /// The delay after a failed delivery, which doubles from `first` to `longest`, instead of the queue's `backoff`.
+    /// Sets the delay after a failed delivery, which doubles from `first` to `longest`, overriding the queue's
+    /// `backoff`.
     #[must_use]
     pub fn backoff(self, first: Duration, longest: Duration) -> AddOptions {
         self.option("BACKOFF", format!("{}..{}", duration(first), duration(longest)))
     }
 
-    /// How long to wait before the first delivery.
+    /// Sets the delay before the first delivery.
     #[must_use]
     pub fn delay(self, delay: Duration) -> AddOptions {
         AddOptions { is_delayed: true, ..self }.option("DELAY", duration(delay))
     }
 
-    /// When the job is delivered first, instead of a delay. Servers before 0.2.0 refuse it.
+    /// Sets the time of the first delivery, instead of a delay. Servers before 0.2.0 refuse it.
     #[must_use]
     pub fn at(self, time: SystemTime) -> AddOptions {
         let since_1970 = time.duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default();
         AddOptions { is_delayed: true, ..self }.option("AT", since_1970.as_millis().to_string())
     }
 
-    /// How long the nodes remember how the job ended, and its result. Servers before 0.2.0 refuse it.
+    /// Sets how long the nodes keep the job's outcome and result. Servers before 0.2.0 refuse it.
     #[must_use]
     pub fn keep(self, keep: Duration) -> AddOptions {
         self.option("KEEP", duration(keep))
     }
 
-    /// A key that the job has for itself in its queue: while it is not over, adding another one with this key returns its ID. So the
-    /// client sends it again when a connection is lost. Servers before 0.2.0 refuse it.
+    /// Sets a deduplication key. Until the job ends, adding another job with this key to its queue returns the
+    /// first job's ID, so the client can safely resend the job after a lost connection. Servers before 0.2.0 refuse
+    /// it.
     #[must_use]
     pub fn key(mut self, key: impl Into<Vec<u8>>) -> AddOptions {
         self.words.extend([b"DEDUP".to_vec(), key.into()]);
         AddOptions { has_key: true, ..self }
     }
 
-    /// For how long the key stays taken, from the creation of the job on, though the job may be over: longer than the client, or the
-    /// program after a restart, may add it again.
+    /// Sets how long the key stays reserved, counted from the job's creation, even if the job ends earlier. Choose
+    /// a time longer than any in which the client, or a restarted program, may add the job again.
     #[must_use]
     pub fn window(self, window: Duration) -> AddOptions {
         self.option("WINDOW", duration(window))
@@ -93,7 +96,8 @@ impl AddOptions {
         self.option("PRIORITY", priority.to_string())
     }
 
-    /// Workers do the jobs of a group one after the other, in the order in which they were added. Servers before 0.2.0 refuse it.
+    /// Puts the job in an ordered group, whose jobs are processed one at a time in the order in which they were
+    /// added. Servers before 0.2.0 refuse it.
     #[must_use]
     pub fn group(mut self, group: impl Into<Vec<u8>>) -> AddOptions {
         self.words.extend([b"GROUP".to_vec(), group.into()]);
@@ -103,12 +107,12 @@ impl AddOptions {
     /// The job is delivered once all earlier jobs of its [`group`](AddOptions::group) have ended. Servers up to 0.4.0 refuse it.
     #[must_use]
     pub fn barrier(mut self) -> AddOptions {
-        // Behind an attribute the word would be the name of another one.
+        // Insert at the front: after an attribute, BARRIER would be parsed as another attribute's name.
         self.words.insert(0, b"BARRIER".to_vec());
         self
     }
 
-    /// Refuse the job if its queue has so many.
+    /// Refuses the job if its queue already has this many.
     #[must_use]
     pub fn max_len(self, jobs: u64) -> AddOptions {
         self.option("MAXLEN", jobs.to_string())
@@ -117,12 +121,12 @@ impl AddOptions {
     /// Adds an attribute, which travels with the job beside its body. Servers before 0.2.0 refuse it.
     #[must_use]
     pub fn attribute(mut self, name: impl Into<Vec<u8>>, value: impl Into<Vec<u8>>) -> AddOptions {
-        // With a token for each, no name is taken for an option.
+        // Repeat ATTR for each attribute, so that no name is mistaken for an option.
         self.words.extend([b"ATTR".to_vec(), name.into(), value.into()]);
         self
     }
 
-    /// Do not wait for the copies.
+    /// Returns without waiting for the replicas.
     #[must_use]
     pub fn asynchronous(mut self) -> AddOptions {
         self.words.push(b"ASYNC".to_vec());
@@ -151,37 +155,40 @@ impl Default for GetOptions {
 }
 
 impl GetOptions {
-    /// One job, after 5 seconds of waiting at most.
+    /// Creates the default options: one job, and a timeout of 5 seconds.
     pub fn new() -> GetOptions {
         GetOptions::default()
     }
 
-    /// Up to so many jobs. They all count as delivered at once.
+    /// Fetches up to this many jobs. The leases of all of them start at once.
     #[must_use]
     pub fn count(self, count: u32) -> GetOptions {
         GetOptions { count: count.max(1), ..self }
     }
 
-    /// How long to wait for a first job, in milliseconds at least; zero is not at all.
+    /// Sets how long to wait for the first job. Zero does not wait, and any other value waits at least a
+    /// millisecond.
     #[must_use]
     pub fn timeout(self, timeout: Duration) -> GetOptions {
         GetOptions { timeout, ..self }
     }
 
-    /// Tell the attributes of the jobs, too. Servers before 0.2.0 refuse it.
+    /// Also fetches the attributes of the jobs. Servers before 0.2.0 refuse it.
     #[must_use]
     pub fn attributes(self) -> GetOptions {
         GetOptions { attributes: true, ..self }
     }
 
-    /// Tell the token of each delivery, for [`super::Client::ack_fenced`]. Servers before 0.2.0 refuse it.
+    /// Also fetches the fencing token of each delivery, for [`super::Client::ack_fenced`]. Servers before 0.2.0
+    /// refuse it.
     #[must_use]
     pub fn tokens(self) -> GetOptions {
         GetOptions { tokens: true, ..self }
     }
 }
 
-/// Whole seconds without a unit, which old servers know; milliseconds otherwise.
+/// Formats a duration as an argument: whole seconds without a unit, which old servers also accept, and otherwise
+/// milliseconds.
 pub(super) fn duration(duration: Duration) -> String {
     match duration.subsec_millis() {
         0 => duration.as_secs().to_string(),

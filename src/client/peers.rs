@@ -1,11 +1,12 @@
-//! Commands for one particular node, which may be reachable only through a load balancer.
+//! Sends commands to one particular node, which may be reachable only through a load balancer.
 
 use std::time::Instant;
 
 use super::connection::Address;
-use super::{Attempt, Client, Config, Current, Error, Reply, open, refusal};
+use super::{AttemptError, Client, Config, Current, Error, Reply, open, refusal};
 
-/// Connections to a load balancer for each node of the cluster, to find one node. A random choice misses once in 3,000.
+/// How many connections to a load balancer are tried, per node of the cluster, to reach one particular node. With a
+/// balancer that picks at random, the search fails about once in 3,000 times.
 const PROBES_PER_NODE: usize = 8;
 
 /// A node, and an address at which it was found or that it announces.
@@ -28,7 +29,7 @@ impl Current {
 }
 
 impl Client {
-    /// Sends a command that does not wait to exactly this node, once.
+    /// Sends a non-blocking command to exactly this node, without retries.
     pub(super) fn run_at(&mut self, node: &Peer, words: &[Vec<u8>]) -> Result<Reply, Error> {
         let mut cached = self.direct.take().filter(|direct| direct.is(node));
         cached.take_if(|direct| direct.session.was_closed_meanwhile());
@@ -44,6 +45,7 @@ impl Client {
     }
 }
 
+/// Connects to `node`, trying each address that may lead to it.
 fn reach(config: &Config, node: &Peer) -> Result<Current, Error> {
     let mut tried = Vec::new();
     for address in config.topology.routes_to(node, &config.seeds) {
@@ -56,16 +58,16 @@ fn reach(config: &Config, node: &Peer) -> Result<Current, Error> {
         }
         match probe(config, &address, node) {
             Ok(current) => return Ok(current),
-            Err(Attempt::Denied(text)) => return Err(Error::Denied { node: address.to_string(), text }),
-            Err(Attempt::Failed(reason)) => tried.push((address.to_string(), reason)),
+            Err(AttemptError::Denied(text)) => return Err(Error::Denied { node: address.to_string(), text }),
+            Err(AttemptError::Failed(reason)) => tried.push((address.to_string(), reason)),
         }
     }
     config.topology.record_miss(node);
     Err(Error::Unreachable { tried })
 }
 
-/// Connects to an address until `node` answers.
-fn probe(config: &Config, address: &Address, node: &Peer) -> Result<Current, Attempt> {
+/// Reconnects to an address until `node` is the one that answers, within a limit of attempts and time.
+fn probe(config: &Config, address: &Address, node: &Peer) -> Result<Current, AttemptError> {
     let (topology, start) = (&config.topology, Instant::now());
     let probes = if topology.leads_to_one_node(address) {
         1
@@ -77,13 +79,13 @@ fn probe(config: &Config, address: &Address, node: &Peer) -> Result<Current, Att
         match open(config, address.clone()) {
             Ok(current) if current.is(node) => return Ok(current),
             Ok(_) => {}
-            Err(Attempt::Failed(why)) if topology.is_balancer(address) => reason = why,
+            Err(AttemptError::Failed(why)) if topology.is_balancer(address) => reason = why,
             Err(attempt) => return Err(attempt),
         }
         if start.elapsed() >= config.connect_timeout {
-            return Err(Attempt::Failed(reason));
+            return Err(AttemptError::Failed(reason));
         }
     }
     topology.record_one_node(address);
-    Err(Attempt::Failed(reason))
+    Err(AttemptError::Failed(reason))
 }

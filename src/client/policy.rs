@@ -1,11 +1,11 @@
-//! Queue policy and pauses: QCONF and PAUSE.
+//! Queue policies and pauses: the client methods for QCONF and PAUSE.
 
 use std::collections::BTreeMap;
 use std::fmt::Display;
 use std::time::Duration;
 
 use super::options::duration;
-use super::{Client, Error, Twice, lossy, words};
+use super::{Client, Error, Resend, lossy, words};
 
 /// Fields for [`Client::set_policy`]. Those that are not named stay as they are.
 #[derive(Clone, Debug, Default)]
@@ -15,12 +15,12 @@ pub struct Policy {
 }
 
 impl Policy {
-    /// No fields.
+    /// Creates a policy that changes no field.
     pub fn new() -> Policy {
         Policy::default()
     }
 
-    /// Any field of QCONF, such as `set("overflow", "drop-oldest")`.
+    /// Sets any field of QCONF, as in `set("overflow", "drop-oldest")`.
     #[must_use]
     pub fn set(mut self, field: &str, value: impl Display) -> Policy {
         self.words.extend([field.into(), value.to_string().into()]);
@@ -77,7 +77,7 @@ pub enum PauseDirection {
 }
 
 impl Client {
-    /// PAUSE … FOR: pauses a queue on all nodes for so long. A pause that ends later stays.
+    /// PAUSE … FOR: pauses a queue on all nodes for `span`. Does not shorten a pause that ends later.
     pub fn pause_for(
         &mut self,
         queue: impl AsRef<[u8]>,
@@ -91,7 +91,7 @@ impl Client {
         };
         let command =
             words(&[b"PAUSE", queue.as_ref(), direction, b"BCAST", b"FOR", duration(span).as_bytes()]);
-        self.run(&command, Twice::Harmless, Duration::ZERO).map(drop)
+        self.run(&command, Resend::Safe, Duration::ZERO).map(drop)
     }
 
     /// QCONF SET, for all nodes. A name that ends with `*` is a prefix.
@@ -101,7 +101,7 @@ impl Client {
         }
         let mut command = words(&[b"QCONF", b"SET", queue.as_ref()]);
         command.extend(policy.words.iter().cloned());
-        self.run(&command, Twice::Harmless, Duration::ZERO).map(drop)
+        self.run(&command, Resend::Safe, Duration::ZERO).map(drop)
     }
 
     /// QCONF GET: the value in effect for each field.
@@ -116,6 +116,6 @@ impl Client {
     pub fn delete_policy(&mut self, queue: impl AsRef<[u8]>, fields: &[&str]) -> Result<u64, Error> {
         let mut command = words(&[b"QCONF", b"DEL", queue.as_ref()]);
         command.extend(fields.iter().map(|field| field.as_bytes().to_vec()));
-        self.number(&command, Twice::Harmless)
+        self.number(&command, Resend::Safe)
     }
 }

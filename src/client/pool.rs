@@ -1,4 +1,4 @@
-//! Some clients for many threads.
+//! A connection pool, which shares a fixed number of clients among threads.
 
 use std::ops::{Deref, DerefMut};
 use std::sync::{Arc, Condvar, Mutex, PoisonError};
@@ -22,16 +22,16 @@ struct Shared {
 }
 
 impl Pool {
-    /// A pool of so many clients, at least one. Nothing is connected yet.
+    /// Creates a pool of `size` clients, at least one. Nothing is connected yet.
     pub fn new(config: &Config, size: usize) -> Pool {
         let size = size.max(1);
         let idle = (0..size).map(|_| Client::new(config.clone())).collect();
         Pool { shared: Arc::new(Shared { idle: Mutex::new(idle), returned: Condvar::new(), size }) }
     }
 
-    /// A client for the time being; it returns to the pool when dropped. Waits at most so long for one.
-    pub fn get(&self, patience: Duration) -> Result<PooledClient, Error> {
-        let deadline = Instant::now() + patience;
+    /// Borrows a client, which returns to the pool when dropped. Waits up to `timeout` for one to become free.
+    pub fn get(&self, timeout: Duration) -> Result<PooledClient, Error> {
+        let deadline = Instant::now() + timeout;
         let mut idle = self.shared.idle.lock().unwrap_or_else(PoisonError::into_inner);
         loop {
             // The last one returned is the likeliest to be connected.
@@ -40,7 +40,7 @@ impl Pool {
             }
             let left = deadline.saturating_duration_since(Instant::now());
             if left.is_zero() {
-                return Err(Error::PoolBusy { size: self.shared.size, waited: patience });
+                return Err(Error::PoolBusy { size: self.shared.size, waited: timeout });
             }
             let woken = self.shared.returned.wait_timeout(idle, left);
             idle = woken.unwrap_or_else(PoisonError::into_inner).0;

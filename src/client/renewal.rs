@@ -1,4 +1,5 @@
-//! A thread beside the worker that renews the leases of its jobs, enforces their time limit, and repeats NACKs during an outage.
+//! The worker's background thread, which renews the leases of its jobs, enforces their time limit, and repeats
+//! NACKs during an outage.
 
 use std::collections::VecDeque;
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
@@ -34,24 +35,24 @@ struct State {
     held: Vec<Held>,
     /// The running job and the end of its time limit.
     time_limit: Option<(JobId, Instant)>,
-    /// The job that is being renewed at this moment. To be given back, a job must not be: WORKING that arrives
-    /// after NACK would take it out of the queue again.
+    /// The job that is being renewed at this moment. It must not be returned until the renewal ends: a WORKING that
+    /// arrives after the NACK would take it out of the queue again.
     busy: Option<JobId>,
     /// Failures that no node has confirmed, each with the time of its next NACK.
     unreported: VecDeque<(Instant, Lease, Failure)>,
-    over: bool,
+    is_stopping: bool,
     renewed: u64,
 }
 
 struct Held {
     lease: Lease,
-    /// `None` if the job is over.
+    /// When the next renewal is due, or `None` if no more are needed.
     due: Option<Instant>,
 }
 
 impl Held {
-    /// Brings the next renewal forward, for a progress report. Whether that changed its time.
-    fn hasten(&mut self) -> bool {
+    /// Moves the next renewal forward to send a progress report. Returns whether its time changed.
+    fn expedite(&mut self) -> bool {
         let soon = Instant::now() + PROGRESS_DELAY;
         self.due.as_mut().filter(|due| **due > soon).map(|due| *due = soon).is_some()
     }
@@ -59,14 +60,14 @@ impl Held {
 
 impl Renewal {
     pub(super) fn start(config: Config, first: Duration) -> Result<Renewal, Error> {
-        // A silent node must be given up while the lease can still be renewed at another.
+        // Use a short timeout, so that after a silent node there is still time to renew the lease on another.
         let timeout = config.reply_timeout.min(config.connect_timeout);
         let mut client = Client::new(config.reply_timeout(timeout).rounds(1));
         let shared = Arc::new(Shared::default());
-        let theirs = Arc::clone(&shared);
+        let thread_shared = Arc::clone(&shared);
         let thread = std::thread::Builder::new()
             .name("working".to_string())
-            .spawn(move || theirs.run(&mut client))
+            .spawn(move || thread_shared.run(&mut client))
             .map_err(Error::NoThread)?;
         Ok(Renewal { shared, thread: Some(thread), first })
     }
@@ -90,26 +91,27 @@ impl Renewal {
         Some(signal)
     }
 
-    /// Takes the progress reports of a job for as long as it is held.
+    /// Returns a callback that records a job's progress reports for as long as the job is held.
     pub(super) fn reporter(&self, id: JobId) -> Reporter {
         let shared = Arc::clone(&self.shared);
         Box::new(move |text| {
             let mut state = shared.lock();
             if let Some(held) = state.held.iter_mut().find(|held| held.lease.id == id) {
                 held.lease.progress = Some(text.to_owned());
-                if held.hasten() {
+                if held.expedite() {
                     shared.changed.notify_all();
                 }
             }
         })
     }
 
-    /// Ends the renewals of a job that is done. One may still be under way.
+    /// Stops renewing a job's lease. A renewal may still be in progress.
     pub(super) fn forget(&self, id: &JobId) {
         self.shared.lock().remove(id);
     }
 
-    /// Ends the renewals of a job so that it can be given back. `None` if that has happened already.
+    /// Stops renewing a job's lease and waits for a renewal in progress, so that the job can be returned to its
+    /// queue. Returns `None` if the job is no longer held.
     pub(super) fn release(&self, id: &JobId) -> Option<Lease> {
         let mut state = self.shared.lock();
         let lease = state.remove(id);
@@ -119,13 +121,13 @@ impl Renewal {
         lease
     }
 
-    /// Sends a NACK until a node answers or the worker ends.
+    /// Queues a NACK, which is repeated until a node answers or the worker ends.
     pub(super) fn report_later(&self, lease: Lease, failure: Failure) {
         self.shared.lock().report_later(lease, failure);
         self.shared.changed.notify_all();
     }
 
-    /// How many times a lease was renewed. Waits for a renewal that is under way.
+    /// Returns the number of successful renewals. Waits for a renewal that is in progress.
     pub(super) fn renewed(&self) -> u64 {
         let idle = self.shared.changed.wait_while(self.shared.lock(), |state| state.busy.is_some());
         idle.unwrap_or_else(PoisonError::into_inner).renewed
@@ -134,10 +136,10 @@ impl Renewal {
 
 impl Drop for Renewal {
     fn drop(&mut self) {
-        self.shared.lock().over = true;
+        self.shared.lock().is_stopping = true;
         self.shared.changed.notify_all();
         if let Some(thread) = self.thread.take() {
-            // A thread that panicked has nothing to hand back.
+            // Ignore a panic of the thread: it has no result to return.
             let _ = thread.join();
         }
     }
@@ -148,9 +150,11 @@ impl Shared {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
+    /// Runs the renewal thread. In order of priority: enforces the time limit, renews due leases, and repeats
+    /// NACKs.
     fn run(&self, client: &mut Client) {
         let mut state = self.lock();
-        while !state.over {
+        while !state.is_stopping {
             let now = Instant::now();
             if let Some((running, _)) = state.time_limit.take_if(|(_, deadline)| *deadline <= now) {
                 // The handler may never return, so the jobs that wait behind it go back too.
@@ -239,7 +243,7 @@ impl State {
             // The handler has reported again during the renewal.
             if latest != held.lease.progress {
                 held.lease.progress = latest;
-                held.hasten();
+                held.expedite();
             }
         }
     }

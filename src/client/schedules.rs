@@ -1,9 +1,9 @@
-//! Reading and controlling schedules. [`Client::set_schedule`] creates them.
+//! Reads and controls schedules. [`Client::set_schedule`] creates them.
 
 use std::time::Duration;
 
 use super::jobs::{job_id, unexpected};
-use super::{Client, Error, Fields, JobId, Reply, Twice, words};
+use super::{Client, Error, Fields, JobId, Reply, Resend, words};
 
 /// A schedule, as CRON GET describes it.
 #[derive(Clone, Debug, PartialEq)]
@@ -54,7 +54,7 @@ impl Client {
     /// CRON GET: `None` if there is no such schedule.
     pub fn schedule(&mut self, name: impl AsRef<[u8]>) -> Result<Option<Schedule>, Error> {
         let command = words(&[b"CRON", b"GET", name.as_ref()]);
-        match self.run(&command, Twice::Harmless, Duration::ZERO)? {
+        match self.run(&command, Resend::Safe, Duration::ZERO)? {
             reply if reply.is_nil() => Ok(None),
             reply => Schedule::from_reply(&reply).map(Some).ok_or_else(|| unexpected(&command, &reply)),
         }
@@ -67,23 +67,23 @@ impl Client {
 
     /// CRON PAUSE.
     pub fn pause_schedule(&mut self, name: impl AsRef<[u8]>) -> Result<(), Error> {
-        self.run(&words(&[b"CRON", b"PAUSE", name.as_ref()]), Twice::Harmless, Duration::ZERO).map(drop)
+        self.run(&words(&[b"CRON", b"PAUSE", name.as_ref()]), Resend::Safe, Duration::ZERO).map(drop)
     }
 
     /// CRON RESUME.
     pub fn resume_schedule(&mut self, name: impl AsRef<[u8]>) -> Result<(), Error> {
-        self.run(&words(&[b"CRON", b"RESUME", name.as_ref()]), Twice::Harmless, Duration::ZERO).map(drop)
+        self.run(&words(&[b"CRON", b"RESUME", name.as_ref()]), Resend::Safe, Duration::ZERO).map(drop)
     }
 
     /// CRON RUN: adds the schedule's job now.
     pub fn run_schedule(&mut self, name: impl AsRef<[u8]>) -> Result<JobId, Error> {
         let command = words(&[b"CRON", b"RUN", name.as_ref()]);
-        let reply = self.run(&command, Twice::Harmful, Duration::ZERO)?;
+        let reply = self.run(&command, Resend::Unsafe, Duration::ZERO)?;
         job_id(&reply).ok_or_else(|| unexpected(&command, &reply))
     }
 
     /// CRON DEL: whether the schedule existed.
     pub fn delete_schedule(&mut self, name: impl AsRef<[u8]>) -> Result<bool, Error> {
-        Ok(self.number(&words(&[b"CRON", b"DEL", name.as_ref()]), Twice::Harmless)? > 0)
+        Ok(self.number(&words(&[b"CRON", b"DEL", name.as_ref()]), Resend::Safe)? > 0)
     }
 }

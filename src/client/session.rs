@@ -1,4 +1,5 @@
-//! A connection with its handshake: protocol version, password, and coming back after a loss.
+//! A session: a connection to one server, with the handshake that negotiates the protocol version and logs in. The
+//! CLI and the client library both build on it.
 
 use std::fmt;
 use std::io;
@@ -10,7 +11,7 @@ use super::connection::{Address, Breaker, Connection, Lost, Writer, reason};
 
 use crate::resp::Reply;
 
-/// As whom to connect.
+/// The user name and password to log in with.
 #[derive(Clone, PartialEq)]
 pub(crate) struct Credentials {
     /// `None` is the default user.
@@ -18,19 +19,19 @@ pub(crate) struct Credentials {
     pub(crate) password: Vec<u8>,
 }
 
-// By hand, so that no password gets into a panic message.
+// Implemented by hand, so that no password gets into a panic message.
 impl fmt::Debug for Credentials {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Credentials").field("user", &self.user).finish_non_exhaustive()
     }
 }
 
-/// Whom to trust and whom to be on encrypted connections.
+/// The TLS settings of a client: the trusted certificate authorities and its own certificate.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(crate) struct Trust {
-    /// The file with the authorities of servers; those of the system without it.
+    /// The file with the trusted certificate authorities. `None` uses the system's.
     pub(crate) authorities: Option<PathBuf>,
-    /// The files with the certificate of this client and with its key.
+    /// The files with the client certificate and its key.
     pub(crate) identity: Option<(PathBuf, PathBuf)>,
     /// The host names that the user configured. A node that is dialed by IP address may present a certificate for one
     /// of them, because nodes announce IP addresses by default and many certificates carry only DNS names.
@@ -69,7 +70,7 @@ pub(crate) struct Target {
     pub(crate) timeout: Option<Duration>,
 }
 
-/// Why there is no session.
+/// Why connecting or the handshake failed.
 #[derive(Debug, PartialEq)]
 pub(crate) enum ConnectError {
     Unreachable {
@@ -116,39 +117,39 @@ impl fmt::Display for ConnectError {
     }
 }
 
-/// Whoever wants to end waits from another thread; told which connection is waited on.
+/// Observes connection attempts, so that another thread can interrupt the wait for a reply.
 pub(crate) trait Watch {
-    /// An attempt to connect begins, which nothing can end.
+    /// Called when a connection attempt begins. The attempt itself cannot be interrupted.
     fn connecting(&self);
-    /// The attempt has failed.
+    /// Called when the attempt has failed.
     fn gave_up(&self);
-    /// The connection is open. The breaker ends its waits, those of the handshake included.
+    /// Called when the connection is open. `breaker` interrupts its waits, including those of the handshake.
     fn watch(&self, breaker: Breaker);
 }
 
-/// A place to send commands to, connected or not.
+/// A server to send commands to, and the connection to it if there is one.
 pub(crate) struct Session {
     target: Target,
     connection: Option<Connection>,
 }
 
 impl Session {
-    /// A session that is not connected yet.
+    /// Creates a session that is not connected yet.
     pub(crate) fn new(target: Target) -> Session {
         Session { target, connection: None }
     }
 
-    /// One more session to the same place, whose connection may take so long. It is not connected yet.
+    /// Creates another unconnected session to the same server, with this connect timeout.
     pub(crate) fn another(&self, timeout: Duration) -> Session {
         Session::new(Target { timeout: Some(timeout), ..self.target.clone() })
     }
 
-    /// Where the session leads.
+    /// Returns the server's address.
     pub(crate) fn address(&self) -> &Address {
         &self.target.address
     }
 
-    /// Leads the session elsewhere; the connection to the old place is closed.
+    /// Closes the connection, and points the session at another address.
     pub(crate) fn redirect(&mut self, address: Address) {
         self.connection = None;
         self.target.address = address;
@@ -159,7 +160,7 @@ impl Session {
         self.target.credentials = Some(credentials);
     }
 
-    /// Whether there is a connection, as far as is known without looking.
+    /// Whether the session has a connection. Does not check that the connection is still open.
     pub(crate) fn is_connected(&self) -> bool {
         self.connection.is_some()
     }
@@ -169,7 +170,7 @@ impl Session {
         self.connection.as_mut().is_some_and(Connection::is_closed)
     }
 
-    /// Connects anew and shakes hands. The handshake can be interrupted like any wait for a reply.
+    /// Opens a new connection and runs the handshake, which can be interrupted like any wait for a reply.
     pub(crate) fn connect(&mut self, interrupts: Option<&dyn Watch>) -> Result<(), ConnectError> {
         self.connection = None;
         let opened = self.open(interrupts);
@@ -177,7 +178,7 @@ impl Session {
             interrupts.gave_up();
         }
         self.connection = Some(opened.map_err(|error| self.unreachable(reason(&error)))?);
-        let outcome = self.shake_hands().and_then(|()| self.wait_for_ever());
+        let outcome = self.shake_hands().and_then(|()| self.clear_read_timeout());
         if outcome.is_err() {
             self.connection = None;
         }
@@ -197,13 +198,13 @@ impl Session {
         Ok(connection)
     }
 
-    /// From here on replies may take as long as they like: a job may be days away.
-    fn wait_for_ever(&self) -> Result<(), ConnectError> {
+    /// Removes the read timeout after the handshake, since GETJOB may block for days.
+    fn clear_read_timeout(&self) -> Result<(), ConnectError> {
         let unlimited = self.connection.as_ref().map_or(Ok(()), |connection| connection.limit_reads(None));
         unlimited.map_err(|error| self.unreachable(reason(&error)))
     }
 
-    /// Settles protocol and password on an open connection. Harmless to repeat.
+    /// Negotiates the protocol and logs in on an open connection. Safe to repeat.
     pub(crate) fn shake_hands(&mut self) -> Result<(), ConnectError> {
         if self.target.protocol != Protocol::Resp2 && self.hello()? {
             return Ok(());
@@ -223,7 +224,7 @@ impl Session {
         outcome
     }
 
-    /// Sends a command and waits so long for its reply. After an error the session is no longer connected.
+    /// Sends a command and waits up to `limit` for its reply. After an error the session is no longer connected.
     pub(crate) fn ask_within<Word: AsRef<[u8]>>(
         &mut self,
         args: &[Word],
@@ -244,7 +245,8 @@ impl Session {
         outcome
     }
 
-    /// Sends commands at once and waits so long for all replies. After an error the session is no longer connected.
+    /// Pipelines commands and waits up to `limit` for all replies. After an error the session is no longer
+    /// connected.
     pub(crate) fn ask_many<Word: AsRef<[u8]>>(
         &mut self,
         requests: &[Vec<Word>],
@@ -265,7 +267,7 @@ impl Session {
         outcome
     }
 
-    /// A handle with which another thread sends commands, whose replies are read by `next_reply_within`.
+    /// Returns a handle with which another thread sends commands, whose replies `next_reply_within` reads.
     pub(crate) fn writer(&self) -> io::Result<Writer> {
         match &self.connection {
             Some(connection) => connection.writer(),
@@ -273,8 +275,8 @@ impl Session {
         }
     }
 
-    /// Waits so long for one more reply. After an error other than [`Lost::TimedOut`] the session is no longer
-    /// connected; after that one the reply may still come.
+    /// Waits up to `limit` for the next reply. After [`Lost::TimedOut`] the reply may still come. After any other
+    /// error the session is no longer connected.
     pub(crate) fn next_reply_within(&mut self, limit: Duration) -> Result<Reply, Lost> {
         let deadline = Instant::now() + limit;
         let outcome =
@@ -294,7 +296,7 @@ impl Session {
         outcome
     }
 
-    /// Offers RESP3, with the password if there is one. Whether the server took it.
+    /// Sends HELLO 3, with the credentials if there are any. Returns whether the server has switched to RESP3.
     fn hello(&mut self) -> Result<bool, ConnectError> {
         let mut args = vec![b"HELLO".to_vec(), b"3".to_vec()];
         if let Some(Credentials { user, password }) = self.target.credentials.clone() {
@@ -305,13 +307,13 @@ impl Session {
             Reply::Error(text) if text.starts_with(b"WRONGPASS") => {
                 return Err(ConnectError::Denied(String::from_utf8_lossy(&text).into_owned()));
             }
-            // The server has closed the connection behind this.
+            // The server closes the connection after these errors.
             Reply::Error(text)
                 if text.starts_with(b"DENIED") || text == b"ERR max number of clients reached" =>
             {
                 return Err(self.unreachable(String::from_utf8_lossy(&text).into_owned()));
             }
-            // Whether it speaks RESP3 will be seen when the user has authenticated.
+            // RESP3 support can only be determined after the user has authenticated.
             Reply::Error(text) if text.starts_with(b"NOAUTH") => return Ok(false),
             Reply::Error(text) => String::from_utf8_lossy(&text).into_owned(),
             // Some Disque servers ignore the arguments and describe their cluster.
@@ -333,7 +335,7 @@ impl Session {
         match self.ask_in_handshake(&args)? {
             Reply::Error(text) => {
                 let text = String::from_utf8_lossy(&text).into_owned();
-                // The server wants no password, so a needless one shuts nobody out.
+                // Ignore the error if the server requires no password.
                 let needless = ["no password is set", "without any password configured"];
                 if needless.iter().any(|words| text.contains(words)) {
                     return Ok(());

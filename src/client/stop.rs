@@ -1,16 +1,17 @@
-//! Stopping a worker from another thread.
+//! A handle for stopping a worker from another thread.
 
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
-/// Ends a [`Worker`](super::Worker) from elsewhere. Clones end the same worker.
+/// Stops a [`Worker`](super::Worker) from another thread. Clones stop the same worker.
 #[derive(Clone, Default)]
 pub struct Stop {
     shared: Arc<(Mutex<Option<Instant>>, Condvar)>,
 }
 
 impl Stop {
-    /// The worker finishes the current job, gives the jobs back that it has not begun, and returns.
+    /// Asks the worker to stop. It finishes the current job, requeues the jobs that it has not started, and
+    /// returns.
     pub fn stop(&self) {
         self.lock().get_or_insert_with(Instant::now);
         self.shared.1.notify_all();
@@ -25,7 +26,7 @@ impl Stop {
         *self.lock()
     }
 
-    /// Sleeps, but no longer than until the stop.
+    /// Sleeps for `duration`, or until the worker is stopped.
     pub(super) fn sleep(&self, duration: Duration) {
         drop(self.shared.1.wait_timeout_while(self.lock(), duration, |stopped| stopped.is_none()));
     }

@@ -1,7 +1,7 @@
-//! Chains: a job is acknowledged as its successor is added.
+//! Job chains: acknowledges a job and adds its successor in one command (ACKJOB … THEN).
 
 use super::jobs::{job_id, unexpected};
-use super::{AddOptions, Client, Error, JobId, Twice, words};
+use super::{AddOptions, Client, Error, JobId, Resend, words};
 
 /// The job that ACKJOB … THEN adds.
 #[derive(Clone, Debug)]
@@ -41,7 +41,7 @@ impl Client {
         let timeout = next.options.timeout.as_millis().to_string();
         command.extend(words(&[b"THEN", b"ADDJOB", &next.queue, &next.body, timeout.as_bytes()]));
         command.extend(next.options.words.iter().cloned());
-        let reply = self.run(&command, Twice::Harmless, next.options.timeout)?;
+        let reply = self.run(&command, Resend::Safe, next.options.timeout)?;
         job_id(&reply).ok_or_else(|| unexpected(&command, &reply))
     }
 }

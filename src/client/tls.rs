@@ -1,4 +1,4 @@
-//! Encrypted connections: the same bytes over TLS, readable by one thread while another one writes.
+//! A blocking TLS stream for the client, which one thread can read while another writes.
 
 use std::io::{self, Read as _, Write as _};
 use std::net::TcpStream;
@@ -15,7 +15,7 @@ use rustls::{ClientConfig, ClientConnection, RootCertStore};
 /// How much is read from the socket at once.
 const READ: usize = 16 * 1024;
 
-/// One end of an encrypted connection. Clones share it.
+/// A handle to a TLS connection. Handles from `try_clone` share the TLS state.
 pub(crate) struct TlsStream {
     socket: TcpStream,
     shared: Arc<Mutex<Shared>>,
@@ -23,12 +23,12 @@ pub(crate) struct TlsStream {
 
 struct Shared {
     tls: ClientConnection,
-    /// What was decrypted and not read yet.
+    /// Decrypted bytes that have not been read yet.
     plain: Vec<u8>,
 }
 
 impl TlsStream {
-    /// Begins a connection over a socket, and waits until the server has proved that it is `host`.
+    /// Runs the TLS handshake on a connected socket, and verifies the server's certificate for `host`.
     pub(crate) fn open(socket: TcpStream, host: &str, trust: &Trust) -> io::Result<TlsStream> {
         let name = ServerName::try_from(host.to_owned()).map_err(io::Error::other)?;
         let config = Arc::new(trust.config()?);
@@ -48,7 +48,8 @@ impl TlsStream {
         Ok(TlsStream { socket: self.socket.try_clone()?, shared: Arc::clone(&self.shared) })
     }
 
-    /// Reads what is there, or waits for it as the socket does. Nobody is kept from writing meanwhile.
+    /// Reads decrypted bytes, blocking like the socket. The lock is released while it blocks, so another thread can
+    /// write.
     pub(crate) fn read(&mut self, into: &mut [u8]) -> io::Result<usize> {
         let mut received = [0; READ];
         loop {
@@ -64,7 +65,7 @@ impl TlsStream {
             if n == 0 || !self.lock().decrypt(&received[..n])? {
                 return Ok(0);
             }
-            // Keys may have to be changed.
+            // The records may need a response, such as a key update.
             self.flush()?;
         }
     }
@@ -93,7 +94,8 @@ impl TlsStream {
 }
 
 impl Shared {
-    /// Takes in what came. False if the server has said that nothing more will come.
+    /// Decrypts received bytes into `plain`. Returns false if the server has closed the stream and nothing is left
+    /// to read.
     fn decrypt(&mut self, mut received: &[u8]) -> io::Result<bool> {
         while !received.is_empty() {
             self.tls.read_tls(&mut received)?;

@@ -1,8 +1,8 @@
-//! Binding queues to topics.
+//! Topics: the client methods that bind queues to topics and list the bindings.
 
 use std::time::Duration;
 
-use super::{Client, Error, Reply, Twice, lossy, words};
+use super::{Client, Error, Reply, Resend, lossy, words};
 
 /// A queue that gets the jobs of a topic.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -34,12 +34,12 @@ impl Client {
     ) -> Result<(), Error> {
         let mut command = words(&[b"QBIND", topic.as_ref(), queue.as_ref()]);
         command.extend(filter.into_iter().flat_map(|filter| ["WHERE".into(), filter.into()]));
-        self.run(&command, Twice::Harmless, Duration::ZERO).map(drop)
+        self.run(&command, Resend::Safe, Duration::ZERO).map(drop)
     }
 
     /// QUNBIND: whether the binding existed.
     pub fn unbind(&mut self, topic: impl AsRef<[u8]>, queue: impl AsRef<[u8]>) -> Result<bool, Error> {
-        Ok(self.number(&words(&[b"QUNBIND", topic.as_ref(), queue.as_ref()]), Twice::Harmless)? > 0)
+        Ok(self.number(&words(&[b"QUNBIND", topic.as_ref(), queue.as_ref()]), Resend::Safe)? > 0)
     }
 
     /// QBINDINGS: the bindings of all topics.

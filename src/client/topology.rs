@@ -1,15 +1,16 @@
-//! What the clients of one configuration know about the cluster: its members, and which of them failed recently.
+//! The cluster state that all clients of one `Config` share: the members, their recent failures, and which
+//! addresses are load balancers.
 
 use std::collections::{HashMap, HashSet};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 use super::connection::Address;
-use super::nodes::{Greeting, Node};
+use super::nodes::{HelloReply, Node};
 use super::peers::Peer;
 
 /// For this long, a node that failed is tried after all others.
-const PENALTY: Duration = Duration::from_secs(60);
+const FAILURE_PENALTY: Duration = Duration::from_secs(60);
 
 #[derive(Debug, Default)]
 pub(super) struct Topology(Mutex<State>);
@@ -25,7 +26,7 @@ struct State {
     answered: HashMap<Address, String>,
     /// Addresses at which several members have answered.
     balancers: HashSet<Address>,
-    /// Addresses that were probed in vain for another node.
+    /// Addresses at which repeated probes did not find the wanted node.
     probed: HashSet<Address>,
 }
 
@@ -49,7 +50,7 @@ impl State {
 
 impl Topology {
     /// Records the reply to HELLO of the node at `address`, which is therefore healthy.
-    pub(super) fn learn(&self, address: &Address, greeting: &Greeting) {
+    pub(super) fn learn(&self, address: &Address, greeting: &HelloReply) {
         let mut nodes: Vec<_> = greeting.nodes.iter().filter(|node| !node.host.is_empty()).collect();
         nodes.sort_by_key(|node| node.priority);
         let mut state = self.lock();
@@ -74,13 +75,13 @@ impl Topology {
 
     pub(super) fn record_failure(&self, address: &Address) {
         let mut state = self.lock();
-        state.failures.retain(|_, at| at.elapsed() < PENALTY);
+        state.failures.retain(|_, at| at.elapsed() < FAILURE_PENALTY);
         let canonical = state.canonical(address).clone();
         state.failures.insert(canonical, Instant::now());
     }
 
     pub(super) fn has_failed(&self, address: &Address) -> bool {
-        self.lock().failed_at(address).is_some_and(|at| at.elapsed() < PENALTY)
+        self.lock().failed_at(address).is_some_and(|at| at.elapsed() < FAILURE_PENALTY)
     }
 
     pub(super) fn has_failed_since(&self, address: &Address, since: Instant) -> bool {
@@ -102,18 +103,19 @@ impl Topology {
         !state.balancers.contains(address) && (state.is_member(address) || state.probed.contains(address))
     }
 
-    /// All probes of an address are used up. Unless it is a balancer, one probe will do from now on.
+    /// Records that all probes of an address have missed. Unless it is a load balancer, it gets one probe from now
+    /// on.
     pub(super) fn record_one_node(&self, address: &Address) {
         self.lock().probed.insert(address.clone());
     }
 
-    /// No route led to a node.
+    /// Marks a node as failed because no route led to it.
     pub(super) fn record_miss(&self, peer: &Peer) {
         let address = self.lock().address_of(peer);
         address.inspect(|address| self.record_failure(address));
     }
 
-    /// Where a node may be found, the most likely address first.
+    /// Returns the addresses that may lead to a node, the most likely first.
     pub(super) fn routes_to(&self, peer: &Peer, seeds: &[Address]) -> Vec<Address> {
         let state = self.lock();
         let mut routes = vec![peer.address.clone()];
@@ -127,7 +129,7 @@ impl Topology {
         routes
     }
 
-    /// All nodes, beginning with `first`. Those that failed recently come last.
+    /// Returns all nodes, beginning with `first`. Those that failed recently come last.
     pub(super) fn nodes_from(&self, first: &Peer) -> Vec<Peer> {
         let state = self.lock();
         let is_first = |member: &Node| match &first.id {

@@ -1,11 +1,12 @@
-//! Server URLs: `disque://[user:password@]host[:port]`; `redis://` means the same, and `disques://` or `rediss://` encrypts.
+//! Parses server URLs of the form `disque://[user:password@]host[:port]`. `redis://` is a synonym, and `disques://`
+//! or `rediss://` enables TLS.
 
 use std::fmt;
 
 use super::connection::{Address, DEFAULT_PORT};
 use super::session::Credentials;
 
-/// What a URL says about where to connect and as whom.
+/// A parsed server URL.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) struct ServerUrl {
     pub(crate) address: Address,
@@ -19,9 +20,9 @@ pub(crate) enum UrlError {
     Scheme,
     NoHost,
     Port,
-    /// There are no numbered databases, hence no path.
+    /// The URL has a path, but there are no numbered databases.
     Path,
-    /// A user without password, or a password without the colon before it: one cannot tell.
+    /// The part before the @ has no colon, so it could be either a user or a password.
     NoColon,
     Escape,
 }
@@ -57,7 +58,7 @@ impl std::str::FromStr for ServerUrl {
         if !matches!(path, "" | "/") {
             return Err(UrlError::Path);
         }
-        // The last @: passwords copied without escaping often contain one.
+        // Split at the last @, since unescaped passwords often contain one.
         let (credentials, host_port) = match authority.rsplit_once('@') {
             Some((user_info, host_port)) => (Some(parse_credentials(user_info)?), host_port),
             None => (None, authority),
@@ -67,13 +68,14 @@ impl std::str::FromStr for ServerUrl {
     }
 }
 
-/// The part of an address that an error may show: neither credentials nor a query.
+/// Returns the part of an address that an error may show, without credentials and query.
 pub(crate) fn without_secrets(address: &str) -> &str {
     let host_at = address.rfind('@').map_or(0, |at| at + 1);
     address.get(host_at..address.find('?').unwrap_or(address.len())).unwrap_or_default()
 }
 
-/// Reads `--url`. The parsers that come with clap repeat a wrong value in their errors.
+/// Parses `--url`. The parsers that come with clap would repeat an invalid value, and so its password, in their
+/// errors.
 #[cfg(feature = "tools")]
 #[derive(Clone)]
 pub(crate) struct UrlParser;

@@ -1,4 +1,4 @@
-//! The loop of a worker: fetch, work, acknowledge, and survive what goes wrong on the way.
+//! The worker loop: fetches jobs, runs the handler, acknowledges the jobs, and recovers from lost nodes.
 
 use std::any::Any;
 use std::collections::{HashSet, VecDeque};
@@ -10,25 +10,26 @@ use super::renewal::Renewal;
 use super::successor::Successor;
 use super::{Aborted, Client, Config, Error, Failure, GetOptions, Job, JobContext, JobId, Stop};
 
-/// How long one GETJOB waits, and so how soon an idle worker notices that it is to stop. Ending the wait by closing
-/// the connection would be quicker, but a job may just be on its way.
-const WAIT: Duration = Duration::from_millis(500);
-/// Pauses while no node can be used double between these two.
-const PAUSE_MIN: Duration = Duration::from_millis(20);
-const PAUSE_MAX: Duration = Duration::from_secs(1);
+/// The timeout of one GETJOB, which bounds how soon an idle worker notices a stop. Closing the connection would be
+/// quicker, but could lose a job that is being delivered.
+const FETCH_TIMEOUT: Duration = Duration::from_millis(500);
+/// The initial and the maximum backoff while no node can be used.
+const BACKOFF_MIN: Duration = Duration::from_millis(20);
+const BACKOFF_MAX: Duration = Duration::from_secs(1);
 /// A job that fails twice within this time got no backoff from the server.
 const SPIN_WINDOW: Duration = Duration::from_millis(500);
 
-/// Fetches jobs and hands them to a function, one at a time. For more at a time run several, each in its thread.
+/// Fetches jobs and passes them to a handler, one at a time. For concurrency, run several workers, each in its own
+/// thread.
 ///
-/// * `Ok` acknowledges the job. `Err` gives it back with the text of the error, which SHOW tells and a dead letter keeps;
-///   [`Failure`] can say more. A panic counts as an error. The server delays the retries of a job, and a queue whose
-///   jobs fail is served after the others until a job succeeds.
+/// * `Ok` acknowledges the job. `Err` returns it to its queue with the text of the error, which SHOW reports and a
+///   dead letter keeps; [`Failure`] gives more control. A panic counts as an error. The server delays the retries
+///   of a job, and a queue whose jobs fail is served after the others until a job succeeds.
 /// * A handler that fails after [`JobContext::check`] has returned [`Aborted::Shutdown`] uses up no attempt.
 /// * While jobs are held, WORKING renews their leases before the retry time is over. That needs a retry time of a
 ///   second or more.
-/// * Lost nodes are replaced by others, as long as it takes. Only what waiting cannot mend ends the loop: a wrong
-///   password, a refused command.
+/// * The worker fails over to other nodes, and keeps trying indefinitely. Only a permanent error, such as a wrong
+///   password or a refused command, ends the loop.
 pub struct Worker {
     config: Config,
     queues: Vec<Vec<u8>>,
@@ -39,23 +40,23 @@ pub struct Worker {
     stop: Stop,
 }
 
-/// What a worker did.
+/// The statistics of a finished worker.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Report {
     /// Jobs done and acknowledged.
     pub done: u64,
-    /// Jobs given back because the function failed.
+    /// Jobs whose handler failed.
     pub failed: u64,
-    /// Jobs fetched but not begun when the worker was stopped; they were queued again.
+    /// Jobs that were fetched but not started when the worker was stopped. They were requeued.
     pub returned: u64,
     /// Leases renewed by WORKING.
     pub renewed: u64,
-    /// How often no node could be used for a while.
+    /// How often the worker backed off because no node could be used.
     pub interruptions: u64,
 }
 
 impl Worker {
-    /// A worker on these queues; the first that has jobs is served first.
+    /// Creates a worker for these queues. Earlier queues are served first.
     pub fn new<Queue: AsRef<[u8]>>(config: Config, queues: impl IntoIterator<Item = Queue>) -> Worker {
         let queues = queues.into_iter().map(|queue| queue.as_ref().to_vec()).collect();
         let first_renewal = Duration::from_millis(400);
@@ -64,15 +65,17 @@ impl Worker {
         Worker { config, queues, count: 1, first_renewal, time_limit: None, grace, stop: Stop::default() }
     }
 
-    /// Fetches up to so many jobs at once, which saves round trips and keeps them from other workers. 1 unless said
-    /// otherwise.
+    /// Fetches up to `count` jobs at once. That saves round trips, but keeps the waiting jobs from other workers.
+    /// The default is 1.
     #[must_use]
     pub fn count(self, count: u32) -> Worker {
         Worker { count, ..self }
     }
 
-    /// After how long a job is renewed first; later renewals follow the retry time that WORKING tells. 400 ms unless
-    /// said otherwise, since a retry time may be as short as a second; more saves messages if yours is longer.
+    /// Sets the time until a job's first lease renewal. Later renewals follow the retry time that WORKING returns.
+    ///
+    /// The default is 400 ms, since a retry time may be as short as a second. A larger value saves messages if your
+    /// retry times are longer.
     #[must_use]
     pub fn first_renewal(self, first_renewal: Duration) -> Worker {
         Worker { first_renewal, ..self }
@@ -91,12 +94,12 @@ impl Worker {
         Worker { grace, ..self }
     }
 
-    /// What ends [`Worker::run`] from another thread.
+    /// Returns a handle that ends [`Worker::run`] from another thread.
     pub fn stop_handle(&self) -> Stop {
         self.stop.clone()
     }
 
-    /// Works until stopped.
+    /// Runs `work` on each job until the worker is stopped.
     pub fn run<Fault: Into<Failure>>(
         self,
         mut work: impl FnMut(&Job) -> Result<(), Fault>,
@@ -133,7 +136,7 @@ impl Worker {
             failing: Vec::new(),
             recent_failures: HashSet::new(),
             recent_since: Instant::now(),
-            pause: PAUSE_MIN,
+            backoff: BACKOFF_MIN,
             report: Report::default(),
         };
         while !self.stop.is_stopped() {
@@ -163,14 +166,14 @@ struct Run<'a> {
     /// The jobs that failed since `recent_since`.
     recent_failures: HashSet<JobId>,
     recent_since: Instant,
-    pause: Duration,
+    backoff: Duration,
     report: Report,
 }
 
 struct Done {
     id: JobId,
     result: Option<Vec<u8>>,
-    /// With the lease, for giving the job back if its successor is refused.
+    /// The successor job, with the lease that is needed to return this job if the successor is refused.
     successor: Option<(Successor, Option<Lease>)>,
 }
 
@@ -178,7 +181,7 @@ impl Run<'_> {
     fn fetch(&mut self) -> Result<Vec<Job>, Error> {
         let mut queues: Vec<_> = self.worker.queues.iter().collect();
         queues.sort_by_key(|queue| self.failing.contains(queue));
-        let options = GetOptions::new().count(self.worker.count).timeout(WAIT);
+        let options = GetOptions::new().count(self.worker.count).timeout(FETCH_TIMEOUT);
         let jobs =
             match self.client.get_jobs(&queues, if self.has_tokens { options.tokens() } else { options }) {
                 Err(error) if self.has_tokens && error.code() == Some("ERR") => {
@@ -187,7 +190,7 @@ impl Run<'_> {
                 }
                 outcome => outcome,
             }?;
-        self.pause = PAUSE_MIN;
+        self.backoff = BACKOFF_MIN;
         if let Some(current) = &self.client.current {
             self.renewal.hold(jobs.iter().map(|job| Lease::new(job, current.peer())));
         }
@@ -200,7 +203,7 @@ impl Run<'_> {
         work: &mut impl FnMut(&Job, &mut JobContext) -> Result<(), Fault>,
     ) {
         let Worker { stop, time_limit, grace, .. } = self.worker;
-        // What is delivered only once cannot be given back.
+        // An at-most-once job cannot be requeued, so it is processed even after a stop.
         if stop.is_stopped() && job.id.is_at_least_once() {
             self.report.returned += 1;
             return self.give_back(&job.id, None);
@@ -244,7 +247,7 @@ impl Run<'_> {
             self.recent_since = Instant::now();
         }
         if !self.recent_failures.insert(job.id) && job.nacks > 1 {
-            self.worker.stop.sleep(PAUSE_MIN);
+            self.worker.stop.sleep(BACKOFF_MIN);
         }
     }
 
@@ -285,7 +288,8 @@ impl Run<'_> {
         Ok(())
     }
 
-    /// Acknowledging alone would break the chain, so a job whose successor is refused has failed.
+    /// Handles an error of ACKJOB … THEN. If the successor was refused, the job counts as failed, since
+    /// acknowledging it alone would break the chain. Other errors are returned.
     fn chain_failed(&mut self, lease: Option<Lease>, error: Error) -> Result<(), Error> {
         if !matches!(error, Error::Refused { .. }) || matches!(error.code(), Some("LEAVING" | "LOADING")) {
             return Err(error);
@@ -300,8 +304,8 @@ impl Run<'_> {
 
     fn back_off(&mut self) {
         self.report.interruptions += 1;
-        self.worker.stop.sleep(self.pause);
-        self.pause = (self.pause * 2).min(PAUSE_MAX);
+        self.worker.stop.sleep(self.backoff);
+        self.backoff = (self.backoff * 2).min(BACKOFF_MAX);
     }
 }
 
