@@ -1,31 +1,32 @@
-//! The backlog: a queue that is filled and then drained, in slices, so that it shows if cost grows with length.
+//! The `backlog` workload: fills a queue and then drains it. Both phases are measured in slices, which shows
+//! whether the cost grows with the queue's length.
 
 use redis_protocol::resp2::types::OwnedFrame;
 use serde_json::json;
 
+use super::admin::AdminConnection;
 use super::fault::Fault;
 use super::load::Limit;
 use super::peer::{Peer, Step};
 use super::report::Findings;
-use super::side::Side;
 use super::statistics::{Cost, ratio};
 use super::target::Target;
 use super::workload::Meter;
 
-/// How many pieces filling, and draining, is measured in.
+/// How many slices each of the two phases is measured in.
 const SLICES: u64 = 10;
 const FILL: &[Step] = &[Step::Add];
 const DRAIN: &[Step] = &[Step::Get, Step::Ack];
 
-/// How long the turns of the server's event loop took, as it tells itself.
-struct LoopTurns {
+/// The durations of the server's event-loop iterations, as the server reports them.
+struct LoopStats {
     max_micros: Option<u64>,
     histogram: String,
 }
 
-/// Fills the queue with so many jobs, then drains it.
+/// Fills the queue with `jobs` jobs, then drains it.
 pub(super) fn run(target: &mut Target, jobs: u64) -> Result<Findings, Fault> {
-    let before = loop_turns(target)?;
+    let before = loop_stats(target)?;
     let mut meter = Meter::open(target)?;
     let mut text = String::new();
     let mut slices = Vec::new();
@@ -34,7 +35,7 @@ pub(super) fn run(target: &mut Target, jobs: u64) -> Result<Findings, Fault> {
     for (name, steps) in [("fill", FILL), ("drain", DRAIN)] {
         let mut total = Cost { ticks: Some(0), ..Cost::default() };
         for number in 0..SLICES {
-            // The remainder goes to the slices one by one, so that all jobs are in some slice.
+            // Spread the remainder over the slices, so that the shares add up to `jobs`.
             let share = jobs * (number + 1) / SLICES - jobs * number / SLICES;
             if share == 0 {
                 continue;
@@ -51,8 +52,8 @@ pub(super) fn run(target: &mut Target, jobs: u64) -> Result<Findings, Fault> {
         resident_full = resident_full.or_else(|| meter.target.resident());
         totals.push((name, total));
     }
-    let after = loop_turns(meter.target)?;
-    // Each was counted when it was added and when it was taken out.
+    let after = loop_stats(meter.target)?;
+    // Each job was counted twice: when it was added and when it was drained.
     meter.total.jobs = jobs;
     let mut findings = meter.finish()?;
     let bytes = findings.resident_growth(resident_full).map(|growth| growth / jobs as f64);
@@ -83,16 +84,16 @@ fn slice_text(name: &str, number: u64, cost: &Cost) -> String {
     format!("  {name:5} {:2}/{SLICES} {:12.0} op/s{cpu}\n", number + 1, cost.operations_per_second())
 }
 
-fn loop_turns(target: &mut Target) -> Result<LoopTurns, Fault> {
-    let (Peer::Disque, Side::Resp(control)) = (target.speech.peer, &mut target.side) else {
-        return Ok(LoopTurns { max_micros: None, histogram: String::new() });
+fn loop_stats(target: &mut Target) -> Result<LoopStats, Fault> {
+    let (Peer::Disque, AdminConnection::Resp(control)) = (target.adapter.peer, &mut target.admin) else {
+        return Ok(LoopStats { max_micros: None, histogram: String::new() });
     };
     let max_micros = control.info("loop_turn_max_usec")?;
     let rows = control.ask([b"DEBUG", b"LOOP-HISTOGRAM"])?;
-    Ok(LoopTurns { max_micros, histogram: histogram_text(&rows) })
+    Ok(LoopStats { max_micros, histogram: histogram_text(&rows) })
 }
 
-/// Rows of upper bound and count, as `bound:count` words.
+/// Formats rows of upper bound and count as space-separated `bound:count` pairs.
 fn histogram_text(rows: &OwnedFrame) -> String {
     let OwnedFrame::Array(rows) = rows else { return String::new() };
     let word = |row: &OwnedFrame| match row {
@@ -105,9 +106,9 @@ fn histogram_text(rows: &OwnedFrame) -> String {
     rows.iter().filter_map(word).collect::<Vec<_>>().join(" ")
 }
 
-fn loop_text(when: &str, turns: &LoopTurns) -> String {
-    let Some(max) = turns.max_micros else { return String::new() };
-    format!("  loop turns {when}: longest {max} us; up to us:count {}\n", turns.histogram)
+fn loop_text(when: &str, stats: &LoopStats) -> String {
+    let Some(max) = stats.max_micros else { return String::new() };
+    format!("  loop turns {when}: longest {max} us; up to us:count {}\n", stats.histogram)
 }
 
 #[cfg(test)]

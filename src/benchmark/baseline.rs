@@ -1,5 +1,5 @@
-//! The event loop of the baseline servers, and the one that answers +OK to every command: the least possible cost of protocol,
-//! kernel and load.
+//! The event loop of the baseline servers, and the null server, which answers +OK to every command. The null server
+//! shows the minimum cost of the protocol, the kernel and the load generator.
 
 use std::collections::BTreeMap;
 use std::io::{self, Read as _, Write as _};
@@ -35,19 +35,19 @@ impl Service for Null {
 
 struct Client {
     stream: TcpStream,
-    /// The start of a command whose end has not come.
+    /// The received part of an incomplete command.
     partial: Vec<u8>,
     output: Vec<u8>,
 }
 
-/// Serves until the process is killed. Port 0 takes a free one; the first line of output tells which.
+/// Serves until the process is killed. Port 0 picks a free port, which the first line of output reports.
 pub(super) fn serve(port: u16, mut service: impl Service) -> io::Result<()> {
     let mut poll = Poll::new()?;
     let mut listener = TcpListener::bind(SocketAddr::from((Ipv4Addr::LOCALHOST, port)))?;
     poll.registry().register(&mut listener, LISTENER, Interest::READABLE)?;
     println!("listening on {}", listener.local_addr()?);
     let mut events = Events::with_capacity(EVENTS);
-    // Ordered, so that no hasher stands between an event and its client.
+    // A `BTreeMap` avoids the cost of hashing on each event.
     let mut clients: BTreeMap<usize, Client> = BTreeMap::new();
     let mut scratch = vec![0; SCRATCH_LEN];
     let mut next = 0;
@@ -64,7 +64,7 @@ pub(super) fn serve(port: u16, mut service: impl Service) -> io::Result<()> {
             } else if let Some(client) = clients.get_mut(&event.token().0)
                 && client.answer(&mut service, &mut scratch).is_err()
             {
-                // Whatever went wrong with it, a client that cannot be served is a client that has gone.
+                // Drop a client after any error.
                 clients.remove(&event.token().0);
             }
         }
@@ -83,7 +83,7 @@ fn accept(listener: &TcpListener) -> io::Result<Option<TcpStream>> {
 }
 
 impl Client {
-    /// Reads all there is and answers it.
+    /// Reads all available input and answers it.
     fn answer(&mut self, service: &mut impl Service, scratch: &mut Vec<u8>) -> io::Result<()> {
         loop {
             let kept = self.partial.len();
@@ -101,7 +101,7 @@ impl Client {
             let bytes = &scratch[..kept + len];
             let complete = service.answer(bytes, &mut self.output)?;
             self.partial.extend_from_slice(&bytes[complete..]);
-            // A short read has emptied the socket: what comes later is an event of its own.
+            // A short read has drained the socket. Later input causes a new event.
             if kept + len < scratch.len() {
                 return self.send();
             }
@@ -120,8 +120,8 @@ impl Client {
     }
 }
 
-/// How many complete commands the bytes hold, and how long these are. A command has the form of a reply, an array
-/// of strings.
+/// Returns the number of complete commands in `bytes`, and their total length. A command is an array of strings, so
+/// the reply scanner can parse it.
 fn commands(bytes: &[u8]) -> io::Result<(usize, usize)> {
     let (mut count, mut at) = (0, 0);
     let mut none = Vec::new();

@@ -1,4 +1,5 @@
-//! Clients that wait for jobs and get none: their memory, and their processor time while nothing happens.
+//! The `blocked` workload: measures the server's memory and idle CPU time for clients that are blocked on empty
+//! queues.
 
 use std::io::Write as _;
 use std::thread;
@@ -6,29 +7,29 @@ use std::time::{Duration, Instant};
 
 use serde_json::json;
 
+use super::connection::greet;
 use super::fault::Fault;
 use super::process::TICK_MICROS;
 use super::report::Findings;
 use super::statistics::{Cost, latencies};
 use super::target::Target;
-use super::wire::greet;
 
-/// Within this time all clients must have come to block.
-const PATIENCE: Duration = Duration::from_secs(20);
-/// How often the server is asked how many do.
+/// The time within which all clients must be blocked.
+const BLOCK_TIMEOUT: Duration = Duration::from_secs(20);
+/// How often the server is asked how many clients are blocked.
 const POLL_PERIOD: Duration = Duration::from_millis(20);
 
-/// Lets so many clients wait for a while.
+/// Blocks `clients` clients for the duration of the run.
 pub(super) fn run(target: &mut Target, clients: u32) -> Result<Findings, Fault> {
-    let wanted = target.side.waiting_clients(&target.speech)? + u64::from(clients);
+    let wanted = target.admin.waiting_clients(&target.adapter)? + u64::from(clients);
     let resident_before = target.resident();
     let mut streams = Vec::new();
     for number in 0..clients {
         let mut stream = target.addresses[0].connect()?;
         let inbox = format!("_INBOX.{}.{number}", std::process::id()).into_bytes();
-        greet(&mut stream, &target.speech.greeting(&inbox))?;
+        greet(&mut stream, &target.adapter.greeting(&inbox))?;
         let mut bytes = Vec::new();
-        target.speech.write_wait(&mut bytes, &inbox, number % target.speech.queues.len() as u32);
+        target.adapter.write_wait(&mut bytes, &inbox, number % target.adapter.queues.len() as u32);
         stream.write_all(&bytes)?;
         streams.push(stream);
     }
@@ -45,7 +46,7 @@ pub(super) fn run(target: &mut Target, clients: u32) -> Result<Findings, Fault> 
     let bytes = findings.resident_growth(resident_after).map(|growth| growth / f64::from(clients));
     findings.text = format!(
         "  {clients} clients block on {} queues: {} ticks in {:.1} s, {} bytes resident per client\n",
-        target.speech.queues.len(),
+        target.adapter.queues.len(),
         ticks.map_or("unknown".to_string(), |ticks| ticks.to_string()),
         cost.elapsed.as_secs_f64(),
         bytes.map_or("unknown".to_string(), |bytes| format!("{bytes:.0}")),
@@ -58,9 +59,9 @@ pub(super) fn run(target: &mut Target, clients: u32) -> Result<Findings, Fault> 
 }
 
 fn wait_until_blocked(target: &mut Target, wanted: u64) -> Result<(), Fault> {
-    let until = Instant::now() + PATIENCE;
+    let until = Instant::now() + BLOCK_TIMEOUT;
     loop {
-        let blocked = target.side.waiting_clients(&target.speech)?;
+        let blocked = target.admin.waiting_clients(&target.adapter)?;
         if blocked >= wanted {
             return Ok(());
         }

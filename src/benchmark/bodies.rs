@@ -1,4 +1,4 @@
-//! The bodies of jobs: one length, or lengths that are spread.
+//! Generates job bodies with the length distribution that `--body` specifies.
 
 use std::fmt;
 use std::str::FromStr;
@@ -6,14 +6,14 @@ use std::str::FromStr;
 /// Longest body in bytes; the server's own limit is lower.
 const MAX_LEN: u32 = 64 << 20;
 
-/// Lengths of bodies as they are asked for.
+/// The distribution of body lengths.
 #[derive(Clone, Debug, PartialEq)]
 pub(super) enum Lengths {
-    /// `100`: all alike.
+    /// `100`: one length.
     Fixed(u32),
-    /// `50-500`: each length as likely as any other, both ends included.
+    /// `50-500`: uniformly distributed, including both ends.
     Uniform(u32, u32),
-    /// `100:9,4096:1`: lengths and how often each comes in proportion to the others.
+    /// `100:9,4096:1`: pairs of length and relative weight.
     Weighted(Vec<(u32, u32)>),
 }
 
@@ -59,7 +59,7 @@ impl fmt::Display for Lengths {
 }
 
 impl Lengths {
-    /// The shortest that can come.
+    /// Returns the shortest length in the distribution.
     pub(super) fn shortest(&self) -> u32 {
         match self {
             Lengths::Fixed(length) | Lengths::Uniform(length, _) => *length,
@@ -74,14 +74,14 @@ impl Lengths {
         }
     }
 
-    /// The length that the job of this number has: always the same one, so that runs can be repeated.
+    /// Returns the body length of job `number`. The result is deterministic, so that runs are repeatable.
     fn of(&self, number: u64) -> u32 {
         match self {
             Lengths::Fixed(length) => *length,
-            Lengths::Uniform(from, to) => from + (scattered(number) % u64::from(to - from + 1)) as u32,
+            Lengths::Uniform(from, to) => from + (splitmix64(number) % u64::from(to - from + 1)) as u32,
             Lengths::Weighted(pairs) => {
                 let all: u64 = pairs.iter().map(|(_, weight)| u64::from(*weight)).sum();
-                let mut left = scattered(number) % all;
+                let mut left = splitmix64(number) % all;
                 for (length, weight) in pairs {
                     match left.checked_sub(u64::from(*weight)) {
                         None => return *length,
@@ -94,15 +94,15 @@ impl Lengths {
     }
 }
 
-/// A number that shows no pattern, as splitmix64 makes it.
-fn scattered(number: u64) -> u64 {
+/// Hashes a number with SplitMix64.
+fn splitmix64(number: u64) -> u64 {
     let mut x = number.wrapping_mul(0x9e37_79b9_7f4a_7c15);
     x = (x ^ (x >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
     x = (x ^ (x >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
     x ^ (x >> 31)
 }
 
-/// Bodies of such lengths.
+/// Provides job bodies as slices of one shared buffer.
 pub(super) struct Bodies {
     lengths: Lengths,
     bytes: Vec<u8>,
@@ -113,13 +113,13 @@ impl Bodies {
         Bodies { bytes: vec![b'x'; lengths.longest() as usize], lengths }
     }
 
-    /// The body of the job of this number.
+    /// Returns the body of job `number`.
     pub(super) fn of(&self, number: u64) -> &[u8] {
         &self.bytes[..self.lengths.of(number) as usize]
     }
 
-    /// Whether there is only one.
-    pub(super) fn are_alike(&self) -> bool {
+    /// Whether all bodies are identical.
+    pub(super) fn are_identical(&self) -> bool {
         matches!(self.lengths, Lengths::Fixed(_))
     }
 }

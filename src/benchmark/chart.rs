@@ -1,12 +1,12 @@
-//! Bar charts as SVG.
+//! Renders bar charts as SVG, for `disque-benchmark summary --svg`.
 
 use super::results::number;
 
 /// A chart with horizontal bars.
 pub(super) struct Chart {
     pub(super) title: String,
-    /// What the bars are, with its unit.
-    pub(super) figure: String,
+    /// The name of the metric that the bars show, with its unit.
+    pub(super) metric: String,
     pub(super) bars: Vec<Bar>,
 }
 
@@ -14,7 +14,7 @@ pub(super) struct Chart {
 pub(super) struct Bar {
     pub(super) name: String,
     pub(super) value: f64,
-    /// Whether it is of the server that the others are compared with.
+    /// Whether the bar belongs to the reference server, with which the others are compared.
     pub(super) is_first: bool,
 }
 
@@ -23,18 +23,18 @@ const HEAD: usize = 56;
 const ROW: usize = 30;
 const BAR: usize = 20;
 const MARGIN: usize = 16;
-/// Width of a letter of the font at 13 pixels, generously.
+/// An upper estimate of a character's width at the font size of 13 pixels.
 const LETTER: usize = 8;
-/// Room for the value behind the longest bar.
-const VALUE_ROOM: usize = 120;
+/// The space for the value label after the longest bar.
+const VALUE_WIDTH: usize = 120;
 
 impl Chart {
-    /// The picture. Bars start at 0 and the longest fills the width.
+    /// Renders the chart. Bars start at 0, and the longest fills the available width.
     pub(super) fn svg(&self) -> String {
         let height = HEAD + ROW * self.bars.len() + MARGIN;
         let longest_name = self.bars.iter().map(|bar| bar.name.chars().count()).max().unwrap_or(0);
         let left = MARGIN + longest_name * LETTER + 8;
-        let room = WIDTH.saturating_sub(left + VALUE_ROOM).max(100) as f64;
+        let bar_space = WIDTH.saturating_sub(left + VALUE_WIDTH).max(100) as f64;
         let most = self.bars.iter().map(|bar| bar.value).fold(0.0, f64::max);
         let mut svg = format!(
             "<svg xmlns=\"http://www.w3.org/2000/svg\" width=\"{WIDTH}\" height=\"{height}\" \
@@ -43,13 +43,13 @@ impl Chart {
              <text x=\"{MARGIN}\" y=\"24\" font-size=\"16\" font-weight=\"bold\" fill=\"#222222\">{}</text>\n\
              <text x=\"{MARGIN}\" y=\"43\" fill=\"#666666\">{}</text>\n",
             escaped(&self.title),
-            escaped(&self.figure)
+            escaped(&self.metric)
         );
         let first = self.bars.iter().find(|bar| bar.is_first).map(|bar| bar.value);
         for (row, bar) in self.bars.iter().enumerate() {
             let top = HEAD + row * ROW;
             let text = top + BAR - 5;
-            let length = if most > 0.0 { bar.value / most * room } else { 0.0 };
+            let length = if most > 0.0 { bar.value / most * bar_space } else { 0.0 };
             let color = if bar.is_first { "#1f77b4" } else { "#b0b7bf" };
             let times = match first {
                 Some(own) if !bar.is_first && own > 0.0 => format!(" ({:.1}×)", bar.value / own),
@@ -84,9 +84,9 @@ mod tests {
     }
 
     #[test]
-    fn longest_bar_fills_the_room_and_others_are_in_proportion() {
+    fn longest_bar_fills_the_width_and_others_are_in_proportion() {
         let bars = vec![bar("a", 1.0, true), bar("b", 4.0, false), bar("c", 0.0, false)];
-        let svg = Chart { title: "t <1>".to_string(), figure: "µs".to_string(), bars }.svg();
+        let svg = Chart { title: "t <1>".to_string(), metric: "µs".to_string(), bars }.svg();
         let widths: Vec<f64> = svg
             .lines()
             .filter(|line| line.starts_with("<rect x="))

@@ -1,15 +1,15 @@
-//! Two files of results side by side, with the changes.
+//! The `compare` subcommand: prints the metrics of two result files side by side, with their relative changes.
 
 use std::io::{self, Write as _};
 use std::path::Path;
 
 use super::fault::Fault;
-use super::results::{Better, FIGURES, Figure, Group, number, read};
+use super::results::{Better, Group, METRICS, Metric, number, read};
 
-/// Changes below this share of a figure are not called better or worse.
+/// Changes below this percentage are not labelled better or worse.
 const NOTABLE_PERCENT: f64 = 3.0;
 
-/// Prints the medians of both files and by how much they differ, for every title, server and figure that both have.
+/// Prints the medians of both files and by how much they differ, for every title, server and metric that both have.
 pub(super) fn run(before: &Path, after: &Path) -> Result<(), Fault> {
     let (old, new) = (read(&[before])?, read(&[after])?);
     let mut out = io::stdout().lock();
@@ -25,8 +25,8 @@ pub(super) fn run(before: &Path, after: &Path) -> Result<(), Fault> {
             continue;
         };
         common += 1;
-        for figure in FIGURES {
-            if let Some(line) = line(figure, earlier, group) {
+        for metric in METRICS {
+            if let Some(line) = line(metric, earlier, group) {
                 writeln!(out, "{line}")?;
             }
         }
@@ -40,11 +40,11 @@ pub(super) fn run(before: &Path, after: &Path) -> Result<(), Fault> {
     Ok(())
 }
 
-fn line(figure: &Figure, before: &Group, after: &Group) -> Option<String> {
-    let (old, new) = (before.median(figure)?, after.median(figure)?);
+fn line(metric: &Metric, before: &Group, after: &Group) -> Option<String> {
+    let (old, new) = (before.median(metric)?, after.median(metric)?);
     let name = format!("{}, {}", after.title, after.peer);
-    let verdict = verdict(figure.better, old, new);
-    Some(format!("{name:<44} {:<22} {:>12} {:>12} {verdict:>9}", figure.name, number(old), number(new)))
+    let verdict = verdict(metric.better, old, new);
+    Some(format!("{name:<44} {:<22} {:>12} {:>12} {verdict:>9}", metric.name, number(old), number(new)))
 }
 
 fn verdict(better: Better, old: f64, new: f64) -> String {
@@ -66,7 +66,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn change_is_called_by_the_way_the_figure_is_the_better() {
+    fn verdict_depends_on_whether_less_or_more_is_better() {
         assert_eq!(verdict(Better::Less, 2.0, 1.0), "-50.0 % better");
         assert_eq!(verdict(Better::More, 2.0, 1.0), "-50.0 % worse");
         assert_eq!(verdict(Better::Less, 1.0, 1.029), "+2.9 %");

@@ -1,5 +1,4 @@
-//! The side connection to servers that speak RESP: questions before and after the load, one at a time or many
-//! together.
+//! A blocking RESP connection for the commands before and after the load, sent one at a time or as a pipeline.
 
 use std::io::{Read as _, Write as _};
 use std::time::Duration;
@@ -7,12 +6,12 @@ use std::time::Duration;
 use redis_protocol::resp2::decode;
 use redis_protocol::resp2::types::OwnedFrame;
 
+use super::adapter::request;
 use super::endpoint::{Endpoint, Stream};
 use super::fault::Fault;
-use super::speech::request;
 
-/// Preparing 100,000 queues in one go can take a server a while, hardly this long.
-const PATIENCE: Duration = Duration::from_secs(60);
+/// The reply timeout. It is generous because a server may have to prepare 100,000 queues.
+const REPLY_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// A blocking connection.
 pub(super) struct Control {
@@ -23,11 +22,11 @@ pub(super) struct Control {
 impl Control {
     pub(super) fn open(address: &Endpoint) -> Result<Control, Fault> {
         let stream = address.connect()?;
-        stream.socket.set_read_timeout(Some(PATIENCE))?;
+        stream.socket.set_read_timeout(Some(REPLY_TIMEOUT))?;
         Ok(Control { stream, buffer: Vec::new() })
     }
 
-    /// The reply to one request.
+    /// Sends one request and returns its reply.
     pub(super) fn ask<const N: usize>(&mut self, words: [&[u8]; N]) -> Result<OwnedFrame, Fault> {
         let mut bytes = Vec::new();
         request(&mut bytes, words);
@@ -39,7 +38,7 @@ impl Control {
         Ok(self.stream.write_all(bytes)?)
     }
 
-    /// The next reply; errors are faults.
+    /// Reads the next reply. An error reply is returned as [`Fault::Refused`].
     pub(super) fn reply(&mut self) -> Result<OwnedFrame, Fault> {
         loop {
             match decode::decode(&self.buffer) {
@@ -59,7 +58,7 @@ impl Control {
         }
     }
 
-    /// A number that INFO tells, if it does.
+    /// Returns a numeric field of INFO, or `None` if the server does not report it.
     pub(super) fn info(&mut self, field: &str) -> Result<Option<u64>, Fault> {
         let text = match self.ask([b"INFO"])? {
             OwnedFrame::BulkString(bytes) => String::from_utf8_lossy(&bytes).into_owned(),

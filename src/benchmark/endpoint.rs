@@ -1,4 +1,4 @@
-//! How to reach a server: its address, TLS or not, and as which user.
+//! Connects to a server: resolves its address, sets up TLS if requested, and logs in.
 
 use std::io::{self, IoSlice, Read, Write};
 use std::net::{SocketAddr, TcpStream, ToSocketAddrs as _};
@@ -8,33 +8,34 @@ use std::time::Duration;
 use rustls::pki_types::ServerName;
 use rustls::{ClientConfig, ClientConnection};
 
+use super::connection::read_until;
 use super::fault::Fault;
 use super::options::Options;
-use super::wire::read_until;
 use crate::client::session::{Credentials, Trust};
 use crate::resp::encode_request;
 use crate::tunnel::Tunnel;
 
-/// A server that does not shake hands or greet for so long is of another kind.
-const GREETING_PATIENCE: Duration = Duration::from_secs(10);
+/// The timeout for the TLS handshake and the greeting. A server that exceeds it probably speaks another protocol.
+const GREETING_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// A server to connect to.
 pub(super) struct Endpoint {
     pub(super) address: SocketAddr,
-    /// What its certificate must name.
+    /// The host name that the server's certificate must match.
     host: String,
     tls: Option<Arc<ClientConfig>>,
     credentials: Option<Credentials>,
 }
 
-/// A connection, through TLS or not.
+/// A connection, with or without TLS.
 pub(super) struct Stream<S = TcpStream> {
     pub(super) socket: S,
     pub(super) tunnel: Option<Box<Tunnel>>,
 }
 
 impl Endpoint {
-    /// The server that the options name, then the further nodes, which are reached in the same way.
+    /// Returns the endpoint of the main server, followed by those of `--nodes`, which use the same TLS settings and
+    /// credentials.
     pub(super) fn all(options: &Options) -> Result<Vec<Endpoint>, Fault> {
         let url = options.url.as_ref();
         let trust = Trust {
@@ -60,7 +61,7 @@ impl Endpoint {
         std::iter::once(&first).chain(&options.nodes).map(endpoint).collect()
     }
 
-    /// A blocking connection without delays, logged in.
+    /// Opens a blocking connection with `TCP_NODELAY`, and logs in if there are credentials.
     pub(super) fn connect(&self) -> Result<Stream, Fault> {
         let mut stream =
             self.open().map_err(|error| Fault::Connect { address: self.address.to_string(), error })?;
@@ -78,7 +79,7 @@ impl Endpoint {
     fn open(&self) -> io::Result<Stream> {
         let mut socket = TcpStream::connect(self.address)?;
         socket.set_nodelay(true)?;
-        socket.set_read_timeout(Some(GREETING_PATIENCE))?;
+        socket.set_read_timeout(Some(GREETING_TIMEOUT))?;
         let Some(config) = &self.tls else { return Ok(Stream { socket, tunnel: None }) };
         let name = ServerName::try_from(self.host.clone()).map_err(io::Error::other)?;
         let mut tls = ClientConnection::new(Arc::clone(config), name).map_err(io::Error::other)?;
@@ -88,7 +89,7 @@ impl Endpoint {
 }
 
 impl Stream<mio::net::TcpStream> {
-    /// Reads what is there: a short read means that it was all.
+    /// Reads the available bytes. A short read means that the socket is drained.
     pub(super) fn fill(&mut self, buf: &mut [u8]) -> io::Result<usize> {
         match &mut self.tunnel {
             Some(tunnel) => tunnel.fill(&mut self.socket, buf),
@@ -114,7 +115,7 @@ impl<S: Write> Write for Stream<S> {
         }
     }
 
-    /// Hands on as much of what TLS holds as the socket takes.
+    /// Writes as much of the buffered TLS output as the socket accepts.
     fn flush(&mut self) -> io::Result<()> {
         self.tunnel.as_mut().map_or(Ok(()), |tunnel| tunnel.send_what_fits(&mut self.socket))
     }

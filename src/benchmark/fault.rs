@@ -1,4 +1,4 @@
-//! Why a measurement failed, in words for the user.
+//! The error type of the benchmark, with its messages for the user.
 
 use std::fmt;
 use std::io;
@@ -14,26 +14,26 @@ pub(super) enum Fault {
     Closed,
     /// The server answered with an error.
     Refused(String),
-    /// The bytes received are no reply.
+    /// The received bytes are not a valid reply.
     Malformed(String),
-    /// No reply for so many seconds.
+    /// No reply arrived for this many seconds.
     Stalled(u64),
-    /// A queue we are to use has jobs of others.
+    /// A queue that the benchmark would use already has jobs.
     QueueInUse {
         queue: String,
         jobs: i64,
     },
-    /// So few of the wanted clients came to block.
+    /// Only `blocked` of the `wanted` clients became blocked.
     NotBlocked {
         blocked: u64,
         wanted: u64,
     },
-    /// So many jobs had not come so long after the last one was added.
+    /// `jobs` jobs were still undelivered `seconds` after the last one was added.
     Undelivered {
         jobs: u64,
         seconds: u64,
     },
-    /// A file of results cannot be used.
+    /// A result file cannot be used.
     Results {
         file: String,
         why: String,

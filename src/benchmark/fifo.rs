@@ -5,8 +5,8 @@
 use std::collections::VecDeque;
 use std::io;
 
+use super::adapter::{NO_ID, length, word};
 use super::baseline::Service;
-use super::speech::{NO_ID, length, word};
 
 #[derive(Default)]
 pub(super) struct Fifo {
@@ -78,7 +78,8 @@ fn request<'a>(bytes: &'a [u8], words: &mut Vec<&'a [u8]>) -> io::Result<Option<
     Ok(Some(rest))
 }
 
-/// The number in a line such as `$100`, and what follows the line.
+/// Parses a header line such as `$100`. Returns its number and the bytes after the line, or `None` if it is
+/// incomplete.
 fn header(bytes: &[u8], kind: u8) -> io::Result<Option<(usize, &[u8])>> {
     let Some(end) = bytes.iter().position(|byte| *byte == b'\n') else { return Ok(None) };
     match &bytes[..end] {
@@ -97,7 +98,7 @@ fn number(digits: &[u8]) -> Option<usize> {
 
 #[cfg(test)]
 mod tests {
-    use super::super::speech::request;
+    use super::super::adapter::request;
     use super::*;
 
     #[test]

@@ -1,8 +1,9 @@
-//! Further arguments of ADDJOB, in which each job can have a number of its own.
+//! Expands `--job-options`: extra ADDJOB arguments, in which `#` stands for the job's number and `#N` for that
+//! number modulo N.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
-/// A word, and with a modulus the number that follows it.
+/// An argument's text and, if the job's number is appended to it, the modulus for that number.
 type Word = (String, Option<u64>);
 
 /// The words of `--job-options`.
@@ -32,16 +33,16 @@ impl JobOptions {
         self.words.len()
     }
 
-    /// Shows the words for the next job.
-    pub(super) fn next_job(&self, mut show: impl FnMut(&[u8])) {
+    /// Calls `emit` with each argument for the next job.
+    pub(super) fn next_job(&self, mut emit: impl FnMut(&[u8])) {
         if self.words.is_empty() {
             return;
         }
         let job = self.jobs.fetch_add(1, Ordering::Relaxed);
         for (head, modulus) in &self.words {
             match modulus {
-                Some(modulus) => show(format!("{head}{}", job % modulus).as_bytes()),
-                None => show(head.as_bytes()),
+                Some(modulus) => emit(format!("{head}{}", job % modulus).as_bytes()),
+                None => emit(head.as_bytes()),
             }
         }
     }

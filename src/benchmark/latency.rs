@@ -1,12 +1,16 @@
-//! The open load: jobs are added at a fixed rate, whatever becomes of those before, and waiting consumers get them.
+//! The `latency` workload, an open-loop load: jobs are added at a fixed rate, regardless of earlier ones, and
+//! blocked consumers receive them.
 //!
-//! Every job carries the time at which it was to be added. Its latency counts from then until a consumer has it, so
-//! a server that stops for a while pays for all jobs that should have come meanwhile (no coordinated omission). One
-//! thread adds and consumes; between jobs it does not sleep but looks, since sleeping is less exact than the figures.
-//! With realtime priority it does sleep, for moments: it is exact then, and the system stops realtime programs that never
-//! do, for 50 ms of each second.
+//! Each job's body carries the time at which the job was scheduled to be added. Latency is measured from then until
+//! a consumer has the job, so a server stall counts against all jobs that were due during it. This avoids
+//! coordinated omission.
 //!
-//! At saturation the load is closed instead: a pipeline of jobs is added whenever as many have been delivered.
+//! One thread both adds and consumes. It busy-polls between jobs, since sleeping is less precise than the latencies
+//! being measured. With realtime priority it does sleep briefly: sleeps are precise then, and the kernel throttles
+//! a realtime process that never sleeps for 50 ms of each second.
+//!
+//! At saturation (`latency max`) the loop is closed instead: a pipeline of jobs is added whenever as many have been
+//! delivered.
 
 use std::collections::VecDeque;
 use std::thread;
@@ -16,29 +20,29 @@ use hdrhistogram::Histogram;
 use mio::{Events, Interest, Poll, Token};
 use serde_json::json;
 
+use super::adapter::Adapter;
+use super::connection::{Connection, Scratch};
 use super::fault::Fault;
 use super::options::Rate;
 use super::peer::{Peer, Step};
 use super::process;
 use super::progress::Progress;
 use super::report::Findings;
-use super::speech::Speech;
 use super::statistics::{Cost, latencies};
 use super::target::Target;
-use super::wire::{Scratch, Wire};
 
 /// How long the load runs before it is recorded: connections, buffers and caches warm up.
 const WARM_UP: Duration = Duration::from_secs(1);
-/// So long is waited for the jobs that are still on their way when all have been sent.
-const PATIENCE: Duration = Duration::from_secs(20);
-/// How long a realtime program sleeps if no job is due within twice that.
-const NAP: Duration = Duration::from_micros(10);
-/// Hexadecimal digits of the time at the start of a body.
+/// How long to wait for the outstanding jobs after the last one was due.
+const DELIVERY_TIMEOUT: Duration = Duration::from_secs(20);
+/// How long a realtime process sleeps if no job is due within twice this time.
+const REALTIME_SLEEP: Duration = Duration::from_micros(10);
+/// The length of the timestamp at the start of a body, in hexadecimal digits.
 pub(super) const STAMP_LEN: usize = 16;
-/// What is done with every job.
+/// The steps that every job goes through.
 const STEPS: &[Step] = &[Step::Add, Step::Get, Step::Ack];
 
-/// Adds jobs at this rate for a while.
+/// Runs the workload at this rate.
 pub(super) fn run(target: &mut Target, rate: Rate) -> Result<Findings, Fault> {
     let resident_before = target.resident();
     let mut load = OpenLoad::connect(target, rate)?;
@@ -48,13 +52,13 @@ pub(super) fn run(target: &mut Target, rate: Rate) -> Result<Findings, Fault> {
         if ticks.is_none() && load.tally.started.elapsed() >= WARM_UP {
             ticks = Some(target.ticks());
         }
-        load.turn(&target.speech)?;
+        load.poll_once(&target.adapter)?;
         progress.show(STEPS, load.tally.delivered * STEPS.len() as u64, load.tally.started);
     }
     progress.clear();
     let ticks = target.ticks().zip(ticks.flatten()).map(|(after, before)| after - before);
     let tally = load.tally;
-    drop(load.voices);
+    drop(load.clients);
     let jobs = tally.end_to_end.len();
     let elapsed = tally.started.elapsed().saturating_sub(WARM_UP);
     let cost = Cost { operations: jobs * STEPS.len() as u64, jobs, elapsed, ticks };
@@ -68,18 +72,20 @@ pub(super) fn run(target: &mut Target, rate: Rate) -> Result<Findings, Fault> {
     Ok(findings)
 }
 
-/// One connection, of a producer or a consumer.
-struct Voice {
-    wire: Wire,
+/// One producer or consumer, with its connection.
+struct Client {
+    connection: Connection,
     inbox: Vec<u8>,
     queue: u32,
-    part: Part,
+    role: Role,
 }
 
-enum Part {
-    /// When the jobs were to be added that are not confirmed yet, in nanoseconds since the start.
+enum Role {
+    /// `unconfirmed` has the scheduled times of the jobs that the server has not confirmed, in nanoseconds since
+    /// the start.
     Producer { unconfirmed: VecDeque<u64> },
-    /// How many more jobs the open request will bring, and the answers to send for the jobs that arrived.
+    /// `wanted` is how many more jobs the pending request will deliver. `answer` buffers the acknowledgements and
+    /// new requests to send.
     Consumer { wanted: u32, answer: Vec<u8> },
 }
 
@@ -87,28 +93,28 @@ struct OpenLoad {
     poll: Poll,
     events: Events,
     /// Producers first, then consumers.
-    voices: Vec<Voice>,
+    clients: Vec<Client>,
     producers: u64,
     scratch: Scratch,
     body: Vec<u8>,
-    naps: bool,
+    may_sleep: bool,
     /// The pipeline depth, at saturation.
-    window: Option<u64>,
+    pipeline_depth: Option<u64>,
     tally: Tally,
 }
 
-/// What has happened so far.
+/// The schedule, counters and latency histograms of a run.
 struct Tally {
     started: Instant,
     /// Nanoseconds between two jobs.
     interval: f64,
-    /// At saturation it is known only at the end.
+    /// The number of jobs to add. At saturation it is known only at the end.
     total: u64,
     /// When the last job is added, in nanoseconds since the start.
     end: u64,
     sent: u64,
     delivered: u64,
-    /// Replies to acknowledgements, and how many one brings.
+    /// The number of replies to acknowledgements so far. Each acknowledgement gets `replies_per_ack` of them.
     acknowledged: u64,
     replies_per_ack: u64,
     end_to_end: Histogram<u64>,
@@ -117,119 +123,126 @@ struct Tally {
 
 impl OpenLoad {
     fn connect(target: &Target, rate: Rate) -> Result<OpenLoad, Fault> {
-        let speech = &target.speech;
+        let adapter = &target.adapter;
         let poll = Poll::new()?;
         let connections = target.connections.max(2);
         let producers = connections / 2;
-        let mut voices = Vec::new();
+        let mut clients = Vec::new();
         for number in 0..connections {
             let adds = target.apart && number < producers;
             let address = if adds { &target.addresses[0] } else { target.consumer_address(number) };
-            let mut wire = Wire::open(address, speech, number)?;
+            let mut connection = Connection::open(address, adapter, number)?;
             let interest = Interest::READABLE | Interest::WRITABLE;
-            poll.registry().register(&mut wire.stream.socket, Token(number as usize), interest)?;
-            let queue = number % producers % speech.queues.len() as u32;
-            let inbox = wire.inbox.clone();
-            let part = if number < producers {
-                Part::Producer { unconfirmed: VecDeque::new() }
+            poll.registry().register(&mut connection.stream.socket, Token(number as usize), interest)?;
+            let queue = number % producers % adapter.queues.len() as u32;
+            let inbox = connection.inbox.clone();
+            let role = if number < producers {
+                Role::Producer { unconfirmed: VecDeque::new() }
             } else {
-                let wanted = speech.write_wait(&mut wire.output, &inbox, queue);
-                wire.send()?;
-                Part::Consumer { wanted, answer: Vec::new() }
+                let wanted = adapter.write_wait(&mut connection.output, &inbox, queue);
+                connection.send()?;
+                Role::Consumer { wanted, answer: Vec::new() }
             };
-            voices.push(Voice { wire, inbox, queue, part });
+            clients.push(Client { connection, inbox, queue, role });
         }
         Ok(OpenLoad {
             poll,
-            events: Events::with_capacity(voices.len()),
-            voices,
+            events: Events::with_capacity(clients.len()),
+            clients,
             producers: u64::from(producers),
             scratch: Scratch::new(),
-            body: speech.bodies.of(0).to_vec(),
-            naps: process::is_realtime() && rate != Rate::Saturation,
-            window: (rate == Rate::Saturation).then_some(u64::from(target.window)),
+            body: adapter.bodies.of(0).to_vec(),
+            may_sleep: process::is_realtime() && rate != Rate::Saturation,
+            pipeline_depth: (rate == Rate::Saturation).then_some(u64::from(target.pipeline_depth)),
             tally: Tally::new(target, rate),
         })
     }
 
     /// Sends the requests that are due, then reads replies.
-    fn turn(&mut self, speech: &Speech) -> Result<(), Fault> {
+    fn poll_once(&mut self, adapter: &Adapter) -> Result<(), Fault> {
         let now = self.tally.now();
-        if let Some(window) = self.window {
-            self.saturate(speech, window)?;
+        if let Some(pipeline_depth) = self.pipeline_depth {
+            self.saturate(adapter, pipeline_depth)?;
         } else {
             while self.tally.sent < self.tally.total && self.tally.due(self.tally.sent) <= now {
-                self.add(speech, self.tally.due(self.tally.sent), 1)?;
+                self.add(adapter, self.tally.due(self.tally.sent), 1)?;
             }
         }
-        self.tally.check_patience(now)?;
-        if self.naps && self.tally.due(self.tally.sent) > self.tally.now() + 2 * NAP.as_nanos() as u64 {
-            thread::sleep(NAP);
+        self.tally.check_timeout(now)?;
+        if self.may_sleep
+            && self.tally.due(self.tally.sent) > self.tally.now() + 2 * REALTIME_SLEEP.as_nanos() as u64
+        {
+            thread::sleep(REALTIME_SLEEP);
         }
         self.poll.poll(&mut self.events, Some(Duration::ZERO))?;
         for event in &self.events {
-            let voice = &mut self.voices[event.token().0];
-            voice.wire.send()?;
-            while voice.hear(speech, &mut self.scratch, &mut self.tally)? {}
+            let client = &mut self.clients[event.token().0];
+            client.connection.send()?;
+            while client.receive(adapter, &mut self.scratch, &mut self.tally)? {}
         }
         Ok(())
     }
 
-    fn saturate(&mut self, speech: &Speech, window: u64) -> Result<(), Fault> {
+    fn saturate(&mut self, adapter: &Adapter, pipeline_depth: u64) -> Result<(), Fault> {
         self.tally.end_if_due();
         while self.tally.sent < self.tally.total
-            && self.tally.sent + window <= self.tally.delivered + self.producers * window
+            && self.tally.sent + pipeline_depth <= self.tally.delivered + self.producers * pipeline_depth
         {
-            self.add(speech, self.tally.now(), window)?;
+            self.add(adapter, self.tally.now(), pipeline_depth)?;
         }
         Ok(())
     }
 
-    /// Sends a pipeline of jobs that are due at this time. The producers take turns.
-    fn add(&mut self, speech: &Speech, due: u64, jobs: u64) -> Result<(), Fault> {
+    /// Sends a pipeline of `jobs` jobs stamped with the time `due`. The producers are used round-robin.
+    fn add(&mut self, adapter: &Adapter, due: u64, jobs: u64) -> Result<(), Fault> {
         let number = self.tally.sent / jobs;
         self.body[..STAMP_LEN].copy_from_slice(format!("{due:016x}").as_bytes());
-        let voice = &mut self.voices[(number % self.producers) as usize];
-        let queue = (number % speech.queues.len() as u64) as u32;
+        let client = &mut self.clients[(number % self.producers) as usize];
+        let queue = (number % adapter.queues.len() as u64) as u32;
         for _ in 0..jobs {
-            speech.write_add(&mut voice.wire.output, &voice.inbox, queue, &self.body);
-            if let Part::Producer { unconfirmed } = &mut voice.part {
+            adapter.write_add(&mut client.connection.output, &client.inbox, queue, &self.body);
+            if let Role::Producer { unconfirmed } = &mut client.role {
                 unconfirmed.push_back(due);
             }
         }
         self.tally.sent += jobs;
-        voice.wire.send()
+        client.connection.send()
     }
 }
 
-impl Voice {
-    /// Reads once and answers; whether there may be more to read.
-    fn hear(&mut self, speech: &Speech, scratch: &mut Scratch, tally: &mut Tally) -> Result<bool, Fault> {
-        let Voice { wire, inbox, queue, part } = self;
-        match part {
-            Part::Producer { unconfirmed } => wire.receive(speech, scratch, |_| {
+impl Client {
+    /// Reads once and handles the replies. Returns whether there may be more to read.
+    fn receive(
+        &mut self,
+        adapter: &Adapter,
+        scratch: &mut Scratch,
+        tally: &mut Tally,
+    ) -> Result<bool, Fault> {
+        let Client { connection, inbox, queue, role } = self;
+        match role {
+            Role::Producer { unconfirmed } => connection.receive(adapter, scratch, |_| {
                 let due = unconfirmed.pop_front();
                 let due = due.ok_or_else(|| Fault::Malformed("a reply to nothing".to_string()))?;
                 tally.note_confirmed(due);
                 Ok(())
             }),
-            Part::Consumer { wanted, answer } => {
-                let more = wire.receive(speech, scratch, |heard| {
-                    if heard.jobs.is_empty() {
+            Role::Consumer { wanted, answer } => {
+                let more = connection.receive(adapter, scratch, |scanned_reply| {
+                    if scanned_reply.jobs.is_empty() {
                         tally.acknowledged += 1;
                     }
-                    for job in heard.jobs {
-                        tally.note_delivered(&heard.bytes[job.body.clone()])?;
-                        speech.write_ack(answer, *queue, &[&heard.bytes[job.id.clone()]]);
+                    for job in scanned_reply.jobs {
+                        tally.note_delivered(&scanned_reply.bytes[job.body.clone()])?;
+                        adapter.write_ack(answer, *queue, &[&scanned_reply.bytes[job.id.clone()]]);
                         *wanted -= 1;
                         if *wanted == 0 {
-                            *wanted = speech.write_wait(answer, inbox, *queue);
+                            *wanted = adapter.write_wait(answer, inbox, *queue);
                         }
                     }
                     Ok(())
                 })?;
-                wire.output.append(answer);
-                wire.send()?;
+                connection.output.append(answer);
+                connection.send()?;
                 Ok(more)
             }
         }
@@ -256,21 +269,21 @@ impl Tally {
             sent: 0,
             delivered: 0,
             acknowledged: 0,
-            replies_per_ack: match target.speech.peer {
+            replies_per_ack: match target.adapter.peer {
                 Peer::Nats => 0,
-                _ => u64::from(target.speech.expected(Step::Ack, 1).replies),
+                _ => u64::from(target.adapter.expected(Step::Ack, 1).replies),
             },
             end_to_end: latencies(),
             confirmed: latencies(),
         }
     }
 
-    /// Nanoseconds since the start.
+    /// Returns the nanoseconds since the start.
     fn now(&self) -> u64 {
         self.started.elapsed().as_nanos() as u64
     }
 
-    /// When the job of this number is to be added.
+    /// Returns when job `number` is scheduled to be added.
     fn due(&self, number: u64) -> u64 {
         (number as f64 * self.interval) as u64
     }
@@ -285,13 +298,13 @@ impl Tally {
         self.delivered >= self.total && self.acknowledged >= self.total * self.replies_per_ack
     }
 
-    fn check_patience(&self, now: u64) -> Result<(), Fault> {
-        if now <= self.end + PATIENCE.as_nanos() as u64 {
+    fn check_timeout(&self, now: u64) -> Result<(), Fault> {
+        if now <= self.end + DELIVERY_TIMEOUT.as_nanos() as u64 {
             return Ok(());
         }
         Err(Fault::Undelivered {
             jobs: self.total.saturating_sub(self.delivered),
-            seconds: PATIENCE.as_secs(),
+            seconds: DELIVERY_TIMEOUT.as_secs(),
         })
     }
 

@@ -1,53 +1,55 @@
-//! The event loop that drives the connections through a plan.
+//! The closed-loop load generator: an event loop in which every client sends a pipeline of requests, waits for all
+//! replies, and then sends the next step of the plan.
 
 use std::time::{Duration, Instant};
 
 use hdrhistogram::Histogram;
 use mio::{Events, Interest, Poll, Token};
 
+use super::adapter::Adapter;
+use super::connection::{Connection, Scratch};
 use super::fault::Fault;
 use super::link::Link;
 use super::peer::Step;
 use super::progress::Progress;
-use super::speech::Speech;
 use super::target::Target;
-use super::wire::{Scratch, Wire};
 
-/// A server that says nothing for so long is stuck.
-const PATIENCE: Duration = Duration::from_secs(20);
+/// A server that sends nothing for this long counts as stalled.
+const STALL_TIMEOUT: Duration = Duration::from_secs(20);
 
-/// What every connection does, again and again, and when it is enough.
+/// The steps that every client repeats in rounds, and when to stop.
 #[derive(Clone, Copy)]
 pub(super) struct Plan<'a> {
     pub(super) steps: &'a [Step],
-    pub(super) window: u32,
+    pub(super) pipeline_depth: u32,
     pub(super) limit: Limit,
 }
 
-/// When a connection starts no further turn.
+/// The condition under which a client starts no further round.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Limit {
-    /// When all connections together have begun so many jobs.
+    /// When all clients together have started this many jobs.
     Jobs(u64),
     /// When this time has passed.
     Time(Duration),
-    /// When it has begun to get as many jobs as it added: each from the node to which it added them.
+    /// When the client has requested as many jobs as it added, so that each job is fetched from the node it was
+    /// added to.
     Added,
-    /// When it holds no jobs any more; used to acknowledge fetched jobs.
+    /// When the client holds no more jobs. Used to acknowledge fetched jobs.
     Held,
 }
 
-/// What driving a plan has brought.
+/// The totals of one run of a plan.
 #[derive(Clone, Copy, Debug, Default)]
-pub(super) struct Driven {
+pub(super) struct PlanTotals {
     pub(super) operations: u64,
-    /// Jobs that were begun.
+    /// The number of jobs that were started.
     pub(super) jobs: u64,
-    pub(super) voids: u64,
+    pub(super) no_ops: u64,
     pub(super) elapsed: Duration,
 }
 
-/// Connections and the loop that drives them.
+/// The clients and the event loop that drives them.
 pub(super) struct Load {
     poll: Poll,
     events: Events,
@@ -57,21 +59,26 @@ pub(super) struct Load {
 }
 
 impl Load {
-    /// Connects to the addresses in turn, or adds at the first and fetches at the others.
+    /// Connects the clients round-robin to the addresses. With `--apart`, each adds at the first address and
+    /// fetches at another.
     pub(super) fn open(target: &Target, progress: Progress) -> Result<Load, Fault> {
         let (poll, connections) = (Poll::new()?, target.connections);
         let mut links = Vec::new();
         for number in 0..connections {
-            let near = if target.apart { &target.addresses[0] } else { target.consumer_address(number) };
-            let mut link = Link::open(near, &target.speech, number)?;
+            let local = if target.apart { &target.addresses[0] } else { target.consumer_address(number) };
+            let mut link = Link::open(local, &target.adapter, number)?;
             if target.apart {
-                // A number of its own: NATS sends each answer to all connections that share an inbox.
-                link.far =
-                    Some(Wire::open(target.consumer_address(number), &target.speech, connections + number)?);
+                // Use a separate connection number, and so a separate inbox: NATS sends each reply to all
+                // connections that share an inbox.
+                link.remote = Some(Connection::open(
+                    target.consumer_address(number),
+                    &target.adapter,
+                    connections + number,
+                )?);
             }
             let interest = Interest::READABLE | Interest::WRITABLE;
-            for wire in [Some(&mut link.wire), link.far.as_mut()].into_iter().flatten() {
-                poll.registry().register(&mut wire.stream.socket, Token(number as usize), interest)?;
+            for connection in [Some(&mut link.connection), link.remote.as_mut()].into_iter().flatten() {
+                poll.registry().register(&mut connection.stream.socket, Token(number as usize), interest)?;
             }
             links.push(link);
         }
@@ -84,64 +91,65 @@ impl Load {
         })
     }
 
-    /// Drives all connections until each has come to the limit and everything is answered.
+    /// Runs the plan until every client has reached the limit and all requests are answered.
     pub(super) fn drive(
         &mut self,
-        speech: &Speech,
+        adapter: &Adapter,
         plan: Plan<'_>,
         latency: &mut Histogram<u64>,
-    ) -> Result<Driven, Fault> {
+    ) -> Result<PlanTotals, Fault> {
         let started = Instant::now();
-        let mut drive = Drive { speech, plan, latency, started, begun: 0, operations: 0, voids: 0 };
+        let mut drive = Drive { adapter, plan, latency, started, begun: 0, operations: 0, no_ops: 0 };
         let mut busy = 0;
         for link in &mut self.links {
             link.next_step = plan.steps.len();
             busy += usize::from(drive.send_next(link, Instant::now())?);
         }
         while busy > 0 {
-            self.poll.poll(&mut self.events, Some(PATIENCE))?;
+            self.poll.poll(&mut self.events, Some(STALL_TIMEOUT))?;
             if self.events.is_empty() {
-                return Err(Fault::Stalled(PATIENCE.as_secs()));
+                return Err(Fault::Stalled(STALL_TIMEOUT.as_secs()));
             }
             for event in &self.events {
                 let link = &mut self.links[event.token().0];
-                if link.is_waiting() && !drive.go_on(link, &mut self.scratch)? {
+                if link.is_waiting() && !drive.advance(link, &mut self.scratch)? {
                     busy -= 1;
                 }
             }
             self.progress.show(plan.steps, drive.operations, started);
         }
         self.progress.clear();
-        let Drive { operations, begun: jobs, voids, .. } = drive;
-        Ok(Driven { operations, jobs, voids, elapsed: started.elapsed() })
+        let Drive { operations, begun: jobs, no_ops, .. } = drive;
+        Ok(PlanTotals { operations, jobs, no_ops, elapsed: started.elapsed() })
     }
 }
 
-/// A plan while it is carried out.
+/// The state of a running plan.
 struct Drive<'a> {
-    speech: &'a Speech,
+    adapter: &'a Adapter,
     plan: Plan<'a>,
     latency: &'a mut Histogram<u64>,
     started: Instant,
     /// How many jobs have been begun.
     begun: u64,
     operations: u64,
-    voids: u64,
+    no_ops: u64,
 }
 
 impl Drive<'_> {
-    /// Reads the replies that have arrived. After the last one sends the next window; false if there is none.
-    fn go_on(&mut self, link: &mut Link, scratch: &mut Scratch) -> Result<bool, Fault> {
-        link.wire_in_use().send()?;
+    /// Reads the replies that have arrived, and sends the next pipeline after the last one. Returns false if the
+    /// client has finished.
+    fn advance(&mut self, link: &mut Link, scratch: &mut Scratch) -> Result<bool, Fault> {
+        link.connection_in_use().send()?;
         loop {
-            let received = link.receive(self.speech, scratch)?;
-            // One look at the clock for all replies that came together.
+            let received = link.receive(self.adapter, scratch)?;
+            // Read the clock once for all replies that arrived together.
             let now = Instant::now();
             if received.jobs > 0 {
                 let waited = now.duration_since(link.sent_at).as_nanos() as u64;
                 self.latency.saturating_record_n(waited, u64::from(received.jobs));
                 self.operations += u64::from(received.jobs);
-                self.voids += u64::from(received.voids);
+                self.no_ops += u64::from(received.no_ops);
             }
             if !link.is_waiting() {
                 return self.send_next(link, now);
@@ -153,31 +161,32 @@ impl Drive<'_> {
     }
 
     fn send_next(&mut self, link: &mut Link, now: Instant) -> Result<bool, Fault> {
-        // A step can be empty: if nothing was got, nothing is acknowledged. Every turn has one that is not.
+        // Skip empty steps, such as acknowledging when nothing was fetched. Every round has a step that is not
+        // empty.
         while !link.is_waiting() {
             if link.next_step == self.plan.steps.len() {
-                let jobs = self.jobs_of_next_turn(link, now);
+                let jobs = self.jobs_of_next_round(link, now);
                 if jobs == 0 {
                     return Ok(false);
                 }
-                link.turn = (self.begun, jobs);
+                link.round = (self.begun, jobs);
                 self.begun += u64::from(jobs);
                 link.next_step = 0;
             }
-            link.prepare(self.speech, self.plan.steps[link.next_step], self.plan.window);
+            link.prepare(self.adapter, self.plan.steps[link.next_step], self.plan.pipeline_depth);
             link.next_step += 1;
         }
         link.sent_at = now;
-        link.wire_in_use().send()?;
+        link.connection_in_use().send()?;
         Ok(true)
     }
 
-    fn jobs_of_next_turn(&self, link: &Link, now: Instant) -> u32 {
-        let window = self.plan.window;
-        let at_most = |jobs: u64| jobs.min(u64::from(window)) as u32;
+    fn jobs_of_next_round(&self, link: &Link, now: Instant) -> u32 {
+        let pipeline_depth = self.plan.pipeline_depth;
+        let at_most = |jobs: u64| jobs.min(u64::from(pipeline_depth)) as u32;
         match self.plan.limit {
             Limit::Jobs(jobs) => at_most(jobs - self.begun),
-            Limit::Time(time) if now.duration_since(self.started) < time => window,
+            Limit::Time(time) if now.duration_since(self.started) < time => pipeline_depth,
             Limit::Time(_) => 0,
             Limit::Added => at_most(link.added),
             Limit::Held => at_most(link.held.len() as u64),

@@ -1,28 +1,33 @@
-//! The program `disque-benchmark`: loads this server, and others that do the same work, and measures their cost.
+//! The `disque-benchmark` program: generates load for this server and for comparable ones, and measures their cost.
 //!
-//! Most loads are closed: every connection sends a window of requests, waits for all their replies and sends the
-//! next. That measures what a server can do and what a request costs it; the latencies are those of a busy server
-//! and of requests that wait for their window. `latency` is an open load, and shows the latencies that users would see.
+//! Most workloads are closed-loop: every connection sends a pipeline of requests, waits for all replies, and sends
+//! the next. That measures throughput and CPU cost per request. Its latencies are those of a saturated server, and
+//! include the wait for the whole pipeline. The `latency` workload is open-loop, and shows the latencies that users
+//! would see.
 //!
-//! * `options`, `bodies`: the user's choices.
-//! * `peer`, `speech`, `scan`: the kinds of servers; what to say to each; where replies end and the jobs in them.
-//! * `wire`, `link`, `load`: a connection; its steps in a closed load; the event loop that drives all of them.
-//! * `workload`, `backlog`, `stages`, `blocked`, `latency`: the steps of each workload, and which of them are measured.
-//! * `target`, `side`, `control`: the servers, and the commands besides the load.
-//! * `process`: the operating system's figures of the server process. `statistics`, `report`, `progress`: results of a run.
-//! * `results`, `summary`, `compare`, `chart`: files of results, their medians, differences and pictures.
-//! * `baseline`, `fifo`: a server that answers +OK to everything and a bare FIFO, the floors under all numbers.
+//! * `options`, `bodies`, `job_options`: the command line.
+//! * `peer`, `adapter`, `scan`: the kinds of server, encoding requests for each, and scanning their replies.
+//! * `connection`, `link`, `load`: a socket, one closed-loop client, and the event loop that drives all clients.
+//! * `workload`, `backlog`, `stages`, `blocked`, `latency`: the steps of each workload, and which of them are
+//!   measured.
+//! * `target`, `endpoint`, `admin`, `control`: the servers under test, and the commands before and after the load.
+//! * `process`: CPU time and memory of the server process.
+//! * `statistics`, `report`, `progress`: the results of a run.
+//! * `results`, `summary`, `compare`, `chart`: result files, with their medians, differences and charts.
+//! * `baseline`, `fifo`: a null server and a bare FIFO, which give lower bounds for the cost.
 //!
-//! One thread. Invariants: in a closed load no more than connections × window requests are in flight; a reply that
-//! is an error ends the program with its text; a server that was measured has no job of ours left, unless a run
-//! failed.
+//! The program has one thread. Invariants: a closed-loop load has at most connections × pipeline depth requests in
+//! flight; an error reply ends the program with its text; a successful run leaves none of its jobs on the server.
 
+mod adapter;
+mod admin;
 mod backlog;
 mod baseline;
 mod blocked;
 mod bodies;
 mod chart;
 mod compare;
+mod connection;
 mod control;
 mod endpoint;
 mod fault;
@@ -38,13 +43,10 @@ mod progress;
 mod report;
 mod results;
 mod scan;
-mod side;
-mod speech;
 mod stages;
 mod statistics;
 mod summary;
 mod target;
-mod wire;
 mod workload;
 
 use std::process::ExitCode;
@@ -57,7 +59,7 @@ use options::{Action, Options, Workload};
 use report::Reporter;
 use target::Target;
 
-/// Exit code of a measurement that failed; that of wrong usage is clap's 2.
+/// The exit code of a failed measurement. Wrong usage exits with clap's code, 2.
 const FAILED: u8 = 1;
 
 /// Runs the program with the arguments and streams of this process.
@@ -73,7 +75,7 @@ pub fn run() -> ExitCode {
         (None, Some(Action::Summary { files, svg, across })) => {
             summary::run(files, svg.as_deref(), across.as_deref())
         }
-        (None, Some(Action::Measure(workload))) => match options.contradiction(*workload) {
+        (None, Some(Action::Measure(workload))) => match options.conflict(*workload) {
             None => measure(&options, *workload),
             Some(text) => wrong(ErrorKind::ArgumentConflict, &text),
         },

@@ -1,4 +1,4 @@
-//! The command line.
+//! The command line of `disque-benchmark`. The doc comments of the clap types are its help text.
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -88,7 +88,7 @@ pub(super) enum Workload {
 }
 
 impl Workload {
-    /// Its name on the command line and in reports.
+    /// Returns the workload's name on the command line and in reports.
     pub(super) fn name(self) -> &'static str {
         match self {
             Workload::Ping => "ping",
@@ -262,16 +262,17 @@ impl Options {
         }
     }
 
-    /// What the peer cannot do, or the workload cannot be given, in words.
-    pub(super) fn contradiction(&self, workload: Workload) -> Option<String> {
+    /// Returns an error message if the options conflict with each other, with the workload or with the kind of
+    /// server.
+    pub(super) fn conflict(&self, workload: Workload) -> Option<String> {
         let peer = self.peer.name();
         let batched = self.get_batch > 1 || self.ack_batch > 1;
         let needs_jobs = matches!(workload, Workload::Latency { .. } | Workload::Blocked { .. });
-        let can_part =
+        let supports_apart =
             matches!(workload, Workload::Cycle | Workload::Queues { .. } | Workload::Latency { .. });
         if self.apart && self.nodes.is_empty() {
             Some("--apart needs further nodes: --nodes HOST:PORT,...".to_string())
-        } else if self.apart && !can_part {
+        } else if self.apart && !supports_apart {
             Some("--apart is for cycle, queues and latency".to_string())
         } else if self.job_options.is_some() && self.peer != Peer::Disque {
             Some("--job-options is for --peer disque".to_string())
@@ -369,11 +370,11 @@ mod tests {
     }
 
     #[test]
-    fn what_a_peer_cannot_do_is_said() {
-        let said = |line: &str| {
+    fn unsupported_combinations_are_reported() {
+        let conflict_of = |line: &str| {
             let options = parsed(line);
             let Some(Action::Measure(workload)) = options.action else { panic!("{line}") };
-            options.contradiction(workload)
+            options.conflict(workload)
         };
         for line in [
             "b cycle --peer nats --get-batch 2",
@@ -391,7 +392,7 @@ mod tests {
             "b add --apart --nodes a:1",
             "b add --replicate 2 --peer redis-lists",
         ] {
-            assert!(said(line).is_some(), "{line}");
+            assert!(conflict_of(line).is_some(), "{line}");
         }
         for line in [
             "b latency 100 --body 16 --spread 25",
@@ -399,7 +400,7 @@ mod tests {
             "b cycle --peer nats",
             "b cycle --apart --nodes a:1",
         ] {
-            assert_eq!(said(line), None, "{line}");
+            assert_eq!(conflict_of(line), None, "{line}");
         }
     }
 }

@@ -1,16 +1,16 @@
-//! The kinds of server that can be measured, and the steps of their common work.
+//! The kinds of server that can be measured ("peers"), and the steps that they all support.
 //!
-//! The work of a queue is add, get, acknowledge: a job that was got must not be lost if the worker dies.
+//! Each job is added, fetched and acknowledged, such that a fetched job is not lost if its worker dies.
 //!
 //! | | this server | Redis lists | Redis streams | beanstalkd | NATS JetStream |
 //! | --- | --- | --- | --- | --- | --- |
 //! | add | `ADDJOB` | `LPUSH` | `XADD` | `put` | publish, wait for the acknowledgement of the stream |
-//! | get | `GETJOB NOHANG` | `LMOVE` to a second list | `XREADGROUP` | `reserve-with-timeout 0` | one fetch for the whole window |
-//! | acknowledge | `ACKJOB` | `LREM` | `XACK`, `XDEL` | `delete` | `+ACK` each, one `PING` per window |
-//! | wait | `GETJOB` | `BLMOVE` | `XREADGROUP BLOCK` | `reserve` | fetch without an end |
+//! | get | `GETJOB NOHANG` | `LMOVE` to a second list | `XREADGROUP` | `reserve-with-timeout 0` | one fetch for the whole pipeline |
+//! | acknowledge | `ACKJOB` | `LREM` | `XACK`, `XDEL` | `delete` | `+ACK` each, one `PING` per pipeline |
+//! | wait | `GETJOB` | `BLMOVE` | `XREADGROUP BLOCK` | `reserve` | fetch without a timeout |
 //!
-//! NATS does not confirm acknowledgements unless asked; the `PING` behind a window of them makes sure that the
-//! server has read them, which is the cheapest way for it to have no more than a window in flight.
+//! NATS does not confirm acknowledgements unless asked. The `PING` after each pipeline of them shows that the
+//! server has read them, which is the cheapest way to keep at most one pipeline in flight.
 
 use clap::ValueEnum;
 
@@ -44,14 +44,14 @@ pub(super) enum Step {
 
 /// The protocol of a kind of server.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Tongue {
+pub(super) enum Protocol {
     Resp,
     Beanstalkd,
     Nats,
 }
 
 impl Peer {
-    /// Its name in reports, the same as on the command line.
+    /// Returns the name used in reports and on the command line.
     pub(super) fn name(self) -> &'static str {
         match self {
             Peer::Disque => "disque",
@@ -64,21 +64,21 @@ impl Peer {
         }
     }
 
-    pub(super) fn tongue(self) -> Tongue {
+    pub(super) fn protocol(self) -> Protocol {
         match self {
-            Peer::Disque | Peer::RedisLists | Peer::RedisStreams | Peer::Null | Peer::Fifo => Tongue::Resp,
-            Peer::Beanstalkd => Tongue::Beanstalkd,
-            Peer::Nats => Tongue::Nats,
+            Peer::Disque | Peer::RedisLists | Peer::RedisStreams | Peer::Null | Peer::Fifo => Protocol::Resp,
+            Peer::Beanstalkd => Protocol::Beanstalkd,
+            Peer::Nats => Protocol::Nats,
         }
     }
 
-    /// Whether a request can be for several jobs, as many as the user says.
+    /// Whether the peer supports `--get-batch` and `--ack-batch`.
     pub(super) fn takes_batches(self) -> bool {
         matches!(self, Peer::Disque | Peer::RedisStreams | Peer::Null | Peer::Fifo)
     }
 
-    /// Whether a connection can go from queue to queue without further requests.
+    /// Whether one connection can use several queues without extra requests.
     pub(super) fn takes_queues(self) -> bool {
-        self.tongue() == Tongue::Resp && self != Peer::Fifo
+        self.protocol() == Protocol::Resp && self != Peer::Fifo
     }
 }

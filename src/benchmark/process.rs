@@ -1,13 +1,13 @@
-//! The operating system's figures of the server process: its number, processor time and memory.
+//! Finds the server's process, and reads its CPU time and resident memory from `/proc`.
 //!
-//! Reads `/proc`. The functions that take text have the tests. Where there is no `/proc`, and for
-//! servers elsewhere, there is no process and reports leave its columns empty.
+//! Parsing is separate from reading, so that it can be tested. Without `/proc`, and for remote servers, no process
+//! is found and reports leave these columns empty.
 
 use std::fs;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 
-/// Microseconds per unit of `utime` and `stime`. The kernel counts in units of its own but shows hundredths of
-/// a second on every architecture we build for.
+/// Microseconds per tick, the unit of `utime` and `stime`. Whatever its internal rate, the kernel reports
+/// hundredths of a second on every supported architecture.
 pub(super) const TICK_MICROS: u64 = 10_000;
 /// The state of a listening socket in `/proc/net/tcp`.
 const LISTENING: &str = "0A";
@@ -19,7 +19,7 @@ pub(super) struct Process {
 }
 
 impl Process {
-    /// The process that listens on a local address, as far as we may see it.
+    /// Finds the process that listens on a local address, among those that this user may inspect.
     pub(super) fn listening_on(address: SocketAddr) -> Option<Process> {
         if !is_local(address.ip()) {
             return None;
@@ -40,7 +40,7 @@ impl Process {
     }
 
     fn owns_one_of(self, sockets: &[String]) -> bool {
-        // Processes of others cannot be looked into; theirs is the same answer as "no".
+        // Processes of other users cannot be inspected, and count as no match.
         let Ok(descriptors) = fs::read_dir(format!("/proc/{}/fd", self.pid)) else { return false };
         descriptors
             .flatten()
@@ -48,34 +48,34 @@ impl Process {
             .any(|link| sockets.iter().any(|socket| link.as_os_str() == socket.as_str()))
     }
 
-    /// Processor time used until now, in ticks; `None` once the process is gone.
+    /// Returns the CPU time used so far, in ticks, or `None` if the process is gone.
     pub(super) fn ticks(self) -> Option<u64> {
         ticks(&fs::read_to_string(format!("/proc/{}/stat", self.pid)).ok()?)
     }
 
-    /// Resident memory in bytes.
+    /// Returns the resident memory in bytes.
     pub(super) fn resident(self) -> Option<u64> {
         resident(&fs::read_to_string(format!("/proc/{}/status", self.pid)).ok()?)
     }
 }
 
-/// Whether this process goes before all others that do not (policies FIFO and RR).
+/// Whether this process has a realtime scheduling policy (`SCHED_FIFO` or `SCHED_RR`).
 pub(super) fn is_realtime() -> bool {
     fs::read_to_string("/proc/self/stat").is_ok_and(|stat| matches!(policy(&stat), Some(1 | 2)))
 }
 
-/// The scheduling policy of `/proc/<pid>/stat`, the 41st field.
+/// Parses the scheduling policy, the 41st field of `/proc/<pid>/stat`.
 fn policy(stat: &str) -> Option<u32> {
     let (_, behind_name) = stat.rsplit_once(')')?;
     behind_name.split_whitespace().nth(38)?.parse().ok()
 }
 
-/// Whether an address is one of this machine: its port can be bound only if it is.
+/// Whether an IP address belongs to this machine, which is tested by binding a socket to it.
 fn is_local(ip: IpAddr) -> bool {
     ip.is_loopback() || std::net::UdpSocket::bind((ip, 0)).is_ok()
 }
 
-/// The addresses and inodes of the sockets in a table of `/proc/net` that listen on a port.
+/// Returns the addresses and inodes of the sockets that listen on `port`, from a table such as `/proc/net/tcp`.
 fn listeners(table: &str, port: u16) -> Vec<(IpAddr, u64)> {
     let listener = |line: &str| {
         let mut fields = line.split_whitespace();
@@ -88,7 +88,7 @@ fn listeners(table: &str, port: u16) -> Vec<(IpAddr, u64)> {
     table.lines().filter_map(listener).collect()
 }
 
-/// An address as the kernel prints it: words of 32 bits, each in the byte order of the machine.
+/// Parses an address as the kernel prints it: hexadecimal 32-bit words, each in native byte order.
 fn address_of(hex: &str) -> Option<IpAddr> {
     let word = |at: usize| Some(u32::from_str_radix(hex.get(at..at + 8)?, 16).ok()?.to_ne_bytes());
     if hex.len() == 8 {
@@ -101,8 +101,8 @@ fn address_of(hex: &str) -> Option<IpAddr> {
     Some(Ipv6Addr::from(bytes).into())
 }
 
-/// utime + stime of `/proc/<pid>/stat`. The name of the program comes second, in parentheses, and may contain
-/// blanks and parentheses itself.
+/// Parses `utime + stime` from `/proc/<pid>/stat`. The second field is the program name in parentheses, which may
+/// itself contain spaces and parentheses.
 fn ticks(stat: &str) -> Option<u64> {
     let (_, behind_name) = stat.rsplit_once(')')?;
     let mut fields = behind_name.split_whitespace().skip(11);
@@ -111,7 +111,7 @@ fn ticks(stat: &str) -> Option<u64> {
     Some(user + system)
 }
 
-/// VmRSS of `/proc/<pid>/status`, in bytes.
+/// Parses `VmRSS` from `/proc/<pid>/status`, and returns it in bytes.
 fn resident(status: &str) -> Option<u64> {
     let line = status.lines().find_map(|line| line.strip_prefix("VmRSS:"))?;
     let kib: u64 = line.split_whitespace().next()?.parse().ok()?;

@@ -1,4 +1,4 @@
-//! A line on the terminal that shows that something goes on.
+//! Shows the progress of a running workload on standard error.
 
 use std::io::{self, IsTerminal as _};
 use std::time::{Duration, Instant};
@@ -6,23 +6,23 @@ use std::time::{Duration, Instant};
 use super::peer::Step;
 use super::statistics::ratio;
 
-/// Time between two updates.
+/// The time between updates on a terminal.
 const PERIOD: Duration = Duration::from_millis(200);
-/// The same where lines stay: in a file, or in the output of a service.
-const CALM_PERIOD: Duration = Duration::from_secs(1);
+/// The time between updates when each is a new line, as in a log file.
+const LINE_PERIOD: Duration = Duration::from_secs(1);
 
 /// Where progress is shown.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Display {
     Nowhere,
-    /// One line that is written over.
+    /// One line that each update overwrites.
     Terminal,
-    /// A line each time.
+    /// A new line per update.
     Lines,
 }
 
 impl Display {
-    /// The terminal if there is one; lines elsewhere if the user wants them.
+    /// Chooses the terminal if standard error is one. Otherwise chooses lines if `wanted`, or no output.
     pub(super) fn choose(wanted: bool) -> Display {
         match (io::stderr().is_terminal(), wanted) {
             (true, _) => Display::Terminal,
@@ -32,7 +32,7 @@ impl Display {
     }
 }
 
-/// Shows from time to time how far the work has come.
+/// Prints rate-limited progress updates.
 pub(super) struct Progress {
     display: Display,
     next: Instant,
@@ -43,12 +43,12 @@ impl Progress {
         Progress { display, next: Instant::now() + PERIOD }
     }
 
-    /// Shows how far a plan has come, if it is time to.
+    /// Prints the progress of a plan if an update is due.
     pub(super) fn show(&mut self, steps: &[Step], operations: u64, started: Instant) {
         let period = match self.display {
             Display::Nowhere => return,
             Display::Terminal => PERIOD,
-            Display::Lines => CALM_PERIOD,
+            Display::Lines => LINE_PERIOD,
         };
         let now = Instant::now();
         if now < self.next {

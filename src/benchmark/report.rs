@@ -1,4 +1,4 @@
-//! Results as people and programs read them.
+//! Collects the results of a run, and prints them as text, JSON or CSV.
 
 use std::io::{self, Write as _};
 
@@ -60,11 +60,11 @@ const COLUMNS: &[&str] = &[
     "voids",
 ];
 
-/// What one run has found.
+/// The results of one run.
 pub(super) struct Findings {
-    /// The same as fields, for programs.
+    /// The results as named fields, for JSON and CSV.
     fields: Map<String, Value>,
-    /// For people; lines that begin with two blanks.
+    /// The results as text, in lines indented by two spaces.
     pub(super) text: String,
     warnings: Vec<String>,
     cost: Cost,
@@ -75,13 +75,13 @@ impl Findings {
     pub(super) fn new(
         cost: Cost,
         latency: &Histogram<u64>,
-        voids: u64,
+        no_ops: u64,
         resident_before: Option<u64>,
         resident_after: Option<u64>,
     ) -> Findings {
         let mut findings =
             Findings { fields: Map::new(), text: String::new(), warnings: Vec::new(), cost, resident_before };
-        findings.note_cost(voids);
+        findings.note_cost(no_ops);
         findings.note_latency("latency", "latency", latency);
         findings.note("rss_before", json!(resident_before));
         findings.note("rss_after", json!(resident_after));
@@ -98,21 +98,21 @@ impl Findings {
         self.fields.insert(name.to_string(), value);
     }
 
-    /// By how many bytes resident memory is above that before the run.
+    /// Returns by how many bytes `resident` exceeds the resident memory before the run.
     pub(super) fn resident_growth(&self, resident: Option<u64>) -> Option<f64> {
         Some(resident? as f64 - self.resident_before? as f64)
     }
 
-    fn note_cost(&mut self, voids: u64) {
+    fn note_cost(&mut self, no_ops: u64) {
         let cost = self.cost;
         self.note("operations", json!(cost.operations));
         self.note("jobs", json!(cost.jobs));
         self.note("seconds", json!(cost.elapsed.as_secs_f64()));
         self.note("cpu_ticks", json!(cost.ticks));
-        self.note("voids", json!(voids));
-        if voids > 0 {
+        self.note("voids", json!(no_ops));
+        if no_ops > 0 {
             self.warnings.push(format!(
-                "{voids} answers say that nothing was done; is another client using the queue? (A few go with --nodes: \
+                "{no_ops} answers say that nothing was done; is another client using the queue? (A few go with --nodes: \
                  jobs move between them.) Jobs that --job-options holds back stay in the queue; QPURGE removes them."
             ));
         }
@@ -146,8 +146,8 @@ impl Findings {
         }
     }
 
-    /// Adds the quantiles of latencies, as fields that start with this name and as a line.
-    pub(super) fn note_latency(&mut self, name: &str, words: &str, latency: &Histogram<u64>) {
+    /// Adds the latency quantiles, as fields prefixed with `name` and as a line of text that begins with `label`.
+    pub(super) fn note_latency(&mut self, name: &str, label: &str, latency: &Histogram<u64>) {
         if latency.is_empty() {
             return;
         }
@@ -159,7 +159,7 @@ impl Findings {
             self.note(&format!("{name}_{quantile_name}_usec"), json!(value));
             texts.push(format!("{quantile_name} {value:.0} us"));
         }
-        self.text.push_str(&format!("  {words} {}\n", texts.join(", ")));
+        self.text.push_str(&format!("  {label} {}\n", texts.join(", ")));
     }
 }
 
@@ -196,7 +196,7 @@ impl<'a> Reporter<'a> {
         out.flush()
     }
 
-    /// Prints the medians of several runs, for people; programs compute theirs.
+    /// Prints the medians of several runs. Only text output has them.
     pub(super) fn finish(&self) -> io::Result<()> {
         if self.costs.len() < 2 || self.options.json || self.options.csv {
             return Ok(());
@@ -228,7 +228,7 @@ impl<'a> Reporter<'a> {
         }
     }
 
-    /// The name of this measurement, the same for all servers.
+    /// Returns the title under which runs are grouped. It does not depend on the kind of server.
     fn title(&self, workload: Workload) -> String {
         let options = self.options;
         if let Some(title) = &options.title {
@@ -314,11 +314,11 @@ mod tests {
     use super::super::statistics::latencies;
     use super::*;
 
-    fn findings(ticks: Option<u64>, voids: u64) -> Findings {
+    fn findings(ticks: Option<u64>, no_ops: u64) -> Findings {
         let mut latency = latencies();
         latency.record(2_000).expect("within the bounds");
         let cost = Cost { operations: 1_000, jobs: 1_000, elapsed: Duration::from_secs(2), ticks };
-        Findings::new(cost, &latency, voids, Some(1 << 20), Some(3 << 20))
+        Findings::new(cost, &latency, no_ops, Some(1 << 20), Some(3 << 20))
     }
 
     #[test]

@@ -1,4 +1,5 @@
-//! Files of results: lines of `--json`, taken together by title and peer.
+//! Reads result files, which have one line of `--json` output per run, and groups the runs by title and kind of
+//! server.
 
 use std::fs;
 use std::path::Path;
@@ -8,44 +9,44 @@ use serde_json::{Map, Value};
 use super::fault::Fault;
 use super::statistics::median;
 
-/// A compared figure: its field, its name, and whether higher or lower is better.
-pub(super) struct Figure {
+/// A metric that summaries compare: its JSON field, its display name, and whether higher or lower is better.
+pub(super) struct Metric {
     pub(super) field: &'static str,
     pub(super) name: &'static str,
     pub(super) better: Better,
 }
 
-/// Which way a figure is the better.
+/// Whether lower or higher values of a metric are better.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Better {
     Less,
     More,
 }
 
-/// All figures that summaries show, most telling first.
-pub(super) const FIGURES: &[Figure] = &[
-    figure("cpu_usec_per_job", "µs CPU per job", Better::Less),
-    figure("latency_p50_usec", "p50 µs", Better::Less),
-    figure("latency_p99_usec", "p99 µs", Better::Less),
-    figure("latency_p999_usec", "p99.9 µs", Better::Less),
-    figure("fill_cpu_usec_per_job", "µs CPU to add", Better::Less),
-    figure("drain_cpu_usec_per_job", "µs CPU to drain", Better::Less),
-    figure("add_cpu_usec_per_job", "µs CPU to add", Better::Less),
-    figure("get_cpu_usec_per_job", "µs CPU to get", Better::Less),
-    figure("ack_cpu_usec_per_job", "µs CPU to acknowledge", Better::Less),
-    figure("rss_per_job", "bytes per job", Better::Less),
-    figure("rss_per_client", "bytes per client", Better::Less),
-    figure("cpu_percent", "% CPU", Better::Less),
-    figure("jobs_per_second", "jobs/s", Better::More),
+/// All metrics that summaries show, the most important first.
+pub(super) const METRICS: &[Metric] = &[
+    metric("cpu_usec_per_job", "µs CPU per job", Better::Less),
+    metric("latency_p50_usec", "p50 µs", Better::Less),
+    metric("latency_p99_usec", "p99 µs", Better::Less),
+    metric("latency_p999_usec", "p99.9 µs", Better::Less),
+    metric("fill_cpu_usec_per_job", "µs CPU to add", Better::Less),
+    metric("drain_cpu_usec_per_job", "µs CPU to drain", Better::Less),
+    metric("add_cpu_usec_per_job", "µs CPU to add", Better::Less),
+    metric("get_cpu_usec_per_job", "µs CPU to get", Better::Less),
+    metric("ack_cpu_usec_per_job", "µs CPU to acknowledge", Better::Less),
+    metric("rss_per_job", "bytes per job", Better::Less),
+    metric("rss_per_client", "bytes per client", Better::Less),
+    metric("cpu_percent", "% CPU", Better::Less),
+    metric("jobs_per_second", "jobs/s", Better::More),
 ];
 
-const fn figure(field: &'static str, name: &'static str, better: Better) -> Figure {
-    Figure { field, name, better }
+const fn metric(field: &'static str, name: &'static str, better: Better) -> Metric {
+    Metric { field, name, better }
 }
 
-impl Figure {
-    /// Whether it says something about a workload. The latencies of closed loads are those of their windows, and the
-    /// rate of an open load is the requested one.
+impl Metric {
+    /// Whether the metric is meaningful for a workload. Closed-loop latencies only reflect the pipeline depth, and
+    /// an open-loop rate is just the requested one.
     fn fits(&self, workload: &str) -> bool {
         match self.field {
             "latency_p50_usec" | "latency_p99_usec" | "latency_p999_usec" => workload == "latency",
@@ -65,17 +66,17 @@ pub(super) struct Group {
 }
 
 impl Group {
-    /// The median of a figure, if any run has it and it says something.
-    pub(super) fn median(&self, figure: &Figure) -> Option<f64> {
-        if !figure.fits(&self.workload) {
+    /// Returns the median of a metric, if any run has it and it is meaningful for the workload.
+    pub(super) fn median(&self, metric: &Metric) -> Option<f64> {
+        if !metric.fits(&self.workload) {
             return None;
         }
-        let values: Vec<f64> = self.runs.iter().filter_map(|run| run.get(figure.field)?.as_f64()).collect();
+        let values: Vec<f64> = self.runs.iter().filter_map(|run| run.get(metric.field)?.as_f64()).collect();
         median(&values)
     }
 }
 
-/// All lines of the files, grouped in the order of their first appearance.
+/// Reads the runs of all files, and groups them in order of first appearance.
 pub(super) fn read(files: &[&Path]) -> Result<Vec<Group>, Fault> {
     let mut groups = Vec::new();
     for file in files {
@@ -104,7 +105,7 @@ fn add(groups: &mut Vec<Group>, run: Map<String, Value>) -> Result<(), &'static 
     Ok(())
 }
 
-/// The titles in order, each with its groups.
+/// Returns the titles in order, each with its groups.
 pub(super) fn by_title(groups: &[Group]) -> Vec<(&str, Vec<&Group>)> {
     let mut titles: Vec<(&str, Vec<&Group>)> = Vec::new();
     for group in groups {
@@ -116,7 +117,7 @@ pub(super) fn by_title(groups: &[Group]) -> Vec<(&str, Vec<&Group>)> {
     titles
 }
 
-/// A number with three significant digits or, from 100 on, without fraction.
+/// Formats a number with about three significant digits, using the suffix k from 100,000 and M from a million.
 pub(super) fn number(value: f64) -> String {
     match value.abs() {
         size if size >= 1_000_000.0 => format!("{:.2} M", value / 1e6),
@@ -147,14 +148,14 @@ mod tests {
         let shape: Vec<(&str, usize)> =
             titles.iter().map(|(title, members)| (*title, members.len())).collect();
         assert_eq!(shape, [("b", 2), ("a", 1)]);
-        assert_eq!(titles[0].1[0].median(&FIGURES[0]), Some(2.0));
+        assert_eq!(titles[0].1[0].median(&METRICS[0]), Some(2.0));
         assert_eq!(add(&mut groups, Map::new()), Err("title"));
     }
 
     #[test]
     fn latencies_are_shown_of_open_loads_only() {
-        let open = |figure: &&Figure| figure.fits("latency") && !figure.fits("cycle");
-        let fields: Vec<&str> = FIGURES.iter().filter(open).map(|figure| figure.field).collect();
+        let open = |metric: &&Metric| metric.fits("latency") && !metric.fits("cycle");
+        let fields: Vec<&str> = METRICS.iter().filter(open).map(|metric| metric.field).collect();
         assert_eq!(fields, ["latency_p50_usec", "latency_p99_usec", "latency_p999_usec"]);
     }
 

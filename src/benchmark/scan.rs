@@ -1,7 +1,7 @@
-//! Finds where replies end, and the jobs in them.
+//! Scans replies without copying them: finds where each reply ends, what kind it is, and where its jobs are.
 //!
-//! Does not keep anything between calls: whoever reads the bytes keeps those of a reply that is not complete yet
-//! and offers them again.
+//! The scanner keeps no state. The caller keeps the bytes of an incomplete reply, and passes them again when more
+//! have arrived.
 
 mod beanstalkd;
 mod nats;
@@ -10,34 +10,34 @@ mod resp;
 use std::ops::Range;
 
 use super::fault::Fault;
-use super::peer::{Peer, Tongue};
+use super::peer::{Peer, Protocol};
 use resp::Form;
 
-/// How much of bytes that are no reply is shown.
+/// How many bytes of a malformed reply are shown in the error.
 const EXCERPT_LEN: usize = 80;
 
-/// A job in a reply: where its ID and its body are, counted from the start of the reply.
+/// The byte ranges of a job's ID and body, relative to the start of its reply.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Pick {
+pub(super) struct JobSpan {
     pub(super) id: Range<usize>,
     pub(super) body: Range<usize>,
 }
 
-/// What a reply says.
+/// The meaning of a reply, independent of the protocol.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Says {
-    /// Something was done, or jobs are given.
+pub(super) enum ReplyKind {
+    /// The request succeeded, or the reply delivers jobs.
     Done,
-    /// Nothing was done: null, an empty array or whatever else the peer says then.
+    /// The request had no effect: the reply is null, zero, an empty array, or the peer's equivalent.
     Nothing,
-    /// So many: jobs acknowledged, or the length of something.
+    /// A count, such as the number of acknowledged jobs or a length.
     Number(i64),
-    /// No more replies follow to the last request, however many were expected.
+    /// The last request gets no more replies, even if more were expected.
     End,
-    /// This is no reply: the server wants to know whether we live.
-    AreYouThere,
-    /// This is no reply and needs none.
-    Remark,
+    /// A keep-alive ping from the server, which must be answered but is not a reply.
+    ServerPing,
+    /// An informational message, which is not a reply and needs no answer.
+    Info,
 }
 
 /// A complete reply at the start of some bytes.
@@ -45,25 +45,25 @@ pub(super) enum Says {
 pub(super) struct Scanned {
     /// Its length in bytes.
     pub(super) len: usize,
-    pub(super) says: Says,
+    pub(super) kind: ReplyKind,
 }
 
-/// Finds the reply at the start of the bytes and the jobs in it; `None` if it is not complete. Replies that are
-/// errors are faults.
-pub(super) fn reply(peer: Peer, bytes: &[u8], picks: &mut Vec<Pick>) -> Result<Option<Scanned>, Fault> {
-    picks.clear();
-    match peer.tongue() {
-        Tongue::Resp => {
+/// Scans the reply at the start of `bytes`, and stores the positions of its jobs in `spans`. Returns `None` if the
+/// reply is incomplete, and an error for an error reply.
+pub(super) fn reply(peer: Peer, bytes: &[u8], spans: &mut Vec<JobSpan>) -> Result<Option<Scanned>, Fault> {
+    spans.clear();
+    match peer.protocol() {
+        Protocol::Resp => {
             let form = match peer {
                 Peer::RedisLists => Form::Bare,
                 Peer::RedisStreams => Form::Entry,
                 Peer::Null => Form::None,
                 _ => Form::Job,
             };
-            resp::reply(bytes, form, picks)
+            resp::reply(bytes, form, spans)
         }
-        Tongue::Beanstalkd => beanstalkd::reply(bytes, picks),
-        Tongue::Nats => nats::reply(bytes, picks),
+        Protocol::Beanstalkd => beanstalkd::reply(bytes, spans),
+        Protocol::Nats => nats::reply(bytes, spans),
     }
 }
 
@@ -72,7 +72,7 @@ fn malformed(bytes: &[u8]) -> Fault {
     Fault::Malformed(String::from_utf8_lossy(excerpt).into_owned())
 }
 
-/// The first line, without its end, if it is there. Lines of a text protocol are short.
+/// Returns the first line without its CR LF, or `None` if it is incomplete. Rejects overlong lines.
 fn line(bytes: &[u8]) -> Result<Option<&[u8]>, Fault> {
     const LONGEST: usize = 65_536;
     match bytes.iter().position(|byte| *byte == b'\n') {
@@ -82,7 +82,7 @@ fn line(bytes: &[u8]) -> Result<Option<&[u8]>, Fault> {
     }
 }
 
-/// A number in decimal, at most that of the longest string a server may send.
+/// Parses a decimal length, up to that of the longest string that a server may send.
 fn number(digits: &[u8]) -> Option<usize> {
     const MOST: usize = 1 << 30;
     let text = std::str::from_utf8(digits).ok()?;
@@ -92,15 +92,15 @@ fn number(digits: &[u8]) -> Option<usize> {
     text.parse().ok().filter(|number| *number <= MOST)
 }
 
-/// What is found in a reply, of which nothing is found while a byte of it is missing.
+/// Scans a complete reply, after asserting that every proper prefix of it is reported as incomplete.
 #[cfg(test)]
-fn whole_reply<F>(reply: F, bytes: &[u8]) -> (Scanned, Vec<Pick>)
+fn whole_reply<F>(reply: F, bytes: &[u8]) -> (Scanned, Vec<JobSpan>)
 where
-    F: Fn(&[u8], &mut Vec<Pick>) -> Result<Option<Scanned>, Fault>,
+    F: Fn(&[u8], &mut Vec<JobSpan>) -> Result<Option<Scanned>, Fault>,
 {
-    let mut picks = Vec::new();
+    let mut spans = Vec::new();
     for cut in 0..bytes.len() {
         assert!(matches!(reply(&bytes[..cut], &mut Vec::new()), Ok(None)), "cut at {cut}");
     }
-    (reply(bytes, &mut picks).expect("a reply").expect("complete"), picks)
+    (reply(bytes, &mut spans).expect("a reply").expect("complete"), spans)
 }

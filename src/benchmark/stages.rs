@@ -1,5 +1,5 @@
-//! The stages in the life of a job, one after the other, each with all it costs: also what the servers still do for
-//! it after they have answered.
+//! The `stages` workload: measures adding, fetching and acknowledging separately. Each stage includes the CPU time
+//! that the servers spend on it after they have replied.
 
 use std::thread;
 use std::time::{Duration, Instant};
@@ -16,12 +16,12 @@ use super::workload::Meter;
 
 /// Jobs per round, unless `--count` says how many.
 const JOBS: u64 = 100_000;
-/// The servers have come to rest when they use at most a tick in this time …
-const REST: Duration = Duration::from_millis(100);
-/// … and this is how long they get for it.
-const PATIENCE: Duration = Duration::from_secs(10);
+/// The servers count as idle when they use at most one tick in this time.
+const IDLE_PERIOD: Duration = Duration::from_millis(100);
+/// The longest wait for the servers to become idle.
+const IDLE_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Adds jobs, gets them, acknowledges them, again and again until it has taken long enough.
+/// Adds, fetches and acknowledges rounds of jobs until the duration has passed, or one round with `--count`.
 pub(super) fn run(target: &mut Target) -> Result<Findings, Fault> {
     let jobs = target.count.unwrap_or(JOBS);
     let mut meter = Meter::open(target)?;
@@ -36,7 +36,7 @@ pub(super) fn run(target: &mut Target) -> Result<Findings, Fault> {
             };
             let before = meter.target.ticks();
             let cost = meter.measure(&[*step], limit)?;
-            wait_for_rest(meter.target);
+            wait_until_idle(meter.target);
             let ticks = meter.target.ticks().zip(before).map(|(after, before)| after - before);
             let late = ticks.zip(cost.ticks).map(|(all, counted)| all - counted);
             meter.total.add(&Cost { ticks: late, ..Cost::default() });
@@ -58,11 +58,11 @@ pub(super) fn run(target: &mut Target) -> Result<Findings, Fault> {
     Ok(findings)
 }
 
-fn wait_for_rest(target: &Target) {
-    let until = Instant::now() + PATIENCE;
+fn wait_until_idle(target: &Target) {
+    let until = Instant::now() + IDLE_TIMEOUT;
     let Some(mut before) = target.ticks() else { return };
     while Instant::now() < until {
-        thread::sleep(REST);
+        thread::sleep(IDLE_PERIOD);
         let Some(now) = target.ticks() else { return };
         if now <= before + 1 {
             return;

@@ -1,4 +1,4 @@
-//! Numbers of a run: operations, time, cost; medians of several runs.
+//! The statistics of a run: throughput, CPU cost, latency histograms, and medians over several runs.
 
 use std::time::Duration;
 
@@ -6,21 +6,21 @@ use hdrhistogram::Histogram;
 
 use super::process::TICK_MICROS;
 
-/// With fewer ticks than this the processor time is wrong by more than a percent.
+/// With fewer ticks than this, the CPU time may be off by more than one percent.
 pub(super) const ENOUGH_TICKS: u64 = 100;
 /// Significant digits of latencies.
 const LATENCY_DIGITS: u8 = 3;
-/// Longest latency told apart, in nanoseconds: a minute.
+/// The upper bound of the latency histograms, in nanoseconds: one minute.
 const LONGEST_LATENCY: u64 = 60_000_000_000;
 
-/// Work, the time it took, and the processor time it cost the server.
+/// An amount of work, with its elapsed time and its CPU time on the server.
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
 pub(super) struct Cost {
     pub(super) operations: u64,
     /// How many jobs the operations were for.
     pub(super) jobs: u64,
     pub(super) elapsed: Duration,
-    /// `None` if the process is not known.
+    /// The server's CPU time in ticks, or `None` if its process is not known.
     pub(super) ticks: Option<u64>,
 }
 
@@ -29,17 +29,17 @@ impl Cost {
         ratio(self.operations as f64, self.elapsed.as_secs_f64())
     }
 
-    /// Microseconds of the server's processor time per operation.
+    /// Returns the server's CPU time per operation, in microseconds.
     pub(super) fn cpu_per_operation(&self) -> Option<f64> {
         self.cpu_per(self.operations)
     }
 
-    /// Microseconds of the server's processor time by a number of something.
+    /// Returns the server's CPU time in microseconds, divided by `number`.
     pub(super) fn cpu_per(&self, number: u64) -> Option<f64> {
         Some(ratio((self.ticks? * TICK_MICROS) as f64, number as f64))
     }
 
-    /// Adds another piece of the same run.
+    /// Adds the cost of another part of the same run.
     pub(super) fn add(&mut self, other: &Cost) {
         self.operations += other.operations;
         self.jobs += other.jobs;
@@ -48,17 +48,17 @@ impl Cost {
     }
 }
 
-/// An empty histogram of latencies in nanoseconds.
+/// Returns an empty histogram for latencies in nanoseconds.
 pub(super) fn latencies() -> Histogram<u64> {
     Histogram::new_with_bounds(1, LONGEST_LATENCY, LATENCY_DIGITS).expect("the bounds are in order")
 }
 
-/// A division that has a result: nothing per nothing is 0.
+/// Divides `part` by `whole`, and returns 0 if `whole` is 0.
 pub(super) fn ratio(part: f64, whole: f64) -> f64 {
     if whole == 0.0 { 0.0 } else { part / whole }
 }
 
-/// The middle value, or the mean of the two middle ones; `None` without values.
+/// Returns the median, or `None` if there are no values.
 pub(super) fn median(values: &[f64]) -> Option<f64> {
     let mut sorted = values.to_vec();
     sorted.sort_by(f64::total_cmp);

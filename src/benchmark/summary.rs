@@ -1,4 +1,5 @@
-//! Medians by title and server, as tables and as charts.
+//! The `summary` subcommand: prints the medians by title and server as Markdown tables, and optionally writes SVG
+//! charts.
 
 use std::fs;
 use std::io::{self, Write as _};
@@ -6,7 +7,7 @@ use std::path::{Path, PathBuf};
 
 use super::chart::{Bar, Chart};
 use super::fault::Fault;
-use super::results::{FIGURES, Figure, Group, by_title, number, read};
+use super::results::{Group, METRICS, Metric, by_title, number, read};
 use super::statistics::ratio;
 
 /// Prints a table per title, in Markdown, and writes the charts.
@@ -29,27 +30,27 @@ pub(super) fn run(files: &[PathBuf], svg: Option<&Path>, across: Option<&str>) -
     Ok(())
 }
 
-/// The figures that any of the groups has.
-fn figures_of(members: &[&Group]) -> Vec<&'static Figure> {
-    FIGURES.iter().filter(|figure| members.iter().any(|group| group.median(figure).is_some())).collect()
+/// Returns the metrics that any of the groups has.
+fn metrics_of(members: &[&Group]) -> Vec<&'static Metric> {
+    METRICS.iter().filter(|metric| members.iter().any(|group| group.median(metric).is_some())).collect()
 }
 
 fn table(title: &str, members: &[&Group]) -> String {
-    let figures = figures_of(members);
-    let heads: Vec<&str> = figures.iter().map(|figure| figure.name).collect();
+    let metrics = metrics_of(members);
+    let heads: Vec<&str> = metrics.iter().map(|metric| metric.name).collect();
     let mut text = format!("### {title}\n\n| server | {} | runs |\n", heads.join(" | "));
-    text.push_str(&format!("|{}\n", " --- |".repeat(figures.len() + 2)));
+    text.push_str(&format!("|{}\n", " --- |".repeat(metrics.len() + 2)));
     for group in members {
-        let cells: Vec<String> = figures.iter().map(|figure| cell(figure, group, members[0])).collect();
+        let cells: Vec<String> = metrics.iter().map(|metric| cell(metric, group, members[0])).collect();
         text.push_str(&format!("| {} | {} | {} |\n", group.peer, cells.join(" | "), group.runs.len()));
     }
     text
 }
 
-/// A median and, for others than the first server, how many times that of the first it is.
-fn cell(figure: &Figure, group: &Group, first: &Group) -> String {
-    let Some(value) = group.median(figure) else { return String::new() };
-    match first.median(figure) {
+/// Formats a median. For every server but the first, appends its ratio to the first server's median.
+fn cell(metric: &Metric, group: &Group, first: &Group) -> String {
+    let Some(value) = group.median(metric) else { return String::new() };
+    match first.median(metric) {
         Some(own) if own > 0.0 && group.peer != first.peer => {
             format!("{} ({:.2}×)", number(value), ratio(value, own))
         }
@@ -57,37 +58,38 @@ fn cell(figure: &Figure, group: &Group, first: &Group) -> String {
     }
 }
 
-/// The most telling figure of a title, a bar for each server. Latencies show their tail.
+/// Builds the chart of a title's most important metric, with one bar per server. For latencies that is the 99.9th
+/// percentile.
 fn chart(title: &str, members: &[&Group]) -> Chart {
-    let figures = figures_of(members);
-    let tail = figures.iter().find(|figure| figure.field == "latency_p999_usec");
-    let drain = figures.iter().find(|figure| figure.field == "drain_cpu_usec_per_job");
-    let Some(figure) = tail.or(drain).or(figures.first()) else {
-        return Chart { title: title.to_string(), figure: String::new(), bars: Vec::new() };
+    let metrics = metrics_of(members);
+    let tail = metrics.iter().find(|metric| metric.field == "latency_p999_usec");
+    let drain = metrics.iter().find(|metric| metric.field == "drain_cpu_usec_per_job");
+    let Some(metric) = tail.or(drain).or(metrics.first()) else {
+        return Chart { title: title.to_string(), metric: String::new(), bars: Vec::new() };
     };
     let bar = |group: &&Group| {
-        let value = group.median(figure)?;
+        let value = group.median(metric)?;
         Some(Bar { name: group.peer.clone(), value, is_first: group.peer == members[0].peer })
     };
     let bars = members.iter().filter_map(bar).collect();
-    Chart { title: title.to_string(), figure: figure.name.to_string(), bars }
+    Chart { title: title.to_string(), metric: metric.name.to_string(), bars }
 }
 
-/// A chart per figure, a bar for each title of the first server.
+/// Builds one chart per metric, with one bar for each title of the first server.
 fn charts_across(name: &str, groups: &[Group]) -> Vec<Chart> {
     let Some(first) = groups.first() else { return Vec::new() };
     let own: Vec<&Group> = groups.iter().filter(|group| group.peer == first.peer).collect();
-    let chart = |figure: &'static Figure| {
+    let chart = |metric: &'static Metric| {
         let bar = |group: &&Group| {
-            Some(Bar { name: group.title.clone(), value: group.median(figure)?, is_first: true })
+            Some(Bar { name: group.title.clone(), value: group.median(metric)?, is_first: true })
         };
         let bars = own.iter().filter_map(bar).collect();
-        Chart { title: format!("{name}: {}", figure.name), figure: figure.name.to_string(), bars }
+        Chart { title: format!("{name}: {}", metric.name), metric: metric.name.to_string(), bars }
     };
-    figures_of(&own).into_iter().map(chart).collect()
+    metrics_of(&own).into_iter().map(chart).collect()
 }
 
-/// A title as a file name.
+/// Converts a title into a file name.
 fn slug(title: &str) -> String {
     let mut slug = String::new();
     for c in title.replace('µ', "u").chars() {

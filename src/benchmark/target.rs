@@ -1,10 +1,12 @@
-//! The server that is measured, or the cluster: addresses, processes, queues, and what we want of it.
+//! The server or cluster under test: its addresses, processes and queues, and the parameters of the load.
 
 use std::time::Duration;
 
 use nix::sys::resource::{Resource, getrlimit, setrlimit};
 use redis_protocol::resp2::types::OwnedFrame;
 
+use super::adapter::Adapter;
+use super::admin::AdminConnection;
 use super::bodies::Bodies;
 use super::control::Control;
 use super::endpoint::Endpoint;
@@ -14,28 +16,26 @@ use super::options::{Options, Workload};
 use super::peer::Peer;
 use super::process::Process;
 use super::progress::Display;
-use super::side::Side;
-use super::speech::Speech;
 
-/// So often the nodes of a cluster are asked for jobs in vain before it is believed that there are none.
+/// How many consecutive rounds must find no job on any node before a cluster counts as drained.
 const EMPTY_ROUNDS: usize = 5;
 
 /// The server that is measured, ready to be loaded.
 pub(super) struct Target {
-    /// At least one; questions go to the first.
+    /// Never empty. Administrative requests go to the first address.
     pub(super) addresses: Vec<Endpoint>,
-    /// Empty if not all of them are known.
+    /// The server processes. Empty unless all of them are known.
     pub(super) processes: Vec<Process>,
-    pub(super) speech: Speech,
-    pub(super) side: Side,
+    pub(super) adapter: Adapter,
+    pub(super) admin: AdminConnection,
     pub(super) workload: Workload,
     pub(super) connections: u32,
     /// Whether jobs are added at the first address and fetched at the others.
     pub(super) apart: bool,
-    pub(super) window: u32,
+    pub(super) pipeline_depth: u32,
     pub(super) count: Option<u64>,
     pub(super) duration: Duration,
-    /// Jobs that wait in front of those of the cycle.
+    /// The backlog: how many jobs wait in front of those of the cycle.
     pub(super) waiting: u64,
     pub(super) display: Display,
 }
@@ -50,48 +50,48 @@ impl Target {
             pids => Some(pids.iter().map(|pid| Process { pid: *pid }).collect()),
         };
         let bodies = Bodies::new(options.body.clone());
-        let mut speech = Speech::new(options.peer, &options.queue, options.queues(), bodies);
-        speech.replicate = options.replicate;
-        speech.job_options = JobOptions::parse(options.job_options.as_deref().unwrap_or_default())
+        let mut adapter = Adapter::new(options.peer, &options.queue, options.queues(), bodies);
+        adapter.replicate = options.replicate;
+        adapter.job_options = JobOptions::parse(options.job_options.as_deref().unwrap_or_default())
             .expect("the options were validated");
-        speech.file_store = options.file_store;
-        (speech.get_batch, speech.ack_batch) = (options.get_batch, options.ack_batch);
-        speech.stamped = matches!(workload, Workload::Latency { .. });
+        adapter.file_store = options.file_store;
+        (adapter.get_batch, adapter.ack_batch) = (options.get_batch, options.ack_batch);
+        adapter.stamped = matches!(workload, Workload::Latency { .. });
         let mut target = Target {
-            side: Side::open(&addresses[0], options.peer)?,
+            admin: AdminConnection::open(&addresses[0], options.peer)?,
             addresses,
             processes: processes.unwrap_or_default(),
-            speech,
+            adapter,
             workload,
             connections: options.connections,
             apart: options.apart,
-            window: options.window,
+            pipeline_depth: options.window,
             count: options.count,
             duration: options.duration(),
             waiting: options.waiting,
             display: Display::choose(options.progress),
         };
-        target.side.prepare(&target.speech)?;
+        target.admin.prepare(&target.adapter)?;
         Ok(target)
     }
 
-    /// Where the consumer of this number connects to.
+    /// Returns the address that consumer `number` connects to.
     pub(super) fn consumer_address(&self, number: u32) -> &Endpoint {
         let first = usize::from(self.apart);
         &self.addresses[first + number as usize % (self.addresses.len() - first)]
     }
 
-    /// Removes what would be left of the queues.
+    /// Removes what is left of the queues after a run.
     pub(super) fn remove_queues(&mut self) -> Result<(), Fault> {
-        self.side.remove(&self.speech)?;
-        if self.addresses.len() > 1 && self.speech.peer == Peer::Disque {
+        self.admin.remove(&self.adapter)?;
+        if self.addresses.len() > 1 && self.adapter.peer == Peer::Disque {
             self.drain_nodes()?;
         }
         Ok(())
     }
 
-    /// Takes out the jobs that went from one node to another, since a queue ran empty there: no connection looked for
-    /// them where they are now. Looking for them makes them wander again, so it is done until there are none.
+    /// Drains the jobs that moved to another node whose queue had run empty, and that no connection has fetched
+    /// there. Fetching makes jobs move again, so this repeats until none are found.
     fn drain_nodes(&mut self) -> Result<(), Fault> {
         let mut controls: Vec<Control> = Vec::new();
         for address in &self.addresses {
@@ -101,7 +101,7 @@ impl Target {
         while empty_rounds < EMPTY_ROUNDS {
             let mut found = 0;
             for control in &mut controls {
-                for queue in &self.speech.queues {
+                for queue in &self.adapter.queues {
                     found += drain(control, queue)?;
                 }
             }
@@ -110,12 +110,12 @@ impl Target {
         Ok(())
     }
 
-    /// Resident memory of all servers in bytes.
+    /// Returns the resident memory of all server processes, in bytes.
     pub(super) fn resident(&self) -> Option<u64> {
         self.sum(Process::resident)
     }
 
-    /// Processor time of all servers in ticks.
+    /// Returns the CPU time of all server processes, in ticks.
     pub(super) fn ticks(&self) -> Option<u64> {
         self.sum(Process::ticks)
     }
@@ -126,7 +126,7 @@ impl Target {
     }
 }
 
-/// Gets and acknowledges the jobs of a queue; how many there were.
+/// Fetches and acknowledges all jobs of a queue, and returns their number.
 fn drain(control: &mut Control, queue: &[u8]) -> Result<usize, Fault> {
     let mut found = 0;
     while let OwnedFrame::Array(jobs) =
@@ -143,7 +143,8 @@ fn drain(control: &mut Control, queue: &[u8]) -> Result<usize, Fault> {
     Ok(found)
 }
 
-/// Thousands of connections need as many descriptors. If they are not granted, connecting will say so.
+/// Raises the limit on open files, since there may be thousands of connections. A failure shows later, when
+/// connecting.
 fn raise_descriptor_limit() {
     if let Ok((_, hard)) = getrlimit(Resource::RLIMIT_NOFILE) {
         let _ = setrlimit(Resource::RLIMIT_NOFILE, hard, hard);

@@ -1,9 +1,10 @@
-//! The workloads that are one number: which requests are sent, and which part of them is measured.
+//! The simple workloads (`ping`, `add`, `get`, `ack`, `cycle`, `queues`), and [`Meter`], which measures the phases
+//! of any closed-loop workload.
 
 use hdrhistogram::Histogram;
 
 use super::fault::Fault;
-use super::load::{Driven, Limit, Load, Plan};
+use super::load::{Limit, Load, Plan, PlanTotals};
 use super::options::Workload;
 use super::peer::Step;
 use super::progress::Progress;
@@ -18,56 +19,56 @@ const PREFILLED_JOBS: u64 = 500_000;
 /// One job from start to end.
 pub(super) const CYCLE: &[Step] = &[Step::Add, Step::Get, Step::Ack];
 
-/// Measures all parts of one run.
+/// Runs the phases of a workload, and adds up the cost of the measured ones.
 pub(super) struct Meter<'a> {
     pub(super) target: &'a mut Target,
     pub(super) load: Load,
     pub(super) total: Cost,
     pub(super) latency: Histogram<u64>,
-    /// Answers that say that nothing was done, where something was to be done.
-    pub(super) voids: u64,
+    /// The number of operations that unexpectedly had no effect, such as fetches that returned no job.
+    pub(super) no_ops: u64,
     pub(super) resident_before: Option<u64>,
 }
 
 impl Meter<'_> {
-    /// Connects. The cost of the connections does not count as cost of the workload.
+    /// Opens the connections. Their cost is not counted towards the workload.
     pub(super) fn open(target: &mut Target) -> Result<Meter<'_>, Fault> {
         let progress = Progress::new(target.display);
         let load = Load::open(target, progress)?;
         let resident_before = target.resident();
         let total = Cost { ticks: target.ticks().map(|_| 0), ..Cost::default() };
-        Ok(Meter { target, load, total, latency: latencies(), voids: 0, resident_before })
+        Ok(Meter { target, load, total, latency: latencies(), no_ops: 0, resident_before })
     }
 
-    /// Carries out a part of the run that counts.
+    /// Runs a measured phase.
     pub(super) fn measure(&mut self, steps: &[Step], limit: Limit) -> Result<Cost, Fault> {
         let before = self.target.ticks();
-        let plan = Plan { steps, window: self.target.window, limit };
-        let driven = self.load.drive(&self.target.speech, plan, &mut self.latency)?;
-        self.voids += driven.voids;
+        let plan = Plan { steps, pipeline_depth: self.target.pipeline_depth, limit };
+        let totals = self.load.drive(&self.target.adapter, plan, &mut self.latency)?;
+        self.no_ops += totals.no_ops;
         let ticks = self.target.ticks().zip(before).map(|(after, before)| after - before);
-        let Driven { operations, jobs, elapsed, .. } = driven;
+        let PlanTotals { operations, jobs, elapsed, .. } = totals;
         let cost = Cost { operations, jobs, elapsed, ticks };
         self.total.add(&cost);
         Ok(cost)
     }
 
-    /// Runs the commands that a workload needs before or after it.
+    /// Runs an unmeasured phase, for setup or cleanup.
     pub(super) fn prepare(&mut self, steps: &[Step], limit: Limit) -> Result<(), Fault> {
-        let plan = Plan { steps, window: self.target.window, limit };
-        self.voids += self.load.drive(&self.target.speech, plan, &mut latencies())?.voids;
+        let plan = Plan { steps, pipeline_depth: self.target.pipeline_depth, limit };
+        self.no_ops += self.load.drive(&self.target.adapter, plan, &mut latencies())?.no_ops;
         Ok(())
     }
 
-    /// The result.
+    /// Removes the queues and returns the results.
     pub(super) fn finish(self) -> Result<Findings, Fault> {
         let resident_after = self.target.resident();
         self.target.remove_queues()?;
-        Ok(Findings::new(self.total, &self.latency, self.voids, self.resident_before, resident_after))
+        Ok(Findings::new(self.total, &self.latency, self.no_ops, self.resident_before, resident_after))
     }
 }
 
-/// Runs a workload of this file once.
+/// Runs one of the simple workloads once.
 pub(super) fn run(target: &mut Target) -> Result<Findings, Fault> {
     let workload = target.workload;
     let limit = target.count.map_or(Limit::Time(target.duration), Limit::Jobs);
@@ -81,15 +82,15 @@ pub(super) fn run(target: &mut Target) -> Result<Findings, Fault> {
             let waiting = meter.target.waiting;
             meter.prepare(&[Step::Add], Limit::Jobs(waiting))?;
             meter.measure(CYCLE, limit)?;
-            // As many as were added before: who added them does not matter to whoever takes them out.
+            // Drain as many jobs as the backlog had. It does not matter which connection added them.
             meter.prepare(&[Step::Get, Step::Ack], Limit::Jobs(waiting))?;
         }
     }
     meter.finish()
 }
 
-/// Adds many jobs, gets them all, acknowledges them all, and measures one of the three; again until it has taken
-/// long enough.
+/// Adds, fetches and acknowledges rounds of jobs, and measures only the step `measured`. Repeats until the duration
+/// has passed, or runs one round with `--count`.
 fn staged(meter: &mut Meter<'_>, measured: Step) -> Result<(), Fault> {
     let jobs = meter.target.count.unwrap_or(PREFILLED_JOBS);
     loop {

@@ -1,36 +1,36 @@
-//! Replies of RESP2, which connections speak until they ask for RESP3.
+//! Scans RESP2 replies. The benchmark never switches a connection to RESP3.
 
 use std::ops::Range;
 
-use super::{Pick, Says, Scanned, malformed};
+use super::{JobSpan, ReplyKind, Scanned, malformed};
 use crate::benchmark::fault::Fault;
 
-/// More elements than this in one reply are not a reply to anything we ask.
+/// The largest array that is accepted. No request of the benchmark gets a larger reply.
 const MAX_ELEMENTS: i64 = 1 << 24;
 /// Longest string a server may send.
 const MAX_BULK_LEN: i64 = 1 << 30;
-/// Strings per job: queue, ID, body; or, behind the key of a stream, ID, field, value.
+/// The number of strings per job: queue, ID and body for GETJOB, or ID, field and value after the key of a stream.
 const STRINGS_PER_JOB: u32 = 3;
 
-/// How jobs look in replies.
+/// The layout of jobs in a reply.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Form {
-    /// As GETJOB answers.
+    /// The layout of GETJOB.
     Job,
-    /// As XREADGROUP answers for one stream.
+    /// The layout of XREADGROUP for one stream.
     Entry,
-    /// A string by itself, which is the body and, as there is no other, the ID.
+    /// A single string, which serves as both body and ID.
     Bare,
-    /// There are none.
+    /// Replies contain no jobs.
     None,
 }
 
-/// Finds the reply at the start of the bytes; `None` if it is not complete.
-pub(super) fn reply(bytes: &[u8], form: Form, picks: &mut Vec<Pick>) -> Result<Option<Scanned>, Fault> {
+/// Scans the reply at the start of `bytes`. Returns `None` if it is incomplete.
+pub(super) fn reply(bytes: &[u8], form: Form, spans: &mut Vec<JobSpan>) -> Result<Option<Scanned>, Fault> {
     let mut at = 0;
     let mut pending = 1;
     let mut bulks = 0;
-    let mut says = Says::Done;
+    let mut kind = ReplyKind::Done;
     while pending > 0 {
         let Some(end) = line_end(bytes, at)? else { return Ok(None) };
         let line = &bytes[at + 1..end - 2];
@@ -38,23 +38,23 @@ pub(super) fn reply(bytes: &[u8], form: Form, picks: &mut Vec<Pick>) -> Result<O
         let outermost = at == 0;
         match bytes[at] {
             b'+' => {}
-            b':' if outermost => says = integer(line).ok_or_else(|| malformed(bytes))?,
+            b':' if outermost => kind = integer(line).ok_or_else(|| malformed(bytes))?,
             b':' => {}
             b'-' => return Err(Fault::Refused(String::from_utf8_lossy(line).into_owned())),
             b'$' => {
                 let len = length(line, MAX_BULK_LEN).ok_or_else(|| malformed(&bytes[at..]))?;
                 let Ok(len) = usize::try_from(len) else {
                     if outermost {
-                        says = Says::Nothing;
+                        kind = ReplyKind::Nothing;
                     }
                     at = end;
                     continue;
                 };
-                // The string and its line end have not arrived yet, or the reply goes on behind them.
+                // The string or its line ending has not fully arrived yet.
                 if bytes.len() < end + len + 2 {
                     return Ok(None);
                 }
-                note_string(picks, form, bulks, end..end + len);
+                note_string(spans, form, bulks, end..end + len);
                 bulks += 1;
                 at = end + len + 2;
                 continue;
@@ -62,7 +62,7 @@ pub(super) fn reply(bytes: &[u8], form: Form, picks: &mut Vec<Pick>) -> Result<O
             b'*' => {
                 let elements = length(line, MAX_ELEMENTS).ok_or_else(|| malformed(&bytes[at..]))?;
                 if outermost && elements <= 0 {
-                    says = Says::Nothing;
+                    kind = ReplyKind::Nothing;
                 }
                 pending += elements.max(0);
             }
@@ -70,44 +70,46 @@ pub(super) fn reply(bytes: &[u8], form: Form, picks: &mut Vec<Pick>) -> Result<O
         }
         at = end;
     }
-    Ok(Some(Scanned { len: at, says }))
+    Ok(Some(Scanned { len: at, kind }))
 }
 
-/// Takes a string for the ID or the body of a job by its number in the reply.
-fn note_string(picks: &mut Vec<Pick>, form: Form, number: u32, range: Range<usize>) {
+/// Records a string as a job's ID or body, depending on its position `number` among the reply's strings.
+fn note_string(spans: &mut Vec<JobSpan>, form: Form, number: u32, range: Range<usize>) {
     let place = number % STRINGS_PER_JOB;
     match (form, place) {
-        (Form::Bare, _) | (Form::Job | Form::Entry, 1) => picks.push(Pick { id: range.clone(), body: range }),
+        (Form::Bare, _) | (Form::Job | Form::Entry, 1) => {
+            spans.push(JobSpan { id: range.clone(), body: range })
+        }
         (Form::Job, 2) | (Form::Entry, 0) => {
-            if let Some(pick) = picks.last_mut() {
-                pick.body = range;
+            if let Some(span) = spans.last_mut() {
+                span.body = range;
             }
         }
         _ => {}
     }
 }
 
-fn integer(digits: &[u8]) -> Option<Says> {
+fn integer(digits: &[u8]) -> Option<ReplyKind> {
     let number: i64 = std::str::from_utf8(digits).ok()?.parse().ok()?;
-    Some(if number == 0 { Says::Nothing } else { Says::Number(number) })
+    Some(if number == 0 { ReplyKind::Nothing } else { ReplyKind::Number(number) })
 }
 
-/// Where the line that starts at `at` ends, its CR LF included; `None` if it does not.
+/// Returns the offset after the CR LF of the line that starts at `at`, or `None` if the line is incomplete.
 fn line_end(bytes: &[u8], at: usize) -> Result<Option<usize>, Fault> {
-    // Most lines are lengths: a few digits, for which a search routine would only be a detour.
+    // Most lines are only a few digits, so a plain loop is faster than a search routine.
     let Some(line_feed) = bytes[at..].iter().position(|byte| *byte == b'\n') else { return Ok(None) };
     let end = at + line_feed + 1;
-    // The type byte, CR and LF are the least there can be.
+    // A line has at least a type byte, CR and LF.
     let well_ended = line_feed >= 2 && bytes[end - 2] == b'\r';
     if well_ended { Ok(Some(end)) } else { Err(malformed(&bytes[at..])) }
 }
 
-/// A length from −1 to the limit.
+/// Parses a length between −1 and `limit`.
 fn length(digits: &[u8], limit: i64) -> Option<i64> {
     if digits == b"-1" {
         return Some(-1);
     }
-    // Checked by the length first, so that the sum cannot overflow.
+    // Limit the number of digits first, so that the value cannot overflow.
     if digits.is_empty() || digits.len() > 10 {
         return None;
     }
@@ -136,9 +138,9 @@ mod tests {
     }
 
     fn picked(bytes: &[u8], form: Form) -> Vec<(&[u8], &[u8])> {
-        let mut picks = Vec::new();
-        reply(bytes, form, &mut picks).expect("a reply").expect("complete");
-        picks.into_iter().map(|pick| (&bytes[pick.id], &bytes[pick.body])).collect()
+        let mut spans = Vec::new();
+        reply(bytes, form, &mut spans).expect("a reply").expect("complete");
+        spans.into_iter().map(|span| (&bytes[span.id], &bytes[span.body])).collect()
     }
 
     #[test]
@@ -174,12 +176,12 @@ mod tests {
     #[test]
     fn null_empty_array_and_zero_say_that_nothing_was_done() {
         for void in [b"$-1\r\n".as_slice(), b"*-1\r\n", b"*0\r\n", b":0\r\n"] {
-            assert_eq!(whole(void).says, Says::Nothing, "{}", void.escape_ascii());
+            assert_eq!(whole(void).kind, ReplyKind::Nothing, "{}", void.escape_ascii());
         }
         for full in [b"$0\r\n\r\n".as_slice(), b"*1\r\n$-1\r\n", b"*1\r\n:0\r\n", b"+OK\r\n"] {
-            assert_eq!(whole(full).says, Says::Done, "{}", full.escape_ascii());
+            assert_eq!(whole(full).kind, ReplyKind::Done, "{}", full.escape_ascii());
         }
-        assert_eq!(whole(b":10\r\n").says, Says::Number(10));
+        assert_eq!(whole(b":10\r\n").kind, ReplyKind::Number(10));
     }
 
     #[test]

@@ -1,55 +1,55 @@
-//! One connection without blocking: its unsent requests, and the received part of a reply.
+//! A non-blocking connection of the load generator, with its unsent requests and its partly received reply.
 
 use std::io::{self, Read as _, Write as _};
 
 use mio::net::TcpStream;
 
+use super::adapter::Adapter;
 use super::endpoint::{Endpoint, Stream};
 use super::fault::Fault;
-use super::scan::{Pick, Says, Scanned};
-use super::speech::Speech;
+use super::scan::{JobSpan, ReplyKind, Scanned};
 
-/// The first request of a connection, and the answer that it waits for.
+/// The handshake of a new connection: what to send, and which response to wait for.
 #[derive(Debug, Default)]
 pub(super) struct Greeting {
-    /// Whether the server speaks first, a line.
-    pub(super) hears_first: bool,
+    /// Whether the server sends a line before the client sends anything.
+    pub(super) server_speaks_first: bool,
     pub(super) bytes: Vec<u8>,
     /// The last line of the answer.
     pub(super) last: Option<&'static [u8]>,
 }
 
-/// A connection.
-pub(super) struct Wire {
+/// A non-blocking connection to a server.
+pub(super) struct Connection {
     pub(super) stream: Stream<TcpStream>,
-    /// What is to be sent; sent parts of it are dropped when all is sent.
+    /// The requests to send. The buffer is cleared only when all of it has been sent.
     pub(super) output: Vec<u8>,
     sent: usize,
-    /// The start of a reply whose end has not come.
+    /// The received part of an incomplete reply.
     partial: Vec<u8>,
-    /// Where answers go to, for peers that need it.
+    /// The subject to which NATS sends this connection's replies.
     pub(super) inbox: Vec<u8>,
 }
 
-/// A reply as the load sees it: its kind, its bytes, and the jobs in them.
-pub(super) struct Heard<'a> {
-    pub(super) says: Says,
+/// A scanned reply: its kind, its bytes, and the positions of its jobs in them.
+pub(super) struct ScannedReply<'a> {
+    pub(super) kind: ReplyKind,
     pub(super) bytes: &'a [u8],
-    pub(super) jobs: &'a [Pick],
+    pub(super) jobs: &'a [JobSpan],
 }
 
-impl Wire {
-    /// Connects and greets. The number tells the connections of this process apart.
-    pub(super) fn open(address: &Endpoint, speech: &Speech, number: u32) -> Result<Wire, Fault> {
+impl Connection {
+    /// Connects and runs the handshake. `number` must be unique within this process, since it names the inbox.
+    pub(super) fn open(address: &Endpoint, adapter: &Adapter, number: u32) -> Result<Connection, Fault> {
         let mut stream = address.connect()?;
         let inbox = format!("_INBOX.{}.{number}", std::process::id()).into_bytes();
-        greet(&mut stream, &speech.greeting(&inbox))?;
+        greet(&mut stream, &adapter.greeting(&inbox))?;
         stream.socket.set_nonblocking(true)?;
         let stream = Stream { socket: TcpStream::from_std(stream.socket), tunnel: stream.tunnel };
-        Ok(Wire { stream, output: Vec::new(), sent: 0, partial: Vec::new(), inbox })
+        Ok(Connection { stream, output: Vec::new(), sent: 0, partial: Vec::new(), inbox })
     }
 
-    /// Sends as much of the output as the system takes now.
+    /// Writes as much of the output as the socket accepts.
     pub(super) fn send(&mut self) -> Result<(), Fault> {
         while self.sent < self.output.len() {
             match self.stream.write(&self.output[self.sent..]) {
@@ -64,13 +64,13 @@ impl Wire {
         Ok(self.stream.flush()?)
     }
 
-    /// Reads once and hands on the complete replies; whether there may be more to read at once. The scratch memory
-    /// is shared by all connections; it grows if a single reply does not fit.
+    /// Reads once and passes each complete reply to `on_reply`. Returns whether there may be more to read.
+    /// `scratch` grows if a single reply does not fit.
     pub(super) fn receive(
         &mut self,
-        speech: &Speech,
+        adapter: &Adapter,
         scratch: &mut Scratch,
-        mut hear: impl FnMut(Heard<'_>) -> Result<(), Fault>,
+        mut on_reply: impl FnMut(ScannedReply<'_>) -> Result<(), Fault>,
     ) -> Result<bool, Fault> {
         let kept = self.partial.len();
         if kept >= scratch.bytes.len() / 2 {
@@ -89,11 +89,11 @@ impl Wire {
         let mut at = 0;
         while at < bytes.len() {
             let rest = &bytes[at..];
-            let Some(Scanned { len, says }) = speech.scan(rest, &mut scratch.picks)? else { break };
-            match says {
-                Says::AreYouThere => self.output.extend_from_slice(b"PONG\r\n"),
-                Says::Remark => {}
-                _ => hear(Heard { says, bytes: &rest[..len], jobs: &scratch.picks })?,
+            let Some(Scanned { len, kind }) = adapter.scan(rest, &mut scratch.spans)? else { break };
+            match kind {
+                ReplyKind::ServerPing => self.output.extend_from_slice(b"PONG\r\n"),
+                ReplyKind::Info => {}
+                _ => on_reply(ScannedReply { kind, bytes: &rest[..len], jobs: &scratch.spans })?,
             }
             at += len;
         }
@@ -102,22 +102,22 @@ impl Wire {
     }
 }
 
-/// Memory that is needed while replies are read.
+/// The buffers for reading replies, shared by all connections.
 pub(super) struct Scratch {
     bytes: Vec<u8>,
-    picks: Vec<Pick>,
+    spans: Vec<JobSpan>,
 }
 
 impl Scratch {
     pub(super) fn new() -> Scratch {
-        // Holds the replies to a window; larger ones are read in pieces. Fits into the processor's cache.
-        Scratch { bytes: vec![0; 256 * 1024], picks: Vec::new() }
+        // Large enough for the replies to a typical pipeline, and small enough for the CPU cache.
+        Scratch { bytes: vec![0; 256 * 1024], spans: Vec::new() }
     }
 }
 
-/// Says what comes first on a connection that still blocks.
+/// Runs the handshake on a connection that is still in blocking mode.
 pub(super) fn greet(stream: &mut Stream, greeting: &Greeting) -> Result<(), Fault> {
-    if greeting.hears_first {
+    if greeting.server_speaks_first {
         read_until(stream, b"\r\n")?;
     }
     stream.write_all(&greeting.bytes)?;
@@ -127,19 +127,20 @@ pub(super) fn greet(stream: &mut Stream, greeting: &Greeting) -> Result<(), Faul
     Ok(())
 }
 
-/// Reads byte by byte, so as not to take what comes behind. Greetings are short.
+/// Reads up to and including `end`. Reads byte by byte so as not to consume what follows, which is affordable
+/// because greetings are short.
 pub(super) fn read_until(stream: &mut Stream, end: &[u8]) -> Result<Vec<u8>, Fault> {
     const LONGEST: usize = 65_536;
-    let mut heard = Vec::new();
-    while !heard.ends_with(end) {
+    let mut received = Vec::new();
+    while !received.ends_with(end) {
         let mut byte = [0];
-        if heard.len() > LONGEST {
-            return Err(Fault::Malformed(String::from_utf8_lossy(&heard[..80]).into_owned()));
+        if received.len() > LONGEST {
+            return Err(Fault::Malformed(String::from_utf8_lossy(&received[..80]).into_owned()));
         }
         match stream.read(&mut byte)? {
             0 => return Err(Fault::Closed),
-            _ => heard.push(byte[0]),
+            _ => received.push(byte[0]),
         }
     }
-    Ok(heard)
+    Ok(received)
 }

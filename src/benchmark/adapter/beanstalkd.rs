@@ -1,8 +1,8 @@
-//! The words of beanstalkd. A connection uses one tube for all it does.
+//! Encodes beanstalkd requests. Each connection uses a single tube, which is beanstalkd's term for a queue.
 
 use std::io::Write as _;
 
-use super::super::wire::Greeting;
+use super::super::connection::Greeting;
 
 /// Seconds after which a job that was reserved and not deleted is ready again: longer than any run.
 const TIME_TO_RUN: u32 = 36_000;
@@ -25,12 +25,12 @@ pub(super) fn use_tube(out: &mut Vec<u8>, tube: &[u8]) {
     out.extend_from_slice(b"\r\n");
 }
 
-/// Puts into the tube and reserves from it alone.
+/// Returns the handshake that makes a connection put into `tube` and reserve only from it.
 pub(super) fn greeting(tube: &[u8]) -> Greeting {
     let mut bytes = Vec::new();
     use_tube(&mut bytes, tube);
     bytes.extend_from_slice(b"watch ");
     bytes.extend_from_slice(tube);
     bytes.extend_from_slice(b"\r\nignore default\r\n");
-    Greeting { hears_first: false, bytes, last: Some(b"WATCHING 1\r\n") }
+    Greeting { server_speaks_first: false, bytes, last: Some(b"WATCHING 1\r\n") }
 }

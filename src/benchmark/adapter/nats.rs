@@ -1,24 +1,24 @@
-//! The words of NATS and of JetStream. Whatever is answered goes to the inbox of the connection.
+//! Encodes NATS and JetStream requests. All replies go to the connection's inbox subject.
 
 use std::io::Write as _;
 
-use super::super::wire::Greeting;
+use super::super::connection::Greeting;
 
 /// Name of the consumer of every stream.
 pub(in super::super) const CONSUMER: &str = "benchmark";
 
-/// Nanoseconds that a request for jobs stands that expects them. A stream confirms a job a little before it gives it
-/// out, so not to wait at all would be to miss some.
-const SHORT: u64 = 5_000_000_000;
+/// The timeout, in nanoseconds, of a fetch that expects jobs to be there. A stream confirms a job slightly before
+/// it can deliver it, so a fetch without any wait would miss some.
+const SHORT_TIMEOUT_NANOS: u64 = 5_000_000_000;
 
-/// How long a request for jobs stands if there are none.
+/// How long a fetch waits if there are no jobs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Patience {
+pub(super) enum FetchTimeout {
     Short,
     Endless,
 }
 
-/// A job; the stream answers that it has it.
+/// Writes a request that publishes a job. The stream sends its confirmation to `inbox`.
 pub(super) fn publish(out: &mut Vec<u8>, subject: &[u8], inbox: &[u8], body: &[u8]) {
     out.extend_from_slice(b"PUB ");
     out.extend_from_slice(subject);
@@ -29,10 +29,10 @@ pub(super) fn publish(out: &mut Vec<u8>, subject: &[u8], inbox: &[u8], body: &[u
     out.extend_from_slice(b"\r\n");
 }
 
-pub(super) fn fetch(out: &mut Vec<u8>, stream: &[u8], inbox: &[u8], jobs: u32, patience: Patience) {
-    let options = match patience {
-        Patience::Short => format!(r#"{{"batch":{jobs},"expires":{SHORT}}}"#),
-        Patience::Endless => format!(r#"{{"batch":{jobs}}}"#),
+pub(super) fn fetch(out: &mut Vec<u8>, stream: &[u8], inbox: &[u8], jobs: u32, timeout: FetchTimeout) {
+    let options = match timeout {
+        FetchTimeout::Short => format!(r#"{{"batch":{jobs},"expires":{SHORT_TIMEOUT_NANOS}}}"#),
+        FetchTimeout::Endless => format!(r#"{{"batch":{jobs}}}"#),
     };
     out.extend_from_slice(b"PUB $JS.API.CONSUMER.MSG.NEXT.");
     out.extend_from_slice(stream);
@@ -41,14 +41,15 @@ pub(super) fn fetch(out: &mut Vec<u8>, stream: &[u8], inbox: &[u8], jobs: u32, p
     write!(out, " {}\r\n{options}\r\n", options.len()).expect("memory takes all that is written");
 }
 
-/// The ID of a job is the subject to which its acknowledgement goes.
+/// Writes an acknowledgement. A job's ID is the subject to which it is published.
 pub(super) fn ack(out: &mut Vec<u8>, id: &[u8]) {
     out.extend_from_slice(b"PUB ");
     out.extend_from_slice(id);
     out.extend_from_slice(b" 4\r\n+ACK\r\n");
 }
 
-/// How every connection introduces itself. Headers carry the notices of a stream.
+/// Returns the CONNECT, SUB and PING that start every connection. Headers are enabled because they carry the
+/// stream's status messages.
 pub(in super::super) fn hello(inbox: &[u8]) -> Vec<u8> {
     let mut bytes =
         br#"CONNECT {"verbose":false,"pedantic":false,"headers":true,"no_responders":true}"#.to_vec();
@@ -59,5 +60,5 @@ pub(in super::super) fn hello(inbox: &[u8]) -> Vec<u8> {
 }
 
 pub(super) fn greeting(inbox: &[u8]) -> Greeting {
-    Greeting { hears_first: true, bytes: hello(inbox), last: Some(b"PONG\r\n") }
+    Greeting { server_speaks_first: true, bytes: hello(inbox), last: Some(b"PONG\r\n") }
 }

@@ -1,5 +1,5 @@
-//! What is asked and arranged on the side, in the words of each kind of server: queues made and removed, jobs and
-//! waiting clients counted.
+//! Administrative requests outside the measured load, in each server's protocol: creates and removes queues, and
+//! counts jobs and blocked clients.
 
 use std::io::{BufRead as _, BufReader, Read as _, Write as _};
 use std::time::Duration;
@@ -7,81 +7,81 @@ use std::time::Duration;
 use redis_protocol::resp2::types::OwnedFrame;
 use serde_json::{Value, json};
 
+use super::adapter::{Adapter, CONSUMER, hello};
 use super::control::Control;
 use super::endpoint::{Endpoint, Stream};
 use super::fault::Fault;
-use super::peer::{Peer, Tongue};
-use super::speech::{CONSUMER, Speech, hello};
+use super::peer::{Peer, Protocol};
 
 /// How many queues are prepared with one round trip.
 const CHUNK: usize = 1_000;
-const PATIENCE: Duration = Duration::from_secs(60);
-/// Nanoseconds after which a job that was got and not acknowledged is given out again: longer than any run.
+const REPLY_TIMEOUT: Duration = Duration::from_secs(60);
+/// The NATS redelivery timeout in nanoseconds, longer than any run.
 const ACK_WAIT: u64 = 36_000_000_000_000;
-/// Requests for jobs that may wait at a time.
+/// How many NATS pull requests may wait at a time.
 const MAX_WAITING: u32 = 65_536;
 const INBOX: &str = "_INBOX.side";
 
-/// The side connection.
-pub(super) enum Side {
+/// A blocking connection for administrative requests.
+pub(super) enum AdminConnection {
     Resp(Control),
     Beanstalkd(Lines),
     Nats(Lines),
 }
 
-impl Side {
-    pub(super) fn open(address: &Endpoint, peer: Peer) -> Result<Side, Fault> {
-        Ok(match peer.tongue() {
-            Tongue::Resp => Side::Resp(Control::open(address)?),
-            Tongue::Beanstalkd => Side::Beanstalkd(Lines::open(address)?),
-            Tongue::Nats => {
+impl AdminConnection {
+    pub(super) fn open(address: &Endpoint, peer: Peer) -> Result<AdminConnection, Fault> {
+        Ok(match peer.protocol() {
+            Protocol::Resp => AdminConnection::Resp(Control::open(address)?),
+            Protocol::Beanstalkd => AdminConnection::Beanstalkd(Lines::open(address)?),
+            Protocol::Nats => {
                 let mut lines = Lines::open(address)?;
                 lines.line()?;
                 lines.send(&hello(INBOX.as_bytes()))?;
-                Side::Nats(lines)
+                AdminConnection::Nats(lines)
             }
         })
     }
 
-    /// Makes sure that the queues exist and are empty; queues with jobs of others are a fault.
-    pub(super) fn prepare(&mut self, speech: &Speech) -> Result<(), Fault> {
+    /// Makes sure that the queues exist and are empty. Fails if a queue already has jobs.
+    pub(super) fn prepare(&mut self, adapter: &Adapter) -> Result<(), Fault> {
         let in_use = |queue: &[u8], jobs: i64| match jobs {
             0 => Ok(()),
             jobs => Err(Fault::QueueInUse { queue: String::from_utf8_lossy(queue).into_owned(), jobs }),
         };
         match self {
-            Side::Resp(control) => {
-                let lengths = of_every_queue(control, speech, Speech::write_len)?;
-                for (queue, length) in speech.queues.iter().zip(lengths) {
+            AdminConnection::Resp(control) => {
+                let lengths = of_every_queue(control, adapter, Adapter::write_len)?;
+                for (queue, length) in adapter.queues.iter().zip(lengths) {
                     match length {
                         OwnedFrame::Integer(jobs) => in_use(queue, jobs)?,
                         other => return Err(Fault::Malformed(format!("{other:?}"))),
                     }
                 }
-                of_every_queue(control, speech, Speech::write_create).map(drop)
+                of_every_queue(control, adapter, Adapter::write_create).map(drop)
             }
-            Side::Beanstalkd(lines) => {
-                let queue = &speech.queues[0];
+            AdminConnection::Beanstalkd(lines) => {
+                let queue = &adapter.queues[0];
                 let name = String::from_utf8_lossy(queue).into_owned();
                 let jobs = ["current-jobs-ready", "current-jobs-reserved", "current-jobs-delayed"];
                 let stats = lines.yaml(&format!("stats-tube {name}"))?;
                 in_use(queue, jobs.iter().filter_map(|field| yaml_number(&stats, field)).sum())
             }
-            Side::Nats(lines) => {
-                let stream = String::from_utf8_lossy(&speech.queues[0]).into_owned();
+            AdminConnection::Nats(lines) => {
+                let stream = String::from_utf8_lossy(&adapter.queues[0]).into_owned();
                 let info = lines.api(&format!("STREAM.INFO.{stream}"), &json!({}))?;
-                in_use(&speech.queues[0], info["state"]["messages"].as_i64().unwrap_or(0))?;
-                self.remove(speech)?;
-                self.create_stream(&stream, speech)
+                in_use(&adapter.queues[0], info["state"]["messages"].as_i64().unwrap_or(0))?;
+                self.remove(adapter)?;
+                self.create_stream(&stream, adapter)
             }
         }
     }
 
-    fn create_stream(&mut self, stream: &str, speech: &Speech) -> Result<(), Fault> {
-        let Side::Nats(lines) = self else { return Ok(()) };
+    fn create_stream(&mut self, stream: &str, adapter: &Adapter) -> Result<(), Fault> {
+        let AdminConnection::Nats(lines) = self else { return Ok(()) };
         let config = json!({
-            "name": stream, "subjects": [stream], "retention": "workqueue", "num_replicas": speech.replicate.unwrap_or(1),
-            "storage": if speech.file_store { "file" } else { "memory" },
+            "name": stream, "subjects": [stream], "retention": "workqueue", "num_replicas": adapter.replicate.unwrap_or(1),
+            "storage": if adapter.file_store { "file" } else { "memory" },
         });
         accepted(&lines.api(&format!("STREAM.CREATE.{stream}"), &config)?)?;
         let consumer = json!({"stream_name": stream, "config": {
@@ -91,27 +91,29 @@ impl Side {
         accepted(&lines.api(&format!("CONSUMER.DURABLE.CREATE.{stream}.{CONSUMER}"), &consumer)?)
     }
 
-    /// Removes what would be left of the queues.
-    pub(super) fn remove(&mut self, speech: &Speech) -> Result<(), Fault> {
+    /// Removes the queues on servers that keep empty ones.
+    pub(super) fn remove(&mut self, adapter: &Adapter) -> Result<(), Fault> {
         match self {
-            Side::Resp(control) => of_every_queue(control, speech, Speech::write_remove).map(drop),
-            Side::Beanstalkd(_) => Ok(()),
-            Side::Nats(lines) => {
-                let stream = String::from_utf8_lossy(&speech.queues[0]).into_owned();
+            AdminConnection::Resp(control) => {
+                of_every_queue(control, adapter, Adapter::write_remove).map(drop)
+            }
+            AdminConnection::Beanstalkd(_) => Ok(()),
+            AdminConnection::Nats(lines) => {
+                let stream = String::from_utf8_lossy(&adapter.queues[0]).into_owned();
                 lines.api(&format!("STREAM.DELETE.{stream}"), &json!({})).map(drop)
             }
         }
     }
 
-    /// How many clients wait for jobs.
-    pub(super) fn waiting_clients(&mut self, speech: &Speech) -> Result<u64, Fault> {
+    /// Returns how many clients are blocked waiting for jobs.
+    pub(super) fn waiting_clients(&mut self, adapter: &Adapter) -> Result<u64, Fault> {
         Ok(match self {
-            Side::Resp(control) => control.info("blocked_clients")?.unwrap_or(0),
-            Side::Beanstalkd(lines) => {
+            AdminConnection::Resp(control) => control.info("blocked_clients")?.unwrap_or(0),
+            AdminConnection::Beanstalkd(lines) => {
                 yaml_number(&lines.yaml("stats")?, "current-waiting").unwrap_or(0).unsigned_abs()
             }
-            Side::Nats(lines) => {
-                let stream = String::from_utf8_lossy(&speech.queues[0]).into_owned();
+            AdminConnection::Nats(lines) => {
+                let stream = String::from_utf8_lossy(&adapter.queues[0]).into_owned();
                 let info = lines.api(&format!("CONSUMER.INFO.{stream}.{CONSUMER}"), &json!({}))?;
                 info["num_waiting"].as_u64().unwrap_or(0)
             }
@@ -119,18 +121,18 @@ impl Side {
     }
 }
 
-/// The replies to the commands for each queue.
+/// Sends the requests that `write` produces for each queue, pipelined in chunks, and returns all replies.
 fn of_every_queue(
     control: &mut Control,
-    speech: &Speech,
-    write: fn(&Speech, &mut Vec<u8>, u32) -> usize,
+    adapter: &Adapter,
+    write: fn(&Adapter, &mut Vec<u8>, u32) -> usize,
 ) -> Result<Vec<OwnedFrame>, Fault> {
     let mut replies = Vec::new();
-    let queues = speech.queues.len();
+    let queues = adapter.queues.len();
     for start in (0..queues).step_by(CHUNK) {
         let mut bytes = Vec::new();
         let chunk = start..queues.min(start + CHUNK);
-        let requests = chunk.map(|queue| write(speech, &mut bytes, queue as u32)).sum();
+        let requests = chunk.map(|queue| write(adapter, &mut bytes, queue as u32)).sum();
         control.send(&bytes)?;
         for _ in 0usize..requests {
             replies.push(control.reply()?);
@@ -139,7 +141,7 @@ fn of_every_queue(
     Ok(replies)
 }
 
-/// A connection whose protocol is lines.
+/// A blocking connection for a line-based protocol: beanstalkd or NATS.
 pub(super) struct Lines {
     reader: BufReader<Stream>,
 }
@@ -147,7 +149,7 @@ pub(super) struct Lines {
 impl Lines {
     fn open(address: &Endpoint) -> Result<Lines, Fault> {
         let stream = address.connect()?;
-        stream.socket.set_read_timeout(Some(PATIENCE))?;
+        stream.socket.set_read_timeout(Some(REPLY_TIMEOUT))?;
         Ok(Lines { reader: BufReader::new(stream) })
     }
 
@@ -163,7 +165,7 @@ impl Lines {
         Ok(line.trim_end().to_string())
     }
 
-    /// The data behind a line that ends with their length.
+    /// Reads the payload that follows `line`, whose last field is the payload's length.
     fn data(&mut self, line: &str) -> Result<Vec<u8>, Fault> {
         let len: usize = line
             .rsplit(' ')
@@ -177,9 +179,9 @@ impl Lines {
         Ok(data)
     }
 
-    /// What beanstalkd knows; nothing of a tube that it does not know.
-    fn yaml(&mut self, question: &str) -> Result<String, Fault> {
-        self.send(format!("{question}\r\n").as_bytes())?;
+    /// Sends a beanstalkd statistics command and returns its YAML, which is empty for an unknown tube.
+    fn yaml(&mut self, command: &str) -> Result<String, Fault> {
+        self.send(format!("{command}\r\n").as_bytes())?;
         match self.line()?.as_str() {
             "NOT_FOUND" => Ok(String::new()),
             line if line.starts_with("OK ") => Ok(String::from_utf8_lossy(&self.data(line)?).into_owned()),
@@ -187,7 +189,7 @@ impl Lines {
         }
     }
 
-    /// The answer of JetStream to a request, which may be an error.
+    /// Sends a JetStream API request and returns the JSON response, which may describe an error.
     fn api(&mut self, subject: &str, request: &Value) -> Result<Value, Fault> {
         let payload = request.to_string();
         let publish = format!("PUB $JS.API.{subject} {INBOX} {}\r\n{payload}\r\n", payload.len());

@@ -1,39 +1,39 @@
-//! The words of this server and of Redis.
+//! Encodes the RESP requests for this server, the baseline servers and Redis.
 //!
-//! With bodies that are all alike, LREM finds the oldest taken job at once. That is the best case for lists: with
-//! acknowledgements out of order it walks through all that were taken.
+//! With identical bodies, LREM finds the oldest fetched job at once, which is the best case for Redis lists. With
+//! acknowledgements out of order it would scan all fetched jobs.
 
 use std::io::Write as _;
 
 use super::super::peer::Peer;
-use super::Speech;
+use super::Adapter;
 
-/// Consumer group, and consumer, of the streams.
+/// The name of the consumer group and of the consumer for Redis streams.
 const GROUP: &[u8] = b"benchmark";
-/// Answers the null server's lack of IDs: of the length of a real one.
+/// A placeholder job ID of realistic length, for the baseline servers, which have no IDs.
 pub(in super::super) const NO_ID: &[u8] = b"D-00000000-000000000000000000000000-05a1";
 
-pub(super) fn add(speech: &Speech, out: &mut Vec<u8>, queue: u32, body: &[u8]) {
-    let name = speech.queues[queue as usize].as_slice();
-    match (speech.peer, speech.replicate) {
+pub(super) fn add(adapter: &Adapter, out: &mut Vec<u8>, queue: u32, body: &[u8]) {
+    let name = adapter.queues[queue as usize].as_slice();
+    match (adapter.peer, adapter.replicate) {
         (Peer::RedisLists, _) => request(out, [b"LPUSH", name, body]),
         (Peer::RedisStreams, _) => request(out, [b"XADD", name, b"*", b"b", body]),
-        (_, copies) => {
-            length(out, b'*', 4 + 2 * usize::from(copies.is_some()) + speech.job_options.len());
+        (_, replicas) => {
+            length(out, b'*', 4 + 2 * usize::from(replicas.is_some()) + adapter.job_options.len());
             [b"ADDJOB", name, body, b"0"].into_iter().for_each(|text| word(out, text));
-            if let Some(copies) = copies {
+            if let Some(replicas) = replicas {
                 word(out, b"REPLICATE");
-                word(out, copies.to_string().as_bytes());
+                word(out, replicas.to_string().as_bytes());
             }
-            speech.job_options.next_job(|text| word(out, text));
+            adapter.job_options.next_job(|text| word(out, text));
         }
     }
 }
 
-pub(super) fn get(speech: &Speech, out: &mut Vec<u8>, queue: u32, jobs: u32) {
-    let name = speech.queues[queue as usize].as_slice();
-    match speech.peer {
-        Peer::RedisLists => move_one(speech, out, queue),
+pub(super) fn get(adapter: &Adapter, out: &mut Vec<u8>, queue: u32, jobs: u32) {
+    let name = adapter.queues[queue as usize].as_slice();
+    match adapter.peer {
+        Peer::RedisLists => move_one(adapter, out, queue),
         Peer::RedisStreams => {
             let count = jobs.to_string();
             let count = count.as_bytes();
@@ -47,17 +47,17 @@ pub(super) fn get(speech: &Speech, out: &mut Vec<u8>, queue: u32, jobs: u32) {
     }
 }
 
-fn move_one(speech: &Speech, out: &mut Vec<u8>, queue: u32) {
-    let (name, taken) = (&speech.queues[queue as usize], &speech.taken[queue as usize]);
+fn move_one(adapter: &Adapter, out: &mut Vec<u8>, queue: u32) {
+    let (name, taken) = (&adapter.queues[queue as usize], &adapter.taken[queue as usize]);
     request(out, [b"LMOVE", name, taken, b"RIGHT", b"LEFT"]);
 }
 
-pub(super) fn ack(speech: &Speech, out: &mut Vec<u8>, queue: u32, ids: &[&[u8]]) {
-    let name = speech.queues[queue as usize].as_slice();
-    match speech.peer {
+pub(super) fn ack(adapter: &Adapter, out: &mut Vec<u8>, queue: u32, ids: &[&[u8]]) {
+    let name = adapter.queues[queue as usize].as_slice();
+    match adapter.peer {
         Peer::RedisLists => {
-            let body = if speech.needs_ids() { ids[0] } else { speech.bodies.of(0) };
-            request(out, [b"LREM", speech.taken[queue as usize].as_slice(), b"-1", body]);
+            let body = if adapter.needs_ids() { ids[0] } else { adapter.bodies.of(0) };
+            request(out, [b"LREM", adapter.taken[queue as usize].as_slice(), b"-1", body]);
         }
         Peer::RedisStreams => {
             words(out, &[b"XACK", name, GROUP], ids);
@@ -72,11 +72,11 @@ pub(super) fn ack(speech: &Speech, out: &mut Vec<u8>, queue: u32, ids: &[&[u8]])
     }
 }
 
-pub(super) fn wait(speech: &Speech, out: &mut Vec<u8>, queue: u32) {
-    let name = speech.queues[queue as usize].as_slice();
-    match speech.peer {
+pub(super) fn wait(adapter: &Adapter, out: &mut Vec<u8>, queue: u32) {
+    let name = adapter.queues[queue as usize].as_slice();
+    match adapter.peer {
         Peer::RedisLists => {
-            request(out, [b"BLMOVE", name, &speech.taken[queue as usize], b"RIGHT", b"LEFT", b"0"]);
+            request(out, [b"BLMOVE", name, &adapter.taken[queue as usize], b"RIGHT", b"LEFT", b"0"]);
         }
         Peer::RedisStreams => {
             let head = [b"XREADGROUP".as_slice(), b"GROUP", GROUP, GROUP, b"COUNT", b"1", b"BLOCK", b"0"];
@@ -86,9 +86,9 @@ pub(super) fn wait(speech: &Speech, out: &mut Vec<u8>, queue: u32) {
     }
 }
 
-pub(super) fn len(speech: &Speech, out: &mut Vec<u8>, queue: u32) -> usize {
-    let name = speech.queues[queue as usize].as_slice();
-    match speech.peer {
+pub(super) fn len(adapter: &Adapter, out: &mut Vec<u8>, queue: u32) -> usize {
+    let name = adapter.queues[queue as usize].as_slice();
+    match adapter.peer {
         Peer::Disque | Peer::Fifo => request(out, [b"QLEN", name]),
         Peer::RedisLists => request(out, [b"LLEN", name]),
         Peer::RedisStreams => request(out, [b"XLEN", name]),
@@ -97,26 +97,26 @@ pub(super) fn len(speech: &Speech, out: &mut Vec<u8>, queue: u32) -> usize {
     1
 }
 
-pub(super) fn create(speech: &Speech, out: &mut Vec<u8>, queue: u32) -> usize {
-    if speech.peer != Peer::RedisStreams {
+pub(super) fn create(adapter: &Adapter, out: &mut Vec<u8>, queue: u32) -> usize {
+    if adapter.peer != Peer::RedisStreams {
         return 0;
     }
-    // A stream that is left over may have the group already.
-    let removals = remove(speech, out, queue);
-    request(out, [b"XGROUP", b"CREATE", &speech.queues[queue as usize], GROUP, b"$", b"MKSTREAM"]);
+    // Delete first, since a leftover stream may already have the group.
+    let removals = remove(adapter, out, queue);
+    request(out, [b"XGROUP", b"CREATE", &adapter.queues[queue as usize], GROUP, b"$", b"MKSTREAM"]);
     removals + 1
 }
 
-pub(super) fn remove(speech: &Speech, out: &mut Vec<u8>, queue: u32) -> usize {
-    match speech.peer {
-        Peer::RedisLists => request(out, [b"DEL", speech.taken[queue as usize].as_slice()]),
-        Peer::RedisStreams => request(out, [b"DEL", speech.queues[queue as usize].as_slice()]),
+pub(super) fn remove(adapter: &Adapter, out: &mut Vec<u8>, queue: u32) -> usize {
+    match adapter.peer {
+        Peer::RedisLists => request(out, [b"DEL", adapter.taken[queue as usize].as_slice()]),
+        Peer::RedisStreams => request(out, [b"DEL", adapter.queues[queue as usize].as_slice()]),
         _ => return 0,
     }
     1
 }
 
-/// Writes a request of these words.
+/// Writes a request with these arguments.
 pub(in super::super) fn request<const N: usize>(out: &mut Vec<u8>, words: [&[u8]; N]) {
     length(out, b'*', N);
     words.iter().for_each(|text| word(out, text));
@@ -133,7 +133,8 @@ pub(in super::super) fn word(out: &mut Vec<u8>, text: &[u8]) {
     out.extend_from_slice(b"\r\n");
 }
 
-/// Lengths are short, and formatting them through `fmt` would be half the cost of a request.
+/// Writes a RESP header such as `$100`. Short lengths are formatted by hand, since `fmt` would take half the cost
+/// of a request.
 pub(in super::super) fn length(out: &mut Vec<u8>, kind: u8, length: usize) {
     let digit = |number: usize| b'0' + number as u8;
     match length {
