@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use super::options;
 use super::options::duration;
 use super::{AddOptions, Client, Error, Failure, GetOptions, JobId, Reply, Resend, lossy, name_of};
 
@@ -91,7 +92,7 @@ impl Client {
         options: &AddOptions,
     ) -> Result<JobId, Error> {
         let mut words = vec![b"ADDJOB".to_vec(), queue.as_ref().to_vec(), body.as_ref().to_vec()];
-        words.push(options.timeout.as_millis().to_string().into_bytes());
+        words.push(options::millis(options.timeout).to_string().into_bytes());
         words.extend(options.words.iter().cloned());
         let resend = if options.has_key { Resend::Safe } else { Resend::Unsafe };
         let reply = self.run(&words, resend, options.timeout)?;
@@ -109,7 +110,7 @@ impl Client {
             return Ok(Vec::new());
         }
         let mut words = vec![b"ADDJOBS".to_vec(), queue.as_ref().to_vec()];
-        words.push(options.timeout.as_millis().to_string().into_bytes());
+        words.push(options::millis(options.timeout).to_string().into_bytes());
         words.extend(options.words.iter().cloned());
         words.push(b"BODIES".to_vec());
         words.extend(bodies.iter().map(|body| body.as_ref().to_vec()));
@@ -179,7 +180,7 @@ impl Client {
             words.push(b"NOHANG".to_vec());
         } else {
             // TIMEOUT 0 would mean no timeout.
-            let millis = options.timeout.as_millis().max(1);
+            let millis = options::millis(options.timeout).max(1);
             words.extend([b"TIMEOUT".to_vec(), millis.to_string().into_bytes()]);
         }
         words.extend([b"COUNT".to_vec(), options.count.to_string().into_bytes()]);
@@ -225,7 +226,7 @@ impl Client {
     /// WAITJOB: waits until all these jobs have ended or the timeout expires, and returns their outcomes in the
     /// same order. Their completion records must outlive the call: see [`AddOptions::keep`].
     pub fn wait(&mut self, ids: &[JobId], timeout: Duration) -> Result<Vec<End>, Error> {
-        let millis = timeout.as_millis().max(1);
+        let millis = options::millis(timeout).max(1);
         let mut words = vec![b"WAITJOB".to_vec(), b"TIMEOUT".to_vec(), millis.to_string().into_bytes()];
         words.extend(ids.iter().map(|id| id.text().to_vec()));
         let reply = self.run(&words, Resend::Safe, timeout)?;
@@ -244,7 +245,7 @@ impl Client {
         timeout: Duration,
     ) -> Result<Option<Vec<u8>>, Error> {
         // Keep the result for slightly longer than this call waits.
-        let options = AddOptions::new().keep(timeout + Duration::from_secs(60));
+        let options = AddOptions::new().keep(timeout.saturating_add(Duration::from_secs(60)));
         let id = self.add_job_with(queue, body, &options)?;
         match self.wait(&[id], timeout)?.pop() {
             Some(End::Done { reason, result }) if matches!(&*reason, "acknowledged" | "distributed") => {

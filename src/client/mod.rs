@@ -146,7 +146,7 @@ impl Client {
     /// Retries on another node if this one is leaving, is loading or cannot write to disk. After a lost connection,
     /// retries only if `resend` allows it.
     fn run(&mut self, words: &[Vec<u8>], resend: Resend, timeout: Duration) -> Result<Reply, Error> {
-        let limit = self.config.reply_timeout + timeout;
+        let limit = self.config.reply_timeout.saturating_add(timeout);
         for attempt in 1.. {
             let last = attempt >= MAX_ATTEMPTS;
             let session = self.session()?;

@@ -190,10 +190,20 @@ impl GetOptions {
 /// Formats a duration as an argument: whole seconds without a unit, which old servers also accept, and otherwise
 /// milliseconds.
 pub(super) fn duration(duration: Duration) -> String {
-    match duration.subsec_millis() {
-        0 => duration.as_secs().to_string(),
-        _ => format!("{}ms", duration.as_millis()),
+    match millis(duration) {
+        millis if millis.is_multiple_of(1000) => (millis / 1000).to_string(),
+        millis => format!("{millis}ms"),
     }
+}
+
+/// Converts a duration to milliseconds. A shorter one counts as one millisecond, since zero often means "never".
+pub(super) fn millis(duration: Duration) -> u128 {
+    bounded(duration).as_millis().max(u128::from(!duration.is_zero()))
+}
+
+/// Limits a duration to a century, so that `Duration::MAX` can stand for "no limit" without an overflow.
+pub(super) fn bounded(duration: Duration) -> Duration {
+    duration.min(Duration::from_secs(100 * 365 * 86_400))
 }
 
 #[cfg(test)]
@@ -205,5 +215,6 @@ mod tests {
         assert_eq!(duration(Duration::from_secs(90)), "90");
         assert_eq!(duration(Duration::from_millis(1500)), "1500ms");
         assert_eq!(duration(Duration::ZERO), "0");
+        assert_eq!(duration(Duration::from_micros(500)), "1ms", "RETRY 0 would mean at most once");
     }
 }

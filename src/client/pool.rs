@@ -7,6 +7,7 @@ use std::time::{Duration, Instant};
 use super::Client;
 use super::config::Config;
 use super::error::Error;
+use super::options::bounded;
 
 /// A bounded number of clients, connected when first used and handed out one at a time. Cheap to clone; all clones
 /// are the same pool.
@@ -31,7 +32,7 @@ impl Pool {
 
     /// Borrows a client, which returns to the pool when dropped. Waits up to `timeout` for one to become free.
     pub fn get(&self, timeout: Duration) -> Result<PooledClient, Error> {
-        let deadline = Instant::now() + timeout;
+        let deadline = Instant::now() + bounded(timeout);
         let mut idle = self.shared.idle.lock().unwrap_or_else(PoisonError::into_inner);
         loop {
             // The last one returned is the likeliest to be connected.

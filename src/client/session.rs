@@ -9,6 +9,7 @@ use std::time::{Duration, Instant};
 
 use super::connection::{Address, Breaker, Connection, Lost, Writer, reason};
 
+use super::options::bounded;
 use crate::resp::Reply;
 
 /// The user name and password to log in with.
@@ -230,7 +231,7 @@ impl Session {
         args: &[Word],
         limit: Duration,
     ) -> Result<Reply, Lost> {
-        let deadline = Instant::now() + limit;
+        let deadline = Instant::now() + bounded(limit);
         let outcome = match &mut self.connection {
             Some(connection) => (|| {
                 connection.limit_writes(limit)?;
@@ -252,7 +253,7 @@ impl Session {
         requests: &[Vec<Word>],
         limit: Duration,
     ) -> Result<Vec<Reply>, Lost> {
-        let deadline = Instant::now() + limit;
+        let deadline = Instant::now() + bounded(limit);
         let outcome = match &mut self.connection {
             Some(connection) => (|| {
                 connection.limit_writes(limit)?;
@@ -278,7 +279,7 @@ impl Session {
     /// Waits up to `limit` for the next reply. After [`Lost::TimedOut`] the reply may still come. After any other
     /// error the session is no longer connected.
     pub(crate) fn next_reply_within(&mut self, limit: Duration) -> Result<Reply, Lost> {
-        let deadline = Instant::now() + limit;
+        let deadline = Instant::now() + bounded(limit);
         let outcome =
             self.connection.as_mut().map_or(Err(Lost::Closed), |connection| connection.receive_by(deadline));
         if !matches!(outcome, Ok(_) | Err(Lost::TimedOut)) {

@@ -38,7 +38,7 @@ impl Client {
     ) -> Result<JobId, Error> {
         let mut command = words(&[b"ACKJOB", &id.text()]);
         command.extend(result.into_iter().flat_map(|result| words(&[b"RESULT", result])));
-        let timeout = next.options.timeout.as_millis().to_string();
+        let timeout = super::options::millis(next.options.timeout).to_string();
         command.extend(words(&[b"THEN", b"ADDJOB", &next.queue, &next.body, timeout.as_bytes()]));
         command.extend(next.options.words.iter().cloned());
         let reply = self.run(&command, Resend::Safe, next.options.timeout)?;
