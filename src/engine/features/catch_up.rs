@@ -1,6 +1,7 @@
 //! The peer's side of the start barrier (`joining.rs`): answers a node's probes, the last one behind all that it has missed.
 
 use std::collections::BTreeMap;
+use std::collections::VecDeque;
 
 use super::qconf::transfers::Transfers;
 use crate::bus::internal::Message;
@@ -8,17 +9,44 @@ use crate::engine::api::Effects;
 use crate::engine::local::Local;
 use crate::engine::replication::ends::collect;
 use crate::engine::runtime::Event;
+use crate::engine::store::Store;
 use crate::engine::store::{Job, JobScan, Phase};
+use crate::types::JobId;
 use crate::types::{Millis, NodeId, NodeIndex, NodeSet, UnixMillis};
 
-/// How many ends a node is sent per millisecond.
+/// How many ends a node is sent at a time, and at most per millisecond.
 const ENDS_AT_ONCE: usize = 250;
+/// How many such batches may be unconfirmed. Replicas of new jobs use the same link, and would wait behind more.
+const WINDOW: usize = 8;
+/// After this time a batch counts as confirmed, since a holder that must keep a job does not answer.
+const CONFIRMATION_TIMEOUT: Millis = Millis(250);
 
 /// The nodes that wait for their last answer, each with the pass that finds the ends which it has not confirmed.
 #[derive(Debug, Default)]
 pub(crate) struct CatchUps {
-    passes: BTreeMap<NodeId, JobScan>,
+    passes: BTreeMap<NodeId, Pass>,
     next_at: UnixMillis,
+}
+
+#[derive(Debug)]
+struct Pass {
+    scan: JobScan,
+    /// The last job of each full batch that is not confirmed yet, and when the batch was sent.
+    unconfirmed: VecDeque<(JobId, UnixMillis)>,
+}
+
+impl Pass {
+    /// Forgets the batches that `node` has confirmed, and returns whether another one may be sent.
+    fn has_room(&mut self, store: &Store, node: NodeIndex) -> bool {
+        let is_confirmed = |(id, sent_at): &(JobId, UnixMillis)| {
+            store.now.since(*sent_at) >= CONFIRMATION_TIMEOUT
+                || store.jobs.by_id(id).is_none_or(|job| job.replicas().acknowledged().contains(node))
+        };
+        if let Some(last) = self.unconfirmed.iter().rposition(is_confirmed) {
+            self.unconfirmed.drain(..=last);
+        }
+        self.unconfirmed.len() < WINDOW
+    }
 }
 
 impl CatchUps {
@@ -30,7 +58,10 @@ impl CatchUps {
     pub(crate) fn probed(&mut self, local: &mut Local, node: NodeIndex, is_last: bool, out: &mut Effects) {
         local.nodes.note_running(node);
         if is_last {
-            self.passes.entry(local.nodes.id(node)).or_insert(JobScan::START);
+            self.passes
+                .entry(local.nodes.id(node))
+                .or_insert(Pass { scan: JobScan::START, unconfirmed: VecDeque::new() });
+            local.rt.catching_up.insert(node);
             local.store.agenda.work_by(self.next_at);
         } else {
             answer(local, node, false, out);
@@ -41,19 +72,22 @@ impl CatchUps {
         if self.passes.is_empty() || self.next_at > local.store.now {
             return;
         }
+        local.rt.catching_up = NodeSet::EMPTY;
         self.passes.retain(|id, pass| {
             // The node asks again.
             let Some(node) = local.nodes.find_member(id).filter(|node| local.nodes.linked().contains(*node))
             else {
                 return false;
             };
-            if send_ends(local, node, pass, out) == ENDS_AT_ONCE {
+            if !pass.has_room(&local.store, node) || send_ends(local, node, pass, out) == ENDS_AT_ONCE {
                 self.next_at = local.store.now + Millis(1);
             }
-            let is_done = !pass.is_running() && !policies.is_sending_to(id);
+            let is_done = !pass.scan.is_running() && !policies.is_sending_to(id);
             if is_done {
                 answer(local, node, true, out);
                 local.store.emit(Event::PeerHasPolicies);
+            } else {
+                local.rt.catching_up.insert(node);
             }
             !is_done
         });
@@ -61,16 +95,19 @@ impl CatchUps {
 }
 
 /// Goes on with the pass, and returns how many ends it has sent.
-fn send_ends(local: &mut Local, node: NodeIndex, pass: &mut JobScan, out: &mut Effects) -> usize {
+fn send_ends(local: &mut Local, node: NodeIndex, pass: &mut Pass, out: &mut Effects) -> usize {
     if local.store.jobs.count_in(Phase::Ended) == 0 {
-        *pass = JobScan::default();
+        pass.scan = JobScan::default();
     }
     let is_missed = |job: &Job| {
         job.phase == Phase::Ended
             && (job.is_dummy() || job.holders().contains(node))
             && !job.replicas().acknowledged().contains(node)
     };
-    let missed = pass.next(&local.store.jobs, local.store.agenda.scan_slots.take(), ENDS_AT_ONCE, is_missed);
+    let missed =
+        pass.scan.next(&local.store.jobs, local.store.agenda.scan_slots.take(), ENDS_AT_ONCE, is_missed);
+    let last = missed.get(ENDS_AT_ONCE - 1).map(|index| local.store.jobs[*index].id);
+    pass.unconfirmed.extend(last.map(|id| (id, local.store.now)));
     missed.iter().for_each(|index| collect::ask(local, *index, NodeSet::only(node), out));
     missed.len()
 }

@@ -14,6 +14,7 @@ use crate::types::UnixMillis;
 use rand::rngs::StdRng;
 use rand::{Rng as _, SeedableRng as _};
 
+use crate::types::NodeSet;
 use blocked::Blocked;
 use outbox::Outbox;
 use sent_bodies::SentBodies;
@@ -38,6 +39,8 @@ pub(crate) struct Runtime {
     pub(crate) is_joining: bool,
     /// When that was last over, if it has peers.
     pub(crate) joined_at: Option<UnixMillis>,
+    /// The nodes that have just returned, and are being sent the ends that they have missed (`features/catch_up.rs`).
+    pub(crate) catching_up: NodeSet,
 }
 
 impl Runtime {
@@ -49,7 +52,17 @@ impl Runtime {
         let (blocked, outbox, sent_bodies) =
             (Blocked::new(table_seed), Outbox::default(), SentBodies::default());
         (
-            Runtime { settings, ids, rng, blocked, outbox, sent_bodies, is_joining: false, joined_at: None },
+            Runtime {
+                settings,
+                ids,
+                rng,
+                blocked,
+                outbox,
+                sent_bodies,
+                is_joining: false,
+                joined_at: None,
+                catching_up: NodeSet::EMPTY,
+            },
             table_seed,
         )
     }

@@ -44,12 +44,18 @@ pub(in crate::engine::replication) fn collect_later(local: &mut Local, index: Jo
 
 /// The time of an ended job has come: another attempt.
 pub(crate) fn on_timer(local: &mut Local, index: JobIndex, out: &mut Effects) {
-    let mut job = local.store.jobs.marks(index);
-    if job.requeue_at() <= local.store.now {
-        let tries = job.flags.tries();
-        job.flags_mut().set_tries(tries + 1);
-        collect(local, index, out);
+    let job = &local.store.jobs[index];
+    if job.requeue_at() > local.store.now {
+        return;
     }
+    // The timers of a large backlog would flood a node that is catching up, which gets its ends at its own pace.
+    let awaited = job.holders().without(job.replicas().acknowledged());
+    if !job.is_dummy() && !awaited.is_empty() && local.rt.catching_up.contains_all(awaited) {
+        return collect_later(local, index);
+    }
+    let tries = job.flags.tries();
+    local.store.jobs.marks(index).flags_mut().set_tries(tries + 1);
+    collect(local, index, out);
 }
 
 /// Forgets an ended job once every node that may hold a copy has confirmed, else asks those that have not.
