@@ -254,3 +254,12 @@ fn only_the_first_renewal_waits_for_a_frozen_owner() {
     }
     assert!(net.now.since(start) < Millis(2500));
 }
+
+#[test]
+fn a_command_on_a_state_does_not_wait_a_minute_for_a_node_that_has_just_frozen() {
+    let mut net = cluster(3);
+    net.add_job(0, "ADDJOB q x 0");
+    net.freeze(SICK);
+    let (answer, took) = timed(&mut net, 0, "CANCEL IN q STATE waiting");
+    assert!(answer.starts_with("-PARTIAL") && took < Millis(5000), "{answer} after {took:?}");
+}

@@ -40,14 +40,15 @@ impl FeatureSet {
                 self.schedules.load_schedules(&mut local.store);
             }
             Lifecycle::Leaving(true) => self.moves.stop_for_drain(),
+            Lifecycle::NodeSuspected(_) | Lifecycle::CoordinatorsChanged => {
+                self.bulk.give_up_on_silent_nodes(local)
+            }
             Lifecycle::NodeBack(_)
             | Lifecycle::NodeAnswers(_)
             | Lifecycle::NodeMeetsAgain(_)
-            | Lifecycle::NodeSuspected(_)
             | Lifecycle::Removed
             | Lifecycle::NodeFailed(_)
             | Lifecycle::CatchingUp(_)
-            | Lifecycle::CoordinatorsChanged
             | Lifecycle::Leaving(false) => {}
         }
     }

@@ -87,9 +87,15 @@ impl<T> Gather<T> {
 
     /// A node is no member any more: no round misses it, and those that waited only for it are overdue.
     pub(crate) fn forget_node(&mut self, node: NodeIndex, now: UnixMillis) {
+        self.stop_waiting_for(NodeSet::only(node), now);
+        self.rounds.values_mut().for_each(|round| round.unasked.remove(node));
+    }
+
+    /// Counts these nodes as missing without waiting for the deadline. Rounds that waited only for them are overdue.
+    pub(crate) fn stop_waiting_for(&mut self, nodes: NodeSet, now: UnixMillis) {
         for (id, round) in &mut self.rounds {
-            round.unasked.remove(node);
-            round.outstanding.remove(node);
+            round.unasked = round.unasked.union(round.outstanding.intersection(nodes));
+            round.outstanding = round.outstanding.without(nodes);
             if round.outstanding.is_empty() {
                 self.deadlines.remove(&(std::mem::replace(&mut round.deadline, now), *id));
                 self.deadlines.insert((now, *id));

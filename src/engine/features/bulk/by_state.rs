@@ -131,6 +131,14 @@ impl BulkOperations {
         !self.tasks.is_empty()
     }
 
+    /// Stops waiting for the nodes that have fallen silent since an operation began.
+    pub(crate) fn give_up_on_silent_nodes(&mut self, local: &mut Local) {
+        let silent =
+            local.nodes.members().without(local.nodes.trusted()).union(local.nodes.silent_coordinators());
+        self.counts.stop_waiting_for(silent, local.store.now);
+        self.counts.next_deadline().into_iter().for_each(|at| local.store.agenda.work_by(at));
+    }
+
     pub(crate) fn forget_node(&mut self, node: NodeIndex, now: UnixMillis) {
         self.counts.forget_node(node, now);
     }
