@@ -10,8 +10,7 @@ const { listDeadLetters } = require('./dead-letters.js');
 const { CommitUnconfirmed, DisqueError, JobFailed, Unsupported } = require('./errors.js');
 const { acknowledge, isGrouped, isOutdated } = require('./fencing.js');
 const { findHistory } = require('./history.js');
-const { serverId, urlSafeId } = require('./ids.js');
-const { CLUSTER, IS_TASK, POLICIES, PREPARE, ROUTE, STATE } = require('./internal.js');
+const { CLUSTER, POLICIES, PREPARE, ROUTE, STATE } = require('./internal.js');
 const { exactJson } = require('./json.js');
 const { ADD_OPTIONS, CLIENT_OPTIONS, checked, given, refuseUnknown } = require('./options.js');
 const { PolicyCache } = require('./policies.js');
@@ -150,7 +149,7 @@ class Disque {
     const sending = { lane: 'pipeline', patience: timeout, repeatable: key !== undefined };
     const words = ['ADDJOB', queueName(queue), encodeBody(body), timeout, ...jobOptions(options)];
     return tracing.tracer.send({ queue, attributes }, async (attributes) => {
-      return idFor(options, await this.#add(words, attributeOptions({ attributes }), sending));
+      return this.#add(words, attributeOptions({ attributes }), sending);
     });
   }
 
@@ -274,7 +273,7 @@ class Disque {
       const add = ['ADDJOB', queue, body, timeout, ...jobOptions(adding), ...attributeOptions({ attributes })];
       const words = ['ACKJOB', id, ...fence(token), ...resultOption(result == null ? result : (textOrBytes(result) ?? exactJson(result))), 'THEN', ...add];
       // The server adds one successor however often this is sent.
-      return idFor(adding, String(await this.#send(words, { lane: 'pipeline', patience: timeout, repeatable: true, ...route })));
+      return String(await this.#send(words, { lane: 'pipeline', patience: timeout, repeatable: true, ...route }));
     });
   }
 
@@ -283,13 +282,13 @@ class Disque {
     const names = [ids].flat().map(String);
     const until = performance.now() + timeout;
     const ends = new Map();
-    for (let open = names.map(serverId); open.length > 0; open = open.filter((id) => ends.get(id).state === 'open')) {
+    for (let open = names; open.length > 0; open = open.filter((id) => ends.get(id).state === 'open')) {
       const build = (wait) => ['WAITJOB', 'TIMEOUT', wait, ...open];
       const { reply } = await this.#cluster.block(build, Math.min(until, performance.now() + LONGEST_WAITJOB), signal);
-      for (const row of reply.map(end)) ends.set(row.id, row);
+      for (const [at, id] of open.entries()) ends.set(id, { ...end(reply[at]), id });
       if (!(performance.now() < until)) break;
     }
-    return names.map((id) => ({ ...ends.get(serverId(id)), id }));
+    return names.map((id) => ends.get(id));
   }
 
   async call(queue, body, all) {
@@ -446,7 +445,7 @@ class Disque {
 
   redrive(queue, options) {
     const { find } = checked(options, ['find']);
-    const words = ['ENQUEUE', 'IN', queue, 'STATE', 'dead', ...(find === undefined ? [] : ['FIND', serverId(find)])];
+    const words = ['ENQUEUE', 'IN', queue, 'STATE', 'dead', ...(find === undefined ? [] : ['FIND', find])];
     return this.#send(words, { lane: 'pipeline', patience: LONGEST_WAIT });
   }
 
@@ -461,10 +460,6 @@ class Disque {
   [Symbol.dispose ?? Symbol.for('dispose')]() {
     this.close();
   }
-}
-
-function idFor(options, id) {
-  return options[IS_TASK] ? urlSafeId(id) : id;
 }
 
 /** Older servers give tokens only to jobs of groups. */

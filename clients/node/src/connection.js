@@ -5,7 +5,6 @@
 const { ErrorReply, RESP_TYPES, createClient } = require('@redis/client');
 
 const { Refused } = require('./errors.js');
-const { withServerIds } = require('./ids.js');
 const { tlsOptions } = require('./tls.js');
 
 /**
@@ -118,7 +117,7 @@ class Connection {
    * @returns {Promise<any>}
    */
   async ask(words, timeout) {
-    const encoded = withServerIds(words.map(encode));
+    const encoded = words.map(encode);
     if (this.load++ === 0) this.silence = 0;
     try {
       if (!this.#isReady) await this.greeting;

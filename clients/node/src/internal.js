@@ -10,8 +10,6 @@ const POLICIES = Symbol('policies');
 const STATE = Symbol('state');
 /** In options: the node to which a command should go. */
 const ROUTE = Symbol('route');
-/** In options: the job belongs to a task, so its ID is returned and traced in the URL-safe form. */
-const IS_TASK = Symbol('isTask');
 /** The options and the schema of a task. */
 const DECLARATION = Symbol('declaration');
 /** A function of a task's successor, which resolves to the body and the options of its job. */
@@ -34,4 +32,4 @@ const SUPERVISED = { isLoading: false };
 /** @type {{ current?: TaskRecorder }} */
 const CAPTURE = {};
 
-module.exports = { CLUSTER, POLICIES, STATE, ROUTE, IS_TASK, DECLARATION, PREPARE, SUPERVISOR, RUN_HERE, SUPERVISED, CAPTURE };
+module.exports = { CLUSTER, POLICIES, STATE, ROUTE, DECLARATION, PREPARE, SUPERVISOR, RUN_HERE, SUPERVISED, CAPTURE };

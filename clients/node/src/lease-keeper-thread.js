@@ -5,7 +5,6 @@
 const { writeSync } = require('node:fs');
 const { workerData } = require('node:worker_threads');
 
-const { serverId } = require('./ids.js');
 const { CLUSTER } = require('./internal.js');
 const { BEAT, JobTable } = require('./lease-keeper.js');
 const { connectionName, findLeasedJobs } = require('./leased-jobs.js');
@@ -50,7 +49,7 @@ async function keepLeases(beat) {
       writeSync(2, `disque-client: a task blocks the event loop of process ${process.pid} for too long\n`);
     }
     if (Date.now() - since > SEARCH_AFTER && kept.length > 0) {
-      const known = new Set(held.map((row) => serverId(table.id(row))));
+      const known = new Set(held.map((row) => table.id(row)));
       search ??= findLeasedJobs(disque[CLUSTER], process.pid).then((ids) => (unread = ids.filter((id) => !known.has(id))));
     }
     const renewals = [...kept.map((row) => renew(disque, row)), ...(kept.length > 0 ? unread : []).map((id) => disque.working(id))];

@@ -13,7 +13,7 @@ const { fields } = require('./replies.js');
 const connectionName = (pid) => `${hostname()}:${pid}`.replace(/[^!-~]/g, '_');
 
 /**
- * Resolves to the IDs of the jobs, in the server's form. It leaves out nodes that fail or refuse, and never rejects.
+ * Resolves to the IDs of the jobs. It leaves out nodes that fail or refuse, and never rejects.
  *
  * @param {import('./cluster.js').Cluster} cluster
  * @param {number | undefined} pid The process, whose connections must still be open.

@@ -37,7 +37,7 @@ export interface Task<Data, Result> {
 
 /** What a test double of a handle needs. Real handles are `JobHandle`s. */
 export interface TaskHandle<Result> {
-  /** The job's ID, in a form that is safe in a URL. Every method that takes an ID accepts it. */
+  /** The job's ID. That of a job which `enqueue` has added to a server of version 0.6.0 or newer is safe in a URL. */
   readonly id: string;
   /** Waits 30 seconds by default. Rejects with `TimedOut`, `JobFailed`, or `ResultExpired` if no node remembers the job. */
   result(options?: { timeout?: number; signal?: AbortSignal }): Promise<Result>;

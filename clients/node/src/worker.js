@@ -259,7 +259,6 @@ class Worker extends EventEmitter {
   async #fetch(queues, count, mode, signal) {
     const [closing, stopping] = [this.#closing.signal, this.#stopping.signal];
     const jobs = await this.disque.fetch(queues, { count, timeout: mode === 'block' ? WAIT : 0, signal });
-    for (const job of jobs) if (this.#tasks.has(job.queue)) job.id = urlSafeId(job.id);
     const isLate = (job) => closing.aborted || (stopping.aborted && isAtLeastOnce(job.id));
     const [late, timely] = [jobs.filter(isLate), jobs.filter((job) => !isLate(job))];
     this.#supervisor?.shareNodes(this.disque[CLUSTER]);

@@ -72,24 +72,27 @@ describe('tasks', { concurrency: 4, timeout: 120_000 }, () => {
     assert.doesNotMatch(String(warnings), /task clear/);
   });
 
-  test('an ID is safe in a URL, and both forms find the job', async (t) => {
+  test('a handle has the ID of its job as the server writes it', async (t) => {
     const { address, disque } = await single(t);
     const worker = new Worker(address);
     const task = worker.task('q', (_, job) => job.id);
-    const handles = await task.enqueueMany(Array(60).fill(null));
-    for (const { id } of handles) assert.equal(encodeURIComponent(id), id);
-    const [handle, other] = handles.filter(({ id }) => id.includes('_'));
-    const { id: original } = await disque.show(handle.id);
-    assert.match(original, /\//);
-    assert.notEqual(await disque.command('SHOW', handle.id), null);
-    assert.equal(await disque.cancel(other.id), 1);
+    const ids = (await task.enqueueMany(Array(30).fill(null))).map(({ id }) => id);
+    assert.deepEqual(await Promise.all(ids.map(async (id) => (await disque.show(id)).id)), ids);
     serve(t, worker);
-    assert.deepEqual([await handle.result(), await task.handle(original).result()], [handle.id, handle.id]);
-    assert.deepEqual((await disque.wait([handle.id, original])).map(({ id }) => id), [handle.id, original]);
-    assert.equal((await task.handle('mistyped').status()).state, 'unknown');
-    const plain = await disque.add('plain', 'x');
-    await disque.complete(plain, handle.id);
-    assert.equal(String((await disque.wait(plain))[0].result), handle.id);
+    assert.deepEqual(await Promise.all(ids.map((id) => task.handle(id).result())), ids);
+    const old = `D-00000000-${'/+'.repeat(12)}-0001`;
+    assert.deepEqual([task.handle(old).id, (await task.handle('mistyped').status()).state], [old, 'unknown']);
+  });
+
+  test('an ID may be given in base64url', async (t) => {
+    const { disque } = await single(t);
+    const ids = await disque.addMany('q', Array(60).fill('1'), { keep: 60_000 });
+    await disque.fetch('q', { count: 60 });
+    await disque.nack(ids, { dead: true, reason: 'no' });
+    const letter = (await disque.deadLetters('q')).find(({ id }) => /[+/]/.test(id));
+    await disque.cancel(letter.id);
+    const id = letter.id.replaceAll('+', '-').replaceAll('/', '_');
+    assert.deepEqual((await disque.wait([id, letter.id], { timeout: 1 })).map((end) => end.id), [id, letter.id]);
   });
 
   test('a handle at any node has the status, the progress and the error', async (t) => {

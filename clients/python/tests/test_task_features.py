@@ -6,7 +6,6 @@ import dataclasses
 import datetime
 import decimal
 import enum
-import json
 import socket
 import threading
 import time
@@ -16,7 +15,6 @@ from unittest import mock
 
 import disque
 import pydantic
-from disque import _ids
 from disque import asyncio as aio
 from disque.testing import capture
 from servers import PATIENCE, eventually
@@ -140,14 +138,11 @@ class Producers(WorkerTest):
         successors = [self.disque.chain(task.enqueue().id, each.successor()) for each in variants]
         self.assertEqual([settings(id) for id in successors], expected)
 
-    def test_ids_are_safe_in_urls_and_found_in_both_spellings(self):
+    def test_a_handle_has_the_id_of_its_job_as_the_server_writes_it(self):
         task = self.worker.task(queue="q")(lambda: None)
-        raw = next(id for id in self.disque.add_many("q", ["{}"] * 200, keep=60) if "/" in id and "+" in id)
-        handle = task.handle(raw)
-        self.assertRegex(handle.id, r"^[\w-]{40}$")
-        self.assertEqual((self.disque.show(handle.id)["id"], task.handle(handle.id).status().state), (raw, "waiting"))
-        self.disque.complete(handle.id, json.dumps(handle.id))
-        self.assertEqual(handle.result(), handle.id)
+        ids = [task.enqueue().id for _ in range(30)]
+        self.assertEqual([job.id for job in self.disque.fetch("q", count=30)], ids)
+        self.assertEqual(task.handle(old := "D-00000000-" + "/+" * 12 + "-0001").id, old)
         self.assertEqual(task.handle("no/such id").status().state, "unknown")
 
     def test_a_timeout_is_not_followed_by_a_poll(self):

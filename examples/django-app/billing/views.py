@@ -41,4 +41,4 @@ def show_task(request: HttpRequest, id: str) -> JsonResponse:
     return JsonResponse({"status": result.status, "progress": default_task_backend.status(id).progress})
 
 
-urlpatterns = [path("runs", start_run), path("tasks/<slug:id>", show_task, name="task")]
+urlpatterns = [path("runs", start_run), path("tasks/<path:id>", show_task, name="task")]

@@ -15,7 +15,7 @@ async function answer(request: IncomingMessage): Promise<[status: number, body: 
     const { id } = await startRun(requestSchema.parse(JSON.parse(await text(request))));
     return [202, { url: `/runs/${id}` }];
   }
-  const id = /^\/runs\/([\w-]+)$/.exec(request.url ?? '')?.[1];
+  const id = /^\/runs\/([\w+/-]+)$/.exec(request.url ?? '')?.[1];
   if (request.method !== 'GET' || !id) return [404, { error: 'not found' }];
   const run = closeRun.handle(id);
   const { state } = await run.status();

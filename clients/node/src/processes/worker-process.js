@@ -7,7 +7,7 @@ const { fork } = require('node:child_process');
 
 const { JobAborted } = require('../errors.js');
 const { isOutdated } = require('../fencing.js');
-const { isAtLeastOnce, urlSafeId } = require('../ids.js');
+const { isAtLeastOnce } = require('../ids.js');
 const { CLUSTER } = require('../internal.js');
 const { findLeasedJobs } = require('../leased-jobs.js');
 const { connect } = require('../portable.js');
@@ -142,7 +142,7 @@ class WorkerProcess {
     try {
       const disque = connect(connection, this.#known);
       for (const id of await findLeasedJobs(disque[CLUSTER], this.#child.pid).finally(() => disque.close())) {
-        if (!this.#jobs.has(id) && !this.#jobs.has(urlSafeId(id))) this.#jobs.set(id, { id, queue: '', token: 0, isTask: false });
+        if (!this.#jobs.has(id)) this.#jobs.set(id, { id, queue: '', token: 0, isTask: false });
       }
     } catch (error) {
       log(`cannot search for the jobs of process ${this.#child.pid}: ${error}`);

@@ -6,7 +6,6 @@ const { randomBytes } = require('node:crypto');
 
 const { Job } = require('../client.js');
 const { JobFailed, NoResult, ResultExpired, TimedOut } = require('../errors.js');
-const { urlSafeId } = require('../ids.js');
 const { CAPTURE, PREPARE, RUN_HERE, STATE } = require('../internal.js');
 const { given, refuseUnknown } = require('../options.js');
 const { Then } = require('../then.js');
@@ -77,7 +76,7 @@ class Capture {
     if (duplicate && !(options.replace && duplicate.status.state === 'waiting')) return [duplicate.job.id];
     if (duplicate) this.#entries.delete(duplicate.job.id);
     const entries = bodies.map((body) => {
-      const id = urlSafeId(`D-00000000-${randomBytes(18).toString('base64')}-ffff`);
+      const id = `D-00000000-${randomBytes(12).toString('hex')}-ffff`;
       const job = { id, queue, data: decodeBody(body).data, options: Object.fromEntries(Object.entries(options)) };
       /** @type {Entry} */
       const entry = { job, body, status: { state: 'waiting', progress: null, attempt: 0, error: null } };

@@ -4,7 +4,7 @@
 
 const { attemptNumber } = require('../attempts.js');
 const { JobFailed, NoResult, ResultExpired, TimedOut } = require('../errors.js');
-const { deadLetterId, isJobId, urlSafeId } = require('../ids.js');
+const { deadLetterId, isJobId } = require('../ids.js');
 const { CLUSTER } = require('../internal.js');
 const { refuseUnknown } = require('../options.js');
 const { fields } = require('../replies.js');
@@ -29,11 +29,11 @@ class TaskHandle {
   /**
    * @param {import('../client.js').Disque} disque
    * @param {string} queue
-   * @param {string} id In either form.
+   * @param {string} id
    */
   constructor(disque, queue, id) {
     this.#disque = disque;
-    this.id = urlSafeId(id);
+    this.id = id;
     this.queue = queue;
   }
 

@@ -2,8 +2,7 @@
 
 'use strict';
 
-const { urlSafeId } = require('../ids.js');
-const { CAPTURE, DECLARATION, IS_TASK, POLICIES, PREPARE } = require('../internal.js');
+const { CAPTURE, DECLARATION, POLICIES, PREPARE } = require('../internal.js');
 const { exactJson } = require('../json.js');
 const { warnOnce } = require('../options.js');
 const { Then } = require('../then.js');
@@ -118,7 +117,7 @@ class Task {
     const barriers = options.group == null ? [] : await this.#joinGroup(options);
     const awaited = barriers.length > 0 ? [...(members ?? []), ...barriers] : members;
     const adding = withDefaults(options, await this.#disque[POLICIES].of(this.queue));
-    return { bodies: jsons.map((json) => encodeBody(json, awaited)), options: { ...adding, [IS_TASK]: true } };
+    return { bodies: jsons.map((json) => encodeBody(json, awaited)), options: adding };
   }
 
   /**
@@ -142,7 +141,7 @@ class Task {
     /** @type {(queue: string) => Promise<Member>} */
     const addBarrier = async (queue) => {
       const options = withDefaults(mergeOptions({}, { group, barrier }, {}), await this.#disque[POLICIES].of(queue));
-      return [queue, urlSafeId(await this.#disque.add(queue, BARRIER_BODY, options))];
+      return [queue, await this.#disque.add(queue, BARRIER_BODY, options)];
     };
     return Promise.all(queues.filter((queue) => queue !== this.queue).map(addBarrier));
   }

@@ -11,7 +11,7 @@ from contextlib import contextmanager
 from dataclasses import dataclass, field, replace
 from typing import Any, Protocol
 
-from . import _batches, _handlers, _ids, _results
+from . import _batches, _handlers, _results
 from ._defaults import Fallback
 from ._results import Then
 from ._status import Snapshot
@@ -79,7 +79,7 @@ class Capture:
         return id
 
     def _find(self, id: str) -> EnqueuedTask | None:
-        return next((entry for entry in self.enqueued if entry.id == _ids.url_safe(id)), None)
+        return next((entry for entry in self.enqueued if entry.id == id), None)
 
     def _look(self, id: str) -> Snapshot:
         return entry._snapshot if (entry := self._find(id)) else Snapshot("unknown")

@@ -12,7 +12,7 @@ from contextvars import ContextVar
 from functools import partial
 from typing import Any
 
-from . import _ids, _tracing
+from . import _tracing
 from ._defaults import QueuePolicies
 from ._nodes import Address, Topology
 from ._options import ADD_TIMEOUT, AddOptions, Duration, add_timeout, duration, milliseconds, option_words
@@ -39,8 +39,6 @@ renewal: ContextVar[tuple[str, int, Address | None, str | None] | None] = Contex
 completion: ContextVar[tuple[str, bytes] | None] = ContextVar("completion", default=None)
 #: The jobs whose NACK is to count no failure, which an override of `Disque.nack` does not pass on.
 uncounted: ContextVar[Sequence[str]] = ContextVar("uncounted", default=())
-#: Whether the job that is being added belongs to a task, whose span has the ID of its handle.
-adds_task: ContextVar[bool] = ContextVar("adds_task", default=False)
 
 
 class Core:
@@ -85,7 +83,6 @@ class Core:
         is lost, only what may be repeated is. `exclusive`: it may block, so it is not pipelined. `node`: send it there, once.
         `refresh`: check first that the node is not leaving, for a read that it would answer without the jobs it gave away.
         """
-        words = _ids.command_for_server(words)
         sendings = 1 if node else SENDINGS
         for sending in range(1, sendings + 1):
             request = Request(words, self.pool.reply_timeout + patience)
@@ -112,7 +109,7 @@ class Core:
         with _tracing.tracer.send(queue, attributes) as sending:
             # The second one with a key finds the first.
             id = yield from self._add(words, sending.attributes, timeout, options.get("key") is not None)
-            sending.id = _ids.url_safe(id) if adds_task.get() else id
+            sending.id = id
         return id
 
     def _add(self, words: list[Word], attributes: Mapping[str, str] | None, timeout: float, repeatable: bool) -> Call[str]:
@@ -171,7 +168,7 @@ class Core:
             options: AddOptions = {**(yield from self.policies.apply(then.queue, then.options)), "attributes": sending.attributes}
             words += ["THEN", "ADDJOB", then.queue, then.body, milliseconds(then.timeout), *option_words(**options)]
             successor = _text((yield from self.command(words, patience=then.timeout, repeatable=True)))
-            sending.id = _ids.url_safe(successor) if then._task else successor
+            sending.id = successor
         return successor
 
     def wait(self, ids: Sequence[str], timeout: float, *, kept: bool = False) -> Call[list[End]]:

@@ -68,9 +68,9 @@ class WorkerProcess:
             return True
 
     def end_fetch(self, jobs: Sequence[Job]) -> Job | None:
-        """Return the job, if there is one, as its handler sees it. Call `settled` when it is no longer held."""
-        job = self._functions._receive(jobs[0]) if jobs else None
-        if job:
+        """Return the job, if there is one. Call `settled` when it is no longer held."""
+        if job := jobs[0] if jobs else None:
+            self._functions._record_turn(job.queue)
             self._report(job, queue=job.queue, counters=[job.nacks, job.additional_deliveries])
         with self._lock:
             self._fetching -= 1

@@ -9,7 +9,6 @@ from typing import Any, TypeVar
 from . import _async_client as aio
 from . import _capture, client
 from ._capture import Runnable
-from ._core import adds_task
 from ._task_options import warn
 
 C = TypeVar("C", client.Disque, aio.Disque)
@@ -38,11 +37,7 @@ class Producer:
             if capture._eager:
                 capture.run()
             return id
-        previous = adds_task.set(True)
-        try:
-            return self.blocking().add(queue, body, **options)
-        finally:
-            adds_task.reset(previous)
+        return self.blocking().add(queue, body, **options)
 
     async def aadd(self, task: Runnable, queue: str, body: str, options: Mapping[str, Any]) -> str:
         if capture := _capture.active:
@@ -50,11 +45,7 @@ class Producer:
             if capture._eager:
                 await capture.arun()
             return id
-        previous = adds_task.set(True)
-        try:
-            return await self.asyncio().add(queue, body, **options)
-        finally:
-            adds_task.reset(previous)
+        return await self.asyncio().add(queue, body, **options)
 
     def other_queues_of_group(self, queue: str, options: Mapping[str, Any]) -> list[str]:
         """Note the group of a job. For a barrier, return the other queues in which its group has been used."""

@@ -5,10 +5,9 @@ from __future__ import annotations
 import time
 from collections.abc import Callable, Collection, Coroutine, Mapping, Sequence
 from contextlib import AbstractContextManager, ExitStack
-from dataclasses import replace
 from typing import TYPE_CHECKING, Any, Generic, ParamSpec, TypeVar, overload
 
-from . import _handlers, _ids, _periodic, _tracing
+from . import _handlers, _periodic, _tracing
 from ._options import Duration, seconds
 from ._periodic import Periodic
 from ._producer import Producer
@@ -183,11 +182,9 @@ class Functions(Generic[F]):
         turns = self._turns.copy()
         return sorted(self._queues(), key=lambda queue: turns.get(queue, -1))
 
-    def _receive(self, job: Job) -> Job:
-        """Note that the job's queue has had its turn. Return the job, for a task with the ID of its handle."""
-        if job.queue in self._turns:
-            self._turns[job.queue] = time.monotonic()
-        return replace(job, id=_ids.url_safe(job.id)) if job.queue in self._rules else job
+    def _record_turn(self, queue: str) -> None:
+        if queue in self._turns:
+            self._turns[queue] = time.monotonic()
 
     def _time_limit(self, job: Job) -> float | None:
         own = rules.time_limit(job) if (rules := self._rules.get(job.queue)) else None

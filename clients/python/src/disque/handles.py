@@ -7,7 +7,7 @@ from collections.abc import Callable
 from dataclasses import dataclass
 from typing import Any, Generic, TypeVar, cast
 
-from . import _capture, _ids, _status
+from . import _capture, _status
 from ._options import Duration, seconds
 from ._producer import Producer
 from ._status import Snapshot, State
@@ -40,8 +40,7 @@ class TaskHandle(Generic[R_co]):
     def __init__(
         self, producer: Producer, id: str, *, is_kept: bool, queue: str = "", load: Callable[[Any], Any] | None = None
     ) -> None:
-        #: The job's ID, in a form that is safe in a URL.
-        self.id = _ids.url_safe(id)
+        self.id = id
         self.queue = queue
         self._producer = producer
         self._is_kept = is_kept

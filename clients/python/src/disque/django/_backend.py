@@ -126,7 +126,7 @@ class DisqueBackend(BaseTaskBackend):  # type: ignore[misc]
         id = self._producer.add(
             CapturedTask(task, self._runner), self._queue(task), _batches.wrap(batch, body), options
         )
-        _records.update(result, id=_ids.url_safe(id))
+        _records.update(result, id=id)
         task_enqueued.send(type(self), task_result=result)
         return self.get_result(result.id) if _capture.active and _capture.active._eager else result
 
