@@ -12,7 +12,7 @@ const { CLUSTER, ROUTE, STATE } = require('./internal.js');
 const { dataJson } = require('./json.js');
 const { Lease } = require('./lease.js');
 const { warnOnce } = require('./options.js');
-const { isOutage } = require('./replies.js');
+const { isOutage, isUnknownForm } = require('./replies.js');
 const { Then } = require('./then.js');
 const { sleep, startTimer } = require('./timing.js');
 const { textOrBytes } = require('./words.js');
@@ -71,6 +71,23 @@ function describe(error) {
 
 /** @param {any} error */
 const isAbort = (error) => error instanceof JobAborted || error?.name === 'AbortError';
+
+/**
+ * Queues a job again that no handler has started. Unlike ENQUEUE, NACK needs no permission beyond `@consume`.
+ *
+ * @param {import('./cluster.js').Cluster} cluster
+ * @param {Job} job
+ */
+async function putBack(cluster, job) {
+  const route = { prefer: job[STATE].node };
+  try {
+    await cluster.send(['NACK', job.id, ...(job.token ? ['TOKEN', job.token] : []), 'NOCOUNT'], route);
+  } catch (error) {
+    // A server without NOCOUNT would count a failure for any NACK.
+    if (isUnknownForm(error) || (error instanceof Refused && error.code === 'BADID')) await cluster.send(['ENQUEUE', job.id], route);
+    else if (!isOutdated(error)) throw error;
+  }
+}
 
 class Delivery {
   #job;
@@ -344,4 +361,4 @@ class Delivery {
   }
 }
 
-module.exports = { CLEANUP, Delivery, NoAttemptLeft };
+module.exports = { CLEANUP, Delivery, NoAttemptLeft, putBack };

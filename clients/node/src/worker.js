@@ -7,12 +7,12 @@ const { EventEmitter, setMaxListeners } = require('node:events');
 const { deliveryNumber } = require('./attempts.js');
 const { Disque } = require('./client.js');
 const { isAuthenticationError, positive } = require('./cluster.js');
-const { CLEANUP, Delivery, NoAttemptLeft } = require('./delivery.js');
+const { CLEANUP, Delivery, NoAttemptLeft, putBack } = require('./delivery.js');
 const { DisqueError, Unreachable } = require('./errors.js');
 const { Fetcher } = require('./fetcher.js');
 const { refuseGenerator } = require('./handlers.js');
-const { isAtLeastOnce, urlSafeId } = require('./ids.js');
-const { CLUSTER, DECLARATION, RUN_HERE, STATE, SUPERVISED, SUPERVISOR } = require('./internal.js');
+const { isAtLeastOnce } = require('./ids.js');
+const { CLUSTER, DECLARATION, RUN_HERE, SUPERVISED, SUPERVISOR } = require('./internal.js');
 const { Isolation } = require('./isolation.js');
 const { LeaseKeeper } = require('./lease-keeper.js');
 const { connectionName } = require('./leased-jobs.js');
@@ -264,11 +264,7 @@ class Worker extends EventEmitter {
     this.#supervisor?.shareNodes(this.disque[CLUSTER]);
     if (this.#supervisor) await this.#supervisor.hold(timely.map(({ id, queue, token }) => ({ id, queue, token, isTask: this.#tasks.has(queue) })));
     for (const job of timely) this.#start(job);
-    if (late.length > 0) {
-      const giveBack = this.disque[CLUSTER].send(['ENQUEUE', ...late.map(({ id }) => id)], { prefer: late[0][STATE].node });
-      // Without the permission for ENQUEUE, the jobs return when their leases end.
-      await giveBack.catch((error) => (error?.code === 'NOPERM' ? this.#tell(error) : Promise.reject(error)));
-    }
+    await Promise.all(late.map((job) => putBack(this.disque[CLUSTER], job).catch((error) => this.#tell(error, job))));
     return jobs;
   }
 

@@ -193,6 +193,18 @@ describe('tasks', { concurrency: 4, timeout: 120_000 }, () => {
     await assert.rejects(disque.call('long', '"text"'), { reason: 'dead' });
   });
 
+  test('a job that arrives during a stop returns, with only the permission to consume', async (t) => {
+    const { address, disque } = await single(t);
+    await disque.command('ACL', 'SETUSER', 'worker', 'on', '>secret', '~*', '+@consume', '+@connection');
+    const worker = new Worker(`disque://worker:secret@${address}`).handle('q', () => {});
+    const fetch = worker.disque.fetch.bind(worker.disque);
+    worker.disque.fetch = (...args) => fetch(...args).finally(() => worker.stop());
+    const id = await disque.add('q', 'x', { maxDeliveries: 1 });
+    await worker.run();
+    const { state, nacks } = await disque.show(id);
+    assert.deepEqual([state, nacks], ['queued', 0]);
+  });
+
   test('without SHOW, such a job waits too, and a callback still runs', async (t) => {
     const { address, disque } = await single(t);
     await disque.command('ACL', 'SETUSER', 'worker', 'on', '>secret', '~*', '+@consume', '+@connection', '+waitjob');

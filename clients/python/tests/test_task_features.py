@@ -268,6 +268,20 @@ class Threads(WorkerTest):
         self.assertRaisesRegex(disque.JobFailed, "GiveUp: .*unexpected argument", handle.result, PATIENCE)
         self.assertGreater(statistic(self.disque, "commandstats", "cmdstat_nack"), 3)
 
+    def test_a_job_that_arrives_during_a_stop_returns_with_only_the_permission_to_consume(self):
+        self.disque.command("ACL", "SETUSER", "worker", "on", ">secret", "~*", "+@consume", "+@connection")
+        for module in ("_slots", "_async_slots"):
+            self.enter(mock.patch(f"disque.{module}.WAIT", PATIENCE))
+        self.worker = self.package.Worker(f"disque://worker:secret@{self.node.address}")
+        self.worker.threads = self.worker.tasks = 1
+        self.worker.on("q")(lambda job: None)
+        self.start()
+        eventually(lambda: statistic(self.disque, "clients", "blocked_clients"), "it waits for a job")
+        self.worker.stop()
+        id = self.disque.add("q", "x", max_deliveries=1)
+        eventually(lambda: self.disque.show(id)["state"] == "queued", "the job is back")
+        self.assertEqual(self.disque.show(id)["nacks"], 0)
+
     def test_a_callback_runs_after_its_batch(self):
         self.enter(mock.patch("disque._batches.CHUNK", 2))
         release = threading.Event()

@@ -237,6 +237,16 @@ class Core:
             raise Unsupported("this server keeps no dead jobs: acknowledge the job, and add it to a queue of your own")
         return (yield from self.on_jobs("NACK", ids, repeatable=False))
 
+    def put_back(self, id: str, token: int) -> Call[None]:
+        """Queue a job again that no handler has started. Unlike ENQUEUE, NACK needs no permission beyond `@consume`."""
+        try:
+            yield from self.command(["NACK", id, *_fence(token), "NOCOUNT"])
+        except Refused as error:
+            # A server without NOCOUNT would count a failure for any NACK.
+            if not isinstance(error, BadJobId) and "syntax error" not in str(error):
+                raise
+            yield from self.on_jobs("ENQUEUE", [id])
+
     def snooze(self, ids: Sequence[str], delay: Duration, reason: str | None, token: int) -> Call[int]:
         previous = uncounted.set(list(ids))
         try:

@@ -152,10 +152,10 @@ class Delivery:
 
     def put_back(self, core: Core) -> Call[None]:
         """Queue the job again, whose handler has not started."""
-        if is_at_most_once(self.job):  # ENQUEUE would ignore it.
+        if is_at_most_once(self.job):  # It cannot be queued again.
             return (yield from self.settle(core, Outcome(error=JobAborted("shutdown")), lambda: True))
         try:
-            yield from core.on_jobs("ENQUEUE", [self.job.id])
+            yield from core.put_back(self.job.id, self.job.token)
         except DisqueError as error:
             log.warning("job %s waits for its retry time: %s", self.job.id, error)
 
