@@ -282,6 +282,13 @@ class Threads(WorkerTest):
         eventually(lambda: self.disque.show(id)["state"] == "queued", "the job is back")
         self.assertEqual(self.disque.show(id)["nacks"], 0)
 
+    def test_a_task_that_has_used_up_its_attempts_is_dead_lettered_for_that_reason(self):
+        task = self.worker.task(queue="q", max_attempts=2)(lambda: 1 / 0)
+        self.start()
+        self.assertRaisesRegex(disque.JobFailed, "ZeroDivisionError", task.enqueue().result, PATIENCE)
+        [letter] = self.disque.dead_letters("q")
+        self.assertEqual((letter.reason, letter.deliveries), ("max-deliveries", 2))
+
     def test_a_callback_runs_after_its_batch(self):
         self.enter(mock.patch("disque._batches.CHUNK", 2))
         release = threading.Event()

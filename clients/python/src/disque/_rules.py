@@ -58,8 +58,13 @@ class TaskRules:
         if not (shown := (yield from show(core, job))):
             return Verdict(False)
         left = yield from self.attempts_left(core, job, shown)
+        if left is not None and left <= 1:
+            # Where the server's limit is reached too, a plain NACK gives the dead letter the reason `max-deliveries`.
+            policy = yield from core.policies.of(job.queue)
+            on_server = int(shown.get("max-deliveries", policy.get("max-deliveries", 0)))
+            return Verdict(is_final=not 0 < on_server <= job.nacks + expired_leases(shown) + 1)
         has_backoff = "backoff" in shown or OWN_OPTIONS in job.attributes
-        return Verdict(left is not None and left <= 1, None if has_backoff else self._backoff(job.nacks))
+        return Verdict(False, None if has_backoff else self._backoff(job.nacks))
 
     def may_succeed(self, core: Core, job: Job) -> Call[bool]:
         """Whether to acknowledge a job whose function has returned."""
