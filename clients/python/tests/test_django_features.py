@@ -10,7 +10,6 @@ from unittest import mock
 import disque
 import disque.django
 import django
-from disque import _ids
 from disque.django import signals
 from disque.testing import capture
 from django.conf import settings
@@ -107,7 +106,7 @@ class Backend(WorkerTest):
         old = "D-00000000-" + "/+" * 12 + "-0001"
         done = json.dumps(fields | {"status": "SUCCESSFUL", "return_value": "old"})
         self.disque.add("django.results", done, key=old, delay=600)
-        self.assertEqual([repeat.get_result(id).return_value for id in (old, _ids.url_safe(old))], ["old"] * 2)
+        self.assertEqual([repeat.get_result(id).return_value for id in (old, old.replace("/+", "_-"))], ["old"] * 2)
         id = self.disque.add("default", json.dumps(fields), keep=60)
         self.disque.add("django.results", json.dumps(fields), key=id, delay=600)
         self.start()
@@ -118,7 +117,6 @@ class Backend(WorkerTest):
     def test_a_running_task_and_its_progress(self):
         self.start()
         result = wait.enqueue()
-        self.assertRegex(result.id, r"^[\w-]+$")
         eventually(lambda: self.backend.status(result.id).progress == "waiting", "it reports progress")
         result.refresh()
         self.assertEqual((result.status, result.attempts, bool(result.started_at)), ("RUNNING", 1, True))

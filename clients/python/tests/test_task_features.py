@@ -145,6 +145,12 @@ class Producers(WorkerTest):
         self.assertEqual(task.handle(old := "D-00000000-" + "/+" * 12 + "-0001").id, old)
         self.assertEqual(task.handle("no/such id").status().state, "unknown")
 
+    def test_a_prepared_job_waits_for_its_commit(self):
+        task = self.worker.task(queue="q")(lambda: None)
+        ids = [self.disque.add("q", "x", prepared=DAY / 24), task.using(prepared=3600).enqueue().id]
+        self.assertEqual([self.disque.length("q"), self.disque.enqueue(*ids), self.disque.length("q")], [0, 2, 2])
+        self.assertRaisesRegex(TypeError, "^a job has no option 'prepare'", self.disque.add, "q", "x", prepare=1)
+
     def test_a_timeout_is_not_followed_by_a_poll(self):
         self.disque.fetch("q", timeout=0.01)
         self.assertEqual(statistic(self.disque, "commandstats", "cmdstat_getjob"), 1)

@@ -102,10 +102,10 @@ class Core:
                     raise
         raise AssertionError("the last sending returns")
 
-    def add(self, queue: str, body: str | bytes, timeout: float, options: AddOptions, extra: Sequence[Word] = ()) -> Call[str]:
+    def add(self, queue: str, body: str | bytes, timeout: float, options: AddOptions) -> Call[str]:
         timeout, others = add_timeout(timeout), (yield from self.policies.apply(queue, options)).copy()
         attributes = others.pop("attributes", None)
-        words: list[Word] = ["ADDJOB", queue, body, milliseconds(timeout), *extra, *option_words(**others)]
+        words: list[Word] = ["ADDJOB", queue, body, milliseconds(timeout), *option_words(**others)]
         with _tracing.tracer.send(queue, attributes) as sending:
             # The second one with a key finds the first.
             id = yield from self._add(words, sending.attributes, timeout, options.get("key") is not None)

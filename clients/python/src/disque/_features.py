@@ -42,7 +42,9 @@ def prepare(
     for name in ("key", "delay", "at"):
         if options.get(name) is not None:
             raise ValueError(f"a prepared job cannot have the option {name}")
-    return (yield from core.add(queue, body, add_timeout(timeout), options, ["PREPARED", duration(check_after)]))
+    if options.get("prepared") is not None:
+        raise ValueError("give the time until the status check as check_after")
+    return (yield from core.add(queue, body, add_timeout(timeout), {**options, "prepared": check_after}))
 
 
 def commit(core: Core, id: str) -> Call[None]:

@@ -38,6 +38,7 @@ class AddOptions(TypedDict, total=False):
     barrier: bool
     max_deliveries: int | None
     backoff: tuple[Duration, Duration] | Duration | str | None
+    prepared: Duration | None
 
 
 class JobOptions(AddOptions, total=False):
@@ -66,14 +67,19 @@ def option_words(
     barrier: bool = False,
     max_deliveries: int | None = None,
     backoff: tuple[Duration, Duration] | Duration | str | None = None,
+    prepared: Duration | None = None,
+    **unknown: object,
 ) -> list[Word]:
     """`AddOptions` as ADDJOB, ADDJOBS and CRON SET take them."""
+    if unknown:
+        raise TypeError(f"a job has no option {min(unknown)!r}")
     words: list[Word] = ["DEDUP", key] if key is not None else []
     words += ["REPLACE"] if replace else []
     words += ["GROUP", group] if group is not None else []
     words += ["BARRIER"] if barrier else []
     words += ["AT", _instant(at)] if at is not None else []
-    for name, value in (("DELAY", delay), ("RETRY", retry), ("TTL", ttl), ("WINDOW", window), ("KEEP", keep)):
+    durations = {"DELAY": delay, "RETRY": retry, "TTL": ttl, "WINDOW": window, "KEEP": keep, "PREPARED": prepared}
+    for name, value in durations.items():
         if value is not None:
             words += [name, duration(value)]
     for name, number in (

@@ -11,7 +11,7 @@ from ._core import Core, completion, renewal
 from ._nodes import Address
 from ._options import AddOptions, Duration
 from ._pool import process_name
-from ._protocol import Call, T, Word
+from ._protocol import Call, T
 from ._results import JsonResult
 from ._work import log
 from .errors import DisqueError
@@ -39,10 +39,8 @@ class WorkerCore(Core):
             return result
         return (yield from direct)
 
-    def add(
-        self, queue: str, body: str | bytes, timeout: float, options: AddOptions, extra: Sequence[Word] = ()
-    ) -> Call[str]:
-        return self._through(super().add(queue, body, timeout, options, extra), "add", queue, body, **options)
+    def add(self, queue: str, body: str | bytes, timeout: float, options: AddOptions) -> Call[str]:
+        return self._through(super().add(queue, body, timeout, options), "add", queue, body, **options)
 
     def fetch(self, queues: Sequence[str], count: int, timeout: float | None, lease: float | None) -> Call[list[Job]]:
         return self._through(super().fetch(queues, count, timeout, lease), "fetch", *queues, timeout=timeout)

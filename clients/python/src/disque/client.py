@@ -71,6 +71,8 @@ class Disque:
         `max_deliveries` and `backoff` override the queue's policy: the job is dead-lettered after so many failed attempts, and
         waits between them for a delay that doubles within `(first, longest)`.
 
+        `prepared`: the job is held back until `enqueue`. After so long, a status check appears in `QUEUE.check`; see `prepared`.
+
         After `ReplyLost` nobody knows whether the job was added. A job with a key is sent again instead.
         """
         return self._run(self._core.add(queue, body, timeout, options))
