@@ -5,7 +5,7 @@ from __future__ import annotations
 import itertools
 from collections.abc import Callable, Collection, Mapping
 from dataclasses import dataclass
-from typing import Any, cast
+from typing import Any, TypedDict, cast
 
 from . import _features
 from ._core import Core
@@ -19,17 +19,28 @@ from .records import Missed
 PREFIX = "disque-task:"
 
 
+class Timing(TypedDict, total=False):
+    """When a periodic task runs. `Worker.schedule` explains the options."""
+
+    cron: str | None
+    every: Duration | None
+    tz: str | None
+    name: str | None
+    missed: Missed | None
+    overlap: bool
+
+
 @dataclass(frozen=True)
 class Periodic:
     queue: str
     body: str
     options: Mapping[str, Any]
-    name: str | None
-    cron: str | None
-    every: Duration | None
-    tz: str | None
-    missed: Missed | None
-    overlap: bool
+    name: str | None = None
+    cron: str | None = None
+    every: Duration | None = None
+    tz: str | None = None
+    missed: Missed | None = None
+    overlap: bool = False
 
     def __post_init__(self) -> None:
         if (self.cron is None) == (self.every is None):

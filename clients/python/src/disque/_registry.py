@@ -9,13 +9,12 @@ from typing import TYPE_CHECKING, Any, Generic, ParamSpec, TypeVar, overload
 
 from . import _handlers, _periodic, _tracing
 from ._options import Duration, seconds
-from ._periodic import Periodic
+from ._periodic import Periodic, Timing
 from ._producer import Producer
 from ._rules import TaskRules
 from ._task_options import TaskOptions
 from ._work import _current_job
 from .jobs import Job
-from .records import Missed
 from .tasks import Task, TaskDecorator
 
 if TYPE_CHECKING:
@@ -146,24 +145,20 @@ class Functions(Generic[F]):
         self,
         task: Task[..., Any],
         *,
-        cron: str | None = None,
-        every: Duration | None = None,
-        tz: str | None = None,
         args: Sequence[object] = (),
         kwargs: Mapping[str, object] | None = None,
-        name: str | None = None,
-        missed: Missed | None = None,
-        overlap: bool = False,
+        **timing: Unpack[Timing],
     ) -> None:
-        """Declares a periodic task. Give `cron`, such as `"0 9 * * mon-fri"`, or `every`.
+        """Declares a periodic task. Give `cron`, such as `"0 9 * * mon-fri"` in the time zone `tz`, or `every`.
 
         The worker sets the schedule in the server when it starts. `name` tells several schedules of one task apart.
         Unless `overlap` is true, a tick is skipped while the job of the previous one is unfinished.
+        `missed` says how many jobs make up for ticks that the cluster has missed.
         """
         if not isinstance(task, Task) or task.queue not in self._tasks:
             raise TypeError("only a task of this worker can be scheduled")
         body, options = task._body(tuple(args), dict(kwargs or {})), task._add_options()
-        _periodic.declare(self._schedules, Periodic(task.queue, body, options, name, cron, every, tz, missed, overlap))
+        _periodic.declare(self._schedules, Periodic(task.queue, body, options, **timing))
 
     def select(self, only: Collection[str] = (), *, exclude: Collection[str] = ()) -> None:
         """Restricts the worker to some of its tasks and queues, by name."""

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterable, Mapping, Sequence
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 from asgiref.sync import sync_to_async  # type: ignore[import-not-found, unused-ignore]
 from django.conf import settings
@@ -11,26 +11,18 @@ from django.tasks import Task, TaskResult, task_backends
 
 from .. import _batches, _periodic
 from .._batches import Member
-from .._options import Duration
-from .._periodic import Periodic
+from .._periodic import Periodic, Timing
 from .._work import current_job
-from ..records import Missed
 from . import _records
 from ._backend import DisqueBackend, schedules
 from ._runner import backend_of
 
+if TYPE_CHECKING:
+    from typing_extensions import Unpack
+
 
 def schedule(
-    task: Task,
-    *,
-    cron: str | None = None,
-    every: Duration | None = None,
-    tz: str | None = None,
-    args: Sequence[object] = (),
-    kwargs: Mapping[str, object] | None = None,
-    name: str | None = None,
-    missed: Missed | None = None,
-    overlap: bool = False,
+    task: Task, *, args: Sequence[object] = (), kwargs: Mapping[str, object] | None = None, **timing: Unpack[Timing]
 ) -> None:
     """Declare a periodic task, in an app's `tasks` module. See `disque.Worker.schedule`.
 
@@ -41,11 +33,9 @@ def schedule(
     if not isinstance(backend := task.get_backend(), DisqueBackend):
         return
     body = _records.encode(backend._new_result(task, args, kwargs or {}, None))
-    name = f"{task.module_path}:{name}" if name else task.module_path
-    options = backend._job_options(task)
-    periodic = Periodic(
-        backend._queue(task), body, options, name, cron, every, tz or settings.TIME_ZONE, missed, overlap
-    )
+    timing["name"] = f"{task.module_path}:{name}" if (name := timing.get("name")) else task.module_path
+    timing["tz"] = timing.get("tz") or settings.TIME_ZONE
+    periodic = Periodic(backend._queue(task), body, backend._job_options(task), **timing)
     _periodic.declare(schedules.setdefault(backend.alias, {}), periodic)
 
 
