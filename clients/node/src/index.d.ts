@@ -1,7 +1,7 @@
 import { EventEmitter } from 'node:events';
 import type { ConnectionOptions } from 'node:tls';
 
-import type { JsonTask, PeriodicOptions, QueueTask, Schema, Task, TaskJob, TaskOptions } from './tasks.js';
+import type { JsonTask, PeriodicOptions, QueueTask, Replaceable, Schema, Task, TaskJob, TaskOptions } from './tasks.js';
 
 export * from './tasks.js';
 
@@ -285,8 +285,11 @@ export class Disque {
   /** Acknowledges a job and adds its successor, in one atomic step. Resolves to the successor's ID. */
   chain(id: string, successor: Then<unknown>, options?: { token?: number }): Promise<string>;
   /** A task that runs elsewhere, for a producer that lacks its code. See `Worker.task`. */
-  task<Data = unknown, Result = unknown>(queue: string, options: TaskOptions & { schema: Schema<Data> }): QueueTask<Data, Result>;
-  task<Data = unknown, Result = unknown>(queue: string, options?: TaskOptions): JsonTask<Data, Result>;
+  task<Data = unknown, Result = unknown, Marker = unknown>(
+    queue: string,
+    options: TaskOptions & { schema: Schema<Data> },
+  ): Replaceable<Marker, QueueTask<Data, Result>, Task<Data, Result>>;
+  task<Data = unknown, Result = unknown, Marker = unknown>(queue: string, options?: TaskOptions): Replaceable<Marker, JsonTask<Data, Result>, Task<Data, Result>>;
   /** Waits until all these jobs have ended. What must be remembered for longer than a minute was added with `keep`. */
   wait(ids: string | string[], options?: { timeout?: number; signal?: AbortSignal }): Promise<End[]>;
   /** `call` with the result parsed as JSON. */
@@ -395,17 +398,17 @@ export class Worker extends EventEmitter {
   handle<T = any>(queues: string | string[], handler: Handler<T>, options?: HandlerOptions): this;
   handle(queues: string | string[], handler: (job: Job) => unknown, options?: HandlerOptions): this;
   /** A task whose data is validated and converted by a schema, when it is enqueued and before it runs. */
-  task<Input, Data, Result>(
+  task<Input, Data, Result, Marker = unknown>(
     queue: string,
     run: ((data: Data, job: TaskJob<Json<Input>>) => Result) & Function,
     options: TaskOptions & HandlerOptions & { schema: Schema<Input, Data> },
-  ): QueueTask<Input, ResultOf<Awaited<Result>>>;
+  ): Replaceable<Marker, QueueTask<Input, ResultOf<Awaited<Result>>>, Task<Input, any>>;
   /** Makes `run` the handler of `queue`, with its data and result as JSON. Tasks take turns, after the queues of `handle`. */
-  task<Data = void, Result = void>(
+  task<Data = void, Result = void, Marker = unknown>(
     queue: string,
     run: ((data: Data, job: TaskJob<Data>) => Result) & Function,
     options?: TaskOptions & HandlerOptions,
-  ): JsonTask<Data, ResultOf<Awaited<Result>>>;
+  ): Replaceable<Marker, JsonTask<Data, ResultOf<Awaited<Result>>>, Task<Data, any>>;
   /** Surrounds each job, for logging, tracing and reports: call and await `next`. */
   around(hook: Hook): this;
   around(hook: (job: Job, next: () => Promise<unknown>) => unknown): this;

@@ -44,14 +44,24 @@ export interface TaskHandle<Result> {
   cancel(): Promise<void>;
 }
 
+/**
+ * A return type that is `Real` for callers, and `Minimal` for code that replaces the method, such as a test double or an
+ * override. TypeScript compares overloaded methods with `any` for their type parameters; in a call, `Marker` is `unknown`.
+ */
+export type Replaceable<Marker, Real, Minimal> = 0 extends 1 & Marker ? Minimal : Real;
+
+// Calls use the first overload of `enqueue` and `handle`. Mocking libraries take their types from the last.
+// Both have the type parameter, since TypeScript infers the parameters of a double only from overloads that agree in it.
 export interface QueueTask<Data, Result> extends Task<Data, Result> {
-  enqueue(data: Data, options?: EnqueueOptions): Promise<JobHandle<Result>>;
+  enqueue<Marker>(data: Data, options?: EnqueueOptions): Promise<Replaceable<Marker, JobHandle<Result>, TaskHandle<Result>>>;
+  enqueue<Marker>(data: Data, options?: EnqueueOptions): Promise<Replaceable<Marker, TaskHandle<Result>, TaskHandle<Result>>>;
   /** Enqueues up to 10,000 jobs with one command, all or none. */
   enqueueMany(items: Iterable<Data>, options?: Omit<EnqueueOptions, 'key' | 'window' | 'replace'>): Promise<JobHandle<Result>[]>;
   /** For a task or handler to return: this task is enqueued as that job is acknowledged. */
   successor(data: Data, options?: EnqueueOptions): Then;
   /** The handle of a job that was enqueued earlier, by any process. */
-  handle(id: string): JobHandle<Result>;
+  handle<Marker>(id: string): Replaceable<Marker, JobHandle<Result>, TaskHandle<Result>>;
+  handle<Marker>(id: string): Replaceable<Marker, TaskHandle<Result>, TaskHandle<Result>>;
 }
 
 export interface JobHandle<Result = unknown> extends TaskHandle<Result> {

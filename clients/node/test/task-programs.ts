@@ -1,8 +1,10 @@
 // Uses of the declarations of tasks. task-types.test.js compiles this file; nothing runs it.
 
+import { mock } from 'node:test';
+
 import { z } from 'zod';
 
-import { Disque, type Job, type RunningJob, type Task, type TaskHandle, type TaskOptions, Worker } from '../src/index.js';
+import { Disque, type Job, type ResultOf, type RunningJob, type Task, type TaskHandle, type TaskOptions, Worker } from '../src/index.js';
 
 const worker = new Worker();
 
@@ -52,3 +54,30 @@ export class LoggingWorker extends Worker {
     return super.task(queue, run, options);
   }
 }
+export class PlainWorker extends Worker {
+  override task<Data = void, Result = void>(
+    queue: string,
+    run: (data: Data, job: RunningJob<Data>) => Result,
+    options?: TaskOptions,
+  ): Task<Data, ResultOf<Awaited<Result>>> {
+    return super.task(queue, run, options);
+  }
+}
+export class PlainClient extends Disque {
+  override task<Data = unknown, Result = unknown>(queue: string, options?: TaskOptions): Task<Data, Result> {
+    return super.task<Data, Result>(queue, options);
+  }
+}
+const count = worker.task('count', (text: string) => text.length);
+count.enqueue = async (text) => ({ ...handle, id: text.trim() });
+count.handle = () => handle;
+mock.method(count, 'enqueue', async () => handle).mock.mockImplementation(async () => handle);
+// Jest and Vitest take the type of a mocked value from ReturnType.
+export const resolved: Awaited<ReturnType<typeof count.enqueue>> = handle;
+export const partial: Pick<typeof count, 'enqueue'> = { enqueue: async () => handle };
+// Real handles keep their types.
+export const state: string = (await (await count.enqueue('text')).status()).state;
+// @ts-expect-error The result is a number.
+export const text: string = await (await count.enqueue('text')).result();
+// @ts-expect-error A double must have the right result too.
+count.enqueue = async () => ({ ...handle, result: async () => 'text' });
