@@ -80,19 +80,36 @@ def wait_for(*names):
 def pid():
     return os.getpid()
 
+def count_run(name):
+    with open(name + ".runs", "a") as file:
+        file.write("x")
+        return file.tell()
+
 @worker.task
 def neighbour(name):
-    job = disque.current_job()
-    open(f"{name}{job.attempt}", "w").close()
-    if job.attempt < 3:
-        time.sleep(600)
-    return job.nacks
+    count_run(name)
+    wait_for("crashed-twice")
+    return disque.current_job().nacks
 
 @worker.task
 def crash(names):
-    if (attempt := disque.current_job().attempt) < 3:
-        wait_for(*(f"{name}{attempt}" for name in names))
+    wait_for(*(f"{name}.runs" for name in names))
+    if count_run("crash") == 2:
+        open("crashed-twice", "w").close()
     os.kill(os.getpid(), 9)
+
+@worker.task
+def block(name):
+    disque.current_job().progress(str(os.getpid()))
+    wait_for(name)
+
+@worker.task
+def starts():
+    return os.path.getsize("start.runs")
+
+@worker.task
+def release(name):
+    open(name, "w").close()
 
 @worker.task(time_limit=0.1, max_attempts=2)
 def hang():
@@ -117,6 +134,12 @@ class Threads(WorkerTest):
         task = disque.Worker(self.node.address).task(queue=queue)(lambda name=None, names=None: None)
         return task.using(max_attempts=max_attempts).enqueue(**arguments)
 
+    def pid_of(self, handle, other_than=None):
+        """The process in which a `block` task runs."""
+        seen = []
+        eventually(lambda: seen.append(handle.status().progress) or seen[-1] not in (None, str(other_than)), "it runs")
+        return int(seen[-1])
+
     def test_a_hung_task_is_stopped_with_its_process(self):
         self.command(grace=0)
         first = self.enqueue("pid").result(PATIENCE)
@@ -128,10 +151,35 @@ class Threads(WorkerTest):
 
     def test_only_the_task_that_kills_its_process_is_dead_lettered(self):
         self.command()
+        culprit = self.enqueue("crash", 1, names=list("abcdefg"))
+        eventually(lambda: culprit.status().state == "running", "it is not the newest job")
         neighbours = [self.enqueue("neighbour", 1, name=name) for name in "abcdefg"]
-        with self.assertRaisesRegex(disque.JobFailed, "ProcessDied: .* signal 9"):
-            self.enqueue("crash", 1, names=list("abcdefg")).result(2 * PATIENCE)
+        self.assertRaisesRegex(disque.JobFailed, "ProcessDied: .* signal 9", culprit.result, 2 * PATIENCE)
         self.assertEqual([each.result(PATIENCE) for each in neighbours], [0] * 7)
+
+    def test_other_jobs_run_while_a_suspect_runs_alone(self):
+        self.command()
+        long = self.enqueue("block", name="long")
+        first = self.pid_of(long)
+        culprit = self.enqueue("crash", 2, names=[])
+        self.assertRaisesRegex(disque.JobFailed, "ProcessDied: .* signal 9[^;]*$", culprit.result, PATIENCE)
+        # The culprit has killed only one process that had other jobs.
+        self.assertEqual(self.disque.show(long.id)["additional-deliveries"], 1)
+        second = self.pid_of(long, other_than=first)
+        os.kill(second, signal.SIGKILL)
+        isolator = self.pid_of(long, other_than=second)
+        self.assertNotEqual(self.enqueue("pid").result(PATIENCE), isolator)
+        self.enqueue("release", name="long")
+        long.result(PATIENCE)
+
+    def test_a_process_with_a_hung_task_works_until_its_replacement_is_ready(self):
+        self.command(code="worker.on_start(lambda: count_run('start') > 1 and wait_for('ready'))", grace=0)
+        first = self.enqueue("pid").result(PATIENCE)
+        hung = self.enqueue("hang", 1)
+        eventually(lambda: self.enqueue("starts").result(PATIENCE) == 2, "the replacement is starting")
+        self.assertEqual(self.enqueue("pid").result(PATIENCE), first)
+        self.enqueue("release", name="ready")
+        self.assertRaisesRegex(disque.JobFailed, "time-limit", hung.result, PATIENCE)
 
     def test_a_process_is_replaced_after_its_tasks_or_memory_and_runs_its_hooks(self):
         code = "".join(f"worker.on_{when}(lambda: print({when!r}, os.getpid()))\n" for when in ("start", "stop"))

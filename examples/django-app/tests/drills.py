@@ -111,9 +111,8 @@ class Drills(unittest.TestCase):
         for each in neighbours:
             eventually(lambda each=each: each.refresh() or each.status == "RUNNING", "the neighbours run")
         culprit = faults.crash.enqueue()
-        eventually(lambda: default_task_backend.status(culprit.id).attempt >= 3, "it has killed two processes")
-        flag.touch()
         self.assertEqual(finished(culprit).errors[-1].exception_class_path, "disque.errors.ProcessDied")
+        flag.touch()
         self.assertEqual([finished(each).status for each in neighbours], ["SUCCESSFUL"] * 7)
         self.assert_dead_letters("crash")
 
@@ -123,7 +122,7 @@ class Drills(unittest.TestCase):
         victim = faults.wait_for_file.enqueue(str(flag))
         [worker] = eventually(lambda: victim.refresh() or victim.worker_ids, "the task runs")
         os.kill(int(worker.rpartition(":")[2]), signal.SIGKILL)
-        eventually(lambda: default_task_backend.status(victim.id).attempt == 2, "it runs again")
+        eventually(lambda: victim.refresh() or victim.worker_ids not in ([], [worker]), "it runs again")
         flag.touch()
         self.assertEqual(finished(victim).status, "SUCCESSFUL")
         self.assert_complete(self.start_run(20))

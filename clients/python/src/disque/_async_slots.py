@@ -153,7 +153,7 @@ class AsyncSlots:
         jobs: list[Job] = []
         try:
             queues = list(filter(is_wanted, self._functions._fetch_order()))
-            jobs = await self._run(self._core.fetch(queues, 1, WAIT, None))
+            jobs = self._process.take_handed_over() or await self._run(self._core.fetch(queues, 1, WAIT, None))
         finally:
             job = self._process.end_fetch(jobs)
         return job
@@ -194,7 +194,7 @@ class AsyncSlots:
         try:
             while not (delivery.handler.done() or self._should_abandon(delivery)):
                 if self._process.is_hung(delivery) and self._process.is_supervised:
-                    _release(slots)  # Fetchers that wait for a slot must see that the process is retiring.
+                    _release(slots)  # Other jobs run until the process is replaced.
                     slots = ()
                 if (until_renewal := delivery.due - time.monotonic()) > 0:
                     await asyncio.wait([delivery.handler], timeout=min(until_renewal, WAIT))

@@ -51,6 +51,8 @@ class Outcome:
 
     result: object = None
     error: BaseException | None = None
+    #: Another process runs the job, and settles it.
+    is_handed_over: bool = False
 
 
 class Nack(NamedTuple):
@@ -105,7 +107,7 @@ class Delivery:
             return Outcome(error=GiveUp("the worker of its last attempt fell silent"))
         # After one crash, most of the process's jobs are innocent, and running them one by one would be slow.
         is_repeat = job._turn >= 3 and (has_lost_lease or _rules.has_lost_its_process(shown))
-        self.runs_alone = is_repeat or (has_lost_lease and left == 1)
+        self.runs_alone = is_repeat or (has_lost_lease and left == 1) or _rules.is_marked_to_run_alone(shown)
         if _rules.has_lost_its_process(shown) and not self.runs_alone:
             yield "sleep", CRASH_PAUSE
         # Without SHOW the job cannot be singled out, and uncounted crashes would repeat forever.
@@ -129,6 +131,8 @@ class Delivery:
 
     def settle(self, core: Core, outcome: Outcome, is_closed: Callable[[], bool]) -> Call[None]:
         """Acknowledge the job or give it back. Errors are logged. An outage is waited out until the worker closes."""
+        if outcome.is_handed_over:
+            return None
         for attempt in itertools.count():
             try:
                 if outcome.error is None:

@@ -5,24 +5,26 @@ It tells its supervisor, if it has one, which jobs it holds. Should it die, anot
 
 from __future__ import annotations
 
+import base64
 import math
 import os
+import random
 import sys
 import threading
 import time
 from collections.abc import Iterator, Sequence
 from contextlib import suppress
-from dataclasses import replace
+from dataclasses import asdict, replace
 from typing import Any
 
-from . import _child, _periodic, _rules
+from . import _batches, _child, _periodic, _rules
 from ._child import Message, StopRequests
 from ._core import Core
 from ._delivery import Delivery, Outcome
 from ._nodes import Node
 from ._protocol import Call, to_fields, to_text
 from ._registry import Functions
-from ._work import CLEANUP, POLL, log
+from ._work import CLEANUP, POLL, Snooze, log
 from .cancellation import JobAborted
 from .errors import DisqueError, ProcessDied, WorkerStuck
 from .jobs import Job
@@ -30,8 +32,9 @@ from .jobs import Job
 #: Seconds between the messages that show the supervisor that this process is not frozen.
 HEARTBEAT = 1.0
 FETCH_WARNING_INTERVAL = 10.0
-#: Seconds that a job which is to run alone waits for the other jobs of its process. Then it runs beside them.
+#: Without a supervisor, the seconds that a job which is to run alone waits for the others. Then it runs beside them.
 LONGEST_WAIT_TO_RUN_ALONE = 300.0
+HUNG = "only that stops a job that has passed its time limit"
 
 
 class WorkerProcess:
@@ -49,8 +52,12 @@ class WorkerProcess:
         self._fetched = 0
         #: It fetches no more jobs, and exits when its jobs have ended.
         self.is_retiring = False
-        #: It must exit to stop a job's code, so the other jobs get only the grace period.
-        self.must_exit = False
+        self._has_hung = False
+        #: It fetches nothing, and runs the suspects that the supervisor hands over, one at a time.
+        self._is_isolator = False
+        self._handed_over: list[Job] = []
+        #: By ID and token, whether an isolator has taken a suspect of this process.
+        self._isolation_answers: dict[tuple[str, int], bool] = {}
         #: A job was given up while its code, or a thread that the code has started, may still be running.
         self.has_aborted = False
         self._stuck_since = math.inf
@@ -58,14 +65,25 @@ class WorkerProcess:
         self._next_heartbeat = self._next_fetch_warning = 0.0
         self._should_set_schedules = not self.is_supervised
 
+    @property
+    def must_exit(self) -> bool:
+        """Whether it is to exit to stop a job's code, so that the other jobs get only the grace period."""
+        return self._has_hung and self.is_retiring
+
     def begin_fetch(self) -> bool:
         """Return whether one more job may be fetched now. If so, call `end_fetch` afterwards."""
         with self._lock:
             is_used_up = self._fetched + self._fetching >= (self._functions.max_tasks or math.inf)
             if self._alone or self.is_retiring or is_used_up:
                 return False
+            if self._is_isolator and (self._fetching or not self._handed_over):
+                return False
             self._fetching += 1
             return True
+
+    def take_handed_over(self) -> list[Job]:
+        """After `begin_fetch`, the job that takes the place of a GETJOB in an isolator. In other processes, none."""
+        return [self._handed_over.pop()] if self._is_isolator else []
 
     def end_fetch(self, jobs: Sequence[Job]) -> Job | None:
         """Return the job, if there is one. Call `settled` when it is no longer held."""
@@ -91,6 +109,10 @@ class WorkerProcess:
         self._send_heartbeat_if_due(core)
         if outcome := (yield from delivery.inspect(core)):
             return outcome
+        if self._is_isolator:
+            delivery.runs_alone = delivery.is_suspect = True
+        elif delivery.runs_alone and self.is_supervised:
+            return (yield from self._hand_over(delivery.job))
         if not (yield from self._await_turn(delivery)):
             return Outcome(error=JobAborted("shutdown"))
         delivery.start()
@@ -137,6 +159,13 @@ class WorkerProcess:
                 yield self._give_back_orphan(core, message)
             elif message["kind"] == "nodes" and not (topology := core.pool.topology).nodes:
                 topology.nodes = [Node(id, topology.seeds[0].at(host, port), 1) for id, host, port in message["nodes"]]
+            elif message["kind"] == "isolation":
+                self._isolation_answers[message["id"], message["token"]] = message["is_taken"]
+            elif message["kind"] == "suspect":
+                self._handed_over.append(Job(**{**message["job"], "body": base64.b64decode(message["job"]["body"])}))
+            elif message["kind"] == "replaced":
+                self._retire(HUNG)
+            self._is_isolator |= message["kind"] == "be-isolator"
             self._should_set_schedules |= message["kind"] == "set-schedules"
         if self._should_set_schedules:
             self._should_set_schedules = False
@@ -154,6 +183,18 @@ class WorkerProcess:
         if self._requests.channel and self.has_aborted:
             self._requests.channel.flush()
             _child.exit_now(0)
+
+    def _hand_over(self, job: Job) -> Call[Outcome]:
+        """Have an isolator run a suspect. If all are busy, the job waits in the server, where it takes no slot."""
+        fields = {**asdict(job), "body": base64.b64encode(job.body).decode()}
+        self._send("isolate", id=job.id, token=job.token, job=fields)
+        while (is_taken := self._isolation_answers.pop((job.id, job.token), None)) is None and not self._requests.stop:
+            yield "sleep", POLL / 5
+        if is_taken:
+            return Outcome(is_handed_over=True)
+        # The random delay keeps the suspects of one crash from asking at the same moment again.
+        delay = _batches.pause(job._turn) * random.uniform(0.2, 1)
+        return Outcome(error=Snooze(f"ProcessDied: {_rules.RUN_ALONE}", delay=delay))
 
     def _await_turn(self, delivery: Delivery) -> Call[bool]:
         """A job that may have killed its last process runs alone, so that it is known to be the cause or not."""
@@ -189,8 +230,11 @@ class WorkerProcess:
             log.error("job %s of %s runs on after its time limit%s%s", job.id, job.queue, advice, where)
             self.end_turn(delivery)
             if self.is_supervised:
-                self.must_exit = True
-                self._retire("only that stops a job that has passed its time limit")
+                self._has_hung = True
+                if self._is_isolator:
+                    self._retire(HUNG)
+                else:
+                    self._send("hung")
         if len(self._hung) < 2 * concurrency or self.is_supervised:
             self._stuck_since = math.inf
         elif self._stuck_since == math.inf:

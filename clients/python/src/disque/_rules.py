@@ -22,6 +22,8 @@ Shown = Mapping[str, Any]
 
 #: The shortest and the longest pause of a job that waits for a newer worker.
 DEPLOY_PAUSES = (1.0, 30.0)
+#: Ends the last error of a job that is a suspect whatever the number of its delivery.
+RUN_ALONE = "the job is to run alone"
 _WAITING_SINCE = re.compile(rb"NeedsNewerWorker: since (\d{4}-\d\d-\d\dT\d\d:\d\d:\d\d)")
 
 
@@ -129,6 +131,10 @@ def expired_leases(shown: Shown) -> int:
 def has_lost_its_process(shown: Shown) -> bool:
     """Whether a supervisor has reported that the job's process died."""
     return bool(shown.get("last-error", b"").startswith(b"ProcessDied:"))
+
+
+def is_marked_to_run_alone(shown: Shown) -> bool:
+    return has_lost_its_process(shown) and bool(shown["last-error"].endswith(RUN_ALONE.encode()))
 
 
 def has_lost_its_lease(job: Job, shown: Shown) -> bool:

@@ -153,7 +153,8 @@ class Slots:
                 continue
             jobs: list[Job] = []
             try:
-                jobs = self._disque.fetch(*self._functions._fetch_order(), timeout=WAIT)
+                queues = self._functions._fetch_order()
+                jobs = self._process.take_handed_over() or self._disque.fetch(*queues, timeout=WAIT)
                 failures = 0
             except AccessDenied as error:
                 self.failure = error

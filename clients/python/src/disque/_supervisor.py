@@ -1,4 +1,8 @@
-"""Runs a worker in several processes, replaces those that exit or freeze, and has their jobs given back."""
+"""Runs a worker in several processes, replaces those that exit or freeze, and has their jobs given back.
+
+A job that may have killed a process is a suspect. It runs alone in an extra process, an isolator, while the other
+processes keep fetching. The process that has fetched the suspect renews its lease until the isolator has started.
+"""
 
 from __future__ import annotations
 
@@ -11,18 +15,23 @@ from collections.abc import Callable
 from dataclasses import dataclass, field
 
 from ._child import FATAL, STOP_SIGNALS, Channel, Message, StopRequests, log
+from ._rules import RUN_ALONE
 from ._starters import Starter
 
 #: Seconds between two looks at the processes.
 POLL = 0.05
 #: Seconds in which the messages of a busy process collect, so that one read gets many.
 BATCH = 0.02
-#: Seconds before a process that has died is replaced.
+#: Seconds before a process that has died without a job is replaced.
 RESTART_DELAY = 1.0
 #: A process that is silent for so many seconds after a job's time limit is killed: the job may never release the GIL.
 FROZEN_AFTER = 5.0
 #: More seconds after the grace period, in which a process is silent because it gives its jobs back.
 CLOSING = 10.0
+#: There may be as many isolators as other processes, and at least so many: one long job must not hold up all suspects.
+FEWEST_ISOLATORS = 2
+#: Seconds after which an isolator without a job is stopped.
+ISOLATOR_IDLE = 10.0
 
 
 @dataclass(eq=False)
@@ -33,6 +42,14 @@ class Child:
     jobs: dict[tuple[str, int], Message] = field(default_factory=dict)
     heard_at: float = field(default_factory=time.monotonic)
     has_loaded: bool = False
+    #: Its start hooks have run.
+    is_ready: bool = False
+    #: It has a job that only its exit can stop. It keeps fetching until its replacement is ready.
+    has_hung: bool = False
+    is_isolator: bool = False
+    #: For an isolator, the process that has asked it to run a suspect, and that request.
+    request: tuple[Child, Message] | None = None
+    busy_at: float = field(default_factory=time.monotonic)
     #: It will exit, and its replacement starts at once.
     is_retiring: bool = False
     #: The last stop signal that it was sent.
@@ -40,6 +57,10 @@ class Child:
     grace: float = math.inf
     #: When its grace period ends, once it has been told to stop.
     grace_ends_at: float = math.inf
+
+    @property
+    def is_serving(self) -> bool:
+        return not (self.is_retiring or self.is_isolator)
 
 
 class Supervisor:
@@ -78,6 +99,9 @@ class Supervisor:
                 for child in list(self._children):
                     self._check(child)
                 self._hand_over_orphans()
+                for child in self._children:
+                    if child.is_isolator:
+                        self._tend_isolator(child)
         finally:
             for number, handler in previous.items():
                 signal.signal(number, handler or signal.SIG_DFL)
@@ -100,16 +124,25 @@ class Supervisor:
                 self._signal(child, signal.SIGTERM)
 
     def _start_missing(self) -> None:
-        for _ in range(self._processes - sum(not child.is_retiring for child in self._children)):
-            if self._requests.stop or time.monotonic() < self._next_start:
-                return
-            ours, theirs = Channel.pair()
-            self._children.append(Child(self._start(theirs), ours))
-            theirs.close()
-            self._channels.register(ours.reader, selectors.EVENT_READ)
-            # A later replacement must not undo what a newer version of the application has set meanwhile.
-            if not self._are_schedules_set:
-                ours.send("set-schedules")
+        for _ in range(self._processes - sum(child.is_serving and not child.has_hung for child in self._children)):
+            if self._may_start():
+                self._start_child(is_isolator=False)
+
+    def _may_start(self) -> bool:
+        return not self._requests.stop and time.monotonic() >= self._next_start
+
+    def _start_child(self, *, is_isolator: bool) -> Child:
+        ours, theirs = Channel.pair()
+        # The process reads these before it fetches.
+        if is_isolator:
+            ours.send("be-isolator")
+        # A later replacement must not undo what a newer version of the application has set meanwhile.
+        elif not self._are_schedules_set:
+            ours.send("set-schedules")
+        self._children.append(child := Child(self._start(theirs), ours, is_isolator=is_isolator))
+        theirs.close()
+        self._channels.register(ours.reader, selectors.EVENT_READ)
+        return child
 
     def _check(self, child: Child) -> None:
         has_exited, status = os.waitpid(child.pid, os.WNOHANG)
@@ -131,6 +164,8 @@ class Supervisor:
             case "settled":
                 child.jobs.pop((message["id"], message["token"]), None)
             case "heartbeat":
+                if not child.is_ready:
+                    self._on_ready(child)
                 child.grace, self._nodes = message["grace"], message["nodes"] or self._nodes
                 if self._nodes and not message["nodes"]:
                     child.channel.send("nodes", nodes=self._nodes)
@@ -138,10 +173,56 @@ class Supervisor:
                 child.has_loaded = self._has_loaded = True
             case "retiring":
                 child.is_retiring = True
+            case "hung":
+                child.has_hung = True
+            case "isolate":
+                self._reserve_isolator(child, message)
             case "schedules-set":
                 self._are_schedules_set = True
             case "fatal":
                 self._fail(FATAL[message["type"]](message["text"]))
+
+    def _on_ready(self, child: Child) -> None:
+        child.is_ready = True
+        if child.is_serving and (hung := [each for each in self._children if each.has_hung and each.is_serving]):
+            hung[0].is_retiring = True
+            hung[0].channel.send("replaced")
+
+    def _reserve_isolator(self, asker: Child, request: Message) -> None:
+        isolators = [each for each in self._children if each.is_isolator and not each.is_retiring]
+        if free := [each for each in isolators if not (each.jobs or each.request)]:
+            free[0].request = asker, request
+        elif len(isolators) < max(self._processes, FEWEST_ISOLATORS) and self._may_start():
+            self._start_child(is_isolator=True).request = asker, request
+        else:
+            self._answer(asker, request, is_taken=False)
+
+    def _tend_isolator(self, isolator: Child) -> None:
+        """Give an isolator its suspect once it is ready, and stop it when no suspects come."""
+        if isolator.is_retiring or self._requests.stop:
+            return self._refuse_request(isolator)
+        if isolator.request and isolator.is_ready:
+            (asker, request), isolator.request = isolator.request, None
+            key = request["id"], request["token"]
+            # The job may have been given back meanwhile.
+            if asker in self._children and key in asker.jobs:
+                isolator.jobs[key] = asker.jobs.pop(key)
+                self._answer(asker, request, is_taken=True)
+                isolator.channel.send("suspect", job=request["job"])
+        if isolator.jobs or isolator.request:
+            isolator.busy_at = time.monotonic()
+        elif time.monotonic() > isolator.busy_at + ISOLATOR_IDLE:
+            isolator.is_retiring = True
+            self._signal(isolator, signal.SIGTERM)
+
+    def _refuse_request(self, isolator: Child) -> None:
+        if isolator.request:
+            self._answer(*isolator.request, is_taken=False)
+            isolator.request = None
+
+    def _answer(self, asker: Child, request: Message, *, is_taken: bool) -> None:
+        if asker in self._children:
+            asker.channel.send("isolation", id=request["id"], token=request["token"], is_taken=is_taken)
 
     def _kill_if_frozen(self, child: Child) -> bool:
         if time.monotonic() < child.heard_at + FROZEN_AFTER:
@@ -163,6 +244,11 @@ class Supervisor:
         self._channels.unregister(child.channel.reader)
         child.channel.close()
         how = f"ended with status {code}" if code >= 0 else f"was killed by signal {-code} ({signal.strsignal(-code)})"
+        self._refuse_request(child)
+        # Most crashes come soon after their job has begun, so the newest job is a suspect at once.
+        newest = next((job for job in reversed(child.jobs.values()) if "death" not in job), None)
+        if newest and not newest.get("is_suspect"):
+            newest["death"] = f"worker process {child.pid} {how}; {RUN_ALONE}"
         for key, job in child.jobs.items():
             self._orphans[key] = {"death": f"worker process {child.pid} {how}", **job}
         if self._requests.stop or (child.is_retiring and (code == 0 or child.signalled == signal.SIGTERM)):
@@ -170,12 +256,14 @@ class Supervisor:
         # Either the application cannot be imported, and has printed why, or it does not handle a signal.
         if not self._has_loaded or -code in self._forwarded:
             return self._fail(SystemExit(code if code >= 0 else 128 - code))
-        log.error("worker process %d %s and is replaced", child.pid, how)
-        self._next_start = max(self._next_start, time.monotonic() + RESTART_DELAY)
+        log.error("worker process %d %s%s", child.pid, how, "" if child.is_isolator else " and is replaced")
+        # The attempts of a job limit the crashes that it causes. Without a job, the process may crash at every start.
+        if not newest:
+            self._next_start = max(self._next_start, time.monotonic() + RESTART_DELAY)
 
     def _hand_over_orphans(self) -> None:
         """They stay on record until they are settled, in case their new process dies too."""
-        heirs = [child for child in self._children if child.has_loaded and not child.is_retiring]
+        heirs = [child for child in self._children if child.has_loaded and child.is_serving]
         while heirs and self._orphans:
             key, job = next(iter(self._orphans.items()))
             heir = max(heirs, key=lambda child: child.heard_at)
