@@ -25,7 +25,7 @@ const { textOrBytes } = require('./words.js');
  * @property {import('./connection.js').Address} node
  * @property {boolean} isGrouped
  * @property {AbortController} [controller]
- * @property {'ack' | 'nack'} [released] Set if the handler settled the job itself.
+ * @property {'ack' | 'nack'} [released] Set if the handler settled the job itself, or another process will.
  * @property {() => void} [onRelease]
  * @property {(text: string) => void} [onProgress]
  * @typedef {object} Context
@@ -210,6 +210,12 @@ class Delivery {
     this.#loss = undefined;
     this.#lease.updateKeeper();
     return true;
+  }
+
+  /** Leaves the job and its lease to another process. */
+  handOver() {
+    this.#state.released = 'nack';
+    this.#lease.stop();
   }
 
   /** Asks the handler to end. @param {import('./index.d.ts').AbortReason} reason */

@@ -1,9 +1,9 @@
-// Lets a suspect run alone in its worker: the worker stops fetching, and the job begins when all others have ended.
+// Lets a suspect run alone in a worker without a supervisor: the worker stops fetching, and the job begins when all others have ended.
 
 'use strict';
 
 const { Snooze } = require('./errors.js');
-const { PROCESS_DIED } = require('./tasks/limits.js');
+const { PROCESS_DIED, RUN_ALONE } = require('./tasks/limits.js');
 
 class Isolation {
   /** @type {object | undefined} The job that runs alone, or waits to. */
@@ -30,7 +30,7 @@ class Isolation {
     const admission = screening.then((verdict) => {
       if (!verdict.isSuspect) return verdict;
       // If a second suspect waited here, a crash of the first would cost it an attempt. The reason keeps it a suspect.
-      if (this.#suspect) throw new Snooze(`${PROCESS_DIED} the job waits to run alone`, { delay: 0 });
+      if (this.#suspect) throw new Snooze(`${PROCESS_DIED} ${RUN_ALONE}`, { delay: 0 });
       this.#suspect = job;
       return verdict;
     });

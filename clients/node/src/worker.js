@@ -24,7 +24,7 @@ const { screen } = require('./tasks/limits.js');
 const { PeriodicTasks } = require('./tasks/periodic.js');
 const { TaskRunner } = require('./tasks/runner.js');
 const { Task } = require('./tasks/task.js');
-const { abortable, atMost, sleep, startTimer } = require('./timing.js');
+const { abortable, atMost, sleep } = require('./timing.js');
 const { tracing } = require('./tracing.js');
 const { queueName } = require('./words.js');
 
@@ -34,9 +34,7 @@ const SHORTEST_PAUSE = 20;
 const LONGEST_PAUSE = 1000;
 /** A job that fails twice within this time got no backoff from the server. */
 const SPIN_WINDOW = 500;
-/** A process whose suspect has waited this long for other jobs asks for a replacement, since it fetches nothing meanwhile. */
-const SUSPECT_WAIT = 5000;
-/** After this time a suspect runs beside the other jobs, so that one which hangs cannot stop the worker for good. */
+/** Without a supervisor, a suspect waits this long. Then it runs beside the other jobs, so that one which hangs cannot stop the worker for good. */
 const LONGEST_SUSPECT_WAIT = 300_000;
 /** How many jobs are fetched at a time at most. */
 const BATCH = 100;
@@ -258,7 +256,9 @@ class Worker extends EventEmitter {
   /** Fetches and starts up to `count` jobs, and resolves to them. */
   async #fetch(queues, count, mode, signal) {
     const [closing, stopping] = [this.#closing.signal, this.#stopping.signal];
-    const jobs = await this.disque.fetch(queues, { count, timeout: mode === 'block' ? WAIT : 0, signal });
+    const jobs = await (this.#supervisor?.isIsolator
+      ? this.#supervisor.takeSuspects(this.disque, WAIT)
+      : this.disque.fetch(queues, { count, timeout: mode === 'block' ? WAIT : 0, signal }));
     const isLate = (job) => closing.aborted || (stopping.aborted && isAtLeastOnce(job.id));
     const [late, timely] = [jobs.filter(isLate), jobs.filter((job) => !isLate(job))];
     this.#supervisor?.shareNodes(this.disque[CLUSTER]);
@@ -289,24 +289,33 @@ class Worker extends EventEmitter {
   /** Resolves to the handler and the time limit when the job may begin. Throws if it is to be given back. */
   async #prepare(job, delivery) {
     const task = this.#tasks.get(job.queue);
-    const isScreened = (task || this.#supervisor) && deliveryNumber(job) > 1;
-    const mode = this.#supervisor ? 'supervised' : 'standalone';
-    const { isSuspect, finalError } = isScreened ? await this.#isolation.admit(job, screen(this.disque, job, task?.options, mode)) : {};
+    const { body } = job;
+    const { isSuspect, finalError } = await this.#screen(job, task);
     if (finalError) throw new NoAttemptLeft(finalError);
     if (task && !(await task.open(job))) return { handler: async () => 'null' };
-    const isAlone = isSuspect === true && (await this.#waitForOthers(delivery));
+    if (isSuspect && this.#supervisor) {
+      await this.#supervisor.isolate(job, body);
+      delivery.handOver();
+      return { handler: async () => {} };
+    }
+    const isAlone = this.#supervisor?.isIsolator || (isSuspect === true && (await this.#waitForOthers(delivery)));
     const { handler, timeLimit: limit } = this.#handlers.get(job.queue);
     const timeLimit = typeof limit === 'function' ? checkTimeLimit(limit(job) ?? undefined) : limit;
     return { handler: () => tracing.tracer.process(job, () => this.#call(handler, job)), timeLimit, isAlone };
   }
 
+  /** Returns the verdict of `screen`, or a promise of it. An isolator gets only jobs that another process has screened. */
+  #screen(job, task) {
+    if (deliveryNumber(job) === 1 || this.#supervisor?.isIsolator) return {};
+    if (this.#supervisor) return screen(this.disque, job, task?.options, 'supervised');
+    return task ? this.#isolation.admit(job, screen(this.disque, job, task.options, 'standalone')) : {};
+  }
+
   /** Resolves to whether all other jobs have ended. */
   async #waitForOthers(delivery) {
     await this.#fetching.catch(() => {});
-    const timer = startTimer(() => this.#supervisor?.retire(`job ${delivery.id} waits to run alone`), SUSPECT_WAIT).unref();
     const others = [...this.#slots].filter(([other]) => other !== delivery).map(([, ended]) => ended);
     await atMost(Promise.all(others), LONGEST_SUSPECT_WAIT, this.#closing.signal);
-    clearTimeout(timer);
     return this.#slots.size === 1;
   }
 

@@ -103,6 +103,37 @@ describe('disque-worker', { concurrency: 4, timeout: 300_000 }, () => {
     });
   }
 
+  test('other jobs run while a suspect runs alone', async (t) => {
+    const app = await application(t, `
+      worker.task('long', () => (note('long'), until('finish')));
+      worker.task('crash', () => process.exit(1));
+      worker.task('pid', () => process.pid);`);
+    const long = await app.disque.task('long').enqueue();
+    app.start();
+    await eventually(() => app.pids('long').length === 1, 'it runs');
+    await assert.rejects((await app.disque.task('crash').enqueue(null, { maxAttempts: 2 })).result(PATIENT), /ended with status 1$/);
+    await eventually(() => app.pids('long').length === 2, 'it runs again');
+    assert.equal((await app.disque.show(long.id))['additional-deliveries'], 1, 'the culprit has killed only one process with other jobs');
+    process.kill(app.pids('long')[1], 'SIGKILL');
+    await eventually(() => app.pids('long').length === 3, 'it runs alone');
+    assert.notEqual(await (await app.disque.task('pid').enqueue()).result(), app.pids('long')[2]);
+    app.note('finish');
+    await long.result();
+  });
+
+  test('a process with a hung task works until its replacement is ready', async (t) => {
+    const app = await application(t, `
+      worker.onStart(() => (readFileSync('notes', 'utf8').includes('start') ? (note('start'), until('ready')) : note('start')));
+      worker.task('hang', () => new Promise(() => {}), { timeLimit: 50 });
+      worker.task('pid', () => process.pid);`);
+    const hung = await app.disque.task('hang').enqueue(null, { maxAttempts: 1 });
+    app.start();
+    await eventually(() => app.pids('start').length === 2, 'the replacement is starting');
+    assert.equal(await (await app.disque.task('pid').enqueue()).result(), app.pids('start')[0]);
+    app.note('ready');
+    await assert.rejects(hung.result(), /time limit/);
+  });
+
   test('a task that blocks the event loop keeps its lease', async (t) => {
     const app = await application(t, `
       worker.task('q', async (_, job) => {

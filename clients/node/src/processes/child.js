@@ -38,7 +38,10 @@ function stop() {
 
 async function main() {
   process.on('disconnect', stop);
-  process.on('message', (/** @type {any} */ message) => message?.disque === 'stop' && stop());
+  process.on('message', (/** @type {{ disque?: import('./link.js').Order } | null} */ message) => {
+    if (message?.disque?.type === 'stop') stop();
+    else if (message?.disque) link.receive(message.disque);
+  });
   let status = 0;
   try {
     worker = await loadWorker();

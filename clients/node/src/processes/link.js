@@ -4,10 +4,21 @@
 
 'use strict';
 
+const { deliveryNumber } = require('../attempts.js');
+const { Job } = require('../client.js');
+const { Snooze } = require('../errors.js');
+const { CLUSTER, STATE } = require('../internal.js');
 const { knownNodes } = require('../portable.js');
+const { PROCESS_DIED, RUN_ALONE } = require('../tasks/limits.js');
+const { atMost } = require('../timing.js');
+
+/** While all isolators are busy, the pause of a suspect grows by the first time with each delivery, up to the second. */
+const ISOLATION_PAUSES = [200, 5000];
 
 /**
  * @typedef {{ id: string, queue: string, token: number, isTask: boolean }} HeldJob
+ * @typedef {{ id: string, token: number, row: [string, string, Buffer, ...unknown[]], host: string, port: number }} Suspect `row` is the job as GETJOB returns it.
+ * @typedef {{ type: 'stop' } | { type: 'isolation', id: string, isTaken: boolean } | { type: 'suspect', suspect: Suspect }} Order
  * @typedef {(
  *   | { type: 'ready', connection?: import('../portable.js').Connection, grace: number }
  *   | { type: 'scheduled' }
@@ -16,12 +27,14 @@ const { knownNodes } = require('../portable.js');
  *   | { type: 'begin', id: string, timeLimit?: number, isAlone: boolean }
  *   | { type: 'end', id: string }
  *   | { type: 'stuck', id: string }
+ *   | { type: 'isolate', suspect: Suspect }
  *   | { type: 'release', id: string, token: number }
  *   | { type: 'retire', why: string }
  *   | { type: 'fail' }
  * )} Report
  *   `hold` and `release` enclose the lease of a job. `begin` and `end` enclose a handler that has a time limit or runs alone.
  *   `stuck` replaces `end` if the handler ignores its time limit. After `retire` the process fetches no more jobs.
+ *   `isolate` asks for an isolator, and the order `isolation` answers it.
  */
 
 class SupervisorLink {
@@ -31,12 +44,60 @@ class SupervisorLink {
   #maxMemory;
   /** @type {unknown} The list of members that was last reported. The client replaces it whenever it asks the cluster. */
   #members;
+  /** @type {Map<string, (isTaken: boolean) => void>} By the ID of each suspect for which the supervisor's answer is due. */
+  #onAnswer = new Map();
+  /** @type {Suspect[]} */
+  #suspects = [];
+  #onSuspect = () => {};
 
-  /** @param {{ maxTasks?: number, maxMemory?: number, appliesSchedules: boolean }} settings */
-  constructor({ maxTasks = Infinity, maxMemory, appliesSchedules }) {
+  /** @param {{ maxTasks?: number, maxMemory?: number, appliesSchedules: boolean, isIsolator: boolean }} settings */
+  constructor({ maxTasks = Infinity, maxMemory, appliesSchedules, isIsolator }) {
     this.quota = this.#maxTasks = maxTasks;
     this.#maxMemory = maxMemory;
     this.appliesSchedules = appliesSchedules;
+    /** An isolator fetches nothing. It runs the suspects that the supervisor hands over, one at a time. */
+    this.isIsolator = isIsolator;
+  }
+
+  /** @param {Order} order */
+  receive(order) {
+    if (order.type === 'isolation') this.#onAnswer.get(order.id)?.(order.isTaken);
+    if (order.type !== 'suspect') return;
+    this.#suspects.push(order.suspect);
+    this.#onSuspect();
+  }
+
+  /**
+   * Resolves when an isolator has taken a suspect. If all are busy, throws `Snooze`: the job waits in the server, not in a slot.
+   *
+   * @param {Job} job
+   * @param {Buffer} body As it was fetched.
+   */
+  async isolate(job, body) {
+    const { id, queue, token, nacks, additionalDeliveries } = job;
+    const { host, port } = job[STATE].node;
+    const details = { token, nacks, 'additional-deliveries': additionalDeliveries, attributes: Object.entries(job.attributes).flat() };
+    const answer = new Promise((resolve) => this.#onAnswer.set(id, resolve));
+    this.send({ type: 'isolate', suspect: { id, token, row: [queue, id, body, ...Object.entries(details).flat()], host, port } });
+    if (await answer.finally(() => this.#onAnswer.delete(id))) return;
+    // The random delay keeps the suspects of one crash from asking at the same moment again.
+    const delay = Math.min(ISOLATION_PAUSES[0] * deliveryNumber(job), ISOLATION_PAUSES[1]) * (0.2 + 0.8 * Math.random());
+    throw new Snooze(`${PROCESS_DIED} ${RUN_ALONE}`, { delay });
+  }
+
+  /**
+   * Takes the place of a fetch in an isolator.
+   *
+   * @param {import('../client.js').Disque} disque
+   * @param {number} timeout
+   */
+  async takeSuspects(disque, timeout) {
+    if (this.#suspects.length === 0) await atMost(new Promise((resolve) => (this.#onSuspect = () => resolve(undefined))), timeout);
+    if (this.#suspects.length === 0) return [];
+    const nodes = await disque[CLUSTER].discover();
+    return this.#suspects.splice(0).map(({ row, host, port }) => {
+      return new Job(disque, row, nodes.find((node) => node.host === host && node.port === port) ?? nodes[0]);
+    });
   }
 
   /**
@@ -71,9 +132,8 @@ class SupervisorLink {
     if (used > this.#maxMemory) this.retire(`it uses ${Math.round(used / 2 ** 20)} MB of memory`);
   }
 
-  /** The supervisor answers by stopping the worker. @param {{ id: string }} job */
+  /** The supervisor stops the worker when a replacement is ready. @param {{ id: string }} job */
   stuck({ id }) {
-    this.quota = 0;
     this.send({ type: 'stuck', id });
   }
 

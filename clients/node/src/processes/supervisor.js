@@ -4,6 +4,7 @@
 'use strict';
 
 const { DUPLICATE_SIGNAL } = require('../signals.js');
+const { Isolators } = require('./isolators.js');
 const { WorkerProcess, log } = require('./worker-process.js');
 
 /** The pause before a process that died without a job is replaced. */
@@ -15,6 +16,7 @@ class Supervisor {
   #settings;
   /** @type {Set<WorkerProcess>} */
   #processes = new Set();
+  #isolators;
   /** @type {import('../portable.js').KnownNode[]} */
   #known = [];
   /** Whether any worker has started. Until then, a process that ends shows a mistake in the application. */
@@ -31,6 +33,7 @@ class Supervisor {
   /** @param {import('./cli.js').Settings} settings */
   constructor(settings) {
     this.#settings = settings;
+    this.#isolators = new Isolators(settings.processes, () => (this.#isPaused || this.#status !== undefined ? undefined : this.#spawn('isolator')));
   }
 
   /** @returns {Promise<number>} The exit status. */
@@ -76,26 +79,43 @@ class Supervisor {
       return;
     }
     const wanted = this.#settings.processes;
-    const active = () => [...this.#processes].filter(({ isRetiring }) => !isRetiring).length;
+    const fetchers = () => [...this.#processes].filter(({ isIsolator }) => !isIsolator);
+    const active = () => fetchers().filter(({ isRetiring, hasHung }) => !isRetiring && !hasHung).length;
     // A replacement starts while the process before it finishes its jobs. The second limit keeps those from piling up.
-    while (!this.#isPaused && active() < wanted && this.#processes.size < 2 * wanted) this.#spawn();
+    while (!this.#isPaused && active() < wanted && fetchers().length < 2 * wanted) this.#spawn('fetcher');
   }
 
-  #spawn() {
-    const child = new WorkerProcess({ ...this.#settings, appliesSchedules: !this.#hasScheduled, known: this.#known }, (report) => {
-      const { type } = report;
-      if (type === 'nodes' && !child.isRetiring) this.#known = report.known;
-      if (type === 'ready') this.#hasStarted = true;
-      if (type === 'scheduled' && !child.isRetiring) this.#hasScheduled = true;
-      if (type === 'retire' || type === 'stuck') this.#update();
-    });
+  /** @param {'fetcher' | 'isolator'} role */
+  #spawn(role) {
+    const isIsolator = role === 'isolator';
+    const settings = { ...this.#settings, appliesSchedules: !this.#hasScheduled && !isIsolator, isIsolator, known: this.#known };
+    /** @type {WorkerProcess} */
+    const child = new WorkerProcess(settings, (report) => this.#onReport(child, report));
     this.#processes.add(child);
     child.ended.then(() => this.#onEnd(child));
+    return child;
+  }
+
+  /**
+   * @param {WorkerProcess} child
+   * @param {import('./link.js').Report} report
+   */
+  #onReport(child, report) {
+    const { type } = report;
+    if (child.isIsolator) return this.#isolators.tend(child);
+    if (type === 'nodes' && !child.isRetiring) this.#known = report.known;
+    if (type === 'scheduled' && !child.isRetiring) this.#hasScheduled = true;
+    if (type === 'isolate') this.#isolators.reserve({ asker: child, suspect: report.suspect });
+    if (type === 'retire' || type === 'stuck') this.#update();
+    if (type !== 'ready') return;
+    this.#hasStarted = true;
+    [...this.#processes].find(({ hasHung, isRetiring }) => hasHung && !isRetiring)?.stop();
   }
 
   /** @param {WorkerProcess} child */
   #onEnd(child) {
     this.#processes.delete(child);
+    this.#isolators.remove(child);
     const isBroken = !child.isRetiring && (child.isReady ? child.hasFailed : !this.#hasStarted);
     if (isBroken && !this.#settings.reload) return this.#stop(1);
     if (isBroken) {

@@ -11,13 +11,13 @@ const { isAtLeastOnce } = require('../ids.js');
 const { CLUSTER } = require('../internal.js');
 const { findLeasedJobs } = require('../leased-jobs.js');
 const { connect } = require('../portable.js');
-const { PROCESS_DIED } = require('../tasks/limits.js');
+const { PROCESS_DIED, RUN_ALONE } = require('../tasks/limits.js');
 const { atMost, startTimer } = require('../timing.js');
 
 /**
- * @typedef {import('./cli.js').Settings & { appliesSchedules: boolean, known: import('../portable.js').KnownNode[] }} ProcessSettings
+ * @typedef {import('./cli.js').Settings & { appliesSchedules: boolean, isIsolator: boolean, known: import('../portable.js').KnownNode[] }} ProcessSettings
  * @typedef {import('./link.js').Report} Report
- * @typedef {import('./link.js').HeldJob & { isAlone?: boolean, isStuck?: boolean, timer?: NodeJS.Timeout }} HeldJob
+ * @typedef {import('./link.js').HeldJob & { isAlone?: boolean, isStuck?: boolean, isLikelyCause?: boolean, timer?: NodeJS.Timeout }} HeldJob
  */
 
 /** A process that says nothing about a job for this long after its time limit has a blocked event loop. */
@@ -35,6 +35,8 @@ class WorkerProcess {
   isReady = false;
   /** Whether it fetches no more jobs, so that it needs a replacement. */
   isRetiring = false;
+  /** Whether it has a job that only its end can stop. It keeps fetching until its replacement is ready. */
+  hasHung = false;
   /** Whether its worker has ended with an error that a restart does not mend, such as a wrong password. */
   hasFailed = false;
   /** Whether it has ended while it held jobs. */
@@ -59,6 +61,7 @@ class WorkerProcess {
    */
   constructor(settings, onReport) {
     this.#known = settings.known;
+    this.isIsolator = settings.isIsolator;
     const execArgv = [...process.execArgv, ...settings.imports.map((name) => `--import=${name}`)];
     this.#child = fork(require.resolve('./child.js'), [JSON.stringify(settings)], { execArgv, serialization: 'advanced' });
     this.#child.on('error', (error) => log(`process ${this.#child.pid}: ${error.message}`));
@@ -74,8 +77,34 @@ class WorkerProcess {
   /** Asks the process to finish its jobs and end. It is killed if that takes too long. @param {number} [timeout] */
   stop(timeout = this.#grace + EXIT) {
     this.isRetiring = true;
-    this.#child.send({ disque: 'stop' }, () => {});
+    this.order({ type: 'stop' });
     startTimer(() => this.#kill('it did not stop in time', true), timeout);
+  }
+
+  /** @param {import('./link.js').Order} order */
+  order(order) {
+    this.#child.send({ disque: order }, () => {});
+  }
+
+  /** Whether it can take no suspect, since it has a job or has ended. */
+  get isBusy() {
+    return this.#jobs.size > 0 || this.#isClosed;
+  }
+
+  /**
+   * Moves a suspect to an isolator, unless this process has given it back or ended meanwhile.
+   *
+   * @param {import('./link.js').Suspect} suspect
+   * @param {WorkerProcess} isolator
+   */
+  handOver(suspect, isolator) {
+    const job = this.#isClosed || this.#killed ? undefined : this.#jobs.get(suspect.id);
+    const isTaken = job?.token === suspect.token;
+    this.order({ type: 'isolation', id: suspect.id, isTaken });
+    if (!isTaken) return;
+    this.#jobs.delete(job.id);
+    isolator.#jobs.set(job.id, job);
+    isolator.order({ type: 'suspect', suspect });
   }
 
   /** @param {Report} report */
@@ -86,7 +115,7 @@ class WorkerProcess {
     switch (report.type) {
       case 'ready':
         [this.isReady, this.#connection, this.#grace] = [true, report.connection, report.grace];
-        return log(`process ${this.#child.pid} has started`);
+        return log(`process ${this.#child.pid} has started${this.isIsolator ? ', to run jobs alone that were in a crash' : ''}`);
       case 'nodes':
         this.#known = report.known;
         return;
@@ -98,8 +127,9 @@ class WorkerProcess {
         return job && this.#begin(job, report);
       case 'stuck':
         if (job) job.isStuck = true;
-        this.#retire(`job ${report.id} of ${job?.queue} ignores its time limit`);
-        return this.stop();
+        this.hasHung = true;
+        log(`process ${this.#child.pid} is to end, since job ${report.id} of ${job?.queue} ignores its time limit`);
+        return (this.isRetiring || this.isIsolator) && this.stop();
       case 'release':
         return job?.token === report.token && this.#jobs.delete(job.id);
       case 'retire':
@@ -116,7 +146,11 @@ class WorkerProcess {
   #begin(job, { timeLimit, isAlone }) {
     job.isAlone = isAlone;
     const why = `its event loop was blocked beyond the time limit of job ${job.id} of ${job.queue}`;
-    if (timeLimit !== undefined) job.timer = startTimer(() => this.#kill(why, false), timeLimit + BLOCKED);
+    if (timeLimit === undefined) return;
+    job.timer = startTimer(() => {
+      job.isLikelyCause = !this.#killed;
+      this.#kill(why, false);
+    }, timeLimit + BLOCKED);
   }
 
   /** @param {string} why */
@@ -161,6 +195,10 @@ class WorkerProcess {
     const how = this.#killed ? `was killed, since ${this.#killed.why}` : `ended with ${signal ?? `status ${status}`}`;
     if (status !== 0 || !this.isRetiring) log(`process ${this.#child.pid} ${how}; unfinished jobs: ${jobs.length}`);
     if (jobs.length === 0) return;
+    // Most crashes come soon after their job has begun, so the newest job is a suspect at once. Unread jobs have no queue.
+    const newest = jobs.findLast(({ queue }) => queue !== '');
+    const isCrash = !this.#killed?.isForShutdown && !(this.isRetiring && status === 0);
+    if (newest && isCrash && !jobs.some(({ isLikelyCause }) => isLikelyCause)) newest.isLikelyCause = true;
     try {
       if (!this.#connection) throw new Error('the tls options contain a function or a secure context');
       const disque = connect(this.#connection, this.#known);
@@ -179,10 +217,11 @@ class WorkerProcess {
    * @param {HeldJob} job
    * @param {string} how
    */
-  async #giveBack(disque, { id, token, isTask, isAlone, isStuck }, how) {
+  async #giveBack(disque, { id, token, isTask, isAlone, isStuck, isLikelyCause }, how) {
     // A job with retry 0 never runs again. That of a task is dead-lettered, since a caller may wait for its end.
     if (!isAtLeastOnce(id) && !isTask) return;
-    const reason = isStuck ? String(new JobAborted('time-limit')) : `${PROCESS_DIED} the process ${how}`;
+    const mark = isLikelyCause && !isAlone && isAtLeastOnce(id) ? `; ${RUN_ALONE}` : '';
+    const reason = isStuck ? String(new JobAborted('time-limit')) : `${PROCESS_DIED} the process ${how}${mark}`;
     const isCause = Boolean(isStuck || (isAlone && !this.#killed?.isForShutdown));
     await disque.nack(id, { token, reason, count: isCause, dead: !isAtLeastOnce(id) });
   }

@@ -18,6 +18,8 @@ const { DEFAULT_ATTEMPTS, OWN_OPTIONS } = require('./options.js');
 
 /** The first word of the error with which jobs are given back when their process has died. */
 const PROCESS_DIED = 'ProcessDied:';
+/** Ends such an error if the job is a suspect whatever the number of its delivery. */
+const RUN_ALONE = 'the job is to run alone';
 /** A suspect runs alone from this delivery on. From the second, the jobs of every killed machine would run one by one. */
 const FIRST_DELIVERY_ALONE = 3;
 
@@ -114,9 +116,10 @@ async function screen(disque, job, task, mode) {
   if (failures >= workerLimit && workerLimit < serverLimit) {
     return { finalError: isTimeout ? `${PROCESS_DIED} the lease of the last attempt expired` : (shown['last-error'] ?? 'Error: no attempt is left') };
   }
-  const wasInDeadProcess = hasTimedOut || String(shown['last-error']).startsWith(PROCESS_DIED);
+  const lastError = String(shown['last-error']);
+  const wasInDeadProcess = hasTimedOut || lastError.startsWith(PROCESS_DIED);
   const isLastChance = hasTimedOut && failures + 1 >= Math.min(serverLimit, workerLimit);
-  return { isSuspect: isLastChance || (wasInDeadProcess && delivery >= FIRST_DELIVERY_ALONE) };
+  return { isSuspect: isLastChance || (wasInDeadProcess && (delivery >= FIRST_DELIVERY_ALONE || lastError.endsWith(RUN_ALONE))) };
 }
 
-module.exports = { PROCESS_DIED, showJob, hasOwnOptions, afterFailure, screen };
+module.exports = { PROCESS_DIED, RUN_ALONE, showJob, hasOwnOptions, afterFailure, screen };
