@@ -1,4 +1,4 @@
-// The number of a job's attempt, from the counters that GETJOB and SHOW report.
+// The number of a job's delivery, from the counters that GETJOB and SHOW report.
 
 'use strict';
 
@@ -7,7 +7,4 @@
 /** Counts every time that the job was queued, also after a snooze or a failover. @param {Counters} counters */
 const deliveryNumber = ({ nacks, additionalDeliveries }) => 1 + nacks + additionalDeliveries;
 
-/** The number that applications see as `job.attempt` and in a status. @param {Counters} counters */
-const attemptNumber = (counters) => deliveryNumber(counters);
-
-module.exports = { deliveryNumber, attemptNumber };
+module.exports = { deliveryNumber };

@@ -4,7 +4,7 @@
 
 const { StringDecoder } = require('node:string_decoder');
 
-const { attemptNumber } = require('./attempts.js');
+const { deliveryNumber } = require('./attempts.js');
 const { Cluster } = require('./cluster.js');
 const { listDeadLetters } = require('./dead-letters.js');
 const { CommitUnconfirmed, DisqueError, JobFailed, Unsupported } = require('./errors.js');
@@ -26,10 +26,13 @@ const LONGEST_WAIT = 30_000;
 const LONGEST_WAITJOB = 86_400_000;
 /** The limit of WORKING PROGRESS. */
 const MAX_PROGRESS_BYTES = 1024;
+/** The options of GETJOB that older servers refuse, oldest first. */
+const FETCH_EXTRAS = { WITHATTRS: ['WITHTOKEN', 'WITHATTRS'], WITHATTEMPT: ['WITHATTEMPT'] };
 
 class Job {
   #disque;
   #state;
+  #failures;
 
   constructor(disque, [queue, id, body, ...rest], node) {
     const told = new Map();
@@ -42,6 +45,7 @@ class Job {
     this.token = Number(told.get('token') ?? 0);
     this.nacks = Number(told.get('nacks') ?? 0);
     this.additionalDeliveries = Number(told.get('additional-deliveries') ?? 0);
+    this.#failures = Number(told.get('attempt') ?? deliveryNumber(this)) - 1;
     const attributes = (told.get('attributes') ?? []).map(String);
     this.attributes = Object.fromEntries(attributes.flatMap((name, n) => (n % 2 ? [] : [[name, attributes[n + 1]]])));
     this.#state.isGrouped = isGrouped(this);
@@ -61,7 +65,16 @@ class Job {
   }
 
   get attempt() {
-    return attemptNumber(this);
+    return deliveryNumber(this);
+  }
+
+  get failures() {
+    return this.#failures;
+  }
+
+  /** An application's own value hides the server's. */
+  set failures(value) {
+    Object.defineProperty(this, 'failures', { value, writable: true, enumerable: true, configurable: true });
   }
 
   get text() {
@@ -214,19 +227,18 @@ class Disque {
     const until = performance.now() + timeout;
     for (;;) {
       const now = performance.now();
-      const withAttributes = !this.#lacking.has('WITHATTRS');
+      const extras = Object.keys(FETCH_EXTRAS).filter((name) => !this.#lacking.has(name));
       const words = ['COUNT', count, 'WITHCOUNTERS'];
       if (lease !== undefined) words.push('LEASE', duration(lease));
-      if (withAttributes) words.push('WITHTOKEN', 'WITHATTRS');
-      words.push('FROM', ...names);
+      words.push(...extras.flatMap((name) => FETCH_EXTRAS[name]), 'FROM', ...names);
       let answer;
       try {
         answer = await (now < until
           ? this.#cluster.block((wait) => ['GETJOB', 'TIMEOUT', wait, ...words], Math.min(until, now + LONGEST_WAIT), signal)
           : this.#cluster.exchange(() => ['GETJOB', 'NOHANG', ...words], { lane: 'poll', repeatable: true, signal }));
       } catch (error) {
-        if (!withAttributes || !isSyntaxError(error)) throw error;
-        this.#lacking.add('WITHATTRS');
+        if (extras.length === 0 || !isSyntaxError(error)) throw error;
+        this.#lacking.add(extras.at(-1));
         continue;
       }
       const { reply, node } = answer;

@@ -218,8 +218,10 @@ export interface Job<T = any> {
   readonly nacks: number;
   /** How often it was delivered again for other reasons, such as a worker that died. */
   readonly additionalDeliveries: number;
-  /** 1 when it is delivered for the first time. */
+  /** 1 when it is delivered for the first time. It also grows with a snooze, a deploy or a failover; see `failures`. */
   readonly attempt: number;
+  /** How many earlier attempts have failed or lost their lease. With a server before 0.6.0, `attempt - 1`. Only a test double lacks it. */
+  readonly failures?: number;
   /** Grows with each delivery of the job, or in its group. `ack`, `nack` and `working` send it to the server. */
   readonly token: number;
   readonly attributes: Record<string, string>;

@@ -75,7 +75,7 @@ export interface TaskStatus {
   state: 'waiting' | 'delayed' | 'running' | 'retrying' | 'succeeded' | 'failed' | 'cancelled' | 'expired' | 'unknown';
   /** The latest text of `job.progress`, while the job runs. */
   progress: string | null;
-  /** The number of deliveries so far. It is 0 once the job has ended, unless it has failed. */
+  /** The number of attempts so far, without snoozes and failovers. It is 0 once the job has ended, unless it has failed. */
   attempt: number;
   /** Why the job was last given back: `Type: message`, and the stack trace in further lines. */
   error: string | null;
@@ -85,6 +85,7 @@ export interface TaskStatus {
 export interface TaskJob<T = unknown> extends RunningJob<T> {
   /** For a callback, the jobs that it was enqueued `after`, in their order. Otherwise it is empty. */
   readonly batch: JobHandle[];
+  readonly failures: number;
 }
 
 /** Give either `cron` or `every`. `data` may be left out if the task needs none. */

@@ -5,7 +5,7 @@ import { describe, test } from 'node:test';
 
 import { z } from 'zod';
 
-import { GiveUp, NoResult, Worker } from '../src/index.js';
+import { GiveUp, NoResult, Snooze, Worker } from '../src/index.js';
 import { cluster, eventually } from './servers.js';
 import { client, latch, single } from './setup.js';
 import { serve } from './workers.js';
@@ -93,6 +93,18 @@ describe('tasks', { concurrency: 4, timeout: 120_000 }, () => {
     await disque.cancel(letter.id);
     const id = letter.id.replaceAll('+', '-').replaceAll('/', '_');
     assert.deepEqual((await disque.wait([id, letter.id], { timeout: 1 })).map((end) => end.id), [id, letter.id]);
+  });
+
+  test('snoozes raise the attempt, but are no failures', async (t) => {
+    const worker = new Worker((await single(t)).address);
+    const seen = [];
+    const task = worker.task('q', async (_, job) => {
+      seen.push([job.attempt, job.failures, (await task.handle(job.id).status()).attempt]);
+      if (job.attempt < 4) throw job.attempt === 2 ? new Error('no') : new Snooze('busy', { delay: 0 });
+    });
+    serve(t, worker);
+    await (await task.enqueue()).result();
+    assert.deepEqual(seen, [[1, 0, 1], [2, 0, 1], [3, 1, 2], [4, 1, 2]]);
   });
 
   test('a handle at any node has the status, the progress and the error', async (t) => {

@@ -144,7 +144,7 @@ class Backend(WorkerTest):
         result = repeat.enqueue("a", 2)
         with mock.patch.dict(globals(), repeat=None):
             self.start()
-            eventually(lambda: self.backend.status(result.id).attempt > 7, "it has been left several times")
+            eventually(lambda: self.disque.show(result.id)["additional-deliveries"] > 7, "it is left several times")
         self.assertEqual((finished(result).return_value, result.attempts), ("aa", 1))
 
     def test_a_batch_a_schedule_and_typed_values(self):

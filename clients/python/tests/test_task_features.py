@@ -15,6 +15,7 @@ from unittest import mock
 
 import disque
 import pydantic
+from disque import _ids
 from disque import asyncio as aio
 from disque.testing import capture
 from servers import PATIENCE, eventually
@@ -205,6 +206,23 @@ class Cluster(WorkerTest):
 
 
 class Threads(WorkerTest):
+    def put_off(self, handle):
+        return self.disque.show(handle.id).get("additional-deliveries", 0)
+
+    def test_snoozes_raise_the_attempt_but_are_no_failures(self):
+        seen = []
+
+        @self.worker.task
+        def task():
+            job = disque.current_job()
+            seen.append((job.attempt, job.failures, task.handle(job.id).status().attempt))
+            if job.attempt < 4:
+                raise (disque.TryAgain if job.attempt == 2 else disque.Snooze)(delay=0)
+
+        self.start()
+        task.enqueue().result(PATIENCE)
+        self.assertEqual(seen, [(1, 0, 1), (2, 0, 1), (3, 1, 2), (4, 1, 2)])
+
     def test_a_task_sees_the_id_of_its_handle(self):
         task = self.worker.task(queue="q")(lambda: disque.current_job().id)
         self.start()
@@ -254,7 +272,7 @@ class Threads(WorkerTest):
         task = newer.task(queue="q", max_attempts=1)(lambda colour=None: colour)
         handle = task.enqueue("red")
         older, stop = self.worker, self.start()
-        eventually(lambda: handle.status().attempt > 7, "it has been left several times")
+        eventually(lambda: self.put_off(handle) > 7, "it has been left several times")
         stop()
         self.worker = newer
         stop = self.start()
@@ -309,7 +327,7 @@ class Threads(WorkerTest):
         callback = finish.after(batch).enqueue("done")
         self.start()
         self.addCleanup(release.set)
-        eventually(lambda: callback.status().attempt > 1, "it has been put off")
+        eventually(lambda: self.put_off(callback) > 1, "it has been put off")
         release.set()
         self.assertEqual(callback.result(PATIENCE), ["done", "succeeded", "failed", "succeeded", "unknown"])
         self.assertEqual(finish.after([]).enqueue("empty").result(PATIENCE), ["empty"])
@@ -322,7 +340,7 @@ class Threads(WorkerTest):
         barrier = finish.enqueue()
         self.start()
         self.addCleanup(release.set)
-        eventually(lambda: barrier.status().attempt > 1 or barrier.status().is_finished, "it has been delivered")
+        eventually(lambda: barrier.status().is_finished or self.put_off(barrier) > 1, "it has been delivered")
         release.set()
         self.assertTrue(barrier.result(PATIENCE))
 

@@ -76,7 +76,8 @@ class SupervisorLink {
   async isolate(job, body) {
     const { id, queue, token, nacks, additionalDeliveries } = job;
     const { host, port } = job[STATE].node;
-    const details = { token, nacks, 'additional-deliveries': additionalDeliveries, attributes: Object.entries(job.attributes).flat() };
+    const attributes = Object.entries(job.attributes).flat();
+    const details = { token, nacks, 'additional-deliveries': additionalDeliveries, attributes, attempt: job.failures + 1 };
     const answer = new Promise((resolve) => this.#onAnswer.set(id, resolve));
     this.send({ type: 'isolate', suspect: { id, token, row: [queue, id, body, ...Object.entries(details).flat()], host, port } });
     if (await answer.finally(() => this.#onAnswer.delete(id))) return;

@@ -2,7 +2,6 @@
 
 'use strict';
 
-const { attemptNumber } = require('../attempts.js');
 const { JobFailed, NoResult, ResultExpired, TimedOut } = require('../errors.js');
 const { deadLetterId, isJobId } = require('../ids.js');
 const { CLUSTER } = require('../internal.js');
@@ -105,14 +104,13 @@ function errorOf(letter) {
  * @returns {TaskStatus}
  */
 function openStatus(shown) {
-  const counters = { nacks: shown.nacks, additionalDeliveries: shown['additional-deliveries'] };
   const isRunning = shown['in-flight'] === 1;
   /** @type {TaskStatus['state']} */
   let state = 'waiting';
   if (isRunning) state = 'running';
   else if (shown.state === 'active' && (shown.nacks > 0 || shown.history.length > 0)) state = 'retrying';
-  else if (shown.state === 'active' && (shown.delay > 0 || counters.additionalDeliveries > 0)) state = 'delayed';
-  const attempt = attemptNumber(counters) - (isRunning ? 0 : 1);
+  else if (shown.state === 'active' && (shown.delay > 0 || shown['additional-deliveries'] > 0)) state = 'delayed';
+  const attempt = Number(fields(shown.history.at(-1) ?? [])?.attempt ?? 0) + (isRunning ? 1 : 0);
   return { state, progress: shown.progress ?? null, attempt, error: shown['last-error'] ?? null };
 }
 

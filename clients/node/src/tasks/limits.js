@@ -109,17 +109,16 @@ async function screen(disque, job, task, mode) {
   // A supervisor counts a crash only for a job that runs alone. Without this, a worker that may not use SHOW would crash forever.
   if (!record) return { isSuspect: mode === 'supervised' && 1 + job.additionalDeliveries >= FIRST_DELIVERY_ALONE };
   const { shown, history, failures, serverLimit, workerLimit } = record;
-  const delivery = deliveryNumber(job);
   const isTimeout = history.at(-1)?.cause === 'timeout';
-  // The job may have been given back once since, for example by a worker that was stopping.
-  const hasTimedOut = isTimeout && history.at(-1)?.attempt >= delivery - 2;
+  // A server before 0.6.0 also numbers uncounted deliveries, and the job may have been given back once since.
+  const hasTimedOut = isTimeout && history.at(-1)?.attempt >= job.failures - 1;
   if (failures >= workerLimit && workerLimit < serverLimit) {
     return { finalError: isTimeout ? `${PROCESS_DIED} the lease of the last attempt expired` : (shown['last-error'] ?? 'Error: no attempt is left') };
   }
   const lastError = String(shown['last-error']);
-  const wasInDeadProcess = hasTimedOut || lastError.startsWith(PROCESS_DIED);
-  const isLastChance = hasTimedOut && failures + 1 >= Math.min(serverLimit, workerLimit);
-  return { isSuspect: isLastChance || (wasInDeadProcess && (delivery >= FIRST_DELIVERY_ALONE || lastError.endsWith(RUN_ALONE))) };
+  const isAfterCrash = lastError.startsWith(PROCESS_DIED) && (deliveryNumber(job) >= FIRST_DELIVERY_ALONE || lastError.endsWith(RUN_ALONE));
+  const isLastChance = failures + 1 >= Math.min(serverLimit, workerLimit);
+  return { isSuspect: isAfterCrash || (hasTimedOut && (isLastChance || job.failures + 1 >= FIRST_DELIVERY_ALONE)) };
 }
 
 module.exports = { PROCESS_DIED, RUN_ALONE, showJob, hasOwnOptions, afterFailure, screen };

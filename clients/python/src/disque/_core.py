@@ -32,6 +32,8 @@ TIMER_SLACK = 0.01
 SHARED_WAIT = 1.0
 #: How many concurrent `wait` calls get a connection each.
 EXCLUSIVE_WAITS = 64
+#: The options of GETJOB that older servers refuse, oldest first.
+FETCH_EXTRAS = {"WITHATTRS": ["WITHTOKEN", "WITHATTRS"], "WITHATTEMPT": ["WITHATTEMPT"]}
 
 #: The job ID, token, node and progress of a worker's renewal, which an override of `Disque.working` does not pass on.
 renewal: ContextVar[tuple[str, int, Address | None, str | None] | None] = ContextVar("renewal", default=None)
@@ -138,13 +140,13 @@ class Core:
             words += ["TIMEOUT", milliseconds(wait)] if wait > 0 else ["NOHANG"]
             words += ["COUNT", count, "WITHCOUNTERS"]
             words += ["LEASE", duration(lease)] if lease is not None else []
-            with_attributes = "WITHATTRS" not in self.lacking
-            words += ["WITHTOKEN", "WITHATTRS"] if with_attributes else []
+            extras = [name for name in FETCH_EXTRAS if name not in self.lacking]
+            words += [word for name in extras for word in FETCH_EXTRAS[name]]
             try:
                 rows = yield from self.command([*words, "FROM", *queues], patience=max(wait, 0), repeatable=True, exclusive=wait > 0)
             except Refused as error:
-                if with_attributes and "syntax error" in str(error):
-                    self.lacking.add("WITHATTRS")
+                if extras and "syntax error" in str(error):
+                    self.lacking.add(extras[-1])
                     continue
                 raise
             # A last GETJOB NOHANG would poll the coordinator of every queue, over the cluster bus.
@@ -301,7 +303,7 @@ def to_job(row: list[Any]) -> Job:
     queue, id, body, *rest = row
     told = {_text(name): value for name, value in zip(rest[::2], rest[1::2], strict=True)}
     attributes = [_text(part) for part in told.get("attributes", [])]
-    return Job(
+    job = Job(
         _text(id),
         _text(queue),
         bytes(body),
@@ -310,6 +312,7 @@ def to_job(row: list[Any]) -> Job:
         dict(zip(attributes[::2], attributes[1::2], strict=True)),
         int(told.get("token", 0)),
     )
+    return job._with_failures(int(told["attempt"]) - 1) if "attempt" in told else job
 
 
 def plain(value: Any) -> Any:

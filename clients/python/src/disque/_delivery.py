@@ -106,7 +106,7 @@ class Delivery:
         if left is not None and left <= 0 and has_lost_lease:
             return Outcome(error=GiveUp("the worker of its last attempt fell silent"))
         # After one crash, most of the process's jobs are innocent, and running them one by one would be slow.
-        is_repeat = job._turn >= 3 and (has_lost_lease or _rules.has_lost_its_process(shown))
+        is_repeat = (has_lost_lease and job.failures >= 2) or (_rules.has_lost_its_process(shown) and job._turn >= 3)
         self.runs_alone = is_repeat or (has_lost_lease and left == 1) or _rules.is_marked_to_run_alone(shown)
         if _rules.has_lost_its_process(shown) and not self.runs_alone:
             yield "sleep", CRASH_PAUSE
@@ -274,7 +274,7 @@ def _log_failure(job: Job, error: BaseException) -> None:
     elif isinstance(error, ProcessDied):
         log.warning("job %s of %s was interrupted: %s", job.id, job.queue, error)
     elif not isinstance(error, TryAgain):
-        log.error("job %s of %s failed at attempt %d", job.id, job.queue, job.attempt, exc_info=error)
+        log.error("job %s of %s failed at attempt %d", job.id, job.queue, job.failures + 1, exc_info=error)
 
 
 def _delay(job: Job, again: TryAgain) -> float | None:

@@ -162,7 +162,8 @@ class WorkerProcess:
             elif message["kind"] == "isolation":
                 self._isolation_answers[message["id"], message["token"]] = message["is_taken"]
             elif message["kind"] == "suspect":
-                self._handed_over.append(Job(**{**message["job"], "body": base64.b64decode(message["job"]["body"])}))
+                job = Job(**{**message["job"], "body": base64.b64decode(message["job"]["body"])})
+                self._handed_over.append(job._with_failures(message["failures"]))
             elif message["kind"] == "replaced":
                 self._retire(HUNG)
             self._is_isolator |= message["kind"] == "be-isolator"
@@ -187,7 +188,7 @@ class WorkerProcess:
     def _hand_over(self, job: Job) -> Call[Outcome]:
         """Have an isolator run a suspect. If all are busy, the job waits in the server, where it takes no slot."""
         fields = {**asdict(job), "body": base64.b64encode(job.body).decode()}
-        self._send("isolate", id=job.id, token=job.token, job=fields)
+        self._send("isolate", id=job.id, token=job.token, job=fields, failures=job.failures)
         while (is_taken := self._isolation_answers.pop((job.id, job.token), None)) is None and not self._requests.stop:
             yield "sleep", POLL / 5
         if is_taken:

@@ -112,7 +112,7 @@ def show(core: Core, job: Job) -> Call[Shown]:
     if "SHOW" in core.lacking:
         return {}
     try:
-        fields, _ = yield from _status.find(core, job.id, detail="HISTORY", any_replica=True)
+        fields, _ = yield from _status.find(core, job.id, any_replica=True)
     except AccessDenied:
         core.lacking.add("SHOW")
         log.warning("without the ACL category @inspect, this worker cannot single out a job that kills its process")
@@ -140,7 +140,8 @@ def is_marked_to_run_alone(shown: Shown) -> bool:
 def has_lost_its_lease(job: Job, shown: Shown) -> bool:
     """Whether the worker of the previous attempt fell silent."""
     history = [to_fields(entry) for entry in shown.get("history", ())]
-    return bool(history and history[-1]["cause"] == b"timeout" and history[-1]["attempt"] >= job._turn - 2)
+    # A server before 0.6.0 also numbers uncounted deliveries, and the job may have been given back once since.
+    return bool(history and history[-1]["cause"] == b"timeout" and history[-1]["attempt"] >= job.failures - 1)
 
 
 def leave_for_newer_worker(core: Core, job: Job, error: NeedsNewerWorker, window: float) -> Call[BaseException]:

@@ -78,18 +78,16 @@ def wait(core: Core, id: str, timeout: float, *, kept: bool) -> Call[Snapshot]:
     return Snapshot("waiting")
 
 
-def find(
-    core: Core, id: str, *, detail: str = "WORKER", any_replica: bool = False
-) -> Call[tuple[dict[str, Any], bool]]:
+def find(core: Core, id: str, *, any_replica: bool = False) -> Call[tuple[dict[str, Any], bool]]:
     """Return the fields of SHOW from the node that knows best, and whether every node that was asked has answered."""
     best: dict[str, Any] = {}
-    have_all_answered = True
+    have_all_answered, words = True, ["SHOW", id, "WORKER", "HISTORY"]
     for node in _nodes(core):
         try:
             if node and core.pool.topology.is_avoided(node):
                 have_all_answered = False
                 continue
-            fields = to_fields((yield from core.command(["SHOW", id, detail], repeatable=True, node=node)))
+            fields = to_fields((yield from core.command(words, repeatable=True, node=node)))
         except OUTAGES:
             if node is None:
                 raise
@@ -110,6 +108,7 @@ def _nodes(core: Core) -> Iterator[Address | None]:
 
 def _of_unfinished(fields: Mapping[str, Any]) -> Snapshot:
     earlier = fields["nacks"] + fields["additional-deliveries"]
+    last_failed = to_fields(fields["history"][-1])["attempt"] if fields["history"] else 0
     state: State = "waiting"
     if fields.get("in-flight"):
         state = "running"
@@ -121,7 +120,7 @@ def _of_unfinished(fields: Mapping[str, Any]) -> Snapshot:
         state,
         error=_text(fields, "last-error"),
         progress=_text(fields, "progress"),
-        attempt=earlier + (state == "running"),
+        attempt=last_failed + (state == "running"),
         body=fields["body"],
         worker=_text(fields, "worker-name"),
         delivered_at=fields.get("delivered-at") and fields["delivered-at"] / 1000,

@@ -208,7 +208,7 @@ class Supervisor:
             if asker in self._children and key in asker.jobs:
                 isolator.jobs[key] = asker.jobs.pop(key)
                 self._answer(asker, request, is_taken=True)
-                isolator.channel.send("suspect", job=request["job"])
+                isolator.channel.send("suspect", job=request["job"], failures=request["failures"])
         if isolator.jobs or isolator.request:
             isolator.busy_at = time.monotonic()
         elif time.monotonic() > isolator.busy_at + ISOLATOR_IDLE:

@@ -24,7 +24,8 @@ class TaskStatus:
     state: State
     #: The text that the running attempt last gave to `job.progress`.
     progress: str | None = None
-    #: The number of deliveries so far. It is 0 once the job has ended, unless it has failed.
+    #: The number of attempts so far, without snoozes and failovers.
+    #: It is 0 once the job has ended, unless it has failed.
     attempt: int = 0
     #: Why the last attempt failed: `Type: message`, followed by the stack trace.
     error: str | None = None

@@ -44,8 +44,19 @@ class Job:
 
     @property
     def attempt(self) -> int:
-        """1 when it is delivered for the first time."""
+        """1 when it is delivered for the first time. It also grows with a snooze, a deploy or a failover; see `failures`."""
         return self._turn
+
+    @property
+    def failures(self) -> int:
+        """How many earlier attempts have failed or lost their lease. With a server before 0.6.0, `attempt - 1`."""
+        # Not a field, so that a job still equals one that a program has made from the same values.
+        count: int = self.__dict__.get("_failures", self._turn - 1)
+        return count
+
+    def _with_failures(self, count: int) -> Job:
+        self.__dict__["_failures"] = count
+        return self
 
     @property
     def _turn(self) -> int:
