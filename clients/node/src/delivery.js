@@ -47,6 +47,11 @@ const MAX_REASON_BYTES = 4096;
 const ACK_RETRY = 250;
 /** For a `Snooze` without a delay. With none, the job would spin, since no limit ends it. */
 const DEFAULT_SNOOZE = 1000;
+/** Refusals of a successor that show a lack of memory, disk, room or replicas, and no fault of the job. */
+const SHORTAGES = ['OOM', 'MISCONF', 'FULL', 'NOREPL'];
+/** How long such a successor is offered again, and the longest pause in between. */
+const SHORTAGE_PATIENCE = 60_000;
+const SHORTAGE_PAUSE = 5000;
 
 /** Dead-letters a job whose last attempt has failed in another process. Its message is the error of that attempt. */
 class NoAttemptLeft extends GiveUp {}
@@ -68,6 +73,9 @@ function describe(error) {
   }
   return new StringDecoder().write(Buffer.from(text.replaceAll('\n', ' ').slice(0, 500) + frames).subarray(0, MAX_REASON_BYTES));
 }
+
+/** @param {any} error */
+const isShortage = (error) => error instanceof Refused && SHORTAGES.includes(error.code);
 
 /** @param {any} error */
 const isAbort = (error) => error instanceof JobAborted || error?.name === 'AbortError';
@@ -107,6 +115,8 @@ class Delivery {
   #outcome;
   /** @type {(outcome: Outcome) => void} */
   #finish = () => {};
+  /** @type {AbortController | undefined} Ends the wait for room for a successor. */
+  #shutdown;
 
   /**
    * @param {Job} job
@@ -220,6 +230,7 @@ class Delivery {
 
   /** Asks the handler to end. @param {import('./index.d.ts').AbortReason} reason */
   abort(reason) {
+    if (reason === 'shutdown') this.#shutdown?.abort();
     if (this.#outcome) return;
     (this.#state.controller ??= new AbortController()).abort(new JobAborted(reason));
   }
@@ -257,13 +268,30 @@ class Delivery {
     }
     const successor = Object.assign(Object.create(Then.prototype), returned, { result });
     try {
-      await this.#settle((token) => this.#context.disque.chain(this.id, successor, { ...this.#options(), token }));
+      await this.#chain(successor);
     } catch (error) {
       // A TypeError comes from the schema of the successor's task.
       if (!(error instanceof Refused || error instanceof TypeError) || isOutdated(error)) throw error;
       // Acknowledging alone would break the chain.
       this.#outcome = { failed: true, error };
-      await this.#giveBack(error);
+      await this.#giveBack(isShortage(error) ? new Snooze(`the successor was refused: ${error.message}`, { delay: SHORTAGE_PAUSE }) : error);
+    }
+  }
+
+  /** Keeps the lease and tries again through a shortage, since the handler would otherwise run again. @param {Then} successor */
+  async #chain(successor) {
+    const { disque } = this.#context;
+    const { signal } = (this.#shutdown = new AbortController());
+    const until = performance.now() + SHORTAGE_PATIENCE;
+    for (let pause = ACK_RETRY; ; pause = Math.min(2 * pause, SHORTAGE_PAUSE)) {
+      try {
+        return await this.#settle((token) => disque.chain(this.id, successor, { ...this.#options(), token }));
+      } catch (error) {
+        if (!isShortage(error) || performance.now() >= until || signal.aborted) throw error;
+        if (pause === ACK_RETRY) this.report(error);
+      }
+      const lease = await disque.working(this.id, this.#options()).catch(() => 0);
+      await sleep(Math.min(pause, lease / 3 || pause), signal);
     }
   }
 

@@ -5,7 +5,7 @@ import { describe, test } from 'node:test';
 
 import { z } from 'zod';
 
-import { GiveUp, NoResult, Snooze, Worker } from '../src/index.js';
+import { GiveUp, NoResult, Snooze, Then, Worker } from '../src/index.js';
 import { cluster, eventually } from './servers.js';
 import { client, latch, single } from './setup.js';
 import { serve } from './workers.js';
@@ -105,6 +105,24 @@ describe('tasks', { concurrency: 4, timeout: 120_000 }, () => {
     serve(t, worker);
     await (await task.enqueue()).result();
     assert.deepEqual(seen, [[1, 0, 1], [2, 0, 1], [3, 1, 2], [4, 1, 2]]);
+  });
+
+  test('a successor waits for room, and its refusal is no failure', async (t) => {
+    const { address, disque } = await single(t);
+    let runs = 0;
+    const worker = new Worker(address).handle('q', () => (runs++, new Then('full', 'x')));
+    await disque.setPolicy('full', { maxLength: 1 });
+    const blocker = await disque.add('full', 'x');
+    const first = await disque.add('q', 'x', { maxDeliveries: 1, keep: 60_000 });
+    const errors = serve(t, worker);
+    await eventually(() => errors.length === 1, 'it is refused');
+    await disque.cancel(blocker);
+    assert.deepEqual([(await disque.wait(first))[0].reason, runs], ['acknowledged', 1]);
+    const second = await disque.add('q', 'x', { maxDeliveries: 1 });
+    await eventually(() => errors.length === 2, 'the next is refused');
+    worker.stop();
+    await eventually(async () => (await disque.show(second))['last-error'], 'it is given back');
+    assert.equal((await disque.show(second)).nacks, 0);
   });
 
   test('a handle at any node has the status, the progress and the error', async (t) => {

@@ -313,6 +313,20 @@ class Threads(WorkerTest):
         [letter] = self.disque.dead_letters("q")
         self.assertEqual((letter.reason, letter.deliveries), ("max-deliveries", 2))
 
+    def test_a_successor_waits_for_room_and_its_refusal_is_no_failure(self):
+        runs = []
+        self.worker.on("q")(lambda job: runs.append(job.failures) or disque.Then("full", "x"))
+        self.disque.set_policy("full", max_length=1)
+        blocker = self.disque.add("full", "x")
+        first = self.disque.add("q", "x", max_deliveries=1, keep=60)
+        self.start()
+        eventually(lambda: self.has_logged("room for its successor"), "it is refused")
+        self.disque.cancel(blocker)
+        self.assertEqual((self.disque.wait(first, timeout=PATIENCE)[0].reason, runs), ("acknowledged", [0]))
+        self.enter(mock.patch.multiple("disque._delivery", SHORTAGE_PATIENCE=0, SHORTAGE_PAUSE=0.01))
+        self.disque.add("q", "x", max_deliveries=1)
+        eventually(lambda: runs[:3] == [0, 0, 0], "it runs again")
+
     def test_a_callback_runs_after_its_batch(self):
         self.enter(mock.patch("disque._batches.CHUNK", 2))
         release = threading.Event()

@@ -19,7 +19,7 @@ from ._options import seconds
 from ._protocol import Call
 from ._registry import Functions
 from ._results import Then
-from ._work import GiveUp, NeedsNewerWorker, Snooze, TryAgain, is_at_most_once, log
+from ._work import POLL, GiveUp, NeedsNewerWorker, Snooze, TryAgain, is_at_most_once, log
 from .cancellation import JobAborted
 from .errors import OUTAGES, Cancelled, DisqueError, ProcessDied, Refused, ReplyLost, Stale, Unsupported
 from .jobs import Job
@@ -41,6 +41,11 @@ DEFAULT_SNOOZE = 1.0
 #: Seconds before a job of a dead process starts again. The others of that process arrive meanwhile, so that the
 #: supervisor knows of them if it dies again.
 CRASH_PAUSE = 0.5
+#: Refusals of a successor that show a lack of memory, disk, room or replicas, and no fault of the job.
+SHORTAGES = ("OOM", "MISCONF", "FULL", "NOREPL")
+#: Seconds for which such a successor is offered again, and the longest pause in between.
+SHORTAGE_PATIENCE = 60.0
+SHORTAGE_PAUSE = 5.0
 
 _discarded_types: set[type] = set()
 
@@ -136,7 +141,7 @@ class Delivery:
         for attempt in itertools.count():
             try:
                 if outcome.error is None:
-                    return (yield from self._succeed(core, outcome.result))
+                    return (yield from self._succeed(core, outcome.result, is_closed))
                 return (yield from self._fail(core, outcome.error))
             except Cancelled:
                 return log.info("the outcome of job %s is discarded, since the job was cancelled", self.job.id)
@@ -163,7 +168,7 @@ class Delivery:
         except DisqueError as error:
             log.warning("job %s waits for its retry time: %s", self.job.id, error)
 
-    def _succeed(self, core: Core, returned: object) -> Call[None]:
+    def _succeed(self, core: Core, returned: object, is_closed: Callable[[], bool]) -> Call[None]:
         if self._rules and not (yield from self._rules.may_succeed(core, self.job)):
             return
         if not isinstance(returned, Then):
@@ -171,14 +176,35 @@ class Delivery:
             if self._rules:
                 yield from self._rules.on_success(self.job)
             return
-        result = self._result(returned.result)
-        try:
-            yield from self._complete(partial(core.chain, self.job.id, result=result, then=returned))
-        except (Cancelled, Stale, *OUTAGES):
-            raise
-        except Refused as error:
-            # Acknowledging alone would break the chain.
-            yield from self._fail(core, error)
+        yield from self._chain(core, returned, is_closed)
+
+    def _chain(self, core: Core, then: Then, is_closed: Callable[[], bool]) -> Call[None]:
+        """Acknowledging alone would break the chain, so the job runs again if its successor is refused."""
+        send = partial(core.chain, self.job.id, result=self._result(then.result), then=then)
+        until, pause = time.monotonic() + SHORTAGE_PATIENCE, SETTLE_RETRY
+        while True:
+            try:
+                return (yield from self._complete(send))
+            except (Cancelled, Stale, *OUTAGES):
+                raise
+            except Refused as error:
+                if error.code not in SHORTAGES:
+                    return (yield from self._fail(core, error))
+                if time.monotonic() >= until or is_closed() or self.job.cancellation.is_set():
+                    snooze = Snooze(f"the successor was refused: {error}", delay=SHORTAGE_PAUSE)
+                    return (yield from self._fail(core, snooze))
+                if pause == SETTLE_RETRY:
+                    log.warning("job %s is acknowledged once there is room for its successor: %s", self.job.id, error)
+            yield from self._pause(core, pause, is_closed)
+            pause = min(2 * pause, SHORTAGE_PAUSE)
+
+    def _pause(self, core: Core, length: float, is_closed: Callable[[], bool]) -> Call[None]:
+        """Sleep, and keep the lease meanwhile."""
+        until = time.monotonic() + length
+        while time.monotonic() < until and not is_closed():
+            if self.lease.due <= time.monotonic():
+                yield from self.renew(core)
+            yield "sleep", POLL
 
     def _acknowledge(self, core: Core, returned: object) -> Call[None]:
         if (result := self._result(returned)) is not None:
