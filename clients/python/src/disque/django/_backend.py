@@ -118,15 +118,18 @@ class DisqueBackend(BaseTaskBackend):  # type: ignore[misc]
 
     def _enqueue(self, task: Task, args: Any, kwargs: Any, batch: Sequence[Member] | None) -> TaskResult:
         result = self._new_result(task, args, kwargs, timezone.now())
-        body, options = _records.encode(result), self._job_options(task)
+        is_legacy = self._records.may_have_legacy_readers()
+        body, options = _records.encode(result, is_legacy=is_legacy), self._job_options(task)
         # The outcome keeps the key for this long.
         wait = max(0, task.run_after.timestamp() - time.time()) if task.run_after else 0
-        if options["keep"]:
+        if options["keep"] and not is_legacy:
             options |= {"key": _records.summary(body), "window": round(seconds(options["keep"]) + wait, 3)}
         id = self._producer.add(
             CapturedTask(task, self._runner), self._queue(task), _batches.wrap(batch, body), options
         )
         _records.update(result, id=id)
+        if is_legacy:
+            self._runner.store(result, is_legacy=True, replace=False)  # A worker may have written a later state.
         task_enqueued.send(type(self), task_result=result)
         return self.get_result(result.id) if _capture.active and _capture.active._eager else result
 

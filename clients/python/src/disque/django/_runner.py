@@ -115,7 +115,7 @@ class Runner(TaskRules):
                 return False
         result = self._attempt(job).result
         if result and (_is_legacy(job) or len(_records.encode(result)) > LONGEST_RESULT):
-            yield "call", lambda: self._store(job, result)
+            yield "call", lambda: self.store(result, is_legacy=_is_legacy(job))
             self._attempt(job).has_record = False
         return True
 
@@ -152,13 +152,25 @@ class Runner(TaskRules):
             is_final |= len(result.errors) + attempt.unrecorded >= self._settings.of(result.task).attempts
         status = TaskResultStatus.FAILED if is_final else TaskResultStatus.READY
         _records.update(result, status=status, finished_at=timezone.now() if is_final else None, _return_value=None)
-        self._store(job, result)
+        self.store(result, is_legacy=_is_legacy(job))
         if is_final:
             try:
                 raise error  # Receivers read it from `sys.exc_info`.
             except BaseException:
                 self._announce(result)
         return is_final
+
+    def store(self, result: TaskResult, *, is_legacy: bool, replace: bool = True) -> None:
+        """The job matters more than its record, so a failure is only logged."""
+        settings = self._settings.of(result.task)
+        ttl = seconds(settings.result_ttl)
+        if not result.is_finished:
+            run_after = result.task.run_after
+            ttl += seconds(settings.ttl) + (max(0, run_after.timestamp() - time.time()) if run_after else 0)
+        try:
+            self._records.put(result, ttl, as_outcome=result.is_finished and not is_legacy, replace=replace)
+        except DisqueError as error:
+            log.warning("the state %s of task %s was not stored: %s", result.status, result.id, error)
 
     def _attempt(self, job: Job) -> Attempt:
         return _attempts.setdefault(job.cancellation, Attempt())
@@ -185,18 +197,6 @@ class Runner(TaskRules):
         _records.update(result, started_at=result.started_at or now, last_attempted_at=now)
         _records.update(result, status=TaskResultStatus.RUNNING, enqueued_at=result.enqueued_at or now)
         result.worker_ids.append(worker)
-
-    def _store(self, job: Job, result: TaskResult) -> None:
-        """The job matters more than its record, so a failure is only logged."""
-        settings = self._settings.of(result.task)
-        ttl = seconds(settings.result_ttl)
-        if not result.is_finished:
-            run_after = result.task.run_after
-            ttl += seconds(settings.ttl) + (max(0, run_after.timestamp() - time.time()) if run_after else 0)
-        try:
-            self._records.put(result, ttl, as_outcome=result.is_finished and not _is_legacy(job))
-        except DisqueError as error:
-            log.warning("the state %s of task %s was not stored: %s", result.status, result.id, error)
 
     def _announce(self, result: TaskResult) -> None:
         _records.update(
@@ -260,5 +260,5 @@ def _call(result: TaskResult, args: list[Any], kwargs: dict[str, Any]) -> object
 
 
 def _is_legacy(job: Job) -> bool:
-    """The producer of an older release looks for the result only in a keyed job."""
+    """Whether a process of 0.5.8 may look for the result, which it finds only in a keyed job."""
     return "format" not in _records.fields_of(job.body)
