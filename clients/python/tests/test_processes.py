@@ -223,7 +223,8 @@ signal.signal(signal.SIGUSR1, lambda *_: print("signalled"))"""
 
     def test_a_new_process_knows_the_nodes_that_an_earlier_one_has_discovered(self):
         self.node, survivor, _ = self.cluster()
-        self.command("--max-tasks", "2")
+        # The first process ends before it polls a second time, as a busy one may.
+        self.command("--max-tasks", "2", code="disque.worker.POLL = 1 if count_run('start') == 1 else 0.05")
         first = self.enqueue("pid").result(PATIENCE)
         self.node.kill()
         self.node = survivor
