@@ -30,6 +30,11 @@ CHANCE_EXCEPTIONS: dict[tuple[str, str], dict[str, str]] = {
             "it looks for a wrong `STALE` until the jobs of the frozen node have failed over"
         ),
     },
+    ("b4779a2d", "compatibility.test.js"): {
+        "a worker's late success leaves a grouped job open": (
+            "on a busy machine, the worker's renewal takes the job back between the test's NACK and its GETJOB"
+        ),
+    },
     ("b4779a2d", "test_pool.py"): {
         "test_pool.FrozenNode.test_a_lease_survives_a_node_that_forwards_its_renewal_to_a_frozen_holder": (
             "it renews unannounced leases, and on a busy machine the jobs of the frozen node fail over first"

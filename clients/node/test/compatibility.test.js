@@ -59,7 +59,11 @@ describe('compatibility', { concurrency: true, timeout: 60_000 }, () => {
       const [started, finish] = [latch(), latch()];
       const { stop } = work(t, address, { q: () => (started.resolve(), finish) }, { concurrency: 1, grace: 30_000 });
       await started;
-      await redeliver(disque, id);
+      // A grouped job keeps its token until it is delivered again, so a renewal could take it back out of its queue.
+      const fetching = disque.fetch('q', { timeout: 30_000 });
+      await eventually(async () => (await infoNumber(disque, 'blocked_clients')) === 1, 'a second worker waits');
+      await disque.nack(id, { delay: 0 });
+      assert.equal((await fetching).length, 1);
       finish.resolve('late');
       await stop();
       const [{ state, result }] = await disque.wait(id, { timeout: 1 });
