@@ -47,6 +47,8 @@ const MAX_REASON_BYTES = 4096;
 const ACK_RETRY = 250;
 /** For a `Snooze` without a delay. With none, the job would spin, since no limit ends it. */
 const DEFAULT_SNOOZE = 1000;
+/** A task without a time limit causes a warning after this time, once for each queue. */
+const LONG_RUN = 300_000;
 /** Refusals of a successor that show a lack of memory, disk, room or replicas, and no fault of the job. */
 const SHORTAGES = ['OOM', 'MISCONF', 'FULL', 'NOREPL'];
 /** How long such a successor is offered again, and the longest pause in between. */
@@ -104,7 +106,7 @@ class Delivery {
   #context;
   #lease;
   #task;
-  /** @type {NodeJS.Timeout | undefined} For the time limit. */
+  /** @type {NodeJS.Timeout | undefined} For the time limit, or the warning that there is none. */
   #timer;
   #hasReportedBegin = false;
   /** A task that cannot run again is dead-lettered however it fails, since a caller may wait for its end. */
@@ -188,7 +190,10 @@ class Delivery {
     if (this.#hasReportedBegin) await supervisor?.send({ type: 'begin', id: this.id, timeLimit, isAlone });
     // A job that was cancelled, lost or given back in the meantime must not begin.
     this.#state.controller?.signal.throwIfAborted();
-    if (timeLimit === undefined) return handler();
+    if (timeLimit === undefined) {
+      if (this.#task) this.#timer = startTimer(() => this.#warnOfLongRun(), LONG_RUN).unref();
+      return handler();
+    }
     this.#context.keeper.limit(this, timeLimit);
     let isOverdue = false;
     this.#timer = startTimer(() => {
@@ -198,6 +203,13 @@ class Delivery {
     return handler().finally(() => {
       if (isOverdue) throw new JobAborted('time-limit');
     });
+  }
+
+  /** Tasks that hang would otherwise use up the worker without a word. */
+  #warnOfLongRun() {
+    const { id, queue } = this.#job;
+    const text = `job ${id} of ${queue} has run for ${LONG_RUN / 1000} s. If it hangs, it keeps its slot for good: give the task a timeLimit`;
+    warnOnce('DISQUE_NO_TIME_LIMIT', text, `time limit ${queue}`);
   }
 
   /** Only the end of its process stops a handler that ignores the signal, and that needs a supervisor. */

@@ -134,6 +134,16 @@ describe('disque-worker', { concurrency: 4, timeout: 300_000 }, () => {
     await assert.rejects(hung.result(), /time limit/);
   });
 
+  test('a long task without a time limit causes a warning', async (t) => {
+    const app = await application(t, `
+      const { setTimeout } = globalThis;
+      globalThis.setTimeout = (callback, ms, ...rest) => setTimeout(callback, ms === 300_000 ? 1 : ms, ...rest);
+      worker.task('q', () => new Promise(() => {}));`);
+    const { id } = await app.disque.task('q').enqueue();
+    const command = app.start();
+    await eventually(() => command.log.includes(`job ${id} of q has run for 300 s`), 'it warns');
+  });
+
   test('a task that blocks the event loop keeps its lease', async (t) => {
     const app = await application(t, `
       worker.task('q', async (_, job) => {

@@ -327,6 +327,14 @@ class Threads(WorkerTest):
         self.disque.add("q", "x", max_deliveries=1)
         eventually(lambda: runs[:3] == [0, 0, 0], "it runs again")
 
+    def test_a_long_task_without_a_time_limit_is_logged(self):
+        self.enter(mock.patch("disque._process.LONG_RUN", 0))
+        release = threading.Event()
+        handle = self.worker.task(queue="q")(lambda: release.wait()).enqueue()
+        self.start()
+        self.addCleanup(release.set)
+        eventually(lambda: self.has_logged(f"job {handle.id} of q has run for"), "it is logged")
+
     def test_a_callback_runs_after_its_batch(self):
         self.enter(mock.patch("disque._batches.CHUNK", 2))
         release = threading.Event()

@@ -77,8 +77,8 @@ class Delivery:
         self._rules = functions._rules.get(job.queue)
         wanted = self._rules.lease(job) if self._rules else None
         self.lease = Lease(job, FIRST_RENEWAL, RENEWAL_INTERVAL, wanted=wanted)
-        #: When the time limit passes, on the monotonic clock.
-        self.deadline = math.inf
+        #: When its code has started, and when the time limit passes, on the monotonic clock.
+        self.started_at = self.deadline = math.inf
         #: The stack of the job's code at that time.
         self.hung_at = ""
         #: Whether no other job may run beside it, and whether the death of its process would count as its failure.
@@ -120,7 +120,9 @@ class Delivery:
         return None
 
     def start(self) -> None:
-        self.deadline = time.monotonic() + (self._functions._time_limit(self.job) or math.inf)
+        now = time.monotonic()
+        self.deadline = now + (self._functions._time_limit(self.job) or math.inf)
+        self.started_at = now
 
     @property
     def due(self) -> float:

@@ -34,6 +34,8 @@ HEARTBEAT = 1.0
 FETCH_WARNING_INTERVAL = 10.0
 #: Without a supervisor, the seconds that a job which is to run alone waits for the others. Then it runs beside them.
 LONGEST_WAIT_TO_RUN_ALONE = 300.0
+#: Seconds after which a task without a time limit is logged, once for each queue.
+LONG_RUN = 300.0
 HUNG = "only that stops a job that has passed its time limit"
 
 
@@ -61,6 +63,7 @@ class WorkerProcess:
         #: A job was given up while its code, or a thread that the code has started, may still be running.
         self.has_aborted = False
         self._stuck_since = math.inf
+        self._long_running_queues: set[str] = set()
         self._node_count = 0
         self._next_heartbeat = self._next_fetch_warning = 0.0
         self._should_set_schedules = not self.is_supervised
@@ -151,6 +154,7 @@ class WorkerProcess:
     def poll(self, core: Core, concurrency: int) -> Iterator[Call[None]]:
         """Call this every `POLL` seconds, and run in the background what it yields."""
         self._check_hung(concurrency)
+        self._warn_of_long_runs()
         self._send_heartbeat_if_due(core)
         if channel := self._requests.channel:
             channel.flush()
@@ -243,6 +247,17 @@ class WorkerProcess:
             log.error("the worker is used up by %d jobs that have passed their time limit", len(self._hung))
         elif now > self._stuck_since + self._functions.grace:
             raise WorkerStuck(f"{len(self._hung)} jobs run on after their time limit; restart the process")
+
+    def _warn_of_long_runs(self) -> None:
+        """Tasks that hang would otherwise use up the worker without a word."""
+        since = time.monotonic() - LONG_RUN
+        with self._lock:
+            jobs = [each.job for each in self._running if each.started_at < since and each.deadline == math.inf]
+        for job in jobs:
+            if job.queue in self._functions._rules and job.queue not in self._long_running_queues:
+                self._long_running_queues.add(job.queue)
+                advice = "If it hangs, it keeps its slot for good: give the task a time_limit"
+                log.warning("job %s of %s has run for %g s. %s", job.id, job.queue, LONG_RUN, advice)
 
     def _retire(self, why: str) -> None:
         with self._lock:
