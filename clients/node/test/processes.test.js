@@ -40,7 +40,10 @@ async function application(t, code, workerOptions = {}, servers = single(t)) {
     /** The processes that have made this note. */
     pids: (text) => lines().filter((line) => line.startsWith(`${text} `)).map((line) => Number(line.split(' ').at(-1))),
     start(...args) {
-      const child = spawn(process.execPath, [COMMAND, 'tasks.mjs', ...args], { cwd, detached: true, stdio: ['ignore', 'ignore', 'pipe'] });
+      return this.startWith([], ...args);
+    },
+    startWith(nodeOptions, ...args) {
+      const child = spawn(process.execPath, [...nodeOptions, COMMAND, 'tasks.mjs', ...args], { cwd, detached: true, stdio: ['ignore', 'ignore', 'pipe'] });
       const command = { child, log: '', status: once(child, 'close').then(([status]) => status) };
       child.stderr.on('data', (text) => (command.log += text));
       t.after(() => isAlive(-child.pid) && process.kill(-child.pid, 'SIGKILL'));
@@ -142,6 +145,18 @@ describe('disque-worker', { concurrency: 4, timeout: 300_000 }, () => {
     const { id } = await app.disque.task('q').enqueue();
     const command = app.start();
     await eventually(() => command.log.includes(`job ${id} of q has run for 300 s`), 'it warns');
+  });
+
+  test('a task without a time limit cannot block its process for good', async (t) => {
+    const app = await application(t, `
+      worker.task('q', () => Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0));`);
+    const handle = await app.disque.task('q').enqueue(null, { maxAttempts: 1 });
+    const quicker = `
+      const { setTimeout, setInterval } = globalThis;
+      globalThis.setTimeout = (callback, ms, ...rest) => setTimeout(callback, ms === 310_000 ? 2000 : ms, ...rest);
+      globalThis.setInterval = (callback, ms, ...rest) => setInterval(callback, ms === 10_000 ? 50 : ms, ...rest);`;
+    app.startWith([`--import=data:text/javascript,${encodeURIComponent(quicker)}`]);
+    await assert.rejects(handle.result(PATIENT), /ProcessDied: .*blocked for five minutes/);
   });
 
   test('a task that blocks the event loop keeps its lease', async (t) => {

@@ -10,6 +10,9 @@ const { CLUSTER, SUPERVISED, SUPERVISOR } = require('../internal.js');
 const { Worker } = require('../worker.js');
 const { SupervisorLink } = require('./link.js');
 
+/** How often the process shows its supervisor that its event loop runs. */
+const HEARTBEAT = 10_000;
+
 /** @type {import('./worker-process.js').ProcessSettings} */
 const settings = JSON.parse(process.argv.splice(2)[0]);
 const link = new SupervisorLink(settings);
@@ -42,6 +45,7 @@ async function main() {
     if (message?.disque?.type === 'stop') stop();
     else if (message?.disque) link.receive(message.disque);
   });
+  setInterval(() => link.send({ type: 'heartbeat' }), HEARTBEAT).unref();
   let status = 0;
   try {
     worker = await loadWorker();

@@ -22,6 +22,7 @@ const ISOLATION_PAUSES = [200, 5000];
  * @typedef {(
  *   | { type: 'ready', connection?: import('../portable.js').Connection, grace: number }
  *   | { type: 'scheduled' }
+ *   | { type: 'heartbeat' }
  *   | { type: 'nodes', known: import('../portable.js').KnownNode[] }
  *   | { type: 'hold', jobs: HeldJob[] }
  *   | { type: 'begin', id: string, timeLimit?: number, isAlone: boolean }

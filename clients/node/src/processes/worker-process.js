@@ -22,6 +22,8 @@ const { atMost, startTimer } = require('../timing.js');
 
 /** A process that says nothing about a job for this long after its time limit has a blocked event loop. */
 const BLOCKED = 3000;
+/** Without time limits, a process is killed after so long a silence. The lease keeper has then given up its jobs. */
+const SILENT = 310_000;
 /** How long a process may take to give its jobs back and run its hooks, after the grace period. */
 const EXIT = 15_000;
 /** How long a kill waits for the search for jobs that the process has not read. */
@@ -54,6 +56,8 @@ class WorkerProcess {
   /** @type {{ why: string, isForShutdown: boolean } | undefined} */
   #killed;
   #isClosed = false;
+  /** @type {NodeJS.Timeout | undefined} */
+  #silence;
 
   /**
    * @param {ProcessSettings} settings
@@ -111,7 +115,11 @@ class WorkerProcess {
   #receive(report) {
     const job = 'id' in report ? this.#jobs.get(report.id) : undefined;
     // Any report about a job shows that the event loop runs.
-    if (job && (report.type !== 'release' || report.token === job.token)) clearTimeout(job.timer);
+    if (job && (report.type !== 'release' || report.token === job.token)) job.timer = void clearTimeout(job.timer);
+    if (report.type === 'ready' || report.type === 'heartbeat') {
+      clearTimeout(this.#silence);
+      this.#silence = startTimer(() => this.#onSilence(), SILENT);
+    }
     switch (report.type) {
       case 'ready':
         [this.isReady, this.#connection, this.#grace] = [true, report.connection, report.grace];
@@ -153,6 +161,12 @@ class WorkerProcess {
     }, timeLimit + BLOCKED);
   }
 
+  /** A job with a time limit has its own timer, and a handler may block for as long as the `retry` of its job allows. */
+  #onSilence() {
+    if ([...this.#jobs.values()].some(({ timer, isTask }) => timer || !isTask)) return;
+    this.#kill('its event loop was blocked for five minutes; a task that needs longer must have a timeLimit', false);
+  }
+
   /** @param {string} why */
   #retire(why) {
     if (!this.isRetiring) log(`process ${this.#child.pid} is ending, since ${why}`);
@@ -189,6 +203,7 @@ class WorkerProcess {
    */
   async #onClose(status, signal) {
     this.#isClosed = true;
+    clearTimeout(this.#silence);
     const jobs = [...this.#jobs.values()];
     this.hasLeftJobs = jobs.length > 0;
     for (const { timer } of jobs) clearTimeout(timer);
