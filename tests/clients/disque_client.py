@@ -1,4 +1,4 @@
-"""Runs the tests of `clients/python`, given as names of modules, and reports them as the other suites do."""
+"""Runs the tests of `clients/python`, given as a module and optional patterns of test names, and reports them as the other suites do."""
 
 import os
 import pathlib
@@ -32,6 +32,7 @@ class Reporter(unittest.TextTestResult):
 
 
 sys.path.insert(0, str(TESTS))
-suite = unittest.defaultTestLoader.loadTestsFromNames(sys.argv[1:])
+unittest.defaultTestLoader.testNamePatterns = sys.argv[2:] or None
+suite = unittest.defaultTestLoader.loadTestsFromName(sys.argv[1])
 result = unittest.TextTestRunner(resultclass=Reporter, warnings="ignore").run(suite)
 sys.exit(not result.wasSuccessful())

@@ -1,11 +1,13 @@
 """Runs a release's own package tests, from git history, against today's packages and DISQUE_SERVER.
 
-`changed` lists the modules that need a run. A module needs none if today's suites run the same bytes: the module, its
-support files, and the examples in the documents that it reads. `run` runs one module, with this interpreter or Node,
-and reports its cases as lines that begin with ok or not ok, as in the other suites.
+`changed` lists the modules that need a run. A test needs none if today's suites run the same code: the test, the rest
+of its module apart from other tests, the support files, and the examples in the documents that it reads. `run` runs the
+tests of one module that need it, with this interpreter or Node, and reports its cases as lines that begin with ok or
+not ok, as in the other suites.
 """
 
 import argparse
+import ast
 import os
 import re
 import shutil
@@ -50,6 +52,8 @@ MANUAL, CERTIFICATES = Path("docs/guides/workers.md"), Path("tests/tls")
 EXAMPLE = re.compile(r"^```.*?^```$|`~[^`]*`", re.M | re.S)
 #: How the examples begin that a module takes, if it does not simply take the first.
 READS = {"test_features.py": "```python\ndef test_", "test_celery_faults.py": "`~"}
+#: A test at the top level of a Node module, with a plain title.
+NODE_TEST = re.compile(r"^test\('([\w ,]+)', async \(t\) => \{\n(?:(?: .*)?\n)*\}\);$", re.M)
 #: A case in the output of disque_client.py or in TAP. A failed TAP suite only repeats the failures of its cases.
 CASE = re.compile(
     r"^ *(ok|not ok|skip) (?:disque-client:|\d+ -) (.*)$"
@@ -66,17 +70,39 @@ def examples(document, module):
     return [text for text in EXAMPLE.findall(document.read_text()) if text.startswith(READS.get(module.name, ""))]
 
 
-def is_unchanged(old, module):
-    """Whether today's tree has this module of the release in `old`, and everything that it reads."""
+def python_tests(source):
+    """Split a Python module into the sources of its tests, by class and name, and all that is left without them."""
+    tree, tests = ast.parse(source), {}
+    for owner in (node for node in tree.body if isinstance(node, ast.ClassDef)):
+        for test in [node for node in owner.body if getattr(node, "name", "").startswith("test")]:
+            tests[owner.name, test.name] = ast.unparse(test)
+            owner.body.remove(test)
+    return tests, ast.dump(tree)
+
+
+def node_tests(source):
+    """The same for a Node module, of which only the tests outside `describe` are told apart."""
+    return {("", match[1]): match[0] for match in NODE_TEST.finditer(source)}, NODE_TEST.sub("", source)
+
+
+def tests_to_run(old, module):
+    """Return the names of the module's tests that today's suites do not run unchanged. `None` stands for all."""
+
+    def is_same(path, read=Path.read_bytes):
+        return (ROOT / path).is_file() and read(ROOT / path) == read(old / path)
+
     support = [path for folder in (module.parent, CERTIFICATES) for path in (old / folder).rglob("*") if path.is_file()]
-    files = [module, *(path.relative_to(old) for path in support if not is_module(path))]
-    source = (old / module).read_text()
-    documents = [path for path in (module.parents[1] / "README.md", MANUAL) if path.name in source]
-    return (
-        all((ROOT / path).is_file() for path in files + documents)
-        and all((ROOT / path).read_bytes() == (old / path).read_bytes() for path in files)
-        and all(examples(ROOT / path, module) == examples(old / path, module) for path in documents)
-    )
+    if not (ROOT / module).is_file() or not all(is_same(p.relative_to(old)) for p in support if not is_module(p)):
+        return None
+    split = python_tests if module.suffix == ".py" else node_tests
+    (tests, rest), (todays_tests, todays_rest) = (split((root / module).read_text()) for root in (old, ROOT))
+    documents = (module.parents[1] / "README.md", MANUAL)
+    changed = [path.name for path in documents if not is_same(path, lambda document: examples(document, module))]
+    if rest != todays_rest or any(name in rest for name in changed):
+        return None
+    return [
+        key[1] for key, test in tests.items() if todays_tests.get(key) != test or any(name in test for name in changed)
+    ]
 
 
 def unpack(release, old):
@@ -97,17 +123,21 @@ def add_node_package(old, node_package):
 
 def run(release, old, module):
     """Return the status and name of each case, and the whole output."""
+    names = tests_to_run(old, module) or []
     if module.suffix == ".py":
-        command = [sys.executable, HERE / "disque_client.py", module.stem]
+        command = [sys.executable, HERE / "disque_client.py", module.stem, *(f"*.{name}" for name in names)]
     else:
         if release == "b9bbd65":
             # Its tests name its entry point for `import` by a path that has since changed.
             (old / module).write_text((old / module).read_text().replace("/src/index.js", "/src/index.mjs"))
-        command = ["node", "--test", "--test-reporter=tap", old / module]
+        patterns = [f"--test-name-pattern=^{name}$" for name in names]
+        command = ["node", "--test", "--test-reporter=tap", *patterns, old / module]
     paths = {"DISQUE_PYTHON_TESTS": PYTHON_TESTS, "DISQUE_MANUAL": MANUAL.parent, "DISQUE_CERTIFICATES": CERTIFICATES}
     environment = {**os.environ, **{name: str(old / path) for name, path in paths.items()}}
     result = subprocess.run(command, env=environment, capture_output=True, text=True, errors="replace", check=False)
     cases = [("skip" if "# SKIP" in name else status, name) for status, name in CASE.findall(result.stdout)]
+    cases = [(status, name) for status, name in cases if not name.endswith("# SKIP test name does not match pattern")]
+    cases += [("not ok", f"{name} did not run") for name in names if not any(name in ran for _, ran in cases)]
     if not cases or (result.returncode and all(status != "not ok" for status, _ in cases)):
         cases.append(("not ok", f"{module.name} ended with status {result.returncode} after {len(cases)} cases"))
     return cases, result.stdout + result.stderr
@@ -142,7 +172,7 @@ def main():
         unpack(options.release, old)
         if options.action == "changed":
             for path in filter(is_module, sorted([*(old / PYTHON_TESTS).iterdir(), *(old / NODE_TESTS).iterdir()])):
-                if not is_unchanged(old, path.relative_to(old)):
+                if tests_to_run(old, path.relative_to(old)) != []:
                     print(path.relative_to(old))
         else:
             add_node_package(old, options.node_package.resolve())
