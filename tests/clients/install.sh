@@ -53,6 +53,31 @@ python_sets() {
     done
 }
 
+# Prints a checksum of these folders and files, and of this script, so that what is installed from them can be kept.
+checksum() {
+    find install.sh "$@" \( -name node_modules -o -name __pycache__ -o -name build \) -prune -o -type f -print0 |
+        sort --zero-terminated | xargs --null sha256sum | sha256sum
+}
+
+# unless_current STAMP CHECKSUM COMMAND...: runs the command, unless it has last succeeded with this checksum.
+unless_current() {
+    [ "$(cat "$1" 2>/dev/null)" != "$2" ] || return 0
+    rm -f "$1"
+    "${@:3}" && echo "$2" >"$1"
+}
+
+# kept_folder NAME CHECKSUM COMMAND...: the command makes $work/NAME. Later runs with the same checksum get a copy of it.
+kept_folder() {
+    local kept=.venv/kept/$1
+    mkdir -p .venv/kept
+    unless_current "$kept.sum" "$2" make_and_keep "$1" "${@:3}" || return 1
+    [ -d "$work/$1" ] || cp --archive "$kept" "$work/$1"
+}
+
+make_and_keep() {
+    "${@:2}" && rm -rf ".venv/kept/$1" && cp --archive "$work/$1" ".venv/kept/$1"
+}
+
 # Our own package is installed as its README says, from a copy: building leaves files in the source.
 own_python_package() {
     local dir=.venv/disque-client copy=$work/python
@@ -102,11 +127,16 @@ node_clients() {
 }
 
 install_our_packages() {
-    provide django "Django cannot be installed: it needs Python 3.12, or micromamba" own_django_package &
-    provide disque-client "pip cannot install clients/python" own_python_package &
-    provide disque-client-node "npm cannot install clients/node" own_node_package node "$REDIS_CLIENT"
+    local python node
+    python=$(checksum ../../clients/python requirements/disque-client.txt)
+    node="$(checksum ../../clients/node node-application) $REDIS_CLIENT $(node --version 2>&1 || true)"
+    provide django "Django cannot be installed: it needs Python 3.12, or micromamba" \
+        unless_current .venv/django/installed.sum "$python" own_django_package &
+    provide disque-client "pip cannot install clients/python" \
+        unless_current .venv/disque-client/installed.sum "$python" own_python_package &
+    provide disque-client-node "npm cannot install clients/node" kept_folder node "$node" own_node_package node "$REDIS_CLIENT"
     if is_selected packages; then
-        provide node-application "npm cannot install node-application" node_application
+        provide node-application "npm cannot install node-application" kept_folder application "$node" node_application
     fi
     wait
 }
