@@ -77,11 +77,20 @@ describe('tasks', { concurrency: 4, timeout: 120_000 }, () => {
     const worker = new Worker(address);
     const task = worker.task('q', (_, job) => job.id);
     const ids = (await task.enqueueMany(Array(30).fill(null))).map(({ id }) => id);
+    assert.deepEqual(ids.map(encodeURIComponent), ids);
     assert.deepEqual(await Promise.all(ids.map(async (id) => (await disque.show(id)).id)), ids);
     serve(t, worker);
     assert.deepEqual(await Promise.all(ids.map((id) => task.handle(id).result())), ids);
     const old = `D-00000000-${'/+'.repeat(12)}-0001`;
     assert.deepEqual([task.handle(old).id, (await task.handle('mistyped').status()).state], [old, 'unknown']);
+  });
+
+  test('a handle shows an error that the server has shortened', async (t) => {
+    const { disque } = await single(t);
+    const handle = await disque.task('q').enqueue();
+    await disque.fetch('q');
+    await disque.nack(handle.id, { dead: true, reason: 'RangeError: x\n[shortened at maxmemory]' });
+    await assert.rejects(handle.result(), /dead: RangeError: x$/);
   });
 
   test('an ID may be given in base64url', async (t) => {

@@ -131,6 +131,7 @@ class Backend(WorkerTest):
     def test_a_running_task_and_its_progress(self):
         self.start()
         result = wait.enqueue()
+        self.assertRegex(result.id, r"^[\w-]+$")
         eventually(lambda: self.backend.status(result.id).progress == "waiting", "it reports progress")
         result.refresh()
         self.assertEqual((result.status, result.attempts, bool(result.started_at)), ("RUNNING", 1, True))

@@ -143,8 +143,15 @@ class Producers(WorkerTest):
         task = self.worker.task(queue="q")(lambda: None)
         ids = [task.enqueue().id for _ in range(30)]
         self.assertEqual([job.id for job in self.disque.fetch("q", count=30)], ids)
+        self.assertRegex("".join(ids), r"^[\w-]+$")  # They are safe in a URL.
         self.assertEqual(task.handle(old := "D-00000000-" + "/+" * 12 + "-0001").id, old)
         self.assertEqual(task.handle("no/such id").status().state, "unknown")
+
+    def test_a_handle_shows_an_error_that_the_server_has_shortened(self):
+        handle = self.worker.task(queue="q")(lambda: None).enqueue()
+        self.disque.fetch("q")
+        self.disque.nack(handle.id, dead=True, reason="ValueError: x\n[shortened at maxmemory]")
+        self.assertRaisesRegex(disque.JobFailed, r"\(ValueError: x\)$", handle.result, PATIENCE)
 
     def test_a_prepared_job_waits_for_its_commit(self):
         task = self.worker.task(queue="q")(lambda: None)
