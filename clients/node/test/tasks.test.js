@@ -174,8 +174,15 @@ describe('tasks', { concurrency: 4, timeout: 120_000 }, () => {
     const isForgotten = async ({ id }) => (await Promise.all(clients.map((disque) => disque.show(id)))).every((shown) => !shown);
     await eventually(async () => (await isForgotten(done)) && isForgotten(dead), 'both are forgotten');
     for (const timeout of [1, 20_000]) {
-      await assert.rejects(done.result({ timeout }), (error) => error.name === 'ResultExpired' && error instanceof NoResult);
-      await assert.rejects(dead.result({ timeout }), { name: 'JobFailed', error: /^RangeError/ });
+      // While a node is slow to answer, the job may still exist there. To a short WAITJOB alone, it is open however often it asks.
+      const conclusion = async (handle) => {
+        let result;
+        const isConclusive = () => (result = handle.result({ timeout })).then(() => true, ({ name }) => name !== 'TimedOut');
+        await eventually(isConclusive, 'all nodes have answered');
+        return result;
+      };
+      await assert.rejects(conclusion(done), (error) => error.name === 'ResultExpired' && error instanceof NoResult);
+      await assert.rejects(conclusion(dead), { name: 'JobFailed', error: /^RangeError/ });
     }
     assert.deepEqual([(await done.status()).state, (await dead.status()).state], ['unknown', 'failed']);
   });
