@@ -181,7 +181,7 @@ parameters! {
 
         /// What to do above 95% of maxmemory: acks or noeviction.
         /// With acks, the node evicts acknowledged jobs and delivered RETRY 0 jobs. This loses no pending job, but
-        /// can cause a redelivery. Above 100% it also evicts results.
+        /// can cause a redelivery. From 70% on, or 85% on a single node, it also evicts the oldest results.
         /// With noeviction, commands that need memory fail.
         MaxMemoryPolicy = "maxmemory-policy", maxmemory_policy: EvictionPolicy =
             EvictionPolicy::Acks, AtRunTime;
