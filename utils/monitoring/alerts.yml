@@ -7,6 +7,9 @@
 #       # If the server has a password:
 #       # authorization: { credentials_file: /etc/prometheus/disque-password }
 #
+# The servers need http-port, and an http-bind address that Prometheus can reach: the default is 127.0.0.1.
+# docs/operations/security.md shows a scrape with TLS and a user for monitoring.
+#
 # Queue thresholds depend on your workload: change them, or select queues in the expressions.
 # Dead-letter queues have no workers, so the backlog alerts skip them.
 groups:
