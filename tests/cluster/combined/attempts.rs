@@ -2,7 +2,7 @@
 
 use disque::types::Millis;
 
-use super::support::{Job, cluster, each, values};
+use super::support::{Job, assert_error, cluster, each, pairs, values};
 use crate::net::{Net, Place};
 
 /// The entries that a node has, each as `attempt cause reason`.
@@ -88,4 +88,20 @@ fn a_dead_letter_inherits_the_history_and_a_redrive_clears_it() {
     net.run(Millis(1000));
     let job = net.only_job("q");
     assert_eq!(history(&mut net, job.place, &job.id), [""; 0]);
+}
+
+#[test]
+fn a_renewal_after_a_nack_does_not_lease_the_job_again() {
+    each(
+        pairs(&["RETRY 60", "RETRY 60 GROUP g"], &["DELAY 0", "DELAY 1", "DELAY 1 NOCOUNT"]),
+        |(job, nack)| {
+            let mut net = cluster(3);
+            net.add_job(0, &format!("ADDJOB q b 0 {job}"));
+            let Job { id, token, .. } = net.fetch(0, "FROM q");
+            net.must(0, &format!("NACK {id} TOKEN {token} {nack}"));
+            assert_error(&net.say(0, &format!("WORKING {id} TOKEN {token}")), "STALE");
+            net.run(Millis(1500));
+            assert_eq!(net.fetch(0, "FROM q").id, id);
+        },
+    );
 }

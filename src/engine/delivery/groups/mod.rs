@@ -24,6 +24,8 @@ use crate::engine::replication::{Replicator, quorum};
 use crate::engine::runtime::JobIndex;
 use crate::engine::store::Store;
 use crate::engine::store::sequence::group_record_id;
+use crate::types::attempts::{self, FailureCause};
+use crate::types::extras::HISTORY;
 use crate::types::extras::{GROUP, PLACE, TOKEN};
 use crate::types::ownership::Stage;
 use crate::types::{NodeIndex, NodeSet, UnixMillis};
@@ -110,6 +112,17 @@ fn last_token_of(store: &Store, index: JobIndex) -> u64 {
     if extras.number(PLACE) == Some(last.place) { known.max(last.token) } else { known }
 }
 
+/// Whether a job waits because its last worker has sent NACK. A renewal that was sent just before must not lease the job again.
+fn was_given_back(store: &Store, index: JobIndex) -> bool {
+    let history = store.jobs.extras_at(index).get(HISTORY).unwrap_or_default();
+    match (attempts::entries(history).last().map(|failure| failure.cause), store.jobs[index].stage()) {
+        (Some(FailureCause::Nack), Stage::Waiting | Stage::BackingOff) => true,
+        // NOCOUNT leaves no entry.
+        (None, Stage::BackingOff) => true,
+        _ => false,
+    }
+}
+
 /// Whether a worker with this token may still act on a job that is not over: no other worker can have got the job since.
 ///
 /// Outside groups the token is the number of the attempt, which every holder knows from the job's counters. Versions before
@@ -117,7 +130,8 @@ fn last_token_of(store: &Store, index: JobIndex) -> u64 {
 pub(crate) fn is_token_current(store: &Store, index: JobIndex, token: u64, renews: bool) -> bool {
     let job = &store.jobs[index];
     if store.jobs.member(index).is_some() {
-        return last_token_of(store, index) <= token;
+        let last = last_token_of(store, index);
+        return last < token || last == token && !(renews && was_given_back(store, index));
     }
     // While the job waits here, the worker of the attempt before is still the last one. But it has no lease to renew.
     let is_unclaimed =
