@@ -396,7 +396,9 @@ fn policy_value(field: PolicyField, value: &[u8]) -> Result<Box<[u8]>, CommandEr
 }
 
 static ADDJOB_DOCS: [ArgDoc; OPTIONS] = options::first_docs(&ADDJOB_OPTIONS);
-static ADDJOBS_DOCS: [ArgDoc; OPTIONS + 1] = options::docs(&ADDJOB_OPTIONS);
+/// The options of ADDJOBS. It refuses those about a key.
+static ADDJOBS_DOCS: [ArgDoc; OPTIONS - 3] =
+    options::docs_without(&ADDJOB_OPTIONS, &["DEDUP", "WINDOW", "REPLACE", "WITHSTATE"]);
 
 pub(super) fn parse_addjob(args: Args<'_>) -> Result<Request<'_>, CommandError> {
     if args.len() == 4 {

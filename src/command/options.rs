@@ -118,6 +118,23 @@ pub(super) const fn first_docs<T, const N: usize>(rows: &[OptionRow<T>]) -> [Arg
     docs
 }
 
+/// The documentation of the rows, except for those with these tokens.
+pub(super) const fn docs_without<T, const N: usize>(
+    mut rows: &[OptionRow<T>],
+    mut tokens: &[&str],
+) -> [ArgDoc; N] {
+    let (mut docs, mut count) = ([ArgDoc::required("", ArgType::Text, ""); N], 0);
+    while let [row, later_rows @ ..] = rows {
+        match tokens {
+            [token, later @ ..] if token.eq_ignore_ascii_case(row.token) => tokens = later,
+            _ => (docs[count], count) = (row.doc, count + 1),
+        }
+        rows = later_rows;
+    }
+    assert!(count == N, "the tokens are in the order of their rows");
+    docs
+}
+
 /// Reads the arguments from `first` on into `into`, left to right, so that the first bad one determines the
 /// error. What is no option goes to `other`; so does an option that lacks its value.
 pub(super) fn parse<T>(
