@@ -1,8 +1,9 @@
-//! The arguments of one request, still where they were read.
+//! Zero-copy views of the arguments of one request. The RESP parser produces them, and the command parsers
+//! read them.
 
 use super::BodyArg;
 
-/// Where one argument lies: in the request's buffer, or in a block of its own because it is large.
+/// The location of one argument: in the request's buffer, or in its own allocation if it is large.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Span {
     /// `len` bytes of the request's buffer from `start` on.
@@ -12,13 +13,14 @@ pub enum Span {
         /// Number of bytes.
         len: u32,
     },
-    /// The large argument with this number.
+    /// The index of an argument in the list of large arguments.
     Large(u32),
 }
 
 /// The arguments of one request, command name first.
 ///
-/// Cheap to pass around; the bytes stay in the connection's buffer until a job is made of them.
+/// The bytes stay in the connection's buffer until they are copied into a job, so this is cheap to pass
+/// around.
 #[derive(Debug)]
 pub struct Args<'a> {
     spans: &'a [Span],
@@ -27,7 +29,7 @@ pub struct Args<'a> {
 }
 
 impl<'a> Args<'a> {
-    /// Arguments at `spans`, over a buffer and the large arguments that were read into own blocks.
+    /// Creates a view of the arguments that `spans` locates in `buffer` and `large`.
     ///
     /// The spans must lie inside the buffer and the list of large arguments.
     pub fn new(spans: &'a [Span], buffer: &'a [u8], large: &'a mut [Vec<u8>]) -> Args<'a> {
@@ -39,7 +41,7 @@ impl<'a> Args<'a> {
         self.spans.len()
     }
 
-    /// Whether there is not even a command name.
+    /// Whether there are no arguments, not even a command name.
     pub fn is_empty(&self) -> bool {
         self.spans.is_empty()
     }
@@ -59,17 +61,17 @@ impl<'a> Args<'a> {
         self.spans.iter().map(|span| bytes_at(*span, self.buffer, self.large))
     }
 
-    /// The arguments from `first` on, which are a command of their own.
+    /// Drops the arguments before `first`, so that the rest can be parsed as a nested command.
     pub fn from(self, first: usize) -> Args<'a> {
         Args { spans: self.spans.get(first..).unwrap_or_default(), ..self }
     }
 
-    /// The first `len` arguments only.
+    /// Keeps only the first `len` arguments.
     pub fn truncated(self, len: usize) -> Args<'a> {
         Args { spans: &self.spans[..len.min(self.spans.len())], ..self }
     }
 
-    /// The arguments from `first` on as a list that a request can keep.
+    /// Converts the arguments from `first` on into a list that a request can hold.
     pub fn list_from(self, first: usize) -> ArgList<'a> {
         ArgList { spans: self.spans.get(first..).unwrap_or_default(), buffer: self.buffer, large: self.large }
     }
@@ -84,7 +86,8 @@ impl<'a> Args<'a> {
         (bytes_at(self.spans[name], self.buffer, self.large), body)
     }
 
-    /// Splits into the queue name at `name` and the bodies from `first` on, which must be behind it.
+    /// Splits into the queue name at `name` and the bodies from `first` on, which must be greater than
+    /// `name`.
     pub fn into_name_and_bodies(self, name: usize, first: usize) -> (&'a [u8], Vec<BodyArg<'a>>) {
         let bodies = self.spans[first..].iter().map(|span| match *span {
             Span::Buffer { start, len } => BodyArg::Borrowed(slice(self.buffer, start, len)),
@@ -94,12 +97,12 @@ impl<'a> Args<'a> {
         (bytes_at(self.spans[name], self.buffer, self.large), bodies)
     }
 
-    /// The single argument at `index` for as long as the request lives.
+    /// Returns the argument at `index`, with the lifetime of the request.
     pub fn into_arg(self, index: usize) -> &'a [u8] {
         bytes_at(self.spans[index], self.buffer, self.large)
     }
 
-    /// A copy of all arguments, for requests that are run later (MULTI) or shown later (SLOWLOG).
+    /// Copies all arguments, for requests that are run later (MULTI) or shown later (SLOWLOG).
     pub fn to_vecs(&self) -> Vec<Vec<u8>> {
         self.iter().map(<[u8]>::to_vec).collect()
     }
@@ -114,14 +117,14 @@ pub struct ArgList<'a> {
 }
 
 impl<'a> ArgList<'a> {
-    /// The entries that `keeps` wants. The new list lies in `room`.
-    pub fn filtered(self, room: &'a mut Vec<Span>, keeps: impl Fn(&[u8]) -> bool) -> ArgList<'a> {
-        room.clear();
-        room.extend(self.spans.iter().filter(|span| keeps(bytes_at(**span, self.buffer, self.large))));
-        ArgList { spans: room, ..self }
+    /// Returns the entries that `keep` accepts. `storage` is overwritten with the spans of the new list.
+    pub fn filtered(self, storage: &'a mut Vec<Span>, keep: impl Fn(&[u8]) -> bool) -> ArgList<'a> {
+        storage.clear();
+        storage.extend(self.spans.iter().filter(|span| keep(bytes_at(**span, self.buffer, self.large))));
+        ArgList { spans: storage, ..self }
     }
 
-    /// The first `len` entries only.
+    /// Keeps only the first `len` entries.
     pub fn truncated(self, len: usize) -> ArgList<'a> {
         ArgList { spans: &self.spans[..len.min(self.spans.len())], ..self }
     }
@@ -159,7 +162,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn arguments_are_found_in_the_buffer_and_beside_it() {
+    fn small_and_large_arguments_are_found() {
         let spans = [Span::Buffer { start: 0, len: 3 }, Span::Large(0), Span::Buffer { start: 3, len: 0 }];
         let mut large = [b"large".to_vec()];
         let args = Args::new(&spans, b"abc", &mut large);

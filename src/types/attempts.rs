@@ -14,16 +14,16 @@
 use super::extras::{DELIVERIES, TIMEOUTS};
 use super::{Extras, UnixMillis, error_text};
 
-/// How many failures are kept beside the first.
+/// How many recent failures are kept in addition to the first one.
 const LATEST: usize = 4;
-/// Most bytes of an entry's reason.
+/// The maximum length of an entry's reason, in bytes.
 const MAX_REASON: usize = 256;
 
 /// How an attempt failed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum FailureCause {
     Nack = 0,
-    /// The lease ran out.
+    /// The lease expired.
     Timeout = 1,
 }
 
@@ -46,7 +46,8 @@ pub(crate) struct FailedAttempt<'a> {
     pub(crate) reason: &'a [u8],
 }
 
-/// How many deliveries of a job have failed: its NACKs and expired leases, but no more than its deliveries if those are counted.
+/// Counts the failed deliveries of a job: its NACKs and expired leases, capped at its number of deliveries if
+/// that is recorded.
 ///
 /// A takeover or a restart queues a job again without a delivery, so it does not count.
 pub(crate) fn failed_deliveries(nacks: u64, extras: &Extras<'_>) -> u32 {
@@ -54,7 +55,7 @@ pub(crate) fn failed_deliveries(nacks: u64, extras: &Extras<'_>) -> u32 {
     u32::try_from(reports.min(extras.number(DELIVERIES).unwrap_or(u64::MAX))).unwrap_or(u32::MAX)
 }
 
-/// The entries of a history, up to the first malformed one.
+/// Iterates over the entries of a history, and stops at the first malformed one.
 pub(crate) fn entries(mut history: &[u8]) -> impl Iterator<Item = FailedAttempt<'_>> {
     std::iter::from_fn(move || {
         let (attempt, rest) = history.split_first_chunk()?;
@@ -69,9 +70,10 @@ pub(crate) fn entries(mut history: &[u8]) -> impl Iterator<Item = FailedAttempt<
     })
 }
 
-/// A history with one more failure, of whose reason it keeps the line that says what went wrong.
+/// Returns the history with one more failure. Only the summary line of the failure's reason is stored.
 ///
-/// A dead letter or a moved job inherits the history but not the counters, so its attempts are numbered on from the last entry.
+/// A dead letter or a moved job inherits the history but not the counters, so its attempts continue the
+/// numbering of the last entry.
 pub(crate) fn appended(history: &[u8], failure: FailedAttempt<'_>) -> Vec<u8> {
     let next = entries(history).last().map_or(1, |last| last.attempt.saturating_add(1));
     let reason = error_text::start_of(error_text::summary(failure.reason), MAX_REASON);
@@ -79,19 +81,19 @@ pub(crate) fn appended(history: &[u8], failure: FailedAttempt<'_>) -> Vec<u8> {
     encode(entries(history).chain([failure]).collect())
 }
 
-/// A history with only its first and its last failure.
+/// Returns a history with only the first and the last failure.
 pub(crate) fn abridged(history: &[u8]) -> Vec<u8> {
     encode(entries(history).take(1).chain(entries(history).last()).collect())
 }
 
-/// What two holders know together. The order of merges does not matter, nor does a repetition.
+/// Merges the histories of two replicas. The merge is commutative, associative and idempotent.
 pub(crate) fn merged(one: &[u8], other: &[u8]) -> Vec<u8> {
     encode(entries(one).chain(entries(other)).collect())
 }
 
 fn encode(mut failures: Vec<FailedAttempt<'_>>) -> Vec<u8> {
     failures.sort_unstable();
-    // Both sides of a partition may have made the same attempt. The earlier failure stays.
+    // Both sides of a network partition may have made the same attempt. Keep the earlier failure.
     failures.dedup_by_key(|failure| failure.attempt);
     if failures.len() > 1 + LATEST {
         failures.drain(1..failures.len() - LATEST);

@@ -14,13 +14,13 @@ impl ExpBackoff {
         ExpBackoff { first, cap }
     }
 
-    /// The delay after `attempt` earlier ones.
+    /// Returns the delay after `attempt` earlier attempts.
     pub(crate) fn delay(self, attempt: impl Into<u32>) -> Millis {
         let factor = 1_u64.checked_shl(attempt.into()).unwrap_or(u64::MAX);
         Millis(self.first.0.saturating_mul(factor)).min(self.cap)
     }
 
-    /// The same, plus up to a quarter of it, so that nodes which failed together do not retry together.
+    /// Returns the delay plus up to 25% of jitter, so that nodes which failed together do not retry together.
     pub(crate) fn jittered(self, attempt: impl Into<u32>, random: u64) -> Millis {
         let Millis(delay) = self.delay(attempt);
         Millis(delay + random % (delay / 4).max(1))

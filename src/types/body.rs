@@ -1,25 +1,24 @@
-//! Job bodies: bytes that the server never looks into.
+//! Job bodies, as the job table stores them ([`Body`]) and as requests and messages carry them ([`BodyArg`]).
 
 use std::sync::Arc;
 
-/// A job's body, 16 bytes beside its heap block.
+/// A job's body: a 16-byte handle to a heap allocation.
 ///
-/// Small bodies have a block of their own of exactly their length. From [`Body::SHARED_FROM`] bytes on
-/// the block is shared, so that a body that came in as one piece is handed to a consumer, and later to a
-/// peer or a file, without being copied again.
+/// A small body has an allocation of exactly its length. From [`Body::SHARED_FROM`] bytes on, the allocation
+/// is reference-counted, so that the body can be sent to a worker, a peer or a file without being copied.
 #[derive(Clone, Debug)]
 pub enum Body {
     /// A body shorter than [`Body::SHARED_FROM`].
     Small(Box<[u8]>),
-    /// Any other.
+    /// A body of at least [`Body::SHARED_FROM`] bytes.
     Shared(Arc<Vec<u8>>),
 }
 
 const _: () = assert!(size_of::<Body>() == 16);
 
 impl Body {
-    /// Length from which bodies are shared instead of copied, in bytes. Sharing costs a block more and
-    /// counting references, copying costs the bytes; where the balance lies exactly has not been measured.
+    /// The length in bytes from which bodies are shared instead of copied. Sharing costs a second allocation
+    /// and reference counting. The exact break-even point has not been measured.
     pub const SHARED_FROM: usize = 2048;
 
     /// Copies the bytes.
@@ -31,7 +30,7 @@ impl Body {
         }
     }
 
-    /// Takes the bytes over, giving back spare capacity.
+    /// Takes ownership of the bytes and releases their spare capacity.
     pub fn owned(mut bytes: Vec<u8>) -> Body {
         if bytes.len() < Body::SHARED_FROM {
             return Body::Small(bytes.into_boxed_slice());
@@ -48,7 +47,7 @@ impl Body {
         }
     }
 
-    /// How many bytes there are.
+    /// The length in bytes.
     pub fn len(&self) -> usize {
         self.bytes().len()
     }
@@ -59,15 +58,14 @@ impl Body {
     }
 }
 
-/// A body on its way, in a request or in a [`JobImage`](super::JobImage): still in the read buffer, already a
-/// block of its own, or kept by a job. Equal if the bytes are.
+/// A body in a request or in a [`JobImage`](super::JobImage). Two values are equal if their bytes are.
 #[derive(Clone, Debug)]
 pub enum BodyArg<'a> {
-    /// In the read buffer; to be copied.
+    /// Borrowed from the read buffer. Storing it copies the bytes.
     Borrowed(&'a [u8]),
-    /// Read from the socket into its own block; to be taken over.
+    /// Read from the socket into its own allocation. Storing it moves the bytes.
     Owned(Vec<u8>),
-    /// A job's own body, shared with it if it is long. Requests never bring one.
+    /// The body of a stored job, shared with that job if it is long. Requests never contain this variant.
     Kept(Body),
 }
 
@@ -81,17 +79,17 @@ impl BodyArg<'_> {
         }
     }
 
-    /// How many bytes there are.
+    /// The length in bytes.
     pub fn len(&self) -> usize {
         self.bytes().len()
     }
 
-    /// Whether there are none.
+    /// Whether the body is empty.
     pub fn is_empty(&self) -> bool {
         self.len() == 0
     }
 
-    /// The body for the job table.
+    /// Converts the body into the form that the job table stores.
     pub fn into_body(self) -> Body {
         match self {
             BodyArg::Borrowed(bytes) => Body::copied(bytes),

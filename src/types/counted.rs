@@ -1,18 +1,18 @@
-//! Numbers with their units, for people.
+//! Formats counts and sizes for messages that people read.
 
 use std::fmt::Display;
 
-/// `1 node`, `3 nodes`: a count and its noun, of which `one` is the singular and `many` the plural.
+/// Formats a count with the singular (`one`) or plural (`many`) of its noun: `1 node`, `3 nodes`.
 pub fn counted<N: Display + PartialEq + From<u8>>(count: N, one: &str, many: &str) -> String {
     let noun = if count == N::from(1) { one } else { many };
     format!("{count} {noun}")
 }
 
-/// `512 bytes`, `1.4 kB`, `67 MB`: a size with at most three digits, in steps of a thousand.
+/// Formats a size with at most three digits and a decimal unit: `512 bytes`, `1.4 kB`, `67 MB`.
 pub fn size_text(bytes: u64) -> String {
     let mut size = bytes as f64;
     for unit in ["bytes", "kB", "MB", "GB"] {
-        // What would be rounded to a thousand belongs to the next unit.
+        // A size that would round to 1000 uses the next unit.
         if size < 999.5 {
             let digits = usize::from(size < 9.95 && unit != "bytes");
             return format!("{size:.digits$} {unit}");
@@ -27,7 +27,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_one_is_one() {
+    fn only_a_count_of_one_is_singular() {
         let nodes = [0, 1, 2].map(|count: usize| counted(count, "node", "nodes"));
         assert_eq!(nodes, ["0 nodes", "1 node", "2 nodes"]);
         assert_eq!(counted(1_u64, "reply", "replies"), "1 reply");

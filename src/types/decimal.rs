@@ -1,4 +1,4 @@
-//! Exact comparison of decimal numbers of any length.
+//! Exact comparison of decimal numbers of any length, for the conditions of filters.
 
 use std::cmp::Ordering;
 
@@ -11,7 +11,8 @@ pub(super) struct Decimal<'a> {
 }
 
 impl<'a> Decimal<'a> {
-    /// Digits with an optional sign and point. Words such as `inf` and `1e5` are no numbers, since they may be names.
+    /// Parses digits with an optional sign and decimal point. Rejects words such as `inf` and `1e5`, which
+    /// may be names.
     pub(super) fn parse(text: &'a [u8]) -> Option<Decimal<'a>> {
         let unsigned = text.strip_prefix(b"-").or_else(|| text.strip_prefix(b"+")).unwrap_or(text);
         let mut parts = unsigned.splitn(2, |byte| *byte == b'.');
@@ -42,7 +43,7 @@ impl<'a> Decimal<'a> {
 /// Numbers with a larger exponent are compared as text. It covers all 64-bit floats.
 const MAX_EXPONENT: u16 = 400;
 
-/// Writes `1.5e3` as `1500`. `None` for anything but a number with an exponent.
+/// Expands an exponent: `1.5e3` becomes `1500`. Returns `None` for anything but a number with an exponent.
 pub(super) fn without_exponent(number: &[u8]) -> Option<String> {
     let (mantissa, exponent) = str::from_utf8(number).ok()?.split_once(['e', 'E'])?;
     Decimal::parse(mantissa.as_bytes())?;

@@ -1,22 +1,23 @@
-//! The identity of a job that is made because of another one, as a dead letter is, or that has a key of its own.
+//! Deterministic job IDs, for jobs that derive from another job (such as dead letters) and jobs with a
+//! deduplication key.
 //!
-//! It is computed from its cause. Two nodes that cannot talk to each other and both act on the same cause therefore make the
-//! same job, and when they meet again there is one job with several holders, as if it had been copied.
+//! The ID is a hash of the job's cause. Two nodes that act on the same cause on different sides of a network
+//! partition therefore create the same job. When the partition heals, their jobs are replicas of each other.
 
 use sha2::{Digest as _, Sha256};
 
 use super::{JobId, Millis};
 
-/// Why a job is made because of another one. The name enters the hash and must never change.
+/// Why a job is derived from a parent job. The variant's name is part of the hash and must never change.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Derivation {
-    /// Nobody could do the other job, which goes to the queue of its dead letters.
+    /// The parent was dead-lettered.
     DeadLetter,
-    /// The other job was moved to another queue.
+    /// The parent was moved to another queue.
     Move,
-    /// The other job was added to a topic, to which the queue is bound.
+    /// The parent was added to a topic to which the queue is bound.
     Topic,
-    /// Somebody is asked whether the other job, which is prepared, is to be done.
+    /// The parent is a prepared job, and the derived job is its transaction status check.
     Question,
 }
 
@@ -32,11 +33,11 @@ impl Derivation {
 }
 
 impl JobId {
-    /// The identity of the job that follows from this one in `queue`.
+    /// Computes the ID of the job that is derived from this one in `queue`.
     ///
-    /// It names the same node, since clients take that as a hint where the job is. Its time to live is the longest that an
-    /// ID can tell: how long an acknowledgement is remembered at nodes that do not know the job is read from the ID, and the
-    /// nodes that compute it may not agree on the real one.
+    /// The ID keeps the node prefix, which clients use as a hint of where the job is. It encodes the maximum
+    /// TTL, because the nodes that compute it may disagree on the real one, and nodes that do not know the
+    /// job read from the ID how long to remember an acknowledgement.
     #[must_use]
     pub fn derive(&self, why: Derivation, queue: &[u8]) -> JobId {
         let hash = Sha256::new()
@@ -47,40 +48,40 @@ impl JobId {
             .chain_update(queue)
             .finalize();
         let random = *hash.first_chunk().expect("SHA-256 has 32 bytes");
-        // A question is repeated until somebody answers, also if its job may be delivered only once.
+        // A status check is repeated until it is answered, even if the prepared job is at-most-once.
         let is_at_least_once = self.is_at_least_once() || matches!(why, Derivation::Question);
         JobId::new(self.node_prefix(), random, Millis(u64::MAX), is_at_least_once)
     }
 }
 
 impl JobId {
-    /// The same derived ID for a job that is delivered at most once.
+    /// Returns this derived ID with the at-least-once bit cleared.
     pub(crate) fn at_most_once(self) -> JobId {
         let mut bytes = *self.bytes();
         bytes[23] &= !1;
         JobId::from_bytes(bytes)
     }
 
-    /// False if the ID is random. Those that are computed tell the longest time to live.
+    /// Whether the ID encodes the maximum TTL, as all derived IDs do. If not, the ID is certainly random.
     pub(crate) fn may_be_derived(&self) -> bool {
         self.ttl_minutes() | 1 == u16::MAX
     }
 }
 
-/// Stands for a key of a queue wherever only equality counts: 16 bytes of a hash.
+/// A 16-byte hash of a queue name and a deduplication key, used where keys are only compared for equality.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct KeyMark(pub [u8; 16]);
 
 impl KeyMark {
-    /// The mark of a key of a queue.
+    /// Hashes a queue name and a key.
     #[must_use]
     pub fn new(queue: &[u8], key: &[u8]) -> KeyMark {
-        let hash = of_key(queue, key).finalize();
+        let hash = key_hasher(queue, key).finalize();
         KeyMark(*hash.first_chunk().expect("SHA-256 has 32 bytes"))
     }
 }
 
-fn of_key(queue: &[u8], key: &[u8]) -> Sha256 {
+fn key_hasher(queue: &[u8], key: &[u8]) -> Sha256 {
     Sha256::new()
         .chain_update(b"disque/key\0")
         .chain_update((queue.len() as u64).to_le_bytes())
@@ -89,12 +90,14 @@ fn of_key(queue: &[u8], key: &[u8]) -> Sha256 {
 }
 
 impl JobId {
-    /// The identity of a job with a key. `number` tells jobs apart that have the same key one after the other.
+    /// Computes the ID of a job with a deduplication key. `number` distinguishes successive jobs with the
+    /// same key.
     ///
-    /// No node is named in it: the one where the job is added first may be any.
+    /// The node prefix also comes from the hash, because any node may be the first to add the job.
     #[must_use]
     pub fn with_key(queue: &[u8], key: &[u8], number: u64, is_at_least_once: bool) -> JobId {
-        let hash = of_key(queue, key).chain_update(b"\0job").chain_update(number.to_le_bytes()).finalize();
+        let hash =
+            key_hasher(queue, key).chain_update(b"\0job").chain_update(number.to_le_bytes()).finalize();
         let (random, rest) = hash.split_first_chunk().expect("SHA-256 has 32 bytes");
         let node = *rest.first_chunk().expect("14 bytes are left");
         JobId::new(node, *random, Millis(u64::MAX), is_at_least_once)

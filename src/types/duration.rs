@@ -1,4 +1,4 @@
-//! Durations as people write them: `90`, `250ms`, `1.5s`, `5min`, `1h30m`.
+//! Parses durations in commands and settings: `90`, `250ms`, `1.5s`, `5min`, `1h30m`.
 
 use super::{DurationError, Millis};
 
@@ -39,13 +39,13 @@ pub(crate) fn parse_duration_with_unit(text: &[u8]) -> Result<Millis, DurationEr
     }
 }
 
-/// The length of a unit, in any spelling and case.
+/// Returns the length of the unit called `name`, in any spelling and case.
 pub(crate) fn duration_unit(name: &[u8]) -> Option<Millis> {
     let is_named = |names: &[&str]| names.iter().any(|known| known.as_bytes().eq_ignore_ascii_case(name));
     UNITS.iter().find(|(names, _)| is_named(names)).map(|(_, length)| Millis(*length))
 }
 
-/// Saturates at `u64::MAX`.
+/// Adds up the parts of a duration such as `1h30m`, in milliseconds. Saturates at `u64::MAX`.
 fn sum_of_parts(mut rest: &[u8]) -> Result<u64, DurationError> {
     let (mut sum, mut last_unit) = (0u64, u64::MAX);
     loop {
@@ -76,7 +76,7 @@ fn take_while<'a>(rest: &mut &'a [u8], belongs: fn(&u8) -> bool) -> &'a [u8] {
     taken
 }
 
-/// The value of decimal digits times `factor`; saturates.
+/// Parses decimal digits and multiplies them by `factor`. Saturates at `u64::MAX`.
 fn scaled(digits: &[u8], factor: u64) -> u64 {
     let append = |value: u64, digit: &u8| value.saturating_mul(10).saturating_add(u64::from(digit - b'0'));
     digits.iter().fold(0, append).saturating_mul(factor)

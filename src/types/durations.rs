@@ -5,7 +5,7 @@ use super::Millis;
 /// A histogram with few buckets, since each is a time series per queue.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Durations {
-    /// The last one counts what exceeds all bounds.
+    /// The count of each bucket. The last bucket holds the durations that exceed all bounds.
     counts: [u64; Durations::BOUNDS.len() + 1],
     sum_ms: u64,
 }
@@ -14,13 +14,14 @@ impl Durations {
     /// The inclusive upper bounds of the buckets, in milliseconds.
     const BOUNDS: [u64; 10] = [10, 50, 250, 1000, 5000, 15_000, 60_000, 300_000, 1_800_000, 7_200_000];
 
-    /// Counts a duration that stands for `weight` deliveries.
+    /// Records a sampled duration that represents `weight` deliveries.
     pub(crate) fn record(&mut self, duration: Millis, weight: u32) {
         self.counts[Durations::BOUNDS.partition_point(|bound| *bound < duration.0)] += u64::from(weight);
         self.sum_ms = self.sum_ms.saturating_add(duration.0.saturating_mul(weight.into()));
     }
 
-    /// Each bound with the number of durations up to it. The last bound is `None`, and has all.
+    /// Returns each upper bound with the number of durations up to it. The last bound is `None`, for
+    /// infinity.
     pub(crate) fn cumulative(&self) -> impl Iterator<Item = (Option<Millis>, u64)> {
         let bounds = Durations::BOUNDS.into_iter().map(|bound| Some(Millis(bound))).chain([None]);
         bounds.zip(self.counts.into_iter().scan(0, |total, count| {
@@ -53,7 +54,7 @@ pub(crate) struct JobDurations {
 }
 
 impl JobDurations {
-    /// Adds those of another queue.
+    /// Adds the histograms of another queue to these.
     pub(crate) fn add(&mut self, other: &JobDurations) {
         self.waiting.add(&other.waiting);
         self.running.add(&other.running);

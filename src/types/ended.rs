@@ -1,19 +1,19 @@
-//! Why jobs end, and how many have ended for each reason.
+//! The reasons for which jobs end, and the per-queue counters of ended, added and failed jobs.
 
-/// Makes of rows the enum, the list of all, and the words.
+/// Generates [`EndReason`], its list of variants and their names from one table.
 macro_rules! reasons {
     ($( $(#[doc = $doc:literal])+ $variant:ident = $word:literal, )+) => {
-        /// Why a job is over. A new row is counted and shown wherever the others are.
+        /// Why a job ended. A reason that is added to the table is counted and reported automatically.
         #[derive(Clone, Copy, Debug, PartialEq, Eq)]
         pub enum EndReason {
             $( $(#[doc = $doc])+ $variant, )+
         }
 
         impl EndReason {
-            /// All of them, in the order in which they are shown.
+            /// All reasons, in the order in which they are reported.
             pub const ALL: &[EndReason] = &[$( EndReason::$variant, )+];
 
-            /// The word for it: in QSTAT, in labels of metrics, and behind `jobs_ended_` in INFO.
+            /// The reason's name in QSTAT, in metric labels, and after `jobs_ended_` in INFO.
             pub const fn word(self) -> &'static str {
                 match self {
                     $( EndReason::$variant => $word, )+
@@ -24,32 +24,32 @@ macro_rules! reasons {
 }
 
 reasons! {
-    /// A worker has done it, or somebody said so: ACKJOB, FASTACK.
+    /// The job was acknowledged with ACKJOB or FASTACK.
     Acknowledged = "acknowledged",
-    /// Its time to live was over before anybody acknowledged it.
+    /// The job's TTL elapsed before it was acknowledged.
     Expired = "expired",
-    /// DELJOB.
+    /// The job was deleted with DELJOB.
     Deleted = "deleted",
-    /// CANCEL.
+    /// The job was cancelled with CANCEL.
     Cancelled = "cancelled",
-    /// QPURGE.
+    /// The job was removed by QPURGE.
     Purged = "purged",
-    /// MOVE: it goes on as another job in another queue.
+    /// MOVE replaced the job with a new job in another queue.
     Moved = "moved",
-    /// It had been delivered, could not be delivered again, and made room while memory was short.
+    /// The job was evicted under memory pressure. It had been delivered, and could not be delivered again.
     Evicted = "evicted",
-    /// It was given up, and goes on as a dead letter.
+    /// The job was replaced with a dead letter.
     Dead = "dead",
-    /// There was no room for it in its queue.
+    /// The job was dropped because its queue was full.
     Dropped = "dropped",
-    /// It was added to a topic, and goes on as one job in each queue that was bound to it.
+    /// The job was added to a topic, and was replaced with one job in each bound queue.
     Distributed = "distributed",
-    /// It was prepared, and nobody said whether it is to be done.
+    /// The job was prepared, and none of its status checks led to a commit or a cancellation.
     Unanswered = "unanswered",
 }
 
 impl EndReason {
-    /// The number of a reason on the bus and in files: its place in the list, counted from 1. An unknown one is 0.
+    /// Encodes a reason for the bus and for files as its position in the list, counted from 1. `None` is 0.
     #[inline]
     pub(crate) fn code(reason: Option<EndReason>) -> u8 {
         reason.map_or(0, |reason| reason as u8 + 1)
@@ -75,40 +75,40 @@ impl Ended {
         self.0[reason as usize]
     }
 
-    /// Says how many have ended for this reason.
+    /// Sets the count for this reason.
     pub fn set(&mut self, reason: EndReason, count: u64) {
         self.0[reason as usize] = count;
     }
 
-    /// Counts one more.
+    /// Increments the count for this reason.
     pub fn count(&mut self, reason: EndReason) {
         self.0[reason as usize] += 1;
     }
 
-    /// Each reason with its number.
+    /// Iterates over the reasons with their counts.
     pub fn iter(&self) -> impl Iterator<Item = (EndReason, u64)> {
         EndReason::ALL.iter().map(|reason| (*reason, self.by(*reason)))
     }
 
-    /// Counts those of another queue or node in.
+    /// Adds the counts of another queue or node to these.
     pub fn add(&mut self, other: &Ended) {
         self.0.iter_mut().zip(other.0).for_each(|(sum, count)| *sum += count);
     }
 }
 
-/// What else has happened to the jobs of a queue on one node.
+/// Counts how often jobs entered a queue on one node, by cause.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Comings {
     /// Jobs that were queued for the first time.
     pub added: u64,
-    /// How often a worker gave a job back.
+    /// How often a worker returned a job with NACK.
     pub nacked: u64,
-    /// How often the lease of a worker ran out.
+    /// How often a worker's lease expired.
     pub timed_out: u64,
 }
 
 impl Comings {
-    /// Counts those of another queue in.
+    /// Adds the counts of another queue to these.
     pub fn add(&mut self, other: &Comings) {
         self.added += other.added;
         self.nacked += other.nacked;

@@ -2,10 +2,10 @@
 
 use std::borrow::Cow;
 
-/// What stands for the frames that were left out of a long traceback.
+/// The text that replaces the omitted frames of a long traceback.
 const GAP: &[u8] = b"\n  ...\n";
 
-/// The line of a failure reason that says what went wrong.
+/// Returns the line of a failure reason that says what went wrong.
 ///
 /// That is the first one that is not blank, except in a Python traceback, which names the exception after its last frame.
 pub(crate) fn summary(error: &[u8]) -> &[u8] {
@@ -24,33 +24,35 @@ fn is_traceback_header(line: &[u8]) -> bool {
     line.trim_ascii().ends_with(b"Traceback (most recent call last):")
 }
 
-/// Returns at most the first `most` bytes of a text. UTF-8 is cut between characters.
-pub(crate) fn start_of(text: &[u8], most: usize) -> &[u8] {
-    let start = &text[..text.len().min(most)];
+/// Returns at most the first `max_len` bytes of a text. UTF-8 is cut between characters.
+pub(crate) fn start_of(text: &[u8], max_len: usize) -> &[u8] {
+    let start = &text[..text.len().min(max_len)];
     match str::from_utf8(start) {
         Err(cut) if cut.error_len().is_none() && start.len() < text.len() => &start[..cut.valid_up_to()],
         _ => start,
     }
 }
 
-/// Cuts a failure reason to `most` bytes. A Python traceback loses its middle, since its exception and innermost frames come last.
-pub(crate) fn bounded(error: &[u8], most: usize) -> Cow<'_, [u8]> {
-    if error.len() <= most {
+/// Cuts a failure reason to `max_len` bytes. A Python traceback loses its middle, since its exception and
+/// innermost frames come last.
+pub(crate) fn bounded(error: &[u8], max_len: usize) -> Cow<'_, [u8]> {
+    if error.len() <= max_len {
         return error.into();
     }
-    let (start, exception) = (start_of(error, most), summary(error));
+    let (start, exception) = (start_of(error, max_len), summary(error));
     let at = exception.as_ptr().addr().saturating_sub(error.as_ptr().addr());
-    if at + exception.len().min(most / 4) <= start.len() {
+    if at + exception.len().min(max_len / 4) <= start.len() {
         return start.into();
     }
     let is_line_end = |byte: &u8| *byte == b'\n';
-    let head = start_of(error, most / 4);
+    let head = start_of(error, max_len / 4);
     let head = &head[..head.iter().rposition(is_line_end).unwrap_or(head.len())];
-    let frames = &error[at.saturating_sub(most / 2).max(head.len())..at];
+    let frames = &error[at.saturating_sub(max_len / 2).max(head.len())..at];
     let frames = &frames[frames.iter().position(is_line_end).map_or(frames.len(), |end| end + 1)..];
-    let rest = start_of(&error[at..], most - head.len() - GAP.len() - frames.len());
+    let rest = start_of(&error[at..], max_len - head.len() - GAP.len() - frames.len());
     let text = [head, GAP, frames, rest].concat();
-    // A frame of thousands of bytes leaves no line by which the last traceback of a chain is recognized.
+    // If a frame has thousands of bytes, no frame line survives the cut, and `summary` would pick the wrong
+    // exception of a chain. Keep only the final exception then.
     if summary(&text) == summary(rest) { text } else { rest.to_vec() }.into()
 }
 

@@ -1,9 +1,10 @@
-//! What only some jobs have, beside what every job has: a short list of tags with their values.
+//! Extras: the optional fields of a job or of its outcome, encoded as a tag-length-value list.
 //!
-//! The bus, the append-only file and the engine carry the list as it is, tags included that this version does not know. So
-//! a job of a newer node keeps what it has when it passes through an older one. Only [`ROWS`] knows what a tag means.
+//! The bus, the AOF and the engine pass the list on unchanged, including tags that this version does not
+//! know, so a job from a newer node keeps its extras on an older one. [`ROWS`] describes the tags that SHOW
+//! reports.
 //!
-//! Each entry, all integers little-endian:
+//! The layout of an entry, with little-endian integers:
 //!
 //! | offset | size | field               |
 //! |--------|------|---------------------|
@@ -16,52 +17,52 @@ use std::ops::Range;
 
 use super::JobId;
 
-/// The number of a kind of extra. Numbers are never given to another kind.
+/// Identifies a kind of extra. A number is never reused for another kind.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Tag(pub u16);
 
-/// What this version knows about a tag.
+/// Describes how replies present one kind of extra.
 #[derive(Clone, Copy, Debug)]
 pub struct ExtraRow {
     /// The tag.
     pub tag: Tag,
-    /// What people call it: the field of SHOW.
+    /// The field name in the reply of SHOW.
     pub name: &'static str,
-    /// What the value is.
+    /// The type of the value.
     pub kind: ExtraKind,
-    /// Most bytes of a value.
+    /// The maximum length of the value, in bytes.
     pub max_len: usize,
-    /// Who sees it.
+    /// Which replies include the extra.
     pub audience: Audience,
 }
 
-/// What the bytes of a value mean.
+/// The type of an extra's value.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ExtraKind {
     /// Names and values, as [`Pairs`] reads them.
     Pairs,
     /// Any text, or bytes.
     Text,
-    /// Milliseconds, eight bytes; people are told seconds.
+    /// A duration in milliseconds, in eight bytes. Replies show it in seconds.
     Span,
     /// Milliseconds since 1970, eight bytes.
     Instant,
-    /// A mark of 16 bytes, and text. People are told the text.
+    /// A 16-byte hash followed by text. Replies show only the text.
     Marked,
-    /// A whole number with a sign, eight bytes.
+    /// A signed integer, in eight bytes.
     Integer,
 }
 
-/// Who sees an extra.
+/// Which replies include an extra.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Audience {
-    /// Workers that ask for it with the job, and whoever looks at the job.
+    /// Deliveries to workers that ask for it, and replies that inspect the job.
     Workers,
-    /// Whoever looks at the job.
+    /// Only replies that inspect the job, such as SHOW.
     Observers,
 }
 
-/// Everything that this version knows. A new row is all that bus, file, SHOW and GETJOB … WITHATTRS need.
+/// The extras that replies show. A new row needs no change to the bus, the AOF, SHOW or GETJOB … WITHATTRS.
 pub const ROWS: &[ExtraRow] = &[
     ExtraRow {
         tag: ATTRIBUTES,
@@ -179,122 +180,128 @@ pub const ROWS: &[ExtraRow] = &[
     },
 ];
 
-/// Which jobs go before it, and which behind: the higher the number, the earlier it is done.
+/// The job's priority. Jobs with higher numbers are delivered first.
 pub const PRIORITY: Tag = Tag(23);
-/// For how long the job's ID must be remembered after its end, since the THEN that added it may be repeated.
+/// How long the job's ID must be remembered after its end, since the THEN that added it may be repeated.
 pub(crate) const REPEATABLE: Tag = Tag(40);
-/// In a message only: what the sender of a replica knows of the job's owner.
+/// Only in messages: the sender's ownership record of a replica.
 pub(crate) const OWNERSHIP: Tag = Tag(41);
-/// In a message only, in place of the body: a [`BodyReference`].
+/// Only in messages: a [`BodyReference`] that replaces the body.
 pub(crate) const BODY_OF: Tag = Tag(45);
-/// In an owner's report only: a checksum of the queue's name, for a job whose ID does not determine its queue.
+/// Only in an owner's report: a checksum of the queue's name, for a job whose ID does not determine its
+/// queue.
 pub(crate) const QUEUE_SUM: Tag = Tag(44);
 /// The name of the job's group.
 pub const GROUP: Tag = Tag(24);
-/// Most bytes of that name.
+/// The maximum length of a group name, in bytes.
 pub const MAX_GROUP: usize = 1024;
 /// The job waits until all earlier jobs of its group have ended. The value is 1, in eight bytes.
 pub(crate) const BARRIER: Tag = Tag(57);
-/// The job's place in its group, eight bytes: workers get the job with the lowest place first. No field of SHOW.
+/// The job's sequence number in its group, in eight bytes. The lowest is delivered first. Not shown by SHOW.
 pub const PLACE: Tag = Tag(25);
-/// The number of the last delivery of a grouped job, eight bytes. No field of SHOW.
+/// The fencing token of a grouped job's last delivery, in eight bytes. Not shown by SHOW.
 pub const TOKEN: Tag = Tag(26);
-/// Names and values that the producer gave.
+/// The attributes that the producer set, as name-value pairs.
 pub const ATTRIBUTES: Tag = Tag(1);
-/// How long the trace of the job stays when it is over.
+/// How long the job's outcome is retained after the job has ended.
 pub const KEEP: Tag = Tag(4);
-/// Why the job is over. This and the next two are of the trace, which stays when the job has gone.
+/// In an outcome (the record that remains of an ended job): why the job ended.
 pub const ENDED: Tag = Tag(5);
-/// When it ended.
+/// In an outcome: when the job ended.
 pub const ENDED_AT: Tag = Tag(6);
-/// What the worker said came out.
+/// In an outcome: the result that the worker reported.
 pub const RESULT: Tag = Tag(7);
-/// The key that the job has for itself in its queue: its [`KeyMark`](super::KeyMark), and the key.
+/// The job's deduplication key: its [`KeyMark`](super::KeyMark), followed by the key itself.
 pub const KEY: Tag = Tag(8);
-/// For how long the key is taken, from the creation of the job; of a trace, from the end.
+/// How long the key stays reserved. In a job this counts from the creation, and in an outcome from the end.
 pub const WINDOW: Tag = Tag(9);
-/// Of a job that was added to a topic: the queues that get a job each, with its retry time.
+/// In a job that was added to a topic: the queues that each get a job, with their retry times.
 pub const TARGETS: Tag = Tag(20);
-/// Most bytes of that list.
+/// The maximum length of the value of [`TARGETS`], in bytes.
 pub const MAX_TARGETS: usize = 1024 * 1024;
-/// Of a job that its producer has not confirmed yet: after what time somebody is asked.
+/// In a prepared job that is not committed yet: the time until its transaction status check.
 pub const PREPARED: Tag = Tag(21);
-/// Of a trace: what is kept of the job whose body its queue keeps. It is read apart, and no field of SHOW.
+/// In an outcome: the retained job, if its queue retains bodies. Not shown by SHOW.
 pub const KEPT: Tag = Tag(22);
-/// In the trace of a job: its queue, which decides who may see the trace.
+/// In an outcome: the job's queue, which determines who may read the outcome.
 pub const ENDED_IN: Tag = Tag(60);
-/// In the outcome of a job: the limit because of which its result was not stored.
+/// In an outcome: the limit that prevented the result from being stored.
 pub(crate) const RESULT_DROPPED: Tag = Tag(61);
-/// How many leases of the job have run out, eight bytes. Like the tags up to `REPLACES`, it is no field of SHOW.
+/// How many leases of the job have expired, in eight bytes. SHOW omits this tag and those up to `REPLACES`.
 pub(crate) const TIMEOUTS: Tag = Tag(30);
-/// The attempts for which the job's two counters of 16 bits had no room.
+/// The attempts that overflowed the job's two 16-bit counters.
 pub(crate) const MORE_ATTEMPTS: Tag = Tag(46);
-/// The DELAY that the producer gave, in a prepared job and in a replica that was sent with less of it left.
+/// The producer's original DELAY, in a prepared job and in a replica that was sent with a shorter remaining
+/// delay.
 pub(crate) const FIRST_DELAY: Tag = Tag(31);
-/// Of a dead letter: the RETRY that its job had of its own, for its redrive.
+/// In a dead letter: the original job's own RETRY, which a redrive restores.
 pub(crate) const FIRST_RETRY: Tag = Tag(32);
-/// Of a dead letter: the TTL of its job, if that was longer than its queue's.
+/// In a dead letter: the original job's TTL, if that was longer than its queue's.
 pub(crate) const FIRST_TTL: Tag = Tag(42);
-/// Of a dead letter: its job had [`STAYS`].
+/// In a dead letter: the original job had [`STAYS`].
 pub(crate) const STAYED: Tag = Tag(43);
-/// Of a dead letter that was moved to another queue than its own, and is a live job there: the queue it died in.
+/// In a dead letter that was moved to a queue other than its original one, and is live there: the original
+/// queue.
 pub(crate) const DIED_IN: Tag = Tag(33);
-/// Of a job for a topic: the bound queues with a `ttl` of their own, and that time.
+/// In a job that was added to a topic: the bound queues that have their own `ttl`, with that TTL.
 pub(crate) const TARGET_TTLS: Tag = Tag(34);
 /// The job was put into a topic on purpose, and does not fan out.
 pub(crate) const STAYS: Tag = Tag(35);
-/// The value of [`STAYS`] in a dead letter that waits for room to fan out.
+/// The value of [`STAYS`] in a dead letter that waits for capacity to fan out.
 pub(crate) const FOR_NOW: &[u8] = b"for now";
-/// While the job of a batch is replicated alone: the ID of the first job, and the number of jobs in four bytes.
+/// In a job of a batch that is replicated separately: the first job's ID, and the number of jobs in four
+/// bytes.
 pub(crate) const PART_OF: Tag = Tag(50);
 /// The job was prepared, and is committed.
 pub(crate) const COMMITTED: Tag = Tag(36);
-/// Of a prepared job with REPLACE: the ID of the job that its commit cancels.
+/// In a prepared job with REPLACE: the ID of the job that its commit cancels.
 pub(crate) const REPLACES: Tag = Tag(37);
 /// The job's own `max-deliveries`, eight bytes.
 pub(crate) const MAX_DELIVERIES: Tag = Tag(38);
-/// The job's own `backoff`, as QCONF GET shows one.
+/// The job's own `backoff`, in the format of QCONF GET.
 pub(crate) const BACKOFF: Tag = Tag(39);
-/// What the worker last reported of the present attempt.
+/// The progress that the worker last reported for the current attempt.
 pub(crate) const PROGRESS: Tag = Tag(55);
-/// Most bytes of that.
+/// The maximum length of a progress report, in bytes.
 pub(crate) const MAX_PROGRESS: usize = 1024;
-/// How often a worker got the job: eight bytes. Counted from the first failure under a delivery limit.
+/// How often the job was delivered, in eight bytes. Recorded from the first failure under a delivery limit.
 pub(crate) const DELIVERIES: Tag = Tag(47);
 /// The job's first and latest failures, as `attempts.rs` encodes them. SHOW has them only on request.
 #[cfg(feature = "server")]
 pub(crate) const HISTORY: Tag = Tag(58);
-/// Of a job that waits for disk space to become a dead letter: why it does, in one byte.
+/// In a job that waits for disk space to be dead-lettered: the reason for dead-lettering it, in one byte.
 pub(crate) const DYING: Tag = Tag(59);
-/// The longest name of a queue that a trace notes.
+/// The maximum length of the queue name in an outcome, in bytes.
 pub const MAX_ENDED_IN: usize = 4096;
-/// In an outcome: the time of a purge that does not remove it, eight bytes. No field of SHOW.
+/// In an outcome: the time of a purge that does not remove it, in eight bytes. Not shown by SHOW.
 #[cfg(feature = "server")]
 pub(crate) const SURVIVES_PURGE: Tag = Tag(65);
-/// In a record or an outcome: segment, offset and length of its body, four bytes each, and the segment's key. It never leaves the node.
+/// In an AOF record or an outcome: the segment, offset and length of the spilled body, four bytes each, and
+/// the segment's key. Never sent to other nodes.
 pub(crate) const SPILLED: Tag = Tag(70);
-/// Most bytes of a key.
+/// The maximum length of a deduplication key, in bytes.
 pub const MAX_KEY: usize = 1024;
-/// Length of the mark before a key.
+/// The length of the hash that precedes the key in [`KEY`].
 pub const KEY_MARK_LEN: usize = 16;
-/// Most bytes of a result.
+/// The maximum length of a result, in bytes.
 pub const MAX_RESULT: usize = 64 * 1024;
-/// Most attributes of one job.
+/// The maximum number of attributes of one job.
 pub const MAX_ATTRIBUTES: usize = 16;
-/// Most bytes of their names and values together.
+/// The maximum total length of a job's attribute names and values, in bytes.
 pub const MAX_ATTRIBUTE_BYTES: usize = 4096;
 
-/// What a worker said when it gave the job back last.
+/// The reason that a worker gave in the last NACK.
 pub const LAST_ERROR: Tag = Tag(2);
-/// Most bytes of it. What is longer is cut.
+/// The maximum length of [`LAST_ERROR`], in bytes. Longer reasons are truncated.
 pub const MAX_ERROR_BYTES: usize = 4096;
 
-/// Where a dead letter comes from, and why: `from`, `reason`, `deliveries`, `added`.
+/// The dead-letter metadata, as the pairs `from`, `reason`, `deliveries` and `added`.
 pub const DEAD_LETTER: Tag = Tag(3);
-/// The longest name of a queue whose jobs can become dead letters.
+/// The maximum name length of a queue whose jobs can be dead-lettered, in bytes.
 pub const MAX_DEAD_FROM_BYTES: usize = 32 * 1024;
 
-/// Adds an attribute, in place of the one with its name. False, and nothing is done, if that makes too many or too long ones.
+/// Sets an attribute, replacing any of the same name. Returns false and changes nothing if the attributes
+/// would exceed [`MAX_ATTRIBUTES`] or [`MAX_ATTRIBUTE_BYTES`].
 pub fn set_attribute(extras: &mut Extras<'_>, name: &[u8], value: &[u8]) -> bool {
     let (mut count, mut bytes, mut at, mut replaced) = (1, name.len() + value.len(), 0, 0..0);
     for (known, old) in Pairs::new(extras.get(ATTRIBUTES).unwrap_or_default()) {
@@ -315,10 +322,10 @@ pub fn set_attribute(extras: &mut Extras<'_>, name: &[u8], value: &[u8]) -> bool
     true
 }
 
-/// Length of tag and length.
+/// The length of an entry's header: its tag and its length field.
 const HEAD_LEN: usize = 6;
 
-/// The extras of one job; most have none, and then this holds no memory.
+/// The extras of one job. Most jobs have none, and an empty list allocates nothing.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Extras<'a>(Cow<'a, [u8]>);
 
@@ -326,10 +333,11 @@ impl<'a> Extras<'a> {
     /// No extras.
     pub const NONE: Extras<'static> = Extras(Cow::Borrowed(&[]));
 
-    /// Most bytes of all extras of a job together: 4 MiB. Earlier releases read 256 KiB; only a topic's lists exceed that.
+    /// The maximum total length of a job's extras: 4 MiB. Earlier releases read at most 256 KiB, which only
+    /// the target lists of a topic exceed.
     pub const MAX_LEN: usize = 4 * 1024 * 1024;
 
-    /// Reads a list. `None` if the lengths do not add up, or it is longer than any can be.
+    /// Validates an encoded list. Returns `None` if the lengths do not add up or exceed [`Extras::MAX_LEN`].
     pub fn parse(bytes: &'a [u8]) -> Option<Extras<'a>> {
         let mut rest = bytes;
         while !rest.is_empty() {
@@ -338,7 +346,7 @@ impl<'a> Extras<'a> {
         (bytes.len() <= Extras::MAX_LEN).then_some(Extras(Cow::Borrowed(bytes)))
     }
 
-    /// The list as it travels.
+    /// The encoded list.
     pub fn bytes(&self) -> &[u8] {
         &self.0
     }
@@ -348,7 +356,7 @@ impl<'a> Extras<'a> {
         self.0.is_empty()
     }
 
-    /// The same list, borrowed.
+    /// Returns a view of the list that borrows its bytes.
     pub fn borrowed(&self) -> Extras<'_> {
         Extras(Cow::Borrowed(&self.0))
     }
@@ -369,12 +377,12 @@ impl<'a> Extras<'a> {
         std::iter::from_fn(move || split_entry(&mut rest))
     }
 
-    /// The value of a tag that has eight bytes.
+    /// Returns the value of a tag as an unsigned integer, if it has eight bytes.
     pub fn number(&self, tag: Tag) -> Option<u64> {
         self.get(tag)?.try_into().ok().map(u64::from_le_bytes)
     }
 
-    /// The same with a sign.
+    /// Returns the value of a tag as a signed integer, if it has eight bytes.
     pub fn integer(&self, tag: Tag) -> Option<i64> {
         self.number(tag).map(u64::cast_signed)
     }
@@ -384,14 +392,14 @@ impl<'a> Extras<'a> {
         self.iter().find(|(known, _)| *known == tag).map(|(_, value)| value)
     }
 
-    /// Takes a tag and its value out.
+    /// Removes a tag and its value.
     pub fn remove(&mut self, tag: Tag) {
         if self.get(tag).is_some() {
             *self = Extras::collect(self.entries().filter(|(known, _)| *known != tag));
         }
     }
 
-    /// The list without a tag; borrowed if it has none such.
+    /// Returns the list without `tag`. Copies the list only if it contains the tag.
     #[inline]
     pub(crate) fn without(&self, tag: Tag) -> Extras<'_> {
         let mut list = self.borrowed();
@@ -401,7 +409,8 @@ impl<'a> Extras<'a> {
         list
     }
 
-    /// A copy for a job that follows from this one, which keeps what is its alone: its key, and what holds it back.
+    /// Copies the extras for a job that is derived from this one. Omits those that apply only to the
+    /// original, such as its key, its counters and its fan-out or transaction state.
     pub fn for_another_job(&self) -> Extras<'static> {
         let mut list = self.to_static();
         for tag in [
@@ -430,7 +439,7 @@ impl<'a> Extras<'a> {
         list
     }
 
-    /// Gives a tag a value, instead of the one that it has.
+    /// Sets the value of a tag, replacing any previous value.
     pub fn set(&mut self, tag: Tag, value: &[u8]) {
         match self.get(tag) {
             Some(old) if matches!(self.0, Cow::Owned(_)) => self.edit(tag, 0..old.len(), &[value]),
@@ -456,7 +465,8 @@ impl<'a> Extras<'a> {
         list.shrink_to_fit();
     }
 
-    /// Adds a tag that is not in the list, with a value in several parts. Lists have no spare capacity, which nobody counts.
+    /// Appends a tag that is not in the list, with the concatenation of `parts` as its value. Allocates
+    /// exactly, because memory accounting ignores spare capacity.
     #[inline]
     pub(crate) fn append(&mut self, tag: Tag, parts: &[&[u8]]) {
         let len: usize = parts.iter().map(|part| part.len()).sum();
@@ -467,7 +477,7 @@ impl<'a> Extras<'a> {
         self.0 = Cow::Owned(list);
     }
 
-    /// A list of these entries, whose tags differ.
+    /// Builds a list from entries with distinct tags.
     #[cfg(feature = "server")]
     pub(crate) fn of(entries: &[(Tag, &[u8])]) -> Extras<'static> {
         Extras::collect(entries.iter().copied())
@@ -482,7 +492,7 @@ impl<'a> Extras<'a> {
         Extras(Cow::Owned(list))
     }
 
-    /// A copy in which a tag has this value.
+    /// Returns a copy in which `tag` has this value.
     #[must_use]
     pub fn with(&self, tag: Tag, value: &[u8]) -> Extras<'static> {
         if self.get(tag).is_some() {
@@ -493,7 +503,7 @@ impl<'a> Extras<'a> {
         Extras(Cow::Owned(list.0.into_owned()))
     }
 
-    /// Those that this version knows, with their rows, in the order of [`ROWS`].
+    /// Iterates over the extras that have a row in [`ROWS`], in the order of that table.
     pub fn known(&self) -> impl Iterator<Item = (&'static ExtraRow, &[u8])> {
         ROWS.iter().filter_map(|row| Some((row, self.get(row.tag)?)))
     }
@@ -506,19 +516,19 @@ fn push_head(list: &mut Vec<u8>, tag: Tag, len: usize) {
 }
 
 fn split_entry<'a>(rest: &mut &'a [u8]) -> Option<(Tag, &'a [u8])> {
-    let (tag, behind) = rest.split_first_chunk()?;
-    let (len, mut behind) = behind.split_first_chunk()?;
-    let value = behind.split_off(..u32::from_le_bytes(*len) as usize)?;
-    *rest = behind;
+    let (tag, tail) = rest.split_first_chunk()?;
+    let (len, mut tail) = tail.split_first_chunk()?;
+    let value = tail.split_off(..u32::from_le_bytes(*len) as usize)?;
+    *rest = tail;
     Some((Tag(u16::from_le_bytes(*tag)), value))
 }
 
-/// Names and values in one extra: for each, two bytes length and as many bytes.
+/// An iterator over the name-value pairs in one extra. Each name and each value has a two-byte length prefix.
 #[derive(Clone, Debug)]
 pub struct Pairs<'a>(&'a [u8]);
 
 impl<'a> Pairs<'a> {
-    /// The pairs of a value. What is cut off at its end is no pair.
+    /// Iterates over the pairs in `value`. A truncated last pair is ignored.
     pub fn new(value: &'a [u8]) -> Pairs<'a> {
         Pairs(value)
     }
@@ -547,7 +557,8 @@ impl<'a> Iterator for Pairs<'a> {
     }
 }
 
-/// The job whose body a replica has too. It travels as the job's ID and the body's length, in four bytes.
+/// Refers to another job that has the same body as a replica. Encoded as that job's ID and the body's length
+/// in four bytes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct BodyReference {
     pub(crate) job: JobId,

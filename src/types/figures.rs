@@ -1,22 +1,23 @@
-//! What nodes tell each other about their queues when somebody asks for the whole cluster.
+//! The queue statistics that nodes exchange to answer cluster-wide queries.
 
 use super::{EndReason, Ended, Millis};
 
-/// What keeps the waiting jobs of a queue from workers, beside a pause.
+/// Counts of the jobs that groups and limits keep from being delivered. Pauses are not included.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Holdups {
-    /// Groups with waiting jobs. A sum counts a group once for each node at which jobs of the group wait.
+    /// Groups with waiting jobs. A cluster-wide sum counts a group once for each node at which jobs of the
+    /// group wait.
     pub groups: u64,
-    /// Jobs that wait for their turn in their groups.
+    /// Jobs that wait for an earlier job of their group.
     pub behind_groups: u64,
     /// Jobs that `rate` or `in-flight` keeps from waiting workers.
     pub over_limits: u64,
 }
 
-/// A queue of one node, or of several together, in numbers.
+/// The statistics of one queue, on one node or summed over several.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct QueueFigures {
-    /// Its name.
+    /// The queue's name.
     pub name: Box<[u8]>,
     /// Jobs that wait.
     pub len: u64,
@@ -24,41 +25,41 @@ pub struct QueueFigures {
     pub blocked: u64,
     /// Jobs queued so far, for any reason.
     pub jobs_in: u64,
-    /// Jobs handed out so far.
+    /// Jobs delivered so far.
     pub jobs_out: u64,
-    /// Jobs that workers have.
+    /// Jobs that are leased to workers.
     pub in_flight: u64,
-    /// How long the first job that waits has existed.
+    /// The age of the first waiting job.
     pub oldest: Millis,
-    /// Nodes on which it takes no jobs.
+    /// The number of nodes on which the queue's input is paused.
     pub paused_in: u64,
-    /// Nodes on which it hands out none.
+    /// The number of nodes on which the queue's output is paused.
     pub paused_out: u64,
-    /// Jobs that wait for their time. Only those who look through all jobs know it.
+    /// Jobs whose delay has not elapsed. Only a scan of all jobs fills this in.
     pub delayed: u64,
-    /// Jobs that wait for their next try, after a worker could not do them. Known like those.
+    /// Jobs in backoff after a failed attempt. Only a scan of all jobs fills this in.
     pub retrying: u64,
-    /// Jobs of it that were given up, and wait as dead letters elsewhere. Known like those.
+    /// Dead letters that came from this queue and wait in another. Only a scan of all jobs fills this in.
     pub dead: u64,
-    /// Dead letters among the jobs that it has itself. Known like those.
+    /// Dead letters in this queue. Only a scan of all jobs fills this in.
     pub letters: u64,
-    /// What keeps its jobs from workers.
+    /// The jobs that groups and limits keep from being delivered.
     pub holdups: Holdups,
     /// Jobs that have ended so far.
     pub ended: Ended,
 }
 
-/// How many numbers there are beside those of jobs that have ended.
-const OTHERS: usize = 15;
+/// The number of values that precede the counts of ended jobs in the encoding.
+const FIXED_FIELDS: usize = 15;
 
 impl QueueFigures {
-    /// How many numbers travel.
-    pub const NUMBERS: usize = OTHERS + EndReason::ALL.len();
+    /// The number of values in the encoding.
+    pub const NUMBERS: usize = FIXED_FIELDS + EndReason::ALL.len();
 
-    /// The numbers in the order in which they travel. New ones come at the end.
+    /// Returns the values in the order in which they are sent. New values must be added at the end.
     pub fn numbers(&self) -> [u64; QueueFigures::NUMBERS] {
         let mut numbers = [0; QueueFigures::NUMBERS];
-        let others: [u64; OTHERS] = [
+        let fixed: [u64; FIXED_FIELDS] = [
             self.len,
             self.blocked,
             self.jobs_in,
@@ -75,12 +76,16 @@ impl QueueFigures {
             self.holdups.behind_groups,
             self.holdups.over_limits,
         ];
-        numbers[..OTHERS].copy_from_slice(&others);
-        numbers[OTHERS..].iter_mut().zip(self.ended.iter()).for_each(|(number, (_, count))| *number = count);
+        numbers[..FIXED_FIELDS].copy_from_slice(&fixed);
+        numbers[FIXED_FIELDS..]
+            .iter_mut()
+            .zip(self.ended.iter())
+            .for_each(|(number, (_, count))| *number = count);
         numbers
     }
 
-    /// A queue with these numbers. Those that an older node does not tell are 0.
+    /// Builds the statistics from the values of [`QueueFigures::numbers`]. Values that an older node omits
+    /// are 0.
     pub fn new(name: Box<[u8]>, numbers: [u64; QueueFigures::NUMBERS]) -> QueueFigures {
         let [len, blocked, jobs_in, jobs_out, in_flight, oldest, paused_in, paused_out, rest @ ..] = numbers;
         let [delayed, retrying, dead, letters, groups, behind_groups, over_limits, ended @ ..] = rest;
@@ -105,7 +110,7 @@ impl QueueFigures {
         figures
     }
 
-    /// Adds what is known elsewhere of the same queue.
+    /// Adds other statistics of the same queue. Counts are summed, and the greater age is kept.
     pub fn add(&mut self, other: &QueueFigures) {
         let mut sums = self.numbers();
         sums.iter_mut().zip(other.numbers()).for_each(|(sum, number)| *sum = sum.saturating_add(number));

@@ -1,5 +1,5 @@
-//! Filters over the attributes and JSON bodies of jobs: `region = eu AND total > 100`. The grammar is the same wherever jobs
-//! are chosen.
+//! Filters over the attributes and JSON bodies of jobs: `region = eu AND total > 100`. All commands that
+//! select jobs use this grammar:
 //!
 //! ```text
 //! filter    = all { OR all }
@@ -10,8 +10,9 @@
 //! operator  = "=" | "!=" | "<" | "<=" | ">" | ">="
 //! ```
 //!
-//! Names and values are words, or text in single or double quotes, in which a backslash takes the next character as it is.
-//! OR and BODY are keywords only where 0.4.0 accepted no word, so `state = OR` and `body.size > 1` keep their meaning.
+//! Names and values are words, or text in single or double quotes, in which a backslash escapes the next
+//! character. OR and BODY are keywords only where 0.4.0 accepted no word, so `state = OR` and `body.size > 1`
+//! keep their meaning.
 
 #[cfg(feature = "server")]
 mod json;
@@ -28,14 +29,15 @@ pub(crate) use json::JsonBody;
 #[cfg(feature = "server")]
 pub(crate) use keys::{BodyField, FilterKey};
 
-/// Most bytes of a filter.
+/// The maximum length of a filter, in bytes.
 const MAX_LEN: usize = 4096;
-/// Most levels of parentheses, and most keys of a path. The error texts repeat these numbers.
+/// The maximum nesting of parentheses, and the maximum number of keys in a path. The error texts repeat these
+/// numbers.
 const MAX_DEPTH: usize = 8;
-/// Most conditions on the body, whose values may be long.
+/// The maximum number of conditions on the body. They are limited because body values may be long.
 const MAX_BODY_CONDITIONS: usize = 16;
 
-/// A filter. A job without the attribute that a condition names does not pass it, except with `!=`.
+/// A parsed filter. A condition on an attribute that the job lacks is false, except with `!=`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Filter {
     text: Box<[u8]>,
@@ -61,7 +63,7 @@ enum Subject {
 /// Keys of objects and indexes of arrays, from the outside in.
 type Path = [Box<[u8]>];
 
-/// What a condition finds in a job.
+/// The result of looking up a condition's attribute or body field in a job.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[cfg_attr(not(feature = "server"), allow(dead_code, reason = "only the server reads bodies"))]
 enum Found<'a> {
@@ -69,13 +71,13 @@ enum Found<'a> {
     Text(&'a [u8]),
     /// An object or an array.
     Container,
-    /// The body is not at hand, so the condition may hold.
+    /// The body is not available, so the condition is assumed to hold.
     Unknown,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 enum Test {
-    Is(Comparison, Word),
+    Is(Comparison, Token),
     In(Box<[Box<[u8]>]>),
     Prefix(Box<[u8]>),
     Exists,
@@ -100,18 +102,18 @@ const COMPARISONS: [(&str, Comparison); 6] = [
     (">=", Comparison::AtLeast),
 ];
 
-/// Why a text is no filter.
+/// Why a filter could not be parsed.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum FilterError {
-    /// It is longer than 4096 bytes.
+    /// The text is longer than 4096 bytes.
     TooLong,
-    /// A quote has no end.
+    /// A quote is not closed.
     OpenQuote,
-    /// Something else should stand there.
+    /// The parser found an unexpected token.
     Expected {
-        /// What.
+        /// A description of what was expected.
         what: &'static str,
-        /// What stands there; empty at the end.
+        /// The token that was found, or empty at the end of the text.
         found: Vec<u8>,
     },
 }
@@ -133,27 +135,27 @@ impl fmt::Display for FilterError {
 
 impl std::error::Error for FilterError {}
 
-/// A piece of the text. What was quoted is no sign, no keyword and no number.
+/// A token of the filter text. A quoted token is never an operator, a keyword or a number.
 #[derive(Clone, Debug, PartialEq, Eq)]
-struct Word {
+struct Token {
     text: Vec<u8>,
     quoted: bool,
 }
 
-impl Word {
-    fn is(&self, sign: &str) -> bool {
-        !self.quoted && self.text.eq_ignore_ascii_case(sign.as_bytes())
+impl Token {
+    fn is(&self, symbol: &str) -> bool {
+        !self.quoted && self.text.eq_ignore_ascii_case(symbol.as_bytes())
     }
 }
 
 impl Filter {
-    /// Reads a filter.
+    /// Parses a filter.
     pub fn parse(text: &[u8]) -> Result<Filter, FilterError> {
         if text.len() > MAX_LEN {
             return Err(FilterError::TooLong);
         }
-        let words = split(text)?;
-        let mut parser = Parser { rest: &words, is_extended: false, body_conditions: 0 };
+        let tokens = tokenize(text)?;
+        let mut parser = Parser { rest: &tokens, is_extended: false, body_conditions: 0 };
         let root = parser.any(0)?;
         if !parser.rest.is_empty() {
             return expected(parser.rest, "AND or OR between two conditions");
@@ -167,18 +169,18 @@ impl Filter {
         })
     }
 
-    /// The text that it was read from.
+    /// The source text of the filter.
     pub fn text(&self) -> &[u8] {
         &self.text
     }
 
-    /// The filter as versions before 0.2.0 read it: a quoted number is still a number.
+    /// Applies the rule of versions before 0.2.0, in which a quoted number is still a number.
     pub(crate) fn with_numbers_unquoted(mut self) -> Filter {
         self.root.unquote_numbers();
         self
     }
 
-    /// Whether a job with these extras passes, if its body has no JSON fields.
+    /// Whether a job with these extras passes. The body is treated as having no JSON fields.
     pub fn admits(&self, extras: &Extras<'_>) -> bool {
         self.root.holds(extras.get(ATTRIBUTES).unwrap_or_default(), &|_| Found::Nothing)
     }
@@ -186,7 +188,7 @@ impl Filter {
 
 #[cfg(feature = "server")]
 impl Filter {
-    /// Whether nodes up to 0.4.0 cannot read it.
+    /// Whether the filter uses syntax that nodes up to 0.4.0 cannot parse.
     pub(crate) fn is_extended(&self) -> bool {
         self.is_extended
     }
@@ -204,16 +206,16 @@ impl Filter {
 impl Expression {
     /// Makes a condition. JSON numbers are compared without their exponents, so `BODY(n) = 1e3` also tests for `1000`.
     fn condition(subject: Subject, test: Test) -> Expression {
-        let (Subject::Body(_), Test::Is(comparison, word @ Word { quoted: false, .. })) = (&subject, &test)
+        let (Subject::Body(_), Test::Is(comparison, token @ Token { quoted: false, .. })) = (&subject, &test)
         else {
             return Expression::Condition(subject, test);
         };
-        let (join, number): (fn(_) -> _, _) = match (comparison, without_exponent(&word.text)) {
+        let (join, number): (fn(_) -> _, _) = match (comparison, without_exponent(&token.text)) {
             (Comparison::Equal, Some(number)) => (Expression::Any, number),
             (Comparison::Unequal, Some(number)) => (Expression::All, number),
             _ => return Expression::Condition(subject, test),
         };
-        let as_number = Test::Is(*comparison, Word { text: number.into(), quoted: false });
+        let as_number = Test::Is(*comparison, Token { text: number.into(), quoted: false });
         join(vec![Expression::Condition(subject.clone(), as_number), Expression::Condition(subject, test)])
     }
 
@@ -234,8 +236,8 @@ impl Expression {
             Expression::Any(parts) | Expression::All(parts) => {
                 parts.iter_mut().for_each(Self::unquote_numbers)
             }
-            Expression::Condition(_, Test::Is(_, word)) => {
-                word.quoted &= Decimal::parse(&word.text).is_none()
+            Expression::Condition(_, Test::Is(_, token)) => {
+                token.quoted &= Decimal::parse(&token.text).is_none()
             }
             Expression::Condition(..) => {}
         }
@@ -257,9 +259,10 @@ impl Test {
 }
 
 impl Comparison {
-    /// Numbers are compared as numbers, everything else byte by byte, which is right for dates that begin with the year.
-    fn holds(self, value: &[u8], other: &Word) -> bool {
-        // A word such as `1e5` may be a name or a hash, so it is a number only where an order is asked for.
+    /// Compares numbers numerically, and everything else byte by byte, which also orders dates that begin
+    /// with the year.
+    fn holds(self, value: &[u8], other: &Token) -> bool {
+        // A word such as `1e5` may be a name or a hash, so it is a number only for `<`, `<=`, `>` and `>=`.
         let is_ordering = !matches!(self, Comparison::Equal | Comparison::Unequal);
         let plain = [value, &other.text].map(|text| is_ordering.then(|| without_exponent(text)).flatten());
         let [number, other_number] = [(&plain[0], value), (&plain[1], &other.text)]
@@ -279,51 +282,53 @@ impl Comparison {
     }
 }
 
-fn split(text: &[u8]) -> Result<Vec<Word>, FilterError> {
-    let mut words = Vec::new();
+fn tokenize(text: &[u8]) -> Result<Vec<Token>, FilterError> {
+    let mut tokens = Vec::new();
     let mut rest = text;
-    while let Some((&first, behind)) = rest.split_first() {
+    while let Some((&first, tail)) = rest.split_first() {
         match first {
-            _ if first.is_ascii_whitespace() => rest = behind,
+            _ if first.is_ascii_whitespace() => rest = tail,
             b'"' | b'\'' => {
-                let (text, behind) = quoted(behind, first)?;
-                words.push(Word { text, quoted: true });
-                rest = behind;
+                let (text, tail) = quoted(tail, first)?;
+                tokens.push(Token { text, quoted: true });
+                rest = tail;
             }
             b'(' | b')' | b',' => {
-                words.push(Word { text: vec![first], quoted: false });
-                rest = behind;
+                tokens.push(Token { text: vec![first], quoted: false });
+                rest = tail;
             }
             _ => {
-                let is_sign = is_operator(first);
+                let starts_operator = is_operator(first);
                 let ends = |byte: &u8| {
-                    byte.is_ascii_whitespace() || b"(),\"'".contains(byte) || is_operator(*byte) != is_sign
+                    byte.is_ascii_whitespace()
+                        || b"(),\"'".contains(byte)
+                        || is_operator(*byte) != starts_operator
                 };
-                // The first byte always belongs to the word, so the loop advances.
-                let len = 1 + behind.iter().position(ends).unwrap_or(behind.len());
-                words.push(Word { text: rest[..len].to_vec(), quoted: false });
+                // The first byte always belongs to the token, so the loop advances.
+                let len = 1 + tail.iter().position(ends).unwrap_or(tail.len());
+                tokens.push(Token { text: rest[..len].to_vec(), quoted: false });
                 rest = &rest[len..];
             }
         }
     }
-    Ok(words)
+    Ok(tokens)
 }
 
 fn is_operator(byte: u8) -> bool {
     matches!(byte, b'=' | b'!' | b'<' | b'>')
 }
 
-/// The text up to the closing quote, and what follows it.
+/// Returns the unescaped text up to the closing quote, and the input after that quote.
 fn quoted(mut rest: &[u8], quote: u8) -> Result<(Vec<u8>, &[u8]), FilterError> {
     let mut text = Vec::new();
-    while let Some((&byte, behind)) = rest.split_first() {
-        rest = behind;
+    while let Some((&byte, tail)) = rest.split_first() {
+        rest = tail;
         match byte {
             _ if byte == quote => return Ok((text, rest)),
             b'\\' => {
-                let (&next, behind) = rest.split_first().ok_or(FilterError::OpenQuote)?;
+                let (&next, tail) = rest.split_first().ok_or(FilterError::OpenQuote)?;
                 text.push(next);
-                rest = behind;
+                rest = tail;
             }
             _ => text.push(byte),
         }
@@ -332,21 +337,21 @@ fn quoted(mut rest: &[u8], quote: u8) -> Result<(Vec<u8>, &[u8]), FilterError> {
 }
 
 struct Parser<'a> {
-    rest: &'a [Word],
+    rest: &'a [Token],
     is_extended: bool,
     body_conditions: usize,
 }
 
 impl Parser<'_> {
-    /// Takes the next word if it is this sign.
-    fn takes(&mut self, sign: &str) -> bool {
-        self.rest.first().is_some_and(|word| word.is(sign)) && self.rest.split_off_first().is_some()
+    /// Consumes the next token if it is `symbol`, and returns whether it was.
+    fn accept(&mut self, symbol: &str) -> bool {
+        self.rest.first().is_some_and(|token| token.is(symbol)) && self.rest.split_off_first().is_some()
     }
 
-    /// `depth` counts the open parentheses.
+    /// Parses alternatives joined by OR. `depth` counts the open parentheses.
     fn any(&mut self, depth: usize) -> Result<Expression, FilterError> {
         let mut parts = vec![self.all(depth)?];
-        while self.takes("OR") {
+        while self.accept("OR") {
             self.is_extended = true;
             parts.push(self.all(depth)?);
         }
@@ -355,7 +360,7 @@ impl Parser<'_> {
 
     fn all(&mut self, depth: usize) -> Result<Expression, FilterError> {
         let mut parts = vec![self.term(depth)?];
-        while self.takes("AND") {
+        while self.accept("AND") {
             parts.push(self.term(depth)?);
         }
         Ok(if parts.len() == 1 { parts.remove(0) } else { Expression::All(parts) })
@@ -369,7 +374,8 @@ impl Parser<'_> {
             [open, rest @ ..] if open.is("(") => {
                 (self.rest, self.is_extended) = (rest, true);
                 let inner = self.any(depth + 1)?;
-                return sign(&mut self.rest, ")", "AND, OR or a closing parenthesis").map(|()| inner);
+                return expect_symbol(&mut self.rest, ")", "AND, OR or a closing parenthesis")
+                    .map(|()| inner);
             }
             [body, open, rest @ ..] if body.is("BODY") && open.is("(") => {
                 if self.body_conditions == MAX_BODY_CONDITIONS {
@@ -383,14 +389,14 @@ impl Parser<'_> {
         Ok(Expression::condition(subject, test(&mut self.rest)?))
     }
 
-    /// Dots and commas separate the keys. What is quoted is one key.
+    /// Parses the path of a BODY condition. Dots and commas separate the keys, and a quoted token is one key.
     fn path(&mut self) -> Result<Box<Path>, FilterError> {
         let mut keys: Vec<Box<[u8]>> = Vec::new();
-        while keys.is_empty() || self.takes(",") {
+        while keys.is_empty() || self.accept(",") {
             let before = self.rest;
-            let word = operand(&mut self.rest, "the name of a field")?;
-            for key in word.text.split(|byte| *byte == b'.' && !word.quoted) {
-                if !word.quoted && (key.is_empty() || key == b"$" || key.contains(&b'[')) {
+            let token = operand(&mut self.rest, "the name of a field")?;
+            for key in token.text.split(|byte| *byte == b'.' && !token.quoted) {
+                if !token.quoted && (key.is_empty() || key == b"$" || key.contains(&b'[')) {
                     return expected(before, "a path such as items.0.price");
                 } else if keys.len() == MAX_DEPTH {
                     return expected(before, "a path of at most 8 fields");
@@ -398,27 +404,27 @@ impl Parser<'_> {
                 keys.push(key.into());
             }
         }
-        sign(&mut self.rest, ")", "a comma or a closing parenthesis")?;
+        expect_symbol(&mut self.rest, ")", "a comma or a closing parenthesis")?;
         Ok(keys.into())
     }
 }
 
-fn test(rest: &mut &[Word]) -> Result<Test, FilterError> {
-    let Some((operator, behind)) = rest.split_first() else { return expected(rest, OPERATOR) };
-    *rest = behind;
-    let comparison = COMPARISONS.iter().find(|(sign, _)| operator.is(sign));
+fn test(rest: &mut &[Token]) -> Result<Test, FilterError> {
+    let Some((operator, tail)) = rest.split_first() else { return expected(rest, OPERATOR) };
+    *rest = tail;
+    let comparison = COMPARISONS.iter().find(|(symbol, _)| operator.is(symbol));
     Ok(match comparison {
         Some((_, comparison)) => Test::Is(*comparison, operand(rest, "a value")?),
         None if operator.is("PREFIX") => Test::Prefix(value(rest, "a value")?),
         None if operator.is("EXISTS") => Test::Exists,
         None if operator.is("IN") => {
-            sign(rest, "(", "an opening parenthesis after IN")?;
+            expect_symbol(rest, "(", "an opening parenthesis after IN")?;
             let mut values = vec![value(rest, "a value")?];
-            while rest.first().is_some_and(|word| word.is(",")) {
+            while rest.first().is_some_and(|token| token.is(",")) {
                 *rest = &rest[1..];
                 values.push(value(rest, "a value")?);
             }
-            sign(rest, ")", "a comma or a closing parenthesis")?;
+            expect_symbol(rest, ")", "a comma or a closing parenthesis")?;
             Test::In(values.into())
         }
         None => return expected(std::slice::from_ref(operator), OPERATOR),
@@ -427,35 +433,36 @@ fn test(rest: &mut &[Word]) -> Result<Test, FilterError> {
 
 const OPERATOR: &str = "=, !=, <, <=, >, >=, IN, PREFIX or EXISTS behind the name";
 
-fn value(rest: &mut &[Word], what: &'static str) -> Result<Box<[u8]>, FilterError> {
-    operand(rest, what).map(|word| word.text.into())
+fn value(rest: &mut &[Token], what: &'static str) -> Result<Box<[u8]>, FilterError> {
+    operand(rest, what).map(|token| token.text.into())
 }
 
-fn operand(rest: &mut &[Word], what: &'static str) -> Result<Word, FilterError> {
-    let is_text = |word: &Word| {
-        word.quoted || !(["(", ")", ",", "AND"].iter().any(|sign| word.is(sign)) || is_operator(word.text[0]))
+fn operand(rest: &mut &[Token], what: &'static str) -> Result<Token, FilterError> {
+    let is_text = |token: &Token| {
+        token.quoted
+            || !(["(", ")", ",", "AND"].iter().any(|symbol| token.is(symbol)) || is_operator(token.text[0]))
     };
     match rest.split_first() {
-        Some((word, behind)) if is_text(word) => {
-            *rest = behind;
-            Ok(word.clone())
+        Some((token, tail)) if is_text(token) => {
+            *rest = tail;
+            Ok(token.clone())
         }
         _ => expected(rest, what),
     }
 }
 
-fn sign(rest: &mut &[Word], sign: &str, what: &'static str) -> Result<(), FilterError> {
+fn expect_symbol(rest: &mut &[Token], symbol: &str, what: &'static str) -> Result<(), FilterError> {
     match rest.split_first() {
-        Some((word, behind)) if word.is(sign) => {
-            *rest = behind;
+        Some((token, tail)) if token.is(symbol) => {
+            *rest = tail;
             Ok(())
         }
         _ => expected(rest, what),
     }
 }
 
-fn expected<T>(rest: &[Word], what: &'static str) -> Result<T, FilterError> {
-    let found = rest.first().map(|word| word.text.iter().take(50).copied().collect()).unwrap_or_default();
+fn expected<T>(rest: &[Token], what: &'static str) -> Result<T, FilterError> {
+    let found = rest.first().map(|token| token.text.iter().take(50).copied().collect()).unwrap_or_default();
     Err(FilterError::Expected { what, found })
 }
 

@@ -1,10 +1,10 @@
-//! Shell-like patterns for names, as CONFIG GET and the rights of users take them.
+//! Glob matching for names, as used by CONFIG GET and by ACL rules.
 
 /// Whether `text` matches `pattern`.
 ///
-/// `*` is any run of bytes, `?` one byte, `[a-c]` one of a set, `[^a-c]` one outside of it, and `\` takes the
-/// next byte for what it is. A set that is not closed ends with the pattern. Takes at most pattern × text
-/// steps: after a mismatch only the last `*` is widened, since an earlier one could not do better.
+/// `*` is any run of bytes, `?` one byte, `[a-c]` one of a set, `[^a-c]` one outside of it, and `\` escapes
+/// the next byte. A set that is not closed ends with the pattern. Takes at most pattern × text steps: after a
+/// mismatch only the last `*` is widened, since an earlier one could not do better.
 pub(crate) fn matches(pattern: &[u8], text: &[u8]) -> bool {
     let mut pattern = pattern;
     let mut text = text;
@@ -30,7 +30,7 @@ pub(crate) fn matches(pattern: &[u8], text: &[u8]) -> bool {
     }
 }
 
-/// The same, but letters match in either case.
+/// Like [`matches()`], but ignores ASCII case.
 pub(crate) fn matches_any_case(pattern: &[u8], text: &[u8]) -> bool {
     matches(&pattern.to_ascii_lowercase(), &text.to_ascii_lowercase())
 }
@@ -78,7 +78,7 @@ mod tests {
     }
 
     #[test]
-    fn letters_count_as_they_are_unless_told_otherwise() {
+    fn matching_is_case_sensitive_by_default() {
         assert!(matches(b"Ab*", b"Abc") && !matches(b"ab*", b"Abc") && !matches(b"[a-c]", b"B"));
     }
 
@@ -117,7 +117,7 @@ mod tests {
         assert!(!m(&"*a".repeat(500), &"a".repeat(499)));
     }
 
-    /// The meaning of the pattern language, without regard for speed.
+    /// A slow reference implementation of the pattern language.
     fn naive(pattern: &[u8], text: &[u8]) -> bool {
         match (pattern, text) {
             ([], []) => true,

@@ -1,22 +1,24 @@
-//! The identity of jobs.
+//! Job IDs: their packed form, and fast conversion to and from their text form.
 
 use std::fmt;
 
 use super::node::HEX;
 use super::{Millis, NodeId};
 
-/// A job's identity in 24 bytes: 4 of the creating node, 18 random, 2 for the time to live in minutes.
+/// A job ID, packed into 24 bytes: the creating node's prefix (4), random bytes (18) and the TTL in minutes
+/// (2).
 ///
-/// The text form has 40 characters: `D-` 8 hex digits `-` 24 characters of base 64 `-` 4 hex digits. The lowest bit of the minutes tells at least once (1) from at most once (0).
+/// The text form has 40 characters: `D-` 8 hex digits `-` 24 characters of base 64 `-` 4 hex digits. The
+/// lowest bit of the minutes is 1 for an at-least-once job and 0 for an at-most-once job.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct JobId([u8; 24]);
 
-/// Why some bytes do not name a job.
+/// Why a job ID could not be parsed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum JobIdError {
     /// Not 40 bytes with `D` and the dashes in their places.
     BadShape,
-    /// Well-shaped, but with a character that is no digit: no job can have this ID.
+    /// The shape is right, but a digit is invalid, so no job can have this ID.
     Unknowable,
 }
 
@@ -35,7 +37,7 @@ impl JobId {
         JobId(bytes)
     }
 
-    /// The ID with this packed form; all 24 bytes are some ID.
+    /// Wraps a packed ID. Any 24 bytes are valid.
     pub const fn from_bytes(bytes: [u8; 24]) -> JobId {
         JobId(bytes)
     }
@@ -51,12 +53,12 @@ impl JobId {
         [a, b, c].map(u64::from_le_bytes)
     }
 
-    /// Four of the random bytes, in which the node that makes an ID may keep a number.
+    /// Returns four of the random bytes, in which the creating node may store a slot number.
     pub fn slot_bytes(&self) -> u32 {
         u32::from_le_bytes([self.0[4], self.0[5], self.0[6], self.0[7]])
     }
 
-    /// The same ID with those four bytes replaced.
+    /// Returns the ID with its [slot bytes](JobId::slot_bytes) replaced.
     #[must_use]
     pub fn with_slot_bytes(mut self, bytes: u32) -> JobId {
         self.0[4..8].copy_from_slice(&bytes.to_le_bytes());
@@ -68,7 +70,7 @@ impl JobId {
         [self.0[0], self.0[1], self.0[2], self.0[3]]
     }
 
-    /// Whether the ID was made by the node with this identity, as far as eight digits tell.
+    /// Whether the ID has the prefix of `node`. Different nodes can share a prefix.
     pub fn is_from(&self, node: &NodeId) -> bool {
         self.node_prefix() == node.prefix()
     }
@@ -95,7 +97,7 @@ impl JobId {
         })
     }
 
-    /// Whether the bytes have the shape of an ID; all that commands check before they act.
+    /// Whether the text has the length, prefix and dashes of an ID. Commands check only this before they act.
     pub fn is_well_shaped(text: &[u8]) -> bool {
         text.len() == JobId::TEXT_LEN
             && text[0] == b'D'
@@ -115,7 +117,7 @@ impl JobId {
     fn unpack(text: &[u8]) -> Option<JobId> {
         let text: &[u8; JobId::TEXT_LEN] = text.try_into().ok()?;
         let mut bytes = [0; 24];
-        // The values of digits have no bit in common with the mark of what is no digit, so it is looked for once.
+        // Valid digits never set `NO_DIGIT`, so all values are ORed together and the bit is tested once.
         let mut seen = hex_into(&mut bytes[..4], &text[2..10]);
         for (out, quad) in bytes[4..22].as_chunks_mut::<3>().0.iter_mut().zip(text[11..35].as_chunks::<4>().0)
         {
@@ -145,7 +147,8 @@ impl JobId {
     }
 }
 
-/// The two digits of each number of twelve bits, and of each byte. Every job has its ID written twice at least.
+/// Lookup tables with two digits for each 12-bit number and for each byte. Formatting must be fast, because
+/// every job's ID is formatted at least twice.
 static BASE64_PAIRS: [[u8; 2]; 4096] = pairs_of(BASE64);
 static HEX_PAIRS: [[u8; 2]; 256] = pairs_of(HEX);
 
@@ -158,7 +161,8 @@ const fn pairs_of<const PAIRS: usize>(digits: &[u8]) -> [[u8; 2]; PAIRS] {
     pairs
 }
 
-/// Reads hex digits, and says which bits their values have: [`NO_DIGIT`] if one is none.
+/// Decodes hex digits into `bytes`. Returns the OR of their values, which has [`NO_DIGIT`] set if one is
+/// invalid.
 fn hex_into(bytes: &mut [u8], text: &[u8]) -> u32 {
     let mut seen = 0;
     for (byte, pair) in bytes.iter_mut().zip(text.as_chunks::<2>().0) {
@@ -177,15 +181,15 @@ fn hex_from(text: &mut [u8], bytes: &[u8]) {
 }
 
 const BASE64: &[u8; 64] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789+/";
-/// A bit that the value of no digit has.
+/// The bit that marks an invalid digit in the lookup tables.
 const NO_DIGIT: u32 = 1 << 31;
-/// The values of digits for each place of a group: shifted to where they belong, so that they need only be put together.
-/// Workers send an ID for every job.
+/// Lookup tables with the digit values for each position in a group, already shifted so that decoding only
+/// ORs them. Parsing must be fast, because workers send an ID for every job.
 static BASE64_VALUES: [[u32; 256]; 4] =
     [base64_values(18), base64_values(12), base64_values(6), base64_values(0)];
 static HEX_VALUES: [[u32; 256]; 2] = [digit_values(HEX, 4), digit_values(HEX, 0)];
 
-/// The value of each byte as a digit, shifted; [`NO_DIGIT`] if it is none.
+/// Builds a table of each byte's shifted digit value, with [`NO_DIGIT`] for invalid bytes.
 const fn digit_values(digits: &[u8], shift: u32) -> [u32; 256] {
     let mut values = [NO_DIGIT; 256];
     let mut i = 0;
@@ -196,7 +200,7 @@ const fn digit_values(digits: &[u8], shift: u32) -> [u32; 256] {
     values
 }
 
-/// The values of the digits of base64 and of base64url, shifted.
+/// Builds the table of shifted values for the digits of both base64 and base64url.
 const fn base64_values(shift: u32) -> [u32; 256] {
     let mut values = digit_values(BASE64, shift);
     values[b'-' as usize] = values[b'+' as usize];
@@ -251,7 +255,7 @@ mod tests {
     }
 
     #[test]
-    fn shape_and_knowability_are_told_apart() {
+    fn bad_shapes_and_bad_digits_are_different_errors() {
         for bad in
             ["", "D", "X-da584d4c-nITAwKSg4Lm+fvdj4/V9fZLS-05a1", "D-da584d4c-nITAwKSg4Lm+fvdj4/V9fZLS-05a"]
         {
@@ -267,7 +271,7 @@ mod tests {
     }
 
     #[test]
-    fn the_ttl_field_is_minutes_with_the_delivery_promise_in_its_lowest_bit() {
+    fn the_ttl_field_is_minutes_with_the_at_least_once_flag_in_its_lowest_bit() {
         for (secs, at_least_once, field) in [
             (86_400, true, 0x05a1),
             (86_400, false, 0x05a0),
@@ -287,8 +291,8 @@ mod tests {
 
     proptest::proptest! {
         #[test]
-        fn every_id_survives_its_text_form(node: [u8; 4], random: [u8; 18], ttl: u64, promise: bool) {
-            let id = JobId::new(node, random, Millis(ttl), promise);
+        fn every_id_survives_its_text_form(node: [u8; 4], random: [u8; 18], ttl: u64, at_least_once: bool) {
+            let id = JobId::new(node, random, Millis(ttl), at_least_once);
             proptest::prop_assert_eq!(JobId::parse(&id.text()), Ok(id));
         }
 

@@ -1,6 +1,6 @@
-//! A job as it travels: in REPLJOB and YOURJOBS from node to node, in LOADJOB to the disk and back.
+//! The serialized form of a job, used between nodes (REPLJOB, YOURJOBS) and in the AOF (LOADJOB).
 //!
-//! One layout for both, all integers little-endian, no padding:
+//! Both use the layout of Disque 1.0-rc1 (RC1), with little-endian integers and no padding:
 //!
 //! | offset  | size | field                                                        |
 //! |---------|------|--------------------------------------------------------------|
@@ -8,7 +8,7 @@
 //! | 4       | 40   | job ID                                                       |
 //! | 44      | 1    | state in the low four bits; the others are 0 and not read    |
 //! | 45      | 1    | flags                                                        |
-//! | 46      | 2    | copies asked for                                             |
+//! | 46      | 2    | requested replicas                                           |
 //! | 48      | 4    | expiry: [`Form`]                                             |
 //! | 52      | 8    | creation time                                                |
 //! | 60      | 4    | delay in seconds, as given                                   |
@@ -20,10 +20,10 @@
 //! | 80+Q+B  | 4    | N, how many nodes follow                                     |
 //! | 84+Q+B  | 40 N | IDs of the nodes that may hold the job                       |
 //!
-//! Extras have no place in this layout: neither nodes nor files of RC1 know any.
+//! The layout has no extras, because RC1 does not know them.
 //!
-//! Nothing here knows what a state or a flag is for, with one exception: a message never says that its sender
-//! delivered the job.
+//! States and flags are opaque to this module, with one exception: the `DELIVERED` flag is cleared in
+//! messages.
 
 use std::borrow::Cow;
 use std::fmt;
@@ -34,26 +34,26 @@ use super::{BodyArg, Ctime, Extras, JobId, JobIdError, Millis, NodeId, Span32, U
 /// A job outside of the job table.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct JobImage<'a> {
-    /// The identity.
+    /// The job's ID.
     pub id: JobId,
-    /// The number of its state at the sender, at most 15. Whoever reads a message ignores
-    /// it; in a file, 2 says that the job was queued.
+    /// The number of the job's state at the sender, at most 15. It is ignored in messages. In a file, 2 means
+    /// that the job was queued.
     pub state: u8,
-    /// What the sender has told the others: the flags of docs/internals/protocol/bus.md, those without a name included.
+    /// The flags of docs/internals/protocol/bus.md, including unknown ones.
     pub flags: u8,
-    /// Copies asked for.
+    /// The requested number of replicas.
     pub replicate: u16,
-    /// When the job is forgotten.
+    /// When the job expires.
     pub expires_at: UnixMillis,
     /// When it was created, on its creator's clock.
     pub ctime: Ctime,
     /// Time before the first queueing, as the producer gave it, not the remaining time.
     pub delay: Span32,
-    /// Time between queueings; zero: at most once.
+    /// The retry period. Zero means that the job is delivered at most once.
     pub retry: Span32,
-    /// How often a worker gave it back, as far as the sender knows.
+    /// The number of NACKs, as far as the sender knows.
     pub nacks: u16,
-    /// How often it was queued again otherwise, as far as the sender knows.
+    /// How often the job was requeued for other reasons, as far as the sender knows.
     pub additional_deliveries: u16,
     /// The queue's name, any bytes.
     pub queue: Cow<'a, [u8]>,
@@ -61,18 +61,18 @@ pub struct JobImage<'a> {
     pub body: BodyArg<'a>,
     /// The nodes that may hold the job, in no particular order. Unknown ones stay in the list.
     pub nodes: Cow<'a, [NodeId]>,
-    /// What only some jobs have.
+    /// The job's optional fields.
     pub extras: Extras<'a>,
 }
 
-/// What an image is written for; decides how its expiry is told.
+/// The destination of an image, which determines how its expiry is encoded.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Form {
     /// A message: the expiry is the remaining seconds, rounded up, plus one; at least 1.
     ///
-    /// RC1 adds the number to a clock that it has cut to seconds: with the extra second no copy expires before
-    /// the original. Reading here takes it off again, since this clock is not cut, so that a job does not live
-    /// a second longer with each hop, as in RC1.
+    /// RC1 adds the number to a clock that is truncated to seconds. The extra second ensures that no replica
+    /// expires before the original. Our clock is not truncated, so decoding subtracts that second. Otherwise
+    /// a job would live a second longer with each hop, as it does in RC1.
     Message {
         /// The time of sending, or of reception.
         now: UnixMillis,
@@ -81,22 +81,22 @@ pub enum Form {
     Storage,
 }
 
-/// Why bytes are not the image of a job.
+/// Why an image could not be decoded.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ImageError {
-    /// The lengths inside do not add up to the length in front, or the length in front exceeds the input.
+    /// The inner lengths do not add up to the length prefix, or the length prefix exceeds the input.
     Lengths,
-    /// A part is longer than any job's can be.
+    /// A part exceeds its maximum length.
     TooLong {
         /// Which part.
         part: &'static str,
-        /// How long it is said to be.
+        /// The part's declared length.
         len: u32,
     },
-    /// The job ID is none.
+    /// The job ID is invalid.
     JobId(JobIdError),
-    /// A node ID is not 40 lower-case hexadecimal digits. RC1 would take any 40 bytes, but draws no others. The
-    /// job is refused rather than one of its holders forgotten.
+    /// A node ID is not 40 lower-case hexadecimal digits. RC1 accepts any 40 bytes, but generates only such
+    /// IDs. The whole job is refused, so that none of its holders is forgotten.
     NodeId,
 }
 
@@ -116,21 +116,21 @@ impl fmt::Display for ImageError {
 
 impl std::error::Error for ImageError {}
 
-/// The length in front, which does not count itself.
+/// The size of the length prefix, which does not count itself.
 const PREFIX_LEN: usize = 4;
 
-/// Flag of a job that its holder delivered. Known to that node only: a copy is not delivered yet, and RC1 would
-/// never queue an at-most-once job that arrives with it.
+/// The flag of a job that this node has delivered. It is never sent: a replica is not delivered yet, and RC1
+/// would never queue an at-most-once job that arrives with the flag.
 const DELIVERED: u8 = 4;
 
 impl<'a> JobImage<'a> {
     /// Length of the image of a job with empty queue name, empty body and no nodes.
     pub const MIN_LEN: usize = 84;
 
-    /// Most nodes in an image: more than a node table has rows.
+    /// The maximum number of nodes in an image, which is more than a node table can hold.
     pub const MAX_NODES: usize = 65_536;
 
-    /// Longest delay and retry that a message tells, in seconds: RC1 makes milliseconds of them in 32 bits.
+    /// The maximum delay and retry in a message, in seconds. RC1 converts them to milliseconds in 32 bits.
     pub const MAX_SPAN_SECS: u32 = u32::MAX / 1000;
 
     /// A copy that borrows nothing.
@@ -149,10 +149,10 @@ impl<'a> JobImage<'a> {
         JobImage::MIN_LEN + self.queue.len() + self.body.len() + self.nodes.len() * NodeId::TEXT_LEN
     }
 
-    /// Appends the image to `out`. Spans with fractions are rounded up to seconds; in a message those that RC1
-    /// could not compute with are cut.
+    /// Appends the image to `out`. Durations are rounded up to seconds, and in a message they are capped at
+    /// [`JobImage::MAX_SPAN_SECS`].
     ///
-    /// The parts must not be longer than reading allows.
+    /// Panics if a part exceeds the limits that [`JobImage::decode`] enforces.
     pub fn encode(&self, form: Form, out: &mut Vec<u8>) {
         assert!(self.state < 16, "a state of four bits, not {}", self.state);
         assert!(self.nodes.len() <= JobImage::MAX_NODES);
@@ -180,7 +180,8 @@ impl<'a> JobImage<'a> {
         assert_eq!(out.len() - start, self.encoded_len());
     }
 
-    /// Reads the image at the front of `bytes`, and tells what follows it. Queue and body stay where they are.
+    /// Decodes the image at the start of `bytes`, and returns it with the remaining input. The queue name and
+    /// the body are borrowed.
     pub fn decode(bytes: &'a [u8], form: Form) -> Result<(JobImage<'a>, &'a [u8]), ImageError> {
         let (len, rest) = bytes.split_first_chunk().ok_or(ImageError::Lengths)?;
         let (mut inside, behind) =
@@ -209,7 +210,7 @@ impl<'a> JobImage<'a> {
 }
 
 impl Form {
-    /// The flags of a job that may be told in this form.
+    /// Removes the flags that this form must not contain.
     pub fn flags(self, flags: u8) -> u8 {
         match self {
             Form::Message { .. } => flags & !DELIVERED,
@@ -221,7 +222,8 @@ impl Form {
         let (secs, max) = match self {
             Form::Message { now } => {
                 let left = expires_at.since(now).secs_ceil().saturating_add(1);
-                // RC1 adds its clock in 32 bits: more would wrap, and the job be expired on arrival.
+                // RC1 adds this to its clock in 32 bits. A larger value would wrap, and the job would expire
+                // on arrival.
                 (left, u64::from(u32::MAX).saturating_sub(now.secs()).max(1))
             }
             Form::Storage => (Millis(expires_at.0).secs_ceil(), u64::from(u32::MAX)),
@@ -265,7 +267,7 @@ fn string<'a>(input: &mut &'a [u8], part: &'static str) -> Result<&'a [u8], Imag
     if bytes.len() > MAX_BULK_LEN { Err(ImageError::TooLong { part, len }) } else { Ok(bytes) }
 }
 
-/// The list of nodes, which takes all that is left.
+/// Decodes the list of nodes, which must take up all of the remaining input.
 fn nodes(input: &mut &[u8]) -> Result<Vec<NodeId>, ImageError> {
     let len = u32::from_le_bytes(array(input)?);
     // In 64 bits the product cannot wrap, as it does in RC1.
@@ -320,7 +322,7 @@ mod tests {
     }
 
     #[test]
-    fn a_message_tells_the_rest_of_a_life_in_seconds_rounded_up_plus_one() {
+    fn a_message_has_the_remaining_ttl_in_seconds_rounded_up_plus_one() {
         for (left, field, decoded) in [
             (Millis(0), 1, 0),
             (Millis(1), 2, 1),
@@ -345,7 +347,7 @@ mod tests {
     }
 
     #[test]
-    fn a_file_tells_the_expiry_in_unix_time_rounded_up() {
+    fn a_file_has_the_expiry_in_unix_time_rounded_up() {
         assert_eq!(Form::Storage.expiry_field(UnixMillis(1_795_315_000_001)), 1_795_315_001);
         assert_eq!(Form::Storage.expiry_field(UnixMillis(1_795_315_000_000)), 1_795_315_000);
         assert_eq!(Form::Storage.expiry_field(UnixMillis::NEVER), u32::MAX);
@@ -369,7 +371,7 @@ mod tests {
     }
 
     #[test]
-    fn only_a_file_tells_that_a_job_was_delivered_and_both_keep_unknown_flags() {
+    fn only_a_file_keeps_the_delivered_flag_and_both_forms_keep_unknown_flags() {
         let image = JobImage { flags: 0xff, ..image() };
         let message = encoded(&image, MESSAGE);
         assert_eq!(message[45], 0xfb);
@@ -377,7 +379,7 @@ mod tests {
         assert_eq!(file[45], 0xff);
         let decoded = JobImage::decode(&file, Form::Storage).expect("an image").0;
         assert_eq!(decoded.flags, 0xff);
-        // A sender that does not clear the flag is not believed.
+        // Decoding clears the flag even if the sender did not.
         file[48..52].copy_from_slice(&message[48..52]);
         assert_eq!(JobImage::decode(&file, MESSAGE).expect("an image").0.flags, 0xfb);
     }

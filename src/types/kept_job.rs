@@ -1,10 +1,10 @@
-//! A retained job, as the outcome of a queue with `keep-body yes` holds it.
+//! The encoding of a retained job, which is stored in the job's outcome if its queue has `keep-body yes`.
 
 use super::extras::{ATTRIBUTES, KEPT, SPILLED};
 use super::{Ctime, Extras, Filter, JsonBody, SpilledBody};
 
-/// What is kept of a job, as it lies in its outcome: creation, and four texts with their lengths. Versions before 0.3 wrote and
-/// read only the first three.
+/// A retained job. It is encoded as the creation time and four length-prefixed byte strings. Versions before
+/// 0.3 wrote and read only the first three strings.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct KeptJob<'a> {
     pub(crate) created: Ctime,
@@ -12,7 +12,7 @@ pub(crate) struct KeptJob<'a> {
     pub(crate) attributes: &'a [u8],
     /// Empty if the outcome has a reference to a spilled body.
     pub(crate) body: &'a [u8],
-    /// The extras that decide its turn in a queue: its group, its place there, and its priority.
+    /// The extras that determine the job's delivery order: its group, its sequence number and its priority.
     pub(crate) ordering: &'a [u8],
 }
 
@@ -29,9 +29,9 @@ impl<'a> KeptJob<'a> {
     pub(crate) fn read(bytes: &'a [u8]) -> Option<KeptJob<'a>> {
         let (created, mut rest) = bytes.split_first_chunk()?;
         let mut text = || {
-            let (len, mut behind) = rest.split_first_chunk()?;
-            let text = behind.split_off(..u32::from_le_bytes(*len) as usize)?;
-            rest = behind;
+            let (len, mut tail) = rest.split_first_chunk()?;
+            let text = tail.split_off(..u32::from_le_bytes(*len) as usize)?;
+            rest = tail;
             Some(text)
         };
         let created = Ctime(u64::from_le_bytes(*created));
@@ -52,7 +52,7 @@ impl<'a> KeptJob<'a> {
     }
 }
 
-/// An outcome with this body in its retained job, and no reference.
+/// Returns the outcome with `body` stored in its retained job, and without a reference to a spilled body.
 pub(crate) fn inline_retained_body(outcome: &Extras<'_>, body: &[u8]) -> Extras<'static> {
     let outcome = outcome.without(SPILLED);
     match outcome.get(KEPT).and_then(KeptJob::read) {
@@ -61,7 +61,7 @@ pub(crate) fn inline_retained_body(outcome: &Extras<'_>, body: &[u8]) -> Extras<
     }
 }
 
-/// An outcome with a reference in place of the body of its retained job.
+/// Returns the outcome with the body of its retained job replaced by a reference to a spilled body.
 pub(crate) fn spill_retained_body(outcome: &Extras<'_>, at: SpilledBody) -> Extras<'static> {
     inline_retained_body(outcome, b"").with(SPILLED, &at.to_bytes())
 }

@@ -1,14 +1,14 @@
-//! Limits and constants that more than one room needs. Those with one user stand beside it.
+//! Limits and defaults that several modules need. A constant with a single user is defined next to that user.
 
 use super::Millis;
 
 /// Longest argument of a request, and so the longest queue name or job body: 512 MiB.
 pub const MAX_BULK_LEN: usize = 512 * 1024 * 1024;
 
-/// Most arguments of one request.
+/// The maximum number of arguments of one request.
 pub const MAX_ARGS: usize = 1_048_576;
 
-/// Most bytes of an inline request, or of a length line, without its line feed.
+/// The maximum length of an inline request or a length line, in bytes, without the line feed.
 pub const MAX_LINE_LEN: usize = 65_536;
 
 /// Unparsed input one client may have pending before it is closed: 1 GiB.
@@ -23,25 +23,25 @@ pub const DEFAULT_TTL: Millis = Millis(86_400_000);
 /// Longest retry period that is chosen by default: five minutes.
 pub const DEFAULT_RETRY_MAX: Millis = Millis(300_000);
 
-/// Copies asked for by default, when the cluster is large enough.
+/// The default number of replicas, if the cluster is large enough.
 pub const DEFAULT_REPLICATE_MAX: u16 = 3;
 
-/// Longest time to live, 2³¹ − 1 seconds or 68 years; longer ones are cut to it, since RC1's 32 bits of
-/// absolute seconds would wrap, as they do in RC1.
+/// The maximum TTL: 2³¹ − 1 seconds, or 68 years. Longer ones are capped, because RC1 stores the expiry as
+/// Unix seconds in 32 bits, which would wrap.
 pub const MAX_TTL: Millis = super::Span32::MAX;
 
-/// How far from a client port the node-to-node port lies.
+/// The offset of the cluster bus port from the client port.
 pub const BUS_PORT_OFFSET: u16 = 10_000;
 
-/// Highest client port that leaves room for the bus port.
+/// The highest client port for which the default bus port is valid.
 pub const MAX_CLIENT_PORT: u16 = 65_535 - BUS_PORT_OFFSET;
 
-/// Whether `id` may name a client connection: printable ASCII without blanks.
+/// Whether `name` is a valid name for a client connection: printable ASCII without spaces.
 pub fn is_client_name(name: &[u8]) -> bool {
     name.iter().all(|b| (b'!'..=b'~').contains(b))
 }
 
-/// For how long ACKJOB … THEN can be repeated although the next job is over.
+/// How long ACKJOB … THEN stays safe to repeat, even if the successor has already ended.
 pub(crate) const THEN_REPEATABLE: Millis = Millis(600_000);
 
 /// A successor of THEN without a key gets this text and the ID of its predecessor as its key.

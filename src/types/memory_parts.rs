@@ -1,4 +1,4 @@
-//! What uses the memory that counts against `maxmemory`.
+//! The breakdown of the memory that counts against `maxmemory`, for INFO and the metrics.
 
 /// Accounted bytes by use. They add up to `used_memory`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -14,7 +14,8 @@ pub(crate) struct MemoryParts {
     pub(crate) policies: u64,
     pub(crate) blocked_clients: u64,
     pub(crate) bus: u64,
-    /// What was given up since the start to make room for jobs. These counts are no part of the sum.
+    /// This and the next two fields count what was evicted or shortened since startup to free memory for
+    /// jobs. They are not part of the sum.
     pub(crate) evicted_results: u64,
     pub(crate) evicted_outcomes: u64,
     pub(crate) shortened_errors: u64,

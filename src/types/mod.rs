@@ -1,4 +1,5 @@
-//! Leaf vocabulary: the words that every room shares. No behaviour beyond parsing, printing and comparing.
+//! The basic types that all other modules share: IDs, times, bodies, extras and filters, with their parsing,
+//! formatting and comparison. This module depends on no other module of the crate.
 
 mod args;
 #[cfg(feature = "server")]

@@ -1,4 +1,4 @@
-//! The identity of nodes, and sets of them.
+//! Node IDs, indexes into the node table, and sets of nodes.
 
 use std::fmt;
 
@@ -25,7 +25,7 @@ impl NodeId {
         [self.0[0], self.0[1], self.0[2], self.0[3]]
     }
 
-    /// Reads 40 lower-case hexadecimal digits; anything else is no identity.
+    /// Parses exactly 40 lower-case hexadecimal digits.
     pub fn parse(text: &[u8]) -> Option<NodeId> {
         let text: &[u8; 40] = text.try_into().ok()?;
         let mut bytes = [0; 20];
@@ -83,7 +83,7 @@ pub struct NodeSet(u64);
 impl NodeSet {
     /// No node.
     pub const EMPTY: NodeSet = NodeSet(0);
-    /// How many rows a set can name.
+    /// The maximum number of nodes in a set.
     pub const CAPACITY: u16 = 64;
 
     /// The set of one node.
@@ -92,13 +92,13 @@ impl NodeSet {
         NodeSet(1 << node.0)
     }
 
-    /// The set with a node for each bit.
+    /// Creates a set from a bit mask in which bit N stands for row N.
     #[cfg(feature = "server")]
     pub(crate) const fn from_bits(bits: u64) -> NodeSet {
         NodeSet(bits)
     }
 
-    /// A bit for each node.
+    /// Returns the set as a bit mask in which bit N stands for row N.
     #[cfg(feature = "server")]
     pub(crate) const fn bits(self) -> u64 {
         self.0
@@ -166,7 +166,7 @@ impl NodeSet {
         let mut rest = self.0;
         std::iter::from_fn(move || {
             let node = NodeIndex(rest.trailing_zeros() as u16);
-            // Clears the lowest bit; of nothing, nothing.
+            // Clear the lowest set bit. Zero stays zero.
             let found = rest != 0;
             rest &= rest.wrapping_sub(1);
             found.then_some(node)

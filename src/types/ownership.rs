@@ -1,4 +1,4 @@
-//! The ownership record of a job: which node may deliver it, and what that node last said about it.
+//! The ownership record of a job: which node may deliver it, and the job's last known state on that node.
 
 use std::cmp::Ordering;
 
@@ -7,25 +7,27 @@ use super::{NodeId, UnixMillis};
 /// Orders the ownership records of one job.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct Version {
-    /// Grows whenever the job changes its owner.
+    /// Increases whenever the job changes its owner.
     pub term: u32,
     /// The owner in this term, or [`Version::UNKNOWN_OWNER`].
     pub owner: NodeId,
-    /// Grows whenever the owner changes the job.
+    /// Increases whenever the owner changes the job.
     pub step: u16,
 }
 
 impl Version {
-    /// Stands for an owner that the sender cannot name.
+    /// The placeholder for an owner whose ID the sender does not know.
     pub const UNKNOWN_OWNER: NodeId = NodeId::from_bytes([0; 20]);
     pub(crate) const LEN: usize = 26;
 
-    /// Whether no owner has issued the record: its holder has inferred it, for example from who sent the replica.
+    /// Whether the record was inferred by its holder, for example from who sent the replica, instead of
+    /// issued by an owner.
     pub fn is_implied(&self) -> bool {
         self.term == 0 && self.step == 0
     }
 
-    /// Implied records are equal, and precede all others. Two owners of one term are ordered by their IDs.
+    /// Compares by term, then by owner ID if both owners are known, then by step. Implied records are equal
+    /// to each other and precede all others.
     pub fn order(&self, other: &Version) -> Ordering {
         if self.is_implied() || other.is_implied() {
             return other.is_implied().cmp(&self.is_implied());
@@ -58,19 +60,19 @@ impl Version {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 #[repr(u8)]
 pub enum Stage {
-    /// For a worker. The owner may have delivered it within the last second without saying so.
+    /// Waits for a worker. The owner may have delivered the job within the last second without reporting it.
     Waiting,
-    /// For the worker that has it, until the lease ends.
+    /// Waits for the worker that has the job, until the lease ends.
     Leased,
-    /// For the end of its delay.
+    /// Waits for the end of its delay.
     Delayed,
-    /// For the end of its backoff. Its next attempt is counted already.
+    /// Waits for the end of its backoff. The next attempt is already counted.
     BackingOff,
-    /// For the job that replaces it.
+    /// Waits for the job that replaces it.
     HandingOff,
-    /// For its due time, when it is queued as a further attempt.
+    /// Waits for its due time, when it is queued as a further attempt.
     Dequeued,
-    /// For its commit. The due time is that of its next status check.
+    /// Waits for its commit. The due time is that of its next status check.
     Prepared,
 }
 
@@ -85,7 +87,8 @@ impl Stage {
         Stage::Prepared,
     ];
 
-    /// A stage that only a later version knows waits for its due time.
+    /// Decodes a stage. An unknown stage from a later version becomes `Dequeued`, so the job waits for its
+    /// due time.
     #[inline]
     pub(crate) fn from_number(number: u8) -> Stage {
         Stage::ALL.get(usize::from(number)).copied().unwrap_or(Stage::Dequeued)
@@ -95,14 +98,14 @@ impl Stage {
 /// One ownership record.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct Ownership {
-    /// Who issued it, and when.
+    /// The record's issuer and its position in the order of records.
     pub version: Version,
     /// What the job waits for.
     pub stage: Stage,
-    /// Until when.
+    /// When the wait ends.
     pub due: UnixMillis,
-    /// How often a worker gave the job back.
+    /// The number of NACKs.
     pub nacks: u16,
-    /// How often it was queued again otherwise.
+    /// How often the job was requeued for other reasons.
     pub additional_deliveries: u16,
 }

@@ -1,4 +1,5 @@
-//! One value that a queue was told, as nodes store it and tell it each other.
+//! The rows of the replicated policy map, as nodes store and exchange them. Conflicts are resolved by
+//! last-writer-wins.
 //!
 //! Field and value are text, so that a node keeps and passes on what only a newer version understands.
 
@@ -7,17 +8,17 @@ use std::fmt::Write as _;
 
 use super::NodeId;
 
-/// One field of the policy of a queue, or of all queues whose names begin alike.
+/// One field of the policy of a queue, or of all queues with a common name prefix.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PolicyRow {
-    /// The queue; with `*` at the end all whose names begin with the rest.
+    /// The queue's name, or a prefix followed by `*`.
     pub queue: Box<[u8]>,
     /// The name of the field.
     pub field: Box<[u8]>,
-    /// The value as text; `None` once it was deleted, which must be remembered like a value: an older one would
-    /// come back from a node that was away.
+    /// The value as text, or `None` if it was deleted. This tombstone is kept so that a node that was offline
+    /// cannot bring an older value back.
     pub value: Option<Box<[u8]>>,
-    /// When and where it was set; `None` if it holds on one node only.
+    /// When and where the value was set, or `None` if the row applies only to this node.
     pub stamp: Option<Stamp>,
 }
 
@@ -26,7 +27,7 @@ pub struct PolicyRow {
 pub struct Stamp {
     /// The time.
     pub clock: HybridClock,
-    /// The node, which decides between equal times.
+    /// The node that set the value. It breaks ties between equal times.
     pub node: NodeId,
 }
 
@@ -38,21 +39,22 @@ pub struct Stamp {
 pub struct HybridClock(pub u64);
 
 impl HybridClock {
-    /// No node gets here in a thousand years. Later times are mistakes, after which there would be no room for changes.
+    /// The latest valid time, over a thousand years away. Later times are errors, and would leave no range
+    /// for further changes.
     pub const LATEST: HybridClock = HybridClock(u64::MAX >> 1);
 }
 
 impl PolicyRow {
-    /// The field of rows that hold the rules of a user. Its name stands in the place of the queue.
+    /// The field name of rows that hold a user's ACL rules. In such a row, `queue` holds the user's name.
     pub const USER: &[u8] = b"acl-user";
 
-    /// Whether it is about a user.
+    /// Whether the row holds a user's ACL rules.
     pub fn is_of_user(&self) -> bool {
         *self.field == *PolicyRow::USER
     }
 
-    /// The row as one word: `queue/field/clock@node/value`. The value is missing when it was deleted; `here` stands in
-    /// the place of a missing stamp.
+    /// Encodes the row as one word: `queue/field/clock@node/value`. A deleted value is omitted, and a missing
+    /// stamp is written as `here`.
     pub fn word(&self) -> String {
         let mut word = String::new();
         self.borrowed().write_word(&mut word);
@@ -124,7 +126,7 @@ impl RowRef<'_> {
     }
 }
 
-/// Letters, digits and a few signs stay; all other bytes become `%` and two digits.
+/// Appends the bytes with percent-encoding. Letters, digits and `-_.:*+=` are not escaped.
 fn write_escaped(text: &mut String, bytes: &[u8]) {
     let is_plain = |byte: &u8| {
         byte.is_ascii_alphanumeric() || matches!(byte, b'-' | b'_' | b'.' | b':' | b'*' | b'+' | b'=')
@@ -160,7 +162,7 @@ pub(crate) mod tests {
 
     use super::*;
 
-    /// Any row.
+    /// Generates an arbitrary row.
     pub(crate) fn any_row() -> impl Strategy<Value = PolicyRow> {
         let bytes = || vec(any::<u8>(), 0..12).prop_map(Vec::into_boxed_slice);
         let stamp = any::<(u64, [u8; 20])>()

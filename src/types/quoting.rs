@@ -1,4 +1,4 @@
-//! Users' text in log lines, and in commands that people paste into a shell.
+//! Quotes user-supplied text for log lines, and for commands that people paste into a shell.
 
 use std::borrow::Cow;
 
@@ -10,12 +10,12 @@ pub(crate) fn is_printable(character: char) -> bool {
     !character.is_control() && !is_unusual_space(character) && !is_bidirectional
 }
 
-/// The bytes as text, if all of it is printable.
+/// Returns the bytes as text, if all of it is printable.
 pub(crate) fn printable(bytes: &[u8]) -> Option<&str> {
     std::str::from_utf8(bytes).ok().filter(|text| text.chars().all(is_printable))
 }
 
-/// The bytes as one word of a shell command, in quotes if it needs them.
+/// Formats the bytes as one word of a shell command, quoted if necessary.
 ///
 /// Printable text works in every POSIX shell and in fish. Other bytes need `$'…'`, which older shells take as other text.
 pub(crate) fn shell_word(bytes: &[u8]) -> Cow<'_, str> {
@@ -41,7 +41,7 @@ pub(crate) fn shell_word(bytes: &[u8]) -> Cow<'_, str> {
     (word + "'").into()
 }
 
-/// The words as a shell command.
+/// Formats the words as a shell command.
 pub(crate) fn shell_words(words: &[impl AsRef<[u8]>]) -> String {
     words.iter().map(|word| shell_word(word.as_ref())).collect::<Vec<_>>().join(" ")
 }

@@ -1,31 +1,34 @@
-//! What nodes tell whoever looks at the whole cluster: each a piece at a time.
+//! The queries and result pages of cluster-wide job searches and queue statistics. Each node answers one page
+//! at a time.
 
 use std::borrow::Cow;
 
 use super::{Ctime, JobId, JobImage, QueueFigures};
 
-/// A place in the order of jobs that were found: the time by which they are sorted, and the job.
+/// A job's position in sorted search results: its sort time, then its ID.
 pub type Place = (u64, JobId);
 
-/// Which jobs are looked for, and which of those that are found are told.
+/// The criteria of a job search, and the range of matches to return.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct JobSearch<'a> {
-    /// Their queue; `None` is any. The queue that dead letters come from.
+    /// The queue to search, or `None` for all queues. For dead letters, this is the queue that they came
+    /// from.
     pub queue: Option<Cow<'a, [u8]>>,
-    /// Whether dead letters are looked for. Else they are only found in a queue that was named.
+    /// Whether to search for dead letters. If false, dead letters match only when `queue` names the queue
+    /// they are in.
     pub dead: bool,
-    /// Their states, as JSCAN's STATE knows them: a bit each, none for all that are not over.
+    /// A bit mask of states, as in the STATE option of JSCAN. Zero matches all jobs that have not ended.
     pub states: u8,
-    /// What their key, an attribute, another extra or the beginning of the body contains, in any case of ASCII letters;
-    /// `name=value` is an attribute. Empty finds all.
+    /// Text that the key, an attribute, another extra or the start of the body must contain, ignoring ASCII
+    /// case. `name=value` matches an attribute, and empty text matches all jobs.
     pub text: Cow<'a, [u8]>,
     /// Whether the latest come first.
     pub latest_first: bool,
-    /// Only those behind this place are told.
+    /// Returns only matches after this position.
     pub after: Option<Place>,
-    /// Only those before this place are told.
+    /// Returns only matches before this position.
     pub before: Option<Place>,
-    /// How many are told at most: the first ones.
+    /// The maximum number of matches to return, counted from the first.
     pub most: u32,
 }
 
@@ -39,7 +42,7 @@ impl JobSearch<'_> {
         }
     }
 
-    /// Whether a job in this place is told.
+    /// Whether `place` lies between `after` and `before` in the search's sort order.
     pub fn tells(&self, place: Place) -> bool {
         let [after, before] =
             if self.latest_first { [self.before, self.after] } else { [self.after, self.before] };
@@ -50,32 +53,33 @@ impl JobSearch<'_> {
 /// A job that was found.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct FoundJob<'a> {
-    /// By what it is sorted: when it is queued again if it waits for that, or when its worker's time is over; else when it
-    /// was created, or when it ended.
+    /// The sort time. This is the requeue time or the end of the lease if the job waits for one, and
+    /// otherwise the time at which the job was created or ended.
     pub at: Ctime,
-    /// How long its body is.
+    /// The length of the whole body, in bytes.
     pub size: u64,
-    /// The job, with the beginning of its body. Its state is one of those that JSCAN tells apart.
+    /// The job, with only the start of its body. Its state is one of those that JSCAN distinguishes.
     pub job: JobImage<'a>,
 }
 
 impl FoundJob<'_> {
-    /// Where it stands among the others.
+    /// The job's position in the sorted results.
     pub fn place(&self) -> Place {
         (self.at.0, self.job.id)
     }
 }
 
-/// A part of what a node knows.
+/// One page of a node's answer to a search or a request for statistics.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Piece<'a> {
-    /// Where to go on; 0 if this was all.
+    /// The cursor of the next page, or 0 if this is the last page.
     pub next: u64,
-    /// Queues, if none but they were asked for. A queue may come several times, each time with other jobs: the numbers add up.
+    /// The statistics, if only queues were requested. A queue may appear several times, each time for
+    /// different jobs, so its entries must be summed.
     pub queues: Vec<QueueFigures>,
     /// How many jobs were found.
     pub matches: u64,
-    /// Those of them that are told, in their order.
+    /// The matches in the requested range, sorted.
     pub jobs: Vec<FoundJob<'a>>,
 }
 

@@ -1,18 +1,18 @@
-//! Which known word a misspelt one was probably meant to be.
+//! Suggests the known name that is closest to a misspelt one, for error messages.
 
-/// The one of `names` that differs from `name` by at most two insertions, deletions or replacements.
+/// Returns the closest of `names`, if its edit distance from `name` is at most two.
 pub(crate) fn nearest<'a>(name: &[u8], names: impl Iterator<Item = &'a str>) -> Option<&'a str> {
     const MAX_DISTANCE: usize = 2;
     let distances = names.map(|candidate| (distance(name, candidate.as_bytes()), candidate));
-    // A name that could be turned into any other by the changes allowed resembles none.
+    // A name so short that the edits replace all of it resembles nothing.
     let best = distances.filter(|(distance, _)| *distance <= MAX_DISTANCE && *distance < name.len()).min()?;
     Some(best.1)
 }
 
-/// How many insertions, deletions and replacements turn `a` into `b`, ignoring case.
+/// Computes the Levenshtein distance between `a` and `b`, ignoring ASCII case.
 fn distance(a: &[u8], b: &[u8]) -> usize {
     if a.len() > 2 * b.len() {
-        return a.len() - b.len(); // Enough to be refused, and no time is spent on very long words.
+        return a.len() - b.len(); // A lower bound, which avoids slow comparisons of very long words.
     }
     let mut row: Vec<usize> = (0..=b.len()).collect();
     for (i, x) in a.iter().enumerate() {

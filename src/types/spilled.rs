@@ -1,4 +1,5 @@
-//! Bodies that are in segment files instead of memory: where they are, and reads of them.
+//! Types for job bodies that were spilled from memory to segment files: their locations, pending reads and
+//! statistics.
 
 use std::sync::{Arc, OnceLock};
 
@@ -18,14 +19,14 @@ pub struct SpilledBody {
     pub(crate) key: SegmentKey,
 }
 
-/// Tells a segment from those with the same number that other nodes have written, or this one at another time.
+/// Distinguishes a segment from others with the same number, written by another node or at another time.
 ///
 /// References hold it, and checksums cover it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(crate) struct SegmentKey(pub(crate) Option<[u8; 3]>);
 
 impl SegmentKey {
-    /// The segments of release 0.2 have none.
+    /// The key of segments from release 0.2, which have none.
     pub(crate) const NONE: SegmentKey = SegmentKey(None);
 }
 
@@ -35,7 +36,7 @@ impl SpilledBody {
     /// How much of a body can be read and verified without the rest.
     pub(crate) const HEAD: usize = 256;
 
-    /// What it takes in its segment.
+    /// The bytes that the body and its checksums occupy in the segment.
     pub(crate) fn size(self) -> u64 {
         SpilledBody::CHECKSUMS as u64 + u64::from(self.len)
     }
@@ -45,7 +46,7 @@ impl SpilledBody {
         [place.as_flattened(), self.key.0.as_slice().as_flattened()].concat()
     }
 
-    /// The reference in the extras of a record or an outcome.
+    /// Reads the location from the extras of an AOF record or an outcome.
     #[inline]
     pub fn of(extras: &Extras<'_>) -> Option<SpilledBody> {
         let (&[segment, offset, len], key) = extras.get(SPILLED)?.as_chunks() else { return None };
@@ -59,9 +60,9 @@ impl SpilledBody {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum ReadFailure {
-    /// Its bytes are wrong. This copy is lost.
+    /// The stored bytes are damaged, so this replica's body is lost.
     Corrupt,
-    /// The system refused the read, or the file is cut off or another one. A later read may succeed.
+    /// The read failed, or the file is truncated or is not the expected one. A later read may succeed.
     Unreadable,
 }
 
@@ -91,7 +92,7 @@ impl PendingBody {
         }))
     }
 
-    /// A read of at most [`SpilledBody::HEAD`] bytes.
+    /// Creates a read of at most the first [`SpilledBody::HEAD`] bytes.
     pub(crate) fn head(job: JobId, at: SpilledBody) -> PendingBody {
         let len = SpilledBody::HEAD.min(at.len as usize);
         PendingBody(Arc::new(Read { job, at, len, result: OnceLock::new(), explanation: OnceLock::new() }))
@@ -118,7 +119,7 @@ impl PendingBody {
         let _ = self.0.result.set(result);
     }
 
-    /// Completes the read with a failure of this file.
+    /// Completes the read with a failure, and records the file and the reason.
     pub(crate) fn fail(&self, failure: ReadFailure, file: String, reason: String) {
         let _ = self.0.explanation.set(Box::new((file, reason)));
         self.complete(Err(failure));
@@ -144,7 +145,7 @@ impl PendingBody {
         self.0.result.get()?.as_ref().err().copied()
     }
 
-    /// Whether nobody else waits for it any more.
+    /// Whether this is the last handle to the read, so that nothing else waits for it.
     pub(crate) fn is_abandoned(&self) -> bool {
         Arc::strong_count(&self.0) == 1
     }

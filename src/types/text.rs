@@ -41,7 +41,8 @@ enum Encoding {
     Utf16Be,
 }
 
-/// The encoding, and the length of its byte order mark. Without a mark, two ASCII characters identify UTF-16.
+/// Returns the encoding and the length of its byte order mark. Without a mark, two ASCII characters identify
+/// UTF-16.
 fn detect(start: &[u8]) -> Result<(Encoding, usize), TextError> {
     Ok(match start {
         [0xff, 0xfe, 0, 0, ..] | [0, 0, 0xfe, 0xff, ..] => return Err(TextError::Utf32),
@@ -55,7 +56,7 @@ fn detect(start: &[u8]) -> Result<(Encoding, usize), TextError> {
     })
 }
 
-/// Decodes a stream piece by piece. Line endings stay as they are.
+/// Decodes a stream chunk by chunk. Line endings stay as they are.
 #[derive(Debug, Default)]
 pub(crate) struct Decoder {
     encoding: Option<Encoding>,
@@ -64,12 +65,12 @@ pub(crate) struct Decoder {
 }
 
 impl Decoder {
-    /// Appends the text of `piece` to `out`. An empty piece is the end of the stream.
-    pub(crate) fn push(&mut self, piece: &[u8], out: &mut Vec<u8>) -> Result<(), TextError> {
-        self.pending.extend_from_slice(piece);
+    /// Appends the text of `chunk` to `out`. An empty chunk marks the end of the stream.
+    pub(crate) fn push(&mut self, chunk: &[u8], out: &mut Vec<u8>) -> Result<(), TextError> {
+        self.pending.extend_from_slice(chunk);
         let encoding = match self.encoding {
             Some(encoding) => encoding,
-            None if self.pending.len() < SIGNATURE_LEN && !piece.is_empty() => return Ok(()),
+            None if self.pending.len() < SIGNATURE_LEN && !chunk.is_empty() => return Ok(()),
             None => {
                 let (encoding, mark_len) = detect(&self.pending)?;
                 self.pending.drain(..mark_len);
@@ -81,12 +82,12 @@ impl Decoder {
             Encoding::Utf16Le => self.take_utf16(u16::from_le_bytes, out)?,
             Encoding::Utf16Be => self.take_utf16(u16::from_be_bytes, out)?,
         }
-        if piece.is_empty() && !self.pending.is_empty() { Err(TextError::InvalidUtf16) } else { Ok(()) }
+        if chunk.is_empty() && !self.pending.is_empty() { Err(TextError::InvalidUtf16) } else { Ok(()) }
     }
 
     fn take_utf16(&mut self, unit: fn([u8; 2]) -> u16, out: &mut Vec<u8>) -> Result<(), TextError> {
         let mut units: Vec<u16> = self.pending.as_chunks().0.iter().map(|pair| unit(*pair)).collect();
-        // A high surrogate waits for its second half.
+        // Keep a trailing high surrogate until its low surrogate arrives.
         units.pop_if(|last| (0xd800..0xdc00).contains(last));
         out.extend(String::from_utf16(&units).map_err(|_| TextError::InvalidUtf16)?.bytes());
         self.pending.drain(..2 * units.len());
@@ -114,19 +115,19 @@ pub(crate) fn normalize_pem(bytes: &[u8]) -> Result<Vec<u8>, TextError> {
     Ok(lines(text.as_bytes()).flat_map(|line| [line.trim_ascii(), b"\n"]).flatten().copied().collect())
 }
 
-/// The lines of decoded text, which end with LF, CRLF or CR.
+/// Splits decoded text into lines, which end with LF, CRLF or CR.
 pub(crate) fn lines(text: &[u8]) -> impl Iterator<Item = &[u8]> {
-    let pieces = text.split_inclusive(|byte| *byte == b'\n');
-    pieces.flat_map(|piece| without_line_ending(piece).split(|byte| *byte == b'\r')).map(without_bom)
+    let chunks = text.split_inclusive(|byte| *byte == b'\n');
+    chunks.flat_map(|chunk| without_line_ending(chunk).split(|byte| *byte == b'\r')).map(without_bom)
 }
 
-/// A line without its final LF, CRLF or CR.
+/// Strips a final LF, CRLF or CR.
 pub(crate) fn without_line_ending(line: &[u8]) -> &[u8] {
     let line = line.strip_suffix(b"\n").unwrap_or(line);
     line.strip_suffix(b"\r").unwrap_or(line)
 }
 
-/// Concatenated files have byte order marks at the start of later lines.
+/// Strips a leading byte order mark. Concatenated files have one at the start of later lines too.
 pub(crate) fn without_bom(line: &[u8]) -> &[u8] {
     line.strip_prefix(UTF8_BOM).unwrap_or(line)
 }
@@ -185,7 +186,7 @@ mod tests {
     fn a_stream_may_be_split_anywhere() {
         for bytes in encodings(TEXT) {
             let (mut decoder, mut text) = (Decoder::default(), Vec::new());
-            bytes.chunks(1).chain([&[][..]]).for_each(|piece| decoder.push(piece, &mut text).unwrap());
+            bytes.chunks(1).chain([&[][..]]).for_each(|chunk| decoder.push(chunk, &mut text).unwrap());
             assert_eq!(text, TEXT.as_bytes());
         }
     }

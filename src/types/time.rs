@@ -1,4 +1,4 @@
-//! Instants and spans. Mixing them does not compile.
+//! Points in time and durations, as distinct types so that the compiler catches a mix-up. Also parses dates.
 
 use std::fmt;
 use std::ops::{Add, AddAssign, Sub};
@@ -13,18 +13,18 @@ impl Millis {
         Millis(secs.saturating_mul(1000))
     }
 
-    /// Whole seconds, rounded up: what replies and RC1 peers are told about a span with a fraction.
+    /// Whole seconds, rounded up, as replies and messages to RC1 peers report durations.
     pub const fn secs_ceil(self) -> u64 {
         self.0.div_ceil(1000)
     }
 }
 
-/// An instant: milliseconds since the Unix epoch on the node's one time axis, which never goes back.
+/// A point in time, in milliseconds since the Unix epoch. The node's clock never goes back.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct UnixMillis(pub u64);
 
 impl UnixMillis {
-    /// No job is created this late: in the year 2286.
+    /// An upper bound for valid creation times, in the year 2286.
     #[cfg(feature = "server")]
     pub(crate) const LIMIT: UnixMillis = UnixMillis(10_000_000_000_000);
     /// Later than every real instant: "never".
@@ -72,7 +72,7 @@ impl Sub<Millis> for UnixMillis {
 
 /// Creation time of a job, the sort key of queues: Unix milliseconds × 1,000,000 plus a sequence number.
 ///
-/// Unique and increasing on the node that created the job; copies on other nodes keep it.
+/// Unique and increasing on the node that created the job; replicas on other nodes keep it.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Ctime(pub u64);
 
@@ -90,14 +90,14 @@ impl Ctime {
 
 /// A span in four bytes: whole seconds up to 68 years, or milliseconds up to 24 days.
 ///
-/// Jobs keep their DELAY and RETRY in this form. Spans of whole seconds, all that RC1 knows, are exact;
-/// a span with a fraction is exact too unless it is longer than 24 days, when it is rounded up to seconds.
-/// The highest bit tells milliseconds.
+/// Jobs keep their DELAY and RETRY in this form. Spans of whole seconds, all that RC1 knows, are exact; a
+/// span with a fraction is exact too unless it is longer than 24 days, when it is rounded up to seconds. The
+/// highest bit is set if the unit is milliseconds.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 pub struct Span32(u32);
 
 impl Span32 {
-    /// No time at all: at most once, or no delay.
+    /// The zero duration. As a RETRY it means at most once, and as a DELAY no delay.
     pub const ZERO: Span32 = Span32(0);
     /// The longest span, 2³¹ − 1 seconds.
     pub const MAX: Millis = Millis((MILLIS_BIT as u64 - 1) * 1000);
@@ -126,9 +126,9 @@ impl Span32 {
         self.0
     }
 
-    /// The span of these four bytes. Any number is one.
+    /// Decodes the result of [`Span32::bits`]. Every number is valid.
     pub const fn from_bits(bits: u32) -> Span32 {
-        // By way of the milliseconds, since equal spans must have equal bits.
+        // Normalize through milliseconds, because equal spans must have equal bits.
         Span32::new(Span32(bits).millis())
     }
 
@@ -178,17 +178,17 @@ pub fn parse_instant(text: &[u8]) -> Option<UnixMillis> {
     let (clock, offset) = rest.split_at(rest.find(['Z', 'z', 'U', '+', '-'])?);
     let clock = clock.strip_suffix(' ').unwrap_or(clock);
     let days = match date.split('-').collect::<Vec<_>>()[..] {
-        [year, month, day] => days_of(digits(year, 4)?, digits(month, 2)?, digits(day, 2)?)?,
+        [year, month, day] => days_since_epoch(digits(year, 4)?, digits(month, 2)?, digits(day, 2)?)?,
         _ => return None,
     };
     let (clock, fraction) = clock.split_once(['.', ',']).unwrap_or((clock, "0"));
     // A date east of Greenwich is ahead of UTC.
-    let seconds = days * 86_400 + seconds_of(clock)? - offset_seconds(offset)?;
+    let seconds = days * 86_400 + seconds_since_midnight(clock)? - offset_seconds(offset)?;
     let at = seconds * 1000 + i64::from(fraction_millis(fraction)?);
     Some(UnixMillis(u64::try_from(at).unwrap_or(0)))
 }
 
-/// The milliseconds of a Unix time in any unit.
+/// Parses a Unix time into milliseconds, inferring its unit from the number of digits.
 fn unix_time(text: &str) -> Option<u64> {
     let (whole, fraction) =
         text.split_once('.').map_or((text, None), |(whole, fraction)| (whole, Some(fraction)));
@@ -202,7 +202,7 @@ fn unix_time(text: &str) -> Option<u64> {
     }
 }
 
-/// The whole milliseconds in the decimal places of a second.
+/// Converts the decimal places of a second to whole milliseconds.
 fn fraction_millis(places: &str) -> Option<u32> {
     let is_number = !places.is_empty() && places.bytes().all(|byte| byte.is_ascii_digit());
     let first = places.bytes().chain([b'0'; 3]).take(3);
@@ -221,14 +221,14 @@ fn offset_seconds(offset: &str) -> Option<i64> {
     (hours < 24 && minutes < 60).then_some(sign * (hours * 3600 + minutes * 60))
 }
 
-/// A number of so many digits.
+/// Parses a number of exactly `len` digits.
 fn digits(text: &str, len: usize) -> Option<i64> {
     let is_number = text.len() == len && text.bytes().all(|byte| byte.is_ascii_digit());
     if is_number { text.parse().ok() } else { None }
 }
 
-/// The seconds of `09:00` or `09:00:30`; a leap second counts as the next one.
-fn seconds_of(clock: &str) -> Option<i64> {
+/// Parses `09:00` or `09:00:30` into seconds since midnight. A leap second counts as the next second.
+fn seconds_since_midnight(clock: &str) -> Option<i64> {
     let mut parts = clock.split(':');
     let hours = digits(parts.next()?, 2).filter(|hours| *hours < 24)?;
     let minutes = digits(parts.next()?, 2).filter(|minutes| *minutes < 60)?;
@@ -236,8 +236,8 @@ fn seconds_of(clock: &str) -> Option<i64> {
     parts.next().is_none().then_some(hours * 3600 + minutes * 60 + seconds)
 }
 
-/// Days between the first of January 1970 and a date, if there is such a date.
-fn days_of(year: i64, month: i64, day: i64) -> Option<i64> {
+/// Returns the days from 1970-01-01 to a date, or `None` if the date does not exist.
+fn days_since_epoch(year: i64, month: i64, day: i64) -> Option<i64> {
     const BEFORE: [i64; 13] = [0, 31, 59, 90, 120, 151, 181, 212, 243, 273, 304, 334, 365];
     let is_leap = year % 4 == 0 && (year % 100 != 0 || year % 400 == 0);
     let month = usize::try_from(month).ok().filter(|month| (1..=12).contains(month))?;

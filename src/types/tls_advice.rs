@@ -1,4 +1,4 @@
-//! The causes behind errors of the TLS library, for the log and for users of the tools.
+//! Adds plain explanations to errors of the TLS library, for the server's log and for the command-line tools.
 
 /// What is wrong with the self-signed certificate that `openssl req -x509` makes by default.
 pub(crate) const CA_AS_OWN_CERTIFICATE: &str = "a CA certificate (basicConstraints CA:TRUE) is used as a server or client \
@@ -26,7 +26,7 @@ const CAUSES: [(&str, &str); 8] = [
     ("InvalidContentType", "the peer does not use TLS on this port"),
 ];
 
-/// The text of an error, followed by its cause if that is known.
+/// Formats an error, followed by its cause if that is known.
 pub(crate) fn explained(error: &impl std::fmt::Display) -> String {
     let text = error.to_string();
     match CAUSES.iter().find(|(part, _)| text.contains(part)) {

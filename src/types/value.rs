@@ -1,11 +1,12 @@
-//! How values of parameters and of queue policies are read and printed: the trait, its errors, and the plain types.
+//! Parsing and formatting of the values of configuration parameters and queue policies: the `Value` trait,
+//! its errors, and its implementations for basic types.
 
 use std::fmt;
 use std::ops::RangeInclusive;
 
 use super::{Millis, Span32, parse_duration, parse_duration_with_unit};
 
-/// Why a value was not taken. Reads as the end of a sentence that begins with the parameter's name.
+/// Why a value was rejected. Reads as the end of a sentence that begins with the parameter's name.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum ValueError {
     /// The parameter does not take this value; names the values that it takes.
@@ -14,17 +15,17 @@ pub enum ValueError {
     NotANumber,
     /// Not a whole number within the limits of the parameter.
     OutOfRange {
-        /// The smallest number that is taken.
+        /// The smallest valid number.
         min: u64,
-        /// The largest number that is taken.
+        /// The largest valid number.
         max: u64,
     },
-    /// A meaningful value that this version does not serve; names the remedy.
+    /// A meaningful value that this version does not support; names the remedy.
     Unavailable(&'static str),
 }
 
 impl ValueError {
-    /// The same error, now that the limits of the parameter are known.
+    /// Turns `NotANumber` into an error that names the parameter's range. Other errors are unchanged.
     pub(crate) fn within(self, range: &RangeInclusive<u64>) -> ValueError {
         match self {
             ValueError::NotANumber => ValueError::OutOfRange { min: *range.start(), max: *range.end() },
@@ -48,7 +49,7 @@ impl std::error::Error for ValueError {}
 
 /// A type that parameters and fields of policies can have.
 ///
-/// What [`Value::show`] prints, and what [`Value::write`] writes, [`Value::parse`] reads as the same value.
+/// [`Value::parse`] must read the output of [`Value::show`] and of [`Value::write`] as the same value.
 pub(crate) trait Value: Sized {
     /// Whether several words make one value; CONFIG SET takes them in one argument, separated by blanks.
     const MANY_WORDS: bool = false;
@@ -56,15 +57,15 @@ pub(crate) trait Value: Sized {
     /// Reads the words that follow the parameter's name.
     fn parse(words: &[&[u8]]) -> Result<Self, ValueError>;
 
-    /// What CONFIG GET answers.
+    /// Formats the value for CONFIG GET.
     fn show(&self) -> Vec<u8>;
 
-    /// What stands in a file after the name, or `None` when unset is best said by no line at all.
+    /// Formats the value for a configuration file. Returns `None` if the line should be omitted.
     fn write(&self) -> Option<Vec<u8>> {
         Some(self.show())
     }
 
-    /// Takes `new` in the place of the old value.
+    /// Replaces the value with `new`.
     fn replace(&mut self, new: Self) {
         *self = new;
     }
@@ -81,7 +82,7 @@ pub(crate) fn check_range(value: &impl Number, range: &RangeInclusive<u64>) -> R
     if range.contains(&value.number()) { Ok(()) } else { Err(ValueError::NotANumber.within(range)) }
 }
 
-/// The only word, or an error that names the expected word.
+/// Returns the only word, or an error that describes the expected value.
 pub(crate) fn one<'a>(words: &[&'a [u8]], expected: &'static str) -> Result<&'a [u8], ValueError> {
     match words {
         [word] => Ok(word),
@@ -89,7 +90,7 @@ pub(crate) fn one<'a>(words: &[&'a [u8]], expected: &'static str) -> Result<&'a 
     }
 }
 
-/// Reads decimal digits. No sign, no blanks: RC1 reads `timeout abc` as 0, and that hides mistakes.
+/// Parses decimal digits, and rejects everything else. RC1 reads `timeout abc` as 0, which hides mistakes.
 pub(crate) fn digits(word: &[u8]) -> Result<u64, ValueError> {
     if word.is_empty() {
         return Err(ValueError::NotANumber);
@@ -130,7 +131,7 @@ macro_rules! integers {
 
 integers!(u16, u32);
 
-/// Makes a value of a span that counts units of so many milliseconds. A bare number is in that unit.
+/// Implements `Value` for durations with a unit of `$unit` milliseconds. A bare number is in that unit.
 macro_rules! spans {
     ($($type:ident = $unit:literal),+) => { $(
         impl Value for $type {
@@ -158,7 +159,7 @@ macro_rules! spans {
 pub struct Seconds(pub u64);
 
 impl Seconds {
-    /// The same span in milliseconds.
+    /// Converts the duration to milliseconds.
     pub const fn millis(self) -> Millis {
         Millis::from_secs(self.0)
     }
@@ -191,7 +192,7 @@ impl Value for Span32 {
         span.map(Span32::new).ok_or(ValueError::Expected(EXPECTED))
     }
 
-    /// The shortest exact form: with the largest unit that divides it.
+    /// Formats the duration with the largest unit that divides it exactly.
     fn show(&self) -> Vec<u8> {
         let Millis(ms) = self.millis();
         let units = [(86_400_000, "d"), (3_600_000, "h"), (60_000, "m"), (1000, "s")];
@@ -203,7 +204,7 @@ impl Value for Span32 {
     }
 }
 
-/// Makes a value of a type whose absence means something, which is then the word `default`.
+/// Implements `Value` for `Option<T>`, with `None` written as `default`.
 macro_rules! or_default {
     ($($type:ty),+) => { $(
         impl Value for Option<$type> {
@@ -227,7 +228,7 @@ or_default!(u16, u32, Span32);
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct ByteSize(pub u64);
 
-/// Most bytes a size can name: clients read CONFIG's answers into 64 bits with a sign.
+/// The maximum size, because clients parse the replies of CONFIG as signed 64-bit integers.
 const MAX_BYTE_SIZE: u64 = i64::MAX as u64;
 
 impl ByteSize {
@@ -251,7 +252,7 @@ impl ByteSize {
         bytes.filter(|bytes| *bytes <= MAX_BYTE_SIZE).map(ByteSize).ok_or(EXPECTED)
     }
 
-    /// The shortest exact form: with the largest unit that divides it.
+    /// Formats the size with the largest unit that divides it exactly.
     pub(crate) fn write_word(self) -> String {
         let units = [(1 << 30, "gb"), (1 << 20, "mb"), (1 << 10, "kb")];
         match units.iter().find(|(factor, _)| self.0 > 0 && self.0.is_multiple_of(*factor)) {

@@ -1,7 +1,7 @@
-//! The fields of a JSON body, as filters see them.
+//! Looks up fields in a JSON body for the BODY conditions of filters.
 //!
-//! An object or array is split when the first condition looks into it, so all filters of a topic share that work. Numbers stay
-//! text, which keeps them exact.
+//! An object or array is parsed lazily, when the first condition looks into it, so all filters of a topic
+//! share that work. Numbers stay text, which keeps them exact.
 
 use std::borrow::Cow;
 use std::cell::OnceCell;
@@ -12,7 +12,7 @@ use serde_json::value::RawValue;
 use super::{Found, Path};
 use crate::types::decimal::without_exponent;
 
-/// The body of one job.
+/// The lazily parsed body of one job, or `None` if the body is not available.
 pub(crate) struct JsonBody<'a>(Option<Node<'a>>);
 
 struct Node<'a> {
@@ -29,7 +29,7 @@ enum Content<'a> {
 }
 
 impl<'a> JsonBody<'a> {
-    /// A longer body has no fields, so that one job cannot stall the event loop.
+    /// A longer body is treated as having no fields, so that one job cannot stall the event loop.
     pub(crate) const MAX_LEN: usize = 1 << 20;
 
     pub(crate) fn new(body: &'a [u8]) -> JsonBody<'a> {
@@ -38,7 +38,8 @@ impl<'a> JsonBody<'a> {
         JsonBody(Some(Node::new(if matches!(json.first(), Some(b'{' | b'[')) { json } else { b"" })))
     }
 
-    /// A body that is not at hand. All conditions on it hold, so a filter admits the job if it could with any body.
+    /// Represents a body that is not available. All conditions on it hold, so a filter admits the job if it
+    /// could with any body.
     pub(crate) fn unknown() -> JsonBody<'a> {
         JsonBody(None)
     }
@@ -100,7 +101,8 @@ impl Content<'_> {
     }
 }
 
-/// Makes valid JSON of the words `NaN` and `Infinity`, which Python's `json` module writes. `None` if the text has neither.
+/// Replaces `NaN` and `Infinity`, which Python's `json` module writes, with valid JSON. Returns `None` if the
+/// text has neither.
 ///
 /// `NaN` becomes `null`, and `Infinity` a number beyond all 64-bit floats.
 fn with_finite_numbers(json: &[u8]) -> Option<Vec<u8>> {
@@ -119,7 +121,7 @@ fn with_finite_numbers(json: &[u8]) -> Option<Vec<u8>> {
     (valid != json).then_some(valid)
 }
 
-/// Reads one level. Below the root, `json` is known to be valid.
+/// Parses one level of nesting. Below the root, `json` is known to be valid.
 fn parse(json: &[u8]) -> Option<Content<'_>> {
     fn node(raw: &RawValue) -> Node<'_> {
         Node::new(raw.get().as_bytes())
