@@ -1,8 +1,9 @@
-//! Saying that jobs are done: ACKJOB, FASTACK.
+//! The specifications and parsers of the commands that end jobs or wait for their end: ACKJOB, FASTACK,
+//! CANCEL and WAITJOB.
 
 use super::arguments;
 use super::error::CommandError;
-use super::job::{ID, IDS, KEY_FORM, names_key, parse_addjob, queue_and_key};
+use super::job::{ID, IDS, KEY_FORM, is_key_form, parse_addjob, queue_and_key};
 use super::options::{self, OptionRow};
 use super::order::{self, IN_FORM};
 use super::spec::{ArgDoc, ArgType, Arity, CommandSpec, Flags, Group, Repeats, Runs};
@@ -31,12 +32,12 @@ pub(super) const TOKEN: ArgDoc = ArgDoc {
         .optional()
 };
 
-/// The value of TOKEN.
+/// Parses the value of TOKEN.
 pub(super) fn token(text: &[u8]) -> Result<u64, CommandError> {
     arguments::integer(text).ok().and_then(|number| u64::try_from(number).ok()).ok_or(CommandError::TokenForm)
 }
 
-/// The request of a worker that shows its token.
+/// Builds a request that takes effect only if the worker's fencing token is current.
 pub(super) fn fenced<'a>(
     id: &[u8],
     token: u64,
@@ -47,7 +48,7 @@ pub(super) fn fenced<'a>(
     Ok(Request::Fenced(Box::new(Fenced { id, token, act }), None, attempt))
 }
 
-/// Some words of an ACKJOB are no IDs: they must be `id TOKEN token`.
+/// Parses an ACKJOB whose arguments are not all IDs. They must then be `id TOKEN token`.
 #[cold]
 fn parse_ack_with_token<'a>(
     words: ArgList<'a>,
@@ -102,7 +103,7 @@ pub(super) const FASTACK: CommandSpec = CommandSpec {
 };
 
 fn parse_cancel(args: Args<'_>) -> Result<Request<'_>, CommandError> {
-    if names_key(&args) {
+    if is_key_form(&args) {
         let (queue, key) = queue_and_key(args);
         return Ok(Request::Key(KeyRequest::Cancel { queue, key }));
     }
@@ -112,8 +113,8 @@ fn parse_cancel(args: Args<'_>) -> Result<Request<'_>, CommandError> {
     }
 }
 
-/// ACKJOB id [TOKEN token] [RESULT data] THEN ADDJOB …
-fn parse_chain(args: Args<'_>, then: usize) -> Result<Request<'_>, CommandError> {
+/// Parses `ACKJOB id [TOKEN token] [RESULT data] THEN ADDJOB …`. `then` is the index of THEN.
+fn parse_ack_then(args: Args<'_>, then: usize) -> Result<Request<'_>, CommandError> {
     let id = arguments::job_id(args.at(1))?.ok_or(CommandError::BadJobId)?;
     let (mut result, mut fence): (Option<Box<[u8]>>, _) = (None, None);
     for at in (2..then).step_by(2) {
@@ -139,14 +140,15 @@ fn parse_chain(args: Args<'_>, then: usize) -> Result<Request<'_>, CommandError>
         _ => return Err(CommandError::ThenForm),
     };
     if let Some(token) = fence {
-        // The request has no other place for it. The engine takes it out again.
+        // The request has no field for the token, so it travels in the extras. The engine removes it.
         next.job.extras.set(crate::types::extras::TOKEN, &token.to_le_bytes());
     }
     next.unique.once_added = Some(OnceAdded::EndJob { id, result });
     Ok(Request::AddUnique(next))
 }
 
-/// An ID is never taken for the words RESULT, which stands before the last argument, and THEN.
+/// Parses all forms of ACKJOB. The keywords RESULT and THEN cannot be confused with IDs, which have a fixed
+/// shape.
 fn parse_ackjob(args: Args<'_>) -> Result<Request<'_>, CommandError> {
     let is_word = |at: usize, word: &[u8]| args.get(at).is_some_and(|arg| arg.eq_ignore_ascii_case(word));
     let mut then = 2;
@@ -157,7 +159,7 @@ fn parse_ackjob(args: Args<'_>) -> Result<Request<'_>, CommandError> {
         then += 2;
     }
     if is_word(then, b"THEN") {
-        return parse_chain(args, then);
+        return parse_ack_then(args, then);
     }
     if (2..args.len()).any(|at| is_word(at, b"THEN") && !is_word(at - 1, b"RESULT")) {
         return Err(CommandError::ThenForm);

@@ -1,14 +1,14 @@
 //! The grammar that all commands share (docs/internals/protocol/clients.md): integers, timeouts, durations, cursors, job IDs.
 //!
-//! An empty argument is the integer zero, as in the reference server; text after a NUL byte is not ignored,
-//! unlike there.
+//! As in Disque 1.0-rc1, an empty argument is the integer zero. Unlike there, text after a NUL byte is not
+//! ignored.
 
 use super::error::CommandError;
 use crate::types::{
     ArgList, Args, DurationError, Filter, JobId, Millis, Span32, parse_duration, parse_duration_with_unit,
 };
 
-/// Longest timeout that is told from "for ever": 68 years, as long as the longest time to live.
+/// The longest finite timeout: 68 years, like the maximum TTL.
 const TIMEOUT_MAX: i64 = Span32::MAX.0 as i64;
 
 /// Reads an integer of 64 bits with an optional sign; the empty string is zero.
@@ -22,9 +22,10 @@ fn signed(text: &[u8]) -> Option<i64> {
     if negative { 0i64.checked_sub_unsigned(value) } else { i64::try_from(value).ok() }
 }
 
-/// Reads a timeout: milliseconds, or a duration with a unit. Zero is "no timeout"; so is what no one lives to see.
+/// Parses a timeout in milliseconds, or with a unit. Zero means no timeout, and so does anything over 68
+/// years.
 pub fn timeout(text: &[u8]) -> Result<Millis, CommandError> {
-    // Most producers say so.
+    // Fast path: most producers send 0.
     if text == b"0" {
         return Ok(Millis(0));
     }
@@ -43,8 +44,8 @@ pub fn timeout(text: &[u8]) -> Result<Millis, CommandError> {
     }
 }
 
-/// Reads an option of ADDJOB that is a span of time. Spans that are too long are cut to [`Span32::MAX`]; the
-/// caller has the error for all else, among it numbers that do not fit 64 bits.
+/// Parses a duration option of ADDJOB, capped at [`Span32::MAX`]. Returns `error` for invalid input,
+/// including numbers that do not fit in 64 bits.
 pub(super) fn duration(text: &[u8], error: CommandError) -> Result<Millis, CommandError> {
     match parse_duration(text) {
         Ok(span) => Ok(span.min(Span32::MAX)),
@@ -73,25 +74,25 @@ pub(super) fn filter(text: &[u8]) -> Result<Filter, CommandError> {
     Filter::parse(text).map_err(CommandError::Filter)
 }
 
-/// Reads the cursor of a scan: an unsigned number, of which a minus sign gives the complement.
+/// Parses the cursor of a scan: an unsigned number. A negative number wraps to its two's complement.
 pub(super) fn cursor(text: &[u8]) -> Result<u64, CommandError> {
     let (negative, digits) = split_sign(text).ok_or(CommandError::BadCursor)?;
     let value = decimal(digits).ok_or(CommandError::BadCursor)?;
     Ok(if negative { value.wrapping_neg() } else { value })
 }
 
-/// The list of job IDs that begins after the command name, all of them well-shaped.
+/// Returns the arguments after the command name, after checking that each has the shape of a job ID.
 pub(super) fn job_ids(args: Args<'_>) -> Result<ArgList<'_>, CommandError> {
     let ids = args.list_from(1);
     if ids.iter().all(JobId::is_well_shaped) { Ok(ids) } else { Err(CommandError::BadJobId) }
 }
 
-/// The only job ID of a command; `None` if it is well-shaped but no job can have it.
+/// Parses one job ID. Returns `None` if the shape is right but no job can have the ID.
 pub(super) fn job_id(text: &[u8]) -> Result<Option<JobId>, CommandError> {
     if JobId::is_well_shaped(text) { Ok(JobId::parse(text).ok()) } else { Err(CommandError::BadJobId) }
 }
 
-/// The sign, and what follows it. A sign must be followed by something.
+/// Splits off a leading sign, and returns whether it is a minus. Returns `None` for a lone sign.
 fn split_sign(text: &[u8]) -> Option<(bool, &[u8])> {
     match text {
         [b'-' | b'+'] => None,

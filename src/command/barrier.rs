@@ -1,4 +1,4 @@
-//! Tells the option BARRIER of ADDJOB from an attribute with that name.
+//! Detects an ADDJOB whose BARRIER option was parsed as the name of an attribute by mistake.
 
 use super::error::CommandError;
 use super::job::job_option_arity;
@@ -6,8 +6,9 @@ use crate::types::{Args, Extras, extras};
 
 /// Refuses a grouped job whose BARRIER was read as the name of an attribute, with the next option as its value.
 ///
-/// Inside a list of attributes `barrier` is a name, since programs used it before the option existed. Such a program is told apart
-/// by a value that is no option, by an ATTR right before the name, or by a name in another case than its ATTR.
+/// Inside a list of attributes, `barrier` is a name, because programs used it before the option existed. The
+/// attribute is taken as intended if its value is not an option name, if ATTR comes right before it, or if it
+/// is not written in the same case as ATTR.
 pub(super) fn check_barrier(args: &Args<'_>, first: usize, extras: &Extras<'_>) -> Result<(), CommandError> {
     let Some(attributes) = extras.get(extras::GROUP).and_then(|_| extras.get(extras::ATTRIBUTES)) else {
         return Ok(());

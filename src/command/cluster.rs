@@ -1,5 +1,5 @@
-//! The nodes: CLUSTER, and HELLO, which without arguments greets a cluster and with a protocol version is the
-//! handshake of Redis clients.
+//! The specifications and parsers of CLUSTER and HELLO. HELLO without arguments lists the cluster's nodes,
+//! and with a protocol version it is the handshake of Redis clients.
 
 use std::net::IpAddr;
 
@@ -25,12 +25,12 @@ pub(super) const CLUSTER: CommandSpec = CommandSpec {
     ..CommandSpec::BASE
 };
 
-/// HELLO's place in the table, which its second row shares.
+/// HELLO's index in the command table. The handshake form shares it.
 pub(super) const HELLO_INDEX: u8 = 13;
 
-pub(super) const HELLO: CommandSpec = CommandSpec { with_arguments: Some(&HELLO_HANDSHAKE), ..GREETING };
+pub(super) const HELLO: CommandSpec = CommandSpec { with_arguments: Some(&HELLO_HANDSHAKE), ..HELLO_NODES };
 
-const GREETING: CommandSpec = CommandSpec {
+const HELLO_NODES: CommandSpec = CommandSpec {
     name: "hello",
     arity: Arity::AtLeast(1),
     flags: Flags::READONLY.and(Flags::FAST),
@@ -60,7 +60,7 @@ static HELLO_HANDSHAKE: CommandSpec = CommandSpec {
         .and(Flags::SECRET),
     runs: Runs::InShell(ShellCommand::HelloHandshake),
     index: HELLO_INDEX,
-    ..GREETING
+    ..HELLO_NODES
 };
 
 fn parse_cluster(args: Args<'_>) -> Result<Request<'_>, CommandError> {
@@ -73,7 +73,7 @@ fn parse_cluster(args: Args<'_>) -> Result<Request<'_>, CommandError> {
         2 if is("reset") => ClusterRequest::Reset { hard: false },
         2 if is("leaving") => ClusterRequest::IsLeaving,
         2 if is("slots") || is("shards") => return Err(CommandError::NoSlots),
-        3 if is("reset") => ClusterRequest::Reset { hard: reset_is_hard(args.at(2))? },
+        3 if is("reset") => ClusterRequest::Reset { hard: parse_reset_mode(args.at(2))? },
         3 if is("leaving") => ClusterRequest::SetLeaving(leaving(args.at(2))?),
         3 if is("forget") => return forget(args),
         4 | 5 if is("meet") => meet(args)?,
@@ -82,7 +82,7 @@ fn parse_cluster(args: Args<'_>) -> Result<Request<'_>, CommandError> {
     Ok(Request::Cluster(request))
 }
 
-fn reset_is_hard(word: &[u8]) -> Result<bool, CommandError> {
+fn parse_reset_mode(word: &[u8]) -> Result<bool, CommandError> {
     if word.eq_ignore_ascii_case(b"hard") {
         Ok(true)
     } else if word.eq_ignore_ascii_case(b"soft") {
@@ -107,13 +107,13 @@ fn forget(args: Args<'_>) -> Result<Request<'_>, CommandError> {
     if text.len() != NodeId::TEXT_LEN {
         return Err(CommandError::BadNodeId);
     }
-    // What cannot be the ID of a node is in no table; the engine need not look.
+    // A malformed ID cannot be in the node table, so there is no need to ask the engine.
     let id = NodeId::parse(text).ok_or_else(|| CommandError::UnknownNode(text.to_vec()))?;
     Ok(Request::Cluster(ClusterRequest::Forget { id }))
 }
 
-/// CLUSTER MEET ip port [bus-port]. The client port must leave room for RC1's bus port even if another one is given,
-/// since nodes of RC1 that hear of the new node refuse it otherwise.
+/// Parses `CLUSTER MEET ip port [bus-port]`. The client port plus the default offset must be a valid port
+/// even if a bus port is given, because RC1 nodes that learn of the new node refuse it otherwise.
 fn meet(args: Args<'_>) -> Result<ClusterRequest, CommandError> {
     let (ip, port) = (args.at(2), args.at(3));
     let number = arguments::integer(port).map_err(|_| CommandError::BadPort(port.to_vec()))?;
@@ -209,7 +209,7 @@ mod tests {
     }
 
     #[test]
-    fn hello_is_a_greeting_without_and_a_handshake_with_arguments() {
+    fn hello_lists_nodes_without_arguments_and_is_a_handshake_with_them() {
         check_parsing("HELLO", "Hello");
         check_parsing("HELLO 3", "shell HelloHandshake");
         check_parsing("hello 2 AUTH default secret", "shell HelloHandshake");

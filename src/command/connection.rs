@@ -1,5 +1,5 @@
-//! Commands about the connection itself: AUTH, PING, and what Redis clients expect beside them. All run in the
-//! shell.
+//! The specifications of the commands about a connection: AUTH, PING, and others that Redis clients expect.
+//! They all run in the shell (the event loop in `net`), not in the engine.
 
 use super::spec::{ArgDoc, ArgType, Arity, CommandSpec, Flags, Group, Runs, ShellCommand};
 
@@ -7,7 +7,8 @@ const BASE: CommandSpec = CommandSpec { group: Group::Connection, ..CommandSpec:
 
 pub(super) const AUTH: CommandSpec = CommandSpec {
     name: "auth",
-    // Three arguments at most, which the shell checks: old clients send one, new ones two.
+    // The shell enforces the upper limit. Old clients send a password, and new ones a user name and a
+    // password.
     arity: Arity::AtLeast(2),
     flags: Flags::READONLY
         .and(Flags::LOADING)

@@ -1,4 +1,4 @@
-//! CRON: jobs that are added at certain times.
+//! The specification and parser of CRON, which manages schedules that add recurring jobs.
 
 use super::error::CommandError;
 use super::job::{job_option_arity, parse_job_options};
@@ -8,7 +8,7 @@ use crate::engine::internal::Request;
 use crate::engine::{CronRequest, Missed, Schedule};
 use crate::types::{Args, BodyArg, Span};
 
-/// Most bytes of the name of a schedule.
+/// The maximum length of a schedule's name, in bytes.
 const MAX_NAME: usize = 255;
 /// A longer CRON SET is refused unparsed. Options may repeat, so this is well above [`Schedule::MAX_LEN`].
 const MAX_REQUEST_BYTES: usize = 4 * Schedule::MAX_LEN;
@@ -80,17 +80,18 @@ fn parse_cron(args: Args<'_>) -> Result<Request<'_>, CommandError> {
 /// The options of CRON SET itself.
 const OWN_OPTIONS: [&[u8]; 4] = [b"TZ", b"QUEUE", b"BODY", b"MISSED"];
 
-/// Separates the options from `at` on: where the value of each of [`OWN_OPTIONS`] is, and the words that belong to ADDJOB.
+/// Splits the options from index `at` on. Returns the index of the value of each of [`OWN_OPTIONS`], and the
+/// arguments that are ADDJOB options.
 fn split_options(args: &Args<'_>, mut at: usize) -> ([Option<usize>; 4], Vec<Vec<u8>>) {
-    let (mut own, mut of_job, mut in_attributes) = ([None; 4], Vec::new(), false);
+    let (mut own, mut job_options, mut in_attributes) = ([None; 4], Vec::new(), false);
     while let Some(word) = args.get(at) {
         let is_last_missed = at + 2 == args.len() && word.eq_ignore_ascii_case(b"MISSED");
-        // Attributes may be called `queue` or `tz`, so only upper case ends a list of them.
-        let is_named = |index: &usize| match in_attributes && !is_last_missed {
+        // Attributes may be called `queue` or `tz`, so only an upper-case option name ends an attribute list.
+        let matches_option = |index: &usize| match in_attributes && !is_last_missed {
             true => word == OWN_OPTIONS[*index] && own[*index].is_none(),
             false => word.eq_ignore_ascii_case(OWN_OPTIONS[*index]),
         };
-        if let Some(index) = (0..OWN_OPTIONS.len()).find(is_named).filter(|_| at + 1 < args.len()) {
+        if let Some(index) = (0..OWN_OPTIONS.len()).find(matches_option).filter(|_| at + 1 < args.len()) {
             (own[index], at, in_attributes) = (Some(at + 1), at + 2, false);
             continue;
         }
@@ -103,13 +104,13 @@ fn split_options(args: &Args<'_>, mut at: usize) -> ([Option<usize>; 4], Vec<Vec
             Some(Follows::Value) | None => 2,
         };
         in_attributes = follows.map_or(in_attributes, |follows| follows == Follows::Pairs);
-        of_job.extend((at..at + words).filter_map(|at| args.get(at)).map(<[u8]>::to_vec));
+        job_options.extend((at..at + words).filter_map(|at| args.get(at)).map(<[u8]>::to_vec));
         at += words;
     }
-    (own, of_job)
+    (own, job_options)
 }
 
-/// CRON SET. Its own options and those of ADDJOB follow the schedule in any order.
+/// Parses CRON SET. Its own options and those of ADDJOB follow the schedule in any order.
 fn parse_set(args: Args<'_>) -> Result<Request<'_>, CommandError> {
     if args.at(2).is_empty() || args.at(2).len() > MAX_NAME {
         return Err(NAME);
@@ -120,12 +121,12 @@ fn parse_set(args: Args<'_>) -> Result<Request<'_>, CommandError> {
     let text = |at: usize| String::from_utf8_lossy(args.get(at).unwrap_or_default()).into_owned();
     let is_every = args.at(3).eq_ignore_ascii_case(b"EVERY");
     let when = if is_every { format!("EVERY {}", text(4)) } else { text(3) };
-    let ([zone, queue, body, missed], mut of_job) = split_options(&args, if is_every { 5 } else { 4 });
+    let ([zone, queue, body, missed], mut job_options) = split_options(&args, if is_every { 5 } else { 4 });
     let missed = missed.map_or(Ok(Missed::default()), |at| parse_missed(args.at(at)))?;
     let (Some(queue), Some(body)) = (queue, body) else { return Err(FORM) };
     let zone = zone.map(text).unwrap_or_default();
-    let spans: Vec<Span> = (0..of_job.len() as u32).map(Span::Large).collect();
-    let (mut job, unique) = parse_job_options(&Args::new(&spans, &[], &mut of_job), 0)?;
+    let spans: Vec<Span> = (0..job_options.len() as u32).map(Span::Large).collect();
+    let (mut job, unique) = parse_job_options(&Args::new(&spans, &[], &mut job_options), 0)?;
     if job.at.is_some() {
         return Err(WITH_DATE);
     }

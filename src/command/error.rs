@@ -1,4 +1,5 @@
-//! Why a command is refused before it runs. The texts are published behaviour (docs/internals/protocol/clients.md).
+//! The errors that reject a command before it runs, and their texts. Clients match on the texts, so they must
+//! not change (docs/internals/protocol/clients.md).
 
 use std::borrow::Cow;
 use std::fmt;
@@ -7,16 +8,16 @@ use crate::engine::{PolicyField, TimingError};
 use crate::types::FilterError;
 use crate::types::value::ValueError;
 
-/// Why a command is refused before it runs: the arguments are wrong, or dispatch does not let it through.
+/// Why a command is rejected before it runs: its arguments are invalid, or a check in dispatch fails.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum CommandError {
-    /// There is no such command; the name as it was sent.
+    /// There is no such command. Holds the name that was sent.
     UnknownCommand(Vec<u8>),
     /// Wrong number of arguments for the command with this built-in name.
     WrongArity(&'static str),
-    /// The password has not been given.
+    /// The client has not authenticated.
     NoAuth,
-    /// The user may not do this; why.
+    /// The user lacks a permission. Holds the explanation.
     NoPermission(String),
     /// More memory is used than `maxmemory` allows.
     OutOfMemory,
@@ -42,7 +43,7 @@ pub enum CommandError {
     DelayNotADuration,
     /// ADDJOB gives a job too many attributes, or their text is too long.
     TooManyAttributes,
-    /// BARRIER stands where it is the name of an attribute, and an option follows.
+    /// BARRIER was parsed as the name of an attribute, but is followed by an option.
     BarrierAmongAttributes,
     /// PRIORITY is out of its range.
     PriorityRange,
@@ -62,25 +63,25 @@ pub enum CommandError {
     ReplayNameTooLong,
     /// ADDJOBS without BODIES.
     BodiesMissing,
-    /// ADDJOBS with too many.
+    /// ADDJOBS has too many bodies.
     TooManyBodies,
-    /// ADDJOBS with an option that gives a key.
+    /// ADDJOBS has DEDUP, or an option that depends on it.
     KeyForSeveral,
-    /// PREPARED is no duration above zero.
+    /// PREPARED is not a positive duration.
     PreparedNotPositive,
     /// PATTERN of GETJOB does not end with a star.
     PatternForm,
-    /// COUNT of QREAD out of its range.
+    /// COUNT of QREAD is out of range.
     ReadCount,
-    /// FROM or TO of QREAD and REPLAY is no time.
+    /// FROM or TO of QREAD or REPLAY is not a time.
     NotACreation,
-    /// A filter that cannot be read.
+    /// A filter is invalid.
     Filter(FilterError),
     /// QBIND with the same name twice.
     BoundToItself,
     /// WINDOW is not a duration.
     WindowNotADuration,
-    /// THEN of ACKJOB is not followed by an ADDJOB, or stands behind several jobs.
+    /// THEN of ACKJOB is not followed by an ADDJOB, or follows several job IDs.
     ThenForm,
     /// A result is too long.
     ResultTooLong,
@@ -100,11 +101,11 @@ pub enum CommandError {
     GlobalGoesWithCount,
     /// STATE of JSCAN names a state that jobs cannot be in.
     BadJobState,
-    /// ENQUEUE IN, CANCEL IN: the state is missing, or not one of those that they take.
+    /// The state of ENQUEUE IN or CANCEL IN is missing or invalid.
     BadOrderState,
     /// REPLY of JSCAN is neither ID nor ALL.
     BadReplyType,
-    /// A client sent LOADJOB, which only stands in files of Disque 1.0.
+    /// A client sent LOADJOB, which is valid only in an AOF of Disque 1.0.
     LoadjobFromClient,
     /// CLUSTER has no such subcommand, or the subcommand has a wrong number of arguments.
     ClusterSubcommand,
@@ -125,11 +126,11 @@ pub enum CommandError {
     UnknownNode(Vec<u8>),
     /// CLUSTER LEAVING got neither yes nor no.
     LeavingArgument,
-    /// CRON does not take this; the text says what it takes.
+    /// The arguments of CRON are invalid. Holds the error text.
     Cron(&'static str),
-    /// The times of a schedule cannot be read.
+    /// A schedule's expression, interval or time zone is invalid.
     Timing(TimingError),
-    /// MOVE does not understand what follows the name of the queue.
+    /// The arguments after the queue name of MOVE are invalid.
     MoveForm,
     /// PAUSE … FOR lacks a direction or a duration.
     PauseForm,
@@ -160,9 +161,9 @@ pub enum CommandError {
     WatchInsideMulti,
     /// EXEC after a command that was refused while it was being queued.
     ExecAborted,
-    /// More commands or bytes between MULTI and EXEC than one connection may have.
+    /// A transaction exceeds the connection's limit on commands or bytes.
     TransactionTooLarge,
-    /// A command that must not stand inside MULTI, by its built-in name.
+    /// A command is not allowed inside MULTI. Holds its built-in name.
     NotInsideMulti(&'static str),
     /// A name has a wildcard other than one star at its end.
     Wildcard,
@@ -170,14 +171,12 @@ pub enum CommandError {
     ProgressTooLong,
 }
 
-/// Most bytes of an argument that an error text repeats.
+/// The maximum number of bytes of an argument that an error text repeats.
 const ECHO_MAX: usize = 128;
 
-/// How long keys and results are.
 const KEY_LENGTH: &str = "ERR the key of DEDUP has 1 to 1024 bytes; take a hash of a longer one";
 const RESULT_LENGTH: &str = "ERR a RESULT has at most 65536 bytes; store a longer one and give its place";
 
-/// How a chain is written.
 const THEN_FORM: &str =
     "ERR ACKJOB id [RESULT data] THEN is followed by ADDJOB and its arguments; it takes one job";
 
@@ -186,7 +185,6 @@ const TOO_MANY_ATTRIBUTES: &str = "ERR a job has at most 16 attributes with 4096
 const NOT_A_TIME: &str =
     "ERR AT must be a time with its offset, such as 2027-03-01T09:00:00+02:00, or milliseconds since 1970";
 
-/// How MOVE is written.
 const PAUSE_FORM: &str =
     "ERR PAUSE with FOR takes in, out or all, and a duration above zero, as in PAUSE queue out FOR 30s";
 const PURGE_BY_BODY: &str =
@@ -197,7 +195,8 @@ const MOVE_FORM: &str = "ERR MOVE takes queue [to] [COUNT count] [RATE jobs-per-
 const OUT_OF_MEMORY: &str = "OOM command not allowed: jobs and queues use more than 95 % of 'maxmemory'; fetch and acknowledge jobs, or raise it";
 
 impl CommandError {
-    /// The text of the error reply, its first word included, the leading `-` not. One line, whatever was sent.
+    /// Returns the text of the error reply, with its error code and without the leading `-`. It is always a
+    /// single line.
     pub fn text(&self) -> Cow<'static, [u8]> {
         match self {
             CommandError::UnknownCommand(name) => echo(&[b"ERR unknown command '", name, b"'"]),
@@ -288,12 +287,12 @@ impl CommandError {
             }
             CommandError::CountNotPositive => "ERR COUNT must be a number greater than zero",
             CommandError::LeaseNotPositive => "ERR LEASE and FOR take a time above zero, such as 30s or 10m",
-            other => other.text_beyond_jobs(),
+            other => other.other_fixed_text(),
         }
     }
 
-    /// What is not about the options of commands on jobs.
-    fn text_beyond_jobs(&self) -> &'static str {
+    /// Returns the fixed texts that do not concern the options of job commands.
+    fn other_fixed_text(&self) -> &'static str {
         match self {
             CommandError::BadJobId => "BADID Invalid Job ID format.",
             CommandError::PatternForm => {
@@ -335,8 +334,8 @@ impl CommandError {
     }
 }
 
-/// Joins the parts; each is cut at its first NUL and at [`ECHO_MAX`] bytes, and line ends become blanks, so that
-/// whatever was sent makes one line.
+/// Joins the parts into a single line. Each part is truncated at its first NUL and at [`ECHO_MAX`] bytes, and
+/// line breaks become spaces.
 fn echo(parts: &[&[u8]]) -> Cow<'static, [u8]> {
     let clean = |byte: u8| if matches!(byte, b'\r' | b'\n') { b' ' } else { byte };
     let cut = |part: &[u8]| {
@@ -359,7 +358,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_was_sent_is_repeated_as_one_short_line() {
+    fn echoed_arguments_become_one_short_line() {
         for (name, echoed) in [
             (&b"FOO"[..], "FOO"),
             (b"", ""),

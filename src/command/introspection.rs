@@ -1,4 +1,4 @@
-//! The command table shown: COMMAND with its subcommands.
+//! Builds the replies of COMMAND and its subcommands from the command table.
 
 use std::collections::BTreeSet;
 
@@ -8,7 +8,7 @@ use super::table::CommandTable;
 use crate::resp::{Protocol, Value, write};
 use crate::types::Args;
 
-/// COMMAND with whatever subcommand.
+/// Builds the reply to COMMAND, with or without a subcommand.
 pub fn command_reply(
     table: &CommandTable,
     args: &Args<'_>,
@@ -47,7 +47,8 @@ pub fn command_info(table: &CommandTable, names: &[&[u8]], protocol: Protocol) -
     Value::Array(names.iter().map(|name| named_row(table, name, protocol)).collect())
 }
 
-/// The same, encoded row by row: as one value, it takes many times the size of its encoding.
+/// Writes the reply to COMMAND INFO row by row. As one [`Value`], it would take many times the size of its
+/// encoding.
 pub(crate) fn write_command_info(
     table: &CommandTable,
     args: &Args<'_>,
@@ -84,10 +85,10 @@ pub fn command_docs(table: &CommandTable, names: &[&[u8]]) -> Value {
     })
 }
 
-/// Name, arity, flags; the three zeros say that no argument is a key.
+/// Describes one command: its name, arity and flags, and three zeros, which mean that no argument is a key.
 ///
-/// In RESP3 a list of ACL categories follows, which is empty: redis-py takes for granted that a server that
-/// speaks RESP3 has it. RESP2 has the published six elements.
+/// RESP3 adds an empty list of ACL categories, because redis-py expects it from any RESP3 server. RESP2 keeps
+/// the six elements of Disque 1.0-rc1.
 fn row(spec: &CommandSpec, protocol: Protocol) -> Value {
     let flags = spec.flags.words().map(|word| Value::Status(word.to_owned())).collect();
     let no_keys = [Value::Int(0), Value::Int(0), Value::Int(0)];
@@ -99,7 +100,7 @@ fn row(spec: &CommandSpec, protocol: Protocol) -> Value {
     Value::Array(row)
 }
 
-/// The shape that redis-cli 7 reads.
+/// Builds a command's entry of COMMAND DOCS, in the shape that redis-cli 7 reads.
 fn documentation(spec: &CommandSpec) -> Value {
     let mut pairs = vec![
         (bulk("summary"), bulk(spec.summary)),

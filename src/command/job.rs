@@ -1,4 +1,4 @@
-//! Commands on single jobs: ADDJOB, SHOW, DELJOB, LOADJOB.
+//! The specifications and parsers of ADDJOB, ADDJOBS, SHOW, DELJOB and LOADJOB.
 
 use std::num::{NonZeroU16, NonZeroU64};
 
@@ -104,7 +104,7 @@ const WITH_HISTORY: ArgDoc = ArgDoc {
         .optional()
 };
 
-/// How a job is named by its key, instead of its ID.
+/// Documents `KEY queue key`, which identifies a job by its deduplication key instead of its ID.
 pub(super) const KEY_FORM: ArgDoc = ArgDoc {
     name: "queue key",
     kind: ArgType::Text,
@@ -114,19 +114,19 @@ pub(super) const KEY_FORM: ArgDoc = ArgDoc {
     summary: "instead of an ID, the job's queue and DEDUP key; works on any node",
 };
 
-/// Whether a command names a job by its key.
-pub(super) fn names_key(args: &Args<'_>) -> bool {
+/// Whether the command has the form `KEY queue key`.
+pub(super) fn is_key_form(args: &Args<'_>) -> bool {
     args.len() == 4 && args.at(1).eq_ignore_ascii_case(b"KEY")
 }
 
-/// The queue and the key of such a command.
+/// Returns the queue and the key of a command for which [`is_key_form`] is true.
 pub(super) fn queue_and_key(args: Args<'_>) -> (&[u8], &[u8]) {
     let mut words = args.list_from(2).iter();
     (words.next().unwrap_or_default(), words.next().unwrap_or_default())
 }
 
 fn parse_show(args: Args<'_>) -> Result<Request<'_>, CommandError> {
-    if names_key(&args) {
+    if is_key_form(&args) {
         let (queue, key) = queue_and_key(args);
         return Ok(Request::Key(KeyRequest::Show { queue, key }));
     }
@@ -146,7 +146,7 @@ struct AddJobOptions {
     delay: Span32,
     at: Option<UnixMillis>,
     maxlen: Option<NonZeroU64>,
-    answers_at_once: bool,
+    is_async: bool,
     on_disk: bool,
     extras: Extras<'static>,
     unique: Option<Box<Unique>>,
@@ -161,7 +161,7 @@ impl AddJobOptions {
         delay: Span32::ZERO,
         at: None,
         maxlen: None,
-        answers_at_once: false,
+        is_async: false,
         on_disk: false,
         extras: Extras::NONE,
         unique: None,
@@ -170,7 +170,7 @@ impl AddJobOptions {
 
     #[inline(always)]
     fn replication(&self) -> Result<Replication, CommandError> {
-        match (self.answers_at_once, self.on_disk) {
+        match (self.is_async, self.on_disk) {
             (false, false) => Ok(Replication::Sync),
             (true, false) => Ok(Replication::Async),
             (false, true) => Ok(Replication::OnDisk),
@@ -183,16 +183,16 @@ impl AddJobOptions {
     }
 }
 
-/// The options of ADDJOB, and the one with which ADDJOBS ends.
-static ADDJOB_OPTIONS: [OptionRow<AddJobOptions>; OPTIONS + 1] = [
+/// The options of ADDJOB, followed by BODIES, which only ADDJOBS takes.
+static ADDJOB_OPTIONS: [OptionRow<AddJobOptions>; ADDJOB_OPTION_COUNT + 1] = [
     OptionRow::value(
         "REPLICATE",
         "replicas",
         ArgType::Integer,
         "number of replicas; default 3, or fewer in a smaller cluster",
         |options, value| {
-            let copies = arguments::integer(value).ok().and_then(|copies| u16::try_from(copies).ok());
-            options.replicate = Some(copies.and_then(NonZeroU16::new).ok_or(CommandError::ReplicateRange)?);
+            let replicas = arguments::integer(value).ok().and_then(|replicas| u16::try_from(replicas).ok());
+            options.replicate = Some(replicas.and_then(NonZeroU16::new).ok_or(CommandError::ReplicateRange)?);
             Ok(())
         },
     ),
@@ -249,7 +249,7 @@ static ADDJOB_OPTIONS: [OptionRow<AddJobOptions>; OPTIONS + 1] = [
         },
     ),
     OptionRow::flag("ASYNC", "async", "reply without waiting for replication", |options| {
-        options.answers_at_once = true;
+        options.is_async = true;
     }),
     OptionRow::flag(
         "SYNC",
@@ -365,9 +365,9 @@ static ADDJOB_OPTIONS: [OptionRow<AddJobOptions>; OPTIONS + 1] = [
         ArgType::Duration,
         "hold the job until ENQUEUE commits it; add a status check after this time",
         |options, value| {
-            let asked_after = arguments::duration(value, CommandError::PreparedNotPositive)?;
-            options.extras.set(extras::PREPARED, &asked_after.0.to_le_bytes());
-            if asked_after > Millis(0) { Ok(()) } else { Err(CommandError::PreparedNotPositive) }
+            let check_after = arguments::duration(value, CommandError::PreparedNotPositive)?;
+            options.extras.set(extras::PREPARED, &check_after.0.to_le_bytes());
+            if check_after > Millis(0) { Ok(()) } else { Err(CommandError::PreparedNotPositive) }
         },
     ),
     OptionRow::pairs(
@@ -384,7 +384,7 @@ static ADDJOB_OPTIONS: [OptionRow<AddJobOptions>; OPTIONS + 1] = [
 ];
 
 /// How many options ADDJOB has.
-const OPTIONS: usize = 20;
+const ADDJOB_OPTION_COUNT: usize = 20;
 
 /// Reads an option that overrides a field of the queue's policy, as QCONF SET reads that field.
 fn policy_value(field: PolicyField, value: &[u8]) -> Result<Box<[u8]>, CommandError> {
@@ -395,26 +395,27 @@ fn policy_value(field: PolicyField, value: &[u8]) -> Result<Box<[u8]>, CommandEr
     })
 }
 
-static ADDJOB_DOCS: [ArgDoc; OPTIONS] = options::first_docs(&ADDJOB_OPTIONS);
+static ADDJOB_DOCS: [ArgDoc; ADDJOB_OPTION_COUNT] = options::first_docs(&ADDJOB_OPTIONS);
 /// The options of ADDJOBS. It refuses those about a key.
-static ADDJOBS_DOCS: [ArgDoc; OPTIONS - 3] =
+static ADDJOBS_DOCS: [ArgDoc; ADDJOB_OPTION_COUNT - 3] =
     options::docs_without(&ADDJOB_OPTIONS, &["DEDUP", "WINDOW", "REPLACE", "WITHSTATE"]);
 
 pub(super) fn parse_addjob(args: Args<'_>) -> Result<Request<'_>, CommandError> {
     if args.len() == 4 {
-        return addjob_with(args, AddJobOptions::NONE);
+        return addjob_request(args, AddJobOptions::NONE);
     }
     let mut options = AddJobOptions::NONE;
-    options::parse(&ADDJOB_OPTIONS[..OPTIONS], &args, 4, &mut options, options::refuse)?;
+    options::parse(&ADDJOB_OPTIONS[..ADDJOB_OPTION_COUNT], &args, 4, &mut options, options::refuse)?;
     check_barrier(&args, 4, &options.extras)?;
-    addjob_with(args, options)
+    addjob_request(args, options)
 }
 
-/// Inlined, so that an ADDJOB without options writes their defaults straight into the request.
+/// Builds the request from the parsed options. Inlined, so that an ADDJOB without options writes the defaults
+/// straight into the request.
 #[inline(always)]
-fn addjob_with(args: Args<'_>, options: AddJobOptions) -> Result<Request<'_>, CommandError> {
+fn addjob_request(args: Args<'_>, options: AddJobOptions) -> Result<Request<'_>, CommandError> {
     let replication = options.replication()?;
-    // After the options: that order is published.
+    // Parse the timeout after the options, because the order of errors is documented behaviour.
     let timeout = arguments::timeout(args.at(3))?;
     let (queue, body) = args.into_name_and_body(1, 2);
     let AddJobOptions { replicate, ttl, retry, delay, at, maxlen, extras, unique, .. } = options;
@@ -426,8 +427,8 @@ fn addjob_with(args: Args<'_>, options: AddJobOptions) -> Result<Request<'_>, Co
     }
 }
 
-/// Most jobs that are added together: the node does nothing else meanwhile.
-const MOST_TOGETHER: usize = 10_000;
+/// The maximum number of jobs in one ADDJOBS. The node does nothing else while it adds them.
+const MAX_BATCH_JOBS: usize = 10_000;
 
 fn parse_addjobs(args: Args<'_>) -> Result<Request<'_>, CommandError> {
     let mut options = AddJobOptions::NONE;
@@ -437,7 +438,7 @@ fn parse_addjobs(args: Args<'_>) -> Result<Request<'_>, CommandError> {
     if first == 0 {
         return Err(CommandError::BodiesMissing);
     }
-    if args.len() - first > MOST_TOGETHER {
+    if args.len() - first > MAX_BATCH_JOBS {
         return Err(CommandError::TooManyBodies);
     }
     if options.unique.is_some() {
@@ -453,19 +454,20 @@ fn parse_addjobs(args: Args<'_>) -> Result<Request<'_>, CommandError> {
     Ok(Request::AddJobs(Box::new(AddJobs { model, bodies })))
 }
 
-/// What follows a word, if it is an option of ADDJOB.
+/// Returns which arguments follow `word`, or `None` if it is not an option of ADDJOB.
 pub(super) fn job_option_arity(word: &[u8]) -> Option<options::Follows> {
-    options::follows(&ADDJOB_OPTIONS[..OPTIONS], word)
+    options::follows(&ADDJOB_OPTIONS[..ADDJOB_OPTION_COUNT], word)
 }
 
-/// The options of ADDJOB from `first` on, for a job whose queue and body are said elsewhere.
+/// Parses ADDJOB options from index `first` on. The returned job has an empty queue name and body, for the
+/// caller to fill in.
 #[cold]
 pub(super) fn parse_job_options(
     args: &Args<'_>,
     first: usize,
 ) -> Result<(AddJob<'static>, Option<Unique>), CommandError> {
     let mut options = AddJobOptions::NONE;
-    options::parse(&ADDJOB_OPTIONS[..OPTIONS], args, first, &mut options, options::refuse)?;
+    options::parse(&ADDJOB_OPTIONS[..ADDJOB_OPTION_COUNT], args, first, &mut options, options::refuse)?;
     check_barrier(args, first, &options.extras)?;
     let replication = options.replication()?;
     let AddJobOptions { replicate, ttl, retry, delay, at, maxlen, extras, unique, .. } = options;

@@ -1,4 +1,4 @@
-//! The documents that are printed from the command table.
+//! Generates the Markdown of the command reference from the command table.
 
 use std::fmt::Write as _;
 
@@ -6,13 +6,13 @@ use super::spec::{ArgDoc, CommandSpec, Flags, Group};
 use super::table::COMMANDS;
 
 impl CommandSpec {
-    /// How the command is written: `QPEEK queue count`.
+    /// Formats the command's syntax, such as `QPEEK queue count`.
     pub fn syntax(&self) -> String {
         let words = self.arguments().map(ArgDoc::syntax);
         std::iter::once(self.name.to_uppercase()).chain(words).collect::<Vec<_>>().join(" ")
     }
 
-    /// What the table says about the command, in Markdown, for its section of the manual.
+    /// Generates the command's section of the reference, in Markdown.
     pub fn manual(&self) -> String {
         let mut text = format!("```text\n{}\n```\n\n{}\n", self.syntax(), self.summary);
         let rows: String = self.arguments().filter(|arg| self.needs_row(arg)).map(argument_row).collect();
@@ -29,7 +29,8 @@ impl CommandSpec {
         text
     }
 
-    /// The page leaves out arguments that their name explains, and the options that ADDJOBS shares with ADDJOB.
+    /// Whether an argument gets a table row. Self-explanatory arguments get none, and neither do the options
+    /// that ADDJOBS shares with ADDJOB.
     fn needs_row(&self, argument: &ArgDoc) -> bool {
         const SELF_EXPLANATORY: [&str; 7] = [
             "the queue",
@@ -61,7 +62,7 @@ fn argument_row(argument: &ArgDoc) -> String {
     format!("| `{}` | {} |\n", cell(argument.token.unwrap_or(argument.name)), cell(argument.summary))
 }
 
-/// A bar ends a cell even inside code.
+/// Escapes `|`, which ends a table cell even inside a code span.
 fn cell(text: &str) -> String {
     text.replace('|', "\\|")
 }

@@ -1,17 +1,18 @@
-//! The command table, and the way from arguments to requests and from replies to RESP.
+//! The command table, the parsing of arguments into engine requests, and the encoding of replies as RESP.
 //!
-//! One row per command ([`CommandSpec`]), one file of rows per family. From the rows come dispatch, the check
-//! of the number of arguments, COMMAND with its subcommands, and the command reference. A command
-//! runs in one of two places: the engine, to which its parser hands a typed request, or the shell, which has
-//! the connections and the files. Nothing here touches either; behaviour lives there.
+//! Each command is one row ([`CommandSpec`]), and each family of commands has one file. Dispatch, the arity
+//! check, COMMAND and the command reference all derive from the rows. A command runs either in the engine,
+//! which gets a typed request from the command's parser, or in the *shell*: the event loop in `net`, which
+//! owns the connections and files. This module executes nothing itself.
 //!
-//! The way of a request: [`resolve`] finds the row, the shell checks what the row's [`Flags`] ask for, then
-//! the row's parser makes a [`Request`](crate::engine::Request), and [`reply::encode`] writes the answer.
+//! To serve a request, [`resolve`] finds the row, the shell makes the checks that the row's [`Flags`] call
+//! for, the row's parser builds a [`Request`](crate::engine::Request), and [`reply::encode`] writes the
+//! reply.
 //!
 //! Invariants, checked when the package is compiled or tested:
-//! * names are lower case and unique; the first 32 rows stand in the order of the reference server;
+//! * names are lower case and unique; the first 32 rows are in the order of the reference server, Disque 1.0-rc1 (RC1);
 //! * options are documented by the rows that parse them;
-//! * no arguments make a parser panic, once [`resolve`] has let their number pass.
+//! * no arguments make a parser panic, once [`resolve`] has checked their number.
 
 mod ack;
 mod arguments;
@@ -51,7 +52,8 @@ pub(crate) use queue::asks_for_attempts;
 pub use spec::{ArgDoc, ArgType, Arity, Flags, Group, Repeats};
 pub use table::RenameError;
 
-/// The core's own types, which may grow, and the functions that name them.
+/// The types that the server itself uses, and the functions that name them. Unlike the released facade in
+/// `compat`, they may gain variants and fields.
 pub(crate) mod internal {
     pub use super::arguments::{integer, timeout};
     pub use super::error::CommandError;

@@ -1,4 +1,5 @@
-//! Options as rows, and the one loop that reads them. The documentation is printed from the same rows.
+//! A table-driven parser for command options. Each option is an [`OptionRow`], which also provides its
+//! documentation.
 
 use super::error::CommandError;
 use super::spec::{ArgDoc, ArgType, Repeats};
@@ -12,23 +13,24 @@ pub(super) struct OptionRow<T> {
     ends_pairs: bool,
 }
 
-/// Takes a name and its value.
+/// Stores one name-value pair.
 type SetPair<T> = fn(&mut T, &[u8], &[u8]) -> Result<(), CommandError>;
 
-/// The kind of value that follows the token of an option, and the function that takes it.
+/// The arguments that follow an option's token, with the function that stores them.
 enum Takes<T> {
     Nothing(fn(&mut T)),
     Value(fn(&mut T, &[u8]) -> Result<(), CommandError>),
-    /// A value of which only the place is remembered, because it outlives the parsing.
-    Place(fn(&mut T, usize)),
-    /// A name and a value, and more of them until a word comes that is an option.
+    /// One value, of which only the argument index is stored, so that the request can borrow it later.
+    Index(fn(&mut T, usize)),
+    /// Name-value pairs, up to the next option token.
     Pairs(SetPair<T>),
-    /// All the rest, from this place on; at least one argument.
+    /// All remaining arguments, of which there must be at least one. The function gets the index of the
+    /// first.
     Rest(fn(&mut T, usize)),
 }
 
 impl<T> OptionRow<T> {
-    /// A word that says all.
+    /// Declares an option without a value.
     pub(super) const fn flag(
         token: &'static str,
         name: &'static str,
@@ -38,7 +40,7 @@ impl<T> OptionRow<T> {
         OptionRow::row(token, name, ArgType::Flag, summary, Takes::Nothing(set))
     }
 
-    /// A word and a value.
+    /// Declares an option with one value.
     pub(super) const fn value(
         token: &'static str,
         name: &'static str,
@@ -49,17 +51,17 @@ impl<T> OptionRow<T> {
         OptionRow::row(token, name, kind, summary, Takes::Value(set))
     }
 
-    /// A word and a value of which the place is remembered.
-    pub(super) const fn place(
+    /// Declares an option with one value, of which `set` gets the argument index.
+    pub(super) const fn index(
         token: &'static str,
         name: &'static str,
         summary: &'static str,
         set: fn(&mut T, usize),
     ) -> OptionRow<T> {
-        OptionRow::row(token, name, ArgType::Text, summary, Takes::Place(set))
+        OptionRow::row(token, name, ArgType::Text, summary, Takes::Index(set))
     }
 
-    /// A word after which nothing is an option any more. It must be there.
+    /// Declares a required option that takes all remaining arguments.
     pub(super) const fn rest(
         token: &'static str,
         name: &'static str,
@@ -71,20 +73,20 @@ impl<T> OptionRow<T> {
         OptionRow { doc, ..row }
     }
 
-    /// A word and names with values. The word of an option ends them, so an attribute with such a name needs a token of its
-    /// own.
+    /// Declares an option that takes name-value pairs. Any option token ends the list, so a pair with such a
+    /// name must come right after this option's token.
     pub(super) const fn pairs(token: &'static str, summary: &'static str, set: SetPair<T>) -> OptionRow<T> {
         let row = OptionRow::row(token, "name value", ArgType::Text, summary, Takes::Pairs(set));
         OptionRow { doc: ArgDoc { repeats: Repeats::Value, ..row.doc }, ..row }
     }
 
-    /// The same option, but its values add up instead of replacing each other.
+    /// Documents that the option may be repeated, and that its values accumulate.
     pub(super) const fn accumulating(self) -> OptionRow<T> {
         let doc = ArgDoc { repeats: Repeats::TokenAndValue, ..self.doc };
         OptionRow { doc, ..self }
     }
 
-    /// The same flag, but inside a list of pairs its token is a name, as it was before the flag existed.
+    /// Makes this flag's token count as a name inside a list of pairs, as it did before the flag existed.
     pub(super) const fn yielding_to_pairs(self) -> OptionRow<T> {
         OptionRow { ends_pairs: false, ..self }
     }
@@ -102,12 +104,12 @@ impl<T> OptionRow<T> {
     }
 }
 
-/// The documentation of the rows.
+/// Returns the documentation of all rows.
 pub(super) const fn docs<T, const N: usize>(rows: &[OptionRow<T>; N]) -> [ArgDoc; N] {
     first_docs(rows)
 }
 
-/// The documentation of the first rows.
+/// Returns the documentation of the first `N` rows.
 pub(super) const fn first_docs<T, const N: usize>(rows: &[OptionRow<T>]) -> [ArgDoc; N] {
     let mut docs = [ArgDoc::required("", ArgType::Text, ""); N];
     let mut i = 0;
@@ -118,7 +120,7 @@ pub(super) const fn first_docs<T, const N: usize>(rows: &[OptionRow<T>]) -> [Arg
     docs
 }
 
-/// The documentation of the rows, except for those with these tokens.
+/// Returns the documentation of the rows, except for those with these tokens.
 pub(super) const fn docs_without<T, const N: usize>(
     mut rows: &[OptionRow<T>],
     mut tokens: &[&str],
@@ -135,8 +137,8 @@ pub(super) const fn docs_without<T, const N: usize>(
     docs
 }
 
-/// Reads the arguments from `first` on into `into`, left to right, so that the first bad one determines the
-/// error. What is no option goes to `other`; so does an option that lacks its value.
+/// Parses the arguments from `first` on into `into`, left to right, so that the first bad one determines the
+/// error. Calls `other` for an argument that is not an option, and for an option that lacks its value.
 pub(super) fn parse<T>(
     rows: &[OptionRow<T>],
     args: &Args<'_>,
@@ -156,7 +158,7 @@ pub(super) fn parse<T>(
                 set(into, value)?;
                 at += 1;
             }
-            (Some(Takes::Place(set)), Some(_)) => {
+            (Some(Takes::Index(set)), Some(_)) => {
                 set(into, at);
                 at += 1;
             }
@@ -166,7 +168,7 @@ pub(super) fn parse<T>(
                 };
                 set(into, name, value)?;
                 at += 2;
-                // A last word cannot be a name.
+                // The last argument cannot be a name, because no value follows it.
                 let ends_list = |row: &OptionRow<T>| row.ends_pairs || at + 1 == args.len();
                 if args.get(at).is_none_or(|word| find(word).is_some_and(ends_list)) {
                     break;
@@ -176,7 +178,7 @@ pub(super) fn parse<T>(
                 set(into, at);
                 return Ok(());
             }
-            (Some(Takes::Value(_) | Takes::Place(_) | Takes::Pairs(_) | Takes::Rest(_)), None)
+            (Some(Takes::Value(_) | Takes::Index(_) | Takes::Pairs(_) | Takes::Rest(_)), None)
             | (None, _) => {
                 other(into, word)?;
             }
@@ -195,7 +197,7 @@ pub(super) enum Follows {
     Pairs,
 }
 
-/// What follows `word`; `None` if it is no option.
+/// Returns which arguments follow `word`, or `None` if it is not an option.
 pub(super) fn follows<T>(rows: &[OptionRow<T>], word: &[u8]) -> Option<Follows> {
     let row = rows.iter().find(|row| row.token.as_bytes().eq_ignore_ascii_case(word))?;
     Some(match row.takes {
@@ -206,7 +208,8 @@ pub(super) fn follows<T>(rows: &[OptionRow<T>], word: &[u8]) -> Option<Follows> 
     })
 }
 
-/// For commands in which every word must be an option.
+/// Rejects an argument with a syntax error. Pass it as `other` to [`parse`] if every argument must be an
+/// option.
 pub(super) fn refuse<T>(_: &mut T, _: &[u8]) -> Result<(), CommandError> {
     Err(CommandError::Syntax)
 }

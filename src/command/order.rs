@@ -1,4 +1,4 @@
-//! ENQUEUE IN and CANCEL IN: what is done to all jobs that are looked for.
+//! Parses the bulk operations ENQUEUE IN and CANCEL IN, which apply to all jobs that match a search.
 
 use super::error::CommandError;
 use super::options::{self, OptionRow};
@@ -7,7 +7,7 @@ use crate::engine::internal::Request;
 use crate::engine::{JobStates, Order};
 use crate::types::{Args, JobSearch};
 
-/// The form in the documentation of both commands.
+/// Documents the IN form of both commands.
 pub(super) const IN_FORM: ArgDoc = ArgDoc {
     token: Some("IN"),
     ..ArgDoc::required(
@@ -30,18 +30,18 @@ static OPTIONS: [OptionRow<InOptions>; 2] = [
     OptionRow::value("STATE", "state", ArgType::Text, "the state in which they are", |options, value| {
         let known = [b"waiting".as_slice(), b"queued", b"delayed", b"retrying", b"working"];
         options.dead = value.eq_ignore_ascii_case(b"dead");
-        let is_one = known.iter().any(|word| value.eq_ignore_ascii_case(word));
+        let is_known = known.iter().any(|word| value.eq_ignore_ascii_case(word));
         options.states = JobStates::default();
-        if options.dead || (is_one && options.states.insert(value)) {
+        if options.dead || (is_known && options.states.insert(value)) {
             Ok(())
         } else {
             Err(CommandError::BadOrderState)
         }
     }),
-    OptionRow::place("FIND", "text", "what they contain", |options, place| options.text = Some(place)),
+    OptionRow::index("FIND", "text", "what they contain", |options, at| options.text = Some(at)),
 ];
 
-/// The request, if the word IN follows the command's name. No ID is such a word.
+/// Parses the IN form of a command. Returns `None` if the first argument is not IN, which cannot be a job ID.
 pub(super) fn parse<'a>(args: &Args<'a>, order: Order) -> Result<Option<Request<'a>>, CommandError> {
     if !args.get(1).is_some_and(|word| word.eq_ignore_ascii_case(b"IN")) {
         return Ok(None);
@@ -56,7 +56,7 @@ pub(super) fn parse<'a>(args: &Args<'a>, order: Order) -> Result<Option<Request<
         queue: (queue != b"*").then(|| queue.into()),
         dead: found.dead,
         states: found.states.bits(),
-        text: found.text.map(|place| args.at(place).to_vec()).unwrap_or_default().into(),
+        text: found.text.map(|at| args.at(at).to_vec()).unwrap_or_default().into(),
         ..JobSearch::default()
     };
     Ok(Some(Request::Order { order, search: Box::new(search), restriction: None }))

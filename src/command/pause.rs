@@ -1,4 +1,4 @@
-//! PAUSE.
+//! The specification and parser of PAUSE, which stops or resumes a queue's input or output.
 
 use super::arguments;
 use super::error::CommandError;
@@ -31,7 +31,7 @@ pub(super) const PAUSE: CommandSpec = CommandSpec {
     ..CommandSpec::BASE
 };
 
-/// Words take effect from left to right, starting from "nothing paused".
+/// Parses PAUSE. The keywords take effect from left to right, starting from "nothing paused".
 fn parse_pause(args: Args<'_>) -> Result<Request<'_>, CommandError> {
     let mut state = PauseState::NONE;
     let (mut changes, mut broadcast) = (false, false);

@@ -1,4 +1,4 @@
-//! What queues are told to do: QCONF, QPURGE, MOVE.
+//! The specifications and parsers of the commands that administer whole queues: QCONF, QPURGE and MOVE.
 
 use super::arguments;
 use super::error::CommandError;
@@ -78,7 +78,7 @@ fn parse_qpurge(args: Args<'_>) -> Result<Request<'_>, CommandError> {
         4 if args.at(2).eq_ignore_ascii_case(b"WHERE") => Some(Box::new(arguments::filter(args.at(3))?)),
         _ => return Err(CommandError::Syntax),
     };
-    // A purge is tested wherever a job turns up later, and none of those places can wait for a spilled body.
+    // A purge's filter is applied wherever a job arrives later, and that code cannot wait for a spilled body.
     if filter.as_ref().is_some_and(|filter| filter.reads_body()) {
         return Err(CommandError::PurgeByBody);
     }
@@ -134,7 +134,8 @@ fn parse_qconf(args: Args<'_>) -> Result<Request<'_>, CommandError> {
             let mut values: Vec<(PolicyField, Box<[u8]>)> = Vec::new();
             for at in (3..len).step_by(2) {
                 let (field, value) = value(args.at(at), args.at(at + 1))?;
-                // The last one counts. Each would be stored and sent with a copy of the name.
+                // Keep only a field's last value. Each value is stored and sent with a copy of the queue
+                // name.
                 values.retain(|(earlier, _)| *earlier != field);
                 values.push((field, value));
             }
@@ -192,7 +193,7 @@ mod tests {
     }
 
     #[test]
-    fn move_tells_queues_from_options() {
+    fn move_distinguishes_queues_from_options() {
         const FORM: &str = "-ERR MOVE takes queue [to] [COUNT count] [RATE jobs-per-second] [WHERE filter], or queue STATE, or \
                             queue STOP; the numbers are above zero, and the queues differ";
         let all = u64::MAX;

@@ -1,5 +1,5 @@
-//! Fetching jobs and putting them back, and queues as such: GETJOB, ENQUEUE, NACK, DEQUEUE, WORKING, QLEN,
-//! QPEEK, QSTAT.
+//! The specifications and parsers of the commands that fetch and requeue jobs (GETJOB, ENQUEUE, NACK,
+//! DEQUEUE, WORKING) and that inspect queues (QLEN, QPEEK, QSTAT).
 
 use super::ack::{TOKEN, fenced, token};
 use super::arguments;
@@ -20,7 +20,7 @@ const GLOBAL: ArgDoc = ArgDoc {
     ..ArgDoc::required("global", ArgType::Flag, "sum over all nodes instead of this one").optional()
 };
 
-/// Whether GLOBAL follows the name of the queue. Any other word is one too many, as for RC1.
+/// Whether GLOBAL follows the queue name. Any other argument is an arity error, as in RC1.
 fn is_global(command: &'static str, args: &Args<'_>) -> Result<bool, CommandError> {
     match args.len() {
         2 => Ok(false),
@@ -47,7 +47,7 @@ pub(super) const ENQUEUE: CommandSpec = CommandSpec {
     summary: "Queues delayed, leased, retrying or prepared jobs now.",
     options: &[IN_FORM],
     runs: Runs::InEngine(parse_enqueue),
-    ..ON_JOBS
+    ..ID_LIST_BASE
 };
 
 fn parse_enqueue(args: Args<'_>) -> Result<Request<'_>, CommandError> {
@@ -63,7 +63,7 @@ pub(super) const NACK: CommandSpec = CommandSpec {
     summary: "Returns failed jobs for a retry.",
     options: &NACK_DOCS,
     runs: Runs::InEngine(parse_nack),
-    ..ON_JOBS
+    ..ID_LIST_BASE
 };
 
 pub(super) const DEQUEUE: CommandSpec = CommandSpec {
@@ -71,10 +71,10 @@ pub(super) const DEQUEUE: CommandSpec = CommandSpec {
     flags: Flags::WRITE.and(Flags::DRAINS).and(Flags::FAST),
     summary: "Removes jobs from this node's queue until their retry time.",
     runs: Runs::InEngine(|args| Ok(Request::Dequeue { ids: arguments::job_ids(args)? })),
-    ..ON_JOBS
+    ..ID_LIST_BASE
 };
 
-const ON_JOBS: CommandSpec = CommandSpec {
+const ID_LIST_BASE: CommandSpec = CommandSpec {
     arity: Arity::AtLeast(1),
     group: Group::Queues,
     complexity: "O(N log M) for N IDs and queues of M jobs",
@@ -258,7 +258,7 @@ pub(crate) fn asks_for_attempts(spec: &CommandSpec, args: &Args<'_>) -> bool {
     spec.name == GETJOB.name && options().any(|word| word.eq_ignore_ascii_case(WITHATTEMPT.as_bytes()))
 }
 
-/// How long a worker needs.
+/// Parses a lease duration, which must be positive.
 fn lease(text: &[u8]) -> Result<Millis, CommandError> {
     let lease = arguments::duration(text, CommandError::LeaseNotPositive)?;
     if lease == Millis(0) { Err(CommandError::LeaseNotPositive) } else { Ok(lease) }
@@ -316,7 +316,7 @@ fn parse_working(args: Args<'_>) -> Result<Request<'_>, CommandError> {
     ))
 }
 
-/// The options of NACK, which stand behind the IDs.
+/// The options of NACK, which follow the IDs.
 #[derive(Default)]
 struct NackOptions {
     delay: Option<Millis>,
@@ -337,7 +337,7 @@ static NACK_OPTIONS: [OptionRow<NackOptions>; 5] = [
             Ok(())
         },
     ),
-    OptionRow::place("REASON", "text", "an error message, shown by SHOW as last-error", |options, at| {
+    OptionRow::index("REASON", "text", "an error message, shown by SHOW as last-error", |options, at| {
         options.reason = Some(at);
     }),
     OptionRow::flag("DEAD", "dead", "dead-letter the jobs instead", |options| {
@@ -470,7 +470,7 @@ mod tests {
     }
 
     #[test]
-    fn what_a_worker_says_about_a_failure_stands_behind_the_ids() {
+    fn nack_options_follow_the_ids() {
         let nack = |ids: &str, failure: &str| format!("Nack {{ ids: [{ids}], failure: {failure} }}");
         let id = format!("{ID:?}");
         for (line, expected) in [
@@ -490,7 +490,7 @@ mod tests {
     }
 
     #[test]
-    fn a_worker_may_know_how_long_it_needs() {
+    fn a_requested_lease_must_be_positive() {
         let expected =
             "GetJob { queues: [\"q\"], count: 1, wait: Forever, with_counters: false, lease: 600000 }";
         check_parsing("GETJOB LEASE 10m FROM q", expected);

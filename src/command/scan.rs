@@ -1,4 +1,4 @@
-//! Walking over everything, piece by piece: QSCAN, JSCAN.
+//! The specifications and parsers of QSCAN and JSCAN, which iterate over queues and jobs with a cursor.
 
 use super::arguments;
 use super::error::CommandError;
@@ -11,7 +11,7 @@ use crate::types::{Args, Filter};
 const CURSOR: ArgDoc =
     ArgDoc::required("cursor", ArgType::Integer, "the cursor from the previous call; 0 to start").optional();
 
-/// Elements after which one call stops, unless told otherwise.
+/// The default page size.
 const DEFAULT_COUNT: i64 = 100;
 
 pub(super) const QSCAN: CommandSpec = CommandSpec {
@@ -40,18 +40,18 @@ pub(super) const JSCAN: CommandSpec = CommandSpec {
     ..CommandSpec::BASE
 };
 
-/// What both scans have: where to go on, and how far.
-struct Walk {
+/// The options that both scans share: the cursor and the page size.
+struct Paging {
     cursor: Option<u64>,
     count: i64,
     busy_loop: bool,
 }
 
-impl Walk {
-    const START: Walk = Walk { cursor: None, count: DEFAULT_COUNT, busy_loop: false };
+impl Paging {
+    const START: Paging = Paging { cursor: None, count: DEFAULT_COUNT, busy_loop: false };
 
     fn set_cursor(&mut self, word: &[u8]) -> Result<(), CommandError> {
-        // The second word that is no option is wrong even if it is a number.
+        // A second argument that is not an option is an error, even if it is a number.
         if self.cursor.is_some() {
             return Err(CommandError::Syntax);
         }
@@ -71,7 +71,7 @@ impl Walk {
 
 /// The options of QSCAN.
 struct QScanOptions {
-    walk: Walk,
+    paging: Paging,
     min_len: Option<i64>,
     max_len: Option<i64>,
     import_rate: Option<i64>,
@@ -83,15 +83,15 @@ const BUSYLOOP_HELP: &str = "scan everything in one call, blocking the server";
 
 static QSCAN_OPTIONS: [OptionRow<QScanOptions>; 6] = [
     OptionRow::value("COUNT", "count", ArgType::Integer, COUNT_HELP, |options, value| {
-        options.walk.set_count(value)
+        options.paging.set_count(value)
     }),
-    OptionRow::flag("BUSYLOOP", "busyloop", BUSYLOOP_HELP, |options| options.walk.busy_loop = true),
+    OptionRow::flag("BUSYLOOP", "busyloop", BUSYLOOP_HELP, |options| options.paging.busy_loop = true),
     OptionRow::value("MINLEN", "length", ArgType::Integer, "minimum queue length", |options, value| {
-        options.min_len = filter(value)?;
+        options.min_len = optional_bound(value)?;
         Ok(())
     }),
     OptionRow::value("MAXLEN", "length", ArgType::Integer, "maximum queue length", |options, value| {
-        options.max_len = filter(value)?;
+        options.max_len = optional_bound(value)?;
         Ok(())
     }),
     OptionRow::value(
@@ -100,7 +100,7 @@ static QSCAN_OPTIONS: [OptionRow<QScanOptions>; 6] = [
         ArgType::Integer,
         "minimum jobs imported per second",
         |options, value| {
-            options.import_rate = filter(value)?;
+            options.import_rate = optional_bound(value)?;
             Ok(())
         },
     ),
@@ -114,26 +114,31 @@ static QSCAN_OPTIONS: [OptionRow<QScanOptions>; 6] = [
 
 static QSCAN_DOCS: [ArgDoc; 6] = options::docs(&QSCAN_OPTIONS);
 
-/// −1 is the published way to say "no filter".
-fn filter(value: &[u8]) -> Result<Option<i64>, CommandError> {
+/// Parses a bound of QSCAN. The documented value −1 means no bound.
+fn optional_bound(value: &[u8]) -> Result<Option<i64>, CommandError> {
     Ok(Some(arguments::integer(value)?).filter(|bound| *bound != -1))
 }
 
 fn parse_qscan(args: Args<'_>) -> Result<Request<'_>, CommandError> {
-    let mut options =
-        QScanOptions { walk: Walk::START, min_len: None, max_len: None, import_rate: None, global: false };
-    options::parse(&QSCAN_OPTIONS, &args, 1, &mut options, |options, word| options.walk.set_cursor(word))?;
+    let mut options = QScanOptions {
+        paging: Paging::START,
+        min_len: None,
+        max_len: None,
+        import_rate: None,
+        global: false,
+    };
+    options::parse(&QSCAN_OPTIONS, &args, 1, &mut options, |options, word| options.paging.set_cursor(word))?;
     if options.global {
         let filters = [options.min_len, options.max_len, options.import_rate];
-        if options.walk.busy_loop || filters.iter().any(Option::is_some) {
+        if options.paging.busy_loop || filters.iter().any(Option::is_some) {
             return Err(CommandError::GlobalGoesWithCount);
         }
-        let count = options.walk.count.clamp(1, i64::from(u32::MAX)) as u32;
-        return Ok(Request::Global(Global::Scan { cursor: options.walk.cursor.unwrap_or(0), count }));
+        let count = options.paging.count.clamp(1, i64::from(u32::MAX)) as u32;
+        return Ok(Request::Global(Global::Scan { cursor: options.paging.cursor.unwrap_or(0), count }));
     }
     Ok(Request::QScan(QScan {
-        cursor: options.walk.cursor.unwrap_or(0),
-        budget: options.walk.budget(),
+        cursor: options.paging.cursor.unwrap_or(0),
+        budget: options.paging.budget(),
         min_len: options.min_len,
         max_len: options.max_len,
         import_rate: options.import_rate,
@@ -142,7 +147,7 @@ fn parse_qscan(args: Args<'_>) -> Result<Request<'_>, CommandError> {
 
 /// The options of JSCAN.
 struct JScanOptions {
-    walk: Walk,
+    paging: Paging,
     queue: Option<usize>,
     states: JobStates,
     reply: JScanReply,
@@ -151,10 +156,10 @@ struct JScanOptions {
 
 static JSCAN_OPTIONS: [OptionRow<JScanOptions>; 6] = [
     OptionRow::value("COUNT", "count", ArgType::Integer, COUNT_HELP, |options, value| {
-        options.walk.set_count(value)
+        options.paging.set_count(value)
     }),
-    OptionRow::flag("BUSYLOOP", "busyloop", BUSYLOOP_HELP, |options| options.walk.busy_loop = true),
-    OptionRow::place("QUEUE", "queue", "only jobs of this queue", |options, at| options.queue = Some(at)),
+    OptionRow::flag("BUSYLOOP", "busyloop", BUSYLOOP_HELP, |options| options.paging.busy_loop = true),
+    OptionRow::index("QUEUE", "queue", "only jobs of this queue", |options, at| options.queue = Some(at)),
     OptionRow::value(
         "STATE",
         "wait-repl|active|queued|acked|done|delayed|retrying|working",
@@ -197,16 +202,16 @@ static JSCAN_DOCS: [ArgDoc; 6] = options::docs(&JSCAN_OPTIONS);
 
 fn parse_jscan(args: Args<'_>) -> Result<Request<'_>, CommandError> {
     let mut options = JScanOptions {
-        walk: Walk::START,
+        paging: Paging::START,
         queue: None,
         states: JobStates::default(),
         reply: JScanReply::Id,
         filter: None,
     };
-    options::parse(&JSCAN_OPTIONS, &args, 1, &mut options, |options, word| options.walk.set_cursor(word))?;
+    options::parse(&JSCAN_OPTIONS, &args, 1, &mut options, |options, word| options.paging.set_cursor(word))?;
     Ok(Request::JScan(JScan {
-        cursor: options.walk.cursor.unwrap_or(0),
-        budget: options.walk.budget(),
+        cursor: options.paging.cursor.unwrap_or(0),
+        budget: options.paging.budget(),
         queue: options.queue.map(|at| args.into_arg(at)),
         states: options.states,
         reply: options.reply,

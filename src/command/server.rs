@@ -1,5 +1,6 @@
-//! Commands for operators: INFO, CONFIG, CLIENT, SLOWLOG, LATENCY, MONITOR, DEBUG, COMMAND, TIME, SHUTDOWN,
-//! BGREWRITEAOF. All run in the shell.
+//! The specifications of the commands for operators: INFO, CONFIG, CLIENT, ACL, SLOWLOG, LATENCY, MONITOR,
+//! DEBUG, COMMAND, TIME, SHUTDOWN and BGREWRITEAOF. They all run in the shell (the event loop in `net`), not
+//! in the engine.
 
 use super::spec::{ArgDoc, ArgType, Arity, CommandSpec, Flags, Group, Runs, ShellCommand};
 

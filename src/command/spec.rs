@@ -1,10 +1,10 @@
-//! What a row of the command table says.
+//! [`CommandSpec`], the row of the command table that describes one command, and the types of its fields.
 
 use super::error::CommandError;
 use crate::engine::internal::Request;
 use crate::types::Args;
 
-/// The release in which a command first appeared, unless its row says otherwise.
+/// The default of [`CommandSpec::since`].
 pub(super) const FIRST_RELEASE: &str = "0.1.0";
 
 /// One command.
@@ -14,32 +14,34 @@ pub struct CommandSpec {
     pub name: &'static str,
     /// How many arguments it takes.
     pub arity: Arity,
-    /// How many more it takes than the reference server's command, whose number COMMAND goes on showing.
+    /// How many arguments it accepts beyond an exact `arity`. COMMAND still reports `arity`, as Disque
+    /// 1.0-rc1 does.
     pub beyond: u8,
-    /// What dispatch must know about it.
+    /// The properties that dispatch checks.
     pub flags: Flags,
-    /// The chapter of the documentation in which it stands.
+    /// Its chapter in the command reference.
     pub group: Group,
     /// The first release that has it.
     pub since: &'static str,
     /// What it does, in one sentence.
     pub summary: &'static str,
-    /// How its cost grows.
+    /// Its time complexity.
     pub complexity: &'static str,
-    /// The arguments that have their place, before the options.
+    /// The positional arguments, which precede the options.
     pub args: &'static [ArgDoc],
-    /// The options, as the parser knows them.
+    /// The options.
     pub options: &'static [ArgDoc],
     /// Where and how it runs.
     pub runs: Runs,
-    /// The row that takes over as soon as there is any argument: HELLO is two commands with one name.
+    /// The row to use instead if there is any argument. HELLO needs this, because it is two commands with one
+    /// name.
     pub with_arguments: Option<&'static CommandSpec>,
-    /// Its place in [`COMMANDS`](super::COMMANDS), for whoever keeps something per command.
+    /// Its index in [`COMMANDS`](super::COMMANDS), for tables with one entry per command.
     pub index: u8,
 }
 
 impl CommandSpec {
-    /// What most rows have in common; a base for struct updates.
+    /// Default values, for use in struct updates.
     pub(super) const BASE: CommandSpec = CommandSpec {
         name: "",
         arity: Arity::Any,
@@ -61,7 +63,7 @@ impl CommandSpec {
         self.args.iter().chain(self.options)
     }
 
-    /// Whether it takes so many arguments, its name included.
+    /// Whether the command accepts `len` arguments, its name included.
     pub const fn takes(&self, len: usize) -> bool {
         match self.arity {
             Arity::Exactly(n) => len >= n as usize && len <= n as usize + self.beyond as usize,
@@ -69,29 +71,29 @@ impl CommandSpec {
         }
     }
 
-    /// Whether it runs before the client has given the password.
+    /// Whether the command runs before the client has authenticated.
     pub const fn is_allowed_without_auth(&self) -> bool {
         self.flags.has(Flags::NO_AUTH)
     }
 
-    /// Whether it is ADDJOB, of which a client may have several under way.
+    /// Whether the command is ADDJOB, of which a client may have several in progress.
     pub fn adds_a_job(&self) -> bool {
         self.name == "addjob"
     }
 
-    /// Whether it may add jobs with bodies of the client's when it has these arguments.
+    /// Whether the command, with these arguments, may add jobs whose bodies the client has sent.
     pub(crate) fn brings_bodies(&self, args: &Args<'_>) -> bool {
         let has_successor = || args.iter().any(|word| word.eq_ignore_ascii_case(b"THEN"));
         matches!(self.name, "addjob" | "addjobs" | "exec") || (self.name == "ackjob" && has_successor())
     }
 
-    /// Whether it is GETJOB, whose reply hands jobs over.
+    /// Whether the command is GETJOB, whose reply delivers jobs.
     pub fn fetches_jobs(&self) -> bool {
         self.name == "getjob"
     }
 
-    /// Whether it waits while clients are paused (CLIENT PAUSE): what is about jobs and queues does. What is about the
-    /// server and its connections goes on, so that an operator can look, and end the pause.
+    /// Whether CLIENT PAUSE delays the command. It delays commands on jobs and queues, and EXEC. The others
+    /// still run, so that an operator can inspect the server and end the pause.
     pub const fn waits_for_pause(&self) -> bool {
         let works = matches!(self.group, Group::Jobs | Group::Queues);
         works || matches!(self.runs, Runs::InShell(ShellCommand::Exec))
@@ -107,7 +109,7 @@ impl CommandSpec {
         self.takes_in() || self.flags.has(Flags::NEEDS_AOF)
     }
 
-    /// Whether it gives the node more to store.
+    /// Whether the command adds data that the node must store.
     pub(crate) const fn takes_in(&self) -> bool {
         self.flags.has(Flags::WRITE) && !self.flags.has(Flags::DRAINS)
     }
@@ -116,9 +118,9 @@ impl CommandSpec {
 /// How many arguments a command takes, its name included.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Arity {
-    /// So many.
+    /// Exactly this number.
     Exactly(u8),
-    /// So many or more.
+    /// At least this number.
     AtLeast(u8),
     /// Any number.
     Any,
@@ -134,7 +136,7 @@ impl Arity {
         }
     }
 
-    /// Whether so many arguments will do.
+    /// Whether `len` arguments are acceptable.
     pub const fn admits(self, len: usize) -> bool {
         match self {
             Arity::Exactly(n) => len == n as usize,
@@ -144,14 +146,14 @@ impl Arity {
     }
 }
 
-/// What dispatch must know about a command.
+/// The properties of a command that dispatch checks.
 ///
-/// The first six are shown by COMMAND, in this order, exactly as the reference server shows them. The others are ours and are not shown.
+/// COMMAND shows the first six in this order, exactly as Disque 1.0-rc1 (RC1) does. The others are internal.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Flags(u16);
 
 impl Flags {
-    /// Nothing to know.
+    /// No flags.
     pub const NONE: Flags = Flags(0);
     /// Changes jobs; refused after the append-only file could not be written.
     pub const WRITE: Flags = Flags(1);
@@ -165,20 +167,20 @@ impl Flags {
     pub const LOADING: Flags = Flags(1 << 4);
     /// Counted as `fast-command` by the latency monitor.
     pub const FAST: Flags = Flags(1 << 5);
-    /// Runs before the password is given.
+    /// Runs before the client has authenticated.
     pub const NO_AUTH: Flags = Flags(1 << 6);
-    /// Runs while the data is being loaded, which the reference server does not say and so COMMAND neither.
+    /// Like [`Flags::LOADING`], but not shown by COMMAND, because RC1 does not show it for this command.
     pub const WHILE_LOADING: Flags = Flags(1 << 7);
     /// Refused like a write after the append-only file could not be written, so that health checks see it.
     pub const NEEDS_AOF: Flags = Flags(1 << 8);
-    /// Changes how jobs stand, or ends them, but takes nothing in: goes on while the append-only file cannot be
-    /// written, since forgetting it leads to another delivery at the worst. RC1 refuses it then.
+    /// Changes the state of jobs or ends them, but adds no data. Still runs while the AOF cannot be written,
+    /// because losing the change causes at worst a redelivery. RC1 refuses such commands then.
     pub const DRAINS: Flags = Flags(1 << 13);
     /// Runs at once inside MULTI instead of being queued.
     pub const AT_ONCE: Flags = Flags(1 << 9);
     /// Refused inside MULTI.
     pub const NO_MULTI: Flags = Flags(1 << 10);
-    /// May wait for something before it answers.
+    /// May block before it replies.
     pub const BLOCKING: Flags = Flags(1 << 11);
     /// Its arguments hold a password: neither MONITOR nor SLOWLOG shows them.
     pub const SECRET: Flags = Flags(1 << 12);
@@ -192,7 +194,7 @@ impl Flags {
         (Flags::FAST, "fast"),
     ];
 
-    /// These and those.
+    /// Returns the union of both sets of flags.
     pub const fn and(self, other: Flags) -> Flags {
         Flags(self.0 | other.0)
     }
@@ -211,26 +213,26 @@ impl Flags {
 /// A chapter of the documentation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Group {
-    /// Adding and inspecting jobs, and saying what became of them.
+    /// Adding, inspecting and acknowledging jobs.
     Jobs,
-    /// Fetching jobs, and queues as such.
+    /// Fetching jobs, and inspecting and configuring queues.
     Queues,
-    /// The nodes.
+    /// Cluster membership.
     Cluster,
     /// For operators.
     Server,
     /// About the connection itself.
     Connection,
-    /// Several commands as one.
+    /// MULTI, EXEC and related commands.
     Transactions,
 }
 
 impl Group {
-    /// All, in the order of the command reference.
+    /// All groups, in the order of the command reference.
     pub const ALL: [Group; 6] =
         [Group::Jobs, Group::Queues, Group::Cluster, Group::Server, Group::Connection, Group::Transactions];
 
-    /// The word of COMMAND DOCS.
+    /// The group's name in COMMAND DOCS.
     pub const fn word(self) -> &'static str {
         match self {
             Group::Jobs => "jobs",
@@ -262,33 +264,33 @@ pub struct ArgDoc {
     pub name: &'static str,
     /// What kind of value it is.
     pub kind: ArgType,
-    /// The word before the value, if there is one; for [`ArgType::Flag`] the word is all there is.
+    /// The keyword before the value, if any. An [`ArgType::Flag`] consists of only this keyword.
     pub token: Option<&'static str>,
     /// Whether it may be left out.
     pub optional: bool,
     /// Whether it may be repeated.
     pub repeats: Repeats,
-    /// What it says, without a full stop.
+    /// A description, without a full stop.
     pub summary: &'static str,
 }
 
 impl ArgDoc {
-    /// An argument that must be there.
+    /// Creates a required positional argument.
     pub(super) const fn required(name: &'static str, kind: ArgType, summary: &'static str) -> ArgDoc {
         ArgDoc { name, kind, token: None, optional: false, repeats: Repeats::Never, summary }
     }
 
-    /// The same argument, but it may be left out.
+    /// Marks the argument as optional.
     pub(super) const fn optional(self) -> ArgDoc {
         ArgDoc { optional: true, ..self }
     }
 
-    /// The same argument, but there may be several.
+    /// Marks the argument as repeatable.
     pub(super) const fn multiple(self) -> ArgDoc {
         ArgDoc { repeats: Repeats::Value, ..self }
     }
 
-    /// How the argument is written in a line of help: `[REPLICATE copies]`, `FROM queue [queue ...]`.
+    /// Formats the argument for a line of help: `[REPLICATE copies]`, `FROM queue [queue ...]`.
     pub fn syntax(&self) -> String {
         let word = match (self.token, self.kind) {
             (Some(token), ArgType::Flag) => token.to_owned(),
@@ -307,21 +309,21 @@ impl ArgDoc {
 /// What kind of value an argument is.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ArgType {
-    /// Any bytes, or one of some words.
+    /// Any bytes, or one of several keywords.
     Text,
     /// An integer.
     Integer,
     /// Seconds, or a number with a unit.
     Duration,
-    /// A word that says all.
+    /// A keyword without a value.
     Flag,
 }
 
 impl ArgType {
-    /// The word of COMMAND DOCS.
+    /// The type's name in COMMAND DOCS.
     pub const fn word(self) -> &'static str {
         match self {
-            // Redis clients know no durations.
+            // Redis clients have no duration type.
             ArgType::Text | ArgType::Duration => "string",
             ArgType::Integer => "integer",
             ArgType::Flag => "pure-token",
@@ -332,7 +334,7 @@ impl ArgType {
 /// Whether an argument may be repeated with another value.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Repeats {
-    /// It is there once; if an option is repeated, the last one counts.
+    /// The argument appears once. If an option is repeated, the last value counts.
     Never,
     /// The value may be repeated.
     Value,
@@ -340,7 +342,7 @@ pub enum Repeats {
     TokenAndValue,
 }
 
-/// Makes a request of the arguments, whose number has been checked.
+/// Parses a command's arguments into a request. Their number has already been checked.
 pub type Parser = for<'a> fn(Args<'a>) -> Result<Request<'a>, CommandError>;
 
 /// Where and how a command runs.
@@ -348,11 +350,11 @@ pub type Parser = for<'a> fn(Args<'a>) -> Result<Request<'a>, CommandError>;
 pub enum Runs {
     /// In the engine, with the request that the parser makes.
     InEngine(Parser),
-    /// In the shell, which looks at the arguments itself.
+    /// In the shell (the event loop in `net`), which parses the arguments itself.
     InShell(ShellCommand),
 }
 
-/// The commands of the shell.
+/// The commands that run in the shell.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ShellCommand {
     /// AUTH.

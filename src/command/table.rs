@@ -1,4 +1,5 @@
-//! All commands, and how one is found by its name.
+//! The table of all commands, and the lookup of a command by name: a compile-time hash table for the built-in
+//! names, and [`CommandTable`] for `rename-command`.
 
 use std::fmt;
 
@@ -9,7 +10,7 @@ use crate::types::Args;
 
 const COUNT: usize = 56;
 
-/// All commands. The first 32 are those of the reference server in its order, which INFO commandstats keeps.
+/// All commands. The first 32 are those of Disque 1.0-rc1 in its order, which INFO commandstats keeps.
 pub static COMMANDS: [CommandSpec; COUNT] = ROWS;
 
 const ROWS: [CommandSpec; COUNT] = numbered([
@@ -84,54 +85,56 @@ const _: () = assert!(
     matches!(ROWS[cluster::HELLO_INDEX as usize].with_arguments, Some(row) if row.index == cluster::HELLO_INDEX)
 );
 
-/// A third of the slots is used, so that most names are found, or not found, at the first look.
+/// The size of the hash table, which uses linear probing. It is less than half full, so most lookups need one
+/// probe.
 const SLOTS: usize = 128;
 const VACANT: u8 = u8::MAX;
 const _: () = assert!(COUNT < SLOTS / 2 && COUNT < VACANT as usize);
 
-/// A command in the table by names.
+/// An entry of the hash table.
 #[derive(Clone, Copy)]
 struct Slot {
-    /// [`word`] of the name.
-    word: u64,
+    /// The [`fingerprint`] of the name.
+    fingerprint: u64,
     /// Length of the name.
     len: u8,
-    /// Place in [`COMMANDS`], or [`VACANT`].
+    /// The index in [`COMMANDS`], or [`VACANT`].
     index: u8,
 }
 
 static SLOT_TABLE: [Slot; SLOTS] = {
-    let mut slots = [Slot { word: 0, len: 0, index: VACANT }; SLOTS];
+    let mut slots = [Slot { fingerprint: 0, len: 0, index: VACANT }; SLOTS];
     let mut i = 0;
     while i < COUNT {
         let name = ROWS[i].name.as_bytes();
-        // Shorter names are looked for one by one.
-        let Some(word) = word(name) else {
+        // Names of fewer than four bytes have no fingerprint, and are found by a linear search.
+        let Some(fingerprint) = fingerprint(name) else {
             i += 1;
             continue;
         };
-        let mut slot = first_slot(word, name.len());
+        let mut slot = first_slot(fingerprint, name.len());
         while slots[slot].index != VACANT {
             slot = (slot + 1) % SLOTS;
         }
-        slots[slot] = Slot { word, len: name.len() as u8, index: i as u8 };
+        slots[slot] = Slot { fingerprint, len: name.len() as u8, index: i as u8 };
         i += 1;
     }
     slots
 };
 
-/// Names up to this length are all in their word.
-const WORD_LEN: usize = 8;
+/// The fingerprint contains all bytes of a name up to this length.
+const FINGERPRINT_LEN: usize = 8;
 
-/// The first and the last four bytes of a name, which may overlap, in lower case. `None` for shorter ones.
+/// Packs the first and the last four bytes of a name, which may overlap, into one lower-cased word. Returns
+/// `None` for a shorter name.
 ///
-/// Bit 5 set makes lower case of letters and a letter of nothing else, so with the length this tells all of a name of
-/// four to eight letters, in any case, from all others.
-const fn word(name: &[u8]) -> Option<u64> {
+/// Setting bit 5 lower-cases letters, and turns no other byte into a letter. So the fingerprint and the
+/// length identify a name of four to eight letters, in any case.
+const fn fingerprint(name: &[u8]) -> Option<u64> {
     match (name.first_chunk::<4>(), name.last_chunk::<4>()) {
         (Some(first), Some(last)) => {
-            let word = (u32::from_le_bytes(*last) as u64) << 32 | u32::from_le_bytes(*first) as u64;
-            Some(word | 0x2020_2020_2020_2020)
+            let fingerprint = (u32::from_le_bytes(*last) as u64) << 32 | u32::from_le_bytes(*first) as u64;
+            Some(fingerprint | 0x2020_2020_2020_2020)
         }
         _ => None,
     }
@@ -150,27 +153,27 @@ const _: () = {
     }
 };
 
-/// Where a name is looked for first.
-const fn first_slot(word: u64, len: usize) -> usize {
-    // The 64-bit golden ratio spreads the words over the highest bits.
-    ((word ^ len as u64).wrapping_mul(0x9e37_79b9_7f4a_7c15) >> (64 - SLOTS.trailing_zeros())) as usize
+/// Returns the slot at which probing starts.
+const fn first_slot(fingerprint: u64, len: usize) -> usize {
+    // Fibonacci hashing: multiply by the 64-bit golden ratio, and take the highest bits.
+    ((fingerprint ^ len as u64).wrapping_mul(0x9e37_79b9_7f4a_7c15) >> (64 - SLOTS.trailing_zeros())) as usize
 }
 
-/// The command with this built-in name, in any case.
+/// Finds the command with this built-in name, in any case.
 pub fn lookup(name: &[u8]) -> Option<&'static CommandSpec> {
-    let Some(word) = word(name) else {
+    let Some(fingerprint) = fingerprint(name) else {
         return COMMANDS.iter().find(|spec| spec.name.as_bytes().eq_ignore_ascii_case(name));
     };
-    let mut at = first_slot(word, name.len());
-    // Ends, since more than half of the slots are vacant.
+    let mut at = first_slot(fingerprint, name.len());
+    // The loop ends, because more than half of the slots are vacant.
     loop {
         let slot = SLOT_TABLE[at];
         if slot.index == VACANT {
             return None;
         }
-        if slot.word == word && usize::from(slot.len) == name.len() {
+        if slot.fingerprint == fingerprint && usize::from(slot.len) == name.len() {
             let spec = &COMMANDS[usize::from(slot.index)];
-            if name.len() <= WORD_LEN || spec.name.as_bytes().eq_ignore_ascii_case(name) {
+            if name.len() <= FINGERPRINT_LEN || spec.name.as_bytes().eq_ignore_ascii_case(name) {
                 return Some(spec);
             }
         }
@@ -178,10 +181,10 @@ pub fn lookup(name: &[u8]) -> Option<&'static CommandSpec> {
     }
 }
 
-/// The commands of one server: all of them, but some perhaps under another name, or under none.
+/// The commands of one server, after `rename-command` has renamed or disabled some.
 #[derive(Clone, Debug, Default)]
 pub struct CommandTable {
-    /// One bit for each command whose built-in name is not its name here.
+    /// One bit for each command whose built-in name is disabled.
     hidden: u64,
     renamed: Vec<(Box<[u8]>, &'static CommandSpec)>,
 }
@@ -214,8 +217,8 @@ impl CommandTable {
         CommandTable { hidden: 0, renamed: Vec::new() }
     }
 
-    /// Gives a command another name, or none if `new` is empty. The command keeps its built-in name wherever
-    /// it is shown: COMMAND, statistics, errors.
+    /// Renames a command, or disables it if `new` is empty. The command keeps its built-in name wherever it
+    /// is shown: COMMAND, statistics, errors.
     pub fn rename(&mut self, old: &[u8], new: &[u8]) -> Result<(), RenameError> {
         let spec = self.find(old).ok_or(RenameError::NoSuchCommand)?;
         if self.find(new).is_some_and(|taken| taken.index != spec.index) {
@@ -229,7 +232,7 @@ impl CommandTable {
         Ok(())
     }
 
-    /// The command with this name, in any case.
+    /// Finds the command with this name, in any case.
     #[inline]
     pub fn find(&self, name: &[u8]) -> Option<&'static CommandSpec> {
         if self.hidden == 0 {
@@ -239,7 +242,7 @@ impl CommandTable {
         renamed.map(|(_, spec)| *spec).or_else(|| lookup(name).filter(|spec| !self.is_hidden(spec)))
     }
 
-    /// The commands that have a name, in the order of [`COMMANDS`].
+    /// Iterates over the commands that are not disabled, in the order of [`COMMANDS`].
     pub fn iter(&self) -> impl Iterator<Item = &'static CommandSpec> {
         let is_renamed = |spec: &CommandSpec| self.renamed.iter().any(|(_, other)| other.index == spec.index);
         COMMANDS.iter().filter(move |spec| !self.is_hidden(spec) || is_renamed(spec))

@@ -1,4 +1,4 @@
-//! Helpers of this room's tests.
+//! Helpers for the tests of the command parsers.
 
 use super::internal::{CommandTable, Runs, resolve};
 use crate::engine::internal::Request;
@@ -7,9 +7,9 @@ use crate::types::{ArgList, Args, Span};
 
 /// A job ID that the reference server made.
 pub(super) const ID: &str = "D-da584d4c-nITAwKSg4Lm+fvdj4/V9fZLS-05a1";
-/// Well-shaped, but no job's.
+/// An ID of the right shape, with invalid digits.
 pub(super) const UNKNOWABLE_ID: &str = "D-XXXXXXXX-XXXXXXXXXXXXXXXXXXXXXXXX-XXXX";
-/// Without the shape of an ID.
+/// An ID of the wrong length.
 pub(super) const BAD_ID: &str = "D-da584d4c-nITAwKSg4Lm+fvdj4/V9fZLS-05a";
 
 /// Calls `use_args` with the arguments as a connection would hold them.
@@ -23,7 +23,8 @@ pub(super) fn with_args<R>(args: &[impl AsRef<[u8]>], use_args: impl FnOnce(Args
     use_args(Args::new(&spans, &buffer, &mut []))
 }
 
-/// Resolves and parses `args`: the request as text, or the error after a `-`, or the shell's command.
+/// Resolves and parses `args`, and formats the result: the request, the error after a `-`, or the shell
+/// command.
 pub(super) fn outcome(table: &CommandTable, args: &[impl AsRef<[u8]>]) -> String {
     with_args(args, |args| match resolve(table, &args) {
         Err(error) => format!("-{error}"),
@@ -37,13 +38,13 @@ pub(super) fn outcome(table: &CommandTable, args: &[impl AsRef<[u8]>]) -> String
     })
 }
 
-/// Checks what becomes of a line; `''` is an empty argument.
+/// Asserts the result of parsing a command line, in which `''` is an empty argument.
 pub(super) fn check_parsing(line: &str, expected: &str) {
     let args: Vec<&str> = line.split(' ').map(|arg| if arg == "''" { "" } else { arg }).collect();
     assert_eq!(outcome(&CommandTable::new(), &args), expected, "{line}");
 }
 
-/// A request as text without the places where its bytes lie.
+/// Formats a request with its arguments as text, instead of as buffer offsets.
 fn show(request: &Request<'_>) -> String {
     match request {
         Request::AddJob(add) => {

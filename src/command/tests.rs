@@ -1,4 +1,4 @@
-//! Tests of the table as a whole.
+//! Tests of the command table as a whole: its rows, lookup, renaming and COMMAND.
 
 use std::collections::BTreeSet;
 
@@ -84,7 +84,7 @@ fn every_row_is_complete() {
         assert!(spec.summary.ends_with('.') && !spec.complexity.is_empty(), "{name}");
         assert!(spec.since.split('.').count() == 3, "{name}");
         assert!(spec.flags.has(Flags::WRITE) != spec.flags.has(Flags::READONLY) || name == "debug", "{name}");
-        // PING is what a row runs that forgets to say what it runs.
+        // PING is the default in `CommandSpec::BASE`, so this finds rows that forget to set `runs`.
         assert_eq!(matches!(spec.runs, Runs::InShell(ShellCommand::Ping)), name == "ping", "{name}");
         for doc in spec.arguments() {
             assert!(!doc.name.is_empty() && !doc.summary.is_empty(), "{name}: {doc:?}");
@@ -316,7 +316,7 @@ proptest! {
     }
 }
 
-/// Words that mean something somewhere, among words that mean nothing.
+/// Generates an argument: usually one that some command understands, and sometimes random bytes.
 fn word() -> impl Strategy<Value = Vec<u8>> {
     const KNOWN: &[&str] = &[
         "REPLICATE",

@@ -1,4 +1,5 @@
-//! Topics, and jobs that were kept: QBIND, QUNBIND, QBINDINGS, QREAD, REPLAY.
+//! The specifications and parsers of the commands on topics (QBIND, QUNBIND, QBINDINGS) and on retained jobs
+//! (QREAD, REPLAY).
 
 use super::arguments;
 use super::error::CommandError;
@@ -13,7 +14,7 @@ use crate::types::{Args, Ctime, Filter, parse_instant};
 const TOPIC: ArgDoc = ArgDoc::required("topic", ArgType::Text, "a topic, or a prefix followed by *");
 const QUEUE: ArgDoc = ArgDoc::required("queue", ArgType::Text, "the receiving queue");
 
-/// How a filter is documented wherever it is an option.
+/// Documents the WHERE option for all commands that take a filter.
 pub(super) const WHERE: ArgDoc = ArgDoc {
     token: Some("WHERE"),
     ..ArgDoc::required(
@@ -83,7 +84,7 @@ fn parse_qbind(args: Args<'_>) -> Result<Request<'_>, CommandError> {
     Ok(Request::Topic(TopicRequest::Bind { topic, queue, filter }, Binder::Owner))
 }
 
-/// Which kept jobs are meant, and what becomes of them.
+/// The options of QREAD and REPLAY, which select a range of retained jobs.
 struct RangeOptions {
     count: u32,
     from: Ctime,
@@ -93,10 +94,10 @@ struct RangeOptions {
     name: Option<usize>,
 }
 
-const EVERYTHING: RangeOptions =
+const DEFAULT_RANGE: RangeOptions =
     RangeOptions { count: 100, from: Ctime(0), to: Ctime(u64::MAX), filter: None, into: None, name: None };
 
-/// QREAD has all but the last two, REPLAY all but the first.
+/// QREAD takes all options but the last two, and REPLAY all but the first.
 static RANGE_OPTIONS: [OptionRow<RangeOptions>; 6] = [
     OptionRow::value(
         "COUNT",
@@ -106,7 +107,7 @@ static RANGE_OPTIONS: [OptionRow<RangeOptions>; 6] = [
         |options, value| {
             let count = arguments::integer(value).ok().and_then(|count| u32::try_from(count).ok());
             options.count =
-                count.filter(|count| (1..=MOST_READ).contains(count)).ok_or(CommandError::ReadCount)?;
+                count.filter(|count| (1..=MAX_READ_COUNT).contains(count)).ok_or(CommandError::ReadCount)?;
             Ok(())
         },
     ),
@@ -128,10 +129,10 @@ static RANGE_OPTIONS: [OptionRow<RangeOptions>; 6] = [
         options.filter = Some(arguments::filter(value)?);
         Ok(())
     }),
-    OptionRow::place("INTO", "queue", "the destination; default the same queue", |options, at| {
+    OptionRow::index("INTO", "queue", "the destination; default the same queue", |options, at| {
         options.into = Some(at);
     }),
-    OptionRow::place(
+    OptionRow::index(
         "NAME",
         "name",
         "replays with the same name add each job once within a day",
@@ -153,10 +154,10 @@ static REPLAY_DOCS: [ArgDoc; 7] = {
     [from, to, filter, into, name, state, stop]
 };
 
-/// Most jobs that one QREAD returns.
-const MOST_READ: u32 = 10_000;
+/// The maximum COUNT of QREAD.
+const MAX_READ_COUNT: u32 = 10_000;
 
-/// A time of creation, to the millisecond, or exactly as SHOW tells it.
+/// Parses a creation time: a date or Unix time, or an exact `ctime` as SHOW reports it.
 fn created_at(text: &[u8]) -> Result<Ctime, CommandError> {
     const DIGITS_OF_CTIME: usize = 18;
     let is_ctime = text.len() >= DIGITS_OF_CTIME && text.iter().all(u8::is_ascii_digit);
@@ -174,10 +175,10 @@ pub(super) const QREAD: CommandSpec = CommandSpec {
     flags: Flags::READONLY.and(Flags::BLOCKING).and(Flags::NO_MULTI),
     summary: "Reads retained jobs from all nodes in order of creation.",
     complexity: "O(N log M) for N jobs returned and M retained",
-    args: &[KEPT_QUEUE],
+    args: &[RETAINING_QUEUE],
     options: &QREAD_DOCS,
     runs: Runs::InEngine(|args| {
-        let mut options = EVERYTHING;
+        let mut options = DEFAULT_RANGE;
         options::parse(&RANGE_OPTIONS[..4], &args, 2, &mut options, options::refuse)?;
         let RangeOptions { count, from, to, filter, .. } = options;
         Ok(Request::ReadKept(Box::new(ReadKept { queue: args.into_arg(1), from, to, count, filter })))
@@ -185,7 +186,7 @@ pub(super) const QREAD: CommandSpec = CommandSpec {
     ..QBIND
 };
 
-const KEPT_QUEUE: ArgDoc = ArgDoc::required("queue", ArgType::Text, "a queue with keep-body");
+const RETAINING_QUEUE: ArgDoc = ArgDoc::required("queue", ArgType::Text, "a queue with keep-body");
 
 pub(super) const REPLAY: CommandSpec = CommandSpec {
     name: "replay",
@@ -193,7 +194,7 @@ pub(super) const REPLAY: CommandSpec = CommandSpec {
     beyond: 0,
     summary: "Delivers retained jobs again.",
     complexity: "O(1), plus one keyed add per job in the background",
-    args: &[KEPT_QUEUE],
+    args: &[RETAINING_QUEUE],
     options: &REPLAY_DOCS,
     runs: Runs::InEngine(parse_replay),
     ..QBIND
@@ -208,7 +209,7 @@ fn parse_replay(args: Args<'_>) -> Result<Request<'_>, CommandError> {
         };
         return Ok(Request::Replay { queue: args.into_arg(1), what: Box::new(what), restriction: None });
     }
-    let mut options = EVERYTHING;
+    let mut options = DEFAULT_RANGE;
     options::parse(&RANGE_OPTIONS[1..], &args, 2, &mut options, options::refuse)?;
     let RangeOptions { from, to, filter, into, name, .. } = options;
     let list = args.list_from(0);

@@ -1,5 +1,5 @@
-//! Several commands as one, as the default pipelines of Redis clients ask for: MULTI, EXEC, DISCARD, WATCH,
-//! UNWATCH. All run in the shell.
+//! The specifications of the transaction commands, which Redis clients use for pipelines by default: MULTI,
+//! EXEC, DISCARD, WATCH and UNWATCH. They all run in the shell (the event loop in `net`), not in the engine.
 
 use super::spec::{ArgDoc, ArgType, Arity, CommandSpec, Flags, Group, Runs, ShellCommand};
 

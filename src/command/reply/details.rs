@@ -1,6 +1,7 @@
-//! The name/value lists of SHOW, JSCAN … REPLY ALL and QSTAT.
+//! Encodes the replies that are lists of names and values: SHOW, JSCAN … REPLY ALL, QSTAT and CRON GET.
 //!
-//! Their order is frozen: some libraries read them by position. New fields may only be added at the end.
+//! The order of fields is frozen, because some libraries read them by position. Add new fields only at the
+//! end.
 
 use crate::engine::internal::Effects;
 use crate::engine::{GlobalAbout, GlobalFigures, JobDetails, QueueDetails, ScheduleDetails};
@@ -9,12 +10,12 @@ use crate::types::attempts::{self, FailedAttempt};
 use crate::types::extras::{self, Audience, ExtraKind, ExtraRow, HISTORY, Pairs};
 use crate::types::{Body, Millis, NodeId, QueueFigures, UnixMillis};
 
-/// SHOW: 15 pairs, then those extras that the job has. The body is not copied if it is long.
+/// Encodes the reply to SHOW: 15 pairs, then the extras that the job has. A long body is not copied.
 pub(super) fn job(job: &JobDetails, effects: &Effects, protocol: Protocol, out: &mut Output) {
     job_with(job, &[], effects, protocol, out);
 }
 
-/// The connection that has a job.
+/// The connection of the worker that has a job.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct WorkerFacts {
     /// Its address, as in CLIENT LIST.
@@ -25,12 +26,13 @@ pub struct WorkerFacts {
     pub since: UnixMillis,
 }
 
-/// SHOW … WORKER. Nobody knows the worker if its connection is closed.
+/// Encodes the reply to SHOW … WORKER. `worker` is `None` if it is unknown, as after its connection has
+/// closed.
 pub fn job_and_worker(job: &JobDetails, worker: Option<&WorkerFacts>, protocol: Protocol, out: &mut Output) {
     job_and_worker_with(job, worker, &Effects::new(), protocol, out);
 }
 
-/// The same for a job whose body may be among the reads of these effects.
+/// Like [`job_and_worker`], but takes a spilled body from the pending reads of `effects`.
 pub(crate) fn job_and_worker_with(
     job: &JobDetails,
     worker: Option<&WorkerFacts>,
@@ -38,12 +40,12 @@ pub(crate) fn job_and_worker_with(
     protocol: Protocol,
     out: &mut Output,
 ) {
-    let told = |value: fn(&WorkerFacts) -> Value| worker.map_or(Value::NullBulk, value);
+    let worker_field = |value: fn(&WorkerFacts) -> Value| worker.map_or(Value::NullBulk, value);
     let fields = [
         ("in-flight", Value::Int(i64::from(job.in_flight))),
-        ("worker", told(|worker| bulk(worker.address.as_bytes()))),
-        ("worker-name", told(|worker| bulk(&worker.name))),
-        ("delivered-at", told(|worker| count(worker.since.0))),
+        ("worker", worker_field(|worker| bulk(worker.address.as_bytes()))),
+        ("worker-name", worker_field(|worker| bulk(&worker.name))),
+        ("delivered-at", worker_field(|worker| count(worker.since.0))),
     ];
     job_with(job, &fields, effects, protocol, out);
 }
@@ -95,12 +97,12 @@ fn failed_attempt(failure: FailedAttempt<'_>) -> Value {
     ])
 }
 
-/// The rows of the extras that workers get with a job if they ask.
+/// Returns the rows of the extras that GETJOB … WITHATTRS includes.
 pub(super) fn extras_for_workers() -> impl Iterator<Item = &'static ExtraRow> {
     extras::ROWS.iter().filter(|row| row.audience == Audience::Workers)
 }
 
-/// CRON GET: name, state and times, then what the schedule says, and the extras of its jobs.
+/// Builds the reply to CRON GET: name, state and run times, then the definition, then the extras of its jobs.
 pub(super) fn schedule(schedule: &ScheduleDetails) -> Value {
     let date = |date: &Option<String>| date.as_ref().map_or(Value::NullBulk, |date| bulk(date.as_bytes()));
     let head = [
@@ -110,17 +112,17 @@ pub(super) fn schedule(schedule: &ScheduleDetails) -> Value {
         ("last-run", date(&schedule.last)),
         ("last-job", schedule.last_job.map_or(Value::NullBulk, |job| bulk(&job.text()))),
     ];
-    let says = schedule.schedule.fields().map(|(name, kind, value)| (name, of_kind(kind, value)));
+    let definition = schedule.schedule.fields().map(|(name, kind, value)| (name, typed_value(kind, value)));
     let extras = schedule.schedule.extras().known().map(|(row, value)| (row.name, extra(row, value)));
-    fields(head.into_iter().chain(says).chain(extras))
+    fields(head.into_iter().chain(definition).chain(extras))
 }
 
-/// The value of an extra; no bytes if the job has none.
+/// Converts an extra to a RESP value. `value` is empty if the job lacks the extra.
 pub(super) fn extra(row: &ExtraRow, value: &[u8]) -> Value {
-    of_kind(row.kind, value)
+    typed_value(row.kind, value)
 }
 
-fn of_kind(kind: ExtraKind, value: &[u8]) -> Value {
+fn typed_value(kind: ExtraKind, value: &[u8]) -> Value {
     match kind {
         ExtraKind::Pairs => {
             Value::Array(Pairs::new(value).flat_map(|(name, value)| [bulk(name), bulk(value)]).collect())
@@ -156,7 +158,7 @@ fn job_fields(job: &JobDetails) -> [(&'static str, Value); 14] {
     ]
 }
 
-/// QSTAT: the 10 pairs of RC1, then ours.
+/// Builds the reply to QSTAT: the 10 pairs of Disque 1.0-rc1, then the newer ones.
 pub(super) fn queue(queue: &QueueDetails) -> Value {
     let fields = [
         ("name", bulk(&queue.name)),
@@ -185,7 +187,7 @@ pub(super) fn queue(queue: &QueueDetails) -> Value {
     Value::Array(fields.flat_map(|(name, value)| [bulk(name.as_bytes()), value]).collect())
 }
 
-/// QLEN, QSTAT and QSCAN with GLOBAL.
+/// Builds the reply to QLEN, QSTAT or QSCAN with GLOBAL.
 pub(super) fn global(found: &GlobalFigures) -> Value {
     let source =
         [("nodes", count(found.nodes)), ("silent", count(found.silent)), ("age", count(found.age.0))];
@@ -195,18 +197,18 @@ pub(super) fn global(found: &GlobalFigures) -> Value {
             Value::Array(vec![count(len), count(found.age.0)])
         }
         GlobalAbout::Queue => match found.queues.first() {
-            Some(queue) => fields(figures(queue).into_iter().chain(source)),
+            Some(queue) => fields(queue_statistics(queue).into_iter().chain(source)),
             None => Value::NullArray,
         },
         GlobalAbout::Scan { cursor } => {
-            let queues = found.queues.iter().map(|queue| fields(figures(queue)));
+            let queues = found.queues.iter().map(|queue| fields(queue_statistics(queue)));
             let cursor = bulk(cursor.to_string().as_bytes());
             Value::Array(vec![cursor, Value::Array(queues.collect()), fields(source)])
         }
     }
 }
 
-fn figures(queue: &QueueFigures) -> [(&'static str, Value); 7] {
+fn queue_statistics(queue: &QueueFigures) -> [(&'static str, Value); 7] {
     [
         ("name", bulk(&queue.name)),
         ("len", count(queue.len)),
@@ -226,7 +228,7 @@ fn bulk(bytes: &[u8]) -> Value {
     Value::Bulk(bytes.to_vec())
 }
 
-/// RESP has no unsigned integers; what does not fit is as good as the greatest.
+/// Converts a count to a RESP integer, which is signed. Saturates at `i64::MAX`.
 fn count(n: impl Into<u64>) -> Value {
     Value::Int(i64::try_from(n.into()).unwrap_or(i64::MAX))
 }

@@ -1,4 +1,4 @@
-//! The encoding of each kind of reply.
+//! Encodes each variant of the engine's [`Reply`] as RESP.
 
 use super::refusal::refusal_text;
 use super::{ReplyContext, details, job_and_worker_with};
@@ -9,7 +9,8 @@ use crate::types::attempts;
 use crate::types::extras::{ENDED, GROUP, MORE_ATTEMPTS, RESULT, TOKEN};
 use crate::types::{Body, JobId, NodeId, PendingBody};
 
-/// Appends the reply to the output. Rows of jobs lie in the effects among which the reply stands.
+/// Appends a reply to the output. `effects` must be those that contain the reply, because they hold its job
+/// rows.
 #[inline]
 pub fn encode_reply(reply: &Reply, effects: &Effects, ctx: &ReplyContext, out: &mut Output) {
     let protocol = ctx.protocol;
@@ -48,7 +49,7 @@ pub fn encode_reply(reply: &Reply, effects: &Effects, ctx: &ReplyContext, out: &
         Reply::Job(job) => details::job(job, effects, protocol, out),
         Reply::JobAndWorker(job) => job_and_worker_with(job, None, effects, protocol, out),
         Reply::Queue(queue) => details::queue(queue).encode(protocol, bytes),
-        // Nobody who reads replies of commands has asked for it.
+        // These replies are for the server itself, and are never sent to a client.
         Reply::Piece { .. } | Reply::Pages { .. } | Reply::FoundQueues(_) => write::null(bytes, protocol),
         Reply::Global(figures) => details::global(figures).encode(protocol, bytes),
         Reply::QueueScan { cursor, queues } => {
@@ -66,7 +67,7 @@ pub fn encode_reply(reply: &Reply, effects: &Effects, ctx: &ReplyContext, out: &
         Reply::Hello { me, nodes } => hello(me, nodes, &|_| None, ctx).encode(protocol, bytes),
         Reply::NodeId(id) => write::bulk(bytes, &id.text()),
         Reply::Nodes(conf) => {
-            // Clients read six words per line; what only the file knows is not for them.
+            // Clients expect six words per line, so omit the fields that only `nodes.conf` has.
             let lines: String = conf.nodes.iter().map(|node| format!("{node}\n")).collect();
             write::bulk(bytes, lines.as_bytes());
         }
@@ -86,7 +87,8 @@ pub(crate) fn jobs_with_attempts(
     jobs::<true>(effects, rows, with, protocol, out);
 }
 
-/// GETJOB and QPEEK: queue, ID and body of each job, then its counters, token, attributes and attempt if asked for.
+/// Encodes the jobs of GETJOB or QPEEK: queue, ID and body, then the counters, token, attributes and attempt
+/// if requested.
 fn jobs<const WITH_ATTEMPT: bool>(
     effects: &Effects,
     rows: Rows,
@@ -147,7 +149,8 @@ fn jobs<const WITH_ATTEMPT: bool>(
     }
 }
 
-/// WAITJOB: for each job its ID, `done`, `open` or `unknown`, why it ended, and its result.
+/// Encodes the reply to WAITJOB. Each job has its ID, `done`, `open` or `unknown`, its end reason, and its
+/// result.
 fn ends(jobs: &[(JobId, JobEnd)], protocol: Protocol, out: &mut Vec<u8>) {
     write::array(out, jobs.len());
     for (id, end) in jobs {
@@ -168,28 +171,28 @@ fn ends(jobs: &[(JobId, JobEnd)], protocol: Protocol, out: &mut Vec<u8>) {
     }
 }
 
-/// A job ID as a status: one piece of fixed length, appended at once.
+/// Appends a job ID as a simple string, with a single fixed-length copy.
 fn job_status(id: &JobId, out: &mut Vec<u8>) {
     let mut status = *b"+----------------------------------------\r\n";
     status[1..][..JobId::TEXT_LEN].copy_from_slice(&id.text());
     out.extend_from_slice(&status);
 }
 
-/// The same as a string, as it stands in every job that is handed out.
+/// Appends a job ID as a bulk string, with a single fixed-length copy.
 fn job_id(id: &JobId, out: &mut Vec<u8>) {
     let mut string = *b"$40\r\n----------------------------------------\r\n";
     string[5..][..JobId::TEXT_LEN].copy_from_slice(&id.text());
     out.extend_from_slice(&string);
 }
 
-/// A bulk string whose bytes are not copied.
+/// Appends a bulk string without copying its bytes.
 pub(super) fn shared_bulk(body: &std::sync::Arc<Vec<u8>>, out: &mut Output) {
     write::bulk_header(out.bytes_mut(), body.len());
     out.push_shared(body.clone());
     out.bytes_mut().extend_from_slice(b"\r\n");
 }
 
-/// A bulk string whose bytes may still be on their way from the disk.
+/// Appends a bulk string whose bytes may still be being read from disk.
 #[inline(never)]
 pub(super) fn spilled_bulk(body: &PendingBody, out: &mut Output) {
     if let Some(bytes) = body.bytes().filter(|bytes| bytes.len() < Body::SHARED_FROM) {
@@ -200,14 +203,15 @@ pub(super) fn spilled_bulk(body: &PendingBody, out: &mut Output) {
     out.bytes_mut().extend_from_slice(b"\r\n");
 }
 
-/// What stands before the elements of a scan: the cursor, then how many elements follow.
+/// Appends the start of a scan reply: the cursor, and the header of an array of `len` elements.
 fn scan_head(cursor: u64, len: usize, out: &mut Vec<u8>) {
     write::array(out, 2);
     write::bulk(out, cursor.to_string().as_bytes());
     write::array(out, len);
 }
 
-/// Every node has exactly four elements, all of them bulk strings: libraries check it.
+/// Builds the reply to HELLO. Each node must have exactly four bulk strings, because client libraries check
+/// that.
 pub(crate) fn hello<'a>(
     me: &NodeId,
     nodes: &[HelloNode],
@@ -216,7 +220,8 @@ pub(crate) fn hello<'a>(
 ) -> Value {
     let mut items = vec![Value::Int(1), node_id(me)];
     items.extend(nodes.iter().map(|node| {
-        // Where this node is, the client knows best. Another one without an address is nowhere.
+        // If this node does not know its own address, use the one that the client connected to. Another node
+        // without an address gets an empty string.
         let myself = node.id == *me;
         let known = node.ip.or(ctx.local_ip.filter(|_| myself));
         let ip = known.map_or(String::new(), |ip| ip.to_canonical().to_string());

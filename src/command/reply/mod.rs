@@ -1,10 +1,10 @@
-//! Replies of the engine as RESP.
+//! Encodes the engine's replies as RESP.
 //!
-//! The shapes and types are those of the reference server, on which client libraries depend (docs/internals/protocol/clients.md):
-//! an added job's ID is a status, IDs inside lists are bulk strings, HELLO's ports are bulk strings. In
-//! version 3 of the protocol only nulls differ (docs/internals/protocol/clients.md).
+//! The shapes and types are those of Disque 1.0-rc1, on which client libraries depend: an added job's ID is a
+//! simple string, while IDs inside lists and HELLO's ports are bulk strings. RESP3 differs only in its nulls.
+//! See docs/internals/protocol/clients.md.
 //!
-//! What is answered often is written straight into the output; long bodies are not copied on their way.
+//! Frequent replies are written straight into the output, and long bodies are not copied.
 
 mod details;
 pub(super) mod encoding;
@@ -20,14 +20,14 @@ pub(crate) use encoding::{hello, jobs_with_attempts};
 
 use crate::resp::Protocol;
 
-/// What the encoding of a reply depends on beside the reply.
+/// The properties of a connection that affect how its replies are encoded.
 #[derive(Clone, Copy, Debug)]
 pub struct ReplyContext {
-    /// The version that the connection speaks.
+    /// The connection's RESP version.
     pub protocol: Protocol,
-    /// The address of this side of the connection: what HELLO tells if the node does not know its own.
+    /// The local address of the connection. HELLO reports it if the node does not know its own address.
     pub local_ip: Option<IpAddr>,
-    /// The port that this server listens on: what HELLO tells if the engine does not know it.
+    /// The port that this server listens on. HELLO reports it if the engine does not know it.
     pub port: u16,
 }
 

@@ -1,4 +1,5 @@
-//! The texts of refusals (docs/internals/protocol/clients.md). They are published behaviour: clients match on them.
+//! The error texts for requests that the engine refuses. Clients match on them, so they must not change
+//! (docs/internals/protocol/clients.md).
 
 use std::borrow::Cow;
 
@@ -6,7 +7,7 @@ use crate::command::error::CommandError;
 use crate::engine::internal::{PartialCause, Refusal};
 use crate::types::counted;
 
-/// Why jobs get `MISCONF` although the AOF can be written.
+/// The reason in the `MISCONF` error when new jobs are refused because the disk is nearly full.
 pub(crate) const DISK_LOW: &str =
     "No space left on device, except for the reserve that finishing the existing jobs needs";
 const NO_MEMBER: &str = "NOREPL No other node of the cluster accepts this one as a member, and no worker there would get the job; \
@@ -55,7 +56,7 @@ const TOO_MANY_HANDSHAKES: &str =
 const MEMBER_TOO_OLD: &str =
     "ERR A node of the cluster is too old for this option or filter; upgrade all nodes first";
 
-/// The text of a refusal, its first word included.
+/// Returns the error text of a refusal, including its error code.
 pub fn refusal_text(refusal: Refusal) -> Cow<'static, [u8]> {
     let text = match refusal {
         Refusal::AtMostOnceReplicated => AT_MOST_ONCE_REPLICATED,

@@ -1,3 +1,5 @@
+//! Checks the exact bytes of encoded replies, in RESP2 and RESP3.
+
 use std::io::IoSlice;
 
 use super::encoding::encode_reply;
@@ -36,11 +38,11 @@ fn encoded(reply: &Reply, effects: &Effects, ctx: &ReplyContext) -> String {
     encode_reply(reply, effects, ctx, &mut out);
     let bytes = sent(&out);
     assert_decodes(&bytes, ctx.protocol);
-    // Line ends as bars, so that expectations fit on lines.
+    // Write CRLF as `|`, so that each expectation fits on one line.
     String::from_utf8(bytes).expect("the test's texts").replace("\r\n", "|")
 }
 
-/// The bytes are one whole value for a decoder that is not ours.
+/// Asserts that an independent decoder reads the bytes as exactly one value.
 fn assert_decodes(bytes: &[u8], protocol: Protocol) {
     let len = match protocol {
         Protocol::Resp2 => redis_protocol::resp2::decode::decode(bytes).expect("valid").expect("whole").1,
@@ -51,7 +53,7 @@ fn assert_decodes(bytes: &[u8], protocol: Protocol) {
     assert_eq!(len, bytes.len(), "{}", bytes.escape_ascii());
 }
 
-/// Checks a reply in both versions of the protocol; in the third, nulls are written `_`.
+/// Checks a reply in RESP2 and in RESP3, where nulls are written `_`.
 fn check(reply: &Reply, effects: &Effects, expected: &str) {
     assert_eq!(encoded(reply, effects, &context(Protocol::Resp2)), expected);
     let expected = expected.replace("*-1|", "_|").replace("$-1|", "_|");
@@ -114,7 +116,7 @@ fn jobs_are_lists_of_three_or_with_counters_of_seven() {
 }
 
 #[test]
-fn a_long_body_is_sent_from_where_it_is() {
+fn a_long_body_is_not_copied() {
     let body = Body::owned(vec![b'x'; Body::SHARED_FROM]);
     let Body::Shared(block) = &body else { panic!("bodies of this length are shared") };
     let block = block.as_ptr();
@@ -177,7 +179,7 @@ fn show_is_a_list_of_thirty_in_the_published_order() {
 }
 
 #[test]
-fn show_rounds_spans_up_to_seconds_and_tells_never_as_null() {
+fn show_rounds_durations_up_to_seconds_and_reports_never_as_null() {
     let job = JobDetails {
         state: JobState::WaitReplication,
         ttl: Millis(1),
@@ -212,7 +214,7 @@ fn show_of_an_acknowledgement_without_a_job_has_nulls_for_queue_and_body() {
 }
 
 #[test]
-fn qstat_is_a_list_in_the_published_order_with_ours_behind_it() {
+fn qstat_lists_the_fields_of_rc1_before_the_newer_ones() {
     let fresh = QueueDetails {
         name: b"q".as_slice().into(),
         len: 0,
@@ -265,7 +267,7 @@ fn qstat_is_a_list_in_the_published_order_with_ours_behind_it() {
 }
 
 #[test]
-fn hello_tells_every_node_as_four_strings() {
+fn hello_lists_every_node_as_four_strings() {
     let me = node(0x0e);
     let lone = |ip, port| Reply::Hello { me, nodes: vec![HelloNode { id: me, ip, port, priority: 1 }] };
     let id = bulk(&"0e".repeat(20));
@@ -274,21 +276,21 @@ fn hello_tells_every_node_as_four_strings() {
     check(&lone(None, 0), &Effects::new(), &expected("", "7711"));
     let known = "10.0.0.1".parse().ok();
     check(&lone(known, 7811), &Effects::new(), &expected("10.0.0.1", "7811"));
-    for (local, told) in [("127.0.0.1", "127.0.0.1"), ("::1", "::1"), ("::ffff:127.0.0.1", "127.0.0.1")] {
+    for (local, reported) in [("127.0.0.1", "127.0.0.1"), ("::1", "::1"), ("::ffff:127.0.0.1", "127.0.0.1")] {
         let ctx = ReplyContext { local_ip: local.parse().ok(), ..context(Protocol::Resp3) };
-        assert_eq!(encoded(&lone(None, 7811), &Effects::new(), &ctx), expected(told, "7811"));
+        assert_eq!(encoded(&lone(None, 7811), &Effects::new(), &ctx), expected(reported, "7811"));
         assert_eq!(encoded(&lone(known, 7811), &Effects::new(), &ctx), expected("10.0.0.1", "7811"));
     }
     let other = HelloNode { id: node(1), ip: known, port: 7712, priority: 100 };
     let nodes = vec![HelloNode { id: me, ip: known, port: 7811, priority: 1 }, other];
-    let told = expected("10.0.0.1", "7811").replace("*3|", "*4|");
+    let reported = expected("10.0.0.1", "7811").replace("*3|", "*4|");
     let other = [bulk(&"01".repeat(20)), bulk("10.0.0.1"), bulk("7712"), bulk("100")].concat();
-    check(&Reply::Hello { me, nodes }, &Effects::new(), &format!("{told}*4|{other}"));
+    check(&Reply::Hello { me, nodes }, &Effects::new(), &format!("{reported}*4|{other}"));
     // Another node's address may be lost; it is not at the address of this connection.
     let lost = HelloNode { id: node(1), ip: None, port: 0, priority: 5 };
     let ctx = ReplyContext { local_ip: known, ..context(Protocol::Resp3) };
-    let told = format!("*3|:1|{id}*4|{}{}{}{}", bulk(&"01".repeat(20)), bulk(""), bulk("0"), bulk("5"));
-    assert_eq!(encoded(&Reply::Hello { me, nodes: vec![lost] }, &Effects::new(), &ctx), told);
+    let reported = format!("*3|:1|{id}*4|{}{}{}{}", bulk(&"01".repeat(20)), bulk(""), bulk("0"), bulk("5"));
+    assert_eq!(encoded(&Reply::Hello { me, nodes: vec![lost] }, &Effects::new(), &ctx), reported);
 }
 
 #[test]
