@@ -4,14 +4,15 @@ use std::sync::Arc;
 
 use crate::types::{Body, BodyArg, SpilledBody};
 
-/// A body on its way into a record. The length of a small one fits into two bytes.
+/// An owned body that is about to be stored in a job record. The length of a `Small` body fits into two
+/// bytes.
 pub(crate) enum JobBody {
     Small(Box<[u8]>),
     Shared(Arc<Vec<u8>>),
     Spilled(SpilledBody),
 }
 
-/// The body that a record holds.
+/// A borrowed view of the body in a job record.
 #[derive(Clone, Copy)]
 pub(crate) enum BodyView<'a> {
     Small(&'a [u8]),
@@ -45,7 +46,7 @@ impl<'a> BodyView<'a> {
         }
     }
 
-    /// The bytes, or where they are.
+    /// Returns the bytes, or the body's location on disk if it is spilled.
     #[inline(always)]
     pub(crate) fn bytes(self) -> Result<&'a [u8], SpilledBody> {
         match self {
@@ -60,7 +61,7 @@ impl<'a> BodyView<'a> {
         self.bytes().err()
     }
 
-    /// A copy of a body that is in memory.
+    /// Clones the body, or returns `None` if it is spilled.
     pub(crate) fn to_body(self) -> Option<Body> {
         match self {
             BodyView::Small(bytes) => Some(Body::Small(bytes.into())),
@@ -74,7 +75,7 @@ impl From<Body> for JobBody {
     #[inline]
     fn from(body: Body) -> JobBody {
         match body {
-            // Only a caller of the library can make such a body.
+            // Only a user of the library can construct a `Body::Small` of this length.
             Body::Small(bytes) if bytes.len() > usize::from(u16::MAX) => {
                 JobBody::Shared(Arc::new(bytes.into()))
             }

@@ -1,4 +1,5 @@
-//! What the engine wants done.
+//! The engine's output. The engine performs no I/O, so each step fills an [`Effects`] list with the replies,
+//! messages and AOF records that its driver must send or write.
 
 mod appended;
 mod limit;
@@ -18,44 +19,45 @@ use crate::bus::internal::{Durability, End, Message};
 use crate::bus::{Features, NodesConf, Notice, Sibling};
 use crate::types::{BodyArg, Ctime, Extras, JobId, JobImage, NodeId, Span32, UnixMillis};
 
-/// One thing to do. Effects stand in one list, and their order is part of the promise.
+/// One action for the driver to perform. Effects must be performed in the order of their list.
 #[derive(Clone, Debug)]
 pub enum Effect {
     /// Answer a client's request.
     Reply {
-        /// Whose request.
+        /// The client that sent the request.
         client: ClientId,
-        /// The answer; rows of jobs lie in the [`Effects`] themselves.
+        /// The reply. Its job rows are stored in the enclosing [`Effects`].
         reply: Reply,
     },
-    /// Store these changed rows durably, and the nodes if there are any. If `Stored::replacements` has changed, store all rows anew.
+    /// Durably store these changed policy rows, and the node table if it is included. If
+    /// `Stored::replacements` has changed, rewrite all rows.
     SaveNodes(Box<NodesConf>),
-    /// Connect to another node, and tell with [`Input::LinkUp`](crate::engine::Input::LinkUp) or
-    /// [`Input::LinkDown`](crate::engine::Input::LinkDown) how it went.
+    /// Connect to another node, and report the result with [`Input::LinkUp`](crate::engine::Input::LinkUp) or
+    /// [`Input::LinkDown`](crate::engine::Input::LinkDown).
     OpenLink {
-        /// What the link will be called.
+        /// The ID of the new link.
         link: LinkId,
-        /// Where to.
+        /// The peer's address.
         address: SocketAddr,
     },
-    /// Give up a link that this node opened, at once. Nothing more is heard of it.
+    /// Close a link that this node opened, at once. The driver reports nothing more about it.
     CloseLink {
-        /// Which.
+        /// The link.
         link: LinkId,
     },
-    /// What the node at the other end of a link that this node opened understands beyond RC1's protocol. A link
-    /// begins with `None`; what is sent after this effect may use the features, what was sent before may not.
+    /// Set the protocol extensions that the peer supports on a link that this node opened. A link starts with
+    /// `None`. Only messages that are sent after this effect may use the extensions.
     PeerFeatures {
-        /// Which link.
+        /// The link.
         link: LinkId,
-        /// `None` is a node of RC1, or one that has not been heard yet.
+        /// `None` for a Disque 1.0-rc1 node, or one from which nothing has been received yet.
         features: Option<Features>,
     },
-    /// Say something to another node. If the link is not up (any more), nothing is done.
+    /// Send a message to another node. If the link is down, the message is dropped.
     Send {
-        /// On which link.
+        /// The link.
         to: SendTo,
-        /// What.
+        /// The message.
         message: Outgoing,
     },
     /// Write a segment, and report the result as `SpillInput::Written`.
@@ -67,43 +69,45 @@ pub enum Effect {
 /// The link that a message goes out on.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum SendTo {
-    /// One that this node opened.
+    /// A link that this node opened.
     Own(LinkId),
-    /// One that a peer opened; only PONG goes there.
+    /// A link that a peer opened. Only PONG is sent on it.
     Peer(PeerLinkId),
 }
 
-/// A message on its way out; [`Effects::message`] shows it whole.
+/// An outgoing message, which may refer to data in its [`Effects`]. [`Effects::message`] builds the full
+/// message.
 #[derive(Clone, Debug)]
 pub enum Outgoing {
-    /// About one job, by its ID.
+    /// A short message about one job.
     Notice {
         /// The job.
         job: JobId,
-        /// What about it.
+        /// The kind of notice.
         notice: Notice,
     },
     /// END.
     End {
         /// The job.
         job: JobId,
-        /// How.
+        /// How the job ended.
         end: End,
     },
     /// REPLJOB.
     ReplJob {
         /// The job.
         image: Image,
-        /// Whether the receiver shall not confirm.
+        /// Whether the receiver should skip the confirmation.
         no_reply: bool,
-        /// Whether it tells of a holder that a job got later, and of which only this node knows so far.
+        /// Whether the receiver was added as a holder after the job's creation, which only this node knows so
+        /// far.
         late_holder: bool,
     },
-    /// REPLJOBS: a job, and those that were added with it.
+    /// REPLJOBS: the jobs of one batch.
     ReplJobs {
-        /// The first of them, whose copies are wanted from the same nodes.
+        /// The first job. The others are replicated to the same nodes.
         image: Image,
-        /// The others.
+        /// The other jobs.
         siblings: Siblings,
     },
     /// SYNCJOB.
@@ -118,17 +122,17 @@ pub enum Outgoing {
         /// The jobs.
         images: Images,
     },
-    /// Anything else; none of it is frequent.
+    /// Any other message. These are infrequent, so they are boxed.
     Other(Box<Message<'static>>),
 }
 
 impl Outgoing {
-    /// What must be stored before it leaves.
+    /// Returns what must be stored before the message may be sent.
     #[inline]
     pub fn durability(&self) -> Durability {
         match self {
             Outgoing::Notice { job, notice } => notice.durability(job),
-            // This node must go on knowing the holder that it makes.
+            // This node must still know the new holder after a restart.
             Outgoing::ReplJob { late_holder: true, .. } | Outgoing::SyncJob { late_holder: true, .. } => {
                 Durability::AfterLog
             }
@@ -141,32 +145,33 @@ impl Outgoing {
         }
     }
 
-    /// Whether it must not leave before what the step appends is as safe as the operator wants it.
+    /// Whether the message must wait until the step's AOF records are as durable as the configuration
+    /// requires.
     #[inline]
     pub fn is_promise(&self) -> bool {
         self.durability() != Durability::Immediate
     }
 }
 
-/// A job in the effects, as it is sent.
+/// A handle to a job image that is stored in the step's effects.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Image(u32);
 
-/// Several jobs in the effects that stand behind each other.
+/// A handle to consecutive job images that are stored in the step's effects.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Images {
     first: u32,
     len: u32,
 }
 
-/// Jobs in the effects that were added together with another one.
+/// A handle to the jobs of a batch after its first, which are stored in the step's effects.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Siblings {
     first: u32,
     len: u32,
 }
 
-/// What the engine tells of a job that leaves it.
+/// The fixed-size fields of an outgoing job image.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct ImageFields {
     pub(crate) id: JobId,
@@ -204,16 +209,16 @@ pub struct Effects {
     appended: Appended,
     has_whole_tables: bool,
     reply_size: limit::ReplySize,
-    /// `None` unless the step needs reads.
+    /// `None` unless the step needs to read spilled bodies.
     spilled: Option<Box<spilled::SpilledBodies>>,
 }
 
-/// A job as it is handed to a client.
+/// A job in a reply to a client.
 #[derive(Debug)]
 pub struct JobRow {
     /// Its ID.
     pub id: JobId,
-    /// How often a worker gave it back.
+    /// The number of NACKs.
     pub nacks: u16,
     /// How often it was queued again for other reasons.
     pub additional_deliveries: u16,
@@ -232,11 +237,11 @@ struct Range {
 enum RowBody {
     Inline(Range),
     Shared(Arc<Vec<u8>>),
-    /// The index of its read.
+    /// An index into [`Effects::pending_bodies`].
     Spilled(u32),
 }
 
-/// The rows of one reply, as a place in the list of all rows.
+/// The job rows of one reply, as a range in the list of all rows.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Rows {
     first: u32,
@@ -258,12 +263,12 @@ impl Rows {
     }
 }
 
-/// The body of a job on its way to a client.
+/// The body of a job in a reply.
 #[derive(Clone, Copy, Debug)]
 pub enum BodyRef<'a> {
-    /// Short: copy it.
+    /// A short body, which should be copied into the output.
     Inline(&'a [u8]),
-    /// Long: write it from where it is.
+    /// A long body, which should be written without copying.
     Shared(&'a Arc<Vec<u8>>),
 }
 
@@ -283,7 +288,8 @@ impl Effects {
         Effects::default()
     }
 
-    /// The same for a driver that rewrites the whole table: its [`Effect::SaveNodes`] have all nodes and all rows.
+    /// An empty list for a driver that rewrites the whole node table. Each [`Effect::SaveNodes`] then has all
+    /// nodes and all policy rows.
     pub fn with_whole_tables() -> Effects {
         Effects { has_whole_tables: true, ..Effects::default() }
     }
@@ -303,7 +309,7 @@ impl Effects {
         self.list.is_empty()
     }
 
-    /// Forgets everything; buffers that grew far beyond the usual are given back.
+    /// Removes all effects, and frees the buffers if they have grown unusually large.
     pub fn clear(&mut self) {
         const KEEP_BYTES: usize = 1 << 20;
         self.list.clear();
@@ -345,13 +351,13 @@ impl Effects {
         }
     }
 
-    /// What only some jobs have.
+    /// The extras of a job.
     pub fn extras(&self, row: &JobRow) -> Extras<'_> {
         let bytes = &self.bytes[row.extras.start as usize..][..row.extras.len as usize];
         Extras::parse(bytes).expect("it was a list when the row was added")
     }
 
-    /// A message as the codec takes it.
+    /// Builds the full message for the bus codec.
     pub fn message<'a>(&'a self, outgoing: &Outgoing) -> Message<'a> {
         match outgoing {
             Outgoing::Notice { job, notice } => Message::Notice { job: *job, notice: *notice },
@@ -409,12 +415,12 @@ impl Effects {
         }
     }
 
-    /// What replies, and messages that confirm something, must wait for.
+    /// Returns how durable the AOF must be before this step's replies and confirming messages are sent.
     pub fn hold(&self) -> Hold {
         self.appended.hold
     }
 
-    /// Bytes held for rows: what the shell counts while a large reply is being written.
+    /// The bytes that are buffered for job rows. The driver counts them while it writes a large reply.
     pub fn scratch_len(&self) -> usize {
         self.bytes.len()
     }
@@ -428,7 +434,7 @@ impl Effects {
         self.list.push(Effect::Reply { client, reply });
     }
 
-    /// Where the next row will stand; the first half of [`Effects::rows_since`].
+    /// Returns the index of the next row, to be passed to [`Effects::rows_since`].
     pub(crate) fn rows_mark(&self) -> u32 {
         self.rows.len() as u32
     }
@@ -471,7 +477,7 @@ impl Effects {
         Image(self.images.len() as u32 - 1)
     }
 
-    /// Adds jobs that are sent together with another one.
+    /// Adds the jobs of a batch after its first.
     pub(crate) fn add_siblings<'a>(
         &mut self,
         jobs: impl Iterator<Item = (JobId, Ctime, BodyView<'a>)>,
@@ -484,7 +490,7 @@ impl Effects {
         Siblings { first, len: self.siblings.len() as u32 - first }
     }
 
-    /// Where the next image will stand; the first half of [`Effects::images_since`].
+    /// Returns the index of the next image, to be passed to [`Effects::images_since`].
     pub(crate) fn images_mark(&self) -> u32 {
         self.images.len() as u32
     }
@@ -513,14 +519,14 @@ impl Effects {
     }
 }
 
-/// What the replies of a step wait for, and its messages that confirm something.
+/// How durable the AOF must be before a step's replies and confirming messages are sent.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Hold {
-    /// Nothing.
+    /// They need not wait.
     #[default]
     No,
-    /// All records so far must be as safe as `appendfsync` says.
+    /// All records so far must be as durable as `appendfsync` requires.
     Policy,
-    /// All records so far must be on the disk, whatever `appendfsync` says.
+    /// All records so far must be synced to disk, regardless of `appendfsync`.
     Disk,
 }

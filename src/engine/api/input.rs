@@ -1,4 +1,5 @@
-//! What can happen to the engine.
+//! The engine's input: the requests, messages, link changes and control commands that the driver passes to
+//! `Engine::step`.
 
 use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
@@ -11,12 +12,12 @@ use crate::bus::internal::Message;
 use crate::bus::{Header, Notice};
 use crate::types::{JobId, Millis, NodeId};
 
-/// A client connection as the engine sees it. Never reused, so that a stale one hits nothing.
+/// Identifies a client connection. IDs are never reused, so a stale one matches no client.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct ClientId(pub u64);
 
 impl ClientId {
-    /// No connection: whoever asks in its name gets no reply.
+    /// A placeholder for requests and replies that belong to no connection.
     pub const NOBODY: ClientId = ClientId(u64::MAX);
 }
 
@@ -32,11 +33,11 @@ pub struct PeerLinkId(pub u64);
 /// The link that a message came on.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Via {
-    /// One that this node opened.
+    /// A link that this node opened.
     Own(LinkId),
-    /// One that the peer opened.
+    /// A link that the peer opened.
     Peer {
-        /// Which.
+        /// The link.
         link: PeerLinkId,
         /// The peer's address.
         from: IpAddr,
@@ -45,14 +46,14 @@ pub enum Via {
     },
 }
 
-/// A job that a reply handed to a worker, and which delivery that was.
+/// Identifies one delivery of a job to a worker, by the job's counters at that time.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct HandedJob {
     /// The job.
     pub id: JobId,
-    /// What its counters said.
+    /// The job's NACK count at the delivery.
     pub nacks: u16,
-    /// What its counters said.
+    /// The job's count of other redeliveries at the delivery.
     pub additional_deliveries: u16,
 }
 
@@ -64,68 +65,70 @@ impl HandedJob {
     }
 }
 
-/// One thing that happened. The driver hands it over with the time, and performs the effects before the next.
+/// One event for the engine. The driver passes it with the current time, and performs the effects before it
+/// passes the next.
 #[derive(Debug)]
 pub enum Input<'a> {
-    /// A client asks for something. It has no other request in the engine: the driver holds the next one
-    /// back until the reply to this one has come.
+    /// A client's request. The client has no other request in the engine, because the driver holds the next
+    /// one back until this one is answered.
     Request {
-        /// Who asks.
+        /// The client.
         client: ClientId,
-        /// What is asked.
+        /// The request.
         request: Request<'a>,
     },
-    /// The connection is gone, or its owner no longer waits for an answer.
+    /// The connection has closed, or its client no longer waits for a reply.
     ClientGone {
-        /// Whose connection.
+        /// The client.
         client: ClientId,
     },
-    /// These jobs were handed to a worker, and the connection ended before their reply reached it.
+    /// These jobs were delivered to a worker, but the connection closed before the reply reached it.
     NotReached {
-        /// Which.
+        /// The deliveries.
         jobs: &'a [HandedJob],
     },
-    /// A link that the engine wanted open is connected: what is sent on it arrives, unless it breaks.
+    /// A link that the engine requested is connected. Messages on it arrive unless it breaks.
     LinkUp {
-        /// Which.
+        /// The link.
         link: LinkId,
     },
-    /// A link that the engine wanted open could not be opened, or is gone.
+    /// A link that the engine requested could not be opened, or has closed.
     LinkDown {
-        /// Which.
+        /// The link.
         link: LinkId,
     },
-    /// The same if nothing listens at the link's address.
+    /// Like `LinkDown`, but the connection was refused because nothing listens at the address.
     LinkRefused {
-        /// Which.
+        /// The link.
         link: LinkId,
     },
-    /// Another node says something. Nothing vouches for the sender but the header itself.
+    /// A message from another node. Only the header identifies the sender.
     Message {
-        /// How it came.
+        /// The link that it arrived on.
         via: Via,
-        /// Who says it.
+        /// The header of its frame.
         header: &'a Header,
-        /// What.
+        /// The message.
         message: Message<'a>,
     },
-    /// Consecutive notices of one frame. Most messages are notices, and a step of its own costs more than most of them.
+    /// Consecutive notices of one frame. They are batched because most messages are notices, and the overhead
+    /// of a step exceeds the cost of most notices.
     Notices {
-        /// Who says them.
+        /// The node that sent them.
         sender: &'a NodeId,
-        /// What, in order.
+        /// The notices, in order.
         notices: &'a [(JobId, Notice)],
     },
-    /// Something about spilled bodies.
+    /// An event about spilled bodies.
     Spill(SpillInput<'a>),
-    /// The operator or the shell changes something.
+    /// A change made by the operator or the driver.
     Control(Control),
 }
 
-/// Changes that come from the operator or from the shell, not from a client's request.
+/// Changes that come from the operator or the driver, instead of from a client's request.
 #[derive(Debug)]
 pub enum Control {
-    /// Steps are to tell what must be appended to the append-only file, or no longer.
+    /// Starts or stops the output of AOF records.
     Persist(Persistence),
     /// Whether the jobs of a node that is gone are taken over at once, and not only after their retry time.
     FastTakeover(bool),
@@ -133,53 +136,54 @@ pub enum Control {
     RestartHold(Millis),
     /// How long a member may leave a ping unanswered before a majority takes its jobs over.
     TakeoverTimeout(Millis),
-    /// The append-only file that was loaded lacks records: other nodes are asked what this one is to hold.
+    /// The AOF that was loaded lacks records, so the engine asks other nodes which jobs it should hold.
     RecordsLost,
-    /// The append-only file cannot be written, or can again. While it cannot, no copies are taken in.
+    /// Whether writes to the AOF are failing. While they are, the node accepts no replicas.
     DiskFailing(bool),
-    /// How many milliseconds the wall clock is ahead of the time that the engine is told. Records tell times by the wall
-    /// clock, since that is what the next process starts from. Those written before must be written anew.
+    /// Sets how many milliseconds the wall clock is ahead of the engine's time. Records store wall-clock
+    /// times, because the next process starts from that clock. Earlier records must be rewritten.
     WallClock {
-        /// Negative if it is behind.
+        /// The difference, which is negative if the wall clock is behind.
         ahead: i64,
     },
     /// An operator has changed users on this node.
     Users(Box<UsersChange>),
-    /// The node has written its file of users, which now has these rules for these users, or lacks them.
+    /// The node has written its ACL file, which now has these rules for these users, or no longer has the
+    /// users.
     UsersInFile(Vec<ChangedUser>),
-    /// Whether only nodes that know the cluster's secret are heard. Only then do nodes tell each other their users.
+    /// Whether the bus accepts only nodes that know the cluster secret. Only then do nodes share their users.
     BusClosed(bool),
     /// New settings are in force.
     Settings(EngineSettings),
     /// The links between nodes hold this many bytes, mostly of jobs; they count against `maxmemory`.
     ShellMemory(u64),
-    /// The addresses of `cluster-seeds`, as far as their names could be resolved: nodes to meet while this node is
-    /// not in a cluster with them. The ports are those for clients. They take the place of those told before; CLUSTER
-    /// RESET drops them.
+    /// The resolved addresses of `cluster-seeds`, with client ports. This node meets those that are not in
+    /// its cluster. The list replaces the previous one, and CLUSTER RESET clears it.
     Seeds(Vec<SocketAddr>),
-    /// The seeds that [`Control::Seeds`] cannot name.
+    /// The seeds that are missing from [`Control::Seeds`] because their names are not resolved.
     UnresolvedSeeds(UnresolvedSeeds),
-    /// The driver is about to stop the process on purpose. The other nodes are told what they must know in its absence.
+    /// The driver is about to shut down. The engine sends the other nodes what they need to know in its
+    /// absence.
     Shutdown,
-    /// The driver has not run for this long, and has taken in nothing since.
+    /// The driver was stalled for this long, and has processed no input since.
     Stalled(Millis),
 }
 
 /// The names of `cluster-seeds` whose addresses are not known.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct UnresolvedSeeds {
-    /// How many.
+    /// The number of such names.
     pub count: u16,
-    /// Some have not been looked up yet.
+    /// Whether some have not been looked up yet.
     pub is_pending: bool,
 }
 
-/// Whether steps write records, and what can be promised about them.
+/// Whether steps produce AOF records, and whether those guarantee durability.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Persistence {
     /// No records.
     Off,
-    /// Records for a file that is written once and then left. Nothing can be promised about it.
+    /// Records for a file that is written once and not appended to. They guarantee nothing.
     Once,
     /// Records for a file that stays in use.
     On,
@@ -198,8 +202,8 @@ pub struct UsersChange {
     pub set: UserRules,
     /// The names of removed users.
     pub removed: Vec<Box<[u8]>>,
-    /// What the node's file of users holds, if the node has just read or written it.
+    /// The contents of the node's ACL file, if the node has just read or written it.
     pub file: Option<UserRules>,
-    /// Whether the change gives way to every change that does not, wherever and whenever that was made.
+    /// Whether this change loses against every change without this flag, wherever and whenever that was made.
     pub yields: bool,
 }

@@ -1,4 +1,4 @@
-//! The vocabulary of the engine's contract: inputs, requests, replies, effects, settings and policies.
+//! The types of the engine's interface: inputs, requests, replies, effects, settings and policies.
 
 pub(crate) mod body;
 pub(crate) mod effect;
@@ -10,7 +10,7 @@ pub(crate) mod schedule;
 pub(crate) mod settings;
 pub(crate) mod spill;
 
-// What most files of the higher layers need.
+// Re-exports of the types that most engine files need.
 pub(crate) use body::{BodyView, JobBody};
 pub(crate) use effect::{Effect, Effects, Hold, Outgoing};
 pub(crate) use input::ClientId;

@@ -1,4 +1,4 @@
-//! What the engine answers: values, not text. `command::reply` turns them into RESP.
+//! The engine's replies, as typed values. `command::reply` encodes them as RESP.
 
 use std::net::IpAddr;
 
@@ -30,11 +30,11 @@ pub enum Reply {
         /// Whether it was added just now.
         is_new: bool,
     },
-    /// Jobs handed out or shown.
+    /// Jobs that are delivered (GETJOB) or only shown (QPEEK).
     Jobs {
-        /// The jobs, in the effects.
+        /// The jobs, which are stored in the effects.
         rows: Rows,
-        /// What is told about each beside queue, ID and body.
+        /// The fields to include in addition to queue, ID and body.
         with: With,
     },
     /// GETJOB found nothing.
@@ -45,29 +45,29 @@ pub enum Reply {
     NoSuchQueue,
     /// SHOW.
     Job(Box<JobDetails>),
-    /// SHOW … WORKER. The shell adds which connection has the job.
+    /// SHOW … WORKER. The driver adds the connection that has the job.
     JobAndWorker(Box<JobDetails>),
     /// QSTAT.
     Queue(Box<QueueDetails>),
     /// QSCAN.
     QueueScan {
-        /// Where to go on; 0 means done.
+        /// The cursor of the next page, or 0 at the end.
         cursor: u64,
         /// Names.
         queues: Vec<Box<[u8]>>,
     },
     /// JSCAN … REPLY ID.
     JobScan {
-        /// Where to go on; 0 means done.
+        /// The cursor of the next page, or 0 at the end.
         cursor: u64,
         /// IDs.
         jobs: Vec<JobId>,
     },
     /// JSCAN … REPLY ALL.
     JobScanAll {
-        /// Where to go on; 0 means done.
+        /// The cursor of the next page, or 0 at the end.
         cursor: u64,
-        /// What SHOW would tell about each.
+        /// The fields of SHOW for each job.
         jobs: Vec<JobDetails>,
     },
     /// CRON LIST.
@@ -76,24 +76,25 @@ pub enum Reply {
     Schedule(Box<ScheduleDetails>),
     /// WAITJOB: the jobs in the order in which they were named.
     Ends(Vec<(JobId, JobEnd)>),
-    /// PAUSE: the state after it.
+    /// PAUSE: the resulting state.
     Pause(PauseState),
     /// QCONF GET and LIST: rows of words.
     Words(Vec<Vec<Vec<u8>>>),
     /// QLEN, QSTAT and QSCAN with GLOBAL.
     Global(Box<GlobalFigures>),
-    /// What a node knows, for the web page. It names the question, and no client.
+    /// One node's page of results for `Request::AskPiece`. It is addressed by request ID, not to a client.
     Piece {
-        /// To which question.
+        /// The request ID.
         question: u64,
-        /// What was found.
+        /// The page.
         piece: Box<Piece<'static>>,
     },
-    /// The pages of the nodes that have answered `Request::AskPages`. It names no client.
+    /// The pages of the nodes that have answered `Request::AskPages`. It is addressed by ticket, not to a
+    /// client.
     Pages {
-        /// From the request.
+        /// The ticket of the request.
         ticket: u64,
-        /// In the order of their arrival.
+        /// The pages, in order of arrival.
         pages: Vec<(NodeId, Piece<'static>)>,
     },
     /// The answer to `Request::FindQueues`.
@@ -117,7 +118,7 @@ pub enum Reply {
     Refused(Refusal),
 }
 
-/// Everything SHOW tells about a job, in its order.
+/// The fields of SHOW for one job, in the order of the reply.
 #[derive(Clone, Debug)]
 pub struct JobDetails {
     /// The job's ID.
@@ -126,9 +127,9 @@ pub struct JobDetails {
     pub queue: Option<Box<[u8]>>,
     /// Its state.
     pub state: JobState,
-    /// Copies asked for.
+    /// The requested number of replicas.
     pub replicate: u16,
-    /// What remains of its life.
+    /// The remaining time to live.
     pub ttl: Millis,
     /// Creation time.
     pub ctime: Ctime,
@@ -136,77 +137,77 @@ pub struct JobDetails {
     pub delay: Millis,
     /// RETRY as given.
     pub retry: Millis,
-    /// How often a worker gave it back.
+    /// The number of NACKs.
     pub nacks: u16,
     /// How often it was queued again for other reasons.
     pub additional_deliveries: u16,
-    /// Nodes that may hold a copy.
+    /// The nodes that may hold a replica.
     pub nodes_delivered: Vec<NodeId>,
-    /// Nodes that confirmed the current step.
+    /// The nodes that have confirmed the replication or acknowledgement in progress.
     pub nodes_confirmed: Vec<NodeId>,
     /// Time until it is queued (again); `None` is never.
     pub next_requeue: Option<Millis>,
-    /// Time until the node looks at it next; `None` is never.
+    /// Time until the node next processes the job. `None` means never.
     pub next_awake: Option<Millis>,
     /// Its body; `None` for the record of an acknowledgement whose job is not known here.
     pub body: Option<Body>,
-    /// What only some jobs have.
+    /// The job's optional fields.
     pub extras: Extras<'static>,
-    /// Whether a worker has it that got it from this node.
+    /// Whether this node has delivered the job to a worker that still has it.
     pub in_flight: bool,
 }
 
 impl JobDetails {
-    /// The word of SHOW for the state: a job that is over and has left its trace is `done`.
+    /// Returns the state's name for SHOW. An ended job of which only the outcome remains is `done`.
     pub fn state_word(&self) -> &'static str {
         if self.extras.get(ENDED).is_some() { "done" } else { self.state.word() }
     }
 }
 
-/// Everything CRON GET tells about a schedule.
+/// The fields of CRON GET for one schedule.
 #[derive(Clone, Debug)]
 pub struct ScheduleDetails {
     /// Its name.
     pub name: Box<[u8]>,
-    /// What it says.
+    /// Its definition.
     pub schedule: Schedule,
     /// Whether it is paused.
     pub is_paused: bool,
-    /// When it runs next, by the clocks of its place.
+    /// The next run time, in the schedule's time zone.
     pub next: Option<String>,
-    /// The last time that it ran for.
+    /// The scheduled time of the last run.
     pub last: Option<String>,
-    /// The job that it added then.
+    /// The job that the last run added.
     pub last_job: Option<JobId>,
 }
 
-/// What WAITJOB tells about a job.
+/// The state of one job in the reply to WAITJOB.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum JobEnd {
-    /// It is not over.
+    /// The job has not ended.
     Open,
-    /// It is over: reason, time and result, as far as they are known.
+    /// The job has ended. The extras hold the reason, time and result, as far as they are known.
     Ended(Extras<'static>),
     /// No node knows it.
     Unknown,
 }
 
-/// What all nodes know about queues.
+/// Queue statistics that were collected from all nodes.
 #[derive(Clone, Debug)]
 pub struct GlobalFigures {
-    /// Which of the three questions it answers.
+    /// The command that this answers.
     pub about: GlobalAbout,
     /// The queues, each with the sums over all nodes.
     pub queues: Vec<QueueFigures>,
-    /// How many nodes have told theirs, this one included.
+    /// How many nodes have answered, including this one.
     pub nodes: u64,
-    /// How many members have not: they are away, did not answer in time, or speak only the protocol of RC1.
+    /// How many members have not answered, because they are down, timed out, or run Disque 1.0-rc1.
     pub silent: u64,
-    /// How old the figures are at the most.
+    /// The maximum age of the statistics.
     pub age: Millis,
 }
 
-/// What was asked about all nodes.
+/// The command that requested cluster-wide statistics.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum GlobalAbout {
     /// QLEN.
@@ -215,43 +216,43 @@ pub enum GlobalAbout {
     Queue,
     /// QSCAN.
     Scan {
-        /// Where to go on; 0 means done.
+        /// The cursor of the next page, or 0 at the end.
         cursor: u64,
     },
 }
 
-/// Everything QSTAT tells about a queue, in its order.
+/// The fields of QSTAT for one queue, in the order of the reply.
 #[derive(Clone, Debug)]
 pub struct QueueDetails {
     /// Its name.
     pub name: Box<[u8]>,
     /// Jobs queued here.
     pub len: u64,
-    /// Time since it came into being.
+    /// Time since the queue was created.
     pub age: Millis,
     /// Time since a job was queued or fetched.
     pub idle: Millis,
     /// Clients waiting for a job.
     pub blocked: u64,
-    /// Nodes that sent jobs lately.
+    /// The nodes that have recently sent jobs.
     pub import_from: Vec<NodeId>,
     /// Jobs per second that other nodes send.
     pub import_rate: u64,
     /// Jobs queued so far, for any reason.
     pub jobs_in: u64,
-    /// Jobs handed out so far.
+    /// Jobs delivered so far.
     pub jobs_out: u64,
-    /// Which ways are closed.
+    /// Whether input and output are paused.
     pub pause: PauseState,
     /// Time since the first job in it was created; zero without jobs.
     pub oldest: Millis,
-    /// Jobs of it that workers have; see [`QueueFacts::in_flight`].
+    /// Jobs that are leased to workers. See [`QueueFacts::in_flight`].
     pub in_flight: u64,
     /// How many of its jobs have ended on this node, and why.
     pub ended: Ended,
-    /// How many came for the first time, and how many came back.
+    /// How many jobs were added, nacked and timed out.
     pub comings: Comings,
-    /// Jobs that came from other nodes, since workers waited here, and jobs that went there.
+    /// How many jobs were transferred from and to other nodes, to reach waiting workers.
     pub moved: Moved,
     /// What keeps its jobs from workers: `none`, `pause`, `groups` or `limits`.
     pub held_by: &'static str,
@@ -259,16 +260,16 @@ pub struct QueueDetails {
     pub groups: u64,
 }
 
-/// How many jobs of a queue have changed their node, since the queue came into being.
+/// How many jobs of a queue were transferred between nodes since the queue was created.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Moved {
-    /// They came here.
+    /// Jobs received from other nodes.
     pub came: u64,
-    /// They went elsewhere.
+    /// Jobs sent to other nodes.
     pub went: u64,
 }
 
-/// What is told about each of many queues, without being asked for one by one.
+/// The statistics of one queue, as they are listed for many queues at once.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct QueueFacts {
     /// Its name.
@@ -279,21 +280,21 @@ pub struct QueueFacts {
     pub blocked: u32,
     /// Jobs queued so far, for any reason.
     pub jobs_in: u64,
-    /// Jobs handed out so far.
+    /// Jobs delivered so far.
     pub jobs_out: u64,
-    /// Jobs that workers got from this node, or asked it for more time for, and that have neither been acknowledged nor
-    /// queued again since, here or, as far as this node has heard, elsewhere. At-most-once jobs, which are never queued
-    /// again, count until they are acknowledged or expire.
+    /// Jobs that this node has delivered, or whose lease it has renewed, and that have not been acknowledged
+    /// or requeued since, on any node as far as this one knows. At-most-once jobs are never requeued, so they
+    /// count until they are acknowledged or expire.
     pub in_flight: u32,
-    /// Jobs that came from other nodes and went there.
+    /// How many jobs were transferred from and to other nodes.
     pub moved: Moved,
     /// When the first job in it was created, if there is one.
     pub oldest: Option<UnixMillis>,
-    /// Which ways are closed.
+    /// Whether input and output are paused.
     pub pause: PauseState,
     /// How many of its jobs have ended on this node, and why.
     pub ended: Ended,
-    /// How many came for the first time, and how many came back.
+    /// How many jobs were added, nacked and timed out.
     pub comings: Comings,
     /// What keeps its jobs from workers.
     pub holdups: Holdups,
@@ -304,7 +305,8 @@ pub struct QueueFacts {
 pub struct HelloNode {
     /// Its identity.
     pub id: NodeId,
-    /// Its address; `None` if not known: this node before another one contacted it, or a node that was lost.
+    /// Its address, or `None` if unknown. This node learns its own only when another contacts it, and a lost
+    /// node has none.
     pub ip: Option<IpAddr>,
     /// Its client port.
     pub port: u16,
@@ -317,11 +319,11 @@ pub struct HelloNode {
 pub struct ClusterInfo {
     /// Members and handshakes, this node included.
     pub known_nodes: u64,
-    /// Other members that could hold a copy now.
+    /// Other members that could accept a replica now.
     pub reachable_nodes: u64,
     /// Members, this node included.
     pub size: u64,
-    /// Other nodes answer, but none of them takes this one for a member.
+    /// Whether other nodes answer, but none accepts this node as a member.
     pub refused: bool,
     /// Members whose links come from another address than they are known by.
     pub translated_nodes: u64,
@@ -329,7 +331,7 @@ pub struct ClusterInfo {
     pub messages_sent: u64,
     /// Bus messages received.
     pub messages_received: u64,
-    /// Messages sent by which jobs find their workers.
+    /// Messages sent to match jobs with workers on other nodes.
     pub matching_sent: u64,
     /// Jobs that came from the queues of other nodes.
     pub jobs_came: u64,
@@ -338,74 +340,74 @@ pub struct ClusterInfo {
 }
 
 impl ClusterInfo {
-    /// The word for `cluster_state`.
+    /// The value of `cluster_state`.
     pub fn state(&self) -> &'static str {
         if self.refused { "fail" } else { "ok" }
     }
 }
 
-/// Why a request was refused. The texts are in `command::reply`; they are published behaviour.
+/// Why the engine refused a request. `command::reply` has the error texts, which must not change.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Refusal {
-    /// RETRY 0 with more than one copy.
+    /// RETRY 0 with more than one replica.
     AtMostOnceReplicated,
     /// DELAY is not below TTL.
     DelayNotBelowTtl,
-    /// Fewer nodes can be reached than copies were asked for.
+    /// Fewer nodes are reachable than replicas were requested.
     NotEnoughNodes,
-    /// The same, and it is this node's leaving that makes the difference.
+    /// Like `NotEnoughNodes`, but there would be enough if this node were not leaving.
     NotEnoughNodesLeaving,
-    /// No other node takes this one for a member, so nobody would fetch the job.
+    /// No other node accepts this one as a member, so no worker would fetch the job.
     NoMember,
-    /// SYNC, and fewer nodes that keep an append-only file can be reached than copies were asked for.
+    /// SYNC, and fewer nodes with an AOF are reachable than replicas were requested.
     NotEnoughDisks,
     /// SYNC at a node that keeps no append-only file.
     NoFile,
-    /// The time to wait for copies is over.
+    /// Replication timed out.
     NotReplicated,
-    /// The job was deleted, or its life was over, before it had its copies.
+    /// The job was deleted or expired before it was replicated.
     GoneBeforeReplicated,
     /// MAXLEN is reached.
     QueueTooLong,
-    /// The queue is as long as it may be.
+    /// The queue has reached `max-length` or `max-bytes`.
     QueueFull,
-    /// The queues of a tenant together hold as many jobs or bytes as they may.
+    /// A tenant has reached its limit on jobs or body bytes.
     TenantFull,
-    /// The records, queues or blocked requests of a tenant take as many bytes as they may.
+    /// A tenant's job records, queues or blocked requests have reached its limit on bytes.
     TenantOverheadFull,
-    /// Clients add jobs to the queues of a tenant faster than they may.
+    /// A tenant has reached its `tenant-rate`.
     TenantTooFast,
     /// The queue is paused in input.
     Paused,
     /// The job was cancelled, or its queue was purged.
     Cancelled,
-    /// MOVE is at work on this queue already.
+    /// A MOVE of this queue is already running.
     IsMoving,
-    /// MOVE is at work on as many queues as it can.
+    /// The maximum number of MOVE operations is running.
     TooManyMoves,
-    /// The same for REPLAY.
+    /// The maximum number of REPLAY operations is running.
     TooManyReplays,
     /// CRON: there is no schedule with this name.
     NoSchedule,
-    /// There is no room for more values of QCONF.
+    /// The policy map is full.
     PoliciesFull,
     /// ADDJOB with RETRY 0 to a topic.
     TopicAtMostOnce,
     /// GROUP with RETRY 0 or ASYNC.
     GroupUnconfirmed,
-    /// GROUP in a strict queue, while most nodes are out of reach.
+    /// GROUP in a queue with `group-order strict`, while no majority of the nodes is reachable.
     NoMajority,
-    /// The worker's token is not the job's last one.
+    /// The worker's fencing token is not the job's latest.
     Stale,
-    /// QBIND: the topic has as many bindings as it can, or there is no room for more values.
+    /// QBIND: the topic has reached its limit on bindings, or the policy map is full.
     TooManyBindings,
     /// This node is leaving and has no job.
     Leaving,
     /// WORKING: the job is not known here.
     UnknownJob,
-    /// WORKING: half of the job's life is over.
+    /// WORKING: half of the job's TTL has elapsed.
     TooLate,
-    /// WORKING: the job is older than its queue allows for that.
+    /// WORKING: the job is older than its queue's `working-limit`.
     OlderThanWorkingLimit,
     /// WORKING: the job is acknowledged.
     Acked,
@@ -415,9 +417,9 @@ pub enum Refusal {
     DiskLow,
     /// The append-only file cannot be written.
     DiskFails,
-    /// CLUSTER MEET: no row is left for another node.
+    /// CLUSTER MEET: the node table is full.
     TooManyNodes,
-    /// CLUSTER MEET: as many handshakes are under way as there may be.
+    /// CLUSTER MEET: the maximum number of handshakes is in progress.
     TooManyHandshakes,
     /// CLUSTER FORGET of this node.
     ForgetMyself,
@@ -425,13 +427,13 @@ pub enum Refusal {
     UnknownNode(NodeId),
     /// The reply would exceed `maxmemory-clients`.
     ReplyTooLarge,
-    /// The records of a command would exceed `maxmemory`.
+    /// The AOF records of a command would exceed `maxmemory`.
     RecordsTooLarge,
-    /// The same for the records of the jobs that a topic would make.
+    /// The AOF records of a topic's fan-out would exceed `maxmemory`.
     FanOutTooLarge,
-    /// REPLAY is at work on this queue already.
+    /// A REPLAY of this queue is already running.
     IsReplaying,
-    /// QREAD: so many nodes did not answer.
+    /// QREAD: this many nodes did not answer.
     RetainedUnanswered(u32),
     /// A forwarded command has no answer, and may have taken effect.
     OwnerUnanswered,
@@ -443,13 +445,13 @@ pub enum Refusal {
     BodyBeingRead,
     /// BARRIER without GROUP.
     BarrierWithoutGroup,
-    /// BARRIER while a member would deliver the job at once.
+    /// BARRIER while a member is too old for it, and would deliver the job at once.
     BarrierUnsupported,
     /// A command may have left jobs out.
     Partial {
-        /// How many it has handled.
+        /// How many jobs the command has handled.
         jobs: u64,
-        /// Why not all.
+        /// Why it may have missed others.
         cause: PartialCause,
     },
 }
@@ -457,7 +459,7 @@ pub enum Refusal {
 /// Why a command on many jobs may have left some out.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum PartialCause {
-    /// So many nodes did not answer.
+    /// This many nodes did not answer.
     Unanswered(u32),
     /// A node runs too many such commands.
     Busy,
@@ -467,12 +469,13 @@ pub enum PartialCause {
     Unreadable,
     /// A node is handing its jobs over.
     Draining,
-    /// A cause that a later version knows.
+    /// A cause that only a later version knows.
     Other,
 }
 
 impl Refusal {
-    /// In a few words, why a job was not admitted: for the status of a task that will try again.
+    /// Returns a short reason why a job was not admitted, for the status of a background task that will
+    /// retry.
     pub(crate) fn reason(self) -> &'static str {
         match self {
             Refusal::OutOfMemory | Refusal::FanOutTooLarge => "out of memory",

@@ -1,4 +1,5 @@
-//! What a client may ask of the engine: typed, checked for form, not yet for sense.
+//! The typed requests that the command parsers pass to the engine. Their syntax has been checked, but not
+//! whether they can be carried out.
 
 pub(crate) mod fenced;
 pub(crate) mod pages;
@@ -21,14 +22,14 @@ pub use scans::{JScan, JScanReply, QScan, ScanBudget};
 pub use states::{ActiveJob, JobState, JobStates};
 pub use topics::{Binder, GetByPattern, ReadKept, ReplayJobs, TopicRequest};
 
-/// A parsed command that runs in the engine. Borrowed data lies in the connection's read buffer.
+/// A parsed command that runs in the engine. It borrows from the connection's read buffer.
 #[derive(Debug)]
 pub enum Request<'a> {
     /// ADDJOB.
     AddJob(AddJob<'a>),
-    /// ADDJOBS: adds several jobs, or none.
+    /// ADDJOBS: adds several jobs atomically.
     AddJobs(Box<AddJobs<'a>>),
-    /// ADDJOB … DEDUP, and what follows from another job: adds a job unless there is one with its key.
+    /// ADDJOB … DEDUP and ACKJOB … THEN: adds a job unless one with its key exists.
     AddUnique(Box<AddUnique<'a>>),
     /// SHOW KEY and CANCEL KEY.
     Key(KeyRequest<'a>),
@@ -38,7 +39,7 @@ pub enum Request<'a> {
     GetJob(GetJob<'a>),
     /// GETJOB … FROM PATTERN.
     GetByPattern(Box<GetByPattern<'a>>),
-    /// WAITJOB, and what its client may see.
+    /// WAITJOB, with the ACL restrictions of its client.
     WaitJob(WaitJob<'a>, Sight),
     /// ACKJOB, NACK or WORKING with TOKEN, the text of WORKING's PROGRESS, and whether a NACK counts.
     Fenced(Box<Fenced<'a>>, Option<Box<[u8]>>, Attempt),
@@ -46,7 +47,7 @@ pub enum Request<'a> {
     AckJob {
         /// The jobs.
         ids: ArgList<'a>,
-        /// What came out of them.
+        /// The result to store for the jobs.
         result: Option<&'a [u8]>,
     },
     /// FASTACK: deletes jobs everywhere without waiting for confirmations.
@@ -64,13 +65,13 @@ pub enum Request<'a> {
         /// The jobs.
         ids: ArgList<'a>,
     },
-    /// NACK: a worker could not do these jobs.
+    /// NACK: returns jobs that a worker has failed to process.
     Nack {
         /// The jobs.
         ids: ArgList<'a>,
-        /// What it says about it.
+        /// The worker's options.
         failure: Failure<'a>,
-        /// Whether that counts against the jobs.
+        /// Whether the attempt counts as a failure.
         attempt: Attempt,
     },
     /// DEQUEUE: takes jobs out of their queue.
@@ -78,20 +79,20 @@ pub enum Request<'a> {
         /// The jobs.
         ids: ArgList<'a>,
     },
-    /// WORKING: a worker needs more time. `None` is a well-shaped ID that no job can have.
+    /// WORKING: renews a job's lease.
     Working {
-        /// The job.
+        /// The job, or `None` for a well-shaped ID that no job can have.
         id: Option<JobId>,
-        /// How much time, if not another retry period.
+        /// The new lease duration. `None` means the job's retry time.
         lease: Option<Millis>,
         /// The text of PROGRESS.
         progress: Option<Box<[u8]>>,
     },
-    /// SHOW: everything about one job. `None` is a well-shaped ID that no job can have.
+    /// SHOW: returns the details of one job.
     Show {
-        /// The job.
+        /// The job, or `None` for a well-shaped ID that no job can have.
         id: Option<JobId>,
-        /// Whether to tell which worker has it.
+        /// Whether to include the worker that has the job.
         worker: bool,
         /// Whether to list its failed attempts.
         history: bool,
@@ -101,29 +102,29 @@ pub enum Request<'a> {
         /// The queue.
         queue: &'a [u8],
     },
-    /// QPEEK: jobs at either end of a queue, not taken.
+    /// QPEEK: returns jobs from either end of a queue without fetching them.
     QPeek {
         /// The queue.
         queue: &'a [u8],
-        /// How many from the oldest, or, negative, from the newest.
+        /// How many jobs, oldest first. If negative, newest first.
         count: i64,
     },
-    /// QSTAT: everything about one queue.
+    /// QSTAT: returns the statistics of one queue.
     QStat {
         /// The queue.
         queue: &'a [u8],
     },
-    /// QSCAN: queues, piece by piece.
+    /// QSCAN: returns a page of queues.
     QScan(QScan),
-    /// JSCAN: jobs, piece by piece.
+    /// JSCAN: returns a page of jobs.
     JScan(JScan<'a>),
     /// PAUSE: stops jobs from entering or leaving a queue.
     Pause {
         /// The queue.
         queue: &'a [u8],
-        /// The new state, or `None` to ask only.
+        /// The new state, or `None` to only read the state.
         change: Option<PauseState>,
-        /// Whether to tell the other nodes.
+        /// Whether to apply the state on all nodes.
         broadcast: bool,
     },
     /// PAUSE … FOR: pauses a queue on all nodes for some time.
@@ -135,60 +136,60 @@ pub enum Request<'a> {
         /// How long.
         span: Millis,
     },
-    /// QCONF: what queues are told to do.
+    /// QCONF: reads or changes queue policies.
     QConf(QConf<'a>),
-    /// QLEN, QSTAT and QSCAN with GLOBAL: what all nodes know.
+    /// QLEN, QSTAT and QSCAN with GLOBAL: collects statistics from all nodes.
     Global(Global<'a>),
-    /// QREAD: jobs that are over and were kept.
+    /// QREAD: reads retained jobs.
     ReadKept(Box<ReadKept<'a>>),
-    /// REPLAY: they are delivered again.
+    /// REPLAY: delivers retained jobs again.
     Replay {
-        /// The queue in which they were.
+        /// The queue that retains the jobs.
         queue: &'a [u8],
         /// What to do.
         what: Box<ReplayJobs<'a>>,
-        /// `None` for a user of all queues.
+        /// The user's ACL restriction, or `None` if the user may use all queues.
         restriction: Option<Box<Restriction>>,
     },
     /// QBIND, QUNBIND and QBINDINGS.
     Topic(TopicRequest<'a>, Binder),
-    /// No command: the caller looks through what one node knows. See `features/query/dashboard.rs`.
+    /// Internal: requests a page of queues or jobs from one node. See `features/query/dashboard.rs`.
     AskPiece(Box<AskPiece>),
-    /// No command: the dashboard looks through what several nodes know.
+    /// Internal: requests a page from each of several nodes, for the dashboard.
     AskPages(Box<pages::AskPages>),
-    /// No command: the queues of jobs that only other nodes know, for a check of permissions.
+    /// Internal: looks up the queues of jobs that only other nodes know, for a permission check.
     FindQueues(Vec<JobId>),
-    /// ENQUEUE IN, CANCEL IN: something is done to all jobs that are looked for, on all nodes.
+    /// ENQUEUE IN and CANCEL IN: a bulk operation on all matching jobs, on all nodes.
     Order {
-        /// What.
+        /// The operation.
         order: Order,
-        /// Which jobs.
+        /// Selects the jobs.
         search: Box<JobSearch<'static>>,
-        /// `None` for a user of all queues.
+        /// The user's ACL restriction, or `None` if the user may use all queues.
         restriction: Option<Box<Restriction>>,
     },
-    /// MOVE: jobs go to another queue.
+    /// MOVE: moves waiting jobs to another queue.
     Move {
-        /// The queue in which they wait.
+        /// The source queue.
         from: &'a [u8],
         /// What to do.
         what: MoveJobs<'a>,
-        /// `None` for a user of all queues.
+        /// The user's ACL restriction, or `None` if the user may use all queues.
         restriction: Option<Box<Restriction>>,
     },
     /// QPURGE: ends all jobs of a queue that exist now, on all nodes.
     QPurge {
-        /// The queue; with `*` at its end all whose names begin so.
+        /// The queue's name, or a prefix followed by `*`.
         queue: &'a [u8],
-        /// Which jobs; all if there is none.
+        /// Selects the jobs. `None` selects all.
         filter: Option<Box<Filter>>,
     },
-    /// CANCEL: ends jobs that nobody is to work on any more, on all nodes.
+    /// CANCEL: ends jobs on all nodes, so that workers stop processing them.
     Cancel {
         /// The jobs.
         ids: ArgList<'a>,
     },
-    /// HELLO without arguments: the cluster as clients need to know it.
+    /// HELLO without arguments: lists the cluster's nodes.
     Hello,
     /// CLUSTER and its subcommands.
     Cluster(ClusterRequest),
@@ -196,8 +197,8 @@ pub enum Request<'a> {
     FlushAll,
 }
 
-// Every request is moved some times on its way, and what is longer by a call of the copying routine each time. A command
-// that needs more room puts it into a box.
+// Each request is moved several times, and above this size every move is a call to `memcpy`. Box the
+// arguments of a command that needs more space.
 const _: () = assert!(size_of::<Request<'_>>() <= 128);
 
 /// The arguments of ADDJOB.
@@ -207,9 +208,9 @@ pub struct AddJob<'a> {
     pub queue: &'a [u8],
     /// The body, any bytes.
     pub body: BodyArg<'a>,
-    /// How long to wait for copies; zero waits for ever.
+    /// How long to wait for replication. Zero waits forever.
     pub timeout: Millis,
-    /// Copies asked for; the default depends on the size of the cluster.
+    /// The requested number of replicas. The default depends on the size of the cluster.
     pub replicate: Option<NonZeroU16>,
     /// Time to live, above zero; a day if it is not given.
     pub ttl: Option<Millis>,
@@ -221,14 +222,14 @@ pub struct AddJob<'a> {
     pub at: Option<UnixMillis>,
     /// Refuse if the queue is at least this long.
     pub maxlen: Option<NonZeroU64>,
-    /// Whether to answer before the copies are confirmed.
+    /// When to reply, relative to replication.
     pub replication: Replication,
-    /// What only some jobs have.
+    /// The job's optional fields.
     pub extras: Extras<'static>,
 }
 
 impl<'a> AddJob<'a> {
-    /// A job without options, whose producer waits for its replicas.
+    /// Creates a request without options, whose producer waits for replication.
     pub(crate) fn plain(queue: &'a [u8], body: BodyArg<'a>, extras: Extras<'static>) -> AddJob<'a> {
         AddJob {
             queue,
@@ -245,7 +246,7 @@ impl<'a> AddJob<'a> {
         }
     }
 
-    /// The same request with its own body and an empty queue name, so that it borrows nothing.
+    /// Converts the request into one that borrows nothing. It owns its body, and its queue name is empty.
     pub(crate) fn without_queue(self) -> AddJob<'static> {
         let AddJob { timeout, replicate, ttl, retry, delay, at, maxlen, replication, extras, .. } = self;
         let body = BodyArg::Kept(self.body.into_body());
@@ -256,63 +257,64 @@ impl<'a> AddJob<'a> {
 /// Jobs that are added together, and differ in their bodies only.
 #[derive(Debug)]
 pub struct AddJobs<'a> {
-    /// What holds for all of them; its body is empty.
+    /// The queue and options of all jobs in the batch. Its body is empty.
     pub model: AddJob<'a>,
     /// Their bodies, at least one.
     pub bodies: Vec<BodyArg<'a>>,
 }
 
-/// A job that has a key.
+/// A request to add a job with a deduplication key.
 #[derive(Debug)]
 pub struct AddUnique<'a> {
     /// The job.
     pub job: AddJob<'a>,
-    /// What makes it the only one.
+    /// The key and its options.
     pub unique: Unique,
 }
 
-/// What makes a job the only one of its kind, and what else is done when it exists.
+/// The deduplication options of a job, and the action to take once the job exists.
 #[derive(Clone, Debug, Default)]
 pub struct Unique {
     /// The key, within its queue.
     pub key: Box<[u8]>,
-    /// For how long the key stays taken, from the creation of the job on, though the job is over.
+    /// How long the key stays reserved, counted from the job's creation, even if the job has ended.
     pub window: Option<Millis>,
-    /// Whether the job takes the place of one that waits.
+    /// Whether the job replaces a waiting job with the same key.
     pub replace: bool,
-    /// Whether the answer tells if the job is new.
+    /// Whether the reply says if the job is new.
     pub with_state: bool,
-    /// Whether the key names something that happens only once, so that a job that was there is never made again.
+    /// Whether the key identifies an event that happens only once, so that its job is never created a second
+    /// time.
     pub is_cause: bool,
-    /// What is done when the job exists.
+    /// The action to take once the job exists.
     pub once_added: Option<OnceAdded>,
 }
 
-/// What is done when a job exists, whether it was there before or not.
+/// The action to take once a unique job exists, whether it is new or not.
 #[derive(Clone, Debug)]
 pub enum OnceAdded {
-    /// The job from which it follows is done.
+    /// Acknowledge the job's predecessor (ACKJOB … THEN).
     EndJob {
-        /// That job.
+        /// The predecessor.
         id: JobId,
-        /// What came out of it.
+        /// The predecessor's result.
         result: Option<Box<[u8]>>,
     },
-    /// A replay has one more job.
+    /// Count the job towards a running replay.
     Replayed {
         /// The number of the replay.
         task: u64,
     },
-    /// A schedule has had its job for this time.
+    /// Record that a schedule has run.
     ScheduleRan {
         /// The name of the schedule.
         schedule: Box<[u8]>,
-        /// The time.
+        /// The scheduled time of the run.
         time: UnixMillis,
     },
 }
 
-/// What is asked about the job that has a key.
+/// A request about the job that has a deduplication key.
 #[derive(Clone, Copy, Debug)]
 pub enum KeyRequest<'a> {
     /// SHOW KEY.
@@ -334,11 +336,11 @@ pub enum KeyRequest<'a> {
 /// When ADDJOB answers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Replication {
-    /// When the copies are confirmed.
+    /// When the replicas are confirmed.
     Sync,
-    /// At once; copies are made as well as they can be.
+    /// At once. Replication is best effort.
     Async,
-    /// When all copies are on disks, whatever the nodes do otherwise.
+    /// When all replicas are synced to disk, regardless of `appendfsync`.
     OnDisk,
 }
 
@@ -347,24 +349,24 @@ pub enum Replication {
 pub struct GetJob<'a> {
     /// The queues, in the order in which they are visited; at least one.
     pub queues: ArgList<'a>,
-    /// Most jobs to return, above zero.
+    /// The maximum number of jobs to return, above zero.
     pub count: u64,
-    /// What to do when there is nothing.
+    /// What to do if no job is available.
     pub wait: Wait,
-    /// What to tell about each job beside queue, ID and body.
+    /// The fields to include in addition to queue, ID and body.
     pub with: With,
-    /// How long the worker needs for a job; the retry time of the job if it does not say.
+    /// The lease duration. `None` means the job's retry time.
     pub lease: Option<Millis>,
 }
 
-/// What a worker says about a job that it could not do.
+/// The options of a NACK.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Failure<'a> {
-    /// How long the job is to wait before it is delivered again; else its queue decides.
+    /// The delay before the next delivery. `None` applies the queue's backoff.
     pub delay: Option<Millis>,
-    /// Why, in words.
+    /// The worker's error message.
     pub reason: Option<&'a [u8]>,
-    /// Whether nobody can do it.
+    /// Whether to dead-letter the job instead of retrying it.
     pub dead: bool,
 }
 
@@ -375,18 +377,18 @@ pub enum Attempt {
     /// It counts towards `max-deliveries` and the backoff.
     #[default]
     Counted,
-    /// NOCOUNT.
+    /// NOCOUNT: it does not count.
     Uncounted,
 }
 
-/// What is told about a job that is handed out, beside queue, ID and body.
+/// The fields that a reply includes for each job in addition to queue, ID and body.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct With {
-    /// How often it was nacked and delivered.
+    /// The counts of NACKs and other redeliveries.
     pub counters: bool,
-    /// The token of the delivery.
+    /// The fencing token of the delivery.
     pub token: bool,
-    /// Those of its extras that are for workers.
+    /// The extras that are meant for workers, such as attributes.
     pub extras: bool,
 }
 
@@ -404,9 +406,9 @@ pub struct WaitJob<'a> {
 /// What GETJOB does when there is no job.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Wait {
-    /// Answer "nothing", as in a transaction.
+    /// Reply at once, as in a transaction.
     No,
-    /// NOHANG: ask other nodes, and answer what they say.
+    /// NOHANG: poll the other nodes, and reply as soon as they have answered.
     Moment,
     /// Wait until a job comes.
     Forever,
@@ -414,20 +416,20 @@ pub enum Wait {
     For(Millis),
 }
 
-/// Which ways of a queue are closed.
+/// Whether a queue's input and output are paused.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct PauseState {
     /// New jobs are refused.
     pub input: bool,
-    /// Jobs are not handed out.
+    /// Jobs are not delivered.
     pub output: bool,
 }
 
 impl PauseState {
-    /// Open in both directions.
+    /// Nothing is paused.
     pub const NONE: PauseState = PauseState { input: false, output: false };
 
-    /// The word of PAUSE and QSTAT.
+    /// The state's name in PAUSE and QSTAT.
     pub const fn word(self) -> &'static str {
         match (self.input, self.output) {
             (false, false) => "none",
@@ -438,59 +440,59 @@ impl PauseState {
     }
 }
 
-/// What is done to all jobs that are looked for.
+/// The action of a bulk operation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Order {
-    /// They are queued now. Dead letters go back to where they come from.
+    /// Queue the jobs now. Dead letters return to their original queues.
     Queue,
-    /// They are over.
+    /// Cancel the jobs.
     End,
 }
 
-/// A question of the web page to one node.
+/// The dashboard's request for one page of results from one node.
 #[derive(Clone, Debug)]
 pub struct AskPiece {
     /// The node; it may be this one.
     pub node: NodeId,
-    /// The question, as the reply names it.
+    /// The request ID, which the reply repeats.
     pub question: u64,
-    /// Where the last piece has ended; 0 begins.
+    /// The cursor from the previous page, or 0 to start.
     pub cursor: u64,
-    /// The jobs that are looked for; `None` asks for all queues.
+    /// The job search, or `None` to list all queues.
     pub search: Option<JobSearch<'static>>,
 }
 
-/// What is asked about the queues of all nodes.
+/// A request for cluster-wide queue statistics.
 #[derive(Clone, Copy, Debug)]
 pub enum Global<'a> {
-    /// How long one queue is.
+    /// QLEN: the length of one queue.
     Len(&'a [u8]),
-    /// One queue.
+    /// QSTAT: the statistics of one queue.
     Queue(&'a [u8]),
-    /// All, piece by piece.
+    /// QSCAN: a page of all queues.
     Scan {
-        /// Where to go on; 0 starts.
+        /// The cursor from the previous page, or 0 to start.
         cursor: u64,
-        /// About how many queues to tell.
+        /// The approximate page size.
         count: u32,
     },
 }
 
-/// What MOVE is told to do about a queue.
+/// The subcommands of MOVE.
 #[derive(Clone, Debug)]
 pub enum MoveJobs<'a> {
-    /// Begin.
+    /// Start moving jobs.
     Start {
-        /// Where to; `None` is where each dead letter comes from.
+        /// The destination. `None` returns each dead letter to its original queue.
         to: Option<&'a [u8]>,
-        /// How many at most, above zero.
+        /// The maximum number of jobs, above zero.
         count: u64,
-        /// How many per second; 0 is as fast as it goes.
+        /// The jobs to move per second. 0 selects the default rate.
         rate: u64,
-        /// Which jobs; all if there is none.
+        /// Selects the jobs. `None` selects all.
         filter: Option<Box<Filter>>,
     },
-    /// Tell how far it is.
+    /// Report the progress.
     State,
     /// Stop.
     Stop,
@@ -506,21 +508,21 @@ pub enum QConf<'a> {
         /// The values, as [`PolicyField::parse`] returns them.
         values: Vec<(PolicyField, Box<[u8]>)>,
     },
-    /// QCONF GET: the values that hold for a queue, and where they come from.
+    /// QCONF GET: returns the effective values for a queue, and where each was set.
     Get {
         /// The queue.
         queue: &'a [u8],
-        /// Which; none means all.
+        /// The fields. An empty list means all.
         fields: Vec<PolicyField>,
     },
     /// QCONF DEL.
     Del {
         /// The queue.
         queue: &'a [u8],
-        /// Which; none means all.
+        /// The fields. An empty list means all.
         fields: Vec<PolicyField>,
     },
-    /// QCONF LIST: all that was set.
+    /// QCONF LIST: returns all values that were set.
     List,
 }
 
@@ -533,7 +535,7 @@ pub enum ClusterRequest {
         ip: IpAddr,
         /// Its client port.
         port: u16,
-        /// Its bus port; 10000 above the client port unless told.
+        /// Its bus port, which defaults to the client port plus 10000.
         bus_port: u16,
     },
     /// CLUSTER NODES.

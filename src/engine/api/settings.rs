@@ -4,7 +4,7 @@ use std::net::IpAddr;
 
 use crate::types::Millis;
 
-/// What may be evicted when memory runs short (operations.md 13.8).
+/// What may be evicted when memory runs short (`maxmemory-policy`).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum EvictionPolicy {
     /// Acknowledged jobs, and delivered at-most-once jobs.
@@ -20,7 +20,8 @@ pub struct EngineSettings {
     pub port: u16,
     /// The bus port that is announced to others.
     pub bus_port: u16,
-    /// The address that is announced to others; `None` leaves it to them to see where links come from.
+    /// The address that is announced to other nodes. With `None`, they use the source address of this node's
+    /// links.
     pub announce_ip: Option<IpAddr>,
     /// Bytes that jobs and queues may use; 0 means no limit.
     pub maxmemory: u64,
@@ -28,7 +29,7 @@ pub struct EngineSettings {
     pub maxmemory_policy: EvictionPolicy,
     /// How long a node may be silent before it is suspected to fail.
     pub node_timeout: Millis,
-    /// With how many copies ADDJOB without REPLICATE is content while nodes are away.
+    /// The minimum number of replicas that an ADDJOB without REPLICATE accepts while nodes are down.
     pub default_replicate_min: u16,
 }
 

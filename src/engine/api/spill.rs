@@ -1,4 +1,5 @@
-//! What the driver and the engine tell each other about spilled bodies.
+//! The interface between the driver and the engine for spilling job bodies from memory to segment files, and
+//! for reading them back.
 
 use super::input::HandedJob;
 use crate::aof::Unmoved;
@@ -7,13 +8,14 @@ use crate::types::{Ctime, Filter, JobId, JobSearch, NodeId, PendingBody};
 /// What the driver reports about spilled bodies.
 #[derive(Debug)]
 pub enum SpillInput<'a> {
-    /// It is time for a bounded piece of spilling or compaction.
+    /// Do a bounded batch of spilling or compaction.
     Work,
-    /// The write of a segment has ended.
+    /// The write of a segment has finished.
     Written {
-        /// Which segment.
+        /// The segment's number.
         number: u32,
-        /// The bodies that could not be moved into it. `None`: it could not be written, and does not exist.
+        /// The bodies that could not be moved into the segment, or `None` if the write failed and the segment
+        /// does not exist.
         result: Option<Unmoved>,
     },
     /// A read has failed. A corrupt body is dropped, and an unreadable one is requested from other nodes.
@@ -26,19 +28,20 @@ pub enum SpillInput<'a> {
     Resume(Box<Fetch>),
 }
 
-/// When bodies move to segments, and how many.
+/// The thresholds and size limits of spilling. All are in bytes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct SpillLimits {
-    /// Bodies move while more memory than this is in use.
+    /// Bodies are spilled while more memory than this is in use.
     pub above: u64,
-    /// Above this, producers wait while the disk is behind.
+    /// Above this memory use, producers wait while segment writes are behind.
     pub throttle_above: u64,
-    /// Above this, they wait for all spilling, so that none is refused while bodies can still make room.
+    /// Above this memory use, producers wait for all spilling, so that no job is refused while spilling can
+    /// still free memory.
     pub wait_above: u64,
     /// Shorter bodies stay in memory.
     pub shortest: usize,
-    /// So many bytes of new bodies start a search.
+    /// This many bytes of new bodies trigger a search for bodies to spill.
     pub trigger_bytes: u64,
     /// A segment ends with the body that reaches this size.
     pub segment_bytes: u64,
@@ -47,9 +50,10 @@ pub struct SpillLimits {
 }
 
 impl SpillLimits {
-    /// The limits for these values of `maxmemory` and `spill-max-bytes`. `None` if either is 0.
+    /// Derives the limits from `maxmemory` and `spill-max-bytes`. Returns `None` if either is 0.
     pub fn new(maxmemory: u64, max_bytes: u64) -> Option<SpillLimits> {
-        // About five segments are in memory at a time: being collected, being written, and not yet looked for.
+        // About five segments' worth of bodies are in memory at a time: being collected, being written, or
+        // not yet searched for.
         let segment_bytes = (maxmemory / 128).clamp(64 << 10, 8 << 20).min(max_bytes.div_ceil(8));
         (maxmemory > 0 && max_bytes > 0).then_some(SpillLimits {
             above: maxmemory / 2,
@@ -62,13 +66,13 @@ impl SpillLimits {
         })
     }
 
-    /// No body leaves memory, but the segments that exist are compacted.
+    /// Returns limits that spill no body, but still compact the existing segments.
     pub(crate) fn only_compaction(maxmemory: u64) -> SpillLimits {
         let limits = SpillLimits::new(maxmemory.max(1), u64::MAX).expect("neither is 0");
         SpillLimits { above: u64::MAX, throttle_above: u64::MAX, wait_above: u64::MAX, ..limits }
     }
 
-    /// Every body moves at once. For tests.
+    /// Returns limits that spill every body at once, for tests.
     pub fn everything() -> SpillLimits {
         SpillLimits {
             above: 0,
@@ -82,7 +86,8 @@ impl SpillLimits {
     }
 }
 
-/// Bodies that the engine must see before it can go on with something. The driver completes the reads, and hands this back.
+/// Reads of spilled bodies that the engine needs before it can continue an operation. The driver completes
+/// them, and returns the fetch in [`SpillInput::Resume`].
 #[derive(Debug)]
 #[non_exhaustive]
 pub struct Fetch {
@@ -91,14 +96,15 @@ pub struct Fetch {
     pub(crate) purpose: Purpose,
 }
 
-/// What a fetch is for, with all that is needed to try it again. The engine keeps no record of fetches.
+/// The operation that waits for a fetch, with all that is needed to retry it. The engine keeps no record of
+/// fetches.
 #[derive(Debug)]
 pub(crate) enum Purpose {
     /// A page of the dashboard or of FIND.
     Page { asked_by: NodeId, question: u64, cursor: u64, search: Option<JobSearch<'static>> },
     /// A round of QREAD or REPLAY.
     Retained { asked_by: NodeId, question: u64, range: RetainedRange },
-    /// The next piece of ENQUEUE IN or CANCEL IN.
+    /// The next batch of ENQUEUE IN or CANCEL IN.
     Bulk { asked_by: NodeId, request: u64 },
     /// The cache of bodies for filters.
     Filters,
@@ -106,7 +112,7 @@ pub(crate) enum Purpose {
     Body { id: JobId, to: NodeId },
     /// An outcome that a leaving node offers to another one.
     Outcome { id: JobId, to: NodeId },
-    /// Whether bodies in a segment with read errors can be read.
+    /// A probe of whether a segment with read errors is readable again.
     Probe,
 }
 

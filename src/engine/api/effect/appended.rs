@@ -1,25 +1,27 @@
-//! The records of a step, and what its output waits for.
+//! The AOF records that a step produces, and how durable they must be before the step's output is sent.
 
 use std::sync::{Arc, OnceLock};
 
 use super::{Effects, Hold};
 use crate::aof::{OwnerRecord, Record, group};
 
-/// Records for the append-only file, encoded.
+/// A buffer of encoded AOF records.
 #[derive(Debug, Default)]
 pub(crate) struct Appended {
     records: Vec<(u8, u32)>,
     pub(super) bytes: Vec<u8>,
-    /// The bodies with which records end, by the number of the record. A fan-out would otherwise copy one for each queue.
+    /// The shared bodies with which records end, by record index. Without this, a fan-out would copy the body
+    /// for each queue.
     bodies: Vec<(usize, Arc<Vec<u8>>)>,
-    /// The records with those bodies, for callers that need each in one piece. The box keeps `Effects` free of inner mutability.
+    /// Those records joined with their bodies, built on demand for callers that need contiguous bytes. The
+    /// box keeps `Effects` free of interior mutability.
     joined: Option<Box<OnceLock<Vec<Vec<u8>>>>>,
     pub(super) hold: Hold,
-    /// The greatest among the records that are waited for.
-    pub(super) weight: Weight,
+    /// The worst consequence of losing any of the records that the output waits for.
+    pub(super) loss_impact: LossImpact,
 }
 
-/// Where the mark of a group is, and how many records there are with it.
+/// The start of an atomic group of records: the offset of its mark, and the record count including that mark.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct GroupStart {
     at: usize,
@@ -28,14 +30,14 @@ pub(crate) struct GroupStart {
 
 impl Appended {
     pub(crate) fn add(&mut self, record: &Record<'_>, hold: Hold) {
-        self.weight = self.weight.max(Weight::of(record, hold));
+        self.loss_impact = self.loss_impact.max(LossImpact::of_record(record, hold));
         let before = self.bytes.len();
         record.encode(&mut self.bytes);
         self.records.push((record.kind(), (self.bytes.len() - before) as u32));
         self.hold(hold);
     }
 
-    /// The last record is that of a job with an empty body, and this is its body.
+    /// Sets the body of the last record, which must be a job record that was encoded with an empty body.
     pub(crate) fn add_body(&mut self, body: Arc<Vec<u8>>) {
         self.bodies.push((self.records.len() - 1, body));
     }
@@ -47,7 +49,7 @@ impl Appended {
         self.hold(hold);
     }
 
-    /// The records up to `end_group` are loaded all or none.
+    /// Begins an atomic group. The records up to `end_group` are loaded either all or not at all.
     pub(crate) fn begin_group(&mut self) -> GroupStart {
         let at = self.bytes.len();
         self.add(&group::mark(0), Hold::No);
@@ -65,9 +67,10 @@ impl Appended {
         self.hold = self.hold.max(hold);
     }
 
-    /// The replies confirm that jobs have ended, even if the step logs nothing.
+    /// Makes the replies wait for the AOF because they confirm that jobs have ended, even if this step logs
+    /// nothing.
     pub(crate) fn hold_for_ends(&mut self) {
-        self.weight = self.weight.max(Weight::Redelivery);
+        self.loss_impact = self.loss_impact.max(LossImpact::Redelivery);
         self.hold(Hold::Policy);
     }
 
@@ -77,13 +80,13 @@ impl Appended {
         if !self.bodies.is_empty() {
             (self.bodies, self.joined) = Default::default();
         }
-        (self.hold, self.weight) = (Hold::No, Weight::None);
+        (self.hold, self.loss_impact) = (Hold::No, LossImpact::None);
     }
 }
 
-/// What the loss of a record would mean.
+/// The consequence of losing a record, in order of severity.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Weight {
+pub(super) enum LossImpact {
     #[default]
     None,
     /// A job that has ended is delivered again.
@@ -92,20 +95,20 @@ pub(super) enum Weight {
     BrokenGuarantee,
 }
 
-impl Weight {
+impl LossImpact {
     #[inline]
-    fn of(record: &Record<'_>, hold: Hold) -> Weight {
+    fn of_record(record: &Record<'_>, hold: Hold) -> LossImpact {
         match record {
-            Record::Acked(_) | Record::Forgotten { .. } => Weight::Redelivery,
-            Record::Job(_) | Record::Standing(_) if hold != Hold::No => Weight::BrokenGuarantee,
-            _ => Weight::None,
+            Record::Acked(_) | Record::Forgotten { .. } => LossImpact::Redelivery,
+            Record::Job(_) | Record::Standing(_) if hold != Hold::No => LossImpact::BrokenGuarantee,
+            _ => LossImpact::None,
         }
     }
 }
 
 impl Effects {
-    /// What is to be appended to the append-only file: kinds and payloads of records. It must be appended before any
-    /// other effect is performed.
+    /// Returns the kind and payload of each AOF record. They must be appended before any other effect is
+    /// performed.
     pub fn appended(&self) -> impl Iterator<Item = (u8, &[u8])> {
         let join = || {
             let parts = self.appended_parts().filter(|(.., body)| !body.is_empty());
@@ -119,15 +122,16 @@ impl Effects {
         })
     }
 
-    /// The same without copying: each payload has two parts, of which the second is a job's body or empty.
+    /// Like [`Effects::appended`], but without copying. Each payload has two parts, and the second is a job's
+    /// body or empty.
     #[inline]
     pub(crate) fn appended_parts(&self) -> impl Iterator<Item = (u8, &[u8], &[u8])> {
         let (mut rest, mut bodies) = (&self.appended.bytes[..], &self.appended.bodies[..]);
         self.appended.records.iter().enumerate().map(move |(number, (kind, len))| {
-            let (head, behind) = rest.split_at(*len as usize);
-            rest = behind;
+            let (head, tail) = rest.split_at(*len as usize);
+            rest = tail;
             match bodies {
-                [(of, body), later @ ..] if *of == number => {
+                [(record_index, body), later @ ..] if *record_index == number => {
                     bodies = later;
                     (*kind, head, &body[..])
                 }
@@ -136,13 +140,14 @@ impl Effects {
         })
     }
 
-    /// Takes records over; `log` is empty afterwards.
+    /// Moves all records from `log` into these effects.
     pub(crate) fn append(&mut self, log: &mut Appended) {
         let own = &mut self.appended;
-        (own.hold, own.weight) = (own.hold.max(log.hold), own.weight.max(log.weight));
+        (own.hold, own.loss_impact) = (own.hold.max(log.hold), own.loss_impact.max(log.loss_impact));
         let earlier = own.records.len();
         if !log.bodies.is_empty() {
-            own.bodies.extend(log.bodies.drain(..).map(|(of, body)| (earlier + of, body)));
+            own.bodies
+                .extend(log.bodies.drain(..).map(|(record_index, body)| (earlier + record_index, body)));
             own.joined = Some(Box::default());
         }
         if earlier == 0 {
@@ -158,6 +163,6 @@ impl Effects {
     /// Whether the step has ended jobs, and has logged nothing whose loss would be worse than their redelivery.
     #[inline]
     pub(crate) fn only_ends_jobs(&self) -> bool {
-        self.appended.weight == Weight::Redelivery
+        self.appended.loss_impact == LossImpact::Redelivery
     }
 }

@@ -1,16 +1,17 @@
 //! The limit on the size of one reply.
 //!
-//! A short request can ask for the same stored bytes many times, or for more bodies than fit into memory. Commands that can
-//! add up such a reply check its size before they build it.
+//! A short request can ask for the same stored bytes many times, or for more bodies than fit into memory.
+//! Commands that can produce such a reply check its size before they build it.
 
 use super::Effects;
 use crate::engine::api::reply::{Refusal, Reply};
 
-/// Socket buffers take a few megabytes, so smaller replies can be sent whatever the limit of the connections is.
+/// The lower bound of the limit. Socket buffers hold a few megabytes, so smaller replies can be sent whatever
+/// `maxmemory-clients` is.
 const MIN_LIMIT: u64 = 16 << 20;
-/// Rows address the buffer of a step with 32 bits.
+/// The upper bound of the limit, because rows address a step's buffer with 32 bits.
 const MAX_LIMIT: u64 = 2 << 30;
-/// The ID and the framing of a job in a reply.
+/// The approximate size of a job's ID and RESP framing in a reply.
 const ROW_BYTES: usize = 64;
 
 /// The limit, and the size of the jobs that were added for the next reply.
@@ -40,24 +41,25 @@ impl ReplySize {
     }
 }
 
-/// The bytes that are left for a reply; `None` once a piece did not fit.
-pub(crate) struct ReplyRoom(Option<usize>);
+/// The bytes that are left for a reply that is built incrementally, or `None` once a part did not fit.
+pub(crate) struct ReplyBudget(Option<usize>);
 
-impl ReplyRoom {
-    /// Must precede the allocation of a piece. False if it does not fit.
+impl ReplyBudget {
+    /// Reserves `bytes`, and returns false if they do not fit. Call this before allocating that part of the
+    /// reply.
     pub(crate) fn take(&mut self, bytes: usize) -> bool {
         self.0 = self.0.and_then(|left| left.checked_sub(bytes));
         self.0.is_some()
     }
 
-    /// The reply, or the refusal if it lacks a piece.
+    /// Returns `reply`, or a refusal if any part did not fit.
     pub(crate) fn finish(self, reply: Reply) -> Reply {
         if self.0.is_some() { reply } else { Reply::Refused(Refusal::ReplyTooLarge) }
     }
 }
 
 impl Effects {
-    /// `client_memory` is what all connections may hold together.
+    /// Sets the limit from `client_memory`, which is what all connections may hold together.
     pub(crate) fn set_reply_limit(&mut self, client_memory: u64) {
         self.reply_size.limit = client_memory.clamp(MIN_LIMIT, MAX_LIMIT) as usize;
     }
@@ -71,22 +73,23 @@ impl Effects {
         self.reply_size.limit
     }
 
-    /// About how many bytes a job takes in a reply.
+    /// Estimates how many bytes a job takes in a reply.
     #[inline]
     pub(crate) fn row_bytes(queue: &[u8], body_len: usize) -> usize {
         ROW_BYTES + queue.len() + body_len
     }
 
-    /// Whether the next reply has no room for another job like its last. A sixteenth is left for the connection's other buffers.
+    /// Whether another job of the size of the last one would exceed the limit. A sixteenth of the limit is
+    /// left for the connection's other buffers.
     #[inline]
     pub(crate) fn is_reply_full(&self) -> bool {
         let ReplySize { limit, rows, last_row } = self.reply_size;
         rows + last_row > limit - limit / 16
     }
 
-    /// What a reply that is built piece by piece may take.
-    pub(crate) fn reply_room(&self) -> ReplyRoom {
-        ReplyRoom(Some(self.reply_size.limit))
+    /// Returns the budget for a reply that is built incrementally.
+    pub(crate) fn reply_room(&self) -> ReplyBudget {
+        ReplyBudget(Some(self.reply_size.limit))
     }
 
     /// Whether parts of these sizes fit into one reply.

@@ -1,4 +1,5 @@
-//! The spilled bodies that the effects of a step refer to. The driver reads them; replies and messages wait until it has.
+//! Tracks the spilled bodies that a step's effects refer to. The driver reads them from disk, and holds back
+//! the replies and messages that need them until then.
 
 use std::collections::BTreeMap;
 
@@ -10,13 +11,14 @@ use crate::types::{JobId, PendingBody, SpilledBody};
 #[derive(Debug, Default)]
 pub(super) struct SpilledBodies {
     reads: Vec<PendingBody>,
-    /// The reads for jobs that are shown as details, which have no place for one.
+    /// The index in `reads` for each job that is reported as `JobDetails`, which has no field for a pending
+    /// read.
     shown: BTreeMap<JobId, u32>,
     fetches: Vec<Fetch>,
 }
 
 impl Effects {
-    /// Whether the step has left something to read.
+    /// Whether the driver must read spilled bodies for this step.
     #[inline]
     pub fn needs_reads(&self) -> bool {
         self.spilled.is_some()
@@ -33,7 +35,7 @@ impl Effects {
         self.spilled.as_ref().map_or(&[], |spilled| &spilled.reads)
     }
 
-    /// Takes out the reads that the engine itself waits for.
+    /// Removes and returns the reads that the engine itself waits for.
     pub fn take_fetches(&mut self) -> Vec<Fetch> {
         self.spilled.as_mut().map(|spilled| std::mem::take(&mut spilled.fetches)).unwrap_or_default()
     }
@@ -74,7 +76,7 @@ impl Effects {
         reads.into_iter().filter(|read| read.bytes().is_none()).cloned().collect()
     }
 
-    /// A copy of a message that the engine has built itself, with the body that it shows.
+    /// Clones a prebuilt message, and fills in its spilled body if it has one.
     pub(super) fn other_message(&self, message: &Message<'static>) -> Message<'static> {
         let mut copy = message.clone();
         if let Some(read) = self.shown_in(message) {
@@ -98,7 +100,7 @@ impl Effects {
         }
     }
 
-    /// The bytes of a read; none before it has succeeded.
+    /// Returns the bytes of a read, which are empty until the read has succeeded.
     #[cold]
     pub(super) fn spilled_bytes(&self, index: u32) -> &[u8] {
         self.pending_bodies()[index as usize].bytes().unwrap_or_default()
@@ -112,7 +114,7 @@ impl Effects {
         reads.len() as u32 - 1
     }
 
-    /// The details of this job are in a reply or message, without their body.
+    /// Requests the spilled body of a job whose details are in a reply or message.
     pub(crate) fn show_body(&mut self, id: JobId, at: SpilledBody) {
         let index = self.add_read(&id, at);
         self.spilled.get_or_insert_default().shown.insert(id, index);

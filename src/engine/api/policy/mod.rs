@@ -1,7 +1,8 @@
-//! The table of what queues can be told: the one place where a field of their policy is declared.
+//! The table that declares all fields of a queue policy.
 //!
-//! QCONF, the manual and [`Policy`] come from these rows. Whoever adds one reads it where it matters, from
-//! `Store::policy_of`, and prints the manual anew: `UPDATE_GOLDEN=1 cargo test --test docs`.
+//! QCONF, the reference page and [`Policy`] are generated from its rows. After adding a row, read the field
+//! through `Store::policy_of` where it applies, and regenerate the page: `UPDATE_GOLDEN=1 cargo test --test
+//! docs`.
 
 pub(crate) mod binding;
 pub(crate) mod purge;
@@ -18,28 +19,29 @@ use values::{Backoff, DeadQueue, GroupOrder, Overflow, QueueOrder, Rate};
 /// Declares a struct with a field for each row of `fields!`.
 macro_rules! policy_struct {
     ($vis:vis struct { $( $(#[doc = $doc:literal])+ $variant:ident, $field:ident: $type:ty = $default:expr; )+ }) => {
-        /// What a queue is told to do: the value that holds for each field.
+        /// The effective policy of a queue, with a value for each field.
         #[derive(Clone, Debug, PartialEq, Eq)]
         $vis struct Policy {
             $( $(#[doc = $doc])+ pub $field: $type, )+
             /// Always empty.
             #[deprecated(note = "a policy no longer lists the bindings of its topic; ask QBINDINGS")]
             pub bindings: Vec<Binding>,
-            /// What `QPURGE … WHERE` has ended, the latest last. No field of QCONF.
+            /// The purges made by `QPURGE … WHERE`, oldest first. Not a field of QCONF.
             pub purges: Vec<Purge>,
             /// The names of the tenants that the queue belongs to.
             pub tenants: Vec<Box<[u8]>>,
-            /// Whether jobs that are added get something by it: their outcome is kept, they are distributed, or a tenant pays.
+            /// Whether new jobs need extra work at admission, because their outcomes are retained, they fan
+            /// out, or a tenant is charged.
             pub says_more: bool,
         }
 
         impl Policy {
-            /// The policy of a queue that was told nothing.
+            /// The policy of a queue for which nothing is set.
             #[expect(deprecated, reason = "the released field needs a value")]
             $vis const DEFAULT: Policy =
                 Policy { $( $field: $default, )+ bindings: Vec::new(), purges: Vec::new(), tenants: Vec::new(), says_more: false };
 
-            /// The value of `field`, as QCONF GET answers it.
+            /// Formats the value of `field` for QCONF GET.
             $vis fn show(&self, field: PolicyField) -> Vec<u8> {
                 match field {
                     $( PolicyField::$variant => Value::show(&self.$field), )+
@@ -49,15 +51,16 @@ macro_rules! policy_struct {
     };
 }
 
-/// Makes of rows
+/// Takes rows of this form:
 ///
 /// ```text
 /// /// What it is for. How to choose it.
 /// Variant = "name", field: Type = default, check function;
 /// ```
 ///
-/// the struct [`Policy`] with a field for each, the enum [`PolicyField`] that names them, and the functions that go from
-/// one to the other. `check` is optional. Defaults are constants.
+/// It generates the struct [`Policy`] with a field for each row, the enum [`PolicyField`] that names the
+/// fields, and the functions that get and set them by name. `check` is optional, and defaults must be
+/// constants.
 macro_rules! fields {
     ($(
         $(#[doc = $doc:literal])+
@@ -86,21 +89,21 @@ macro_rules! fields {
             /// All fields, in the order of the table.
             pub const ALL: &[PolicyField] = &[$( PolicyField::$variant, )+];
 
-            /// What QCONF calls it.
+            /// The field's name in QCONF.
             pub const fn name(self) -> &'static str {
                 match self {
                     $( PolicyField::$variant => $name, )+
                 }
             }
 
-            /// What it is for and how to choose it, in lines. The first says what it is.
+            /// The lines of the field's documentation. The first is a summary.
             pub const fn doc(self) -> &'static [&'static str] {
                 match self {
                     $( PolicyField::$variant => &[$($doc),+], )+
                 }
             }
 
-            /// Reads a value. Returns it as all nodes store it: the same for all ways to write it.
+            /// Parses a value, and returns the canonical form in which all nodes store it.
             pub fn parse(self, word: &[u8]) -> Result<Box<[u8]>, ValueError> {
                 let mut policy = Policy::DEFAULT;
                 policy.set(self, word)?;
@@ -109,7 +112,7 @@ macro_rules! fields {
         }
 
         impl Policy {
-            /// Reads `word` as the value of `field`; leaves all as it was if it is none.
+            /// Parses `word` and assigns it to `field`. Changes nothing if the value is invalid.
             pub(crate) fn set(&mut self, field: PolicyField, word: &[u8]) -> Result<(), ValueError> {
                 match field {
                     $( PolicyField::$variant => {
@@ -132,10 +135,10 @@ fields! {
     Retry = "retry", retry: Option<Span32> = None;
 
     /// Default `TTL`.
-    Ttl = "ttl", ttl: Span32 = Span32::new(limits::DEFAULT_TTL), check some_time;
+    Ttl = "ttl", ttl: Span32 = Span32::new(limits::DEFAULT_TTL), check check_nonzero;
 
     /// Default `REPLICATE`. `default` is 3, or the number of nodes if fewer; with `retry 0` it is 1.
-    Replicate = "replicate", replicate: Option<u16> = None, check at_least_one_copy;
+    Replicate = "replicate", replicate: Option<u16> = None, check check_replicas;
 
     /// Minimum and maximum of the exponential [backoff](../guides/retries-and-dead-letters.md), such as `10s..1h`.
     Backoff = "backoff", backoff: Backoff = Backoff::Default;
@@ -147,7 +150,7 @@ fields! {
     DeadQueue = "dead-queue", dead_queue: DeadQueue = DeadQueue::Default;
 
     /// TTL of dead letters.
-    DeadTtl = "dead-ttl", dead_ttl: Span32 = Span32::new(Millis(7 * 86_400_000)), check some_time;
+    DeadTtl = "dead-ttl", dead_ttl: Span32 = Span32::new(Millis(7 * 86_400_000)), check check_nonzero;
 
     /// Whether expired jobs are dead-lettered too.
     DeadExpired = "dead-expired", dead_expired: bool = false;
@@ -171,7 +174,7 @@ fields! {
     InFlight = "in-flight", in_flight: u32 = 0;
 
     /// Cluster-wide limit on leased jobs per group, up to 1000; 0 is unlimited. Only 1 preserves order.
-    GroupInFlight = "group-in-flight", group_in_flight: u16 = 1, check few_jobs;
+    GroupInFlight = "group-in-flight", group_in_flight: u16 = 1, check check_group_limit;
 
     /// In a network partition, groups continue on both sides (`soft`) or only with a majority (`strict`).
     GroupOrder = "group-order", group_order: GroupOrder = GroupOrder::Soft;
@@ -213,7 +216,7 @@ fields! {
 }
 
 impl PolicyField {
-    /// The fields that make a name a tenant.
+    /// The fields that define a tenant when they are set for a name.
     pub const OF_TENANTS: [PolicyField; 4] = [
         PolicyField::TenantMaxJobs,
         PolicyField::TenantMaxBytes,
@@ -221,29 +224,33 @@ impl PolicyField {
         PolicyField::TenantMaxConnections,
     ];
 
-    /// The field called `name`, in any case.
+    /// Finds the field called `name`, in any case.
     pub fn named(name: &[u8]) -> Option<PolicyField> {
         PolicyField::ALL.iter().find(|field| field.name().as_bytes().eq_ignore_ascii_case(name)).copied()
     }
 }
 
-fn some_time(ttl: &Span32) -> Result<(), ValueError> {
+fn check_nonzero(ttl: &Span32) -> Result<(), ValueError> {
     if ttl.is_zero() { Err(ValueError::Expected("longer than nothing")) } else { Ok(()) }
 }
 
-/// A vote names as many jobs.
-fn few_jobs(jobs: &u16) -> Result<(), ValueError> {
+/// Limits `group-in-flight`, because a vote on a group's order lists that many jobs.
+fn check_group_limit(jobs: &u16) -> Result<(), ValueError> {
     if *jobs > 1000 { Err(ValueError::OutOfRange { min: 0, max: 1000 }) } else { Ok(()) }
 }
 
-fn at_least_one_copy(copies: &Option<u16>) -> Result<(), ValueError> {
-    if *copies == Some(0) { Err(ValueError::OutOfRange { min: 1, max: u64::from(u16::MAX) }) } else { Ok(()) }
+fn check_replicas(replicas: &Option<u16>) -> Result<(), ValueError> {
+    if *replicas == Some(0) {
+        Err(ValueError::OutOfRange { min: 1, max: u64::from(u16::MAX) })
+    } else {
+        Ok(())
+    }
 }
 
 impl Value for UnixMillis {
     fn parse(words: &[&[u8]]) -> Result<Self, ValueError> {
         let time = Millis::parse(words).map(|Millis(since)| UnixMillis(since))?;
-        // Such a number is a time in microseconds or nanoseconds.
+        // A larger number is a time in microseconds or nanoseconds.
         if time < UnixMillis::LIMIT {
             Ok(time)
         } else {
@@ -271,7 +278,7 @@ impl Value for PauseState {
     }
 }
 
-/// The fields as a table in Markdown, for docs/reference/queue-policy.md.
+/// Generates the Markdown table of the fields for docs/reference/queue-policy.md.
 pub fn policy_manual() -> String {
     let mut text = String::from("| Field | Default | Meaning |\n| --- | --- | --- |\n");
     for field in PolicyField::ALL {
@@ -296,7 +303,7 @@ impl Policy {
         self.max_length > 0 || self.max_bytes.0 > 0
     }
 
-    /// Whether such a job is dead-lettered at its expiry even if it has never failed.
+    /// Whether a job with these extras is dead-lettered when it expires, even if it has never failed.
     pub(crate) fn dead_letters_expired(&self, extras: &Extras<'_>) -> bool {
         self.dead_expired || extras.get(BARRIER).is_some()
     }

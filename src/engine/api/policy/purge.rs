@@ -6,16 +6,18 @@ use super::{Policy, PolicyField};
 use crate::types::value::Value as _;
 use crate::types::{Ctime, Filter, UnixMillis};
 
-/// Whether a purge until then ends a job that was created at this time; 0 is no purge.
+/// Whether a purge up to `purged_until` covers a job with this creation time. A time of 0 means no purge.
 pub(crate) fn was_purged(created: Ctime, purged_until: UnixMillis) -> bool {
     purged_until > UnixMillis(0) && created.millis() <= purged_until
 }
 
-/// What the name of a field begins with that holds the time of a purge with a filter.
+/// The prefix of the policy fields that hold the time of a filtered purge. The rest of the field's name is
+/// the filter.
 pub(crate) const PURGED_WHERE: &[u8] = b"purged-until where ";
 
-/// The same for a filter that compares a quoted number as text. Under `PURGED_WHERE` such a value counts as a number: a
-/// stored purge must keep its meaning, or an upgrade would delete jobs that it spared. Nodes before 0.2.0 skip this field.
+/// Like [`PURGED_WHERE`], for a filter that compares a quoted number as text. Under `PURGED_WHERE` such a
+/// value still counts as a number, because a stored purge must keep its meaning: otherwise an upgrade would
+/// delete jobs that it spared. Nodes before 0.2.0 skip this field.
 pub(crate) const PURGED_WHERE_TEXT: &[u8] = b"purged-until where-text ";
 
 /// Whether a field holds the time of a purge, with a filter or without.
@@ -31,7 +33,7 @@ pub struct Purge {
 }
 
 impl Purge {
-    /// The purge that a field of a queue's policy says.
+    /// Parses a field of a queue's policy. Returns `None` if it is not a valid filtered purge.
     pub(crate) fn read(field: &[u8], value: &[u8]) -> Option<Purge> {
         let filter = match field.strip_prefix(PURGED_WHERE) {
             Some(text) => Filter::parse(text).ok()?.with_numbers_unquoted(),
@@ -54,10 +56,10 @@ impl Policy {
         self.purges.sort_by_key(Purge::until);
     }
 
-    /// Whether a purge has ended a job that was created at this time. `passes` tells whether a filter lets the job pass.
+    /// Whether any purge covers a job with this creation time. `passes` applies a filter to the job.
     #[inline]
     pub(crate) fn has_purged(&self, created: Ctime, passes: impl Fn(&Filter) -> bool) -> bool {
-        // A job meets only the purges that came after it, so a new one meets none.
+        // Only purges after the job's creation apply, so no filter runs for a new job.
         let mut later = self.purges.iter().rev().take_while(|purge| was_purged(created, purge.until));
         was_purged(created, self.purged_until) || later.any(|purge| passes(&purge.filter))
     }

@@ -3,13 +3,13 @@
 use crate::types::value::{Value, ValueError, one};
 use crate::types::{Millis, Span32, duration_unit};
 
-/// Which of the jobs with one priority is next.
+/// The order in which jobs of equal priority are delivered.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum QueueOrder {
-    /// The oldest.
+    /// Oldest first.
     #[default]
     Fifo,
-    /// The youngest.
+    /// Newest first.
     Lifo,
 }
 
@@ -31,25 +31,25 @@ impl Value for QueueOrder {
     }
 }
 
-/// What is done when a queue has no room for a new job.
+/// What a full queue does when a new job arrives.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) enum Overflow {
     /// The producer gets an error.
     #[default]
     Reject,
-    /// The oldest of the least urgent jobs ends.
+    /// The oldest job of the lowest priority is dropped.
     DropOldest,
-    /// The youngest of the least urgent jobs ends, which mostly is the new one.
+    /// The newest job of the lowest priority is dropped. That is usually the new job.
     DropNewest,
-    /// The oldest of the least urgent jobs becomes a dead letter.
+    /// The oldest job of the lowest priority is dead-lettered.
     Dead,
-    /// Of the least urgent jobs, the one that expires soonest ends.
+    /// The job of the lowest priority that expires soonest is dropped.
     DropExpiring,
 }
 
 impl Overflow {
     const EXPECTED: &str = "one of reject, drop-oldest, drop-newest, dead";
-    /// In the order of the variants.
+    /// The name of each variant, in the order of declaration.
     const WORDS: [(&str, Overflow); 5] = [
         ("reject", Overflow::Reject),
         ("drop-oldest", Overflow::DropOldest),
@@ -61,7 +61,7 @@ impl Overflow {
 
 impl Value for Overflow {
     fn parse(words: &[&[u8]]) -> Result<Self, ValueError> {
-        // `EXPECTED` is a released text, so only this one can name the later value.
+        // `EXPECTED` is a released error text, so only this one can list `drop-expiring`.
         const DROPS: &str = "one of reject, drop-oldest, drop-newest, drop-expiring, dead";
         let word = one(words, Overflow::EXPECTED)?;
         let expected = if word.starts_with(b"drop") { DROPS } else { Overflow::EXPECTED };
@@ -75,21 +75,21 @@ impl Value for Overflow {
     }
 }
 
-/// Types of the exported `Policy` that have grown since their release.
+/// The released versions of types in the exported `Policy` that have since gained variants.
 pub(crate) mod released {
     use super::{Value, ValueError};
 
-    /// What is done when a queue has no room for a new job.
+    /// What a full queue does when a new job arrives.
     #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
     pub enum Overflow {
         /// The producer gets an error.
         #[default]
         Reject,
-        /// The oldest of the least urgent jobs ends.
+        /// The oldest job of the lowest priority is dropped.
         DropOldest,
-        /// The youngest of the least urgent jobs ends.
+        /// The newest job of the lowest priority is dropped.
         DropNewest,
-        /// The oldest of the least urgent jobs becomes a dead letter.
+        /// The oldest job of the lowest priority is dead-lettered.
         Dead,
     }
 
@@ -106,11 +106,11 @@ pub(crate) mod released {
     }
 }
 
-/// So many jobs in a time. None if it is zero.
+/// A limit of a number of jobs per period. Zero jobs means no limit.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Rate {
     pub(crate) jobs: u32,
-    /// Seconds.
+    /// The period, in seconds.
     pub(crate) per: u32,
 }
 
@@ -119,12 +119,12 @@ impl Rate {
     pub const NONE: Rate = Rate { jobs: 0, per: 1 };
     const UNITS: [(&str, u32); 4] = [("s", 1), ("m", 60), ("h", 3600), ("d", 86_400)];
 
-    /// How long so many jobs take at this rate; no time without a limit.
+    /// Returns how many nanoseconds `jobs` jobs take at this rate, or 0 if there is no limit.
     pub(crate) fn nanos_for(self, jobs: u64) -> u64 {
         self.period_nanos().checked_div(self.jobs.into()).unwrap_or(0).saturating_mul(jobs)
     }
 
-    /// The time that the rate is given for.
+    /// The period, in nanoseconds.
     pub(crate) fn period_nanos(self) -> u64 {
         u64::from(self.per) * 1_000_000_000
     }
@@ -151,16 +151,16 @@ impl Value for Rate {
     }
 }
 
-/// What a queue says about the pauses between deliveries of a job that fails.
+/// A queue's backoff: the delays between the deliveries of a failing job.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Backoff {
-    /// Nothing: the first NACK requeues the job at once, later ones back off up to its retry time.
+    /// The first NACK requeues the job at once, and later ones back off up to the job's retry time.
     Default,
-    /// The first pause, which doubles up to the longest.
+    /// Exponential backoff, in which the delay doubles after each failure.
     From {
-        /// The first.
+        /// The first delay.
         first: Span32,
-        /// The longest.
+        /// The maximum delay.
         longest: Span32,
     },
 }
@@ -192,9 +192,9 @@ impl Value for Backoff {
 /// Where the dead letters of a queue go.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum DeadQueue {
-    /// Into the queue with its name and `.dead`.
+    /// The queue with the same name plus `.dead`.
     Default,
-    /// Into this one.
+    /// The queue with this name.
     Named(Box<[u8]>),
 }
 
@@ -225,12 +225,12 @@ impl Value for DeadQueue {
     }
 }
 
-/// What the groups of a queue do while the cluster is cut.
+/// How the groups of a queue behave during a network partition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum GroupOrder {
-    /// Each side goes on with the jobs that it knows.
+    /// Each side continues with the jobs that it knows.
     Soft,
-    /// Only a side with most of the nodes goes on.
+    /// Only a side with a majority of the nodes continues.
     Strict,
 }
 

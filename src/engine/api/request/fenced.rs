@@ -1,16 +1,16 @@
-//! What a worker asks for when it shows the token of its delivery.
+//! Worker requests that carry a fencing token: ACKJOB, NACK and WORKING with TOKEN.
 
 use super::Failure;
 use crate::types::{JobId, Millis};
 
-/// A request about one job that counts only if no other worker has got the job since.
+/// A request about one job that takes effect only if the job has not been delivered to another worker since.
 #[derive(Debug)]
 pub struct Fenced<'a> {
     /// The job.
     pub id: JobId,
-    /// What GETJOB … WITHTOKEN told the worker.
+    /// The fencing token from GETJOB … WITHTOKEN.
     pub token: u64,
-    /// What the worker wants.
+    /// The command.
     pub act: FencedAct<'a>,
 }
 
@@ -19,14 +19,14 @@ pub struct Fenced<'a> {
 pub enum FencedAct<'a> {
     /// ACKJOB.
     Ack {
-        /// What came out.
+        /// The job's result.
         result: Option<&'a [u8]>,
     },
     /// NACK.
     Nack(Failure<'a>),
     /// WORKING.
     Working {
-        /// How much more time the worker needs; the job's retry time if it does not say.
+        /// The new lease duration. `None` means the job's retry time.
         lease: Option<Millis>,
     },
 }

@@ -1,25 +1,26 @@
-//! What the driver asks of other nodes for its own purposes.
+//! The driver's own requests to other nodes: pages for the dashboard, and queue lookups for permission
+//! checks.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::types::{JobId, JobSearch, Millis, NodeId};
 
-/// How long a node may be silent before a reply does without it.
+/// How long to wait for a node before replying without its page.
 pub(crate) const PAGE_TIMEOUT: Millis = Millis(1000);
 
-/// The dashboard wants one page from each of some nodes.
+/// The dashboard's request for one page from each of several nodes.
 #[derive(Debug)]
 #[non_exhaustive]
 pub struct AskPages {
-    /// The reply repeats it.
+    /// The request ID, which the reply repeats.
     pub ticket: u64,
-    /// The nodes, which may include this one, and where their last pages have ended.
+    /// The nodes to ask, which may include this one, each with the cursor from its previous page.
     pub cursors: Vec<(NodeId, u64)>,
-    /// The jobs that are looked for; `None` asks for all queues.
+    /// The job search, or `None` to list all queues.
     pub search: Option<JobSearch<'static>>,
 }
 
-/// What the other nodes have said about some jobs.
+/// The result of asking the other nodes for the queues of some jobs.
 #[derive(Clone, Debug, Default)]
 #[non_exhaustive]
 pub struct FoundQueues {

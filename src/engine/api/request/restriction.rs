@@ -1,4 +1,5 @@
-//! What the engine must know of a user with limited queues, for work that goes on after the request was checked.
+//! The ACL permissions that the engine needs for work that continues after a request has passed its
+//! permission check.
 
 use std::collections::BTreeSet;
 
@@ -18,11 +19,11 @@ impl Restriction {
     }
 }
 
-/// What the engine must know of a user with limited queues that waits for jobs.
+/// The ACL restrictions on a WAITJOB from a user that may use only some queues.
 #[derive(Debug, Default)]
 pub struct Sight {
-    /// The jobs that it may not see. They are treated as if no node knew them.
+    /// The jobs that the user may not see. They are treated as if no node knew them.
     pub(crate) hidden: BTreeSet<JobId>,
-    /// A name within its tenant, which pays for the jobs whose queue is unknown.
+    /// A name within the user's tenant. That tenant is charged for waiting on jobs whose queue is unknown.
     pub(crate) payer: Option<Box<[u8]>>,
 }

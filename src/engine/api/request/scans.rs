@@ -1,12 +1,12 @@
-//! The arguments of the scans.
+//! The arguments of QSCAN and JSCAN.
 
 use super::JobStates;
 use crate::types::Filter;
 
-/// How far a scan goes in one call.
+/// How much work a scan does in one call.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ScanBudget {
-    /// About so many elements; zero or less than that visits little or everything as documented.
+    /// About this many elements. Zero visits a single slot, and a negative count visits everything.
     Count(i64),
     /// Everything in one call.
     BusyLoop,
@@ -15,40 +15,40 @@ pub enum ScanBudget {
 /// The arguments of QSCAN.
 #[derive(Debug)]
 pub struct QScan {
-    /// Where to go on; 0 starts.
+    /// The cursor from the previous page, or 0 to start.
     pub cursor: u64,
-    /// How far.
+    /// The page size.
     pub budget: ScanBudget,
     /// Only queues at least this long.
     pub min_len: Option<i64>,
     /// Only queues at most this long.
     pub max_len: Option<i64>,
-    /// Only queues that import at least so many jobs per second.
+    /// Only queues that import at least this many jobs per second.
     pub import_rate: Option<i64>,
 }
 
 /// The arguments of JSCAN.
 #[derive(Debug)]
 pub struct JScan<'a> {
-    /// Where to go on; 0 starts.
+    /// The cursor from the previous page, or 0 to start.
     pub cursor: u64,
-    /// How far.
+    /// The page size.
     pub budget: ScanBudget,
     /// Only jobs of this queue.
     pub queue: Option<&'a [u8]>,
     /// Only jobs in these states; empty means all.
     pub states: JobStates,
-    /// Whether to tell everything about each job, or its ID only.
+    /// Whether to return each job's details, or only its ID.
     pub reply: JScanReply,
-    /// Only jobs whose attributes pass.
+    /// Only jobs that pass this filter.
     pub filter: Option<Box<Filter>>,
 }
 
-/// What JSCAN tells about each job.
+/// What JSCAN returns for each job.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum JScanReply {
     /// The ID.
     Id,
-    /// What SHOW tells.
+    /// The fields of SHOW.
     All,
 }

@@ -1,16 +1,16 @@
-//! The states of a job, as SHOW and JSCAN tell them, and sets of them.
+//! The states of a job that SHOW and JSCAN report, and the sets of states by which jobs are filtered.
 
 /// The state of a job.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(u8)]
 pub enum JobState {
-    /// Its copies are not confirmed yet; a client waits for that.
+    /// A client waits for the job's replicas to be confirmed.
     WaitReplication = 0,
-    /// Known, not in a queue of this node.
+    /// Stored, but not queued on this node.
     Active = 1,
     /// In its queue.
     Queued = 2,
-    /// Acknowledged; kept until every holder knows.
+    /// Acknowledged, and kept until every holder has confirmed that.
     Acked = 3,
 }
 
@@ -19,7 +19,7 @@ impl JobState {
     pub const ALL: [JobState; 4] =
         [JobState::WaitReplication, JobState::Active, JobState::Queued, JobState::Acked];
 
-    /// The word of SHOW and JSCAN.
+    /// The state's name in SHOW and JSCAN.
     pub const fn word(self) -> &'static str {
         match self {
             JobState::WaitReplication => "wait-repl",
@@ -30,26 +30,27 @@ impl JobState {
     }
 }
 
-/// What an active job waits for: finer than the states that RC1 tells apart.
+/// The substates of [`JobState::Active`], which Disque 1.0-rc1 does not distinguish.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(u8)]
 pub enum ActiveJob {
-    /// For the end of its delay.
+    /// Waiting for the end of its delay.
     Delayed = 4,
-    /// For the end of a pause, after a worker could not do it.
+    /// Waiting for the end of its backoff after a failed attempt.
     Retrying = 5,
-    /// For the worker that has it.
+    /// Leased to a worker.
     Working = 6,
 }
 
-/// A set of job states, and of what active jobs wait for.
+/// A set of job states and substates.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct JobStates(u8);
 
 impl JobStates {
     const DONE: u8 = 1 << 7;
 
-    /// The words of JSCAN's STATE, each with its bit: those of RC1, ours, and other names.
+    /// The names that JSCAN's STATE accepts, with their bits: four states, three substates, `done`, and two
+    /// aliases.
     const WORDS: [(&'static str, u8); 10] = [
         ("wait-repl", 1 << JobState::WaitReplication as u8),
         ("active", 1 << JobState::Active as u8),
@@ -63,7 +64,7 @@ impl JobStates {
         ("waiting", 1 << JobState::Queued as u8),
     ];
 
-    /// Adds what a word says, in any case; false if it says nothing.
+    /// Adds the state with this name, in any case. Returns false if the name is unknown.
     pub fn insert(&mut self, word: &[u8]) -> bool {
         let found = JobStates::WORDS.iter().find(|(name, _)| name.as_bytes().eq_ignore_ascii_case(word));
         found.is_some_and(|(_, bit)| {
@@ -72,27 +73,27 @@ impl JobStates {
         })
     }
 
-    /// The set as a number, and back.
+    /// Returns the set as a bit mask.
     pub const fn bits(self) -> u8 {
         self.0
     }
 
-    /// The set that this number stands for.
+    /// Creates a set from a bit mask.
     pub const fn from_bits(bits: u8) -> JobStates {
         JobStates(bits)
     }
 
-    /// Whether traces of jobs that are over are asked for.
+    /// Whether the set includes `done`, which selects the outcomes of ended jobs.
     pub fn admits_done(self) -> bool {
         self.0 & JobStates::DONE != 0
     }
 
-    /// One word for each that is in the set.
+    /// Returns the name of each state in the set.
     pub fn words(self) -> impl Iterator<Item = &'static str> {
         JobStates::WORDS.into_iter().take(8).filter(move |(_, bit)| self.0 & bit != 0).map(|(word, _)| word)
     }
 
-    /// Whether a filter by this set lets a job pass; the empty set filters nothing.
+    /// Whether a job in this state matches. The empty set matches every job.
     pub fn admits(self, state: JobState, active: Option<ActiveJob>) -> bool {
         let bits = 1 << state as u8 | active.map_or(0, |active| 1 << active as u8);
         self.0 == 0 || self.0 & bits != 0

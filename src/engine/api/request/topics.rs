@@ -1,4 +1,4 @@
-//! What clients ask about topics, about queues that they name by a pattern, and about jobs that are over and were kept.
+//! Requests about topics, about queues that are selected by a pattern, and about retained jobs.
 
 use super::{Wait, With};
 use crate::types::{Ctime, Filter, Millis};
@@ -6,78 +6,78 @@ use crate::types::{Ctime, Filter, Millis};
 /// The arguments of GETJOB with a pattern instead of names.
 #[derive(Debug)]
 pub struct GetByPattern<'a> {
-    /// What the names of the queues begin with, and a star.
+    /// A prefix of queue names, followed by `*`.
     pub pattern: &'a [u8],
-    /// Most jobs to return, above zero; one after waiting.
+    /// The maximum number of jobs to return, above zero. After blocking, only one is returned.
     pub count: u64,
-    /// What to do when there is nothing.
+    /// What to do if no job is available.
     pub wait: Wait,
-    /// What to tell about each job beside queue, ID and body.
+    /// The fields to include in addition to queue, ID and body.
     pub with: With,
-    /// How long the worker needs for a job.
+    /// The lease duration. `None` means the job's retry time.
     pub lease: Option<Millis>,
 }
 
-/// Which of the jobs that are over and were kept are read.
+/// The arguments of QREAD, which select a range of retained jobs.
 #[derive(Debug)]
 pub struct ReadKept<'a> {
-    /// The queue in which they were.
+    /// The queue that retains the jobs.
     pub queue: &'a [u8],
-    /// Created then or later.
+    /// The earliest creation time, inclusive.
     pub from: Ctime,
-    /// Created then or earlier.
+    /// The latest creation time, inclusive.
     pub to: Ctime,
-    /// About how many.
+    /// The approximate page size.
     pub count: u32,
-    /// Only those whose attributes pass.
+    /// Only jobs that pass this filter.
     pub filter: Option<Filter>,
 }
 
-/// What REPLAY is told to do about a queue.
+/// The subcommands of REPLAY.
 #[derive(Debug)]
 pub enum ReplayJobs<'a> {
-    /// Begin.
+    /// Start a replay.
     Start {
-        /// Jobs that were created then or later.
+        /// The earliest creation time, inclusive.
         from: Ctime,
-        /// Then or earlier.
+        /// The latest creation time, inclusive.
         to: Ctime,
-        /// The queue that gets them, if not the same.
+        /// The destination. `None` means the same queue.
         into: Option<&'a [u8]>,
-        /// Only those whose attributes pass.
+        /// Only jobs that pass this filter.
         filter: Option<Filter>,
-        /// A replay with the same name delivers nothing twice.
+        /// The replay's name. Replays with the same name do not deliver a job twice.
         name: Option<&'a [u8]>,
     },
-    /// Tell how far it is.
+    /// Report the progress.
     State,
     /// Stop.
     Stop,
 }
 
-/// What the user that makes a binding may do with the bound queue.
+/// The permissions on the bound queue of the user that makes a binding.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Binder {
-    /// Read and write it, and so remove its jobs.
+    /// The user may read and write the queue, and so may remove its jobs.
     #[default]
     Owner,
-    /// Only add jobs. Its binding must not make `idle-delete` remove the queue.
+    /// The user may only add jobs, so the binding must not let `idle-delete` remove the queue.
     Writer,
 }
 
-/// What is said or asked about topics.
+/// A request that changes or lists the bindings of topics.
 #[derive(Debug)]
 pub enum TopicRequest<'a> {
-    /// QBIND: jobs that are added to the topic go to this queue, too.
+    /// QBIND: makes a queue receive the jobs that are added to a topic.
     Bind {
-        /// The topic; with `*` at its end all queues whose names begin so.
+        /// The topic's name, or a prefix followed by `*`.
         topic: &'a [u8],
         /// The queue.
         queue: &'a [u8],
-        /// Which jobs; all if there is none.
+        /// Selects the jobs. `None` selects all.
         filter: Option<Filter>,
     },
-    /// QUNBIND: no more.
+    /// QUNBIND: removes a binding.
     Unbind {
         /// The topic, as it was bound.
         topic: &'a [u8],
@@ -86,7 +86,7 @@ pub enum TopicRequest<'a> {
     },
     /// QBINDINGS.
     List {
-        /// Only of this topic.
+        /// The topic whose bindings to list, or `None` for all.
         topic: Option<&'a [u8]>,
     },
 }

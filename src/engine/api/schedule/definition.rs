@@ -1,6 +1,8 @@
-//! What a schedule says: when, which queue, and the job. All nodes keep it as one value of the map of policies.
+//! The stored definition of a schedule: its timing, its queue and its job. Every node keeps it as one value
+//! in the policy map.
 //!
-//! The value is a list of tags, as the extras of a job are. Tags below 1000 are extras that its jobs get.
+//! The value uses the tag-length-value encoding of job extras. Tags below 1000 are extras that the schedule's
+//! jobs get.
 
 use std::num::{NonZeroU16, NonZeroU64};
 
@@ -9,15 +11,15 @@ use crate::engine::api::request::{AddJob, Replication, Unique};
 use crate::types::extras::{ExtraKind, Tag};
 use crate::types::{BodyArg, Extras, Millis, Span32};
 
-/// What becomes of times at which no node could add the job.
+/// What to do about scheduled times at which no node could add the job.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Missed {
-    /// Nothing: the next time counts.
+    /// Add no job, and wait for the next time.
     Skip,
-    /// One job for all of them.
+    /// Add one job for all missed times.
     #[default]
     One,
-    /// A job for each.
+    /// Add a job for each missed time.
     All,
 }
 
@@ -25,7 +27,7 @@ impl Missed {
     /// All choices.
     pub const ALL: [Missed; 3] = [Missed::Skip, Missed::One, Missed::All];
 
-    /// The word of CRON SET.
+    /// The choice's name in CRON SET.
     pub const fn word(self) -> &'static str {
         match self {
             Missed::Skip => "skip",
@@ -54,7 +56,7 @@ const DEDUP: Tag = Tag(1011);
 const WINDOW: Tag = Tag(1012);
 const REPLACE: Tag = Tag(1013);
 
-/// What CRON GET calls each of them, and how it is shown.
+/// Each tag with its field name in CRON GET and the type of its value.
 const ROWS: [(Tag, &str, ExtraKind); 14] = [
     (WHEN, "schedule", ExtraKind::Text),
     (ZONE, "tz", ExtraKind::Text),
@@ -73,10 +75,11 @@ const ROWS: [(Tag, &str, ExtraKind); 14] = [
 ];
 
 impl Schedule {
-    /// Most bytes of a schedule: each node keeps them all in memory, and stores them with its node table.
+    /// The maximum size of a schedule in bytes. Every node keeps all schedules in memory, and stores them
+    /// with its node table.
     pub const MAX_LEN: usize = 16 * 1024;
 
-    /// A schedule. The date of the job is not part of it, nor how long to wait for its copies.
+    /// Creates a schedule that adds `job`. The job's AT time and replication timeout are not stored.
     pub fn new(
         (when, zone): (&str, &str),
         missed: Missed,
@@ -122,17 +125,18 @@ impl Schedule {
         Ok(Schedule(list))
     }
 
-    /// Reads the value that nodes keep.
+    /// Decodes a value of the policy map.
     pub(crate) fn read(value: &[u8]) -> Option<Schedule> {
         Some(Schedule(Extras::parse(value)?.to_static()))
     }
 
-    /// The value that nodes keep.
+    /// The encoded value for the policy map.
     pub fn bytes(&self) -> &[u8] {
         self.0.bytes()
     }
 
-    /// When it is due. `None` if a newer version wrote what this one cannot read.
+    /// Parses the schedule's timing. Returns `None` if a newer version wrote a form that this one cannot
+    /// read.
     pub(crate) fn timing(&self) -> Option<Timing> {
         Timing::parse(self.text(WHEN)?, self.text(ZONE)?).ok()
     }
@@ -147,7 +151,7 @@ impl Schedule {
         self.0.get(QUEUE).unwrap_or_default()
     }
 
-    /// A job of the schedule, whose copies may take so long.
+    /// Builds the request for one job of the schedule, with `timeout` as its replication timeout.
     pub(crate) fn job(&self, timeout: Millis) -> AddJob<'_> {
         let mut extras = Extras::NONE;
         self.0.iter().filter(|(tag, _)| *tag < WHEN).for_each(|(tag, value)| extras.set(tag, value));
@@ -171,14 +175,14 @@ impl Schedule {
         }
     }
 
-    /// What the jobs have for themselves, if the schedule says so.
+    /// Returns the deduplication options of the schedule's jobs, if it has DEDUP.
     pub(crate) fn unique(&self) -> Option<Unique> {
         let key = self.0.get(DEDUP)?.into();
         let (window, replace) = (self.0.number(WINDOW).map(Millis), self.0.get(REPLACE).is_some());
         Some(Unique { key, window, replace, ..Unique::default() })
     }
 
-    /// All that it says, with what CRON GET calls it.
+    /// Returns the name, type and value of each field that is set, for CRON GET.
     pub fn fields(&self) -> impl Iterator<Item = (&'static str, ExtraKind, &[u8])> {
         ROWS.iter().filter_map(|(tag, name, kind)| Some((*name, *kind, self.0.get(*tag)?)))
     }

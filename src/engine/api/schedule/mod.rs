@@ -1,4 +1,4 @@
-//! Schedules as clients define them: the request, the stored definition, and its times.
+//! Schedules of recurring jobs: the CRON requests, the stored definition, and the computation of run times.
 
 pub(crate) mod definition;
 pub(crate) mod timing;
@@ -12,7 +12,7 @@ pub enum CronRequest<'a> {
     Set {
         /// Its name.
         name: &'a [u8],
-        /// What it says.
+        /// Its definition.
         schedule: Schedule,
     },
     /// CRON DEL.

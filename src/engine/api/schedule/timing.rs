@@ -1,7 +1,7 @@
-//! When a schedule is due: by the calendar and the clock of a place, or at even distances.
+//! Computes when a schedule is due, from a cron expression or a fixed interval in a time zone.
 //!
-//! The rules of the calendar come from libraries: `croner` reads expressions, and `jiff` brings the time zones, which are part
-//! of the program. So all nodes come to the same times, whatever their system says about zones.
+//! `croner` parses the expressions, and `jiff` provides the time zones. The zone database is compiled in, so
+//! all nodes compute the same times whatever their systems have installed.
 
 use std::fmt;
 
@@ -13,17 +13,17 @@ use jiff::{Timestamp, ZonedDateTime};
 use crate::types::value::Value as _;
 use crate::types::{Millis, Span32, UnixMillis, parse_duration};
 
-/// The shortest distance between two times of a schedule.
-const SHORTEST: Millis = Millis(1000);
+/// The shortest interval of a schedule.
+const MIN_INTERVAL: Millis = Millis(1000);
 
 /// The beginning of the year 4900.
 const YEAR_4900: UnixMillis = UnixMillis(92_460_268_800_000);
 
-/// Intervals up to this length keep their pace when the clocks change. Longer ones keep their time of day.
+/// Intervals up to this length ignore daylight saving changes. Longer ones keep their local time of day.
 const HOUR: Millis = Millis(3_600_000);
 /// The start of 2026. Short intervals are aligned to the offset that a zone had then.
 const REFERENCE: UnixMillis = UnixMillis(1_767_225_600_000);
-/// More than any clock change.
+/// Longer than any change of a zone's offset.
 const TWO_DAYS: Millis = Millis(2 * 86_400_000);
 
 /// The abbreviations of crontab.
@@ -37,7 +37,8 @@ const NICKNAMES: [(&str, &str); 7] = [
     ("@hourly", "0 * * * *"),
 ];
 
-/// For each word of an expression: its last value, its longest step, and what an error says about a longer one.
+/// For each field of a cron expression: its last value, its largest step, and the error text for a larger
+/// step.
 const STEPS: [(&str, u64, &str); 5] = [
     ("59", 60, "0 to 59 with a step of at most 60 (write a longer interval as EVERY 90m)"),
     ("23", 24, "0 to 23 with a step of at most 24 (write a longer interval as EVERY 36h)"),
@@ -46,8 +47,8 @@ const STEPS: [(&str, u64, &str); 5] = [
     ("6", 7, "0 to 7 with a step of at most 7 (write a longer interval as EVERY 14d)"),
 ];
 
-/// The words of an expression: what each of them is, and how it is written.
-const WORDS: [(&str, &str); 5] = [
+/// For each field of a cron expression: its name and its syntax, for error texts.
+const FIELDS: [(&str, &str); 5] = [
     ("minute", "0 to 59, such as 30, 0,30, 10-20 or */15"),
     ("hour", "0 to 23, such as 9, 9,17, 8-18 or */2"),
     ("day of the month", "1 to 31, such as 1, 1,15, 1-7 or L for the last one"),
@@ -58,22 +59,22 @@ const WORDS: [(&str, &str); 5] = [
 /// Why a schedule cannot be read.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum TimingError {
-    /// It has not five words; so many it has.
+    /// The expression has this many fields instead of five.
     WordCount(usize),
-    /// A word is wrong.
+    /// A field of the expression is invalid.
     Word {
-        /// Which: minute, hour and so on.
+        /// The field's name, such as minute or hour.
         place: &'static str,
-        /// How it is written.
+        /// The field's syntax.
         form: &'static str,
         /// What was sent.
         word: String,
     },
-    /// There is no such date, as the 30th of February.
+    /// No date matches the expression, as with 30 February.
     Never(String),
     /// There is no such time zone.
     Zone(String),
-    /// EVERY is followed by something else than a time of a second or more.
+    /// EVERY is not followed by a duration of at least one second.
     Distance(String),
 }
 
@@ -102,10 +103,10 @@ impl fmt::Display for TimingError {
 /// When a schedule is due.
 #[derive(Clone, Debug)]
 pub(crate) enum Timing {
-    /// At the times of an expression, by the clocks of a place.
+    /// At the times of a cron expression, in a time zone.
     Calendar(Box<Cron>, TimeZone),
-    /// So far apart, counted from 1970 on by the clocks of a place: every ten minutes is at 0, 10, 20 and so on past the hour,
-    /// and every day is at midnight.
+    /// At multiples of an interval since 1970, in local time. Every ten minutes means 0, 10, 20 and so on
+    /// past the hour, and every day means midnight.
     Every(Millis, TimeZone),
 }
 
@@ -136,32 +137,33 @@ impl Timing {
         let zone = zone_named(zone)?;
         let (first, rest) = text.split_at_checked(6).unwrap_or((text, ""));
         if first.eq_ignore_ascii_case("EVERY ") {
-            let distance = parse_duration(rest.as_bytes()).ok().filter(|distance| *distance >= SHORTEST);
+            let distance = parse_duration(rest.as_bytes()).ok().filter(|distance| *distance >= MIN_INTERVAL);
             return distance
                 .map(|distance| Timing::Every(distance, zone))
                 .ok_or_else(|| TimingError::Distance(echo(rest)));
         }
         let words: Vec<&str> = text.split_ascii_whitespace().collect();
-        if words.len() != WORDS.len() {
+        if words.len() != FIELDS.len() {
             return Err(TimingError::WordCount(words.len()));
         }
         let parser = CronParser::builder().seconds(Seconds::Disallowed).year(Year::Disallowed);
-        // Who names an hour wants one run at that hour, also on the day when the clocks change. Who leaves it open wants to go on
-        // at the same pace.
+        // An expression that names an hour runs once at that hour, even on the day of a daylight saving
+        // change. With a wildcard hour, it continues at a constant pace.
         let rule = if words[1].starts_with('*') { FixedTimeRule::SingleValue } else { FixedTimeRule::All };
         let parser = parser.fixed_time_rule(rule).build();
         match parser.parse(&words.join(" ")) {
             Ok(cron) => {
                 let timing = Timing::Calendar(Box::new(cron), zone);
-                // The library looks for a date until the year 5000, which takes it some milliseconds per century if there is none.
+                // Search from a late year: the library looks for a match until the year 5000, which takes
+                // some milliseconds per century if there is none.
                 let is_possible = timing.after(YEAR_4900).is_some();
                 if is_possible { Ok(timing) } else { Err(TimingError::Never(echo(text))) }
             }
-            Err(_) => Err(wrong_word(&parser, &words)),
+            Err(_) => Err(invalid_field_error(&parser, &words)),
         }
     }
 
-    /// The first time after this one. `None` if there is none that a clock can show.
+    /// Returns the first run time after `time`, or `None` if there is none in the representable range.
     pub(in crate::engine) fn after(&self, time: UnixMillis) -> Option<UnixMillis> {
         match self {
             Timing::Every(distance, zone) => next_interval(*distance, zone, time),
@@ -173,9 +175,10 @@ impl Timing {
         }
     }
 
-    /// The last time up to `now`, if `first` is one, and not later.
+    /// Returns the last run time up to `now`. `first` must be a run time that is not after `now`.
     pub(in crate::engine) fn last_until(&self, first: UnixMillis, now: UnixMillis) -> UnixMillis {
-        // Few times lie in the first of these spans that has any.
+        // Look back over growing spans, in seconds. The first span with any run time has few, so the loop
+        // below is short.
         const SPANS: [u64; 5] = [600, 36_000, 86_400, 7 * 86_400, 400 * 86_400];
         let interval = if let Timing::Every(distance, _) = self { Some(now - *distance) } else { None };
         let starts = interval.into_iter().chain(interval.map(|start| start - TWO_DAYS));
@@ -188,14 +191,15 @@ impl Timing {
         last
     }
 
-    /// A time as people at the place of the schedule write it, with the offset from UTC.
+    /// Formats a time in the schedule's time zone, with its offset from UTC.
     pub(in crate::engine) fn text_of(&self, time: UnixMillis) -> String {
         let (Timing::Calendar(_, zone) | Timing::Every(_, zone)) = self;
         zoned(time, zone).map_or_else(String::new, |time| time.strftime("%FT%T%:z").to_string())
     }
 }
 
-/// An interval as one integer and a short unit: `1h30m` becomes `90m`. Anything else stays as it is.
+/// Rewrites an interval as one integer with a short unit: `1h30m` becomes `90m`. Other text is returned
+/// unchanged.
 fn with_single_unit(interval: &str) -> String {
     let unit = interval.trim_start_matches(|letter: char| letter.is_ascii_digit() || letter == '+');
     let is_single = ["", "ms", "s", "m", "h", "d"].iter().any(|known| known.eq_ignore_ascii_case(unit));
@@ -203,12 +207,13 @@ fn with_single_unit(interval: &str) -> String {
     span.map_or(interval.to_owned(), |span| String::from_utf8_lossy(&Span32::new(span).show()).into_owned())
 }
 
-/// The word at a place of an expression, with `0/15` written as `0-59/15`. A step longer than its field would be ignored.
+/// Rewrites field `at` of an expression with explicit ranges: `0/15` becomes `0-59/15`. Rejects a step that
+/// exceeds the field's range, because it would be ignored.
 fn with_full_ranges((at, word): (usize, &&str)) -> Result<String, TimingError> {
     let (last, longest, form) = STEPS[at];
     let items = word.split(',').map(|item| match item.split_once('/') {
         Some((_, step)) if step.parse::<u64>().is_ok_and(|step| step > longest) => {
-            Err(TimingError::Word { place: WORDS[at].0, form, word: echo(word) })
+            Err(TimingError::Word { place: FIELDS[at].0, form, word: echo(word) })
         }
         Some((first, step)) if !first.is_empty() && first.chars().all(char::is_alphanumeric) => {
             Ok(format!("{first}-{last}/{step}"))
@@ -218,7 +223,7 @@ fn with_full_ranges((at, word): (usize, &&str)) -> Result<String, TimingError> {
     Ok(items.collect::<Result<Vec<_>, _>>()?.join(","))
 }
 
-/// The first instant after `time` at which the clocks of a zone show a multiple of `distance`.
+/// Returns the first instant after `time` at which the zone's local time is a multiple of `distance`.
 fn next_interval(distance: Millis, zone: &TimeZone, time: UnixMillis) -> Option<UnixMillis> {
     let (step, after) = (i64::try_from(distance.0).ok()?, i64::try_from(time.0).ok()?);
     let aligned_at =
@@ -230,7 +235,8 @@ fn next_interval(distance: Millis, zone: &TimeZone, time: UnixMillis) -> Option<
         if distance <= HOUR {
             return local.checked_sub(offset);
         }
-        // A time that the clocks skip is moved past the gap, and one that they repeat counts the first time.
+        // A local time that daylight saving skips moves past the gap, and a repeated one counts at its first
+        // occurrence.
         let local = Offset::UTC.to_datetime(Timestamp::from_millisecond(local).ok()?);
         Some(zone.to_timestamp(local).ok()?.as_millisecond())
     };
@@ -238,7 +244,7 @@ fn next_interval(distance: Millis, zone: &TimeZone, time: UnixMillis) -> Option<
     Some(UnixMillis(next.cast_unsigned()))
 }
 
-/// What was sent, as one short line.
+/// Shortens user input to one line for an error text.
 fn echo(text: &str) -> String {
     text.chars().take(60).map(|letter| if letter.is_control() { ' ' } else { letter }).collect()
 }
@@ -255,15 +261,15 @@ fn zoned(time: UnixMillis, zone: &TimeZone) -> Option<ZonedDateTime> {
     Some(time.to_zoned_datetime(zone.clone()))
 }
 
-/// The first word that is wrong by itself.
-fn wrong_word(parser: &CronParser, words: &[&str]) -> TimingError {
+/// Builds the error for the first field that is invalid on its own.
+fn invalid_field_error(parser: &CronParser, words: &[&str]) -> TimingError {
     let is_wrong = |place: usize| {
-        let mut line = ["*"; WORDS.len()];
+        let mut line = ["*"; FIELDS.len()];
         line[place] = words[place];
         parser.parse(&line.join(" ")).is_err()
     };
-    match (0..WORDS.len()).find(|place| is_wrong(*place)) {
-        Some(at) => TimingError::Word { place: WORDS[at].0, form: WORDS[at].1, word: echo(words[at]) },
+    match (0..FIELDS.len()).find(|place| is_wrong(*place)) {
+        Some(at) => TimingError::Word { place: FIELDS[at].0, form: FIELDS[at].1, word: echo(words[at]) },
         None => TimingError::Never(echo(&words.join(" "))),
     }
 }
@@ -277,14 +283,14 @@ mod tests {
         parse_instant(text.as_bytes()).expect("a date")
     }
 
-    /// The times of a schedule from a date on.
+    /// Returns the first `count` run times of a schedule after a date.
     fn times(text: &str, zone: &str, after: &str, count: usize) -> Vec<String> {
         let timing = Timing::parse(text, zone).expect("a schedule");
         let next = |time: &UnixMillis| timing.after(*time);
         std::iter::successors(next(&at(after)), next).take(count).map(|time| timing.text_of(time)).collect()
     }
 
-    /// Three places: their clocks go forward at 2:00, at 2:00 in another season, and by half an hour.
+    /// Covers zones whose clocks go forward at 2:00, in different seasons, and by half an hour.
     #[test]
     fn an_hour_that_does_not_exist_is_right_after_the_gap() {
         for (zone, eve, expected) in [
@@ -336,7 +342,7 @@ mod tests {
     }
 
     #[test]
-    fn what_names_no_hour_keeps_its_pace_when_the_clocks_change() {
+    fn a_wildcard_hour_keeps_its_pace_across_daylight_saving_changes() {
         let count = |day: &str, next: &str| {
             let timing = Timing::parse("*/20 * * * *", "Europe/Berlin").expect("a schedule");
             let next = |time: &UnixMillis| timing.after(*time).filter(|time| *time <= at(next));
