@@ -1,6 +1,7 @@
-//! The clients that wait for a reply: one registry for all commands that block.
+//! The registry of clients that wait for a reply, shared by all blocking commands.
 //!
-//! A client is in it from the step that defers its reply until it is answered or disconnects, so it gets one reply at most.
+//! A client is registered from the step that defers its reply until it is answered or disconnects, so it gets
+//! at most one reply.
 
 use std::collections::BTreeSet;
 
@@ -11,7 +12,8 @@ use super::handles::JobIndex;
 use crate::engine::api::{ClientId, Effects, Reply};
 use crate::types::UnixMillis;
 
-/// What a client waits for. It names the owner that answers, and that owner's handle for the request.
+/// What a client waits for. The variant determines which component replies, and holds that component's handle
+/// for the request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum WaitsFor {
     /// GETJOB: a job, in this slot of the waiting workers.
@@ -48,13 +50,14 @@ impl Blocked {
         self.clients.get(&client).map(|(what, _)| *what)
     }
 
-    /// The client waits until its owner answers.
+    /// Blocks a client without a deadline.
     #[inline(always)]
     pub(crate) fn insert(&mut self, client: ClientId, what: WaitsFor) {
         self.insert_until(client, what, UnixMillis::NEVER);
     }
 
-    /// The same, but the owner is told when the deadline has passed. The caller announces the deadline with `work_by`.
+    /// Blocks a client until `deadline`, when [`Blocked::pop_overdue`] returns it. The caller must announce
+    /// the deadline with `Agenda::work_by`.
     #[inline(always)]
     pub(crate) fn insert_until(&mut self, client: ClientId, what: WaitsFor, deadline: UnixMillis) {
         if let Some((_, before)) = self.clients.insert(client, (what, deadline)) {
@@ -73,7 +76,7 @@ impl Blocked {
         Some(what)
     }
 
-    /// Replies to a client, unless it has disconnected or has its reply.
+    /// Unblocks a client and replies to it, unless it has disconnected or was already answered.
     pub(crate) fn answer(&mut self, client: ClientId, reply: Reply, out: &mut Effects) {
         if self.remove(client).is_some() {
             out.reply(client, reply);
@@ -84,7 +87,7 @@ impl Blocked {
         self.deadlines.first().map(|(at, _)| *at)
     }
 
-    /// Takes out a client whose deadline has passed. Its owner must reply, or block it again.
+    /// Removes a client whose deadline has passed. The caller must reply to it, or block it again.
     pub(crate) fn pop_overdue(&mut self, now: UnixMillis) -> Option<(ClientId, WaitsFor)> {
         let (_, client) = *self.deadlines.first().filter(|(at, _)| *at <= now)?;
         Some((client, self.remove(client)?))

@@ -1,19 +1,19 @@
-//! A count of the work that makes some requests, messages and timers far more expensive than others.
+//! Counts the work that makes some requests, messages and timers far more expensive than others.
 //!
 //! The event loop gives each client, link and timer run a budget per iteration. Charging this work to those budgets keeps many
 //! expensive steps out of one iteration, without a clock.
 
-/// A running total, in jobs made.
+/// A running total of work. The unit is the cost of creating one job.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Effort(usize);
 
 impl Effort {
     /// What one source of work may do in one iteration: a few milliseconds.
     pub(crate) const BUDGET: usize = 2048;
-    /// What storing a change of policies counts as.
+    /// The cost of storing a policy change.
     const SAVE: usize = 28;
 
-    /// So many jobs are made together, or their queues looked up.
+    /// Counts the creation of `jobs` jobs, or the lookup of their queues.
     pub(crate) fn add_jobs(&mut self, jobs: usize) {
         self.0 = self.0.wrapping_add(jobs);
     }

@@ -1,4 +1,4 @@
-//! Events: how a lower layer reports to the layers above it, which it cannot call.
+//! Events, by which a lower layer of the engine notifies the layers above it, which it cannot call.
 //!
 //! The router delivers them in order before the step writes its log records. Plain ADDJOB, GETJOB and ACKJOB emit none.
 
@@ -7,64 +7,67 @@ use crate::bus::Counts;
 use crate::engine::api::{ClientId, OnceAdded, Refusal};
 use crate::types::{Ctime, JobId, KeyMark, Millis, NodeIndex, NodeSet, UnixMillis};
 
-/// Something that one owner above has to act on.
+/// An event for a component in a higher layer. `router/events.rs` maps each to its handler.
 #[derive(Debug)]
 pub(crate) enum Event {
-    /// Every owner hears of it.
+    /// An event that every component receives.
     Lifecycle(Lifecycle),
-    /// A prepared job, or one for a topic, was to be queued.
+    /// A prepared job, or a job that waits to fan out, is due.
     ParkedJobDue(JobId),
-    /// A job that was created then, and prepared for `first`, is committed or has ended.
+    /// A prepared job was committed or has ended. `first` is the time from `created` to its first status
+    /// check.
     PreparedJobResolved { job: JobId, queue: Box<[u8]>, created: UnixMillis, first: Millis, was_owner: bool },
     /// This node is leaving, and has recorded the outcome of a job.
     OutcomeRecorded(JobId),
-    /// Another node has told of a binding, which jobs of this node may have missed.
+    /// Another node has sent a binding that jobs of this node may have missed.
     BindingLearned,
-    /// The owner has changed a job, and the other holders are to be told.
+    /// The owner has changed a job, and must send the new record to the other holders.
     RecordChanged { job: JobId, counts: Counts },
-    /// This node holds a job that it does not own, or no longer, and has to watch its owner.
+    /// This node holds a job that it does not own, and must monitor the job's owner.
     BecameReplica(JobId),
     /// A job may have too few replicas.
     ReplicasWanted(JobId),
-    /// A job that a command waits for is this node's now, or is over.
+    /// A job that a command waits for is now owned by this node, or has ended.
     Acquired(JobId),
-    /// A job that was created then has come from the queue of another node.
+    /// A job was transferred from the queue of another node.
     JobArrived { queue: QueueId, created: UnixMillis, from: NodeIndex },
-    /// A job that another node has sent for the workers here turns out to be over.
+    /// A job that another node has sent for this node's workers has already ended.
     TransferVoid(JobId),
     /// A job has come from another node into a queue that is a topic.
     ImportedIntoTopic(JobId),
-    /// The job for a key has its replicas.
+    /// The job for a deduplication key is created and replicated.
     KeyedJobCreated { key: KeyMark, job: JobId },
     /// The job for a key cannot be created.
     KeyedJobRefused { key: KeyMark, why: Refusal },
-    /// The job for a key has too few replicas in time. It stays, since others may have been told of it.
+    /// The replication of the job for a key has timed out. The job stays, because other nodes may already
+    /// know it.
     KeyedJobLate { key: KeyMark, job: JobId },
-    /// The nodes were asked about the key of a prepared job that a client commits. `holder` has the key, and keeps it.
+    /// The search for the key of a prepared job that is being committed has finished. `holder` is another job
+    /// that has the key and keeps it, if any.
     KeyClaimed { job: JobId, client: Option<ClientId>, holder: Option<JobId> },
-    /// The job with a key is to be replaced: its owner is to suspend it.
+    /// The job with a key is about to be replaced, so its owner must suspend it.
     SuspendForKey { key: KeyMark, job: JobId },
-    /// The owner has answered that, or nobody has.
+    /// The result of `SuspendForKey`, from the job's owner or from a timeout.
     SuspendedForKey { key: KeyMark, job: JobId, result: Suspension },
     /// A job that was suspended is not replaced after all.
     ResumeSuspended(JobId, Suspension),
-    /// A node behind its start barrier has been sent all policies.
+    /// A node that waits at its startup barrier has been sent all policies.
     PeerHasPolicies,
-    /// The map of policies has so many tombstones that some should go early.
+    /// The policy map has so many tombstones that some should be dropped early.
     ManyDeletions,
-    /// A holder may have made no replicas when a job that was created then fanned out.
+    /// A holder may not have created its replicas when a job with this creation time fanned out.
     FanOutUnconfirmed { node: NodeIndex, created: Ctime },
-    /// A request for a unique job is settled, and a feature waits for that.
+    /// A request for a unique job, for which a replay or a schedule waits, has succeeded or failed.
     UniqueJobSettled { origin: OnceAdded, result: Result<JobId, Refusal> },
-    /// The coordinator of this queue has learned of a job from its replica.
+    /// This node, as the queue's coordinator, has learned of an available job from its replica.
     Offered(QueueId),
     /// A job that a client waits for has ended.
     JobEnded(JobId),
     /// Another node holds a job that a client waits for, and the job has not ended.
     JobIsOpen(JobId),
-    /// The queues that this name stands for were purged.
+    /// The queues with this name or pattern were purged.
     Purged(Box<[u8]>),
-    /// A queue has learned of a purge that was left to the sweep of policies.
+    /// A purge has reached this queue after it was deferred to the background pass over changed policies.
     QueuePurged(QueueId),
     /// A purged job was taken out of its queue, and must end.
     PurgedJobSkipped(JobId),
@@ -74,41 +77,42 @@ pub(crate) enum Event {
     ScheduleChanged(Box<[u8]>),
 }
 
-/// What has become of a job that is to be replaced.
+/// The result of suspending a job that is about to be replaced.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Suspension {
-    /// A worker has it, so it stays.
+    /// A worker has the job, so it is not replaced.
     Running,
-    /// It was not queued, and will not be for a moment; or no owner has answered.
+    /// The job was not queued, and will not be for a short time. Also used if no owner has answered.
     Held,
     /// It was taken out of its queue.
     Dequeued,
-    /// It would have been queued at `due`, and waits `until` instead.
+    /// The job would have been queued at `due`, and now waits until `until`.
     Postponed { due: UnixMillis, until: UnixMillis },
 }
 
-/// What concerns every owner. Each matches on it without a wildcard, so a new one forces a decision in each.
+/// An event that concerns every component. Each matches on it without a wildcard, so a new variant forces a
+/// decision in each.
 #[derive(Debug)]
 pub(crate) enum Lifecycle {
-    /// A member can be talked to again: it answers on a new link, or after it was taken for failing.
+    /// A member is reachable again: it has answered on a new link, or after it was considered failing.
     NodeBack(NodeIndex),
     /// A member has answered on a new link for the first time, so its features are known.
     NodeAnswers(NodeIndex),
-    /// A member had forgotten this node, with all that this node said meanwhile, and introduces itself again.
+    /// A member had forgotten this node and ignored its messages, and is now meeting it again.
     NodeMeetsAgain(NodeIndex),
     /// A member has been silent for the node timeout, or was replaced. Its replicas no longer count.
     NodeSuspected(NodeIndex),
-    /// A majority takes a member for failing.
+    /// A majority considers a member failed.
     NodeFailed(NodeIndex),
-    /// Owners must drop their references to the node. The repair scan frees its row afterwards.
+    /// Components must drop their references to the node. The repair scan frees its row afterwards.
     NodeForgotten(NodeIndex),
     /// The other members have removed this node from their cluster.
     Removed,
-    /// The repair scan begins to tell these members what they missed.
+    /// The repair scan starts to send these members what they missed.
     CatchingUp(NodeSet),
     /// The set of nodes that can coordinate queues has changed.
     CoordinatorsChanged,
-    /// This node begins to leave the cluster, or stays after all.
+    /// This node starts leaving the cluster (true), or cancels that (false).
     Leaving(bool),
     /// The policy of some queues has changed.
     PolicyChanged,

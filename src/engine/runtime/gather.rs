@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use crate::types::{NodeIndex, NodeSet, UnixMillis};
 
-/// The merged replies. Callers must say what missing nodes mean for them.
+/// The merged replies of a finished round. The two variants force callers to decide what missing nodes mean.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum Gathered<T> {
     /// Every member has answered.
@@ -45,7 +45,8 @@ impl<T> Default for Gather<T> {
 }
 
 impl<T> Gather<T> {
-    /// Opens a round among this node and `members`, of which `asked` get the request. Returns the request ID, above zero.
+    /// Opens a round among this node and `members`, of which only `asked` are sent the request. Returns the
+    /// request ID, above zero.
     ///
     /// This node replies through [`Gather::reply`] like the others.
     pub(crate) fn begin(&mut self, merged: T, members: NodeSet, asked: NodeSet, deadline: UnixMillis) -> u64 {
@@ -70,7 +71,7 @@ impl<T> Gather<T> {
         if round.outstanding.is_empty() { self.close(id) } else { None }
     }
 
-    /// What has been merged so far, if the round is open.
+    /// Returns the replies merged so far, if the round is open.
     pub(crate) fn merged_mut(&mut self, id: u64) -> Option<&mut T> {
         self.rounds.get_mut(&id).map(|round| &mut round.merged)
     }
@@ -79,13 +80,14 @@ impl<T> Gather<T> {
         self.deadlines.first().map(|(at, _)| *at)
     }
 
-    /// Closes a round whose time is up.
+    /// Closes a round whose deadline has passed, and returns its result.
     pub(crate) fn pop_overdue(&mut self, now: UnixMillis) -> Option<Gathered<T>> {
         let (_, id) = *self.deadlines.first().filter(|(at, _)| *at <= now)?;
         self.close(id)
     }
 
-    /// A node is no member any more: no round misses it, and those that waited only for it are overdue.
+    /// Removes a former member from all rounds, so that none reports it as missing. Rounds that waited only
+    /// for it become overdue.
     pub(crate) fn forget_node(&mut self, node: NodeIndex, now: UnixMillis) {
         self.stop_waiting_for(NodeSet::only(node), now);
         self.rounds.values_mut().for_each(|round| round.unasked.remove(node));
@@ -103,7 +105,7 @@ impl<T> Gather<T> {
         }
     }
 
-    /// Gives an open round more time.
+    /// Sets a new deadline for an open round.
     pub(crate) fn postpone(&mut self, id: u64, deadline: UnixMillis) {
         if let Some(round) = self.rounds.get_mut(&id) {
             self.deadlines.remove(&(std::mem::replace(&mut round.deadline, deadline), id));

@@ -4,7 +4,7 @@
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Hash, PartialOrd, Ord)]
 pub(crate) struct JobIndex(pub(crate) u32);
 
-/// A queue name that the engine keeps once and counts the users of.
+/// An interned queue name. The queue table stores each name once, with a reference count.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub(crate) struct QueueId(pub(crate) u32);
 

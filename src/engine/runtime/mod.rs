@@ -1,4 +1,5 @@
-//! What every layer above needs: settings, randomness, blocked clients, events, the outbox, and scatter-gather.
+//! The services that all higher layers of the engine use: settings, random numbers, blocked clients, events,
+//! the outbox, and scatter-gather.
 
 pub(crate) mod blocked;
 pub(crate) mod effort;
@@ -19,34 +20,36 @@ use blocked::Blocked;
 use outbox::Outbox;
 use sent_bodies::SentBodies;
 
-// What most files of the higher layers need.
+// Re-exports of the types that most engine files need.
 pub(crate) use blocked::WaitsFor;
 pub(crate) use event::{Event, Lifecycle};
 pub(crate) use gather::{Gather, Gathered};
 pub(crate) use handles::{JobIndex, QueueId};
 
-/// The surroundings of a step.
+/// The engine's state that concerns neither jobs nor membership.
 pub(crate) struct Runtime {
     pub(crate) settings: EngineSettings,
-    /// Cryptographic, for job and node IDs, which nobody must be able to guess.
+    /// The generator for job and node IDs. It is cryptographic, because IDs must not be guessable.
     pub(crate) ids: StdRng,
-    /// For everything else, so that one more draw here does not change every ID of a test.
+    /// The generator for everything else. It is separate, so that an added draw does not change every ID in a
+    /// test.
     pub(crate) rng: StdRng,
     pub(crate) blocked: Blocked,
     pub(crate) outbox: Outbox,
     pub(crate) sent_bodies: SentBodies,
     /// This node has just joined or restarted, and may not know all members and policies yet.
     pub(crate) is_joining: bool,
-    /// When that was last over, if it has peers.
+    /// When this node last finished joining, if it has peers.
     pub(crate) joined_at: Option<UnixMillis>,
-    /// The nodes that have just returned, and are being sent the ends that they have missed (`features/catch_up.rs`).
+    /// The nodes that have just returned, and are being sent the job ends that they missed
+    /// (`features/catch_up.rs`).
     pub(crate) catching_up: NodeSet,
 }
 
 impl Runtime {
     /// Returns the runtime, and the seed for hash tables.
     pub(crate) fn new(settings: EngineSettings, seed: [u8; 32]) -> (Runtime, u64) {
-        // Any other seed will do for the second generator, as long as it follows from the first.
+        // The second generator needs a different seed that is derived from the first.
         let (mut ids, rng) = (StdRng::from_seed(seed), StdRng::from_seed(seed.map(|byte| !byte)));
         let table_seed = ids.next_u64();
         let (blocked, outbox, sent_bodies) =

@@ -1,14 +1,14 @@
-//! The lists of jobs that are sent when a step ends.
+//! Batches the messages of the ownership protocol. The router sends them at the end of the step.
 
 use std::collections::BTreeMap;
 
 use crate::bus::internal::{Bid, JobReport, Message};
 use crate::types::{JobId, NodeIndex};
 
-/// The most jobs in one message.
-const LONGEST_LIST: usize = 1000;
+/// The maximum number of jobs in one message.
+const MAX_JOBS_PER_MESSAGE: usize = 1000;
 
-/// What a step has to tell each node about the owners of jobs, in order. Neighbours of one kind share a message.
+/// The pending messages for each node, in order. Consecutive entries of the same kind share a message.
 #[derive(Debug, Default)]
 pub(crate) struct Outbox(BTreeMap<u16, Vec<Message<'static>>>);
 
@@ -21,7 +21,7 @@ impl Outbox {
     pub(crate) fn report(&mut self, node: NodeIndex, report: JobReport) {
         let messages = self.0.entry(node.0).or_default();
         match messages.last_mut() {
-            Some(Message::State { jobs }) if jobs.len() < LONGEST_LIST => jobs.push(report),
+            Some(Message::State { jobs }) if jobs.len() < MAX_JOBS_PER_MESSAGE => jobs.push(report),
             _ => messages.push(Message::State { jobs: vec![report] }),
         }
     }
@@ -29,7 +29,7 @@ impl Outbox {
     pub(crate) fn bid(&mut self, node: NodeIndex, bid: Bid) {
         let messages = self.0.entry(node.0).or_default();
         match messages.last_mut() {
-            Some(Message::Bids { bids }) if bids.len() < LONGEST_LIST => bids.push(bid),
+            Some(Message::Bids { bids }) if bids.len() < MAX_JOBS_PER_MESSAGE => bids.push(bid),
             _ => messages.push(Message::Bids { bids: vec![bid] }),
         }
     }
@@ -37,7 +37,7 @@ impl Outbox {
     pub(crate) fn consent(&mut self, node: NodeIndex, job: JobId, number: u32) {
         let messages = self.0.entry(node.0).or_default();
         match messages.last_mut() {
-            Some(Message::Consent { bids }) if bids.len() < LONGEST_LIST => bids.push((job, number)),
+            Some(Message::Consent { bids }) if bids.len() < MAX_JOBS_PER_MESSAGE => bids.push((job, number)),
             _ => messages.push(Message::Consent { bids: vec![(job, number)] }),
         }
     }
@@ -45,12 +45,12 @@ impl Outbox {
     pub(crate) fn lack(&mut self, node: NodeIndex, job: JobId) {
         let messages = self.0.entry(node.0).or_default();
         match messages.last_mut() {
-            Some(Message::LackJobs { jobs }) if jobs.len() < LONGEST_LIST => jobs.push(job),
+            Some(Message::LackJobs { jobs }) if jobs.len() < MAX_JOBS_PER_MESSAGE => jobs.push(job),
             _ => messages.push(Message::LackJobs { jobs: vec![job] }),
         }
     }
 
-    /// Empties it.
+    /// Removes and returns all pending messages.
     pub(crate) fn take(&mut self) -> impl Iterator<Item = (NodeIndex, Vec<Message<'static>>)> + use<> {
         std::mem::take(&mut self.0).into_iter().map(|(node, messages)| (NodeIndex(node), messages))
     }

@@ -1,4 +1,5 @@
-//! Which replica last carried a shared body to a node, so that the next ones can refer to it.
+//! Remembers which replica carried a shared body to each node, so that later replicas can refer to that job
+//! instead of repeating the body.
 
 use std::sync::{Arc, Weak};
 
@@ -8,8 +9,9 @@ use hashbrown::HashMap;
 use crate::engine::api::BodyView;
 use crate::types::{JobId, NodeIndex, SpilledBody};
 
-/// The table starts anew at this size. The jobs of one fan-out are sent close together.
-const MOST_BODIES: usize = 4096;
+/// The table is cleared at this size. That loses little, because the jobs of one fan-out are sent close
+/// together.
+const MAX_BODIES: usize = 4096;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 enum Location {
@@ -18,7 +20,7 @@ enum Location {
 }
 
 impl Location {
-    /// `None` for a body that one job has alone.
+    /// Returns `None` for a small body, which is never shared.
     fn of(body: BodyView<'_>) -> Option<Location> {
         match body {
             BodyView::Small(_) => None,
@@ -31,22 +33,24 @@ impl Location {
 #[derive(Debug)]
 struct Sent {
     job: JobId,
-    /// Keeps the address from being reused, without keeping the bytes.
+    /// Prevents the address from being reused, without keeping the bytes alive.
     _address: Option<Weak<Vec<u8>>>,
 }
 
-/// Only looked up and never iterated, so addresses do not affect the engine's output.
+/// The job that carried each body to each node. The map is never iterated, so memory addresses do not affect
+/// the engine's output.
 #[derive(Debug, Default)]
 pub(crate) struct SentBodies(HashMap<(Location, NodeIndex), Sent, FixedState>);
 
 impl SentBodies {
-    /// Another job that has carried this body to the node. Without one, `job` is noted as the one that does.
+    /// Returns another job that has carried this body to `node`. If there is none, records `job` as the
+    /// carrier.
     pub(crate) fn carrier(&mut self, body: BodyView<'_>, node: NodeIndex, job: JobId) -> Option<JobId> {
         let key = (Location::of(body)?, node);
         if let Some(sent) = self.0.get(&key) {
             return (sent.job != job).then_some(sent.job);
         }
-        if self.0.len() >= MOST_BODIES {
+        if self.0.len() >= MAX_BODIES {
             self.0.clear();
         }
         let address = if let BodyView::Shared(bytes) = body { Some(Arc::downgrade(bytes)) } else { None };
@@ -54,7 +58,7 @@ impl SentBodies {
         None
     }
 
-    /// The node does not have this job, or not any more.
+    /// Removes `job` as the carrier of this body, because `node` does not have that job.
     pub(crate) fn forget(&mut self, body: BodyView<'_>, node: NodeIndex, job: JobId) {
         let key = Location::of(body).map(|location| (location, node));
         if let Some(key) = key.filter(|key| self.0.get(key).is_some_and(|sent| sent.job == job)) {
