@@ -72,6 +72,6 @@ impl RowWalk {
     pub(crate) fn go_on(&mut self, Stored(local): Stored<'_>, mut visit: impl FnMut(RowRef<'_>)) -> bool {
         local.store.queues.policies.visit_piece(&mut self.policies, &mut visit)
             || local.policies.users.visit_piece(&mut self.users, &mut visit)
-            || local.policies.users.visit_piece_of_file(&mut self.users_in_file, &mut visit)
+            || local.policies.users.visit_file_batch(&mut self.users_in_file, &mut visit)
     }
 }

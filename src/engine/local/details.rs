@@ -1,4 +1,4 @@
-//! Jobs and outcomes as SHOW reports them.
+//! Builds the details that SHOW reports for a job or its outcome.
 
 use crate::engine::api::reply::JobDetails;
 use crate::engine::api::{JobBody, JobState, Reply};
@@ -21,19 +21,19 @@ impl Local {
         }
     }
 
-    /// Without the body if that is spilled: see `JobTable::show_bodies`.
+    /// Returns the details of a job. A spilled body is left out, and `JobTable::show_bodies` requests it.
     pub(crate) fn job_details(&self, job: &Job) -> JobDetails {
         let queue = self.store.queues.name_of(job);
         let next_requeue = time_to_requeue(job, self.store.now);
-        let life = job.expires_at().since(self.store.now);
-        // RC1 forgets who keeps a copy once there are enough.
-        let collects = matches!(job.state(), JobState::WaitReplication | JobState::Acked);
-        let confirmed = if collects { job.replicas().confirmed() } else { NodeSet::EMPTY };
+        let remaining_ttl = job.expires_at().since(self.store.now);
+        // Disque 1.0-rc1 reports confirmations only while it collects them.
+        let awaits_confirmations = matches!(job.state(), JobState::WaitReplication | JobState::Acked);
+        let confirmed = if awaits_confirmations { job.replicas().confirmed() } else { NodeSet::EMPTY };
         JobDetails {
             id: job.id,
             state: job.state(),
             replicate: u16::from(job.replicate()),
-            ttl: life,
+            ttl: remaining_ttl,
             ctime: job.ctime,
             delay: job.delay().millis(),
             retry: job.retry().millis(),
@@ -42,7 +42,7 @@ impl Local {
             nodes_delivered: self.node_ids(job.holders()),
             nodes_confirmed: self.node_ids(confirmed),
             next_requeue,
-            next_awake: Some(next_requeue.map_or(life, |requeue| requeue.min(life))),
+            next_awake: Some(next_requeue.map_or(remaining_ttl, |requeue| requeue.min(remaining_ttl))),
             body: queue.and_then(|_| job.body().to_body()),
             extras: self.store.jobs.extras(job).without(HISTORY).to_static(),
             in_flight: job.is_in_flight(),
@@ -50,12 +50,12 @@ impl Local {
         }
     }
 
-    /// The identities of a set of nodes.
+    /// Returns the IDs of a set of nodes.
     pub(crate) fn node_ids(&self, nodes: NodeSet) -> Vec<NodeId> {
         nodes.iter().map(|node| self.nodes.id(node)).collect()
     }
 
-    /// A job that is over, as SHOW tells it.
+    /// Returns the details of an ended job from its outcome.
     pub(crate) fn outcome_details(&self, id: JobId, outcome: &Outcome) -> JobDetails {
         let job = NewJob::plain(id, Ctime::default(), QueueId::NONE, JobBody::copied(b"")).alone();
         JobDetails {

@@ -19,7 +19,8 @@ use crate::types::{NodeId, NodeIndex, NodeSet, UnixMillis};
 use coordinators::Coordinators;
 use policies::Policies;
 
-/// No part holds another. Code that needs only one of them takes that one.
+/// This node's state. No part refers to another, and code that needs only one part should take only that
+/// part.
 pub(crate) struct Local {
     pub(crate) store: Store,
     pub(crate) nodes: Cluster,
@@ -35,19 +36,20 @@ fn membership_in(nodes: &Cluster) -> Membership {
 }
 
 impl Local {
-    /// A node without jobs, with the members and policies that the last run has left.
+    /// Creates a node without jobs, with the members and policies that the last run stored.
     pub(crate) fn new(rt: Runtime, conf: &NodesConf, seed: u64, now: UnixMillis) -> Local {
         let nodes = Cluster::new(conf, seed, now);
         let mut store = Store::new(membership_in(&nodes), &rt.settings, seed, now);
         let policies = Policies::load(&mut store, conf);
         let (coordinators, spiller, restoring) = Default::default();
         let mut local = Local { store, nodes, rt, policies, coordinators, spiller, restoring };
-        local.note_able_nodes();
+        local.update_coordinators();
         local.store.emit(Event::Lifecycle(Lifecycle::Restored));
         local
     }
 
-    /// Lets the cluster take in something. Nothing else changes the membership.
+    /// Runs `act` on the cluster state, then updates what depends on the membership. All membership changes
+    /// must go through here.
     pub(crate) fn in_cluster<T>(
         &mut self,
         out: &mut Effects,
@@ -56,11 +58,12 @@ impl Local {
         let Runtime { settings, rng: chance, .. } = &mut self.rt;
         let result = act(&mut self.nodes, &mut Turn { now: self.store.now, settings, chance, out });
         self.store.membership = membership_in(&self.nodes);
-        self.note_able_nodes();
+        self.update_coordinators();
         result
     }
 
-    /// [`Store::make`], with an ID of this node or the holders that the draft may inherit.
+    /// Calls [`Store::make`] with this node's ID generator. A derived job keeps only the holders that it may
+    /// inherit.
     #[inline(always)]
     pub(crate) fn make(&mut self, mut draft: Draft) -> JobIndex {
         if draft.id.is_some() {
@@ -69,14 +72,14 @@ impl Local {
         self.store.make(draft, &mut self.rt.ids)
     }
 
-    /// [`Store::follow`], with a row for the owner.
+    /// Calls [`Store::follow`] with the owner's row in the node table.
     pub(crate) fn follow(&mut self, index: JobIndex, record: &Ownership) {
         let owner = Some(record.version.owner).filter(|id| *id != Version::UNKNOWN_OWNER);
         let owner = owner.and_then(|id| self.holder_row(id));
         self.store.follow(index, record, owner);
     }
 
-    /// [`Cluster::holder_row`], which announces the check of a stranger's row.
+    /// Calls [`Cluster::holder_row`], and schedules the check that a non-member's row needs.
     pub(crate) fn holder_row(&mut self, id: NodeId) -> Option<NodeIndex> {
         let row = self.nodes.holder_row(id, self.store.now)?;
         if self.nodes.is_stranger(row) {
@@ -85,7 +88,7 @@ impl Local {
         Some(row)
     }
 
-    /// The rows of these nodes; those for whom there is none are left out.
+    /// Returns the rows of these nodes, omitting nodes for which there is no row.
     pub(crate) fn rows_of(&mut self, nodes: &[NodeId]) -> NodeSet {
         let mut rows = NodeSet::EMPTY;
         for id in nodes {
@@ -96,7 +99,7 @@ impl Local {
         rows
     }
 
-    /// Recounts the parts, and what the store knows of the cluster.
+    /// Checks the invariants of the cluster and the store, and that the two agree on the membership.
     pub(crate) fn audit(&self) -> Result<(), String> {
         self.nodes.audit()?;
         if self.store.membership != membership_in(&self.nodes) {
@@ -110,7 +113,7 @@ impl Local {
         self.store.audit_store()
     }
 
-    /// The background work of the store and of the policies.
+    /// Does the due background work of the store and the policies.
     pub(crate) fn do_store_work(&mut self, out: &mut Effects) {
         self.store.report_losses();
         self.store.expire_outcomes();

@@ -1,4 +1,5 @@
-//! Changes to the map of policies, which is in the queue table, and storing it with the users and the node table.
+//! Applies changes to the policy map, and decides when to save it in `nodes.conf` with the users and the node
+//! table. The map itself is in the queue table.
 
 use super::Local;
 use super::users::UserRows;
@@ -10,34 +11,36 @@ use crate::engine::store::policy::map::SCHEDULE_FIELDS;
 use crate::types::policy::RowRef;
 use crate::types::{Millis, PolicyRow, UnixMillis};
 
-/// How often the map is stored at most, when changes come that nobody waits for. After a crash of all nodes, one that is cut
-/// off lacks the changes of this time.
-const STORED_EVERY: Millis = Millis(250);
-/// The same if nothing has changed but the last runs of schedules. After a crash of all nodes their jobs are found by their keys.
-const RUNS_STORED_EVERY: Millis = Millis(10_000);
-/// So many changed rows are stored at once, whatever the time.
-const MOST_UNSAVED: usize = 1000;
+/// The minimum interval between saves of changes that no client waits for. After a crash of all nodes, a node
+/// that is partitioned from the others lacks the changes of this interval.
+const SAVE_INTERVAL: Millis = Millis(250);
+/// How long a save may be delayed if only the last runs of schedules have changed. After a crash of all
+/// nodes, their jobs are found by their keys.
+const RUNS_SAVE_DELAY: Millis = Millis(10_000);
+/// This many changed rows trigger a save at once.
+const MAX_UNSAVED_ROWS: usize = 1000;
 
-/// How often old deletions are looked for.
-const TIDY_EVERY: Millis = Millis(3_600_000);
+/// How often old tombstones are dropped.
+const TOMBSTONE_CLEANUP_INTERVAL: Millis = Millis(3_600_000);
 
-/// The users, and when they and the map are stored.
+/// The ACL users, and the state that decides when they and the policy map are saved.
 #[derive(Debug, Default)]
 pub(crate) struct Policies {
     pub(crate) users: UserRows,
-    last: UnixMillis,
-    /// When the changes must be stored, if there are any that are not.
+    last_save: UnixMillis,
+    /// When the unsaved changes must be saved, if there are any.
     pub(crate) due: Option<UnixMillis>,
-    /// When old deletions are dropped next.
-    tidy_at: UnixMillis,
-    /// Pauses are stored here. Version 0.1.0 kept them in the append-only file, from where they are taken over once.
+    /// When old tombstones are dropped next.
+    next_cleanup: UnixMillis,
+    /// Whether pauses are stored in `nodes.conf`. Version 0.1.0 stored them in the AOF, from which they are
+    /// migrated once.
     pub(super) keeps_pauses: bool,
     /// How often the stored rows had to be replaced, because no list of changes described the difference.
     pub(crate) replacements: u64,
 }
 
 impl Policies {
-    /// Takes up what the last run has stored.
+    /// Loads the policies and users that the last run stored.
     pub(super) fn load(store: &mut Store, conf: &NodesConf) -> Policies {
         let (users, policies): (Vec<_>, Vec<_>) =
             conf.policies.iter().cloned().partition(PolicyRow::is_of_user);
@@ -45,22 +48,23 @@ impl Policies {
         Policies { users: UserRows::new(users), keeps_pauses: conf.keeps_pauses, ..Policies::default() }
     }
 
-    /// The values of a name have changed in the map.
+    /// Schedules a save and applies the new policy, after the values for `name` have changed in the map.
     pub(crate) fn changed(&mut self, store: &mut Store, name: &[u8]) {
         self.store_soon(store);
         store.policy_changed(name);
     }
 
-    pub(super) fn not_later_than(&mut self, at: UnixMillis) -> UnixMillis {
+    pub(super) fn set_save_deadline(&mut self, at: UnixMillis) -> UnixMillis {
         *self.due.insert(self.due.map_or(at, |due| due.min(at)))
     }
 
-    /// A client is about to hear OK about a change, so a restart must not forget it.
+    /// Makes a pending save due now. Call this before replying OK to a change, so that a restart cannot lose
+    /// it.
     pub(crate) fn at_once(&mut self) {
         self.due = self.due.map(|_| UnixMillis(0));
     }
 
-    /// Sets or deletes fields for a name. Returns what the other nodes must hear.
+    /// Sets or deletes policy fields for a name. Returns the rows to send to the other nodes.
     pub(crate) fn set_policy(
         &mut self,
         store: &mut Store,
@@ -74,7 +78,7 @@ impl Policies {
         rows
     }
 
-    /// Sets or deletes fields of a schedule. Returns what the other nodes must hear.
+    /// Sets or deletes fields of a schedule. Returns the rows to send to the other nodes.
     pub(crate) fn set_schedule(
         &mut self,
         store: &mut Store,
@@ -82,10 +86,10 @@ impl Policies {
         values: Vec<FieldValue>,
     ) -> Vec<PolicyRow> {
         let [.., run] = SCHEDULE_FIELDS;
-        let has_run = values.iter().all(|(field, _)| **field == *run);
+        let only_last_run = values.iter().all(|(field, _)| **field == *run);
         let rows = self.set_rows(store, name, values);
-        if has_run {
-            self.store_by(store, store.now + RUNS_STORED_EVERY);
+        if only_last_run {
+            self.store_by(store, store.now + RUNS_SAVE_DELAY);
         } else {
             self.store_soon(store);
             self.at_once();
@@ -93,13 +97,14 @@ impl Policies {
         rows
     }
 
-    /// Another node has told something about a schedule.
+    /// Schedules a save and emits `ScheduleChanged`, after a row of a schedule was received from another
+    /// node.
     pub(crate) fn schedule_was_told(&mut self, store: &mut Store, name: &[u8]) {
-        self.store_by(store, store.now + RUNS_STORED_EVERY);
+        self.store_by(store, store.now + RUNS_SAVE_DELAY);
         store.emit(Event::ScheduleChanged(name.into()));
     }
 
-    /// Puts values into this node's map.
+    /// Stamps the values, inserts them into this node's map, and returns their rows.
     fn set_rows(&mut self, store: &mut Store, name: &[u8], values: Vec<FieldValue>) -> Vec<PolicyRow> {
         let stamp = Some(store.queues.policies.next_stamp(store.now, store.membership.me));
         let rows =
@@ -111,28 +116,29 @@ impl Policies {
         rows
     }
 
-    /// The map has changed, and is stored when its time comes.
+    /// Schedules a save for the earliest time that [`SAVE_INTERVAL`] allows.
     pub(super) fn store_soon(&mut self, store: &mut Store) {
-        self.store_by(store, self.last + STORED_EVERY);
+        self.store_by(store, self.last_save + SAVE_INTERVAL);
     }
 
     pub(crate) fn store_by(&mut self, store: &mut Store, at: UnixMillis) {
-        let has_many = store.queues.policies.unsaved_rows() >= MOST_UNSAVED;
-        let due = self.not_later_than(if has_many { store.now } else { at });
+        let has_many = store.queues.policies.unsaved_rows() >= MAX_UNSAVED_ROWS;
+        let due = self.set_save_deadline(if has_many { store.now } else { at });
         store.agenda.work_by(due);
     }
 
-    /// Closes or opens the ways of a queue on this node, whatever the others do, until it is told anew.
+    /// Sets a queue's pause state on this node only, until the state is set again.
     pub(crate) fn pause_here(&mut self, store: &mut Store, name: &[u8], state: PauseState) {
         if store.queues.policies.pause_here(name, state) {
             self.changed(store, name);
         }
     }
 
-    /// Resumes queues whose timed pauses are over. A wildcard may stand for many queues, so it ends the round.
+    /// Resumes queues whose timed pauses have elapsed. A wildcard may match many queues, so it ends the
+    /// batch.
     pub(super) fn end_timed_pauses(&mut self, store: &mut Store) {
-        const MOST_AT_ONCE: usize = 64;
-        for _ in 0..MOST_AT_ONCE {
+        const BATCH_SIZE: usize = 64;
+        for _ in 0..BATCH_SIZE {
             let Some(name) = store.queues.policies.end_due_pause(store.now) else { return };
             self.changed(store, &name);
             if name.ends_with(b"*") {
@@ -141,7 +147,7 @@ impl Policies {
         }
     }
 
-    /// Forgets what queues are told. In a cluster the other nodes tell it again.
+    /// Clears all policies on this node. In a cluster, the other nodes send them again.
     pub(crate) fn forget(&mut self, store: &mut Store) {
         if !store.queues.policies.is_empty() {
             self.store_soon(store);
@@ -149,7 +155,8 @@ impl Policies {
         store.clear_policies();
     }
 
-    /// Background work has made these effects. If they store the map, what has changed since waits for the next millisecond.
+    /// Postpones a due save to the next millisecond if `effects`, which background work produced, already
+    /// contain a save.
     #[inline]
     pub(crate) fn defer_second_save(&mut self, store: &mut Store, effects: &[Effect]) {
         if self.due.is_some_and(|due| due <= store.now)
@@ -160,11 +167,11 @@ impl Policies {
         }
     }
 
-    /// Drops the deletions that every node has heard of by now, at most once an hour.
+    /// Drops the tombstones that every node has received by now, at most once an hour.
     pub(crate) fn tidy(&mut self, store: &mut Store) {
-        if self.tidy_at <= store.now {
+        if self.next_cleanup <= store.now {
             store.queues.policies.drop_old_deletions(store.now);
-            self.tidy_at = store.now + TIDY_EVERY;
+            self.next_cleanup = store.now + TOMBSTONE_CLEANUP_INTERVAL;
         }
     }
 }
@@ -173,14 +180,15 @@ impl Policies {
 pub(crate) type FieldValue = (Box<[u8]>, Option<Box<[u8]>>);
 
 impl Local {
-    /// Stores the map before the reply that follows: nobody is told OK about a change that a restart would forget.
+    /// Saves any unsaved policy changes now. Call this before replying OK, so that a restart cannot lose the
+    /// change.
     pub(crate) fn store_policies(&mut self, out: &mut Effects) {
         if self.policies.due.is_some() {
             self.save_nodes(out);
         }
     }
 
-    /// Has the node table, with the policies of queues in it, stored if it changed since it was stored last.
+    /// Saves the node table and the policies if the table has changed, or if a save of the policies is due.
     #[inline]
     pub(crate) fn save_changed_nodes(&mut self, out: &mut Effects) {
         if self.nodes.is_unsaved() || self.policies.due.is_some_and(|due| due <= self.store.now) {
@@ -188,10 +196,10 @@ impl Local {
         }
     }
 
-    /// The same whether or not it has changed.
+    /// Emits an [`Effect::SaveNodes`], with only the changes if the driver supports that.
     #[cold]
     pub(crate) fn save_nodes(&mut self, out: &mut Effects) {
-        (self.policies.last, self.policies.due) = (self.store.now, None);
+        (self.policies.last_save, self.policies.due) = (self.store.now, None);
         self.store.agenda.effort.add_save();
         let changes = self.store.queues.policies.take_unsaved().zip(self.policies.users.take_unsaved());
         let changes = changes.filter(|_| out.appends_policies()).map(|(mut policies, users)| {
@@ -215,12 +223,12 @@ impl Local {
         out.push(Effect::SaveNodes(Box::new(conf)));
     }
 
-    /// The node table as it is stored.
+    /// Returns the full contents of `nodes.conf`.
     pub(crate) fn nodes_conf(&self) -> NodesConf {
         NodesConf { policies: self.policy_rows().map(RowRef::into_row).collect(), ..self.node_table() }
     }
 
-    /// The same without policies and users.
+    /// Returns the contents of `nodes.conf` without policies and users.
     pub(crate) fn node_table(&self) -> NodesConf {
         let keeps_pauses = self.policies.keeps_pauses;
         NodesConf { keeps_pauses, ..self.nodes.nodes_conf(&self.rt.settings, self.store.now) }

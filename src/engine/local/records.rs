@@ -1,4 +1,5 @@
-//! Records of the append-only file that concern more than the store: the nodes that they name, and the pauses of version 0.1.0.
+//! Restores the AOF records that concern more than the store: the nodes that records name, and the pauses of
+//! version 0.1.0.
 
 use super::Local;
 use crate::aof::Record;
@@ -20,7 +21,7 @@ impl NodeRows for Cluster {
 }
 
 impl Local {
-    /// Takes in one record.
+    /// Applies one AOF record.
     pub(crate) fn restore(&mut self, record: Record<'_>) {
         let Local { store, nodes, policies, restoring, .. } = self;
         match record {
@@ -35,7 +36,7 @@ impl Local {
         }
     }
 
-    /// All records have come. Returns how many jobs were queued.
+    /// Completes the restore after the last record. Returns how many jobs were queued.
     pub(crate) fn finish_restore(&mut self, now: UnixMillis, requeueing: Requeueing) -> u64 {
         let Local { store, policies, .. } = self;
         store.now = store.now.max(now);

@@ -1,8 +1,10 @@
-//! The users of a cluster, as text that nodes store and tell each other. The shell reads the text and applies it.
+//! The cluster's ACL users, as rule texts that nodes store and exchange. The driver parses and enforces the
+//! rules.
 //!
-//! They travel as rows of policies do, but have a map of their own: QCONF and DEBUG FLUSHALL do not reach it, and a full map
-//! of policies keeps nobody from removing a user. A node neither tells nor takes them while strangers can join its cluster,
-//! who would read the hashes of passwords and make themselves operators.
+//! Users are replicated like policy rows, but in a separate map. So QCONF and DEBUG FLUSHALL cannot change
+//! them, and a full policy map cannot prevent the removal of a user. A node neither sends nor accepts users
+//! unless the bus requires the cluster secret, because any node that joined could read the password hashes
+//! and make itself an operator.
 
 use std::collections::BTreeSet;
 use std::ops::Bound;
@@ -14,20 +16,20 @@ use crate::engine::store::policy::map::{Cursor, PolicyMap};
 use crate::types::policy::RowRef;
 use crate::types::{HybridClock, PolicyRow, Stamp, UnixMillis};
 
-/// How many users of the file one piece of a walk has.
-const FILE_PIECE: usize = 1000;
-/// More than the stored rules of the default user before any change, which take no row.
+/// How many users of the ACL file one batch of an iteration visits.
+const FILE_BATCH_SIZE: usize = 1000;
+/// An upper bound for the size of the default user's initial rules, which have no row.
 const DEFAULT_RULES_BYTES: usize = 32;
 
-/// What this node knows of users.
+/// The users that this node knows.
 #[derive(Debug, Default)]
 pub(crate) struct UserRows {
     map: PolicyMap,
-    /// What the file held when this node last read or wrote it. Stored as rows without a stamp.
+    /// The contents of the ACL file when this node last read or wrote it. Stored as rows without a stamp.
     file: UserRules,
-    /// The changes of that which are not stored yet.
+    /// The changes to `file` that are not saved yet.
     unsaved_file: Vec<PolicyRow>,
-    /// Whether only nodes that know the secret can hear and speak.
+    /// Whether users are exchanged with other nodes, which requires the cluster secret.
     pub(crate) are_shared: bool,
     /// How often the map has changed.
     version: u64,
@@ -41,24 +43,25 @@ impl UserRows {
         UserRows { map: PolicyMap::new(&stamped), file: rules_in(file), changed, ..UserRows::default() }
     }
 
-    /// Everything there is to store.
+    /// Returns all rows to store: those of the map, then those of the ACL file.
     pub(crate) fn rows(&self) -> impl Iterator<Item = RowRef<'_>> {
         self.map.rows().chain(self.rows_of_file(None))
     }
 
-    /// Shows the next piece of the users. False if none follows.
+    /// Visits the next batch of users. Returns false if it was the last.
     pub(crate) fn visit_piece(&self, cursor: &mut Cursor, visit: &mut impl FnMut(RowRef<'_>)) -> bool {
         self.map.visit_piece(cursor, visit)
     }
 
-    /// The same for the users of the file. `after` is the last one that was shown.
-    pub(crate) fn visit_piece_of_file(
+    /// Visits the next batch of the ACL file's users, starting after the name in `after`. Returns false if it
+    /// was the last.
+    pub(crate) fn visit_file_batch(
         &self,
         after: &mut Option<Box<[u8]>>,
         visit: &mut impl FnMut(RowRef<'_>),
     ) -> bool {
-        let rows: Vec<RowRef<'_>> = self.rows_of_file(after.as_deref()).take(FILE_PIECE).collect();
-        let has_more = rows.len() == FILE_PIECE;
+        let rows: Vec<RowRef<'_>> = self.rows_of_file(after.as_deref()).take(FILE_BATCH_SIZE).collect();
+        let has_more = rows.len() == FILE_BATCH_SIZE;
         if let Some(last) = rows.last() {
             *after = Some((*last.queue).into());
         }
@@ -76,7 +79,7 @@ impl UserRows {
         })
     }
 
-    /// The users that have changed since the last call.
+    /// Returns the users that have changed since the last call.
     pub(crate) fn take_changed(&mut self) -> Vec<ChangedUser> {
         let with_rules = |name: Box<[u8]>| {
             let rules = self.map.value(&name, PolicyRow::USER).map(Box::from);
@@ -90,12 +93,12 @@ impl UserRows {
         self.map.take_unsaved().map(|rows| rows.into_iter().chain(of_file).collect())
     }
 
-    /// What other nodes may hear, if there is anything.
+    /// Returns the map to send to other nodes, or `None` if it is empty or must not be shared.
     pub(crate) fn shared(&self) -> Option<&PolicyMap> {
         (self.are_shared && !self.map.is_empty()).then_some(&self.map)
     }
 
-    /// The users that this node knows.
+    /// Returns the rules of all users.
     pub(crate) fn rules(&self) -> UserRules {
         rules_in(self.map.rows().map(RowRef::into_row))
     }
@@ -105,18 +108,18 @@ impl UserRows {
         self.version
     }
 
-    /// Whether this node has heard of any user, be it a removed one.
+    /// Whether this node knows any user, including a removed one.
     pub(crate) fn knows_any(&self) -> bool {
         !self.map.is_empty()
     }
 
-    /// What the file of users held when this node last read or wrote it.
+    /// The contents of the ACL file when this node last read or wrote it.
     pub(crate) fn in_file(&self) -> &UserRules {
         &self.file
     }
 
-    /// Whether there is room for these users. A full table still takes changes of existing users, up to a reserve. There is always
-    /// room to remove a user or to switch it off.
+    /// Whether the map has capacity for these users. A full map still accepts changes to existing users, up
+    /// to a reserve. Removing or disabling a user is always possible.
     pub(crate) fn has_room_for(&self, users: &UserRules) -> bool {
         let map = &self.map;
         let old_len = |name: &[u8]| {
@@ -146,7 +149,7 @@ fn rules_in(rows: impl IntoIterator<Item = PolicyRow>) -> UserRules {
 }
 
 impl Policies {
-    /// Stores what the file of users now holds of these users.
+    /// Records what the ACL file now holds for these users, and makes a save due.
     pub(crate) fn note_users_in_file(&mut self, users: Vec<ChangedUser>) {
         for (name, rules) in users {
             match &rules {
@@ -154,32 +157,34 @@ impl Policies {
                 None => self.users.file.remove(&name),
             };
             self.users.unsaved_file.push(row(name, rules, None));
-            self.not_later_than(UnixMillis(0));
+            self.set_save_deadline(UnixMillis(0));
         }
     }
 
-    /// Takes a row if it is later than what this node knows. The step stores it: a restart must bring no user back.
+    /// Applies a user's row if it is newer than this node's. It is saved in the same step, so that a restart
+    /// cannot revive a removed user.
     pub(crate) fn take_user(&mut self, row: &PolicyRow) {
         if self.users.map.insert(row) {
             self.users.version += 1;
             self.users.changed.insert(row.queue.clone());
-            self.not_later_than(UnixMillis(0));
+            self.set_save_deadline(UnixMillis(0));
         }
     }
 
-    /// Changes users and stores them. Returns the rows that have changed.
+    /// Applies a local change of users, and makes a save due. Returns the changed rows.
     pub(crate) fn set_users(
         &mut self,
         nodes: &mut Cluster,
         change: UsersChange,
         now: UnixMillis,
     ) -> Vec<PolicyRow> {
-        // A node remembers removed users for as long as it has room, so that no old file brings them back.
+        // Tombstones of users are kept as long as there is capacity, so that an old ACL file cannot revive
+        // them.
         if self.users.map.has_many_deletions() {
             self.users.map.drop_old_deletions(now);
         }
         let stamp = match change.yields {
-            // Other stamps have their milliseconds 16 bits higher.
+            // Normal stamps shift their milliseconds up by 16 bits, so this one loses against all of them.
             true => Stamp { clock: HybridClock(now.0), node: nodes.me() },
             false => self.users.map.next_stamp(now, nodes.me()),
         };
