@@ -48,7 +48,9 @@ const ALL: &[Work] = &[
     Work {
         name: "admission",
         next: |engine| engine.searches.next_deadline(),
-        go_on: |engine, out| engine.searches.search_again(&mut engine.local, &mut engine.replicator, out),
+        go_on: |engine, out| {
+            engine.searches.continue_due_searches(&mut engine.local, &mut engine.replicator, out)
+        },
     },
     Work {
         name: "features",

@@ -1,4 +1,4 @@
-//! ADDJOB and ADDJOBS.
+//! Executes ADDJOB and ADDJOBS: admits the jobs, creates them, and starts their replication.
 
 use super::admit::{self, Spec};
 use super::costs::check_memory_for;
@@ -14,7 +14,7 @@ use crate::engine::runtime::JobIndex;
 use crate::engine::store::{Draft, Usage};
 use crate::types::{BodyArg, Ctime};
 
-/// ADDJOB.
+/// Executes ADDJOB.
 pub(crate) fn add_job(
     local: &mut Local,
     replicator: &mut Replicator,
@@ -25,7 +25,7 @@ pub(crate) fn add_job(
     add(local, replicator, Spec::of(job), Origin::Client, Then::Reply(client), out);
 }
 
-/// Creates a job if it is admitted. `then` hears of the job or of the refusal.
+/// Creates a job if it is admitted. `then` says who is notified of the new job or of the refusal.
 #[inline(always)]
 pub(crate) fn add(
     local: &mut Local,
@@ -41,7 +41,7 @@ pub(crate) fn add(
     }
 }
 
-/// ADDJOBS.
+/// Executes ADDJOBS.
 pub(crate) fn add_jobs(
     local: &mut Local,
     replicator: &mut Replicator,
@@ -55,7 +55,7 @@ pub(crate) fn add_jobs(
     if let Err(refusal) = check_memory_for(&local.store, &model.extras, usage) {
         return out.reply(client, Reply::Refused(refusal));
     }
-    // The jobs share the name of their queue, but their records do not.
+    // In memory the jobs share their queue's name, but each AOF record repeats it.
     if local.store.journal.exceeds_limit(&local.store.memory, bodies.len() * model.queue.len()) {
         return out.reply(client, Reply::Refused(Refusal::RecordsTooLarge));
     }
@@ -70,7 +70,7 @@ pub(crate) fn add_jobs(
     local.store.agenda.effort.add_jobs(bodies.len());
     let own_extras = routes.map(|routes| {
         let all = routes.extras(&draft.extras);
-        // Each job begins as a clone of the draft, which must not carry the model's long lists.
+        // Each job starts as a clone of the draft, so remove the model's long target lists from it.
         draft.extras = routes::with_first_targets(&draft.extras, 0);
         all
     });
@@ -86,7 +86,8 @@ pub(crate) fn add_jobs(
     };
     let jobs: Vec<JobIndex> = (0..).zip(bodies).map(make).collect();
     if create::needs_others(local, &draft) && draft.replication != Replication::Async {
-        // One message carries a batch only if it is short, and has the extras of its jobs once.
+        // A batch fits one message only if it is short and its jobs share their extras, which they do not if
+        // they are routed by body.
         let bytes = if routes_by_body { usize::MAX } else { bytes };
         return replicator.wait_for_batch(local, client, jobs, &draft, bytes, out);
     }

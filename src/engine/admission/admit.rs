@@ -1,7 +1,9 @@
-//! `admit`: decides whether a job may be created, and on which terms. Nothing else makes a [`Draft`].
+//! [`admit`] decides whether a job may be created, and with which TTL, retry time and replication. Nothing
+//! else makes a [`Draft`].
 //!
-//! A term comes from the job's options, else from the policy of its queue, else from the defaults. A job that follows from
-//! another one has at least that job's replicas, and its delivery guarantee. The checks run in RC1's published order.
+//! Each of these terms comes from the job's options, else from its queue's policy, else from the defaults. A
+//! derived job has at least the replicas of its source, and the same delivery guarantee. The checks run in
+//! the documented order of Disque 1.0-rc1 (RC1).
 
 use std::num::NonZeroU16;
 
@@ -21,15 +23,15 @@ use crate::engine::store::{Draft, Phase, Store, Usage};
 use crate::types::extras::{BARRIER, FIRST_DELAY, GROUP, PREPARED};
 use crate::types::{BodyArg, Ctime, Extras, JobId, Millis, NodeSet, Span32, limits};
 
-/// A job that somebody asks for.
+/// A request for a job, as admission takes it.
 #[derive(Debug)]
 pub(crate) struct Spec<'a> {
     pub(crate) job: AddJob<'a>,
-    /// The ID of a derived job; others get a new one.
+    /// The ID of a derived job. Other jobs get a random one.
     pub(crate) id: Option<JobId>,
-    /// The job from which it follows. If the body of that job is spilled, the new job gets the same reference.
+    /// The job from which this one is derived. If its body is spilled, the new job gets the same reference.
     pub(crate) source: Option<JobIndex>,
-    /// All jobs of the batch for which it is the model.
+    /// The number and total size of the jobs, if `job` is the model of a batch.
     pub(crate) batch: Option<Usage>,
     /// For a batch that a topic routes by its bodies: how many bound queues a job has on average.
     pub(crate) queues_per_job: Option<usize>,
@@ -42,18 +44,19 @@ impl<'a> Spec<'a> {
     }
 }
 
-/// The terms of a new job that its options and the policy decide.
+/// The parameters of a new job that result from its options and its queue's policy.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Terms {
     pub(crate) ttl: Millis,
     pub(crate) retry: Span32,
-    /// Replicas in all.
+    /// The total number of replicas.
     pub(crate) replicate: u16,
-    /// As many are enough while no more nodes are there; the others are made when nodes return.
+    /// The number of replicas that suffices while nodes are down. The others are created when nodes return.
     pub(crate) replicate_min: u16,
 }
 
-/// The draft of a job, if it may be created now. The caller must make the job: only that gives the queue's name back.
+/// Returns the draft of a job if it may be created now. The caller must create the job, because the draft
+/// holds a reference to the interned queue name, which would leak otherwise.
 ///
 /// Inlined, so that ADDJOB pays nothing for the other origins and the large draft is not moved.
 #[inline(always)]
@@ -69,7 +72,7 @@ pub(crate) fn admit(
     {
         check_full_node(&mut local.store, &job, origin, source)?;
     }
-    settle_delay(&local.store, &mut job);
+    resolve_delay(&local.store, &mut job);
     let name = local.store.queues.find(job.queue);
     let policy = local.store.queues.policy_by_name(name, job.queue);
     let spilled = source.and_then(|source| local.store.jobs[source].body().spilled());
@@ -95,7 +98,7 @@ pub(crate) fn admit(
         true => targets::add_targets(local, &mut job, &policy, origin, content, &mut terms)?,
         false => None,
     };
-    // A job that enters its own queue again takes the room of its source.
+    // A job that re-enters its own queue takes over the capacity that its source used.
     let needs_room = origin.waits_for_room()
         && source.is_none_or(|source| Some(local.store.jobs[source].queue) != name)
         && room::check_room(&local.store, replicator, &job, usage_of(&job, stored).bytes)?;
@@ -108,15 +111,15 @@ pub(crate) fn admit(
     }
     let queue = name.unwrap_or_else(|| local.store.queues.intern(job.queue));
     if policy.says_more {
-        // The queue keeps its policy at hand, and with it the parsed filters.
+        // An open queue caches its policy, and with it the parsed filters.
         local.store.queues.open(queue, local.store.now);
     }
     let ctime = source.map(|source| derived_ctime(&mut local.store, source, queue, origin));
-    let (count, like) = (batch.map_or(1, |batch| batch.jobs), source.filter(|_| !terms.retry.is_zero()));
+    let (count, parent) = (batch.map_or(1, |batch| batch.jobs), source.filter(|_| !terms.retry.is_zero()));
     let later = targets_purged_until.and_then(|until| local.store.ctime_after_purge(queue, until, count));
     Ok(Draft {
         id,
-        holders: like.map_or(NodeSet::EMPTY, |source| local.store.jobs[source].holders()),
+        holders: parent.map_or(NodeSet::EMPTY, |source| local.store.jobs[source].holders()),
         queue,
         ctime: ctime.max(later),
         reserves_room: (has_limit || needs_room) && job.delay.is_zero(),
@@ -133,7 +136,8 @@ pub(crate) fn admit(
     })
 }
 
-/// Checks that the node and the tenants have room for the finished job, and counts it against the tenants' rates.
+/// Checks that the node and the tenants have capacity for the job with all its extras, and counts it against
+/// the tenants' rates.
 fn charge(
     store: &mut Store,
     job: &AddJob<'_>,
@@ -154,13 +158,14 @@ fn charge(
 }
 
 #[inline(always)]
-fn settle_delay(store: &Store, job: &mut AddJob<'_>) {
+fn resolve_delay(store: &Store, job: &mut AddJob<'_>) {
     if let Some(at) = job.at {
-        // A date in the past is now.
+        // A time in the past means no delay.
         job.delay = Span32::new(at.since(store.now));
     }
     if !job.extras.is_empty() && job.extras.get(PREPARED).is_some() {
-        // The commit needs it, and a later replica is told the time to the next status check instead.
+        // The commit needs the original delay, and a later replica gets the time to the next status check in
+        // the delay field.
         job.extras.set(FIRST_DELAY, &job.delay.millis().0.to_le_bytes());
     }
 }
@@ -169,7 +174,7 @@ fn usage_of(job: &AddJob<'_>, batch: Option<Usage>) -> Usage {
     batch.unwrap_or(Usage { jobs: 1, bytes: job.body.len() as u64 })
 }
 
-/// Why such a job would be refused whatever the load and the health of the cluster, if it would.
+/// Makes the checks that depend on neither the load nor the health of the cluster.
 pub(crate) fn validate(local: &Local, job: &AddJob<'_>) -> Result<(), Refusal> {
     let policy = local.store.queues.policy_by_name(local.store.queues.find(job.queue), job.queue);
     let terms = terms(local, job, &policy, None);
@@ -179,19 +184,19 @@ pub(crate) fn validate(local: &Local, job: &AddJob<'_>) -> Result<(), Refusal> {
 
 /// Whether a job with the default replication would be refused, at once or by its timeout, for lack of nodes that take a replica.
 pub(crate) fn lacks_nodes(local: &Local) -> bool {
-    let (nodes, fewest) = (&local.nodes, local.rt.settings.default_replicate_min);
+    let (nodes, minimum) = (&local.nodes, local.rt.settings.default_replicate_min);
     let unable = nodes.exited(local.store.now).union(nodes.those_with(Features::FULL));
     let replicas = nodes.reachable().without(unable).len() + u32::from(!nodes.is_leaving());
-    replicas < u32::from(nodes.default_replicate().min(fewest))
+    replicas < u32::from(nodes.default_replicate().min(minimum))
 }
 
-/// Whether such a job would be delivered once at the most.
-pub(super) fn may_come_once(local: &Local, queue: &[u8], job: &AddJob<'_>) -> bool {
+/// Whether the job would be delivered at most once if it were added to `queue`.
+pub(super) fn is_at_most_once_in(local: &Local, queue: &[u8], job: &AddJob<'_>) -> bool {
     let policy = local.store.queues.policy_named(queue);
     terms(local, job, &policy, None).retry.is_zero()
 }
 
-/// The request for a job that follows from `source`: its body, and so far nothing else.
+/// Builds the request for a job that is derived from `source`, with the source's body and default options.
 pub(crate) fn derived_job<'a>(
     store: &Store,
     source: JobIndex,
@@ -207,18 +212,18 @@ pub(crate) fn derived_job<'a>(
 
 #[inline(always)]
 fn terms(local: &Local, job: &AddJob<'_>, policy: &Policy, source: Option<JobIndex>) -> Terms {
-    let life = job.ttl.unwrap_or_else(|| default_ttl(job, policy));
+    let base_ttl = job.ttl.unwrap_or_else(|| default_ttl(job, policy));
     // RC1 counts a given TTL from the command. A default one, and any with AT, counts from the due time.
     let ttl = if job.ttl.is_some() && job.at.is_none() {
-        life
+        base_ttl
     } else {
-        Millis(life.0.saturating_add(job.delay.millis().0))
+        Millis(base_ttl.0.saturating_add(job.delay.millis().0))
     };
     let retry =
         job.retry.or(policy.retry).unwrap_or_else(|| default_retry(job.ttl.unwrap_or(policy.ttl.millis())));
     let mut terms = match job.replicate.map(NonZeroU16::get).or(policy.replicate) {
         Some(replicate) => Terms { ttl, retry, replicate, replicate_min: replicate },
-        // Its producer cannot know that the queue's jobs are at most once.
+        // Default to one replica, because the producer cannot know that the queue's policy is at most once.
         None if job.retry.is_none() && retry.is_zero() && source.is_none() => {
             Terms { ttl, retry, replicate: 1, replicate_min: 1 }
         }
@@ -236,7 +241,8 @@ fn terms(local: &Local, job: &AddJob<'_>, policy: &Policy, source: Option<JobInd
         terms = derived_terms(&local.store, job, terms, policy, source);
     }
     if is_strictly_ordered(job, policy) {
-        // Every vote on the group's order must meet a holder, whatever the producer says.
+        // Require a majority whatever the producer asks for, so that every quorum on the group's order
+        // includes a holder.
         terms.replicate = terms.replicate.max(local.nodes.majority());
         if source.is_none() {
             terms.replicate_min = terms.replicate_min.max(local.nodes.majority());
@@ -245,7 +251,8 @@ fn terms(local: &Local, job: &AddJob<'_>, policy: &Policy, source: Option<JobInd
     terms
 }
 
-/// The TTL of a job that names none. A barrier must outlive the jobs that it waits for.
+/// Returns the TTL of a job without a TTL option. A barrier gets twice the queue's TTL, because it must
+/// outlive the jobs that it waits for.
 #[inline(always)]
 pub(super) fn default_ttl(job: &AddJob<'_>, policy: &Policy) -> Millis {
     let ttl = policy.ttl.millis();
@@ -255,7 +262,7 @@ pub(super) fn default_ttl(job: &AddJob<'_>, policy: &Policy) -> Millis {
 #[cold]
 fn derived_terms(store: &Store, job: &AddJob<'_>, terms: Terms, policy: &Policy, source: JobIndex) -> Terms {
     let source = &store.jobs[source];
-    // The ID, which derives from the source's, tells whether the job may be delivered twice.
+    // The delivery guarantee must match the derived ID, which inherits it from the source's ID.
     let is_at_most_once = source.is_at_most_once() && source.phase != Phase::Prepared
         || source.phase == Phase::AwaitingFanOut && job.retry == Some(Span32::ZERO);
     let (retry, replicate) = match is_at_most_once {
@@ -268,8 +275,8 @@ fn derived_terms(store: &Store, job: &AddJob<'_>, terms: Terms, policy: &Policy,
     Terms { ttl: terms.ttl, retry, replicate, replicate_min: 1 }
 }
 
-/// A fanned-out job keeps the place of its source in the order of creation. Other derived jobs come after their source,
-/// whatever the clock of this node says.
+/// Returns the creation time of a derived job. A fanned-out job keeps its source's. Other derived jobs come
+/// after their source, whatever this node's clock says.
 #[cold]
 fn derived_ctime(store: &mut Store, source: JobIndex, queue: QueueId, origin: Origin) -> Ctime {
     let (ctime, from) = (store.jobs[source].ctime, store.jobs[source].queue);
@@ -296,12 +303,12 @@ fn check_cluster(
     if local.nodes.is_refused() {
         return Err(Refusal::NoMember);
     }
-    check_copies(local, u64::from(terms.replicate_min), job.replication, !kept_here)
+    check_replicas(local, u64::from(terms.replicate_min), job.replication, !kept_here)
 }
 
-/// Whether so many copies can be made, now or when nodes are back that are only restarting. A node that leaves, or is
-/// short of memory, keeps none itself.
-fn check_copies(
+/// Checks that `replicate` replicas can be created, now or once restarting nodes are back. `external` means
+/// that this node keeps no replica itself, because it is leaving or short of memory.
+fn check_replicas(
     local: &Local,
     replicate: u64,
     replication: Replication,
@@ -325,7 +332,8 @@ fn check_copies(
     }
 }
 
-/// MAXLEN, the pause, and the length limits. Jobs that only wait for their replicas count, less the workers that wait.
+/// Checks MAXLEN, the input pause and the length limits. Jobs that wait for replication count as queued,
+/// minus those that blocked workers will take at once.
 #[cold]
 #[inline(never)]
 fn check_queue(
@@ -357,7 +365,7 @@ fn check_queue(
     }
 }
 
-/// Options that contradict each other, or that a member does not know.
+/// Refuses options that contradict each other, or that a member does not support.
 #[inline(always)]
 fn check_options(local: &Local, job: &AddJob<'_>, terms: &Terms) -> Result<(), Refusal> {
     if is_barrier(job) {
@@ -403,8 +411,8 @@ pub(super) fn is_strictly_ordered(job: &AddJob<'_>, policy: &Policy) -> bool {
     !job.extras.is_empty() && policy.group_order == GroupOrder::Strict && is_grouped(job)
 }
 
-/// RETRY when it is not given: a tenth of the time to live in whole seconds, between one second and five minutes.
-/// A time to live below a second keeps a tenth of itself: such jobs ask for finer grain than RC1 had.
+/// Returns the default RETRY: a tenth of the TTL in whole seconds, between one second and five minutes. For a
+/// TTL below one second, which RC1 does not support, it is a tenth in milliseconds.
 pub(crate) fn default_retry(ttl: Millis) -> Span32 {
     if ttl < Millis(1000) {
         return Span32::new(Millis((ttl.0 / 10).max(1)));

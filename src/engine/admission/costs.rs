@@ -1,4 +1,5 @@
-//! What new jobs cost the node and their tenants beyond their bodies: their records, outcomes and fan-out.
+//! Checks the memory and disk space that new jobs need beyond their bodies: their records, outcomes and
+//! fan-out. Both the node's limits and the tenants' quotas apply.
 
 use super::origin::Origin;
 use crate::engine::api::{AddJob, Policy, Refusal};
@@ -13,9 +14,10 @@ use crate::engine::store::{Cost, Job, Purpose, Store, Usage};
 use crate::types::Extras;
 use crate::types::extras::{KEEP, Pairs, TARGETS, WINDOW};
 
-/// Decides on a job while memory is short, or the disk is nearly full or failing.
+/// Checks a job while memory is short, or the disk is nearly full or failing.
 ///
-/// Only a job that takes the place of another one can be admitted then, since workers could not empty the node otherwise.
+/// Only a job that replaces another one can be admitted then. Without that exception, workers could not drain
+/// the node.
 #[cold]
 #[inline(never)]
 pub(super) fn check_full_node(
@@ -44,7 +46,8 @@ pub(super) fn check_full_node(
     Ok(())
 }
 
-/// Bytes of a job's body and options that its end frees. A retained body stays, and so does a key with a window.
+/// Returns the bytes of a job's body and extras that ending it frees. That is nothing if its body is
+/// retained, or if its key has a window.
 fn freed_by_end(store: &Store, index: JobIndex) -> usize {
     // Eviction may just have removed the job, if it is delivered at most once.
     let Some(job) = store.jobs.get(index) else { return 0 };
@@ -56,10 +59,12 @@ fn freed_by_end(store: &Store, index: JobIndex) -> usize {
     job.body().bytes().map_or(0, <[u8]>::len) + extras.bytes().len()
 }
 
-/// About what a successor logs beside its body and options: its record twice, its end and its outcome.
+/// The approximate AOF bytes of a successor without its body and extras: its record twice, its end and its
+/// outcome.
 const SUCCESSOR_RECORD_BYTES: usize = 512;
 
-/// Which limits of its tenants a job must keep. A successor that stays within its tenants may exceed their quotas as a note may.
+/// Selects which limits of its tenants apply to a job. A successor that stays within its predecessor's
+/// tenants gets the looser limits of `Purpose::Note`.
 #[cold]
 pub(super) fn purpose_for_tenants(store: &Store, policy: &Policy, origin: Origin) -> Purpose {
     let Origin::Successor(predecessor) = origin else { return Purpose::Jobs };
@@ -77,7 +82,7 @@ pub(super) fn check_memory_for(store: &Store, extras: &Extras<'_>, added: Usage)
     if max == 0 || (jobs <= 1 && extras.get(TARGETS).is_none()) {
         return Ok(());
     }
-    // Bound jobs share their body, but their records do not.
+    // In memory the bound jobs share their body, but each AOF record repeats it.
     let bound_queues = extras.get(TARGETS).map_or(0, |targets| Pairs::new(targets).count());
     if store.journal.exceeds_limit(&store.memory, bound_queues * added.bytes as usize) {
         return Err(Refusal::FanOutTooLarge);
@@ -88,8 +93,8 @@ pub(super) fn check_memory_for(store: &Store, extras: &Extras<'_>, added: Usage)
     })
 }
 
-/// Whether the tenants of a queue have room for the records of new jobs, for their fan-out, and for the queue if it is new.
-/// The tenants that `source` belongs to pay for the fan-out alone.
+/// Checks that the tenants of a queue have capacity for the records of new jobs, for their fan-out, and for
+/// the queue if it is new. The tenants that `source` belongs to are charged only for the fan-out.
 #[cold]
 #[inline(never)]
 pub(super) fn check_tenants_for_records(
@@ -119,7 +124,8 @@ pub(super) fn check_tenants_for_records(
     })
 }
 
-/// Whether a successor of `source` may fan out in a topic now. No producer has reserved room for that.
+/// Checks that a job derived from `source` can fan out in `topic` now. No producer has reserved capacity for
+/// that.
 #[cold]
 pub(crate) fn check_room_to_fan_out(store: &Store, topic: &[u8], source: JobIndex) -> Result<(), Refusal> {
     let copies = bindings_of(store, topic);
@@ -138,7 +144,8 @@ pub(crate) fn check_room_to_fan_out(store: &Store, topic: &[u8], source: JobInde
     store.check_room(Purpose::Note, &store.queues.policy_named(topic), cost)
 }
 
-/// Each bound job is in the log and in the next base, and needs the records of its end.
+/// Estimates the AOF bytes of a fan-out. Each bound job counts three times: in the log, in the next snapshot,
+/// and for the records of its end.
 pub(super) fn logged_by_fan_out(store: &Store, topic: &[u8], source: JobIndex) -> usize {
     3 * bindings_of(store, topic) * store.record_len(source)
 }
@@ -147,7 +154,8 @@ fn bindings_of(store: &Store, topic: &[u8]) -> usize {
     store.queues.policies.bindings(topic).map(Bindings::count).sum()
 }
 
-/// Runs a check with the bytes of one job's fan-out. It tries their upper bound first, which needs no look at the bound queues.
+/// Runs `check` with the bytes of one job's fan-out. It tries an upper bound first, which needs no lookup of
+/// the bound queues.
 fn check_with_fan_out(
     store: &Store,
     extras: &Extras<'_>,

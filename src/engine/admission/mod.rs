@@ -1,4 +1,5 @@
-//! Admission: the one way by which jobs come into being, whoever asks for them.
+//! Admission control. Every new job passes through here, whether it comes from a client or from a feature
+//! such as dead-lettering. Start with `admit.rs`.
 
 pub(crate) mod add;
 pub(crate) mod admit;

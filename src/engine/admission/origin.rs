@@ -4,20 +4,20 @@ use crate::engine::api::policy::binding::Binding;
 use crate::engine::runtime::JobIndex;
 use crate::engine::store::derived::derived_suffix;
 
-/// Who asks for a job.
+/// The cause of a new job.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Origin {
     /// ADDJOB, ADDJOBS, a schedule, or a THEN whose job this node does not hold.
     Client,
-    /// A THEN, which ends this job of this node.
+    /// ACKJOB … THEN, with the predecessor that this node holds.
     Successor(JobIndex),
-    /// One of those with REPLACE, whose job makes its queue no longer.
+    /// An add with REPLACE that does not increase the length of its queue.
     Replacement,
     Replay,
     /// MOVE or a redrive.
     Move,
     DeadLetter,
-    /// The question whether a prepared job is to be committed.
+    /// The transaction status check of a prepared job.
     StatusCheck,
     /// A job of a topic, for one bound queue.
     FanOut,
@@ -26,7 +26,8 @@ pub(crate) enum Origin {
 impl Origin {
     /// Whether memory, the disk, pauses, length limits and quotas can refuse the job. MOVE and REPLAY then wait and try again.
     ///
-    /// The other jobs were promised already: they count against the limits, and are accepted.
+    /// Jobs of the other origins continue work that was already accepted. They count against the limits, but
+    /// are never refused.
     #[inline]
     pub(crate) const fn obeys_limits(self) -> bool {
         match self {
@@ -37,7 +38,8 @@ impl Origin {
         }
     }
 
-    /// Whether the job takes the place of another one on this node. The node then keeps it even if it is leaving or short of memory.
+    /// Whether the job replaces another one on this node. The node then keeps it even if it is leaving or
+    /// short of memory.
     #[inline]
     pub(crate) const fn replaces_source(self) -> bool {
         match self {
@@ -50,7 +52,8 @@ impl Origin {
         }
     }
 
-    /// The job that ends when this one exists, if the step may use the headroom of a full node.
+    /// Returns the job that ends once this one exists, if that entitles the new job to the headroom of a full
+    /// node.
     #[inline]
     pub(crate) fn replaced(self, source: Option<JobIndex>) -> Option<JobIndex> {
         match self {
@@ -60,7 +63,7 @@ impl Origin {
         }
     }
 
-    /// Whether the job waits at a full queue whatever its `overflow` says.
+    /// Whether the job waits for capacity in a full queue, regardless of the queue's `overflow` policy.
     #[inline]
     pub(crate) const fn waits_for_room(self) -> bool {
         match self {
@@ -81,7 +84,7 @@ impl Origin {
                 true
             }
             Origin::DeadLetter | Origin::StatusCheck => binding.is_exact || derived_suffix(queue).is_none(),
-            // Bindings may form a cycle.
+            // Never fan out twice, because bindings may form a cycle.
             Origin::FanOut => false,
         }
     }

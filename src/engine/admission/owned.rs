@@ -1,4 +1,5 @@
-//! Requests to add jobs that outlive the step in which they came, and so own what they had borrowed from the read buffer.
+//! Owned copies of add requests. A request that outlives its step cannot keep borrowing from the connection's
+//! read buffer.
 
 use crate::engine::api::request::AddJobs;
 use crate::engine::api::{AddJob, AddUnique, Request, Unique};
@@ -8,7 +9,7 @@ use crate::types::{BodyArg, Millis};
 #[derive(Debug)]
 pub(crate) struct OwnedAdd {
     queue: Box<[u8]>,
-    /// Without the name of its queue.
+    /// The job, with an empty queue name.
     job: AddJob<'static>,
     form: Form,
 }
@@ -43,13 +44,13 @@ impl OwnedAdd {
         self.job.timeout
     }
 
-    /// What it counts for in the memory account.
+    /// The bytes that the request counts for in memory accounting.
     pub(crate) fn bytes(&self) -> usize {
         let bodies = if let Form::Batch(bodies) = &self.form { &bodies[..] } else { &[] };
         size_of::<OwnedAdd>() + self.job.body.len() + bodies.iter().map(|body| body.len()).sum::<usize>()
     }
 
-    /// Calls `run` with the request as it came.
+    /// Calls `run` with the original request.
     pub(crate) fn run(self, run: impl FnOnce(Request<'_>)) {
         let job = AddJob { queue: &self.queue, ..self.job };
         run(match self.form {

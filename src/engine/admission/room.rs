@@ -1,4 +1,5 @@
-//! Moved and replayed jobs wait for room: they never make a queue drop a job, neither another one nor themselves.
+//! The capacity check for moved and replayed jobs. They wait at a full queue, so that they never make it drop
+//! a job.
 
 use crate::engine::api::policy::values::Overflow;
 use crate::engine::api::{AddJob, Refusal};
@@ -8,12 +9,13 @@ use crate::engine::store::queue::capacity::Capacity;
 use crate::engine::store::{Store, Usage};
 use crate::types::extras::{Pairs, TARGETS};
 
-/// The refusal of a job that is larger than a queue, and for which waiting is of no use.
+/// The refusal of a job that exceeds a queue's whole capacity, so that waiting would not help.
 pub(crate) const NEVER_FITS: Refusal = Refusal::QueueTooLong;
 
 /// Refuses a job with a body of `bytes` if its queue, or a bound queue that gets it, would overflow on this node.
 ///
-/// True if any of these queues drops jobs when it is full. The job must then reserve its room, and be queued here.
+/// Returns true if any of these queues drops jobs when it is full. The job must then reserve its capacity,
+/// and be queued on this node.
 #[cold]
 #[inline(never)]
 pub(super) fn check_room(
@@ -56,7 +58,8 @@ pub(super) fn check_room(
     Ok(is_limited)
 }
 
-/// The jobs of a topic that have reserved room and wait for their replicas, or fan out at the end of this step.
+/// Sums the jobs of a topic that have reserved capacity and wait for replication, or that fan out at the end
+/// of this step.
 fn about_to_fan_out(store: &Store, replicator: &Replicator, topic: QueueId) -> Usage {
     let mut usage = replicator.reserved_in(topic);
     for event in &store.agenda.events {

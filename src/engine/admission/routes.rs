@@ -28,14 +28,15 @@ impl Routes {
         self.0.iter().map(BTreeSet::len).sum::<usize>().div_ceil(self.0.len().max(1))
     }
 
-    /// The extras of each job: those of the admitted model, with only the job's own queues.
+    /// Returns the extras of each job: those of the admitted model, with only the job's own queues.
     pub(super) fn extras(&self, model: &Extras<'_>) -> Vec<Extras<'static>> {
         let lists = TargetLists::of(model);
         self.0.iter().map(|queues| lists.narrowed_to(queues.iter().map(|queue| &**queue))).collect()
     }
 }
 
-/// The extras of a model with only its first `count` bound queues. They stand for an average job in the batch's cost.
+/// Returns the model's extras with only its first `count` bound queues. They represent an average job when
+/// the batch's cost is computed.
 pub(super) fn with_first_targets(model: &Extras<'_>, count: usize) -> Extras<'static> {
     let queues = Pairs::new(model.get(TARGETS).unwrap_or_default()).take(count);
     TargetLists::of(model).narrowed_to(queues.map(|(queue, _)| queue))

@@ -1,4 +1,5 @@
-//! A job that enters a topic takes the list of its bound queues with it, so that every holder can fan it out alike.
+//! Computes the bound queues of a job that enters a topic. The list is stored in the job's extras, so that
+//! every holder fans it out in the same way.
 
 use std::collections::BTreeSet;
 
@@ -15,14 +16,14 @@ use crate::types::extras::{FOR_NOW, GROUP, MAX_TARGETS, Pairs, STAYS, TARGET_TTL
 use crate::types::value::Value as _;
 use crate::types::{JsonBody, Millis, Span32, UnixMillis};
 
-/// After what time without a sign of the node that added it another holder fans a job out.
-const FAN_OUT_AGAIN: Millis = Millis(2000);
+/// How long another holder waits for the adding node before it fans the job out itself.
+const FAN_OUT_TIMEOUT: Millis = Millis(2000);
 
-/// Where the filters of bindings find the body of a new job.
+/// Where to find the body of a new job, for the filters of bindings.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Content {
     Own,
-    /// That of this job, which may be spilled.
+    /// In this source job, whose body may be spilled.
     Source(JobIndex),
     /// The job is the model of a batch. It lists the queues that any body could reach: see `routes.rs`.
     Batch,
@@ -34,9 +35,11 @@ impl Content {
     }
 }
 
-/// If the job's queue is a topic, notes the bound queues that get the job, and raises its terms to what they ask for.
+/// If the job's queue is a topic, records the bound queues in the job's extras, and raises its terms to what
+/// their policies require.
 ///
-/// Returns their last purge, which the job must come after: the bound jobs inherit its creation time.
+/// Returns the time of their last purge. The job must be created after it, because the bound jobs inherit its
+/// creation time.
 #[cold]
 #[inline(never)]
 pub(super) fn add_targets(
@@ -52,12 +55,12 @@ pub(super) fn add_targets(
     }
     // A status check that is redriven or replayed is still one.
     let is_check = matches!(origin, Origin::Move | Origin::Replay) && is_derived(&job.extras);
-    let (asked_as, origin) = (origin, if is_check { Origin::StatusCheck } else { origin });
+    let (given_origin, origin) = (origin, if is_check { Origin::StatusCheck } else { origin });
     if followed_bindings(&local.store, job.queue, origin).next().is_none() {
         job.extras.set(STAYS, b"");
         return Ok(None);
     }
-    if !may_fan_out(&mut local.store, job, asked_as, content)? {
+    if !may_fan_out(&mut local.store, job, given_origin, content)? {
         return Ok(None);
     }
     await_body(&mut local.store, job.queue, origin, content)?;
@@ -70,15 +73,16 @@ pub(super) fn add_targets(
     }
     let (mut targets, mut ttls, mut last_retry) = (Vec::new(), Vec::new(), None);
     let mut purged_until = None;
-    // Older holders would make replicas of such a job, and a group needs them.
-    let may_come_once = local.nodes.current() == local.nodes.members() && job.extras.get(GROUP).is_none();
+    // At-most-once jobs must have no replicas, but older members would create some, and a group needs them.
+    let allows_at_most_once =
+        local.nodes.current() == local.nodes.members() && job.extras.get(GROUP).is_none();
     for (number, queue) in lists.iter().enumerate().flat_map(|(n, list)| list.iter().map(move |it| (n, *it)))
     {
-        // A queue that several bindings let the job into gets it once.
+        // A queue that matches several bindings gets the job once.
         if lists[..number].iter().any(|earlier| earlier.binary_search(&queue).is_ok()) {
             continue;
         }
-        // The map is mostly smaller than the queues, and so more often in the cache.
+        // The policy map is usually smaller than the queue table, and so more often in the CPU cache.
         let bound = local.store.queues.policies.told(queue);
         purged_until = purged_until.max(Some(bound.last_purge()));
         let has_own_ttl = job.ttl.is_none()
@@ -87,7 +91,7 @@ pub(super) fn add_targets(
         if has_own_ttl {
             Pairs::push(&mut ttls, (queue, &Span32::new(default_ttl(job, &bound)).show()));
         }
-        let retry = match job.retry.or(bound.retry).filter(|retry| !retry.is_zero() || may_come_once) {
+        let retry = match job.retry.or(bound.retry).filter(|retry| !retry.is_zero() || allows_at_most_once) {
             _ if is_at_most_once => Span32::ZERO,
             Some(retry) => retry,
             None => default_retry(if has_own_ttl { bound.ttl.millis() } else { terms.ttl }),
@@ -115,11 +119,13 @@ fn set_targets(job: &mut AddJob<'_>, targets: &[u8], ttls: &[u8], terms: &mut Te
         job.extras.set(TARGET_TTLS, ttls);
     }
     if !terms.retry.is_zero() {
-        terms.retry = Span32::new(FAN_OUT_AGAIN);
+        terms.retry = Span32::new(FAN_OUT_TIMEOUT);
     }
 }
 
-/// A successor needs room for its fan-out. A moved job waits for that at its source. A dead letter cannot, and waits in the topic.
+/// Checks that a moved job or a dead letter has capacity to fan out. Without it, a moved job is refused and
+/// waits at its source. A dead letter cannot be refused, so it is marked to wait in the topic, and the result
+/// is false.
 fn may_fan_out(
     store: &mut Store,
     job: &mut AddJob<'_>,
@@ -132,7 +138,7 @@ fn may_fan_out(
     match check_room_to_fan_out(store, job.queue, source) {
         Err(_) if origin == Origin::DeadLetter => {
             job.extras.set(STAYS, FOR_NOW);
-            job.delay = Span32::new(FAN_OUT_AGAIN);
+            job.delay = Span32::new(FAN_OUT_TIMEOUT);
             Ok(false)
         }
         room => {
@@ -143,7 +149,8 @@ fn may_fan_out(
     }
 }
 
-/// A move waits until a spilled body is at hand for the filters of its destination.
+/// Refuses a move, and requests the spilled body, until that body is available for the filters of the
+/// destination.
 fn await_body(store: &mut Store, topic: &[u8], origin: Origin, content: Content) -> Result<(), Refusal> {
     if let (Origin::Move, Content::Source(source)) = (origin, content)
         && routes_by_body(store, topic)
@@ -155,7 +162,8 @@ fn await_body(store: &mut Store, topic: &[u8], origin: Origin, content: Content)
     Ok(())
 }
 
-/// The queues that get the job, for the topic's own bindings and those of each pattern.
+/// Returns the queues that get the job: one list for the topic's own bindings, and one for each matching
+/// pattern.
 fn bound_queues<'a>(
     store: &'a Store,
     job: &AddJob<'a>,
@@ -164,7 +172,8 @@ fn bound_queues<'a>(
 ) -> Vec<Vec<&'a [u8]>> {
     let body = match content {
         Content::Source(source) if store.jobs[source].body().spilled().is_some() => {
-            // A dead letter or a status check cannot wait for the disk. It lists each queue that may want it: see `unwanted_by`.
+            // A dead letter or a status check cannot wait for the disk, so it lists every queue that may
+            // match. `unwanted_by` narrows the list later.
             store
                 .spill
                 .for_filters
@@ -180,7 +189,7 @@ fn bound_queues<'a>(
         .collect()
 }
 
-/// The topic's own bindings and those of each pattern, as far as they apply to a job of this origin.
+/// Returns the topic's own bindings and those of each pattern, as far as they apply to a job of this origin.
 fn followed_bindings<'a>(
     store: &'a Store,
     topic: &'a [u8],
@@ -190,9 +199,10 @@ fn followed_bindings<'a>(
     bindings.filter(move |all| all.any().is_some_and(|one| origin.follows(one, topic)))
 }
 
-/// The queues that a dead letter or status check may list only because its body was on disk when it entered its topic.
+/// Returns the queues that a dead letter or status check lists only because its body was on disk when it
+/// entered its topic.
 ///
-/// `None` until that body has been fetched. If it cannot be read, every listed queue gets the job.
+/// Returns `None` until that body has been fetched. If it cannot be read, every listed queue gets the job.
 pub(crate) fn unwanted_by(store: &Store, job: &Job) -> Option<BTreeSet<Box<[u8]>>> {
     let (topic, extras) = (store.queues.name(job.queue), store.jobs.extras(job));
     if !is_derived(extras) || !routes_by_body(store, topic) {
@@ -216,7 +226,7 @@ pub(super) fn routes_by_body(store: &Store, topic: &[u8]) -> bool {
     store.queues.policies.bindings(topic).any(Bindings::read_bodies)
 }
 
-/// Whether every member can read a job whose lists of bound queues take so many bytes, beside its other extras.
+/// Whether every member can read a job whose target lists take `bytes` bytes in addition to its other extras.
 fn can_all_read_targets(local: &Local, bytes: usize) -> bool {
     bytes <= 180 * 1024 || (bytes <= 3 * MAX_TARGETS && !has_earlier_releases(local))
 }

@@ -26,7 +26,7 @@ impl Engine {
             || !self.local.rt.outbox.is_empty()
             || self.local.store.jobs.groups().has_changed()
             || self.delivery.has_own_words()
-            || self.searches.has_news()
+            || self.searches.has_ready()
         {
             self.settle_all(out);
         }
@@ -55,7 +55,7 @@ impl Engine {
                 && self.local.rt.outbox.is_empty()
                 && !self.local.store.jobs.groups().has_changed()
                 && !self.delivery.hear_myself(&mut self.local, out)
-                && !self.searches.go_on_searching(&mut self.local, &mut self.replicator, out)
+                && !self.searches.start_ready_searches(&mut self.local, &mut self.replicator, out)
             {
                 return;
             }
@@ -109,9 +109,11 @@ impl Engine {
             }
             Event::ImportedIntoTopic(job) => fan_out::check_import(local, replicator, &job, out),
             Event::BindingLearned => features.missed_bindings.look_for_missed_bindings(&mut local.store),
-            Event::KeyedJobCreated { key, job } => searches.key_has_job(local, replicator, key, job, out),
+            Event::KeyedJobCreated { key, job } => searches.on_job_created(local, replicator, key, job, out),
             Event::KeyedJobRefused { key, why } => searches.key_refused(local, key, why, out),
-            Event::KeyedJobLate { key, job } => searches.key_has_late_job(local, replicator, key, job, out),
+            Event::KeyedJobLate { key, job } => {
+                searches.on_replication_timeout(local, replicator, key, job, out)
+            }
             Event::UniqueJobSettled { origin, result } => {
                 features.unique_job_settled(local, replicator, searches, (origin, result), out)
             }
@@ -130,7 +132,7 @@ impl Engine {
     pub(crate) fn broadcast(&mut self, event: &Lifecycle, out: &mut Effects) {
         self.replicator.replication_hears(&mut self.local, event, out);
         self.delivery.delivery_hears(&mut self.local, event, out);
-        self.searches.admission_hears(event);
+        self.searches.on_lifecycle(event);
         self.features.features_hear(&mut self.local, event, out);
     }
 

@@ -1,4 +1,5 @@
-//! What nodes ask each other about a key, and who goes first if several are about to add a job with it.
+//! The ASKKEY and KEYIS exchange of a key search, and the tie-break between nodes that want to add a job with
+//! the same key. `mod.rs` describes the algorithm.
 
 use rand::Rng as _;
 
@@ -13,22 +14,22 @@ use crate::engine::replication::Replicator;
 use crate::types::extras::PREPARED;
 use crate::types::{JobId, JobImage, KeyMark, Millis, NodeIndex, NodeSet};
 
-/// How long a node that is asked may be silent, or one that should be there may lack its link. Then it counts as one that does
-/// not know the key, and as lagging, so that the next searches do not wait for it.
-pub(super) const ANSWER_TIME: Millis = Millis(500);
-/// How often it is looked whether there is a link.
-const LINK_CHECK: Millis = Millis(20);
-/// How many nodes are asked first.
+/// How long to wait for a node's answer, or for a link to it. After that, the node is assumed not to know the
+/// key, and is marked as lagging so that later searches do not wait for it.
+pub(super) const ANSWER_TIMEOUT: Millis = Millis(500);
+/// How often to check whether a missing link has come up.
+const LINK_CHECK_INTERVAL: Millis = Millis(20);
+/// How many nodes are asked in the first round.
 const FIRST_ASKED: usize = 2;
-/// How long a node waits that gives way to another one: so long, and up to three times as long by chance.
-const GIVE_WAY: Millis = Millis(20);
+/// The minimum delay after yielding to another node. Jitter makes it up to three times as long.
+const YIELD_DELAY: Millis = Millis(20);
 
-/// Stands for the ID of a job that will get a random one.
+/// The placeholder in ASKKEY for a job that will get a random ID.
 const NO_JOB: JobId = JobId::from_bytes([0; 24]);
 
 impl Searches {
-    /// Asks the next nodes whether they know the key. When all have answered, it is free.
-    pub(super) fn ask_on(
+    /// Sends ASKKEY to the next nodes. If all nodes have answered, continues with the key as free.
+    pub(super) fn ask_next_nodes(
         &mut self,
         local: &mut Local,
         replicator: &mut Replicator,
@@ -43,10 +44,10 @@ impl Searches {
         let rest = others.without(search.asked);
         let able = rest.intersection(local.nodes.linked()).intersection(local.nodes.holders_of_keys());
         if able.is_empty() {
-            // A node that has just been started finds the others in a moment.
+            // Wait for missing links, because a node that has just started connects to the others shortly.
             let missing = rest.without(local.nodes.lagging());
-            if !missing.is_empty() && local.store.now.since(search.began) < ANSWER_TIME {
-                return self.plan_search(local, key, local.store.now + LINK_CHECK);
+            if !missing.is_empty() && local.store.now.since(search.began) < ANSWER_TIMEOUT {
+                return self.schedule_search(local, key, local.store.now + LINK_CHECK_INTERVAL);
             }
             local.nodes.note_timeout(missing, search.began, local.store.now);
             return self.key_is_free(local, replicator, key, out);
@@ -58,19 +59,19 @@ impl Searches {
         let search = self.by_key.get_mut(&key).expect("it was there a moment ago");
         search.asked = search.asked.union(asked);
         search.silent = asked.without(local.nodes.lagging());
-        search.unheard = search.unheard.union(asked.without(search.silent));
+        search.timed_out = search.timed_out.union(asked.without(search.silent));
         let is_answered = search.silent.is_empty();
-        let adds = search.askers.front().is_some_and(|asker| asker.wish.takes_key());
+        let adds = search.waiters.front().is_some_and(|waiter| waiter.operation.takes_key());
         let job = search.derived_id.unwrap_or(NO_JOB);
         let message = Message::AskKey { key, question: search.question, job, adds };
         local.nodes.send_all(asked, &message, out);
         if is_answered {
-            return self.ask_on(local, replicator, key, out);
+            return self.ask_next_nodes(local, replicator, key, out);
         }
-        self.plan_search(local, key, local.store.now + ANSWER_TIME);
+        self.schedule_search(local, key, local.store.now + ANSWER_TIMEOUT);
     }
 
-    /// ASKKEY: another node looks for a key.
+    /// Handles ASKKEY: answers another node's search for a key.
     pub(crate) fn ask_key(
         &self,
         local: &mut Local,
@@ -80,14 +81,14 @@ impl Searches {
         (job, adds): (JobId, bool),
         out: &mut Effects,
     ) {
-        let (answer, found) = if adds && self.goes_before(local, sender, key) {
+        let (answer, found) = if adds && self.wins_tie_break(local, sender, key) {
             (KeyAnswer::Wait, None)
         } else {
-            // A repeated THEN must hear that its job has existed, even if another one has the key now.
+            // A repeated THEN must learn that its job has existed, even if another job has the key now.
             let is_used = job != NO_JOB && is_id_used(&local.store, &job);
             match find_key(&local.store, key).filter(|known| !is_used || known.id == job) {
                 Some(Known { id, stage, is_prepared }) => {
-                    // Only its image tells that a job is prepared.
+                    // The sender can see that a job is prepared only from its image.
                     let image =
                         if adds && !is_prepared { None } else { show::image_for_show(local, id, out) };
                     (KeyAnswer::Known(id, stage), image)
@@ -100,13 +101,14 @@ impl Searches {
         local.nodes.send(sender, Outgoing::Other(Box::new(message)), out);
     }
 
-    /// Whether this node is about to add a job with the key, and the other one has to wait.
-    fn goes_before(&self, local: &Local, other: NodeIndex, key: KeyMark) -> bool {
+    /// Whether this node is about to add a job with the key and wins the tie-break, so that `other` must
+    /// wait.
+    fn wins_tie_break(&self, local: &Local, other: NodeIndex, key: KeyMark) -> bool {
         let Some(search) = self.by_key.get(&key) else { return false };
-        let adds = search.askers.front().is_some_and(|asker| asker.wish.takes_key());
+        let adds = search.waiters.front().is_some_and(|waiter| waiter.operation.takes_key());
         match search.stage {
             SearchStage::Suspending | SearchStage::Creating => true,
-            SearchStage::Ready | SearchStage::GivingWay => false,
+            SearchStage::Ready | SearchStage::Yielding => false,
             SearchStage::Asking if !adds => false,
             SearchStage::Asking => {
                 let has_answered = search.asked.contains(other) && !search.silent.contains(other);
@@ -117,7 +119,7 @@ impl Searches {
         }
     }
 
-    /// KEYIS: what another node knows of a key.
+    /// Handles KEYIS: another node's answer about a key.
     pub(crate) fn key_is(
         &mut self,
         local: &mut Local,
@@ -141,21 +143,21 @@ impl Searches {
             KeyAnswer::Free => {}
             KeyAnswer::Used => search.is_used = true,
             KeyAnswer::Wait => {
-                search.stage = SearchStage::GivingWay;
-                let pause = GIVE_WAY.0 + local.rt.rng.next_u64() % (2 * GIVE_WAY.0);
-                return self.plan_search(local, key, local.store.now + Millis(pause));
+                search.stage = SearchStage::Yielding;
+                let delay = YIELD_DELAY.0 + local.rt.rng.next_u64() % (2 * YIELD_DELAY.0);
+                return self.schedule_search(local, key, local.store.now + Millis(delay));
             }
             KeyAnswer::Known(id, stage) if stage == KeyStage::Over || !local.store.is_over(&id) => {
                 let is_prepared = job.is_some_and(|job| job.extras.get(PREPARED).is_some());
                 let known = Known { id, stage, is_prepared };
-                if self.settles(key, known) {
+                if self.resolves(key, known) {
                     return self.key_is_known(local, replicator, key, known, job, out);
                 }
             }
             KeyAnswer::Known(id, _) => search.note_other_job(id),
         }
         if self.by_key[&key].silent.is_empty() {
-            self.ask_on(local, replicator, key, out);
+            self.ask_next_nodes(local, replicator, key, out);
         }
     }
 }

@@ -1,13 +1,15 @@
-//! Unique jobs: of all jobs of a queue with the same key, one exists (ADDJOB … DEDUP). Whatever must happen once, though
-//! several nodes or several tries may cause it, is such a job.
+//! Unique jobs (ADDJOB … DEDUP): a queue has at most one job with a given key. Features that must add a job
+//! only once, although several nodes or retries may try, build on this.
 //!
-//! The node that is to add one asks the others whether they know the key: first two of those on which copies of such a job
-//! are put, which follow from the key, then the rest. If nobody does, it adds the job. If two nodes look for the same key at
-//! the same time, the one that is nearer to the key goes on, and the other one asks again a moment later; but whoever was told
-//! already that the key is free goes first.
+//! To add such a job, a node searches for its key. It first asks two of the nodes on which the key's replicas
+//! would be placed, and then the rest. If none knows the key, it adds the job. If two nodes search for the
+//! same key at once, the one that comes first in the key's hash order continues, and the other retries
+//! shortly after. However, a node always continues if the other one has already answered that the key is
+//! free.
 //!
-//! The job gets a random ID like any other, so the end of an earlier job with the key cannot be taken for its end. Only a job
-//! that follows from another one, by THEN or REPLAY, has an ID that derives from that job's: it is added once.
+//! The job gets a random ID like any other, so the end of an earlier job with the same key cannot be mistaken
+//! for its end. Only a job from THEN or REPLAY has an ID that is derived from its cause, so that it is added
+//! once.
 
 pub(crate) mod asking;
 mod repeats;
@@ -30,38 +32,40 @@ use crate::types::ownership::Stage;
 use crate::types::{Derivation, JobId, KeyMark, NodeSet, UnixMillis, limits};
 use resolve::{answer_key, check_predecessor};
 
-/// What a client wants of a key.
+/// The operation that a request wants to perform on a key.
 #[derive(Debug)]
-pub(super) enum Wish {
-    /// That a job has it.
-    Add(Box<Addition>),
-    /// That this prepared job takes it. A successor has been passed the key, whatever windows cover it.
+pub(super) enum KeyOperation {
+    /// Add a job with the key, unless one exists.
+    Add(Box<AddRequest>),
+    /// Give the key to this prepared job. A successor inherits the key, even if the window of an ended job
+    /// covers it.
     Commit { job: JobId, replace: bool, is_successor: bool, client: Option<ClientId> },
-    /// To see the job that has it.
+    /// Show the job that has the key.
     Show,
-    /// That the job that has it ends.
+    /// Cancel the job that has the key.
     Cancel,
 }
 
-impl Wish {
-    /// Whether the key will have a job afterwards, so that other nodes with such a wish must take turns.
+impl KeyOperation {
+    /// Whether the operation gives the key to a job, so that it conflicts with such operations on other
+    /// nodes.
     fn takes_key(&self) -> bool {
-        matches!(self, Wish::Add(_) | Wish::Commit { .. })
+        matches!(self, KeyOperation::Add(_) | KeyOperation::Commit { .. })
     }
 }
 
-/// A job that is to be added, as its request says.
+/// A request to add a unique job.
 #[derive(Debug)]
-pub(super) struct Addition {
-    /// Without the name of its queue, which the search has.
+pub(super) struct AddRequest {
+    /// The job, with an empty queue name. The search holds the name.
     job: AddJob<'static>,
     unique: Unique,
     deadline: UnixMillis,
-    /// For THEN: the token of the worker that ends the job before it.
+    /// For THEN: the fencing token of the worker that acknowledges the predecessor.
     token: Option<u64>,
 }
 
-impl Addition {
+impl AddRequest {
     /// For THEN: the job that ends when this one exists.
     fn predecessor(&self) -> Option<JobId> {
         match self.unique.once_added {
@@ -70,150 +74,152 @@ impl Addition {
         }
     }
 
-    /// The ID of a job that follows from another one. Unless the client chose the key, that job's ID is a part of it.
+    /// Returns the deterministic ID of a job from THEN or REPLAY. If the client chose the key, the
+    /// predecessor's ID is hashed too.
     fn derived_id(&self, local: &Local, queue: &[u8]) -> Option<JobId> {
         let cause = match self.unique.once_added {
             Some(OnceAdded::ScheduleRan { .. }) => return None,
             _ if self.unique.is_cause => self.unique.key.to_vec(),
             _ => [&self.unique.key, &self.predecessor()?.text()[..]].concat(),
         };
-        Some(JobId::with_key(queue, &cause, 0, !admit::may_come_once(local, queue, &self.job)))
+        Some(JobId::with_key(queue, &cause, 0, !admit::is_at_most_once_in(local, queue, &self.job)))
     }
 
     fn is_prepared(&self) -> bool {
         self.job.extras.get(PREPARED).is_some()
     }
 
-    /// Whether a job with the key makes this one needless. A prepared job may be rolled back, so it stands only for a repetition
-    /// of the same cause, and not for another producer's transaction.
+    /// Whether `known` satisfies this request, so that no job is added. A prepared job may be rolled back, so
+    /// it satisfies only a repetition of the same cause, and not another producer's transaction.
     fn is_met_by(&self, known: Known) -> bool {
         Some(known.id) != self.predecessor()
             && (!known.is_prepared || (self.is_prepared() && self.unique.is_cause))
     }
 }
 
-/// Who wants something of a key; nobody, if this node wants it itself, or if the client has gone.
+/// A request that waits for a key search. `client` is `None` if no client expects a reply from the search.
 #[derive(Debug)]
-pub(super) struct Asker {
+pub(super) struct Waiter {
     client: Option<ClientId>,
-    wish: Wish,
+    operation: KeyOperation,
     reservation: Reservation,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum SearchStage {
-    /// It is time to begin, or to begin anew.
+    /// The search is ready to start or restart.
     Ready,
     /// Other nodes were asked.
     Asking,
-    /// Another node goes first.
-    GivingWay,
+    /// Another node won the tie-break, so this search waits and then restarts.
+    Yielding,
     /// The owner of the job that is to be replaced was asked to suspend it.
     Suspending,
-    /// The job is being made.
+    /// The job is being created and replicated.
     Creating,
 }
 
-/// One key that is looked for.
+/// The search for one key. Its requests are served in order of arrival.
 #[derive(Debug)]
 pub(super) struct Search {
     queue: Box<[u8]>,
     key: Box<[u8]>,
-    askers: VecDeque<Asker>,
+    waiters: VecDeque<Waiter>,
     stage: SearchStage,
-    /// Tells answers to this question from late ones to an earlier one.
+    /// The request ID, which distinguishes current answers from late ones to an earlier round.
     question: u64,
     asked: NodeSet,
-    /// Those of them that were waited for in vain, or not at all because they lag.
-    unheard: NodeSet,
+    /// The asked nodes that timed out, or were not waited for because they lag.
+    timed_out: NodeSet,
 
-    /// Those of them that have not answered.
+    /// The asked nodes whose answers are still awaited.
     silent: NodeSet,
-    /// The ID that the job must have, if it follows from another one.
+    /// The ID that the job must have, if it is derived.
     derived_id: Option<JobId>,
-    /// Whether somebody remembers a job with this ID.
+    /// Whether any node remembers a job with `derived_id`.
     is_used: bool,
-    /// The job that is to go when the new one is there.
+    /// The job to cancel once the new one exists.
     replaced: Option<JobId>,
-    /// What its owner has answered.
+    /// The answer of that job's owner to the request to suspend it.
     suspension: Option<Suspension>,
-    /// For THEN: an ended job whose window still covers the key. It counts unless the predecessor has the key, and passes it on.
+    /// For THEN: an ended job whose window still covers the key. It satisfies the request unless the
+    /// predecessor has the key and passes it on (`is_inherited`).
     ended: Option<Known>,
     is_inherited: bool,
     began: UnixMillis,
-    look_at: UnixMillis,
+    deadline: UnixMillis,
 }
 
 impl Search {
-    /// A node names a job that does not settle the search.
+    /// Records that a node has reported a job that does not resolve the search.
     fn note_other_job(&mut self, id: JobId) {
         self.is_used |= self.derived_id == Some(id);
     }
 }
 
-/// All keys that are looked for by this node.
+/// All key searches that this node is running.
 #[derive(Debug, Default)]
 pub(crate) struct Searches {
     by_key: BTreeMap<KeyMark, Search>,
-    times: BTreeSet<(UnixMillis, KeyMark)>,
+    deadlines: BTreeSet<(UnixMillis, KeyMark)>,
     ready: Vec<KeyMark>,
-    last_question: u64,
+    last_request_id: u64,
 
     /// How many jobs were added that had a key, and how often there was one already.
     pub(crate) totals: KeyTotals,
 }
 
-/// Totals since the start.
+/// Counters of deduplication since startup.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct KeyTotals {
     /// Jobs with a key that were added here.
     pub added: u64,
-    /// Requests to add one that found it.
+    /// Requests to add a job that found an existing job with the key.
     pub found: u64,
 }
 
 impl Searches {
     pub(crate) fn next_deadline(&self) -> Option<UnixMillis> {
-        self.times.first().map(|(at, _)| *at)
+        self.deadlines.first().map(|(at, _)| *at)
     }
 
-    /// Whether a search begins in the step at hand.
-    pub(crate) fn has_news(&self) -> bool {
+    /// Whether a search is ready to start in the current step.
+    pub(crate) fn has_ready(&self) -> bool {
         !self.ready.is_empty()
     }
 
-    fn plan(&mut self, key: KeyMark, at: UnixMillis) {
+    fn set_deadline(&mut self, key: KeyMark, at: UnixMillis) {
         let Some(search) = self.by_key.get_mut(&key) else { return };
-        self.times.remove(&(search.look_at, key));
-        search.look_at = at;
+        self.deadlines.remove(&(search.deadline, key));
+        search.deadline = at;
         if !at.is_never() {
-            self.times.insert((at, key));
+            self.deadlines.insert((at, key));
         }
     }
 
     /// Forgets all searches.
     pub(crate) fn clear(&mut self) {
         self.by_key.clear();
-        self.times.clear();
+        self.deadlines.clear();
         self.ready.clear();
     }
 }
 
-impl Asker {
-    fn new(client: Option<ClientId>, wish: Wish) -> Asker {
-        Asker { client, wish, reservation: Reservation::default() }
+impl Waiter {
+    fn new(client: Option<ClientId>, operation: KeyOperation) -> Waiter {
+        Waiter { client, operation, reservation: Reservation::default() }
     }
 
     fn bytes(&self) -> usize {
-        let job = match &self.wish {
-            Wish::Add(addition) => size_of::<Addition>() + addition.job.body.len(),
-            Wish::Commit { .. } | Wish::Show | Wish::Cancel => 0,
+        let job = match &self.operation {
+            KeyOperation::Add(addition) => size_of::<AddRequest>() + addition.job.body.len(),
+            KeyOperation::Commit { .. } | KeyOperation::Show | KeyOperation::Cancel => 0,
         };
-        size_of::<Asker>() + job
+        size_of::<Waiter>() + job
     }
 }
 
-/// The job that has a key, and what is done with it.
+/// The job that has a key, and its state.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Known {
     id: JobId,
@@ -222,7 +228,7 @@ pub(crate) struct Known {
 }
 
 impl Searches {
-    /// How many jobs with keys were added here since the start, and how often they were there already.
+    /// Returns the counters of deduplication since startup.
     pub(crate) fn key_totals(&self) -> KeyTotals {
         self.totals
     }
@@ -270,26 +276,27 @@ impl Searches {
         let queue: Box<[u8]> = job.queue.into();
         let deadline = copy::replication_deadline(&local.store, job.timeout);
         let name = unique.key.clone();
-        let addition = Addition { job: job.without_queue(), unique, deadline, token };
+        let addition = AddRequest { job: job.without_queue(), unique, deadline, token };
         if let Err(why) = check_predecessor(&local.store, &addition, false) {
             return answer_key(client, Reply::Refused(why), out);
         }
-        let wish = Wish::Add(Box::new(addition));
-        self.search(local, key, &queue, &name, Asker::new(client, wish));
+        let operation = KeyOperation::Add(Box::new(addition));
+        self.search(local, key, &queue, &name, Waiter::new(client, operation));
     }
 
-    /// SHOW KEY and CANCEL KEY.
+    /// Executes SHOW KEY or CANCEL KEY.
     pub(crate) fn ask_about_key(&mut self, local: &mut Local, client: ClientId, request: &KeyRequest<'_>) {
-        let (queue, name, wish) = match request {
-            KeyRequest::Show { queue, key } => (queue, key, Wish::Show),
-            KeyRequest::Cancel { queue, key } => (queue, key, Wish::Cancel),
+        let (queue, name, operation) = match request {
+            KeyRequest::Show { queue, key } => (queue, key, KeyOperation::Show),
+            KeyRequest::Cancel { queue, key } => (queue, key, KeyOperation::Cancel),
         };
-        self.search(local, KeyMark::new(queue, name), queue, name, Asker::new(Some(client), wish));
+        self.search(local, KeyMark::new(queue, name), queue, name, Waiter::new(Some(client), operation));
     }
 
-    /// Asks the other nodes about the key of a prepared job that `client` commits. [`Event::KeyClaimed`] tells the result.
+    /// Asks the other nodes about the key of a prepared job that `client` commits. [`Event::KeyClaimed`]
+    /// reports the result.
     ///
-    /// False if there is no key, or nobody to ask.
+    /// Returns false if the job has no key, or if this node is alone.
     ///
     /// [`Event::KeyClaimed`]: crate::engine::runtime::event::Event::KeyClaimed
     pub(crate) fn claim_key(&mut self, local: &mut Local, index: JobIndex, client: Option<ClientId>) -> bool {
@@ -299,31 +306,31 @@ impl Searches {
         let Some((mark, name)) = marked else { return false };
         let (key, name, queue) = (KeyMark(*mark), name.to_vec(), local.store.queues.name(job.queue).to_vec());
         let (replace, is_successor) = (extras.get(REPLACES).is_some(), extras.get(REPEATABLE).is_some());
-        let wish = Wish::Commit { job: job.id, replace, is_successor, client };
-        self.search(local, key, &queue, &name, Asker::new(None, wish));
+        let operation = KeyOperation::Commit { job: job.id, replace, is_successor, client };
+        self.search(local, key, &queue, &name, Waiter::new(None, operation));
         true
     }
 
-    /// Looks at a search again at this time; never, if somebody else brings it on.
-    fn plan_search(&mut self, local: &mut Local, key: KeyMark, at: UnixMillis) {
-        self.plan(key, at);
+    /// Schedules the search's next timeout. Pass `NEVER` if another event will continue it.
+    fn schedule_search(&mut self, local: &mut Local, key: KeyMark, at: UnixMillis) {
+        self.set_deadline(key, at);
         local.store.agenda.work_by(at);
     }
 
-    fn search(&mut self, local: &mut Local, key: KeyMark, queue: &[u8], name: &[u8], mut asker: Asker) {
-        let bytes = asker.bytes();
-        local.store.memory.extend(&mut asker.reservation, bytes);
-        if let Some(client) = asker.client {
+    fn search(&mut self, local: &mut Local, key: KeyMark, queue: &[u8], name: &[u8], mut waiter: Waiter) {
+        let bytes = waiter.bytes();
+        local.store.memory.extend(&mut waiter.reservation, bytes);
+        if let Some(client) = waiter.client {
             local.rt.blocked.insert(client, WaitsFor::Key);
         }
         let search = self.by_key.entry(key).or_insert_with(|| Search {
             queue: queue.into(),
             key: name.into(),
-            askers: VecDeque::new(),
+            waiters: VecDeque::new(),
             stage: SearchStage::Ready,
             question: 0,
             asked: NodeSet::EMPTY,
-            unheard: NodeSet::EMPTY,
+            timed_out: NodeSet::EMPTY,
             silent: NodeSet::EMPTY,
             derived_id: None,
             is_used: false,
@@ -332,16 +339,16 @@ impl Searches {
             ended: None,
             is_inherited: false,
             began: UnixMillis(0),
-            look_at: UnixMillis::NEVER,
+            deadline: UnixMillis::NEVER,
         });
-        search.askers.push_back(asker);
-        if search.askers.len() == 1 {
+        search.waiters.push_back(waiter);
+        if search.waiters.len() == 1 {
             self.ready.push(key);
         }
     }
 
-    /// Begins or goes on with the searches whose turn it is. False if there were none.
-    pub(crate) fn go_on_searching(
+    /// Starts the searches that are ready. Returns false if there were none.
+    pub(crate) fn start_ready_searches(
         &mut self,
         local: &mut Local,
         replicator: &mut Replicator,
@@ -356,20 +363,27 @@ impl Searches {
         true
     }
 
-    /// The time of some searches has come: those who were asked are silent, or those who went first are done.
-    pub(crate) fn search_again(&mut self, local: &mut Local, replicator: &mut Replicator, out: &mut Effects) {
+    /// Continues the searches whose timeouts have passed: those that wait for silent nodes, and those that
+    /// yielded to another node.
+    pub(crate) fn continue_due_searches(
+        &mut self,
+        local: &mut Local,
+        replicator: &mut Replicator,
+        out: &mut Effects,
+    ) {
         const SEARCHES_PER_ADVANCE: usize = 1000;
         for _ in 0..SEARCHES_PER_ADVANCE {
-            let Some((_, key)) = self.times.first().copied().filter(|(at, _)| *at <= local.store.now) else {
+            let Some((_, key)) = self.deadlines.first().copied().filter(|(at, _)| *at <= local.store.now)
+            else {
                 return;
             };
-            self.plan_search(local, key, UnixMillis::NEVER);
+            self.schedule_search(local, key, UnixMillis::NEVER);
             let Some(search) = self.by_key.get_mut(&key) else { continue };
             if search.stage == SearchStage::Asking {
                 let silent = std::mem::take(&mut search.silent);
-                search.unheard = search.unheard.union(silent);
-                local.nodes.note_timeout(silent, local.store.now - asking::ANSWER_TIME, local.store.now);
-                self.ask_on(local, replicator, key, out);
+                search.timed_out = search.timed_out.union(silent);
+                local.nodes.note_timeout(silent, local.store.now - asking::ANSWER_TIMEOUT, local.store.now);
+                self.ask_next_nodes(local, replicator, key, out);
             } else {
                 self.begin_search(local, replicator, key, out);
             }
@@ -385,38 +399,38 @@ impl Searches {
     ) {
         let known = find_key(&local.store, key);
         let Some(search) = self.by_key.get(&key) else { return };
-        let Some(asker) = search.askers.front() else { return };
+        let Some(waiter) = search.waiters.front() else { return };
         if let SearchStage::Asking | SearchStage::Suspending | SearchStage::Creating = search.stage {
             return;
         }
-        let derived_id = match &asker.wish {
-            // Its time has passed while it waited for another node, or behind other requests.
-            Wish::Add(addition)
+        let derived_id = match &waiter.operation {
+            // The request timed out while it waited for another node, or behind other requests.
+            KeyOperation::Add(addition)
                 if addition.deadline <= local.store.now
-                    && (search.stage == SearchStage::GivingWay
+                    && (search.stage == SearchStage::Yielding
                         || known.is_none() && !local.nodes.is_alone()) =>
             {
                 return self.refuse_front(local, key, Refusal::NotReplicated, out);
             }
-            Wish::Add(addition) => addition.derived_id(local, &search.queue),
-            Wish::Commit { .. } | Wish::Show | Wish::Cancel => None,
+            KeyOperation::Add(addition) => addition.derived_id(local, &search.queue),
+            KeyOperation::Commit { .. } | KeyOperation::Show | KeyOperation::Cancel => None,
         };
         let is_used = derived_id.is_some_and(|id| is_id_used(&local.store, &id));
-        self.last_question += 1;
-        let question = self.last_question;
+        self.last_request_id += 1;
+        let question = self.last_request_id;
         let search = self.by_key.get_mut(&key).expect("it was there a moment ago");
-        (search.asked, search.silent, search.unheard) = (NodeSet::EMPTY, NodeSet::EMPTY, NodeSet::EMPTY);
+        (search.asked, search.silent, search.timed_out) = (NodeSet::EMPTY, NodeSet::EMPTY, NodeSet::EMPTY);
         (search.derived_id, search.is_used, search.replaced) = (derived_id, is_used, None);
         (search.question, search.stage, search.began) = (question, SearchStage::Asking, local.store.now);
         (search.ended, search.is_inherited, search.suspension) = (None, false, None);
-        match known.filter(|known| self.settles(key, *known)) {
+        match known.filter(|known| self.resolves(key, *known)) {
             _ if is_used => self.key_is_free(local, replicator, key, out),
             Some(known) => self.key_is_known(local, replicator, key, known, None, out),
-            None => self.ask_on(local, replicator, key, out),
+            None => self.ask_next_nodes(local, replicator, key, out),
         }
     }
 
-    pub(crate) fn admission_hears(&mut self, event: &Lifecycle) {
+    pub(crate) fn on_lifecycle(&mut self, event: &Lifecycle) {
         match *event {
             Lifecycle::Flushed => self.clear(),
             Lifecycle::Restored
@@ -435,16 +449,16 @@ impl Searches {
     }
 }
 
-/// The job that has a key, as far as this node knows.
+/// Finds the job that has a key, among this node's jobs and outcomes.
 pub(super) fn find_key(store: &Store, key: KeyMark) -> Option<Known> {
     let jobs = store.jobs.with_key(key).filter_map(|id| store.jobs.find(&id)).map(|index| &store.jobs[index]);
     let alive = jobs.filter(|job| job.phase != Phase::Ended && !store.is_purged(job)).map(|job| {
-        // To replace a job in hand-off would discard its successor.
+        // Replacing a job during its hand-off would discard its successor.
         let is_busy = matches!(job.stage(), Stage::Leased | Stage::HandingOff);
         let stage = if is_busy { KeyStage::Working } else { KeyStage::Waits };
         (job.ctime, Known { id: job.id, stage, is_prepared: store.jobs.extras(job).get(PREPARED).is_some() })
     });
-    // Of two the later one takes the place of the other.
+    // Of two jobs, the later one replaces the earlier. Prepared jobs rank last.
     let alive = alive.max_by_key(|(ctime, known)| (!known.is_prepared, *ctime)).map(|(_, known)| known);
     let ended = || {
         store.outcomes.with_key(key, store.now).map(|id| Known {
@@ -456,10 +470,10 @@ pub(super) fn find_key(store: &Store, key: KeyMark) -> Option<Known> {
     alive.filter(|known| !known.is_prepared).or_else(ended).or(alive)
 }
 
-/// Whether a new job with a key must not get this ID: it is known here, or IDs that derive from it are.
+/// Whether a new job must not get this ID, because this node knows the ID or one that is derived from it.
 fn is_id_used(store: &Store, id: &JobId) -> bool {
     let ids = [*id, successor_of(id, Derivation::DeadLetter), successor_of(id, Derivation::Move)];
-    // Side by side, so that their cache misses overlap.
+    // Look up all IDs before testing any, so that the cache misses overlap.
     ids.map(|id| store.was_removed(&id)).contains(&true)
         || ids.iter().any(|id| store.jobs.find(id).is_some() || store.outcomes.get(id).is_some())
         || store.tombstones.disowned.contains(id, store.now)

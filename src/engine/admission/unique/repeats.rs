@@ -1,4 +1,5 @@
-//! A THEN that finds its key taken adds no job by which a repetition could be recognized. All nodes remember its reply instead.
+//! Makes ACKJOB … THEN idempotent when its key is already taken. Such a THEN adds no job by which a
+//! repetition could be recognized, so all nodes store its reply as an outcome instead.
 
 use crate::bus::internal::Message;
 use crate::engine::api::{Effects, OnceAdded, Unique};
@@ -8,7 +9,7 @@ use crate::types::extras::REPLACES;
 use crate::types::limits::THEN_REPEATABLE;
 use crate::types::{Derivation, Extras, JobId, KeyMark};
 
-/// The ID of the record. No job has it.
+/// Returns the ID under which the reply is stored. No job has this ID.
 fn record_id(key: KeyMark, unique: &Unique) -> Option<JobId> {
     match unique.once_added {
         Some(OnceAdded::EndJob { id, .. }) if !unique.is_cause => {
@@ -18,7 +19,7 @@ fn record_id(key: KeyMark, unique: &Unique) -> Option<JobId> {
     }
 }
 
-/// The job that the same THEN was answered with before.
+/// Returns the job ID that the same THEN was answered with before, if any.
 pub(super) fn earlier_reply(store: &Store, key: KeyMark, unique: &Unique) -> Option<JobId> {
     JobId::parse(store.outcomes.get(&record_id(key, unique)?)?.extras.get(REPLACES)?).ok()
 }

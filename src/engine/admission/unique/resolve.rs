@@ -1,6 +1,9 @@
-//! The end of a search for a key: the askers get the job that has it, or the first of them gets a new one.
+//! Completes a key search: the waiting requests get the job that has the key, or a new job is created for the
+//! first of them. `mod.rs` describes the algorithm.
 
-use super::{Addition, Asker, Known, Search, SearchStage, Searches, Wish, find_key, repeats, show};
+use super::{
+    AddRequest, KeyOperation, Known, Search, SearchStage, Searches, Waiter, find_key, repeats, show,
+};
 use crate::bus::KeyStage;
 use crate::engine::admission::add;
 use crate::engine::admission::admit::{self, Spec};
@@ -20,14 +23,15 @@ use crate::types::extras::{PREPARED, REPEATABLE, REPLACES};
 use crate::types::{BodyArg, Derivation, Extras, JobId, JobImage, KeyMark, Millis, UnixMillis};
 
 impl Searches {
-    /// Whether a job with the key settles what the first asker wants. If not, the search goes on as if the key were free.
-    pub(super) fn settles(&mut self, key: KeyMark, known: Known) -> bool {
+    /// Whether `known` resolves the first waiting request. If not, the search continues as if the key were
+    /// free.
+    pub(super) fn resolves(&mut self, key: KeyMark, known: Known) -> bool {
         let Some(search) = self.by_key.get_mut(&key) else { return false };
-        let addition = match search.askers.front().map(|asker| &asker.wish) {
-            Some(Wish::Add(_)) if search.derived_id == Some(known.id) => return true,
-            Some(Wish::Add(addition)) => addition,
-            Some(Wish::Commit { is_successor, .. }) => return blocks_commit(known, *is_successor),
-            Some(Wish::Show | Wish::Cancel) | None => return true,
+        let addition = match search.waiters.front().map(|waiter| &waiter.operation) {
+            Some(KeyOperation::Add(_)) if search.derived_id == Some(known.id) => return true,
+            Some(KeyOperation::Add(addition)) => addition,
+            Some(KeyOperation::Commit { is_successor, .. }) => return blocks_commit(known, *is_successor),
+            Some(KeyOperation::Show | KeyOperation::Cancel) | None => return true,
         };
         let may_inherit = addition.predecessor().is_some() && !addition.unique.is_cause;
         if may_inherit && known.stage == KeyStage::Over && Some(known.id) != addition.predecessor() {
@@ -40,7 +44,8 @@ impl Searches {
         is_met
     }
 
-    /// A job has the key: all who wait for that are answered. Whoever wants to replace it has to ask everybody first.
+    /// Answers the waiting requests with the job that has the key. A request to replace that job first has to
+    /// ask all nodes.
     pub(super) fn key_is_known(
         &mut self,
         local: &mut Local,
@@ -52,16 +57,16 @@ impl Searches {
     ) {
         let Known { id, stage, .. } = known;
         while let Some(search) = self.by_key.get_mut(&key)
-            && let Some(asker) = search.askers.front()
+            && let Some(waiter) = search.waiters.front()
         {
-            // Those behind the first asker may want something else of the key, and get a search of their own.
-            let (is_met, replaces) = match &asker.wish {
-                Wish::Add(addition) => (
+            // Requests behind the first may want something else, and then get their own search.
+            let (is_met, replaces) = match &waiter.operation {
+                KeyOperation::Add(addition) => (
                     addition.is_met_by(known) && addition.predecessor().is_none(),
                     addition.unique.replace && search.derived_id != Some(id),
                 ),
-                Wish::Commit { job, replace, .. } => (false, *replace && *job != id),
-                Wish::Show | Wish::Cancel => (true, false),
+                KeyOperation::Commit { job, replace, .. } => (false, *replace && *job != id),
+                KeyOperation::Show | KeyOperation::Cancel => (true, false),
             };
             if search.stage == SearchStage::Ready && !is_met {
                 return;
@@ -69,14 +74,15 @@ impl Searches {
             if replaces && stage == KeyStage::Waits {
                 search.replaced = Some(id);
                 if search.stage == SearchStage::Asking && search.silent.is_empty() {
-                    self.ask_on(local, replicator, key, out);
+                    self.ask_next_nodes(local, replicator, key, out);
                 }
                 return;
             }
-            let (is_last, is_own) = (matches!(asker.wish, Wish::Cancel), search.derived_id == Some(id));
-            let (client, wish) = self.pop_front(local, key);
-            match wish {
-                Wish::Add(addition) => {
+            let (is_last, is_own) =
+                (matches!(waiter.operation, KeyOperation::Cancel), search.derived_id == Some(id));
+            let (client, operation) = self.pop_front(local, key);
+            match operation {
+                KeyOperation::Add(addition) => {
                     // A rollback must not cancel a job that was committed before, so the producer gets an ID that no job has.
                     let may_roll_back = addition.is_prepared() && !known.is_prepared && !is_own;
                     let id = if may_roll_back { id.derive(Derivation::Question, b"") } else { id };
@@ -85,10 +91,10 @@ impl Searches {
                     }
                     self.answer_known(local, replicator, client, id, &addition.unique, out)
                 }
-                Wish::Commit { job, client, .. } => {
+                KeyOperation::Commit { job, client, .. } => {
                     local.store.emit(Event::KeyClaimed { job, client, holder: Some(id) })
                 }
-                Wish::Show => {
+                KeyOperation::Show => {
                     let reply = match job {
                         Some(image) => Reply::Job(Box::new(show::details_of_image(&local.store, image))),
                         None => local.show(Some(id)),
@@ -96,7 +102,7 @@ impl Searches {
                     local.store.jobs.show_bodies(&reply, out);
                     answer_key(client, reply, out);
                 }
-                Wish::Cancel => {
+                KeyOperation::Cancel => {
                     if stage != KeyStage::Over {
                         replicator.cancel(local, &[id], out);
                     }
@@ -109,7 +115,7 @@ impl Searches {
         }
     }
 
-    /// No node knows the key.
+    /// Serves the first waiting request after no node has reported a job that resolves it.
     pub(super) fn key_is_free(
         &mut self,
         local: &mut Local,
@@ -117,20 +123,20 @@ impl Searches {
         key: KeyMark,
         out: &mut Effects,
     ) {
-        self.plan_search(local, key, UnixMillis::NEVER);
+        self.schedule_search(local, key, UnixMillis::NEVER);
         let search = &self.by_key[&key];
         if let Some(id) = search.derived_id.filter(|_| search.is_used) {
-            // What was to be done because of the cause was done.
-            if let (client, Wish::Add(addition)) = self.pop_front(local, key) {
+            // The job for this cause has existed before, so it is not added again.
+            if let (client, KeyOperation::Add(addition)) = self.pop_front(local, key) {
                 self.answer_known(local, replicator, client, id, &addition.unique, out);
             }
             return;
         }
         if search.replaced.is_none()
             && let Some(known) = find_key(&local.store, key)
-            && self.settles(key, known)
+            && self.resolves(key, known)
         {
-            // It came while the others were asked.
+            // The job arrived while the other nodes were being asked.
             return self.key_is_known(local, replicator, key, known, None, out);
         }
         let search = &self.by_key[&key];
@@ -139,28 +145,28 @@ impl Searches {
         }
         // Until its commit, a prepared job leaves the old one as it is.
         let replaces_now =
-            |asker: &Asker| !matches!(&asker.wish, Wish::Add(addition) if addition.is_prepared());
+            |waiter: &Waiter| !matches!(&waiter.operation, KeyOperation::Add(add) if add.is_prepared());
         if let Some(job) = search.replaced
             && search.suspension.is_none()
-            && search.askers.front().is_some_and(replaces_now)
+            && search.waiters.front().is_some_and(replaces_now)
         {
             self.by_key.entry(key).and_modify(|search| search.stage = SearchStage::Suspending);
             return local.store.emit(Event::SuspendForKey { key, job });
         }
-        if search.askers.front().is_some_and(|asker| matches!(asker.wish, Wish::Add(_))) {
+        if search.waiters.front().is_some_and(|waiter| matches!(waiter.operation, KeyOperation::Add(_))) {
             return self.create_for_key(local, replicator, key, out);
         }
         let may_hold_it = local.nodes.members().intersection(local.nodes.those_maybe_with(KEYS));
         let (silent, replaced) =
-            (may_hold_it.without(search.asked.without(search.unheard)).len(), search.replaced);
+            (may_hold_it.without(search.asked.without(search.timed_out)).len(), search.replaced);
         match self.pop_front(local, key) {
-            (_, Wish::Commit { job, client, .. }) => {
+            (_, KeyOperation::Commit { job, client, .. }) => {
                 if let Some(old) = replaced.filter(|_| is_prepared(&local.store, &job)) {
                     replicator.cancel(local, &[old], out);
                 }
                 local.store.emit(Event::KeyClaimed { job, client, holder: None });
             }
-            (client, Wish::Show) => answer_key(client, Reply::NoSuchJob, out),
+            (client, KeyOperation::Show) => answer_key(client, Reply::NoSuchJob, out),
             (Some(client), _) if silent > 0 => {
                 let cause = PartialCause::Unanswered(silent);
                 out.reply(client, Reply::Refused(Refusal::Partial { jobs: 0, cause }));
@@ -169,7 +175,7 @@ impl Searches {
         }
     }
 
-    /// The owner of the job that is to be replaced has answered.
+    /// Continues a search after the owner of the job to be replaced has answered the request to suspend it.
     pub(crate) fn suspended(
         &mut self,
         local: &mut Local,
@@ -191,7 +197,7 @@ impl Searches {
         }
     }
 
-    /// Adds the job of the first asker.
+    /// Creates the job of the first waiting request.
     pub(super) fn create_for_key(
         &mut self,
         local: &mut Local,
@@ -200,21 +206,23 @@ impl Searches {
         out: &mut Effects,
     ) {
         let now = local.store.now;
-        if let Some(Asker { wish: Wish::Add(addition), .. }) = self.by_key[&key].askers.front()
+        if let Some(Waiter { operation: KeyOperation::Add(addition), .. }) = self.by_key[&key].waiters.front()
             && let Err(why) = check_predecessor(&local.store, addition, true)
         {
             return self.refuse_front(local, key, why, out);
         }
-        // A schedule with a key of its own has none for the time, so only its record shows that another node was faster.
-        // A deleted schedule has no record.
-        if let Some(Asker { wish: Wish::Add(addition), .. }) = self.by_key[&key].askers.front()
+        // A schedule with its own DEDUP key has no key for each run, so only its record shows that another
+        // node was faster. A deleted schedule has no record.
+        if let Some(Waiter { operation: KeyOperation::Add(addition), .. }) = self.by_key[&key].waiters.front()
             && let Some(OnceAdded::ScheduleRan { schedule, time }) = &addition.unique.once_added
             && !local.store.queues.policies.schedule_awaits(schedule, *time)
         {
-            return drop(self.give_up_front(local, key));
+            return drop(self.abandon_front(local, key));
         }
         let search = self.by_key.get_mut(&key).expect("its caller has it");
-        let Some(Asker { wish: Wish::Add(addition), .. }) = search.askers.front_mut() else { return };
+        let Some(Waiter { operation: KeyOperation::Add(addition), .. }) = search.waiters.front_mut() else {
+            return;
+        };
         let origin = match (&addition.unique.once_added, search.suspension) {
             (Some(OnceAdded::Replayed { .. }), _) => Origin::Replay,
             (_, Some(Suspension::Dequeued)) => Origin::Replacement,
@@ -260,7 +268,8 @@ impl Searches {
         add::add(local, replicator, Spec { id, ..Spec::of(request) }, origin, Then::HasKey(key), out);
     }
 
-    /// Adds a job whose key is free on a node without peers. It waits for nobody, and so needs no search.
+    /// Adds a job whose key is free on a node without peers. There is no node to wait for, so no search is
+    /// needed.
     pub(super) fn add_alone(
         &mut self,
         local: &mut Local,
@@ -280,8 +289,8 @@ impl Searches {
         }
     }
 
-    /// The job exists that was made for a key.
-    pub(crate) fn key_has_job(
+    /// Completes the first waiting request after its job was created, and cancels the job that it replaces.
+    pub(crate) fn on_job_created(
         &mut self,
         local: &mut Local,
         replicator: &mut Replicator,
@@ -295,9 +304,9 @@ impl Searches {
         }
         let replaced = search.replaced.take();
         self.totals.added += 1;
-        let (client, wish) = self.pop_front(local, key);
+        let (client, operation) = self.pop_front(local, key);
 
-        if let Wish::Add(addition) = wish {
+        if let KeyOperation::Add(addition) = operation {
             once_added(local, replicator, &addition.unique, id, out);
             answer_key(client, key_reply(&addition.unique, id, true), out);
         }
@@ -307,7 +316,7 @@ impl Searches {
         }
     }
 
-    /// The job for a key cannot be made, or not with as many copies as were asked for.
+    /// Refuses the first waiting request, because its job could not be created or sufficiently replicated.
     pub(crate) fn key_refused(&mut self, local: &mut Local, key: KeyMark, why: Refusal, out: &mut Effects) {
         let is_creating = |search: &Search| search.stage == SearchStage::Creating;
         if self.by_key.get(&key).is_some_and(is_creating) {
@@ -315,8 +324,10 @@ impl Searches {
         }
     }
 
-    /// A client is refused, and gets the job when it asks again. A schedule would add a second one if that had ended by then.
-    pub(crate) fn key_has_late_job(
+    /// Handles a replication timeout of the job for a key. A client is refused, and gets the job when it
+    /// retries. A schedule treats the job as created, because its retry would add a second job if the first
+    /// had ended by then.
+    pub(crate) fn on_replication_timeout(
         &mut self,
         local: &mut Local,
         replicator: &mut Replicator,
@@ -324,8 +335,9 @@ impl Searches {
         job: JobId,
         out: &mut Effects,
     ) {
-        match self.by_key.get(&key).and_then(|search| search.askers.front()).map(|asker| &asker.wish) {
-            Some(Wish::Add(addition))
+        match self.by_key.get(&key).and_then(|search| search.waiters.front()).map(|waiter| &waiter.operation)
+        {
+            Some(KeyOperation::Add(addition))
                 if matches!(addition.unique.once_added, Some(OnceAdded::ScheduleRan { .. }))
                     && local
                         .store
@@ -333,7 +345,7 @@ impl Searches {
                         .find(&job)
                         .is_none_or(|index| local.store.jobs[index].phase != Phase::Replicating) =>
             {
-                self.key_has_job(local, replicator, key, job, out)
+                self.on_job_created(local, replicator, key, job, out)
             }
             _ => {
                 // The new job stays, so the one that it replaces must not.
@@ -345,10 +357,10 @@ impl Searches {
         }
     }
 
-    /// The first who waits for a key gets no job.
+    /// Refuses the first waiting request.
     pub(super) fn refuse_front(&mut self, local: &mut Local, key: KeyMark, why: Refusal, out: &mut Effects) {
-        let (client, wish) = self.give_up_front(local, key);
-        if let Wish::Add(addition) = wish
+        let (client, operation) = self.abandon_front(local, key);
+        if let KeyOperation::Add(addition) = operation
             && let Some(origin) = addition.unique.once_added
         {
             local.store.emit(Event::UniqueJobSettled { origin, result: Err(why) });
@@ -356,8 +368,8 @@ impl Searches {
         answer_key(client, Reply::Refused(why), out);
     }
 
-    /// Takes out the first who waits, and resumes the job that was suspended for it.
-    fn give_up_front(&mut self, local: &mut Local, key: KeyMark) -> (Option<ClientId>, Wish) {
+    /// Removes the first waiting request, and resumes the job that was suspended for it.
+    fn abandon_front(&mut self, local: &mut Local, key: KeyMark) -> (Option<ClientId>, KeyOperation) {
         let search = &self.by_key[&key];
         let store = &mut local.store;
         if let Some((job, how)) = search.replaced.filter(|job| !store.is_over(job)).zip(search.suspension) {
@@ -366,20 +378,20 @@ impl Searches {
         self.pop_front(local, key)
     }
 
-    /// Takes out the first who waits, whom the caller answers. The search begins anew for the next one.
-    pub(super) fn pop_front(&mut self, local: &mut Local, key: KeyMark) -> (Option<ClientId>, Wish) {
+    /// Removes the first waiting request, which the caller must answer. The search restarts for the next one.
+    pub(super) fn pop_front(&mut self, local: &mut Local, key: KeyMark) -> (Option<ClientId>, KeyOperation) {
         let search = self.by_key.get_mut(&key).expect("somebody waits for it");
-        let asker = search.askers.pop_front().expect("somebody waits for it");
-        local.store.release(asker.reservation);
-        if search.askers.is_empty() {
-            self.plan_search(local, key, UnixMillis::NEVER);
+        let waiter = search.waiters.pop_front().expect("somebody waits for it");
+        local.store.release(waiter.reservation);
+        if search.waiters.is_empty() {
+            self.schedule_search(local, key, UnixMillis::NEVER);
             self.by_key.remove(&key);
         } else {
             search.stage = SearchStage::Ready;
             self.ready.push(key);
         }
-        // A job is added although its client has disconnected: the client may ask again.
-        (asker.client.filter(|client| local.rt.blocked.remove(*client).is_some()), asker.wish)
+        // The job is added even if its client has disconnected, because the client may retry.
+        (waiter.client.filter(|client| local.rt.blocked.remove(*client).is_some()), waiter.operation)
     }
 
     pub(super) fn answer_known(
@@ -391,7 +403,7 @@ impl Searches {
         unique: &Unique,
         out: &mut Effects,
     ) {
-        // It may not be safe yet.
+        // The existing job may not be durable yet.
         local.store.journal.hold_replies(Hold::Policy);
         self.totals.found += 1;
         once_added(local, replicator, unique, id, out);
@@ -403,12 +415,13 @@ fn key_reply(unique: &Unique, id: JobId, is_new: bool) -> Reply {
     if unique.with_state { Reply::JobWithKey { id, is_new } } else { Reply::JobId(id) }
 }
 
-/// Stands for the token of a THEN whose job no node that has answered knows.
+/// Replaces the token of a THEN whose predecessor is unknown to all nodes that have answered.
 pub(crate) const UNVERIFIED_TOKEN: u64 = u64::MAX;
 
-/// Whether THEN may add its job: the job before it was not cancelled, and no other worker has got it. A request that is
-/// repeated after its success finds that job over; that is wrong only if the next job turns out to be new.
-pub(super) fn check_predecessor(store: &Store, addition: &Addition, is_new: bool) -> Result<(), Refusal> {
+/// Checks that THEN may add its job: the predecessor was not cancelled, and was not delivered to another
+/// worker. A request that is repeated after its success finds the predecessor ended. That is an error only if
+/// the successor `is_new`.
+pub(super) fn check_predecessor(store: &Store, addition: &AddRequest, is_new: bool) -> Result<(), Refusal> {
     let Some(id) = addition.predecessor() else { return Ok(()) };
     if store.tombstones.cancelled.contains(&id, store.now) {
         return Err(Refusal::Cancelled);
@@ -432,8 +445,8 @@ pub(crate) fn is_prepared(store: &Store, id: &JobId) -> bool {
     job.is_some_and(|job| job.phase != Phase::Ended && store.jobs.extras(job).get(PREPARED).is_some())
 }
 
-/// A prepared job takes its key from the jobs of this node: it replaces the job that has it, or is not needed. False if it
-/// is not.
+/// Claims a prepared job's key against the jobs on this node, and cancels the job that it replaces, if any.
+/// Returns false if another job keeps the key, so that the prepared job is not needed.
 pub(crate) fn claim_key_here(
     local: &mut Local,
     replicator: &mut Replicator,
@@ -456,7 +469,7 @@ pub(crate) fn claim_key_here(
     true
 }
 
-/// The job exists: does what was to be done then.
+/// Performs the request's [`OnceAdded`] action, now that its job exists.
 pub(super) fn once_added(
     local: &mut Local,
     replicator: &mut Replicator,

@@ -1,4 +1,4 @@
-//! Jobs as they are shown at nodes that do not hold them.
+//! Converts between job details and job images, so that SHOW KEY works on a node that does not hold the job.
 
 use crate::engine::api::reply::JobDetails;
 use crate::engine::api::{Effects, JobState, Reply};
@@ -7,7 +7,7 @@ use crate::engine::store::Store;
 use crate::types::extras::ENDED;
 use crate::types::{Body, BodyArg, JobId, JobImage, Span32};
 
-/// The job, or its outcome, for a client of another node that wants to see it.
+/// Builds the image of a job or its outcome, for a client of another node.
 pub(super) fn image_for_show(local: &Local, id: JobId, out: &mut Effects) -> Option<JobImage<'static>> {
     let Reply::Job(details) = local.show(Some(id)) else { return None };
     local.store.jobs.show_body(&details, out);
@@ -29,7 +29,8 @@ pub(super) fn image_for_show(local: &Local, id: JobId, out: &mut Effects) -> Opt
     })
 }
 
-/// What another node has said of a job, as SHOW tells it. When it is queued next only its holders know.
+/// Builds the reply to SHOW from another node's image. The next requeue time is omitted, because only holders
+/// know it.
 pub(super) fn details_of_image(store: &Store, image: &JobImage<'_>) -> JobDetails {
     let is_over = image.extras.get(ENDED).is_some();
     JobDetails {
