@@ -1,6 +1,7 @@
-//! What each request asks of the meter (`store/memory/meter.rs`) before it runs.
+//! The memory check that precedes each request. The accounting is in `store/memory/meter.rs`.
 //!
-//! The match has no default, so a new request must say here what it makes the node hold, or who reserves that.
+//! The match has no wildcard, so each new request must state here what memory it needs, or which code
+//! reserves that.
 
 use crate::engine::api::request::fenced::FencedAct;
 use crate::engine::api::{Refusal, Request};
@@ -8,10 +9,11 @@ use crate::engine::features::qconf;
 use crate::engine::local::Local;
 use crate::engine::store::{Cost, Purpose};
 
-/// Frees memory if it is short, and tells why the request is refused, if it is.
+/// Frees memory if it is short, and returns the refusal if the request still does not fit.
 #[inline]
 pub(super) fn refusal_of(local: &mut Local, request: &Request<'_>) -> Option<Refusal> {
-    // In a cluster, the acknowledgement of an unknown job is stored.
+    // Only a lone node can skip the check, because in a cluster the acknowledgement of an unknown job is
+    // stored.
     let only_frees = matches!(request, Request::AckJob { result: None, .. }) && local.nodes.is_alone();
     if only_frees { None } else { check(local, request).err() }
 }
@@ -40,11 +42,11 @@ fn check(local: &mut Local, request: &Request<'_>) -> Result<(), Refusal> {
         | Request::PauseFor { .. }
         | Request::Topic(..)
         | Request::Cron(_) => qconf::check_memory(local, request),
-        // These reserve when they block.
+        // These reserve memory when they block.
         Request::GetJob(_) | Request::GetByPattern(_) | Request::WaitJob(..) => Ok(()),
-        // A reason or a report is dropped if it has no room.
+        // A failure reason or a progress report is dropped if it does not fit.
         Request::Nack { .. } | Request::Working { .. } => Ok(()),
-        // A node runs a fixed number of these tasks, and admission reserves their jobs.
+        // A node runs a bounded number of these tasks, and admission reserves their jobs.
         Request::Move { .. } | Request::Replay { .. } | Request::Order { .. } => Ok(()),
         // These hold only their reply.
         Request::Key(_)

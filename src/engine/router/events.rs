@@ -1,5 +1,5 @@
-//! The end of a step: the router delivers the events of the lower layers, and serves the queues that have changed. Also the
-//! driver's events about spilled bodies.
+//! Finishes a step: delivers the events of the lower layers, and serves the queues that have changed. Also
+//! dispatches client disconnects, client timeouts and the driver's events about spilled bodies.
 
 use crate::engine::api::spill::{Fetch, Purpose, SpillInput};
 use crate::engine::api::{ClientId, Effect, Effects, Refusal, Reply};
@@ -18,7 +18,7 @@ use crate::engine::store::{BodyReads, Phase};
 use crate::types::{JobId, NodeId, NodeIndex, ReadFailure};
 
 impl Engine {
-    /// Does what a step has left to its end. Most steps leave nothing.
+    /// Does the work that a step has deferred to its end. Most steps defer nothing.
     #[inline]
     pub(crate) fn settle(&mut self, out: &mut Effects) {
         if !self.local.store.agenda.ready.is_empty()
@@ -32,7 +32,8 @@ impl Engine {
         }
     }
 
-    /// Never inlined: then the steps that leave nothing pay for the questions above only.
+    /// Repeats the deferred work until none is left. Never inlined, so that a step without any pays only for
+    /// the checks in `settle`.
     #[inline(never)]
     fn settle_all(&mut self, out: &mut Effects) {
         loop {
@@ -42,7 +43,8 @@ impl Engine {
             let mut served = 0;
             while let Some(name) = self.local.store.agenda.ready.get(served).copied() {
                 served += 1;
-                // Handing out several jobs of a queue names it as often.
+                // A queue is listed once for each of its jobs that was delivered or queued, so skip
+                // consecutive duplicates.
                 if self.local.store.agenda.ready.get(served) != Some(&name) {
                     self.delivery.serve_line(&mut self.local, name, out);
                     overflow::make_room(&mut self.local, &mut self.replicator, name, out);
@@ -128,7 +130,7 @@ impl Engine {
         }
     }
 
-    /// Tells every owner, from the bottom up.
+    /// Passes a lifecycle event to every component, lowest layer first.
     pub(crate) fn broadcast(&mut self, event: &Lifecycle, out: &mut Effects) {
         self.replicator.replication_hears(&mut self.local, event, out);
         self.delivery.delivery_hears(&mut self.local, event, out);
@@ -136,7 +138,7 @@ impl Engine {
         self.features.features_hear(&mut self.local, event, out);
     }
 
-    /// A client has disconnected: the owner that it waits for forgets it.
+    /// Unblocks a client that has disconnected, and notifies the component that it was waiting for.
     pub(crate) fn client_gone(&mut self, client: ClientId, out: &mut Effects) {
         match self.local.rt.blocked.remove(client) {
             Some(WaitsFor::Job(slot)) => self.delivery.drop_waiter(&mut self.local, slot),
@@ -148,7 +150,7 @@ impl Engine {
         }
     }
 
-    /// Tells the owners of the clients whose deadlines have passed.
+    /// Times out the blocked clients whose deadlines have passed.
     pub(crate) fn time_out_clients(&mut self, out: &mut Effects) {
         while let Some((client, what)) = self.local.rt.blocked.pop_overdue(self.local.store.now) {
             match what {
@@ -161,7 +163,7 @@ impl Engine {
         }
     }
 
-    /// Forgets all jobs, queues and policies. Clients that wait for any of them are answered.
+    /// Deletes all jobs, queues and policies, and replies to the clients that wait for any of them.
     pub(crate) fn flush(&mut self, out: &mut Effects) {
         for (client, what) in self.local.rt.blocked.all() {
             match what {
@@ -208,7 +210,7 @@ impl Engine {
         }
     }
 
-    /// Goes on with what needed the bodies of a fetch.
+    /// Resumes the operation that waited for the bodies of a fetch.
     fn resume(&mut self, fetch: Fetch, out: &mut Effects) {
         let Engine { local, replicator, searches, features, .. } = self;
         let reads = BodyReads::of(&fetch.bodies);
@@ -261,7 +263,7 @@ fn parked_job_due(local: &mut Local, replicator: &mut Replicator, job: &JobId, o
     }
 }
 
-/// The events that begin or continue a command at a job's owner.
+/// Dispatches the events that begin or continue a command at a job's owner.
 fn command_event(features: &mut FeatureSet, cx: &mut Context<'_>, event: Event) {
     match event {
         Event::Acquired(job) => features.commands.job_acquired(cx, job),

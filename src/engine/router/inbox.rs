@@ -1,4 +1,5 @@
-//! What other nodes say: who may say it, and which duty it is for.
+//! Dispatches the messages from other nodes: checks that the sender is a member, and calls the component that
+//! handles the message.
 
 use crate::bus::internal::Message;
 use crate::bus::{Header, Matching, Notice};
@@ -20,7 +21,8 @@ use crate::engine::replication::{body_reference, legacy, outcome, outcome_transf
 use crate::types::{EndReason, Filter, FilterError, JobId, NodeId, NodeIndex};
 
 impl Engine {
-    /// Takes in one message. What strangers say is ignored, but for the messages by which they become members.
+    /// Handles one message. Messages from non-members are ignored, except for those by which they become
+    /// members.
     pub(crate) fn message(&mut self, via: Via, header: &Header, message: Message<'_>, out: &mut Effects) {
         let Engine { local, replicator, delivery, searches, features } = self;
         local.nodes.received();
@@ -75,7 +77,7 @@ impl Engine {
         }
     }
 
-    /// PING, PONG and MEET may come from strangers, too.
+    /// Handles PING, PONG and MEET, which non-members may send too.
     fn heartbeat_message(&mut self, via: Via, header: &Header, message: &Message<'_>, out: &mut Effects) {
         let (heartbeat, gossip) = match message {
             Message::Ping { gossip } => (Heartbeat::Ping, gossip),
@@ -91,12 +93,12 @@ impl Engine {
         }
     }
 
-    /// Takes in consecutive notices of one frame, with the effects of as many steps.
+    /// Handles consecutive notices of one frame, with the same effects as one step for each.
     #[inline(never)]
     pub(super) fn notices(&mut self, sender: &NodeId, notices: &[(JobId, Notice)], out: &mut Effects) {
         notices.iter().for_each(|_| self.local.nodes.received());
         let Some(sender) = self.local.nodes.sender(sender) else { return };
-        // In a loop of their own, the cache misses of the lookups overlap.
+        // Prefetch the jobs. In a separate loop, the cache misses of the lookups overlap.
         for (job, _) in notices {
             std::hint::black_box(
                 self.local.store.jobs.find(job).map(|index| self.local.store.jobs[index].queue),
@@ -106,7 +108,7 @@ impl Engine {
         while let Some((&(job, notice), others)) = rest.split_first() {
             self.notice(sender, job, notice, out);
             rest = others;
-            // The end of the step does this for the last one.
+            // After the last notice, `end_step` does this.
             if !rest.is_empty() {
                 self.settle(out);
                 self.local.store.write_journal(&self.local.nodes, out);
@@ -137,7 +139,7 @@ impl Engine {
         let Engine { local, replicator, searches, features, .. } = self;
         match message {
             Message::AskKept { question, queue, from, to, count, filter } => {
-                // A filter that only a later version can read lets nothing pass.
+                // Ignore a request whose filter only a later version can parse.
                 if let Ok(filter) = read_filter(&filter) {
                     let request = ReadKept { queue: &queue, from, to, count, filter };
                     read::ask_kept(local, sender, question, &request, out);
@@ -167,7 +169,7 @@ impl Engine {
         }
     }
 
-    /// Messages by which the holders of jobs, and nodes that join, keep each other informed.
+    /// Handles the messages by which the holders of jobs, and joining nodes, keep each other informed.
     fn coordination_message(&mut self, sender: NodeIndex, message: Message<'_>, out: &mut Effects) {
         let Engine { local, replicator, delivery, searches, features } = self;
         match message {
@@ -224,7 +226,7 @@ impl Engine {
         }
     }
 
-    /// Messages by which jobs reach their workers.
+    /// Handles the messages that route jobs to workers.
     pub(crate) fn delivery_message(&mut self, sender: NodeIndex, message: Message<'_>, out: &mut Effects) {
         let Engine { local, replicator, delivery, features, .. } = self;
         match message {
@@ -243,7 +245,7 @@ impl Engine {
         }
     }
 
-    /// Messages that collect statistics and job lists from all nodes.
+    /// Handles the messages that collect statistics and job lists from all nodes.
     fn query_message(&mut self, sender: NodeIndex, message: Message<'_>, out: &mut Effects) {
         let Engine { local, features, .. } = self;
         match message {
@@ -272,7 +274,7 @@ impl Engine {
     }
 }
 
-/// The filter of a message. An empty text is none.
+/// Parses the filter of a message. An empty text means no filter.
 fn read_filter(text: &[u8]) -> Result<Option<Filter>, FilterError> {
     if text.is_empty() { Ok(None) } else { Filter::parse(text).map(Some) }
 }

@@ -1,5 +1,5 @@
-//! Where the two halves of the engine meet: the cluster half (`cluster/`) gets what happened to links and what operators want,
-//! and the job half acts on what the cluster half tells it about nodes.
+//! Connects the membership layer (`cluster/`) to the rest of the engine. Link changes and CLUSTER commands go
+//! into that layer, and its events about nodes are passed on to the components that handle jobs.
 
 use rand::Rng as _;
 
@@ -14,7 +14,7 @@ use crate::engine::runtime::Lifecycle;
 use crate::types::{NodeId, UnixMillis};
 
 impl Engine {
-    /// Lets the cluster half take in something, and acts on what came of it.
+    /// Runs `act` on the cluster state, and broadcasts the resulting membership events.
     pub(super) fn in_cluster<T>(
         &mut self,
         out: &mut Effects,
@@ -42,14 +42,14 @@ impl Engine {
         result
     }
 
-    /// Lets the cluster half do what is due.
+    /// Runs the timers of the membership layer, if any is due.
     pub(crate) fn tick_nodes(&mut self, out: &mut Effects) {
         if self.local.nodes.next_deadline().is_some_and(|at| at <= self.local.store.now) {
             self.in_cluster(out, |nodes, turn| nodes.tick(turn));
         }
     }
 
-    /// The commands of the family CLUSTER.
+    /// Executes a CLUSTER subcommand.
     pub(crate) fn cluster(&mut self, client: ClientId, request: ClusterRequest, out: &mut Effects) {
         let done = |result: Result<(), Refusal>| result.map_or_else(Reply::Refused, |()| Reply::Ok);
         let reply = match request {
@@ -83,7 +83,7 @@ impl Engine {
                 Reply::Ok
             }
         };
-        // Nobody is told OK about a change that a restart would forget, so the table goes to disk first.
+        // Save the node table before replying OK, so that a restart cannot lose the change.
         self.local.save_changed_nodes(out);
         out.reply(client, reply);
     }
@@ -100,14 +100,14 @@ impl Engine {
         self.replicator.reset_repair(&mut self.local);
     }
 
-    /// What the driver writes into the header of every frame that it sends.
+    /// Returns the header for the frames that the driver sends.
     pub fn header(&self) -> Header {
         let features = if self.local.store.journal.has_file() { Features::ALL } else { Features::OURS };
         let state = if has_room_for_replicas(&self.local.store) { Features::NONE } else { Features::FULL };
         self.local.nodes.header(&self.local.rt.settings, features.and(state))
     }
 
-    /// What CLUSTER INFO tells.
+    /// Returns the fields of CLUSTER INFO.
     pub fn cluster_info(&self) -> ClusterInfo {
         let moves = self.delivery.transfers();
         ClusterInfo {
@@ -118,13 +118,15 @@ impl Engine {
         }
     }
 
-    /// Whether the node has just started or joined, and does not know yet what it has missed. The driver serves no client meanwhile.
+    /// Whether the node has just started or joined, and has not caught up yet. The driver serves no client
+    /// meanwhile.
     #[inline]
     pub fn is_starting(&self) -> bool {
         self.local.rt.is_joining
     }
 
-    /// How many seeds a new node has yet to meet, as long as that leaves it with too few nodes for the default number of replicas.
+    /// Returns how many seeds a new node has yet to meet, or 0 if it has enough nodes for the default number
+    /// of replicas.
     pub(crate) fn unmet_seeds(&self) -> u16 {
         let nodes = &self.local.nodes;
         if u64::from(nodes.default_replicate()) > nodes.size() { nodes.unmet_seeds() } else { 0 }

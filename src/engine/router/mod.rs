@@ -1,4 +1,4 @@
-//! `Engine`: hands each input to its owner, and ends each step.
+//! [`Engine`], which dispatches each input to the component that handles it, and finishes each step.
 
 mod claims;
 mod events;
@@ -34,13 +34,15 @@ pub struct Engine {
     pub(super) features: FeatureSet,
 }
 
-/// How many timers one [`Engine::advance`] lets fire, so that a storm of them cannot keep clients waiting.
+/// The maximum number of timers that one [`Engine::advance`] fires, so that a burst of them cannot stall
+/// clients.
 const TIMERS_PER_ADVANCE: usize = 1000;
-/// Fewer fire if they leave events, since one fan-out makes a job for every bound queue.
+/// [`Engine::advance`] stops firing timers at this many pending events, because one fan-out creates a job for
+/// every bound queue.
 const EVENTS_PER_ADVANCE: usize = 32;
 
 impl Engine {
-    /// An engine without jobs. `nodes` is what the node table of the last run says, or [`NodesConf::alone`].
+    /// Creates an engine without jobs. `nodes` is the node table of the last run, or [`NodesConf::alone`].
     pub fn new(settings: EngineSettings, nodes: &NodesConf, seed: Seed, now: UnixMillis) -> Engine {
         let (rt, table_seed) = Runtime::new(settings, seed.0);
         let mut engine = Engine {
@@ -56,11 +58,11 @@ impl Engine {
         engine
     }
 
-    /// Takes in one thing that happened.
+    /// Processes one input, and appends its effects to `out`.
     pub fn step(&mut self, now: UnixMillis, input: Input<'_>, out: &mut Effects) {
         self.begin_step(now);
         match input {
-            // What is asked for with every job has a short way. GETJOB and ADDJOB ask the meter themselves.
+            // Fast paths for the requests that every job needs. GETJOB and ADDJOB check memory themselves.
             Input::Request { client, request: Request::GetJob(request) } => {
                 self.delivery.get_job(&mut self.local, client, &request, out);
             }
@@ -80,7 +82,7 @@ impl Engine {
                 out.reply(client, reply);
             }
             Input::Notices { sender, notices } => self.notices(sender, notices, out),
-            input => self.take_other(input, out),
+            input => self.dispatch_other_input(input, out),
         }
         self.end_step(out);
     }
@@ -90,7 +92,7 @@ impl Engine {
         self.local.store.now = self.local.store.now.max(now);
     }
 
-    /// Delivers the step's events, and has what it changed stored.
+    /// Does the step's deferred work, and emits the effects that store its changes.
     #[inline(always)]
     fn end_step(&mut self, out: &mut Effects) {
         self.settle(out);
@@ -98,7 +100,7 @@ impl Engine {
         self.local.store.write_journal(&self.local.nodes, out);
     }
 
-    /// Does what is due; bounded per call. If more is due, [`Engine::next_deadline`] says so.
+    /// Does a bounded amount of due work. If more is due, [`Engine::next_deadline`] says so.
     pub fn advance(&mut self, now: UnixMillis, out: &mut Effects) {
         self.begin_step(now);
         let (began, earlier) = (self.local.store.agenda.effort, out.iter().len());
@@ -118,7 +120,7 @@ impl Engine {
         if self.local.store.agenda.work_at <= self.local.store.now {
             self.work_in_background(out);
         }
-        // A queue that waits to be served must not be retired.
+        // Settle first, so that a queue that waits to be served is not retired as idle.
         self.settle(out);
         self.local.store.reclaim_memory(0);
         self.local.store.retire_idle_queues();
@@ -142,7 +144,7 @@ impl Engine {
             + self.features.replays.holding_up_drain(&self.local)
     }
 
-    /// How many of them are in each state, in the order of [`JobState::ALL`](crate::engine::JobState::ALL).
+    /// How many jobs are in each state, in the order of [`JobState::ALL`](crate::engine::JobState::ALL).
     pub fn job_counts(&self) -> [u64; 4] {
         let mut counts = [0; 4];
         for phase in Phase::ALL {
@@ -156,7 +158,7 @@ impl Engine {
         self.local.store.queues.len()
     }
 
-    /// How many clients wait for a job, or for copies of theirs.
+    /// How many clients are blocked, for example waiting for a job or for replication.
     pub fn blocked_count(&self) -> usize {
         self.local.rt.blocked.len()
     }
@@ -171,7 +173,8 @@ impl Engine {
         self.local.nodes.is_alone()
     }
 
-    /// Whether other members are missing, or there are none: it is of use to look for them where `cluster-seeds` says.
+    /// Whether the driver should look up `cluster-seeds`, because this node is alone, misses members, or has
+    /// seeds left to meet.
     pub fn looks_for_nodes(&self) -> bool {
         self.local.nodes.is_alone() || self.local.nodes.misses_members() || self.unmet_seeds() > 0
     }
@@ -181,17 +184,18 @@ impl Engine {
         self.local.nodes.me()
     }
 
-    /// All records were taken in: queues what is to be queued, and sets the timers. Returns how many jobs were queued.
+    /// Completes the restore after the last record: queues the jobs that are due, and sets the timers.
+    /// Returns how many jobs were queued.
     pub fn finish_restore(&mut self, now: UnixMillis, requeueing: Requeueing) -> u64 {
         let queued = self.local.finish_restore(now, requeueing);
-        // Loading takes time.
+        // Restart the joining phase, because loading has taken time.
         self.features.joining.node_started(&mut self.local);
         // Nobody is connected yet, so there are no effects.
         self.deliver_events(&mut Effects::new());
         queued
     }
 
-    fn take_other(&mut self, input: Input<'_>, out: &mut Effects) {
+    fn dispatch_other_input(&mut self, input: Input<'_>, out: &mut Effects) {
         match input {
             Input::Request { client, request } => self.request(client, request, out),
             Input::ClientGone { client } => self.client_gone(client, out),
@@ -311,7 +315,7 @@ impl Engine {
         out.reply(client, reply);
     }
 
-    /// Requests about whole queues, their policies and schedules.
+    /// Handles the requests about whole queues, their policies and schedules.
     fn queue_request(&mut self, client: ClientId, request: Request<'_>, out: &mut Effects) {
         let Engine { local, replicator, searches, features, .. } = self;
         let reply = match request {
@@ -362,7 +366,7 @@ impl Engine {
         out.reply(client, reply);
     }
 
-    /// Requests that only read this node.
+    /// Handles the requests that only read this node's state.
     fn query(&mut self, request: Request<'_>, out: &mut Effects) -> Reply {
         match request {
             Request::Show { id, worker, history } => {
