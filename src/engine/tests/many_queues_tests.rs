@@ -1,4 +1,4 @@
-//! Commands over many queues look at a bounded number of them in each step.
+//! Checks that commands over many queues visit a bounded number of them in each step.
 
 use crate::bus::NodesConf;
 use crate::engine::Seed;
@@ -20,7 +20,7 @@ struct Node {
 }
 
 impl Node {
-    /// One job in each of the queues `news.0`, `news.1`, …, the oldest first.
+    /// Creates a node with one job in each of the queues `news.0`, `news.1`, …, added in that order.
     fn with_queues() -> Node {
         let (now, nodes) =
             (UnixMillis(1_800_000_000_000), NodesConf::alone(NodeId::from_bytes([1; 20]), 7711));
@@ -47,17 +47,17 @@ impl Node {
         self.ask(Request::AddJob(job));
     }
 
-    /// Runs a request until its reply. Returns the most slots of the queue table that one step looked at.
+    /// Runs a request until its reply. Returns the largest number of queue table slots that one step visited.
     fn ask(&mut self, request: Request<'_>) -> usize {
         self.out.clear();
         self.visits();
         self.engine.step(self.now, Input::Request { client: ClientId(1), request }, &mut self.out);
-        let mut most = self.visits();
+        let mut max_visits = self.visits();
         while self.engine.is_blocked(ClientId(1)) {
             self.advance();
-            most = most.max(self.visits());
+            max_visits = max_visits.max(self.visits());
         }
-        most
+        max_visits
     }
 
     fn advance(&mut self) {
@@ -78,7 +78,7 @@ impl Node {
         }))
     }
 
-    /// How many jobs a worker gets.
+    /// Fetches up to 100 jobs from a queue without blocking, and returns how many there were.
     fn take_all(&mut self, queue: &str) -> usize {
         let spans = [Span::Buffer { start: 0, len: queue.len() as u32 }];
         let queues = Args::new(&spans, queue.as_bytes(), &mut []).list_from(0);
@@ -95,16 +95,16 @@ impl Node {
         }
     }
 
-    /// Does the work that is due now. Returns the most slots that one step looked at.
+    /// Does the work that is due now. Returns the largest number of slots that one step visited.
     fn settle(&mut self) -> usize {
-        let mut most = 0;
+        let mut max_visits = 0;
         self.visits();
         while self.engine.next_deadline().is_some_and(|at| at <= self.now) {
             self.advance();
-            most = most.max(self.visits());
+            max_visits = max_visits.max(self.visits());
         }
         assert_eq!(self.engine.audit(), Ok(()));
-        most
+        max_visits
     }
 
     fn queue_len(&self, name: &str) -> u64 {
@@ -119,7 +119,7 @@ fn fetch(count: u64, wait: Wait) -> Request<'static> {
 }
 
 #[test]
-fn a_pattern_is_indexed_in_pieces_and_then_needs_no_scan() {
+fn a_pattern_is_indexed_in_batches_and_then_needs_no_scan() {
     let mut node = Node::with_queues();
     let unindexed = node.engine.memory_use().queues;
     assert!(node.ask(fetch(2, Wait::Moment)) <= 4096);
@@ -174,7 +174,7 @@ fn a_global_scan_looks_at_each_queue_once() {
 }
 
 #[test]
-fn a_wildcard_policy_holds_at_once_and_reaches_the_queues_in_pieces() {
+fn a_wildcard_policy_applies_at_once_and_reaches_the_queues_in_batches() {
     let mut node = Node::with_queues();
     let pause =
         |node: &Node, name: &str| node.engine.queue_facts(name.as_bytes()).expect("a queue").pause.output;

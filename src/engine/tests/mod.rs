@@ -1,4 +1,4 @@
-//! Tests of the whole engine that need its private parts.
+//! Tests of the whole engine that need access to its private state.
 
 mod many_queues_tests;
 mod restore_tests;

@@ -1,4 +1,5 @@
-//! What is restored, and how it then stands.
+//! Checks the state of jobs after AOF records are restored, and the snapshot records that `Engine::walk`
+//! produces.
 
 use std::borrow::Cow;
 use std::num::NonZeroU16;
@@ -29,7 +30,7 @@ fn id(number: u8, retry: u64) -> JobId {
     JobId::new([1; 4], [number; 18], Millis(86_400_000), retry > 0)
 }
 
-/// A queued job; `retry` in seconds.
+/// Builds the record of a queued job. `retry` is in seconds, and 0 means at most once.
 fn job(number: u8, retry: u64, nodes: &[NodeId]) -> JobRecord<'static> {
     let image = JobImage {
         id: id(number, retry),
@@ -59,13 +60,13 @@ fn restored(records: Vec<Record<'_>>, requeueing: Requeueing) -> Engine {
     engine
 }
 
-/// How many jobs are active, queued, acknowledged.
+/// Returns how many jobs are active, queued and acknowledged.
 fn counts(engine: &Engine) -> [u64; 3] {
     let [0, active, queued, acked] = engine.job_counts() else { panic!("no job waits for copies") };
     [active, queued, acked]
 }
 
-/// How many jobs are queued when so many milliseconds have passed since the restart.
+/// Advances the engine to `millis` after the restart, and returns how many jobs are queued.
 fn queued_after(engine: &mut Engine, millis: u64) -> u64 {
     let until = NOW + Millis(millis);
     while let Some(at) = engine.next_deadline().filter(|at| *at <= until) {
@@ -79,7 +80,7 @@ fn waiting_in(engine: &Engine, queue: &[u8]) -> u64 {
     engine.queue_facts(queue).map_or(0, |facts| facts.len)
 }
 
-/// A job of one copy; `delay` in seconds.
+/// Builds an ADDJOB with one replica. `delay` is in seconds.
 fn add(delay: u64) -> Request<'static> {
     Request::AddJob(AddJob {
         queue: b"q",
@@ -108,7 +109,7 @@ fn delivered(number: u8, retry: u64) -> Record<'static> {
 }
 
 #[test]
-fn what_only_this_node_has_is_queued_again_and_the_rest_waits() {
+fn jobs_without_other_holders_are_requeued_and_the_rest_wait() {
     let jobs = || {
         vec![
             Record::Job(job(1, 100, &[ME])),
@@ -120,7 +121,7 @@ fn what_only_this_node_has_is_queued_again_and_the_rest_waits() {
             delivered(5, 100),
         ]
     };
-    // The other node of job 2 is no member now, but may have it queued and come back.
+    // The other holder of job 2 is not a member now, but may have the job queued and may return.
     let mut engine = restored(jobs(), Requeueing::Own);
     assert_eq!(counts(&engine), [3, 2, 0]);
     assert_eq!(queued_after(&mut engine, 2_999), 2, "the other holder may object to job 2");
@@ -163,10 +164,9 @@ fn jobs_that_workers_had_before_the_restart_are_in_flight_after_it() {
     assert_eq!(engine.audit(), Ok(()));
 }
 
-/// Found by the simulated cluster: a job that had come from another node, which is then among its holders, was never
-/// queued again.
+/// An at-most-once job that came from another node lists that node as a holder. It must still be requeued.
 #[test]
-fn what_may_be_delivered_once_is_queued_again_whoever_had_it_before() {
+fn an_undelivered_at_most_once_job_is_requeued_whatever_its_holders() {
     let records = vec![
         Record::Job(job(1, 0, &[ME, OTHER])),
         Record::Job(job(2, 0, &[OTHER])),
@@ -176,7 +176,7 @@ fn what_may_be_delivered_once_is_queued_again_whoever_had_it_before() {
     assert_eq!(counts(&restored(records, Requeueing::Own)), [1, 2, 0]);
 }
 
-/// Found by the simulated cluster: somebody had set the clock back by hours, and the job waited for as long.
+/// If the clock is set back by hours, a restored job must not wait that much longer.
 #[test]
 fn a_clock_that_was_set_back_postpones_nothing() {
     let mut late = job(1, 100, &[ME, OTHER]);
@@ -190,14 +190,14 @@ fn a_clock_that_was_set_back_postpones_nothing() {
     assert_eq!(queued_after(&mut engine, 900_000), 1, "a copy of a job that may be delivered once waits");
 }
 
-/// Found by the simulated cluster: `NACK … DELAY 55` became 13 hours when the clock was set back by as much.
+/// `NACK … DELAY 55` must not become 13 hours when the clock is set back by 13 hours.
 #[test]
-fn a_clock_that_was_set_back_postpones_no_job_that_is_held_back() {
+fn a_clock_that_was_set_back_postpones_no_job_in_backoff() {
     let set_back = Millis::from_secs(13 * 3600);
     let mut held = job(1, 100, &[ME, OTHER]);
     held.image.state = JobRecord::ACTIVE;
     held.image.flags = 1 << 6 | 1 | JobRecord::DELIVERED;
-    // It lives for a day, and was given back in the minute in which it was made.
+    // The job has a TTL of one day, and was nacked within a minute of its creation.
     held.image.expires_at = NOW + set_back + Millis(86_400_000);
     held.requeue_at = NOW + set_back + Millis::from_secs(55);
     let mut engine = restored(vec![Record::Job(held)], Requeueing::Own);
@@ -205,9 +205,9 @@ fn a_clock_that_was_set_back_postpones_no_job_that_is_held_back() {
     assert_eq!(queued_after(&mut engine, 200_000), 1);
 }
 
-/// Found by the simulated cluster: the pause that the node told the others after a restart was 1.5 s too short.
+/// The node sends the remaining backoff to the other holders after a restart, so it must be exact.
 #[test]
-fn a_pause_is_as_long_after_a_restart_as_before() {
+fn a_backoff_is_as_long_after_a_restart_as_before() {
     let mut held = job(1, 5, &[ME, OTHER]);
     held.image.state = JobRecord::ACTIVE;
     held.image.flags = 1 << 6 | 1 | JobRecord::DELIVERED;
@@ -218,13 +218,13 @@ fn a_pause_is_as_long_after_a_restart_as_before() {
 }
 
 #[test]
-fn the_pause_of_a_job_whose_id_tells_no_life_is_neither_dropped_nor_stretched() {
+fn the_backoff_of_a_job_whose_id_has_the_maximum_ttl_is_neither_dropped_nor_stretched() {
     let (day, pause) = (86_400_000, Millis::from_secs(21));
-    for (life, set_back) in [(Millis(300 * day), Millis(0)), (Millis(7 * day), Millis(day))] {
+    for (ttl, set_back) in [(Millis(300 * day), Millis(0)), (Millis(7 * day), Millis(day))] {
         let (mut other, mut held) = (job(2, 5, &[ME]), job(1, 5, &[ME]));
         other.image.expires_at = NOW + set_back + Millis(day);
         let id = JobId::new([9; 4], [9; 18], Millis(300 * day), true);
-        (held.image.id, held.image.expires_at) = (id, NOW + set_back + life);
+        (held.image.id, held.image.expires_at) = (id, NOW + set_back + ttl);
         (held.image.state, held.image.flags) = (JobRecord::ACTIVE, 1 << 6 | 1 | JobRecord::DELIVERED);
         held.requeue_at = NOW + set_back + pause;
         let engine = restored(vec![Record::Job(other), Record::Job(held)], Requeueing::Own);
@@ -235,8 +235,8 @@ fn the_pause_of_a_job_whose_id_tells_no_life_is_neither_dropped_nor_stretched() 
     }
 }
 
-/// Found by the simulated cluster: creation times never go back, so that those of new jobs were hours ahead, and delays
-/// counted from them.
+/// Creation times never go back, so those of new jobs can be hours ahead of the clock. Delays must not count
+/// from them.
 #[test]
 fn a_clock_that_was_set_back_postpones_no_new_job_either() {
     let mut ahead = job(1, 100, &[ME]);
@@ -314,8 +314,8 @@ fn an_acknowledgement_of_an_unknown_job_is_kept_until_it_expires() {
     assert_eq!(counts(&restored(records, Requeueing::Own)), [0, 0, 1]);
 }
 
-/// Found by the simulated cluster: the job had been acknowledged and forgotten, and then acknowledged once more; a power cut
-/// left a hole where the file said the first.
+/// The job was acknowledged, deleted and acknowledged again, and a power cut destroyed the first of those
+/// records.
 #[test]
 fn an_acknowledgement_of_a_job_that_seemed_unknown_is_that_of_the_known_job() {
     let acked = Record::Acked(Acked {
@@ -331,10 +331,10 @@ fn an_acknowledgement_of_a_job_that_seemed_unknown_is_that_of_the_known_job() {
 }
 
 #[test]
-fn what_others_may_hold_waits_until_links_are_up() {
+fn a_job_with_other_holders_waits_until_links_are_up() {
     let mut overdue = job(1, 100, &[ME]);
     overdue.requeue_at = NOW - Millis(1);
-    // That another node may have it is known from a later record only.
+    // Only a later record says that another node may hold the job.
     let holders = Record::Holders { id: id(1, 100), holders: Cow::Borrowed(&[ME, OTHER]) };
     let mut engine = restored(vec![Record::Job(overdue), holders], Requeueing::Own);
     assert_eq!(counts(&engine), [1, 0, 0]);
@@ -342,9 +342,9 @@ fn what_others_may_hold_waits_until_links_are_up() {
     assert_eq!(queued_after(&mut engine, 5_000), 1);
 }
 
-/// Whatever it says of the queue: it was handed out.
+/// The `DELIVERED` flag takes precedence over a record's queued state.
 #[test]
-fn what_may_be_delivered_once_and_was_is_never_queued_again() {
+fn a_delivered_at_most_once_job_is_never_requeued() {
     let engine_of = |flags, queued| {
         let mut once = job(1, 0, &[ME]);
         once.image.flags = flags;
@@ -360,7 +360,7 @@ fn what_may_be_delivered_once_and_was_is_never_queued_again() {
     assert_eq!(queued_after(&mut engine_of(1, false), 1), 1, "its delay goes on");
 }
 
-/// The order of jobs must not turn round because the wall clock was set back meanwhile.
+/// The order of jobs must not be reversed because the wall clock was set back.
 #[test]
 fn jobs_that_are_added_after_a_restart_are_younger_than_those_before() {
     let own = JobId::new(ME.bytes()[..4].try_into().expect("four bytes"), [1; 18], Millis(86_400_000), true);
@@ -374,7 +374,7 @@ fn jobs_that_are_added_after_a_restart_are_younger_than_those_before() {
 }
 
 #[test]
-fn what_was_forgotten_or_flushed_or_is_expired_stays_away() {
+fn deleted_flushed_and_expired_jobs_are_not_restored() {
     let mut expired = job(2, 100, &[ME]);
     expired.image.expires_at = NOW;
     let records = vec![
@@ -397,9 +397,10 @@ fn what_was_forgotten_or_flushed_or_is_expired_stays_away() {
     assert_eq!((engine.job_count(), engine.queue_count()), (1, 1));
 }
 
-/// Version 0.1.0 kept pauses in the append-only file. They are taken over once: what was said since counts.
+/// Version 0.1.0 stored pauses in the AOF. They are migrated only once, so that later changes are not
+/// overwritten.
 #[test]
-fn pauses_of_an_old_file_are_taken_over_once() {
+fn pauses_in_an_old_aof_are_migrated_once() {
     let pause = || Record::Pause { queue: Cow::Borrowed(b"p"), input: true, output: false };
     let first = restored(vec![pause()], Requeueing::Own);
     assert!(first.queue_facts(b"p").is_some_and(|queue| queue.pause.input));
@@ -412,9 +413,9 @@ fn pauses_of_an_old_file_are_taken_over_once() {
     assert_eq!(second.queue_count(), 0);
 }
 
-/// What a walk shows, restored elsewhere, is shown there again.
+/// Restoring the records of a walk into another engine gives the same walk.
 #[test]
-fn a_walk_tells_all_that_is_known() {
+fn a_walk_yields_the_whole_state() {
     let mut engine = engine();
     let mut records = Vec::new();
     for number in 1..100 {
@@ -447,7 +448,7 @@ fn a_walk_tells_all_that_is_known() {
 }
 
 #[test]
-fn steps_tell_nothing_unless_they_are_asked_to() {
+fn steps_produce_no_records_unless_persistence_is_on() {
     let mut engine = engine();
     let mut out = Effects::new();
     let flush = || Input::Request { client: ClientId(1), request: Request::FlushAll };
@@ -513,7 +514,7 @@ fn a_walk_does_not_follow_a_growing_backlog() {
     assert_eq!(shown, 2048);
 }
 
-/// 4,096 jobs of a mebibyte each were put into memory at once by SHUTDOWN REWRITE-AOF.
+/// Without a limit on bytes, SHUTDOWN REWRITE-AOF would buffer 4,096 bodies of 1 MiB each at once.
 #[test]
 fn a_step_of_a_walk_shows_few_long_bodies_and_all_steps_show_all() {
     let mut engine = engine();
