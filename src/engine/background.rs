@@ -1,12 +1,13 @@
-//! Background work: what the engine does now and then, beside requests, messages and the timers of jobs.
+//! Schedules background work: everything that the engine does apart from requests, messages and the timers of
+//! jobs.
 //!
-//! Each kind is a row of [`ALL`]: when it must go on, and what does it. The engine does not ask them all in every step. It
-//! keeps one time, and until then none of them has anything to do. That needs one rule:
+//! Each kind of work is a row of [`ALL`], with its next deadline and the function that runs it. The engine
+//! does not poll the rows in every step. It caches the earliest deadline, which requires one rule:
 //!
-//! * Who gives the engine work, or makes it due earlier, says so with `work_by`. [`Engine::audit`] finds work that was
-//!   not announced.
+//! Code that creates work, or makes it due earlier, must announce that with `Agenda::work_by`.
+//! [`Engine::audit`] finds work that was not announced.
 //!
-//! Work that ends early need not be reported. The engine then looks at its work once in vain.
+//! Work that ends early need not be reported. It only causes one needless poll.
 
 use super::api::Effects;
 use crate::engine::internal::Engine;
@@ -15,12 +16,12 @@ use crate::types::UnixMillis;
 
 /// One kind of work.
 struct Work {
-    /// What the audit calls it.
+    /// Its name in audit errors.
     name: &'static str,
-    /// When it must go on, if there is any. Exact or early, never late.
+    /// Returns its next deadline, if it has any work. The time may be early, but never late.
     next: fn(&Engine) -> Option<UnixMillis>,
-    /// Does a bounded piece of it, if it is time to.
-    go_on: fn(&mut Engine, &mut Effects),
+    /// Runs a bounded batch of it, if any is due.
+    run: fn(&mut Engine, &mut Effects),
 }
 
 /// All kinds, in the order in which they are done.
@@ -28,17 +29,17 @@ const ALL: &[Work] = &[
     Work {
         name: "blocked clients",
         next: |engine| engine.local.rt.blocked.next_deadline(),
-        go_on: Engine::time_out_clients,
+        run: Engine::time_out_clients,
     },
     Work {
         name: "delivery",
         next: |engine| engine.delivery.next_delivery_work(&engine.local.store),
-        go_on: |engine, out| engine.delivery.do_delivery_work(&mut engine.local, out),
+        run: |engine, out| engine.delivery.do_delivery_work(&mut engine.local, out),
     },
     Work {
         name: "replication",
         next: |engine| engine.replicator.next_replication_work(&engine.local),
-        go_on: |engine, out| {
+        run: |engine, out| {
             engine.replicator.do_replication_work(&mut engine.local, out);
             if engine.local.nodes.is_leaving() && engine.job_count() == 0 {
                 engine.replicator.report_drained(engine.local.store.now);
@@ -48,14 +49,14 @@ const ALL: &[Work] = &[
     Work {
         name: "admission",
         next: |engine| engine.searches.next_deadline(),
-        go_on: |engine, out| {
+        run: |engine, out| {
             engine.searches.continue_due_searches(&mut engine.local, &mut engine.replicator, out)
         },
     },
     Work {
         name: "features",
         next: |engine| engine.features.next_feature_work(&engine.local),
-        go_on: |engine, out| {
+        run: |engine, out| {
             engine.features.do_feature_work(
                 &mut engine.local,
                 &mut engine.replicator,
@@ -64,19 +65,15 @@ const ALL: &[Work] = &[
             )
         },
     },
-    Work {
-        name: "other nodes",
-        next: |engine| engine.local.nodes.next_deadline(),
-        go_on: Engine::tick_nodes,
-    },
+    Work { name: "other nodes", next: |engine| engine.local.nodes.next_deadline(), run: Engine::tick_nodes },
     Work {
         name: "the store",
         next: |engine| engine.local.store.next_work().into_iter().chain(engine.local.policies.due).min(),
-        go_on: |engine, out| engine.local.do_store_work(out),
+        run: |engine, out| engine.local.do_store_work(out),
     },
 ];
 
-/// The kind of work that must go on first, and when.
+/// Returns the earliest deadline, and the name of its kind of work.
 fn next_work(engine: &Engine) -> Option<(UnixMillis, &'static str)> {
     ALL.iter().filter_map(|work| Some(((work.next)(engine)?, work.name))).min()
 }
@@ -86,7 +83,7 @@ impl Engine {
     pub(crate) fn work_in_background(&mut self, out: &mut Effects) {
         self.local.store.agenda.scan_slots = ScanSlots::FULL;
         for work in ALL {
-            (work.go_on)(self, out);
+            (work.run)(self, out);
         }
         for (sender, message) in self.features.joining.take_deferred() {
             if let Some(sender) = self.local.nodes.find_member(&sender) {
@@ -98,12 +95,12 @@ impl Engine {
         self.plan_work();
     }
 
-    /// Finds out anew when background work must go on.
+    /// Recomputes the cached deadline of background work.
     pub(crate) fn plan_work(&mut self) {
         self.local.store.agenda.work_at = next_work(self).map_or(UnixMillis::NEVER, |(at, _)| at);
     }
 
-    /// Looks whether there is work that was not announced.
+    /// Checks that no work is due before the cached deadline.
     pub(crate) fn audit_work(&self) -> Result<(), String> {
         match next_work(self) {
             Some((at, name)) if at.max(self.local.store.now) < self.local.store.agenda.work_at => {
@@ -116,9 +113,10 @@ impl Engine {
         }
     }
 
-    /// Compares index, slab, lanes, timers, waiting clients, nodes and the memory account with each other.
+    /// Checks the engine's invariants: that the job index, slab, queues, timers, blocked clients, nodes and
+    /// memory accounting agree.
     ///
-    /// An error says which two things contradict each other; it is always a defect of the engine.
+    /// An error names the two things that contradict each other. It always indicates a bug in the engine.
     pub fn audit(&self) -> Result<(), String> {
         self.local.audit()?;
         self.replicator.audit_pending(&self.local.store)?;

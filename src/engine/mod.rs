@@ -1,10 +1,10 @@
 //! The state machine: jobs, queues, waiting clients, timers, membership.
 //!
-//! The whole of it is deterministic: time comes in with every call, chance comes from the seed, and what is to
-//! be done goes out as one ordered list of effects. It performs no I/O and reads no clock, so that the event
-//! loop, the scripted tests and a simulator run the same code.
+//! The engine is deterministic. Every call passes in the time, all randomness comes from a seed, and all
+//! output is one ordered list of effects. It performs no I/O and reads no clock, so the event loop, the
+//! scripted tests and the simulator run the same code. Whichever of them calls the engine is its *driver*.
 //!
-//! What it owes its driver, and what the driver owes it:
+//! The contract between the engine and its driver:
 //!
 //! 1. `now` should not go back from one call to the next; if it does, the engine keeps its own later time.
 //! 2. After every [`Engine::step`] or [`Engine::advance`] the caller performs all effects, in order, before
@@ -12,7 +12,7 @@
 //! 3. The same seed, settings and inputs give the same effects, byte for byte, on every machine.
 //! 4. No input can make the engine panic. A panic means that the engine contradicted itself.
 //!
-//! [`Engine::audit`] recounts everything that the parts keep twice.
+//! [`Engine::audit`] checks that all redundant state is consistent.
 
 mod admission;
 mod api;
@@ -66,7 +66,8 @@ pub use store::memory::{MemoryLevel, MemoryUse};
 pub use store::restore::Requeueing;
 pub(crate) use stored::RowWalk;
 
-/// The core's own types, which may grow.
+/// The types that the server itself uses. Unlike the released facade in `compat`, they may gain variants and
+/// fields.
 pub(crate) mod internal {
     #[cfg(test)]
     pub(crate) use super::api::body::{BodyView, JobBody};
@@ -81,6 +82,6 @@ pub(crate) mod internal {
     pub use super::router::Engine;
 }
 
-/// Where all of an engine's chance comes from.
+/// The seed of all of an engine's random numbers.
 #[derive(Clone, Copy, Debug)]
 pub struct Seed(pub [u8; 32]);

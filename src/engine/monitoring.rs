@@ -1,4 +1,5 @@
-//! What metrics, health checks and the list of workers ask the engine between two steps.
+//! A read-only view of the engine for metrics, health checks and the list of workers. The driver uses it
+//! between steps.
 
 use super::admission::admit;
 use super::api::input::HandedJob;
@@ -12,7 +13,7 @@ use crate::types::{JobDurations, MemoryParts, NodeId};
 #[derive(Clone, Copy)]
 pub struct Monitoring<'a>(pub(super) &'a Local, pub(super) &'a Replicator);
 
-/// A member that this node has trouble with.
+/// A member that has failed, was replaced, or is lagging.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct TroubledPeer {
@@ -37,12 +38,12 @@ pub enum PeerTrouble {
 }
 
 impl Monitoring<'_> {
-    /// Accounted bytes in detail.
+    /// Returns the accounted memory by use.
     pub(crate) fn memory_parts(self) -> MemoryParts {
         self.0.store.memory_parts()
     }
 
-    /// How long the jobs of a queue have waited and run, if any was timed.
+    /// Returns the histograms of how long a queue's jobs have waited and run, if any job was timed.
     pub(crate) fn job_durations(self, queue: &[u8]) -> Option<JobDurations> {
         Some(self.0.store.queues.find_queue(queue)?.1.timing()?.durations)
     }
@@ -89,7 +90,7 @@ impl Monitoring<'_> {
         self.0.store.statistics.unmatched_jobs
     }
 
-    /// The names of the members that say that they take no replicas.
+    /// Returns the names of the members that report being too full to accept replicas.
     pub(crate) fn full_peers(self) -> Vec<String> {
         let nodes = &self.0.nodes;
         nodes.those_with(Features::FULL).iter().map(|node| nodes.name(node)).collect()

@@ -1,9 +1,11 @@
-//! What a driver needs to keep bodies in segment files. One that never sets limits needs none of this.
+//! The driver's interface for managing the segment files of spilled bodies. A driver that never sets spill
+//! limits needs none of it.
 //!
-//! The driver owes the engine three things:
+//! The driver must follow three rules:
 //!
-//! 1. It completes the reads of `Effects::pending_bodies` before their replies and messages leave, and hands each `Fetch` back.
-//! 2. It reports a segment as written only when it is durable, and the log has the format for references.
+//! 1. It completes the reads of `Effects::pending_bodies` before it sends their replies and messages, and
+//!    returns each `Fetch` to the engine.
+//! 2. It reports a segment as written only when it is durable, and the AOF format supports references.
 //! 3. It deletes an unused segment only when the records so far are durable and no read needs it.
 
 use std::collections::BTreeMap;
@@ -16,22 +18,23 @@ use super::store::footprint::Footprint;
 use crate::aof::{NewSegment, Unmoved};
 use crate::types::{SegmentKey, SpillFacts, SpilledBody, UnixMillis};
 
-/// What the engine knows of segments.
+/// A read-only view of the engine's segments.
 #[derive(Clone, Copy)]
 pub struct Segments<'a>(pub(super) &'a Local);
 
 impl<'a> Segments<'a> {
-    /// When `SpillInput::Work` has something to do. Any step can change that.
+    /// Returns when `SpillInput::Work` is next due. Any step can change that.
     pub fn next_work(self) -> Option<UnixMillis> {
         self.0.spiller.next_work(&self.0.store)
     }
 
-    /// The segments that are as long as a header.
+    /// Returns the segments whose files are only as long as a header.
     pub(crate) fn header_only(self) -> Vec<u32> {
         self.0.store.memory.segments.header_only()
     }
 
-    /// The last body that is referred to in each segment, for each of its keys. Visits all jobs if there are segments.
+    /// Returns the last referenced body in each segment, for each of its keys. Visits all jobs if there are
+    /// segments.
     pub(crate) fn last_bodies(self) -> impl Iterator<Item = SpilledBody> + use<> {
         let mut last = BTreeMap::new();
         for at in self.0.store.spilled_bodies().take(self.0.store.memory.segments.totals().bodies as usize) {
@@ -50,7 +53,8 @@ impl<'a> Segments<'a> {
         self.0.store.memory.segments.unused()
     }
 
-    /// Those of them that may be emptied even though the records that released them cannot be written.
+    /// Returns the unused segments that may be emptied even though the records that released them cannot be
+    /// written.
     pub(crate) fn finished(self) -> impl Iterator<Item = u32> + use<'a> {
         self.0.store.memory.segments.finished()
     }
@@ -79,22 +83,23 @@ impl<'a> Segments<'a> {
         self.0.spiller.is_at_limit(&self.0.store)
     }
 
-    /// What the jobs take in the append-only file.
+    /// Returns the space that the jobs take in the AOF.
     pub(crate) fn footprint(self) -> Footprint {
         self.0.store.footprint()
     }
 
-    /// Whether so many jobs have equal bodies, or may have soon, that the append-only file should store those once.
+    /// Whether enough jobs have equal bodies, or may have soon, that the AOF should store each such body
+    /// once.
     pub(crate) fn are_bodies_worth_sharing(self) -> bool {
         self.0.store.are_bodies_worth_sharing()
     }
 
-    /// The disk space that compaction needs at least.
+    /// The minimum disk space that compaction needs.
     pub(crate) fn compaction_bytes(self) -> u64 {
         self.0.store.spill.compaction_bytes(&self.0.store.memory.segments)
     }
 
-    /// Whether most memory holds something else than bodies.
+    /// Whether bodies take less than half of the used memory.
     pub(crate) fn is_memory_mostly_records(self) -> bool {
         (self.0.store.memory.resident_body_bytes(self.0.store.jobs.len()) as u64)
             < self.0.store.used_memory() / 2
@@ -105,7 +110,7 @@ impl<'a> Segments<'a> {
         self.0.store.memory.segments.totals().live
     }
 
-    /// The figures that the engine knows.
+    /// Returns the spill statistics that the engine knows. The driver fills in the rest.
     pub(crate) fn facts(self) -> SpillFacts {
         let segments = &self.0.store.memory.segments;
         let totals = segments.totals();
@@ -119,16 +124,18 @@ impl<'a> Segments<'a> {
     }
 }
 
-/// What the driver records about segments without a step: none of it has effects, and some of it precedes loading.
+/// Lets the driver update the engine's segments outside a step. These calls produce no effects, and some
+/// precede loading.
 pub struct SegmentsMut<'a>(pub(super) &'a mut Local);
 
 impl SegmentsMut<'_> {
-    /// Says when bodies move to segments; `None` stops new segments. The engine must be writing records.
+    /// Sets when bodies are spilled. `None` stops new segments. The engine must be producing AOF records.
     pub fn set_limits(self, limits: Option<SpillLimits>) {
         self.0.store.spill.set_limits(limits);
     }
 
-    /// A segment's file has this size, or is gone. Before loading, the driver tells of all that exist.
+    /// Records the size of a segment's file, or `None` if it is gone. Before loading, the driver must report
+    /// all existing files.
     pub fn set_size(self, number: u32, size: Option<u64>) {
         self.0.store.memory.segments.set_size(number, size);
         if size.is_none() {
@@ -136,27 +143,28 @@ impl SegmentsMut<'_> {
         }
     }
 
-    /// Says what may still be logged, and how much a compaction may write.
+    /// Sets how much may still be appended to the AOF, and how much a compaction may write.
     pub(crate) fn set_disk_space(self, budget: DiskBudget, compaction_room: u64) {
         (self.0.store.disk.budget, self.0.spiller.compaction_room) = (budget, Some(compaction_room));
     }
 
-    /// Before loading: the jobs that records place in this segment have ended.
+    /// Before loading: records that all jobs with bodies in this segment have ended.
     pub(crate) fn set_emptied(self, number: u32, key: SegmentKey) {
         self.0.store.memory.segments.set_emptied(number, key);
     }
 
-    /// Between restored records: the next segment to write. The driver answers with `set_written`, and asks again.
+    /// Between restored records: returns the next segment to write. The driver reports the result with
+    /// `set_written`, and calls this again.
     pub(crate) fn spill_while_loading(self) -> Option<Arc<NewSegment>> {
         self.0.spiller.spill_while_loading(&mut self.0.store)
     }
 
-    /// What `SpillInput::Written` does.
+    /// Records the result of writing a segment, like `SpillInput::Written`.
     pub(crate) fn set_written(self, now: UnixMillis, number: u32, result: Option<Unmoved>) {
         self.0.spiller.segment_was_written(&mut self.0.store, now, number, result);
     }
 
-    /// Makes repair rest while many reads are pending.
+    /// Suspends repair while many reads are pending.
     pub(crate) fn set_reads_behind(self, are_behind: bool) {
         self.0.spiller.are_reads_behind = are_behind;
     }

@@ -1,4 +1,5 @@
-//! What a driver needs to keep `nodes.conf` and its users up to date without a copy of all policies.
+//! A read-only view of the node table, policies and users. It lets the driver keep `nodes.conf` and the ACL
+//! file up to date without its own copy of all policies.
 
 use super::api::input::UserRules;
 use super::local::Local;
@@ -21,14 +22,15 @@ impl<'a> Stored<'a> {
         self.0.policy_rows()
     }
 
-    /// The same as lines of the file.
+    /// Formats all policies and users as lines of `nodes.conf`.
     pub(crate) fn row_lines(self) -> String {
         let mut lines = String::new();
         self.rows().for_each(|row| NodesConf::write_row(&mut lines, &row));
         lines
     }
 
-    /// A number that changes when the stored rows and their changes are no longer right.
+    /// A counter that changes when the stored rows must be rewritten in full, because no list of changes
+    /// describes the difference.
     pub fn replacements(self) -> u64 {
         self.0.policies.replacements
     }
@@ -43,23 +45,23 @@ impl<'a> Stored<'a> {
         self.0.policies.users.version()
     }
 
-    /// Whether this node has heard of any user, be it a removed one.
+    /// Whether this node knows any user, including a removed one.
     pub fn knows_users(self) -> bool {
         self.0.policies.users.knows_any()
     }
 
-    /// What the file of users held when this node last read or wrote it.
+    /// The contents of the ACL file when this node last read or wrote it.
     pub fn users_in_file(self) -> &'a UserRules {
         self.0.policies.users.in_file()
     }
 
-    /// Whether there is room for these users. There is always room to remove one or to switch it off.
+    /// Whether there is capacity for these users. Removing or disabling a user is always possible.
     pub fn has_room_for_users(self, users: &UserRules) -> bool {
         self.0.policies.users.has_room_for(users)
     }
 }
 
-/// A visit of [`Stored::rows`] in pieces, between which the engine may take steps.
+/// A cursor that visits [`Stored::rows`] in batches. The engine may take steps between batches.
 #[derive(Debug, Default)]
 pub(crate) struct RowWalk {
     policies: Cursor,
@@ -68,7 +70,7 @@ pub(crate) struct RowWalk {
 }
 
 impl RowWalk {
-    /// Shows the next piece. False if none follows.
+    /// Visits the next batch. Returns false if it was the last.
     pub(crate) fn go_on(&mut self, Stored(local): Stored<'_>, mut visit: impl FnMut(RowRef<'_>)) -> bool {
         local.store.queues.policies.visit_piece(&mut self.policies, &mut visit)
             || local.policies.users.visit_piece(&mut self.users, &mut visit)

@@ -1,4 +1,5 @@
-//! What the shell may look at between two steps, without a request: queues in pieces, one queue, one job, the members.
+//! The methods by which the driver accesses the engine between steps, without a request. They inspect queues,
+//! jobs and members, produce snapshots, and restore AOF records.
 
 use super::api::Request;
 use super::runtime::QueueId;
@@ -23,19 +24,19 @@ use crate::engine::stored::Stored;
 use crate::types::{Ended, Filter, JobId, NodeId};
 
 impl Engine {
-    /// Shows the queues in `slots` slots from `from` on. Returns where to go on; `None` means that this was the end. A
-    /// queue that exists throughout is seen once.
-    pub fn queues_from(&self, from: usize, slots: usize, mut see: impl FnMut(QueueFacts)) -> Option<usize> {
+    /// Visits the queues in `slots` slots of the queue table, starting at `from`. Returns the next slot, or
+    /// `None` at the end. A queue that exists throughout an iteration is visited once.
+    pub fn queues_from(&self, from: usize, slots: usize, mut visit: impl FnMut(QueueFacts)) -> Option<usize> {
         let end = from.saturating_add(slots).min(self.local.store.queues.slots());
         for slot in from..end {
             if let Some((id, queue)) = self.local.store.queues.slot(slot) {
-                see(facts_of(&self.local.store, id, queue));
+                visit(facts_of(&self.local.store, id, queue));
             }
         }
         (end < self.local.store.queues.slots()).then_some(end)
     }
 
-    /// One queue; `None` if it does not exist.
+    /// Returns the statistics of a queue, or `None` if it does not exist.
     pub fn queue_facts(&self, name: &[u8]) -> Option<QueueFacts> {
         let (id, queue) = self.local.store.queues.find_queue(name)?;
         Some(facts_of(&self.local.store, id, queue))
@@ -71,12 +72,13 @@ impl Engine {
         self.local.nodes.is_leaving()
     }
 
-    /// How many jobs with keys were added here since the start, and how often they were there already.
+    /// Returns the counters of deduplication since startup.
     pub fn key_totals(&self) -> KeyTotals {
         self.searches.key_totals()
     }
 
-    /// The nodes that can be asked, this one included, and how many members cannot.
+    /// Returns the nodes that can answer dashboard queries, including this one, and the number of members
+    /// that cannot.
     pub fn nodes_to_ask(&self) -> (Vec<NodeId>, u64) {
         dashboard::nodes_to_ask(&self.local)
     }
@@ -86,7 +88,7 @@ impl Engine {
         self.features.schedules.schedules(&self.local.store)
     }
 
-    /// The schedules in numbers.
+    /// Returns the statistics of schedules.
     pub fn schedule_totals(&self) -> ScheduleTotals {
         let schedules = &self.features.schedules;
         ScheduleTotals {
@@ -96,17 +98,18 @@ impl Engine {
         }
     }
 
-    /// Whether a message that has waited for the disk confirms a copy that this node has given away meanwhile. The shell must
-    /// drop such a message: its receiver may be leaving by now, and would remove the last copy.
+    /// Whether a message that has waited for the disk confirms a replica that this node has since given up.
+    /// The driver must drop such a message, because its receiver may be leaving by now and would remove the
+    /// last replica.
     pub fn is_withdrawn(&self, message: &Message<'_>) -> bool {
         self.replicator.is_withdrawn(&self.local.store, message)
     }
 
-    /// Shows a record for each job and each outcome, in pieces: one call looks at about `slots` slots, and returns where the next
-    /// call goes on. A call also stops after 256 KiB of bodies.
+    /// Produces one batch of a snapshot, with a record for each job and each outcome. A call visits about
+    /// `slots` slots or 256 KiB of bodies, and returns the cursor for the next call.
     ///
-    /// A job that exists from the first call to the last is shown exactly once. The steps in between write records of
-    /// what they change.
+    /// A job that exists from the first call to the last is visited exactly once. Steps between the calls
+    /// write their own records of what they change.
     pub fn walk(&self, walk: Walk, slots: usize, mut show: impl FnMut(&Record<'_>)) -> Walk {
         self.walk_entries(walk, slots, |entry| {
             if let Entry::Record(record) = entry {
@@ -115,7 +118,7 @@ impl Engine {
         })
     }
 
-    /// The same with the records of owners, which a rewrite needs too.
+    /// Like [`Engine::walk`], but includes the ownership records, which an AOF rewrite also needs.
     pub fn walk_entries(&self, walk: Walk, slots: usize, show: impl FnMut(&Entry<'_>)) -> Walk {
         self.local.store.walk(&self.local.nodes, walk, slots, show)
     }
@@ -125,19 +128,19 @@ impl Engine {
         self.local.store.statistics.ended
     }
 
-    /// Accounted bytes.
+    /// Returns the accounted memory, in bytes.
     #[inline]
     pub fn memory_use(&self) -> MemoryUse {
         self.local.store.memory_use()
     }
 
-    /// What metrics and health checks ask.
+    /// Returns the view for metrics and health checks.
     #[inline]
     pub fn monitoring(&self) -> Monitoring<'_> {
         Monitoring(&self.local, &self.replicator)
     }
 
-    /// From now on, the engine measures how long jobs wait and run.
+    /// Starts measuring how long jobs wait and run.
     pub(crate) fn time_deliveries(&mut self) {
         self.local.store.statistics.timing.is_on = true;
     }
@@ -147,47 +150,47 @@ impl Engine {
         self.local.store.memory_level()
     }
 
-    /// The node table as it is stored.
+    /// Returns the full contents of `nodes.conf`.
     pub fn nodes_conf(&self) -> NodesConf {
         self.local.nodes_conf()
     }
 
-    /// What `nodes.conf` and the file of users are kept up to date with.
+    /// Returns the view from which the driver updates `nodes.conf` and the ACL file.
     #[inline]
     pub fn stored(&self) -> Stored<'_> {
         Stored(&self.local)
     }
 
-    /// The users that have changed since the last call. The first call has all.
+    /// Returns the users that have changed since the last call. The first call returns all users.
     pub(crate) fn take_changed_users(&mut self) -> Vec<ChangedUser> {
         self.local.policies.users.take_changed()
     }
 
-    /// The segments with spilled bodies.
+    /// Returns the view of the segments with spilled bodies.
     #[inline]
     pub fn segments(&self) -> Segments<'_> {
         Segments(&self.local)
     }
 
-    /// The same, to record what the driver knows of them.
+    /// Returns the handle by which the driver updates the segments.
     #[inline]
     pub fn segments_mut(&mut self) -> SegmentsMut<'_> {
         SegmentsMut(&mut self.local)
     }
 
-    /// The work that the steps have done so far beyond the usual.
+    /// Returns the running total of expensive work, which the driver charges to its budgets.
     #[inline]
     pub(crate) fn effort(&self) -> Effort {
         self.local.store.agenda.effort
     }
 
-    /// Takes in one record. All records of the file must come in their order, before any step, and then
+    /// Applies one AOF record. Pass all records in order before any step, and then call
     /// [`Engine::finish_restore`].
     pub fn restore(&mut self, record: Record<'_>) {
         self.local.restore(record)
     }
 
-    /// The same for a record of any kind.
+    /// Like [`Engine::restore`], but also accepts ownership records.
     #[inline]
     pub fn restore_entry(&mut self, entry: Entry<'_>) {
         match entry {
@@ -201,13 +204,13 @@ impl Engine {
         self.local.store.tenants.connection_limits()
     }
 
-    /// What permissions need to know of policies and schedules.
+    /// Returns the view of policies and schedules for permission checks.
     pub(crate) fn policies(&self) -> PolicyView<'_> {
         PolicyView(&self.local)
     }
 
-    /// Another node has told the queue of a job. An outcome of it that this node has made lacks that name, on which
-    /// permissions and quotas depend.
+    /// Adds the queue name, as another node has reported it, to an outcome that this node created without
+    /// one. Permissions and quotas depend on that name.
     pub(crate) fn set_queue_of_outcome(&mut self, id: JobId, queue: &[u8]) {
         self.local.store.set_queue_of_outcome(id, queue);
     }
@@ -249,7 +252,8 @@ impl PolicyView<'_> {
         !self.0.store.queues.policies.told(name).tenants.is_empty()
     }
 
-    /// Whether a user of some queues stays within its share of the policy map with this request. `is_own` tells its names.
+    /// Whether a user that is restricted to some queues stays within its share of the policy map with this
+    /// request. `is_own` identifies the user's queue names.
     pub(crate) fn is_within_share(&self, request: &Request<'_>, is_own: impl Fn(&[u8]) -> bool) -> bool {
         if let Request::QPurge { queue, filter: Some(filter) } = request
             && !self.has_room_for_purge(queue, filter)
@@ -270,7 +274,8 @@ impl PolicyView<'_> {
         })
     }
 
-    /// Each filter of a purge stays, so it must fit its tenants. A purge without a filter replaces them, and needs no room.
+    /// Whether the filter of a purge fits its tenants' quotas, since each filter stays stored. A purge
+    /// without a filter replaces the stored filters, and needs no capacity.
     fn has_room_for_purge(&self, queue: &[u8], filter: &Filter) -> bool {
         let cost = Cost::settings(PolicyMap::heap_bytes_for(queue.len() + filter.text().len()));
         let fits = |tenant: &[u8]| {
@@ -319,7 +324,7 @@ mod tests {
     }
 
     #[test]
-    fn pieces_of_any_size_show_every_queue_once() {
+    fn batches_of_any_size_visit_every_queue_once() {
         let engine = engine_with_queues(20);
         for slots in [1, 7, 20, 100] {
             let (mut from, mut seen) = (Some(0), Vec::new());
