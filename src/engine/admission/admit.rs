@@ -7,7 +7,7 @@
 
 use std::num::NonZeroU16;
 
-use super::costs::{check_full_node, check_memory_for, check_tenants_for_records, purpose_for_tenants};
+use super::costs::{check_memory_for, check_node, check_tenants_for_records, purpose_for_tenants};
 use super::origin::Origin;
 use super::targets::Content;
 use super::{room, routes, targets};
@@ -67,11 +67,7 @@ pub(crate) fn admit(
     origin: Origin,
 ) -> Result<Draft, Refusal> {
     let Spec { mut job, id, source, batch, queues_per_job } = spec;
-    if origin.obeys_limits()
-        && (local.store.is_short_of_memory() || local.store.disk.budget.is_low || local.store.disk.fails)
-    {
-        check_full_node(&mut local.store, &job, origin, source)?;
-    }
+    check_node(&mut local.store, &job, origin, source)?;
     resolve_delay(&local.store, &mut job);
     let name = local.store.queues.find(job.queue);
     let policy = local.store.queues.policy_by_name(name, job.queue);
@@ -103,10 +99,7 @@ pub(crate) fn admit(
         && source.is_none_or(|source| Some(local.store.jobs[source].queue) != name)
         && room::check_room(&local.store, replicator, &job, usage_of(&job, stored).bytes)?;
     if policy.says_more {
-        let average = queues_per_job.map(|count| {
-            AddJob::plain(job.queue, BodyArg::Borrowed(b""), routes::with_first_targets(&job.extras, count))
-        });
-        charge(&mut local.store, average.as_ref().unwrap_or(&job), &policy, origin, source, batch)?;
+        charge(&mut local.store, &job, &policy, origin, source, (batch, queues_per_job))?;
         policy.add_keep(&mut job.extras);
     }
     let queue = name.unwrap_or_else(|| local.store.queues.intern(job.queue));
@@ -144,9 +137,13 @@ fn charge(
     policy: &Policy,
     origin: Origin,
     source: Option<JobIndex>,
-    batch: Option<Usage>,
+    (batch, queues_per_job): (Option<Usage>, Option<usize>),
 ) -> Result<(), Refusal> {
     if origin.obeys_limits() {
+        let average = queues_per_job.map(|count| {
+            AddJob::plain(job.queue, BodyArg::Borrowed(b""), routes::with_first_targets(&job.extras, count))
+        });
+        let job = average.as_ref().unwrap_or(job);
         check_memory_for(store, &job.extras, usage_of(job, batch))?;
         let purpose = purpose_for_tenants(store, policy, origin);
         check_tenants_for_records(store, policy, purpose, job, usage_of(job, batch), source)?;

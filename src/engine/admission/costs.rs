@@ -14,13 +14,25 @@ use crate::engine::store::{Cost, Job, Purpose, Store, Usage};
 use crate::types::Extras;
 use crate::types::extras::{KEEP, Pairs, TARGETS, WINDOW};
 
+/// Checks that this node has the memory and the disk for a new job.
+#[inline(always)]
+pub(super) fn check_node(
+    store: &mut Store,
+    job: &AddJob<'_>,
+    origin: Origin,
+    source: Option<JobIndex>,
+) -> Result<(), Refusal> {
+    let is_full = || store.is_short_of_memory() || store.disk.budget.is_low || store.disk.fails;
+    if origin.obeys_limits() && is_full() { check_full_node(store, job, origin, source) } else { Ok(()) }
+}
+
 /// Checks a job while memory is short, or the disk is nearly full or failing.
 ///
 /// Only a job that replaces another one can be admitted then. Without that exception, workers could not drain
 /// the node.
 #[cold]
 #[inline(never)]
-pub(super) fn check_full_node(
+fn check_full_node(
     store: &mut Store,
     job: &AddJob<'_>,
     origin: Origin,
