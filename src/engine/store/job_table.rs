@@ -1,12 +1,12 @@
-//! All job records of the node: by slot, by identity, one after the other.
+//! The table of all job records on this node, with lookup by slot, lookup by ID, and scans.
 //!
-//! A slab owns the records. The ID of a job that was added here names its slot (`slot_code.rs`); for the IDs that
-//! others made there is an index from IDs to slots, which reads its keys from the records. No operation does
-//! more work the more jobs there are: the slab grows by a page, the index by splitting one small shard.
+//! A slab owns the records. The ID of a job that was added on this node encodes its slot (`slot_code.rs`). Other IDs
+//! are found through a hash index, which reads its keys from the records. No operation slows down as the table grows:
+//! the slab grows by one page, and the index by splitting one small shard.
 //!
-//! What `audit` checks:
-//! * every record is found under its ID; the index holds those whose ID does not name their slot, and no other;
-//! * the slab's notes about free slots and pages agree with the slots.
+//! `audit` checks these invariants:
+//! * every record is found by its ID, and the index holds exactly the records whose ID does not encode their slot;
+//! * the slab's bookkeeping of free slots and pages agrees with the slots.
 
 mod common_lists;
 pub(crate) mod extras;
@@ -34,12 +34,13 @@ use id_index::IdIndex;
 use slab::Slab;
 use slot_code::SlotCode;
 
-/// Where a job is put.
+/// Which slot a job is inserted into.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum SlotChoice {
-    /// In any slot.
+    /// Any free slot.
     Any,
-    /// In the one that its ID names, if that is free and not far from all others: the job was added here in an earlier run.
+    /// The slot that the job's ID encodes, if it is free and near the existing pages. For jobs added here before a
+    /// restart.
     Named,
 }
 
@@ -50,23 +51,24 @@ pub(crate) struct JobTable {
     code: SlotCode,
     extras: ExtrasTable,
     profiles: Profiles,
-    /// How many jobs are in each phase. `lifecycle/` keeps it.
+    /// How many jobs are in each phase. `lifecycle/` maintains the counts.
     pub(super) in_phase: [u64; Phase::ALL.len()],
-    /// Jobs removed since the allocator was last made to tidy up.
+    /// Jobs removed since the allocator was last made to consolidate its free blocks.
     removed: usize,
 }
 
-/// After how many removals the allocator is made to tidy up.
+/// After this many removals, the allocator is made to consolidate its free blocks.
 ///
-/// glibc only lists small freed blocks, and merges all on the list with their neighbours when it is next
-/// asked for more than its caches hold. Acknowledging five million jobs in random order makes a list that takes it a whole
-/// second, measured; in portions of this size some 0.1 ms each, and no longer in total.
+/// glibc puts small freed blocks on a list, and merges all of them with their neighbours at the next allocation that
+/// its caches cannot serve. After five million jobs were acknowledged in random order, that took a full second, as
+/// measured. Batches of this size take about 0.1 ms each, and no longer in total.
 const REMOVALS_PER_TIDYING: usize = 512;
 /// A size that glibc's per-thread cache, which goes up to 1,032 bytes, does not serve.
 const TIDYING_BYTES: usize = 4096;
 
 impl JobTable {
-    /// An empty table. The seed keys the hash of job IDs: clients may craft IDs, so it must not be guessable.
+    /// Creates an empty table. The seed keys the hash of job IDs. Clients can craft IDs, so the seed must not be
+    /// guessable.
     pub(crate) fn new(seed: u64) -> JobTable {
         let mut state = !seed;
         let code = SlotCode::new([(); 2].map(|()| id_index::next_key(&mut state)));
@@ -81,31 +83,32 @@ impl JobTable {
         }
     }
 
-    /// What turns IDs into slots.
+    /// Returns the key that maps IDs to slots.
     pub(crate) fn key(&self) -> [u64; 2] {
         self.code.keys()
     }
 
-    /// Takes over the key of an earlier run, so that the IDs of its jobs name slots. Nothing is done if there are jobs.
+    /// Adopts the key of an earlier run, so that the IDs from that run map to their slots. Does nothing if the table
+    /// has jobs.
     pub(super) fn adopt_key(&mut self, key: [u64; 2]) {
         if self.len() == 0 {
             self.code = SlotCode::new(key);
         }
     }
 
-    /// Takes a slot for a job that comes into being here, and makes its ID. `id` consists of fresh random bytes; some of
-    /// them are replaced, so that the ID names the slot. [`JobTable::insert_own`] must follow at once.
+    /// Reserves a slot for a job created on this node, and returns it with the job's ID. `id` must consist of fresh
+    /// random bytes, some of which are replaced to encode the slot. [`JobTable::insert_own`] must be called next.
     pub(super) fn take_slot(&mut self, id: &JobId) -> (JobIndex, JobId) {
         let slot = self.slab.take();
         (JobIndex(slot), self.code.name(id, slot))
     }
 
-    /// Returns the ID that names a slot which was taken already. `id` is as for [`JobTable::take_slot`].
+    /// Returns an ID that encodes an already reserved slot. `id` is as for [`JobTable::take_slot`].
     pub(super) fn name_slot(&self, slot: JobIndex, id: &JobId) -> JobId {
         self.code.name(id, slot.0)
     }
 
-    /// Makes a record for this table, which shares its profile with alike jobs.
+    /// Builds a record for this table, sharing a profile with similar jobs.
     #[inline(always)]
     pub(super) fn build(&mut self, job: NewJob, now: UnixMillis) -> Job {
         job.pack(
@@ -115,7 +118,7 @@ impl JobTable {
         )
     }
 
-    /// A job, for changes that may need another profile.
+    /// Borrows a job for changes that may need a different profile.
     #[inline(always)]
     pub(super) fn edit(&mut self, job: JobIndex) -> JobMut<'_> {
         JobMut { job: self.slab.get_mut(job.0).unwrap_or_else(|| no_job(job)), profiles: &mut self.profiles }
@@ -127,7 +130,8 @@ impl JobTable {
         self.slab.fill(slot.0, job);
     }
 
-    /// Adds a job that came into being elsewhere or earlier, whose ID must be new, and which must be in no queue and not in the wheel.
+    /// Inserts a job that was created on another node or before a restart. Its ID must be new, and it must not be in a
+    /// queue or the timer wheel.
     pub(super) fn insert(&mut self, job: Job) -> JobIndex {
         assert!(!job.has_timer(), "{} comes with a timer", job.id);
         assert_eq!(job.ticket, Job::NO_TICKET, "{} comes with a place in a queue", job.id);
@@ -140,8 +144,8 @@ impl JobTable {
         JobIndex(slot)
     }
 
-    /// Adds a job like [`JobTable::insert`], unless there is one with its ID; then both are given back. Looking whether
-    /// there is one costs more than adding it, so it is done once.
+    /// Inserts a job like [`JobTable::insert`]. If its ID exists, returns the existing slot and the rejected job
+    /// instead. The lookup costs more than the insertion, so it is done only once.
     pub(super) fn try_insert(
         &mut self,
         job: Job,
@@ -189,7 +193,7 @@ impl JobTable {
         if self.index.is_empty() { None } else { self.index.find(id, &self.slab).map(JobIndex) }
     }
 
-    /// Takes a job out. It must have left its queue and the wheel: both refer to jobs by their slot.
+    /// Removes a job. It must have left its queue and the timer wheel, because both refer to jobs by slot.
     pub(super) fn remove(&mut self, job: JobIndex) -> Job {
         let record = &self[job];
         assert!(!record.has_timer(), "{} leaves a timer behind", record.id);
@@ -209,7 +213,7 @@ impl JobTable {
         record
     }
 
-    /// What only some jobs have. [`JobTable::extras_at`] saves the search for the job's slot.
+    /// Returns the job's extras (its optional fields). [`JobTable::extras_at`] avoids the lookup of the job's slot.
     #[inline]
     pub(crate) fn extras(&self, job: &Job) -> &Extras<'static> {
         if job.has_extras() { self.extras_by_id(&job.id) } else { &Extras::NONE }
@@ -234,13 +238,13 @@ impl JobTable {
         }
     }
 
-    /// Gives one of a job's extras a value.
+    /// Sets one of a job's extras.
     pub(crate) fn set_extra(&mut self, job: JobIndex, tag: Tag, value: &[u8]) {
         let record = self.slab.get_mut(job.0).unwrap_or_else(|| no_job(job));
         self.extras.set_one(record, job, tag, value);
     }
 
-    /// The job's place in its group, if it has one.
+    /// Returns the job's entry in the group index, if the job belongs to a group.
     #[inline]
     pub(crate) fn member(&self, job: JobIndex) -> Option<Member> {
         if self.extras.groups.is_empty() { None } else { self.member_by_extras(job) }
@@ -277,7 +281,7 @@ impl JobTable {
         ids.into_iter()
     }
 
-    /// Counts so many bytes for a job that has extras, until it has none.
+    /// Reserves `bytes` of memory for a job that has extras. The reservation ends when the job has no extras left.
     pub(super) fn reserve(&mut self, job: JobIndex, bytes: usize) {
         assert!(self[job].has_extras(), "only jobs with extras have reservations");
         self.extras.reserve(job, bytes);
@@ -303,7 +307,7 @@ impl JobTable {
         self.extras.reserved_bytes()
     }
 
-    /// Bytes of the slots without a job, in the pages that exist.
+    /// The size of the unused slots in the allocated pages.
     #[inline]
     pub(super) fn free_slot_bytes(&self) -> usize {
         self.slab.free_slot_bytes()
@@ -319,12 +323,12 @@ impl JobTable {
         self.slab.get(job.0)
     }
 
-    /// Goes through the slots from `cursor` on, 0 first, and shows each job to `visit`, until that returns
-    /// false or `slots` slots (at least one) were visited. Returns the next cursor, 0 when all were.
+    /// Calls `visit` for each job from slot `cursor` on, until it returns false or `slots` slots (at least one) were
+    /// visited. Returns the next cursor. A scan starts at cursor 0 and is complete when 0 is returned.
     ///
-    /// Jobs stay where they are, so a job present throughout a scan is shown exactly once. The job at which
-    /// `visit` returned false counts as shown. A page without any job counts as one slot. Cursors come from
-    /// clients: any value will do.
+    /// Jobs never move, so a job present throughout a scan is visited exactly once. The job for which `visit` returned
+    /// false counts as visited. An unallocated page counts as one slot. Cursors come from clients, so any value is
+    /// accepted.
     pub(crate) fn scan(
         &self,
         cursor: u64,
@@ -337,7 +341,7 @@ impl JobTable {
             if next >= end {
                 return 0;
             }
-            // Below the end, which is a number of slots, every cursor fits.
+            // `next` is less than the slot count, so it fits in a `u32`.
             let slot = next as u32;
             let Some(record) = self.slab.slot(slot) else {
                 next = slab::next_page(slot);
@@ -358,7 +362,7 @@ impl JobTable {
         self.slab.iter().map(|(slot, job)| (JobIndex(slot), job))
     }
 
-    /// Forgets all jobs. Queues and the wheel must be cleared too.
+    /// Removes all jobs. The caller must also clear the queues and the timer wheel.
     pub(super) fn clear(&mut self) {
         self.slab = Slab::new();
         self.index.clear();
@@ -372,13 +376,13 @@ impl JobTable {
         self.slab.slot_count()
     }
 
-    /// How many jobs are not in the slot that their ID names.
+    /// Counts the jobs that are not in the slot that their ID encodes.
     #[cfg(test)]
     pub(crate) fn indexed(&self) -> usize {
         self.iter().filter(|(job, record)| self.code.slot(&record.id) != job.0).count()
     }
 
-    /// Recounts everything.
+    /// Checks the invariants listed in the module comment.
     pub(crate) fn audit(&self) -> Result<(), String> {
         self.slab.audit()?;
         self.profiles.audit(self.iter().map(|(_, job)| &job.profile))?;
@@ -397,7 +401,7 @@ impl JobTable {
         self.find(id).map(|index| &self[index])
     }
 
-    /// A job that has not ended.
+    /// Finds a job by its ID, unless the job has ended.
     #[inline]
     pub(crate) fn find_live(&self, id: &JobId) -> Option<JobIndex> {
         self.find(id).filter(|index| self[*index].phase != Phase::Ended)
@@ -413,14 +417,14 @@ impl JobTable {
         self.slab.get_mut(job.0).unwrap_or_else(|| no_job(job))
     }
 
-    /// A job, for the few changes that higher layers may make.
+    /// Borrows a job for the few changes that the layers above the store may make.
     #[inline(always)]
     pub(crate) fn marks(&mut self, job: JobIndex) -> Marks<'_> {
         Marks(self.edit(job))
     }
 }
 
-/// Panics when the slot is empty: the engine keeps no index beyond the life of a job.
+/// Panics if the slot is empty. The engine never keeps a `JobIndex` after its job is removed.
 impl ops::Index<JobIndex> for JobTable {
     type Output = Job;
 
@@ -540,7 +544,7 @@ mod tests {
     #[derive(Clone, Debug)]
     enum Op {
         Insert(u32),
-        /// So many neighbours in the order of slots, from one on.
+        /// Removes consecutive jobs in slot order: the position of the first, and the count.
         Remove(usize, usize),
         Find(u32),
         Scan(usize),
@@ -560,7 +564,7 @@ mod tests {
         by_slot: BTreeMap<u32, u32>,
         inserted: u32,
         cursor: u64,
-        /// Present since the scan began, and not shown yet.
+        /// Jobs that have been present since the scan began and were not visited yet.
         unseen: BTreeSet<u32>,
         shown: BTreeSet<u32>,
     }

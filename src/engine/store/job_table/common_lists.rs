@@ -1,4 +1,5 @@
-//! Lists of extras that many jobs have alike, such as a priority or the bound queues of a topic. Each is stored once.
+//! Interns the lists of extras (optional job fields) that many jobs have in common, such as a priority or the bound
+//! queues of a topic. Each list is stored once, with a reference count.
 
 use std::hash::BuildHasher as _;
 use std::num::NonZeroU16;
@@ -9,7 +10,8 @@ use hashbrown::HashTable;
 use crate::engine::store::heap::{block_bytes, table_entry_bytes};
 use crate::types::Extras;
 
-/// Most lists. That bounds the time that the index takes to grow; jobs with further lists have their own copies.
+/// The maximum number of interned lists, which bounds the time that the index takes to grow. Jobs with further lists
+/// keep their own copies.
 const MOST_LISTS: usize = if cfg!(test) { 4 } else { 4096 };
 
 /// One more than the position of a list.
@@ -48,7 +50,7 @@ impl CommonLists {
         &self.rows[id.position()].extras
     }
 
-    /// One more job has this list. Returns the list itself if there is no room for another one.
+    /// Interns `extras` and adds a reference. Returns `extras` as the error if the list is new and the table is full.
     pub(super) fn retain(&mut self, extras: Extras<'static>) -> Result<ListId, Extras<'static>> {
         let hash = self.hasher.hash_one(extras.bytes());
         if let Some(&id) = self.index.find(hash, |id| self.rows[id.position()].extras == extras) {
@@ -82,7 +84,7 @@ impl CommonLists {
         self.bytes
     }
 
-    /// Compares the counts with the lists that jobs have.
+    /// Checks the reference counts against the lists that jobs use.
     pub(super) fn audit(&self, in_use: impl Iterator<Item = ListId>) -> Result<(), String> {
         let mut jobs = vec![0; self.rows.len()];
         in_use.for_each(|id| jobs[id.position()] += 1);

@@ -1,7 +1,8 @@
-//! The side table for what only some jobs have, by slot. A flag in the job's record says that there is a row, so that a job
-//! without extras costs no lookup.
+//! The job table's side table of extras (optional job fields), indexed by slot. A flag in the job's record says whether
+//! the job has a row, so a job without extras costs no lookup.
 //!
-//! A job has a list of its own, or two bytes that name a list which it shares with other jobs.
+//! A job has either its own list of extras, or the two-byte ID of a list that it shares with other jobs. The table also
+//! maintains the indexes that depend on extras: keys, groups and long error texts.
 
 use std::hash::BuildHasher as _;
 use std::num::NonZeroU32;
@@ -33,7 +34,7 @@ pub(super) struct ExtrasTable {
     own_bytes: usize,
     common: SlotMap<ListId>,
     lists: CommonLists,
-    /// What jobs will need in addition when they fan out or end (`memory/reservations.rs`).
+    /// The memory that jobs will additionally need when they fan out or end (`memory/reservations.rs`).
     reservations: SlotMap<NonZeroU32>,
     reserved: usize,
     /// How many of the jobs are dead letters.
@@ -42,11 +43,12 @@ pub(super) struct ExtrasTable {
     pub(super) groups: GroupIndex,
     pub(super) long_errors: LongErrors,
     hasher: FixedState,
-    /// Everything above, in bytes. Every new job asks for it.
+    /// The cached memory usage of the table, excluding `groups`. It is read for every new job.
     bytes: usize,
 }
 
-/// A job with a key. Two jobs have the same key only after a partition, or while one replaces the other.
+/// An entry of the key index. Two jobs have the same key only after a network partition, or while one replaces the
+/// other.
 #[derive(Debug)]
 struct Keyed {
     hash: u32,
@@ -59,7 +61,7 @@ impl Hashed for Keyed {
     }
 }
 
-/// The tags whose values many jobs have alike.
+/// The tags whose values many jobs have in common.
 const COMMON: TagSet = TagSet::new(&[
     PRIORITY,
     KEEP,
@@ -102,7 +104,7 @@ impl ExtrasTable {
         }
     }
 
-    /// Replaces what the job has. Its reservation ends with its last extra.
+    /// Replaces the job's extras. Removing the last extra also releases the job's reservation.
     #[inline(never)]
     pub(super) fn set(&mut self, job: &mut Job, index: JobIndex, extras: Extras<'static>) {
         let before = TagSet::of(if job.has_extras() { self.at(index) } else { &Extras::NONE });
@@ -125,7 +127,7 @@ impl ExtrasTable {
         self.sum_up();
     }
 
-    /// Gives one extra a value. A job with a list of its own mostly stays where it is in the indexes.
+    /// Sets one extra. Skips the index updates if the job has its own list and the tag is not indexed.
     pub(super) fn set_one(&mut self, job: &mut Job, index: JobIndex, tag: Tag, value: &[u8]) {
         let extras = self.at(index).with(tag, value);
         let Some(own) = self.own.get_mut(index).filter(|_| !INDEXED.contains(&tag)) else {
@@ -234,7 +236,7 @@ impl ExtrasTable {
         self.reservations.bytes() + self.reserved
     }
 
-    /// Recounts the rows; `jobs` are all jobs that there are.
+    /// Checks the rows, indexes and byte counts. `jobs` must yield all jobs.
     pub(super) fn audit<'a>(&self, jobs: impl Iterator<Item = (JobIndex, &'a Job)>) -> Result<(), String> {
         let (mut rows, mut keys, mut reserved) = (0, 0, 0);
         let mut long_errors = LongErrors::default();

@@ -1,6 +1,7 @@
-//! The unfinished jobs of each group on this node, in the order in which workers must do them.
+//! The index of each group's unfinished jobs on this node, in the order in which workers must process them.
 //!
-//! A job is in this index until it ends, whether it waits here, a worker has it, or another node has queued it.
+//! A job's `place` is its sequence number within its group. The job stays in the index until it ends, whether it is
+//! queued here, leased to a worker, or queued on another node.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::hash::BuildHasher as _;
@@ -15,30 +16,32 @@ use crate::engine::store::sharded::{Hashed, ShardedTable};
 use crate::types::extras::{DEAD_LETTER, GROUP, PLACE};
 use crate::types::{Extras, JobId};
 
-/// A group of one queue on this node. Two names with the same keyed hash of 64 bits would share one order.
+/// Identifies a group of one queue on this node. Two names with the same keyed 64-bit hash would be treated as one
+/// group.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct GroupId {
     pub(crate) queue: QueueId,
     name: [u32; 2],
 }
 
-/// A job at its place in its group. All nodes sort the members of a group alike.
+/// A job and its position in its group. All nodes sort the members of a group in the same way.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Member {
     pub(crate) group: GroupId,
     pub(crate) place: u64,
-    /// Random bytes of the job's ID: two nodes can give the same place at the same time.
+    /// A tie-breaker from the random bytes of the job's ID, because two nodes can assign the same sequence number at
+    /// once.
     tie: u64,
     pub(crate) job: JobIndex,
 }
 
 impl Member {
-    /// The same position, taken by this job.
+    /// Returns the member at the same position for `job`.
     pub(crate) fn of(self, job: JobIndex) -> Member {
         Member { job, ..self }
     }
 
-    /// Where it stands among the members of its group.
+    /// Returns the member's sort key within its group.
     pub(crate) fn position(self) -> Position {
         (self.place, self.tie, self.job)
     }
@@ -54,7 +57,8 @@ impl GroupId {
         self.name[0] ^ self.queue.0.wrapping_mul(self.name[1] | 1)
     }
 
-    /// Where a job stands in the group, whether this node holds the job or not: earlier jobs are less, the job itself is not.
+    /// Returns a search key for a job's position in the group, whether or not this node holds the job. Earlier jobs
+    /// compare less than the key, and the job itself does not.
     pub(crate) fn position(self, place: u64, id: &JobId) -> Member {
         let tie = u64::from_be_bytes(*id.bytes()[4..].first_chunk().expect("an ID has 24 bytes"));
         Member { group: self, place, tie, job: JobIndex(0) }
@@ -84,13 +88,13 @@ pub(crate) struct GroupIndex {
     groups: ShardedTable<Group>,
     /// What the groups count against the memory limit.
     bytes: usize,
-    /// The members that this node has let go to workers, now or earlier.
+    /// The members that this node has released to workers, now or earlier.
     begun: BTreeSet<Member>,
-    /// The highest place that any of them has had.
+    /// The highest sequence number that has been in `begun`.
     last_begun: u64,
-    /// Groups that have lost a member, or got one that is not their last.
+    /// Groups that have lost a member, or gained one anywhere but at the end.
     changed: VecDeque<GroupId>,
-    /// The members that stand in for jobs which a job for a topic will become, by that job.
+    /// For each topic job, the members that stand in for the jobs that its fan-out will create.
     placeholders: BTreeMap<JobIndex, Vec<Member>>,
     last_place: u64,
 }
@@ -114,7 +118,8 @@ impl GroupIndex {
         GroupId { queue, name: [hash as u32, (hash >> 32) as u32] }
     }
 
-    /// A job with these extras as a member of its group. A dead letter is no member, and keeps its place for its return.
+    /// Returns the group membership of a job with these extras. A dead letter is not a member, but keeps its sequence
+    /// number in case it is replayed.
     pub(super) fn member(&self, job: &Job, index: JobIndex, extras: &Extras<'_>) -> Option<Member> {
         let (mut name, mut place) = (None, None);
         for (tag, value) in extras.iter() {
@@ -129,7 +134,7 @@ impl GroupIndex {
         Some(self.group(job.queue, name?).position(place, &job.id).of(index))
     }
 
-    /// The extras of a job change, and with them what it is in its group.
+    /// Updates a job's membership after its extras have changed.
     pub(super) fn replace(&mut self, old: Option<Member>, new: Option<Member>) {
         if old == new {
             return;
@@ -177,7 +182,7 @@ impl GroupIndex {
         self.groups.find(id.hash(), |group| group.id == id).map(|group| &group.members)
     }
 
-    /// A job for a topic holds its place in a group of a bound queue, until it has become a job there.
+    /// Reserves a position for a topic job in a group of a bound queue, until the fan-out creates the job there.
     pub(crate) fn add_placeholder(&mut self, member: Member) {
         self.insert(member);
         self.bytes += 2 * size_of::<Member>();
@@ -203,25 +208,25 @@ impl GroupIndex {
         self.groups.len() == 0
     }
 
-    /// The highest place that this node has seen.
+    /// The highest sequence number that this node has seen.
     pub(crate) fn last_place(&self) -> u64 {
         self.last_place
     }
 
-    /// Whether the group has members. Without members its queue may be gone.
+    /// Whether the group has members. If it has none, its queue may no longer exist.
     pub(crate) fn has_members(&self, group: GroupId) -> bool {
         self.members(group).is_some()
     }
 
-    /// The unfinished jobs of the same group that stand before a position, the first one first.
+    /// Returns the unfinished jobs of the group that precede `position`, in order.
     pub(crate) fn before(&self, position: Member) -> impl Iterator<Item = JobIndex> {
         let members = self.members(position.group).into_iter().flat_map(MemberSet::iter);
         members.take_while(move |other| *other < position.position()).map(|(.., job)| job)
     }
 
-    /// The jobs of the same group, from a position on, that this node has let go to workers.
+    /// Returns the jobs of the group, from `position` on, that this node has released to workers.
     pub(crate) fn begun_from(&self, position: Member) -> impl Iterator<Item = JobIndex> {
-        // Jobs mostly begin in the order of their places, and then the tree is not searched.
+        // Jobs are usually released in sequence, in which case the tree need not be searched.
         let later = (position.place <= self.last_begun).then(|| self.begun.range(position..));
         later
             .into_iter()
@@ -230,7 +235,7 @@ impl GroupIndex {
             .map(|member| member.job)
     }
 
-    /// A worker of this node may get the job.
+    /// Records that the job is released to the workers of this node.
     pub(crate) fn begin(&mut self, member: Member) {
         self.last_begun = self.last_begun.max(member.place);
         self.begun.insert(member);
@@ -258,7 +263,7 @@ impl GroupIndex {
         self.bytes
     }
 
-    /// Compares the index with the members that the jobs say there are.
+    /// Checks the index against `members`, which the caller derives from the job records.
     pub(super) fn audit(&self, members: impl Iterator<Item = Member>) -> Result<(), String> {
         let members: BTreeSet<Member> = members.chain(self.placeholders()).collect();
         let of_groups =

@@ -1,10 +1,10 @@
-//! From job IDs to slots.
+//! The hash index from job IDs to slots of the job table.
 //!
-//! An extensible hash table: a directory, addressed by some bits of the hash, of shards that are small hash
-//! tables of slot numbers. A full shard is split in two by one more bit; the directory doubles when a shard
-//! needs more bits than it has. So growth costs the same 0.1 to 0.3 ms, most of it cache misses, however many jobs there
-//! are, where one big table would stop the node for a tenth of a second. The keys are in the records; a
-//! split reads those of one shard.
+//! The index uses extendible hashing. Some bits of the hash address a directory of shards, and each shard is a small
+//! hash table of slot numbers. A full shard is split in two by one more bit, and the directory doubles when a shard
+//! needs more bits than the directory uses. Growing therefore costs 0.1 to 0.3 ms, mostly in cache misses, however many
+//! jobs there are, whereas rehashing one big table would stall the node for a tenth of a second. The keys are stored
+//! only in the job records, so a split reads the records of one shard.
 
 use hashbrown::HashTable;
 use hashbrown::hash_table::Entry;
@@ -12,24 +12,23 @@ use hashbrown::hash_table::Entry;
 use super::slab::Slab;
 use crate::types::JobId;
 
-/// Jobs of a shard before it is split: as many as fit into 512 buckets. Larger shards make splits
-/// slower, smaller ones make the directory heavier; between 256 and 4,096 neither matters much. Tests split
-/// more often.
+/// How many jobs a shard holds before it is split: as many as fit into 512 buckets. Larger shards make splits slower
+/// and smaller ones make the directory larger, but between 256 and 4,096 neither matters much. Tests split more often.
 const SHARD_CAPACITY: usize = if cfg!(test) { 28 } else { 448 };
 
-/// Bits of the hash from this one on address the directory. Shards find buckets by the lowest bits and tell
-/// entries apart by the seven highest, and would work badly if all their entries agreed in those.
+/// The hash bits from this one upwards address the directory. A shard selects buckets by the lowest bits and tags
+/// entries with the highest seven, so it would perform badly if all its entries agreed in those.
 const DIRECTORY_SHIFT: u32 = 32;
 
-/// Most bits that the directory uses, and the highest that it may; shards of the last depth just grow.
+/// The maximum number of bits that the directory uses. A shard at this depth grows instead of splitting.
 const MAX_DEPTH: u8 = 24;
 
-/// A shard with at least so many buckets gives some back when it is nearly empty.
+/// A shard with at least this many buckets shrinks when it is nearly empty.
 const SHRINK_FROM_BUCKETS: usize = 32;
 
 pub(super) struct IdIndex {
     keys: [u64; 3],
-    /// Number of a shard for each value of the directory bits; 2^depth entries.
+    /// The shard number for each value of the directory bits. Has 2^depth entries.
     directory: Vec<u32>,
     shards: Vec<Shard>,
     len: usize,
@@ -37,7 +36,7 @@ pub(super) struct IdIndex {
 
 struct Shard {
     slots: HashTable<u32>,
-    /// How many of the directory bits all entries agree in.
+    /// The local depth: how many directory bits all entries have in common.
     depth: u8,
 }
 
@@ -67,7 +66,7 @@ impl IdIndex {
         }
     }
 
-    /// Adds the record in `slot`, unless there is one with its ID: then its slot is the error.
+    /// Adds the record in `slot`. If its ID is already indexed, returns the existing slot as the error.
     pub(super) fn try_insert(&mut self, slot: u32, slab: &Slab) -> Result<(), u32> {
         let id = id_at(slab, slot);
         let keys = self.keys;
@@ -86,14 +85,14 @@ impl IdIndex {
         Ok(())
     }
 
-    /// Takes out the record in `slot`, which must still be there.
+    /// Removes the entry for `slot`. The record must still be in the slab.
     pub(super) fn remove(&mut self, slot: u32, slab: &Slab) {
         self.len -= 1;
         let keys = self.keys;
         let hash = hash(&keys, id_at(slab, slot));
         let shard = self.shard_of(hash);
         let slots = &mut self.shards[shard].slots;
-        // Comparing slots instead of IDs: no record but the one at hand is read.
+        // Comparing slots instead of IDs avoids reading other records.
         let entry = slots.find_entry(hash, |other| *other == slot).expect("every record is indexed");
         entry.remove();
         let buckets = slots.num_buckets();
@@ -108,8 +107,8 @@ impl IdIndex {
 
     fn split(&mut self, shard: usize, slab: &Slab) {
         let Shard { slots, depth } = std::mem::take(&mut self.shards[shard]);
-        // A loop of its own for the hashes: each waits for a record to come from memory, and the shorter
-        // the loop is, the more of them the processor fetches at a time.
+        // The hashes are computed in a separate loop. Each one waits for a cache miss, and a shorter loop lets the
+        // processor overlap more of them.
         let hash_of = |slot: u32| hash(&self.keys, id_at(slab, slot));
         let entries: Vec<(u64, u32)> = slots.into_iter().map(|slot| (hash_of(slot), slot)).collect();
         let bit = 1 << depth;
@@ -144,8 +143,8 @@ impl IdIndex {
         self.len == 0
     }
 
-    /// `indexed` records should be here. Together with the table's own check that every record is found, this
-    /// leaves no room for strays.
+    /// Checks the directory, and that the index has `indexed` entries. Together with the job table's check that every
+    /// record is found, this rules out stale entries.
     pub(super) fn audit(&self, indexed: usize) -> Result<(), String> {
         let len: usize = self.shards.iter().map(|shard| shard.slots.len()).sum();
         if len != indexed || len != self.len {
@@ -176,10 +175,10 @@ fn directory_bits(hash: u64) -> usize {
     (hash >> DIRECTORY_SHIFT) as usize
 }
 
-/// Two multiplications, each of 64 by 64 bits and with its halves folded together, by secret keys.
+/// Hashes an ID with two folded 64-by-64-bit multiplications, using secret keys.
 ///
-/// Not a cryptographic function. It keeps those from harm who choose IDs without seeing hashes, which is
-/// all that a client can do.
+/// The function is not cryptographic. It resists hash flooding by an attacker who chooses IDs without seeing their
+/// hashes, which is all that a client can do.
 fn hash(keys: &[u64; 3], id: &JobId) -> u64 {
     let [a, b, c] = id.words();
     fold(fold(a ^ keys[0], b ^ keys[1]) ^ c, keys[2])
@@ -190,7 +189,7 @@ pub(super) fn fold(a: u64, b: u64) -> u64 {
     product as u64 ^ (product >> 64) as u64
 }
 
-/// Stretches the seed: a counter through a mixer that changes half of the bits for each bit changed.
+/// Derives the next key from the seed with SplitMix64.
 pub(super) fn next_key(state: &mut u64) -> u64 {
     *state = state.wrapping_add(0x9e37_79b9_7f4a_7c15);
     let mut key = *state;

@@ -1,4 +1,5 @@
-//! The jobs whose error text or history can be shortened when memory is short, in the order of their last failures.
+//! Tracks the jobs whose error text or history can be shortened when memory is low, in the order of their last
+//! failures. `memory/reclaim.rs` shortens the oldest first.
 
 use std::collections::BTreeMap;
 
@@ -10,7 +11,7 @@ use crate::types::{Extras, attempts, error_text};
 /// The extras that can be shortened.
 pub(in crate::engine::store) const ERROR_TAGS: [Tag; 2] = [LAST_ERROR, HISTORY];
 
-/// Most bytes of the line that a shortened error keeps, and what follows that line.
+/// The maximum length of the line that a shortened error keeps, and the marker appended to that line.
 const LONGEST_SUMMARY: usize = 256;
 const MARKER: &[u8] = b"\n[shortened at maxmemory]";
 
@@ -24,7 +25,7 @@ pub(in crate::engine::store) struct LongErrors {
 }
 
 impl LongErrors {
-    /// Notes that the [`long_text_bytes`] of a job change from `old` to `new`.
+    /// Records that the [`long_text_bytes`] of a job change from `old` to `new`.
     pub(super) fn replace(&mut self, job: JobIndex, old: usize, new: usize) {
         self.text_bytes = self.text_bytes + new - old;
         if let Some(serial) = self.serials.remove(&job) {
@@ -72,7 +73,8 @@ fn is_long(tag: Tag, text: &[u8]) -> bool {
     }
 }
 
-/// The short form of an error or a history, or `None` if it is short already. An error keeps the line that names its exception.
+/// Returns the short form of an error or a history, or `None` if it is already short. An error keeps the line that
+/// names its exception.
 pub(in crate::engine::store) fn shortened(tag: Tag, text: &[u8]) -> Option<Vec<u8>> {
     is_long(tag, text).then(|| match tag {
         HISTORY => attempts::abridged(text),

@@ -1,20 +1,20 @@
-//! Some members of one group, in their order.
+//! An ordered set of members of one job group.
 //!
-//! Most groups are short, and gain members at their end and lose them at their front. A ring buffer does that without a search.
-//! Long groups use a tree, so that no operation moves more than a few kilobytes.
+//! Most groups are short, and gain members at the back and lose them at the front, which a ring buffer does without
+//! searching. Long groups use a B-tree, so that no operation moves more than a few kilobytes.
 
 use std::collections::{BTreeSet, VecDeque};
 
 use crate::engine::runtime::JobIndex;
 use crate::engine::store::heap::tree_entry_bytes;
 
-/// Most members of a ring buffer.
+/// The maximum number of members in a ring buffer.
 const FEW: usize = if cfg!(test) { 4 } else { 512 };
 
 /// What each member counts against the memory limit.
 pub(crate) const MEMBER_BYTES: usize = tree_entry_bytes::<Position>();
 
-/// A member's place, what breaks ties between equal places, and its job.
+/// A member's sequence number, a tie-breaker for equal sequence numbers, and its job.
 pub(crate) type Position = (u64, u64, JobIndex);
 
 #[derive(Debug)]
@@ -33,7 +33,7 @@ impl MemberSet {
         }
     }
 
-    /// Adds a member that is not in the set. True if it is the last one.
+    /// Adds a member that is not in the set. Returns whether it sorts last.
     pub(crate) fn insert(&mut self, new: Position) -> bool {
         match self {
             MemberSet::One(only) => {
@@ -93,7 +93,7 @@ impl MemberSet {
     }
 }
 
-/// The members of a set, the first one first.
+/// An iterator over the members of a set, in order.
 pub(crate) enum Members<'a> {
     One(Option<&'a Position>),
     Few(std::collections::vec_deque::Iter<'a, Position>),

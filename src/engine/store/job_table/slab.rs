@@ -1,8 +1,8 @@
-//! Where job records live: pages of 1,024 slots that never move.
+//! The slab allocator for job records: pages of 1,024 slots, in which a record never moves.
 //!
-//! A new record goes to the lowest slot of the lowest page that has room, so that the pages above can run
-//! empty; an empty page is given back to the allocator wherever it lies, and its number used again when
-//! all other pages are full. One empty page is kept, lest a job that comes and goes costs a page each time.
+//! A new record takes the lowest free slot of the lowest page that has one, so that higher pages can become empty. An
+//! empty page is freed wherever it lies, and its number is reused when all other pages are full. One empty page is
+//! kept, so that repeatedly adding and removing one job does not allocate a page each time.
 
 use crate::engine::store::job::Job;
 
@@ -10,26 +10,27 @@ use crate::engine::store::job::Job;
 const PAGE_SLOTS: usize = 1024;
 const PAGE_BITS: u32 = PAGE_SLOTS.ilog2();
 const WORDS: usize = PAGE_SLOTS / 64;
-/// One less than slot numbers allow: other structures use the highest number for "none".
+/// One page less than slot numbers allow, because other structures use the highest slot number for "none".
 const MAX_PAGES: usize = (1 << (u32::BITS - PAGE_BITS)) - 1;
 
-/// How many pages may be missing before a new one: jobs of an earlier run come in the order of their slots, most often.
+/// The limit on unallocated pages before a newly allocated one. Jobs from an earlier run are usually loaded in slot
+/// order.
 const MOST_MISSING: usize = 64;
 
 type Slots = [Option<Job>; PAGE_SLOTS];
 
 pub(super) struct Slab {
-    /// `None`: the page is given back.
+    /// `None` stands for a page that is not allocated.
     pages: Vec<Option<Box<Slots>>>,
-    /// Apart from the pages' addresses, which every access to a job reads.
+    /// Kept separate from `pages`, which every access to a job reads.
     usage: Vec<PageUse>,
-    /// Pages that exist and have a free slot.
+    /// Allocated pages that have a free slot.
     room: PageSet,
-    /// Pages that were given back.
+    /// Pages that are not allocated.
     absent: PageSet,
-    /// The only page that exists without a job, if there is one.
+    /// The one allocated page that is empty, if any.
     spare: Option<usize>,
-    /// Slots of the pages that exist.
+    /// The number of slots in the allocated pages.
     capacity: usize,
     len: usize,
 }
@@ -95,7 +96,7 @@ impl Slab {
         slot
     }
 
-    /// Takes a free slot. [`Slab::fill`] must follow at once.
+    /// Reserves a free slot. [`Slab::fill`] must be called next.
     pub(super) fn take(&mut self) -> u32 {
         let page = self.room.first().unwrap_or_else(|| self.add_page());
         (page << PAGE_BITS | self.usage[page].take()) as u32
@@ -106,7 +107,7 @@ impl Slab {
         self.put((slot >> PAGE_BITS) as usize, slot as usize % PAGE_SLOTS, job);
     }
 
-    /// Whether the slot is free, and there is a page for it, or there can be one without many missing before it.
+    /// Whether the slot is free, and its page either is in range or can be added without leaving a large gap.
     pub(super) fn has_room_at(&self, slot: u32) -> bool {
         let (page, offset) = ((slot >> PAGE_BITS) as usize, slot as usize % PAGE_SLOTS);
         match self.usage.get(page) {
@@ -115,7 +116,7 @@ impl Slab {
         }
     }
 
-    /// Puts a job into this slot, for which there must be room.
+    /// Puts a job into `slot`, for which [`Slab::has_room_at`] must be true.
     pub(super) fn insert_at(&mut self, slot: u32, job: Job) {
         let (page, offset) = ((slot >> PAGE_BITS) as usize, slot as usize % PAGE_SLOTS);
         while self.pages.len() <= page {
@@ -175,7 +176,7 @@ impl Slab {
         self.room.insert(page);
     }
 
-    /// Keeps the lower of two empty pages, because it is filled first.
+    /// Keeps the page as the spare. Of two empty pages, frees the higher one, because the lower one is filled first.
     fn page_ran_empty(&mut self, page: usize) {
         let Some(other) = self.spare else {
             self.spare = Some(page);
@@ -279,8 +280,8 @@ impl PageUse {
     }
 }
 
-/// A set of page numbers whose least is found at once: bits, and a bit for each word of bits that is not
-/// zero, so that 4 million slots are one word to look at.
+/// A set of page numbers that finds its minimum quickly. It is a two-level bitmap: `groups` has a bit for each nonzero
+/// word of `words`, so one word covers 4 million slots.
 #[derive(Default)]
 struct PageSet {
     words: Vec<u64>,

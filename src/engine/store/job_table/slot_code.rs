@@ -1,15 +1,14 @@
-//! The slot of a job inside the job's own ID.
+//! Encodes a job's slot in the job's own ID.
 //!
-//! This node draws the IDs of the jobs that are added here, so it can put into one where the record lies: four of
-//! the 18 random bytes are the slot number, masked by a keyed hash of the other fourteen and of the time to live.
-//! Such a job needs no entry in the index, which saves 8 to 11 bytes of memory per job and, with many jobs, the
-//! cache misses of looking into the index when the job is added, acknowledged and removed: while a backlog grows to a
-//! million, more than half of the cost of an ADDJOB, measured.
+//! This node generates the IDs of the jobs that are added here. Four of the 18 random bytes are replaced by the slot
+//! number, masked by a keyed hash of the other fourteen and of the time to live. Such a job needs no entry in the ID
+//! index. That saves 8 to 11 bytes per job, and the cache misses of an index lookup when the job is added, acknowledged
+//! and removed. While a backlog grew to a million jobs, those were measured at more than half the cost of an ADDJOB.
 //!
-//! To everybody else the ID is as random as any: 112 bits are, and the mask can be computed by nobody without the
-//! key. The record decides: a slot read from an ID counts only if the record there has that very ID, so crafted IDs
-//! and those of other nodes are simply not found this way. The append-only file keeps the key, so that after a restart the
-//! jobs find their old slots: looking into an index was two fifths of the time that loading a million jobs took.
+//! To anyone without the key the ID still looks random: 112 bits are random, and the mask cannot be computed. A decoded
+//! slot is used only if the record in it has the same ID, so crafted IDs and those of other nodes are simply not found
+//! this way. The AOF stores the key, so that jobs return to their old slots after a restart. Index lookups took two
+//! fifths of the time to load a million jobs.
 
 use crate::types::JobId;
 
@@ -28,17 +27,17 @@ impl SlotCode {
         self.keys
     }
 
-    /// The slot that the ID names, if this table made it; any number otherwise.
+    /// Decodes the slot of an ID. The result is arbitrary if the ID was not made with this key.
     pub(super) fn slot(&self, id: &JobId) -> u32 {
         id.slot_bytes() ^ self.mask(id)
     }
 
-    /// The same ID with its four bytes set so that it names `slot`.
+    /// Returns `id` with four bytes replaced to encode `slot`.
     pub(super) fn name(&self, id: &JobId, slot: u32) -> JobId {
         id.with_slot_bytes(slot ^ self.mask(id))
     }
 
-    /// Depends on all of the ID but the node's prefix and the four bytes.
+    /// Hashes all of the ID except the node prefix and the four slot bytes.
     fn mask(&self, id: &JobId) -> u32 {
         let [_, b, c] = id.words();
         let folded = super::id_index::fold(b ^ self.keys[0], c ^ self.keys[1]);
