@@ -1,4 +1,5 @@
-//! Making jobs: new ones from a draft, copies from an image, and records that only stand for an acknowledgement.
+//! Creates job records: new jobs from a [`Draft`], replicas from a [`JobImage`], and placeholders for the
+//! acknowledgements of unknown jobs.
 
 use rand::Rng as _;
 
@@ -19,37 +20,38 @@ use crate::types::extras::{
 use crate::types::{Ctime, EndReason, Extras, JobId, JobImage, Millis, NodeIndex, NodeSet, Span32};
 use rand::rngs::StdRng;
 
-/// A job that is to come into being here. All questions about it have been answered: whoever makes a draft has checked that
-/// the job may be made, and has found its queue.
+/// A job to be created on this node. The author of a draft has already checked that the job is allowed, and has
+/// resolved its queue.
 #[derive(Clone, Debug)]
 pub(crate) struct Draft {
-    /// The ID of a job that follows from another one; others get a new one.
+    /// The ID of a job that is derived from another job. With `None`, a new ID is generated.
     pub(crate) id: Option<JobId>,
-    /// Other nodes that may make the same job, or have it already: those that hold the job from which it follows.
+    /// For a derived job, the holders of the source job. They may create the same job, or have it already.
     pub(crate) holders: NodeSet,
     pub(crate) queue: QueueId,
-    /// The creation time of a job that follows from another one, or that others will follow from.
+    /// A preassigned creation time, for a job that is derived from another job or from which others will be derived.
     pub(crate) ctime: Option<Ctime>,
     pub(crate) body: JobBody,
     pub(crate) extras: Extras<'static>,
     pub(crate) ttl: Millis,
     pub(crate) delay: Span32,
     pub(crate) retry: Span32,
-    /// Copies in all.
+    /// The total number of replicas.
     pub(crate) replicate: u16,
-    /// As many are enough while no more nodes are there; the others are made when nodes return.
+    /// The number of replicas that suffices while no more nodes are available. The rest are created when nodes return.
     pub(crate) replicate_min: u16,
     pub(crate) replication: Replication,
-    /// How long the copies may take; zero: as long as it takes.
+    /// How long replication may take. Zero means no limit.
     pub(crate) timeout: Millis,
-    /// Whether one of the copies is kept here. A node that leaves, or is short of memory, asks others for all of them.
+    /// Whether this node keeps one of the replicas. A node that is leaving or low on memory places all of them on other
+    /// nodes.
     pub(crate) kept_here: bool,
     /// Whether the job counts against the length limit of its queue while it waits for its replicas.
     pub(crate) reserves_room: bool,
 }
 
 impl Store {
-    /// Takes a new job into the table. What is done with it next also says when it must be looked at.
+    /// Inserts a new job into the job table. Sets no timer: the caller's next transition does that.
     #[inline(always)]
     pub(crate) fn make(&mut self, draft: Draft, ids: &mut StdRng) -> JobIndex {
         let expires_at = self.now + draft.ttl;
@@ -65,7 +67,8 @@ impl Store {
                     JobId::new(node, random, draft.ttl, is_at_least_once)
                 };
                 let (slot, mut id) = self.jobs.take_slot(&draw_id());
-                // The task packages show IDs in base64url. Tasks have options, so plain jobs need not pay for a second draw.
+                // The task packages display IDs in base64url. Tasks always have extras, so plain jobs are spared the
+                // cost of drawing again.
                 while !draft.extras.is_empty() && !id.is_url_safe() {
                     id = self.jobs.name_slot(slot, &draw_id());
                 }
@@ -114,12 +117,12 @@ impl Store {
         }
     }
 
-    /// A job that is new in the table waits for its copies, and is not delivered before it has them.
+    /// Makes a new job wait for its replicas. It is not delivered before it has them.
     pub(crate) fn await_copies(&mut self, index: JobIndex) {
         self.set_state(index, Phase::Replicating);
     }
 
-    /// Queues a job that is new here, now or when its delay is over.
+    /// Queues a newly created job, at once or when its delay ends.
     pub(crate) fn start(&mut self, index: JobIndex) {
         if self.jobs[index].delay().is_zero() {
             self.queue(index, Cause::First);
@@ -128,9 +131,11 @@ impl Store {
         }
     }
 
-    /// Takes a job that came from elsewhere into the table, active and without a time, not even for its end: the
-    /// caller sees to it that it is looked at. This node is one of its holders, and believes that the `others` have
-    /// their copies, and that `sender` owns it. `name` is that of its queue if it was found.
+    /// Inserts a replica received from another node, as an active job. Sets no timer, not even for the expiry, so the
+    /// caller must set one.
+    ///
+    /// This node and `others` are recorded as confirmed holders, and `sender` as the owner. `name` is the job's queue,
+    /// if the caller has already resolved it.
     pub(crate) fn take_copy_of(
         &mut self,
         image: JobImage<'_>,
@@ -152,7 +157,7 @@ impl Store {
         let job = self.jobs.build(job, self.now);
         let index = self.jobs.insert(job);
         if !extras.is_empty() {
-            // A reference has no meaning here, and would be taken for one of this node's after a restart.
+            // A reference from another node is meaningless here, and would be mistaken for a local one after a restart.
             extras.remove(SPILLED);
             extras.remove(OWNERSHIP);
             extras.remove(BODY_OF);
@@ -167,7 +172,8 @@ impl Store {
         index
     }
 
-    /// Remembers for so long that a job is acknowledged of which this node knows no more than its ID.
+    /// Inserts a placeholder that remembers, for the duration `life`, the acknowledgement of a job known only by its
+    /// ID.
     pub(crate) fn remember_unknown_ack(
         &mut self,
         id: JobId,
@@ -187,7 +193,7 @@ impl Store {
         index
     }
 
-    /// Takes a job that is new in the table into account.
+    /// Adds a newly inserted job to the memory, phase, queue and tenant counters, and marks it for the journal.
     #[inline(always)]
     pub(crate) fn account_for(&mut self, index: JobIndex) {
         let job = &self.jobs[index];
@@ -206,7 +212,7 @@ impl Store {
         self.journal.mark_changed(index, Change::New);
     }
 
-    /// A job has its replicas: it exists from now on, and this node holds one of them.
+    /// Activates a job whose replication has completed, with this node as a confirmed holder.
     pub(crate) fn activate(&mut self, index: JobIndex) {
         self.confirm_replicas(index, NodeSet::only(NodeIndex::MYSELF));
         self.set_state(index, Phase::at_rest(self.jobs.extras_at(index)));
@@ -216,7 +222,7 @@ impl Store {
     }
 }
 
-/// The record of a job that came as an image.
+/// Converts a job image into the fields of a new record.
 #[inline(always)]
 pub(crate) fn record_of(image: JobImage<'_>, queue: QueueId, holders: NodeSet) -> NewJob {
     NewJob {

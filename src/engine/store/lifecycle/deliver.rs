@@ -1,6 +1,7 @@
-//! Handing the next job of a queue over, to a worker or to another node.
+//! Takes jobs out of their queues for workers or for other nodes, and reverts deliveries that fail.
 //!
-//! A spilled body does not hold this up: the reply or message gets a read in its place, and waits for the driver.
+//! A body that is spilled to disk does not block a delivery. The reply or message gets a read request in place of the
+//! body, and waits for the driver to complete the read.
 
 use super::Cause;
 use super::due::Due;
@@ -17,17 +18,17 @@ use crate::engine::store::phase::Phase;
 use crate::engine::store::queue::discipline::Taker;
 use crate::types::Millis;
 
-/// How long a lease lasts before the other holders are told of it.
+/// How long a lease lasts before it is announced to the other holders.
 const SILENT_LEASE: Millis = Millis(1000);
-/// How long a job waits whose body could not be read.
+/// The backoff for a job whose body could not be read.
 const UNREAD_PAUSE: Millis = Millis(1000);
-/// How many at-most-once jobs one fetch sets aside while the disk fails.
+/// The maximum number of at-most-once jobs that one fetch suspends while the disk is failing.
 const MOST_SUSPENDED_AT_ONCE: usize = 1000;
-/// How many jobs it passes over in all: more than a segment holds.
+/// The maximum number of jobs that one fetch skips for any reason. It is more than a segment file holds.
 const MOST_SKIPPED_AT_ONCE: usize = 10_000;
 
 impl JobTable {
-    /// The job of a delivery, unless something has happened to it since.
+    /// Finds the job of a delivery, unless the job has ended or been requeued since.
     pub(crate) fn still_handed(&self, handed: &HandedJob) -> Option<JobIndex> {
         self.find(&handed.id).filter(|index| {
             let job = &self[*index];
@@ -38,8 +39,8 @@ impl JobTable {
 }
 
 impl Store {
-    /// Adds the next job of a queue that exists to the rows of a worker's reply. False if none may go. Without a `lease` the
-    /// worker has the retry time of the job.
+    /// Delivers the next job of an existing queue by adding it to a worker's reply. Returns false if no job can be
+    /// delivered. `lease` defaults to the job's retry time.
     #[inline]
     pub(crate) fn deliver(&mut self, queue: QueueId, lease: Option<Millis>, out: &mut Effects) -> bool {
         let Some(job) = self.claim(queue, Taker::Worker) else { return false };
@@ -47,14 +48,15 @@ impl Store {
         true
     }
 
-    /// Takes the next job of a queue out for another node. The caller hands it over in the same step.
+    /// Dequeues the next job for another node. The caller must transfer it in the same step.
     pub(crate) fn take_for_node(&mut self, queue: QueueId) -> Option<JobIndex> {
         let index = self.claim(queue, Taker::Node)?;
         self.set_state(index, Phase::Standby);
         Some(index)
     }
 
-    /// The same for a job that waits, whatever its place in its queue. False if it must stay here for now.
+    /// Dequeues a specific job for another node, regardless of its position. Returns false if the job must stay here
+    /// for now.
     pub(crate) fn take_out_of_turn(&mut self, job: JobIndex) -> bool {
         self.take_out_of_queue(job)
             && !self.suspend_if_unrecordable(job)
@@ -91,7 +93,8 @@ impl Store {
         None
     }
 
-    /// Timers run late after a stall, or when many are due. An expired job that has left its queue waits for its own.
+    /// Moves a just-dequeued job to standby if it has expired, and returns whether it has. Its timer will remove it.
+    /// Timers can fire late after a stall, or when many are due.
     #[inline]
     fn set_aside_if_expired(&mut self, index: JobIndex) -> bool {
         let is_expired = self.jobs[index].expires_at() <= self.now;
@@ -101,7 +104,7 @@ impl Store {
         is_expired
     }
 
-    /// A job that has left its queue waits while its body may be unreadable.
+    /// Postpones a just-dequeued job if its body may be unreadable, and returns whether it did.
     fn postpone_if_suspect(&mut self, index: JobIndex) -> bool {
         let waits = self.spill.suspects.needs_probe(&self.jobs, index);
         if waits {
@@ -111,7 +114,8 @@ impl Store {
         waits
     }
 
-    /// An at-most-once job that has left its queue waits while the disk fails: a restart would not know of its delivery.
+    /// Suspends a just-dequeued at-most-once job if the disk is failing, and returns whether it did. The delivery could
+    /// not be logged, so a restart would repeat it.
     fn suspend_if_unrecordable(&mut self, index: JobIndex) -> bool {
         let waits = self.disk.fails && self.jobs[index].is_at_most_once();
         if waits {
@@ -131,8 +135,8 @@ impl Store {
         Some(job)
     }
 
-    /// The lease starts now, so that the job is not queued again before its whole retry period has passed, however long
-    /// it had waited.
+    /// Leases the job to a worker and adds it to the reply. The lease starts now, so that the job is not requeued
+    /// before its whole retry period has passed, however long it waited in the queue.
     fn hand_to_worker(&mut self, index: JobIndex, lease: Option<Millis>, out: &mut Effects) {
         if self.statistics.timing.is_on {
             self.statistics.timing.time_delivery(&self.jobs, &mut self.queues, index, self.now);
@@ -152,8 +156,8 @@ impl Store {
         out.add_row(job.id, self.queues.name(job.queue), job.body(), counters, self.jobs.extras_at(index));
     }
 
-    /// Most jobs end before their lease is announced. The other holders must know at once of one that outlasts the retry time,
-    /// and of a delivery that counts against a limit.
+    /// Announces a lease to the other holders after a delay, by which time most jobs have ended. Announces it at once
+    /// if it outlasts the retry time, or if the delivery counts against a limit.
     #[inline]
     fn plan_lease_announcement(&mut self, index: JobIndex, lease: Option<Millis>, is_counted: bool) {
         if is_counted || lease.is_some_and(|lease| lease > self.jobs[index].patience()) {
@@ -164,7 +168,8 @@ impl Store {
         self.wake_by(index, self.now + SILENT_LEASE);
     }
 
-    /// The reply with a job waits for the disk. Its worker is to have the retry time from when it gets the job.
+    /// Extends the lease of a job whose reply is still waiting for the disk, so that the worker has the full retry time
+    /// from when it receives the job.
     pub(crate) fn renew_unsent(&mut self, handed: &HandedJob) {
         let Some(index) = self.jobs.still_handed(handed) else { return };
         let job = &self.jobs[index];
@@ -185,8 +190,8 @@ impl Store {
         Some(index)
     }
 
-    /// The body of a job could not be read for its worker. The delivery does not count, and the job waits a moment: at the head
-    /// of its queue it would hold up all others.
+    /// Reverts a delivery whose body could not be read, and backs the job off briefly. At the head of its queue, the
+    /// job would block all others.
     pub(crate) fn postpone_unread(&mut self, handed: &HandedJob) {
         if let Some(index) = self.undo_delivery(handed) {
             self.hold_back_unread(index);
@@ -199,8 +204,8 @@ impl Store {
         self.announce(index, Counts::NONE);
     }
 
-    /// A job did not reach the worker that it was handed to: it goes back to its place in its queue, and the delivery does
-    /// not count. Unless something has happened to it since.
+    /// Reverts a delivery that did not reach its worker: the job returns to its position in the queue, and the delivery
+    /// is not counted. Does nothing if the job has ended or been requeued since.
     pub(crate) fn take_back(&mut self, handed: &HandedJob) {
         let Some(index) = self.undo_delivery(handed) else { return };
         let name = self.jobs[index].queue;

@@ -1,7 +1,8 @@
-//! When something must next be done about a job, and why then.
+//! Computes a job's due time from what the job is waiting for, and sets its timer.
 //!
-//! A job has one clock. At its owner, its due time says when it goes (back) to its queue. While it waits for its copies, or its
-//! end for confirmations, it says when the next attempt is made. A replica needs no timer but that of its expiry.
+//! A job has a single due time. On the job's owner, it is the time at which the job is queued or requeued. While the
+//! job waits for its replicas, or for confirmations of its end, it is the time of the next attempt. A replica needs a
+//! timer only for its expiry.
 
 use crate::engine::runtime::JobIndex;
 use crate::engine::store::Store;
@@ -13,32 +14,33 @@ use crate::types::{Millis, UnixMillis};
 /// What a job waits for, which decides its due time.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Due {
-    /// For a worker, in its queue. The time passes unwatched.
+    /// The job is queued and waits for a worker. No timer is set for the due time.
     Waits,
-    /// For the worker that has just got it: its retry time, or as long as the worker says.
+    /// A worker has just received the job. The lease lasts for the given time, or else for the retry time.
     Leased(Option<Millis>),
-    /// For a worker that asks for more time: another retry period, or as long as it says.
+    /// A worker has extended its lease by the given time, or else by the retry time.
     Renewed(Option<Millis>),
-    /// For the end of its delay, before it is queued first.
+    /// The job is first queued when its delay ends.
     Delayed,
-    /// For so long, before it is queued first.
+    /// The job is first queued after the given time.
     In(Millis),
-    /// For the end of a pause after a worker has given it back.
+    /// A worker has returned the job, which is requeued after the given backoff.
     HeldBack(Millis),
-    /// For the job that replaces it. After this time the owner looks whether that job exists.
+    /// The job waits for its successor. After the given time, the owner checks whether the successor exists.
     HandOff(Millis),
-    /// For the end of the pause of its queue.
+    /// The job waits for its paused queue to resume.
     Suspended,
-    /// To be queued again. It left its queue without being delivered, and so much of its retry period was left.
+    /// The job left its queue without being delivered. It is requeued after the given remainder of its retry period.
     Dequeued(Option<Millis>),
-    /// For the next attempt to have it copied, or to have its end confirmed.
+    /// The job waits for the next attempt to replicate it, or to have its end confirmed.
     Attempt(UnixMillis),
-    /// For nothing: it is not queued by itself any more.
+    /// The job is no longer queued automatically.
     Never,
 }
 
 impl Due {
-    /// The phase that a job enters when it begins to wait for this, unless it is parked or a worker has it for good.
+    /// Returns the phase that a job enters when it starts this wait. The phase does not apply to a parked job, or to
+    /// the lease of an at-most-once job.
     #[inline(always)]
     fn phase(self) -> Option<Phase> {
         match self {
@@ -54,9 +56,9 @@ impl Due {
 }
 
 impl Store {
-    /// Sets the due time of a job, and sees to it that the job is looked at in time.
+    /// Sets the due time of a job, and ensures that its timer fires in time.
     ///
-    /// Inlined, since callers name the reason: what remains for each is its own formula.
+    /// Always inlined: callers pass a constant variant, so only that variant's formula remains at each call site.
     #[inline(always)]
     pub(crate) fn set_due(&mut self, index: JobIndex, due: Due) {
         let (now, has_no_delay) =
@@ -78,9 +80,9 @@ impl Store {
         let at = match due {
             Due::Never => UnixMillis::NEVER,
             Due::Attempt(at) => at,
-            // It counts from the command, however long the copies took: the time to live does so too.
+            // Like the time to live, the delay counts from the command, however long replication took.
             Due::Delayed => job.end_of_delay(now).max(now),
-            // Who may deliver a job only once does not queue it again, whatever becomes of it.
+            // An at-most-once job is never requeued.
             Due::Waits if job.is_at_most_once() => UnixMillis::NEVER,
             Due::Leased(_) | Due::Renewed(_) if job.is_at_most_once() => job.requeue_at(),
             Due::Waits | Due::Leased(_) => retry,
@@ -90,7 +92,7 @@ impl Store {
             Due::In(span) | Due::HeldBack(span) | Due::HandOff(span) | Due::Dequeued(Some(span)) => {
                 now + span
             }
-            // A restart finds the job due, and looks at the pause again.
+            // After a restart the job is due, so the pause is checked again.
             Due::Suspended => now,
             Due::Dequeued(None) => job.requeue_at(),
         };
@@ -98,15 +100,16 @@ impl Store {
         self.wake_in_time(index);
     }
 
-    /// Sees to it that the job is looked at no later than its next time.
+    /// Ensures that the job's timer fires no later than [`next_awake`].
     #[inline]
     pub(crate) fn wake_in_time(&mut self, index: JobIndex) {
         self.wake_by(index, next_awake(&self.jobs[index]));
     }
 
-    /// Sees to it that the job is looked at no later than this.
+    /// Ensures that the job's timer fires no later than `at`.
     ///
-    /// A wheel entry that is too early stays: looking in vain once per retry period saves moving the entry at every delivery.
+    /// An earlier timer is left in place. One needless wake-up per retry period is cheaper than moving the timer at
+    /// every delivery.
     #[inline]
     pub(crate) fn wake_by(&mut self, index: JobIndex, at: UnixMillis) {
         if at < self.jobs[index].awake_at() {
@@ -115,7 +118,7 @@ impl Store {
     }
 }
 
-/// When a job must be looked at: at its end, or when something is to be done about it.
+/// Returns when the job's timer must fire: at its expiry, or at its due time if this node has to act then.
 #[inline]
 pub(crate) fn next_awake(job: &Job) -> UnixMillis {
     let act_at = match job.phase {
@@ -127,8 +130,8 @@ pub(crate) fn next_awake(job: &Job) -> UnixMillis {
     job.expires_at().min(act_at)
 }
 
-/// How long until the job is queued (again), if ever. For a waiting job, whose due time is not watched, the time renews itself
-/// every retry period.
+/// Returns the time until the job is queued or requeued, if ever. A waiting job has no timer for its due time, so that
+/// time is treated as recurring every retry period.
 pub(crate) fn time_to_requeue(job: &Job, now: UnixMillis) -> Option<Millis> {
     if job.requeue_at().is_never() || job.phase == Phase::Ended {
         return None;

@@ -1,10 +1,11 @@
-//! The end of a job, and why.
+//! Ends jobs and removes their records.
 //!
-//! A job that others may hold too is not gone when it is over: its record stays, as acknowledged, until every node that
-//! may hold a copy has confirmed that it knows. So there are two ways to end a job: `acknowledge` keeps the record for as
-//! long as it is needed, and `end` removes it. A record also goes, by `drop_record`, when the job goes on elsewhere or was
-//! over before. Each job is counted once, with the reason that came first, by the node that learned it from its client or
-//! its clock.
+//! The record of a replicated job remains after the job ends, until every node that may hold a replica has confirmed
+//! the end. There are therefore two ways to end a job: `acknowledge` keeps the record for as long as it is needed, and
+//! `end` removes it. `drop_record` removes a record without ending the job, which has moved to another node or had
+//! already ended.
+//!
+//! Each end is counted once, with its first reason, by the node whose client or timer caused it.
 
 use crate::engine::api::{JobBody, JobState};
 use crate::engine::runtime::{JobIndex, QueueId};
@@ -15,18 +16,18 @@ use crate::engine::store::recently_removed::RecentlyRemoved;
 use crate::types::{Derivation, EndReason, Extras, JobId, UnixMillis};
 
 impl Store {
-    /// Marks a job as over; there is no way back. False if that was known.
+    /// Marks a job as ended, irreversibly, and counts the end. Returns false if the job had already ended.
     pub(crate) fn acknowledge(&mut self, index: JobIndex, why: EndReason) -> bool {
         self.count_end(index, why);
         self.mark_done(index, Some(why))
     }
 
-    /// The same for a job whose end another node has counted.
+    /// Like [`Store::acknowledge`], for a job whose end another node has counted.
     pub(crate) fn acknowledged_elsewhere(&mut self, index: JobIndex, why: Option<EndReason>) -> bool {
         self.mark_done(index, why)
     }
 
-    /// Of two ends of a job this one is reported from now on. The job may be gone.
+    /// Replaces the reported end reason of a job that ended in two ways. The job's record may already be gone.
     #[cold]
     pub(crate) fn revise_end(&mut self, id: JobId, why: EndReason) {
         match self.jobs.find(&id) {
@@ -41,7 +42,7 @@ impl Store {
         self.revise_outcome(id, why);
     }
 
-    /// Removes the record of a job that is over, and remembers for a while that it is.
+    /// Removes the record of an ended job, and leaves a short-lived tombstone.
     #[inline]
     pub(crate) fn bury(&mut self, index: JobIndex) {
         let job = &self.jobs[index];
@@ -50,7 +51,7 @@ impl Store {
         self.drop_record(index);
     }
 
-    /// Ends a job of which nothing need be remembered here.
+    /// Ends a job and removes its record, without leaving a tombstone.
     pub(crate) fn end(&mut self, index: JobIndex, why: EndReason) {
         self.count_end(index, why);
         if self.jobs[index].phase == Phase::Prepared {
@@ -59,7 +60,7 @@ impl Store {
         self.drop_record(index);
     }
 
-    /// Counts the end of a job, unless it was over before, or has never come into being.
+    /// Counts the end of a job and records its outcome, unless the job had already ended or is still being replicated.
     pub(crate) fn count_end(&mut self, index: JobIndex, why: EndReason) {
         let job = &self.jobs[index];
         if let JobState::WaitReplication | JobState::Acked = job.state() {
@@ -76,7 +77,7 @@ impl Store {
         }
     }
 
-    /// Counts and logs a job that ends in its topic without a bound job.
+    /// Counts and logs a topic job that matched no binding.
     #[cold]
     pub(crate) fn count_unmatched(&mut self, index: JobIndex) {
         self.statistics.unmatched_jobs += 1;
@@ -84,13 +85,14 @@ impl Store {
         self.agenda.work_by(say_at);
     }
 
-    /// Logs the jobs that have ended without reaching a worker, if it is time to.
+    /// Logs the jobs that ended without reaching a worker, if a log line is due.
     pub(crate) fn report_losses(&mut self) {
         self.statistics.expiries.report_expired(self.now);
         self.statistics.unmatched.report_unmatched(self.now);
     }
 
-    /// The body of a job that is done is not needed any more.
+    /// Moves a job to the ended phase, and drops its extras and, if it is replicated, its body. Returns false if the
+    /// job had already ended.
     fn mark_done(&mut self, index: JobIndex, why: Option<EndReason>) -> bool {
         if self.jobs[index].phase == Phase::Ended {
             return false;
@@ -98,7 +100,7 @@ impl Store {
         if self.may_record_outcome(index) {
             self.record_outcome(index, why.unwrap_or(EndReason::Acknowledged));
         }
-        // A legacy node would fan out a job for a topic that it takes for done.
+        // A legacy node would fan out a topic job that is reported as done.
         let is_done = why == Some(EndReason::Distributed)
             || why == Some(EndReason::Acknowledged) && !self.jobs[index].phase.is_parked();
         self.take_out_of_queue(index);
@@ -115,7 +117,7 @@ impl Store {
         if is_done {
             job.flags.insert(JobFlags::DONE);
         }
-        // Whoever needs confirmations of it says when to ask again.
+        // The code that collects confirmations sets the time of the next attempt.
         job.set_requeue_at(UnixMillis::NEVER);
         if job.is_shared() {
             let id = job.id;
@@ -134,7 +136,7 @@ impl Store {
         true
     }
 
-    /// Removes a job from everything that knows it. It may be in any state.
+    /// Removes a job, in any phase, from the job table and from everything that refers to it.
     pub(crate) fn drop_record(&mut self, index: JobIndex) {
         if self.tenants.exist() {
             self.tenants.lose(&self.jobs, &self.queues, index);
@@ -155,7 +157,7 @@ impl Store {
         }
     }
 
-    /// Forgets all jobs and queues.
+    /// Removes all jobs and queues.
     pub(crate) fn flush_jobs(&mut self) {
         self.agenda.ready.clear();
         self.agenda.events.clear();
@@ -169,7 +171,7 @@ impl Store {
         self.statistics.timing.forget_leases();
     }
 
-    /// A job ends or leaves. If it is prepared or for a topic, what it holds up can go on.
+    /// Unblocks the group members behind a prepared job or topic job that is ending or leaving this node.
     #[inline]
     pub(super) fn release_parked(&mut self, index: JobIndex) {
         if self.jobs[index].has_extras() && !self.jobs.groups().is_empty() {
@@ -177,7 +179,7 @@ impl Store {
         }
     }
 
-    /// Whether the job's record was removed a moment ago.
+    /// Whether the job has a tombstone, because its record was removed recently.
     #[inline]
     pub(crate) fn was_removed(&self, id: &JobId) -> bool {
         self.tombstones.removed.contains(id, self.now)

@@ -1,12 +1,14 @@
-//! When a job was fanned out, in the 32 bits of its term, which an ended job does not need.
+//! Encodes the time at which a topic job was fanned out in the job's 32-bit ownership term, which an ended job no
+//! longer needs.
 
 use crate::types::UnixMillis;
 
-/// No term is so high.
+/// Distinguishes a time from a real term, which never reaches this bit.
 const MARK: u32 = 1 << 31;
 const TICK_MILLIS: u64 = 4;
 
-/// A time in ticks, modulo 2^31. It tells ages of up to 49 days. A longer one is understated, so no job expires early.
+/// A time in ticks, modulo 2^31. It represents ages of up to 49 days. A greater age is understated, so no job expires
+/// early.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct FanOutTime(u32);
 
@@ -23,7 +25,8 @@ impl FanOutTime {
         self.0
     }
 
-    /// In milliseconds, rounded down. 0 if the time is ahead, as it is when the clock was set back during a restart.
+    /// Returns the age in milliseconds, rounded down. Returns 0 for a future time, which occurs if the clock was set
+    /// back during a restart.
     pub(super) fn age(self, now: UnixMillis) -> u32 {
         let ticks = ((now.0 / TICK_MILLIS) as u32).wrapping_sub(self.0) & !MARK;
         ticks.checked_mul(TICK_MILLIS as u32).unwrap_or(0)

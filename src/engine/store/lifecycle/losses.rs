@@ -1,15 +1,15 @@
 //! Logs jobs that end without reaching a worker, so that no work disappears silently.
 //!
-//! Such jobs come in bursts. So a line waits for a second and says how many there were, and the next one of its kind follows after
-//! a minute at the earliest.
+//! Such jobs come in bursts, so the log is rate-limited. A line reports the jobs counted during one second, and the
+//! next line of the same kind follows after a minute at the earliest.
 
 use std::collections::BTreeMap;
 
 use crate::types::{Millis, UnixMillis};
 
-/// How long jobs are gathered before a line says how many there are.
+/// How long jobs are counted before the count is logged.
 const GATHERING: Millis = Millis(1000);
-/// How long the log is quiet about such jobs after it has spoken of them.
+/// The minimum time between two reports of the same kind.
 const QUIET: Millis = Millis(60_000);
 /// How many queues are named at a time. The jobs of further queues are summed.
 const QUEUES_NAMED: usize = 16;
@@ -31,7 +31,7 @@ impl Losses {
         self.say_at
     }
 
-    /// Returns when the log speaks of it.
+    /// Counts a lost job, and returns the time at which it will be logged.
     pub(super) fn add(&mut self, queue: &[u8], now: UnixMillis) -> UnixMillis {
         if let Some(count) = self.by_queue.get_mut(queue) {
             *count += 1;
@@ -43,7 +43,7 @@ impl Losses {
         *self.say_at.get_or_insert((now + GATHERING).max(self.quiet_until))
     }
 
-    /// What is to be said now: for each queue how many jobs, and how many in all others.
+    /// Takes the counts if a report is due: the count for each named queue, and the sum for all others.
     fn take_due(&mut self, now: UnixMillis) -> Option<(ByQueue, u64)> {
         if self.say_at.is_none_or(|at| at > now) {
             return None;
@@ -52,7 +52,7 @@ impl Losses {
         Some((std::mem::take(&mut self.by_queue), std::mem::take(&mut self.in_others)))
     }
 
-    /// Logs these jobs as expired, if it is time to.
+    /// Logs the counted jobs as expired, if a report is due.
     pub(super) fn report_expired(&mut self, now: UnixMillis) {
         let Some((by_queue, in_others)) = self.take_due(now) else { return };
         for (queue, jobs) in by_queue {
@@ -64,7 +64,7 @@ impl Losses {
         }
     }
 
-    /// Logs that these jobs have matched no binding, if it is time to.
+    /// Logs that the counted jobs matched no binding, if a report is due.
     pub(super) fn report_unmatched(&mut self, now: UnixMillis) {
         let Some((by_topic, in_others)) = self.take_due(now) else { return };
         for (topic, jobs) in by_topic {

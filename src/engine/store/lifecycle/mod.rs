@@ -1,5 +1,5 @@
-//! The life of a job on this node. Whatever happens to a job goes through one of these verbs; no other file changes its
-//! state, its due time or its place in a queue.
+//! The state transitions of a job on this node. Only this module changes a job's phase, its due time or its position in
+//! a queue.
 //!
 //! | verb | what it does | file |
 //! | --- | --- | --- |
@@ -10,7 +10,8 @@
 //! | `acknowledge`, `end` | ends a job, for a reason that is counted | `end.rs` |
 //! | `follow`, `issue_term`, `assume_ownership` | changes the owner of a job | `ownership.rs` |
 //!
-//! What the nodes tell each other about a job, and what clients ask, is decided elsewhere, and then comes here.
+//! The layers above handle client requests and peer messages, decide what happens to a job, and then call these
+//! methods.
 
 pub(crate) mod create;
 pub(crate) mod deliver;
@@ -39,15 +40,17 @@ impl JobTable {
         self.in_phase[phase as usize]
     }
 
-    /// Whether a job is prepared, or for a topic.
+    /// Whether the job is a prepared job or a topic job. Neither goes to its queue when it is due.
     pub(crate) fn stands_apart(&self, index: JobIndex) -> bool {
         Phase::at_rest(self.extras(&self[index])).is_parked()
     }
 }
 
 impl Store {
-    /// Puts a job into its queue, unless another node owns it, or it is there already, is acknowledged, or may be delivered only once and
-    /// was. True if it was queued. Whether the queue is paused in input is the caller's question.
+    /// Puts a job into its queue, and returns true if it was queued or reported as a parked job that is due.
+    ///
+    /// A job is not queued if another node owns it, or if it is already queued, has ended, or is an at-most-once job
+    /// that was delivered. The caller must check whether the queue is paused for input.
     pub(crate) fn queue(&mut self, index: JobIndex, cause: Cause) -> bool {
         let job = &self.jobs[index];
         if !may_be_queued(job) {
@@ -62,13 +65,13 @@ impl Store {
         if announced || cause == Cause::Nack {
             self.was_queued_again(index, cause, counts);
         } else if cause == Cause::Command {
-            // The first time everybody expects it, unless somebody wants it earlier.
+            // The other holders expect the first queueing, so it is announced only if ENQUEUE brings it forward.
             self.announce(index, counts);
         }
         true
     }
 
-    /// Counts that a job came back to its queue, and tells the other holders.
+    /// Counts that a job has returned to its queue, and notifies the other holders.
     fn was_queued_again(&mut self, index: JobIndex, cause: Cause, counts: Counts) {
         self.clear_progress(index);
         if !matches!(cause, Cause::Moved | Cause::First)
@@ -79,7 +82,7 @@ impl Store {
         self.announce(index, counts);
     }
 
-    /// The first queueing is what everybody expects; later ones count.
+    /// Counts a queueing as a further attempt unless it is the job's first, and returns what was counted.
     #[inline(always)]
     fn count_queueing(&mut self, index: JobIndex, cause: Cause) -> Counts {
         let flags = &mut self.jobs.job_mut(index).flags;
@@ -95,8 +98,8 @@ impl Store {
         counts
     }
 
-    /// A worker could not do the job: no node queues it before `pause` is over. False if it is held back already, or could
-    /// not be queued anyway.
+    /// Backs a job off after a failed delivery, so that no node queues it for `pause`. Returns false if the job is
+    /// already held back or cannot be queued.
     pub(crate) fn hold_back(&mut self, index: JobIndex, cause: Cause, pause: Millis) -> bool {
         let job = &self.jobs[index];
         if !may_be_queued(job) || job.phase.is_held() {
@@ -110,10 +113,10 @@ impl Store {
         true
     }
 
-    /// Puts an active job into its queue. No client and no other node learns of it. True if one may wait for it, or if there
-    /// is no room for it.
+    /// Puts an active job into its queue without notifying clients or other nodes. Returns true if the queue must be
+    /// served, because a client or node may be waiting or the queue is over its capacity.
     ///
-    /// Inlined, since every job comes this way.
+    /// Inlined, because every job takes this path.
     #[inline(always)]
     pub(crate) fn enter_queue(&mut self, index: JobIndex, cause: Cause) -> bool {
         let name = self.jobs[index].queue;
@@ -133,7 +136,7 @@ impl Store {
         has_excess || queue.line.has_listeners() || !self.membership.is_alone
     }
 
-    /// Takes a job out of its queue, if it is there; its state is then active.
+    /// Removes a job from its queue and puts it in standby. Returns false if the job was not queued.
     pub(crate) fn take_out_of_queue(&mut self, index: JobIndex) -> bool {
         let job = &self.jobs[index];
         if job.phase != Phase::Queued {
@@ -144,7 +147,7 @@ impl Store {
         let queue = self.queues.queue_mut(name).expect("the queue of a queued job exists");
         queue.remove(&mut self.jobs, index);
         if queue.line.has_listeners() {
-            // Its workers may have waited for this job's vote or permit, and must look further.
+            // The queue's workers may have been waiting for this job's vote or permit, and must now try the next job.
             self.agenda.ready.push(name);
         }
         if queue.is_empty() {
@@ -153,7 +156,8 @@ impl Store {
         true
     }
 
-    /// Takes purged jobs off the front of a queue, a bounded number, so that the others need not wait for the purge's pass.
+    /// Removes a bounded number of purged jobs from the front of a queue, so that the jobs behind them need not wait
+    /// for the purge scan.
     #[cold]
     pub(crate) fn skip_purged(&mut self, name: QueueId) {
         const MOST_AT_ONCE: usize = 64;
@@ -164,7 +168,7 @@ impl Store {
         }
     }
 
-    /// Changes the phase of a job, and notes that for the log.
+    /// Changes the phase of a job, and marks the job for the journal.
     #[inline(always)]
     fn set_state(&mut self, index: JobIndex, phase: Phase) {
         if phase == Phase::Ended && self.tenants.exist() {
@@ -176,7 +180,7 @@ impl Store {
         self.journal.mark_changed(index, change);
     }
 
-    /// The one place where the phase of a job changes.
+    /// Changes the phase of a job, and updates the phase and in-flight counters.
     #[inline(always)]
     pub(super) fn set_phase(&mut self, index: JobIndex, phase: Phase) {
         let mut job = self.jobs.edit(index);
@@ -190,8 +194,8 @@ impl Store {
         }
     }
 
-    /// A job that does not go to its queue by itself was to be queued. True if it is a prepared job or one for a topic: the
-    /// feature that parked it takes over.
+    /// Handles a job that [`Store::queue`] cannot queue. If it is a prepared job or topic job that this node owns,
+    /// emits an event for the feature that parked it, and returns true.
     #[cold]
     #[inline(never)]
     fn report_parked(&mut self, index: JobIndex) -> bool {
@@ -205,7 +209,8 @@ impl Store {
         is_taken_over
     }
 
-    /// A job is due while its queue is paused for input. It counts as queued again now, and enters the queue after the pause.
+    /// Suspends a job that fell due while its queue is paused for input. The attempt is counted now, and the job enters
+    /// the queue after the pause.
     pub(crate) fn suspend(&mut self, index: JobIndex, cause: Cause) {
         let counts = if self.jobs[index].flags.contains(JobFlags::ANNOUNCED) {
             self.count_queueing(index, cause)
@@ -218,7 +223,7 @@ impl Store {
         self.announce(index, counts);
     }
 
-    /// No node delivers a job for `pause`, since another job is about to replace it.
+    /// Keeps all nodes from delivering a job for `pause`, because a successor is about to replace it.
     pub(crate) fn begin_hand_off(&mut self, index: JobIndex, pause: Millis) {
         self.take_out_of_queue(index);
         self.set_due(index, Due::HandOff(pause));
@@ -226,12 +231,13 @@ impl Store {
         self.announce(index, Counts::NONE);
     }
 
-    /// Reports something to the layers above.
+    /// Queues an event for the layers above.
     pub(crate) fn emit(&mut self, event: Event) {
         self.agenda.events.push_back(event);
     }
 
-    /// A worker has a job of this queue no more. If their number is limited, another one may have one.
+    /// Records that a job of this queue is no longer in flight. Under an in-flight limit, that may allow another
+    /// delivery.
     #[inline]
     fn end_flight(&mut self, index: JobIndex, name: QueueId) {
         self.statistics.timing.time_end_of_lease(&mut self.queues, index, name, self.now);
@@ -240,7 +246,7 @@ impl Store {
         }
     }
 
-    /// A prepared job is committed. The caller says when it is due.
+    /// Commits a prepared job. The caller sets its due time.
     pub(crate) fn commit(&mut self, index: JobIndex) {
         self.report_resolved(index);
         let mut extras = self.jobs.extras_at(index).clone();
@@ -253,7 +259,7 @@ impl Store {
         self.journal.mark_changed(index, Change::New);
     }
 
-    /// A prepared job is committed or rolled back: its status check, if there is one, needs no answer any more.
+    /// Reports that a prepared job was committed or rolled back, so that its status check, if any, can be cancelled.
     #[cold]
     fn report_resolved(&mut self, index: JobIndex) {
         let job = &self.jobs[index];
@@ -264,7 +270,8 @@ impl Store {
         }
     }
 
-    /// Jobs may stand in this queue for which somebody waits, or for which there is no room: that is seen to at the end of the step.
+    /// Schedules the queue to be served at the end of the step, if a client or node may be waiting for its jobs or it
+    /// is over its capacity.
     pub(crate) fn signal(&mut self, name: QueueId) {
         let concerns = |queue: &Queue| queue.line.has_listeners() || queue.has_excess();
         let waited_for = self.queues.queue(name).is_some_and(concerns);
@@ -274,7 +281,8 @@ impl Store {
     }
 }
 
-/// Whether a job may go (back) to its queue: it is not there, not done, and not one that may be delivered only once and was.
+/// Whether this node may queue the job: it owns the job, the phase allows it, and the job is not an at-most-once job
+/// that was already delivered.
 fn may_be_queued(job: &Job) -> bool {
     job.phase.precedes_queueing()
         && job.is_owned()
@@ -284,16 +292,16 @@ fn may_be_queued(job: &Job) -> bool {
 /// Why a job is queued.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Cause {
-    /// It was just added, here or elsewhere, and this node is the first to queue it.
+    /// The job was just added, here or elsewhere, and this node is the first to queue it.
     First,
-    /// It came from the queue of another node.
+    /// The job came from the queue of another node.
     Moved,
-    /// Its time has come: the delay is over, or the worker was silent for the retry period.
+    /// The job's delay has ended, or its lease has expired.
     Timer,
     /// ENQUEUE.
     Command,
     /// NACK.
     Nack,
-    /// It was held back, and the time is over. It was counted when it was given back.
+    /// The job's backoff has ended. The attempt was already counted when the backoff began.
     Released,
 }

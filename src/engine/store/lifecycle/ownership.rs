@@ -1,7 +1,9 @@
-//! The ownership record of each job (docs/internals/protocol/jobs.md, "Ownership"). Nothing outside this file changes it.
+//! The per-job ownership record: owner, term, step and stage (docs/internals/protocol/jobs.md, "Ownership"). Only this
+//! file changes it.
 //!
-//! Only a job that this node owns is queued, leased or timed here. Any other is a replica: it is in standby or parked, and its
-//! stage and due time repeat what the owner said. `replication/ownership` decides when a job changes its owner.
+//! A job is queued, leased or timed here only if this node owns it. Otherwise it is a replica: it is in standby or
+//! parked, and its stage and due time mirror what the owner announced. `replication/ownership` decides when a job
+//! changes its owner.
 
 use super::Cause;
 use super::due::Due;
@@ -21,7 +23,8 @@ use crate::types::extras::PREPARED;
 use crate::types::ownership::{Ownership, Stage, Version};
 use crate::types::{EndReason, JobId, Millis, NodeIndex, NodeSet, UnixMillis};
 
-/// The stage of a replica in the low bits, and the flags below. Owner, term and step are in the job's profile.
+/// A replica's stage in the low three bits, and above them the flags `CONTESTED`, `ANNOUNCES` and [`Todo`]. The owner,
+/// term and step are in the job's profile.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct OwnerBits(u8);
 
@@ -29,24 +32,25 @@ const MYSELF: u8 = NodeIndex::MYSELF.0 as u8;
 const UNKNOWN: u8 = u8::MAX;
 
 const STAGE: u8 = 7;
-/// Another node may be about to own the job, so this one must bid before it acts, even if the record names it.
+/// Another node may be about to own the job, so this node must bid before it acts, even if the record names it as
+/// owner.
 const CONTESTED: u8 = 8;
-/// The owner announces its leases, and says when it gives the job up. Otherwise it is a legacy node, or not known.
+/// The owner announces its leases and its release of the job. If clear, the owner is a legacy node or unknown.
 const ANNOUNCES: u8 = 16;
 
-/// What waits to be done about a job.
+/// A pending action for a job.
 #[derive(Clone, Copy, Debug)]
 #[repr(u8)]
 pub(crate) enum Todo {
     /// Announce its lease.
     Announce = 32,
-    /// Look whether it has enough replicas.
+    /// Check whether it has enough replicas.
     Repair = 64,
     /// Bid for it.
     Bid = 128,
 }
 
-/// The owner as a profile has it: its row, or `UNKNOWN`.
+/// Encodes an owner for a profile, as its row in the node table or `UNKNOWN`.
 #[inline(always)]
 pub(in crate::engine::store) fn owner_code(owner: Option<NodeIndex>) -> u8 {
     owner.map_or(UNKNOWN, |node| node.0 as u8)
@@ -84,7 +88,7 @@ impl Job {
         self.profile.owner == MYSELF && !self.is_contested()
     }
 
-    /// The node that the record names.
+    /// The node that the record names as owner, if known.
     #[inline]
     pub(crate) fn owner(&self) -> Option<NodeIndex> {
         (self.profile.owner != UNKNOWN).then_some(NodeIndex(self.profile.owner.into()))
@@ -105,30 +109,33 @@ impl Job {
         self.profile.term
     }
 
-    /// Whether this node has handed an at-most-once job over, and keeps the record only until the new owner confirms that.
+    /// Whether this node has handed an at-most-once job over, and keeps the record only until the new owner confirms
+    /// receipt.
     pub(crate) fn is_stub(&self) -> bool {
         self.is_at_most_once() && !self.is_owned() && self.flags.contains(JobFlags::HANDED_ON)
     }
 
-    /// Of a job for a topic: whether it was taken from an owner that may have made its bound jobs. It has no other use for `nacks`.
+    /// For a topic job: whether it was taken over from an owner that may already have fanned it out. This is stored in
+    /// `nacks`, which a topic job does not otherwise use.
     pub(crate) fn may_have_fanned_out(&self) -> bool {
         self.nacks() > 0
     }
 
-    /// When a waiting job went to another node's queue, if that node has said nothing of it since.
+    /// Returns when a waiting job was transferred to another node's queue, if that node has announced nothing about it
+    /// since.
     pub(crate) fn transferred_at(&self) -> Option<UnixMillis> {
         let is_transferred = self.term() > 0 && self.step() == 0 && !self.is_at_most_once();
         (is_transferred && self.stage() == Stage::Waiting).then(|| self.requeue_at() - self.patience())
     }
 
-    /// What a job that is not over waits for at its owner.
+    /// Returns what an unfinished job is waiting for at its owner.
     pub(crate) fn stage(&self) -> Stage {
         match self.phase {
-            // Whatever the record says: other nodes take any other stage for proof of a commit.
+            // This overrides the record, because other nodes treat any other stage as proof of a commit.
             Phase::Prepared => Stage::Prepared,
             _ if !self.is_owned() => Stage::from_number(self.ownership.0 & STAGE),
             Phase::Queued | Phase::Replicating | Phase::Ended => Stage::Waiting,
-            // It has left its queue for another node's.
+            // The job has left its queue for that of another node.
             Phase::Delayed if self.flags.contains(JobFlags::HANDED_ON) => Stage::Waiting,
             Phase::Leased => Stage::Leased,
             Phase::Delayed | Phase::AwaitingFanOut => Stage::Delayed,
@@ -138,7 +145,7 @@ impl Job {
         }
     }
 
-    /// Why a job is over. Legacy nodes do not always tell.
+    /// Returns why an ended job ended. Legacy nodes do not always send the reason.
     #[inline]
     pub(crate) fn end_reason(&self) -> Option<EndReason> {
         debug_assert_eq!(self.phase, Phase::Ended);
@@ -149,12 +156,12 @@ impl Job {
         FanOutTime::from_term(self.term()).filter(|_| self.phase == Phase::Ended)
     }
 
-    /// How many milliseconds ago an ended job was fanned out; 0 if it was not, or if that is not known.
+    /// Returns how many milliseconds ago an ended job was fanned out, or 0 if it was not or the time is unknown.
     pub(crate) fn age_of_fan_out(&self, now: UnixMillis) -> u32 {
         self.fan_out_time().map_or(0, |time| time.age(now))
     }
 
-    /// Notes or clears a task. Returns whether it was noted before.
+    /// Sets or clears a pending action. Returns whether it was set before.
     #[inline]
     pub(crate) fn set_todo(&mut self, todo: Todo, is_set: bool) -> bool {
         let was_set = self.ownership.0 & todo as u8 != 0;
@@ -182,23 +189,23 @@ impl JobTable {
         }
     }
 
-    /// A job that this node is about to own is due at this time, if not before.
+    /// Moves the due time of a job that this node is about to own forward to `due`, unless it is already earlier.
     pub(crate) fn bring_forward(&mut self, index: JobIndex, due: UnixMillis) {
         let mut job = self.edit(index);
         job.set_requeue_at(job.requeue_at().min(due));
     }
 
-    /// This node has consented to a bid, or has heard of a rival while it creates the job.
+    /// Marks a job as contested, after this node has accepted a bid or has learned of a rival while creating the job.
     pub(crate) fn contest(&mut self, index: JobIndex) {
         self.job_mut(index).ownership.set(CONTESTED, true);
     }
 
-    /// The owner of a replica has it no more, or is forgotten.
+    /// Sets a replica's owner to unknown, because the owner no longer has the job or was removed from the cluster.
     pub(crate) fn forget_owner(&mut self, index: JobIndex) {
         self.edit(index).set_owner_code(UNKNOWN);
     }
 
-    /// Notes when a job was fanned out, for the holders that have yet to hear of it. The first date stands.
+    /// Records when a job was fanned out, for the holders that have not been notified yet. An existing time is kept.
     pub(crate) fn date_fan_out(&mut self, id: &JobId, at: UnixMillis) {
         let Some(index) = self.find(id) else { return };
         let mut job = self.edit(index);
@@ -208,7 +215,8 @@ impl JobTable {
         }
     }
 
-    /// A record of the file says whether this node owned the job. If not, the owner is its creator until a record names another.
+    /// Restores from an AOF record whether this node owned the job. If it did not, the job's creator is taken as the
+    /// owner until an ownership record names another.
     pub(in crate::engine::store) fn restore_role(
         &mut self,
         rows: &impl NodeRows,
@@ -238,7 +246,7 @@ impl JobTable {
 }
 
 impl Store {
-    /// The owner has changed the job, so its next record is later than all before.
+    /// Advances the job's version after its owner has changed it, so that the next record supersedes all earlier ones.
     #[inline]
     pub(crate) fn next_step(&mut self, index: JobIndex) {
         let mut job = self.jobs.edit(index);
@@ -250,7 +258,8 @@ impl Store {
         }
     }
 
-    /// The same for a change that the other holders are told at once. `counts` is what a legacy node adds to its counters.
+    /// Advances the job's version and notifies the other holders at once, if this node owns the job and it has other
+    /// holders. `counts` is what a legacy node adds to its counters.
     pub(crate) fn announce(&mut self, index: JobIndex, counts: Counts) {
         let job = self.jobs.job_mut(index);
         if job.is_shared() && job.is_owned() {
@@ -261,7 +270,7 @@ impl Store {
         }
     }
 
-    /// A job that is new in the table is a replica, and `owner` is taken to be in its first term.
+    /// Initializes a newly inserted job as a replica, assuming that `owner` is in its first term.
     #[inline]
     pub(crate) fn begin_as_replica(&mut self, index: JobIndex, owner: Option<NodeIndex>, announces: bool) {
         let (stage, now) = (self.jobs.first_stage(index), self.now);
@@ -273,7 +282,8 @@ impl Store {
         self.wake_in_time(index);
     }
 
-    /// Takes over a record that is later than this node's. If it names this node, that has yet to assume ownership.
+    /// Adopts an ownership record that is newer than this node's. If the record names this node, the caller must still
+    /// assume ownership.
     pub(crate) fn follow(&mut self, index: JobIndex, record: &Ownership, owner: Option<NodeIndex>) {
         let Version { term, step, .. } = record.version;
         let stage = self.step_down(index, record.stage);
@@ -284,12 +294,12 @@ impl Store {
         job.set_owner(owner, true);
         job.ownership.set(CONTESTED, is_contested);
         note_stage(&mut job, stage, record.due, now);
-        // The token of a running attempt stays valid, whatever a rival owner has counted.
+        // The fencing token of a running attempt stays valid, whatever a rival owner has counted.
         let counted = if stage == Stage::Leased { 0 } else { job.additional_deliveries() };
         job.set_counters(job.nacks().max(record.nacks), counted.max(record.additional_deliveries));
     }
 
-    /// A legacy node has the job. A transfer that was issued before is void.
+    /// Records that a legacy node has the job. This voids any transfer that was issued earlier.
     pub(crate) fn follow_legacy(
         &mut self,
         index: JobIndex,
@@ -299,7 +309,7 @@ impl Store {
     ) {
         let mut job = self.jobs.edit(index);
         let is_replica = job.phase == Phase::Standby && job.is_contested() && !job.has_announcing_owner();
-        // It repeats itself at each retry time, which needs no record in the file.
+        // A legacy node repeats its message at each retry time. The repetition needs no AOF record.
         if is_replica && stage == Stage::Waiting && (job.owner(), job.stage()) == (owner, stage) {
             job.set_todo(Todo::Bid, false);
             job.set_requeue_at(due);
@@ -320,7 +330,8 @@ impl Store {
         self.follow_legacy(source, Some(sender), Stage::HandingOff, ask_at);
     }
 
-    /// Makes a replica of a job. Any stage but `Prepared` proves its commit. Returns the stage that agrees with its extras.
+    /// Demotes a job to a replica, and returns `stage` corrected to agree with the job's extras. Any stage other than
+    /// `Prepared` proves that a prepared job was committed.
     fn step_down(&mut self, index: JobIndex, stage: Stage) -> Stage {
         self.take_out_of_queue(index);
         let (job, now) = (&self.jobs[index], self.now);
@@ -347,7 +358,7 @@ impl Store {
         if stage == Stage::Prepared && phase != Phase::Prepared { Stage::Waiting } else { stage }
     }
 
-    /// Issues the next term to another node, which gets the job in this stage.
+    /// Issues the next term to node `to`, which receives the job in `stage`.
     pub(crate) fn issue_term(
         &mut self,
         index: JobIndex,
@@ -365,7 +376,8 @@ impl Store {
         }
     }
 
-    /// This node becomes the owner in a term, and goes on with the job from this stage. The caller announces that if need be.
+    /// Makes this node the owner in `term`, and continues the job from `stage`. The caller announces the change if
+    /// necessary.
     pub(crate) fn assume_ownership(&mut self, index: JobIndex, term: u32, stage: Stage) {
         let mut job = self.jobs.edit(index);
         job.set_version(term, 1);
@@ -395,7 +407,8 @@ impl Store {
         }
     }
 
-    /// A lease has come to this node without a permit. If its queue has a limit, the coordinator is to count it.
+    /// Reports a lease that this node has acquired without a permit, so that the coordinator counts it if the queue has
+    /// an in-flight limit.
     pub(in crate::engine::store) fn report_lease(&mut self, index: JobIndex) {
         let name = self.jobs[index].queue;
         if self.queues.policy(name).in_flight > 0 {
@@ -404,21 +417,22 @@ impl Store {
         }
     }
 
-    /// A job comes from the queue of another node, which may not know that the queue is a topic.
+    /// Queues a job transferred from another node, which may not know that the queue is a topic.
     fn queue_arrival(&mut self, index: JobIndex) {
         if self.queue(index, Cause::Moved) && self.policy_of(index).is_topic() {
             self.emit(Event::ImportedIntoTopic(self.jobs[index].id));
         }
     }
 
-    /// The owner keeps the job against a record of this term.
+    /// Keeps ownership against a rival's record, by moving to `term` and announcing it.
     pub(crate) fn reassert(&mut self, index: JobIndex, term: u32) {
         self.jobs.edit(index).set_version(term, 0);
         self.journal.mark_changed(index, Change::Owner);
         self.announce(index, Counts::NONE);
     }
 
-    /// This node may be the owner, but must bid before it goes on from this stage.
+    /// Marks the job's ownership as uncertain: this node may be the owner, but must bid before it continues from
+    /// `stage`.
     pub(crate) fn doubt_ownership(&mut self, index: JobIndex, stage: Stage, due: UnixMillis) {
         let (stage, now) = (self.step_down(index, stage), self.now);
         let mut job = self.jobs.edit(index);
@@ -428,7 +442,7 @@ impl Store {
         self.wake_in_time(index);
     }
 
-    /// The record for the append-only file. Unless `is_forced`, there is none where the job's own record implies it.
+    /// Returns the ownership record for the AOF. Unless `is_forced`, returns `None` if the job's own record implies it.
     pub(in crate::engine::store) fn owner_record(
         &self,
         rows: &impl NodeRows,
@@ -458,7 +472,7 @@ impl Store {
         })
     }
 
-    /// Takes in the record of an owner from the append-only file.
+    /// Applies an ownership record from the AOF.
     pub(crate) fn restore_owner(&mut self, rows: &mut impl NodeRows, record: &OwnerRecord) {
         let Some(index) = self.jobs.find(&record.id) else { return };
         if self.jobs[index].phase == Phase::Ended {
@@ -470,7 +484,7 @@ impl Store {
             Some(owner).filter(|id| *id != Version::UNKNOWN_OWNER).and_then(|id| rows.row_for(id, self.now));
         let mut job = self.jobs.edit(index);
         job.set_version(term, step);
-        // This node wrote the record under an earlier ID. Nobody else would take an at-most-once job over.
+        // This node wrote the record under an earlier node ID. No other node would take over an at-most-once job.
         let is_own = job.is_at_most_once() && term > 0 && !record.announces && !record.is_unconfirmed;
         if job.is_shared() && !(job.is_owned() && (is_own || owner == Some(NodeIndex::MYSELF))) {
             job.set_owner(owner, record.announces);
@@ -483,7 +497,8 @@ impl Store {
         }
     }
 
-    /// After a start: the file has the last word about this node's term, but another holder may have begun a later one.
+    /// Marks a job as contested after a restart. The AOF has the last step of this node's term, but another holder may
+    /// have begun a later term.
     pub(in crate::engine::store) fn doubt_restored(&mut self, index: JobIndex, stage: Stage) {
         self.doubt_ownership(index, stage, self.jobs[index].requeue_at());
         let mut job = self.jobs.edit(index);
@@ -491,7 +506,8 @@ impl Store {
     }
 }
 
-/// A waiting replica has no due time of its own: it notes when it will have heard nothing for its retry time.
+/// Sets a replica's stage and due time. A waiting replica has no due time of its own, so it stores when its owner will
+/// have been silent for the retry time.
 #[inline(always)]
 fn note_stage(job: &mut JobMut<'_>, stage: Stage, due: UnixMillis, now: UnixMillis) {
     job.ownership.set_stage(stage);

@@ -1,5 +1,4 @@
-//! Putting a job where the append-only file says that it stood. No queue and no timer knows a job before all records
-//! have come.
+//! Restores a job's phase from its AOF records. No job is queued or given a timer until all records are loaded.
 
 use super::Cause;
 use crate::aof::Standing;
@@ -12,7 +11,7 @@ use crate::engine::store::phase::Phase;
 use crate::types::UnixMillis;
 
 impl Store {
-    /// A later record tells where a job, which is not done, was in its life.
+    /// Applies a later record of an unfinished job's due time, counters and flags.
     pub(crate) fn restore_place(&mut self, rows: &impl NodeRows, index: JobIndex, standing: &Standing) {
         let mut job = self.jobs.edit(index);
         job.set_requeue_at(standing.requeue_at);
@@ -20,7 +19,7 @@ impl Store {
         self.restore_flags(rows, index, standing.flags, standing.queued);
     }
 
-    /// Takes over the flags of a record, and the phase that follows from them.
+    /// Applies the flags of a record, and derives the job's phase and ownership from them.
     pub(crate) fn restore_flags(&mut self, rows: &impl NodeRows, index: JobIndex, bits: u8, is_queued: bool) {
         let job = self.jobs.job_mut(index);
         job.flags.restore(bits);
@@ -30,7 +29,8 @@ impl Store {
             _ if bits & JobFlags::HELD_IN_FILES != 0 => Phase::BackingOff,
             _ => Phase::Standby,
         };
-        // Files before 0.4 name no owner. There it is the node that has queued or delivered the job, or was to queue it first.
+        // Files before 0.4 name no owner. In them, the owner is the node that queued or delivered the job, or was to
+        // queue it first.
         let is_owned = bits & JobFlags::OWNED_IN_FILES != 0
             || is_queued
             || !job.is_shared()
@@ -41,25 +41,25 @@ impl Store {
         self.jobs.restore_role(rows, index, is_owned, bits & JobFlags::FOLLOWS_IN_FILES != 0);
     }
 
-    /// A later record tells that a job is done.
+    /// Applies a later record that the job has ended.
     pub(crate) fn restore_done(&mut self, index: JobIndex) {
         self.release_parked(index);
         self.set_state(index, Phase::Ended);
         self.jobs.edit(index).set_end_reason(None);
         if self.jobs[index].body().spilled().is_some() || self.spill.has_begun() {
-            // Its segment may be gone, and the body of an ended job does not spill.
+            // The body's segment may be gone, and the body of an ended job is never spilled.
             self.replace_body(index, JobBody::copied(b""));
         }
     }
 
-    /// All records have come: a job that is not queued goes on to wait, until `due`.
+    /// Makes a job that is not queued continue to wait until `due`. Call this after all records are loaded.
     pub(crate) fn resume(&mut self, index: JobIndex, due: UnixMillis) {
         let mut job = self.jobs.edit(index);
         job.set_requeue_at(due);
         let phase = match job.phase {
             Phase::Ended | Phase::Prepared | Phase::AwaitingFanOut => job.phase,
             _ if !job.is_owned() => Phase::Standby,
-            // Its worker may still be at it. If not, the delivery has timed out.
+            // The worker may still be processing the job. If not, the lease expires.
             Phase::Standby if job.flags.contains(JobFlags::DELIVERED) => Phase::Leased,
             Phase::Standby if !job.flags.contains(JobFlags::ANNOUNCED) => Phase::Delayed,
             Phase::Standby | Phase::Leased | Phase::BackingOff => job.phase,
@@ -74,7 +74,8 @@ impl Store {
         }
     }
 
-    /// All records have come: a job that was queued, and that nobody else can have, is queued again.
+    /// Requeues a job that was queued before the restart and that no other node can have. Call this after all records
+    /// are loaded.
     pub(crate) fn queue_again(&mut self, rows: &impl NodeRows, index: JobIndex) {
         // The file may name this node by a former ID.
         self.jobs.restore_role(rows, index, true, false);
