@@ -1,8 +1,9 @@
-//! Accounted bytes, the two levels of pressure, and what is given up under it.
+//! Memory accounting, the levels of memory pressure, and eviction of jobs and idle queues.
 //!
-//! The account is logical: every structure says what it holds, so that the levels do not depend on the
-//! allocator and are the same in a simulation. The shell adds what the links between nodes hold. What clients do not read,
-//! or have begun to send, has limits of its own and does not count: it must not make a node refuse jobs.
+//! The accounting is logical: each structure reports its own size, so the levels do not depend on the allocator and are
+//! reproducible in a simulation. The I/O layer (the "shell") adds the buffers of the cluster links. Unread replies and
+//! partial requests of clients have their own limits and are not counted, because they must not make a node refuse
+//! jobs.
 
 pub(crate) mod bodies;
 pub(crate) mod meter;
@@ -27,27 +28,27 @@ use reclaim::Reclaimed;
 pub enum MemoryLevel {
     /// Up to 75 %, or no limit.
     Normal,
-    /// Above 75 %: no new copies are kept here.
+    /// Above 75 %: this node stores no new replicas.
     High,
-    /// Above 95 %: jobs are evicted, and if that does not help, new ones refused.
+    /// Above 95 %: jobs are evicted, and new jobs are refused if that is not enough.
     Critical,
 }
 
 /// Accounted bytes by use.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct MemoryUse {
-    /// Records, bodies, extras, index and queue entries of jobs, and the IDs of those that are just gone.
+    /// Records, bodies, extras, index and queue entries of jobs, and the outcomes and tombstones of ended jobs.
     pub jobs: u64,
     /// Queues and their names.
     pub queues: u64,
     /// Waiting clients.
     pub waiters: u64,
-    /// What the shell reported: links between nodes.
+    /// What the I/O layer reported for the links between nodes.
     pub shell: u64,
 }
 
 impl MemoryUse {
-    /// All of it.
+    /// The sum of all uses.
     pub fn total(&self) -> u64 {
         self.jobs + self.queues + self.waiters + self.shell
     }
@@ -64,18 +65,18 @@ pub(crate) struct Memory {
     shared_bodies: SharedBlocks,
     /// The lengths of shared bodies, once for each job.
     shared_lengths: usize,
-    /// Where the bodies are that take no memory.
+    /// The segment files that hold spilled bodies.
     pub(crate) segments: Segments,
     pub(super) seen_bodies: SeenBodies,
-    /// The sum of all reservations.
+    /// The sum of all reservations of blocked requests.
     waiters: usize,
     pub(crate) shell: u64,
     pub(super) reclaimed: Reclaimed,
-    /// Where the search for jobs to evict goes on.
+    /// The slot at which the scan for evictable jobs continues.
     evict: usize,
-    /// Where the sweep for idle queues goes on.
+    /// The slot at which the scan for idle queues continues.
     sweep: usize,
-    /// When the sweep goes on, while there is pressure.
+    /// When the scan for idle queues runs next, while memory is under pressure.
     sweep_at: Option<UnixMillis>,
 }
 
@@ -117,12 +118,12 @@ impl Memory {
         }
     }
 
-    /// Bytes of the bodies in memory, if there are so many jobs.
+    /// Returns the bytes of the bodies in memory, given the total number of jobs.
     pub(crate) fn resident_body_bytes(&self, jobs: usize) -> usize {
         self.jobs.saturating_sub(jobs * Job::FIXED_BYTES) + self.shared_bodies.bytes()
     }
 
-    /// What the bodies would take in addition if each job had its own.
+    /// Returns how much more the bodies would take if none were shared.
     pub(super) fn repeated_body_bytes(&self) -> usize {
         self.shared_lengths.saturating_sub(self.shared_bodies.bytes())
     }
@@ -134,7 +135,7 @@ impl Memory {
         self.segments.release_all();
     }
 
-    /// Recounts the bytes of jobs; `jobs` are all that there are.
+    /// Checks the byte counts of jobs. `jobs` must yield all jobs.
     pub(super) fn audit<'a>(&self, jobs: impl Iterator<Item = &'a Job>) -> Result<(), String> {
         let mut again = Memory::default();
         jobs.for_each(|job| again.add_job(job));
@@ -145,28 +146,29 @@ impl Memory {
         Ok(())
     }
 
-    /// What workers may use above `maxmemory` while they drain a full node. The sum is the hard limit.
+    /// Returns what workers may use above `maxmemory` while they drain a full node. `maxmemory` plus this is the hard
+    /// limit.
     pub(super) fn headroom(&self) -> u64 {
         (self.limit / 10).max(LEAST_HEADROOM)
     }
 }
 
-/// The least headroom above `maxmemory`.
+/// The minimum headroom above `maxmemory`.
 const LEAST_HEADROOM: u64 = 1 << 20;
-/// Idle times after which queues go while memory is short.
+/// How long a queue may be idle before it is removed, at each level of memory pressure.
 const IDLE_TIME_HIGH: Millis = Millis(10_000);
 const IDLE_TIME_CRITICAL: Millis = Millis(2_000);
-/// How often, and how many queues at a time, the sweep looks at while memory is short.
+/// How often the scan for idle queues runs under memory pressure, and how many queues it visits each time.
 const SWEEP_PERIOD: Millis = Millis(100);
 const SWEEP_QUEUES: usize = 1000;
-/// How many slots of the job table one eviction looks at. It goes on where the last one ended, so all jobs get
-/// their turn; a table of one page is searched at once.
+/// How many slots of the job table one eviction visits. It continues where the last one stopped, so every job is
+/// eventually visited, and a table of one page is covered at once.
 const EVICT_SLOTS: usize = 1024;
-/// How many idle queues one call removes at the most.
+/// The maximum number of idle queues that one call removes.
 const IDLE_QUEUES_PER_ADVANCE: usize = 100;
 
 impl Store {
-    /// Accounted bytes.
+    /// Returns the accounted bytes by use.
     #[inline]
     pub(crate) fn memory_use(&self) -> MemoryUse {
         let jobs =
@@ -179,14 +181,14 @@ impl Store {
         }
     }
 
-    /// Their sum.
+    /// Returns the total of the accounted bytes.
     #[inline(always)]
     pub(crate) fn used_memory(&self) -> u64 {
         self.memory_with(self.queues.bytes())
     }
 
-    /// The sum with this figure for the queues. Every new job asks for it, and bytes in memory cannot overflow, so the
-    /// additions are unchecked.
+    /// Returns the total, using `queue_bytes` for the queues. This runs for every new job, and sizes in memory cannot
+    /// overflow, so the additions are unchecked.
     #[inline(always)]
     fn memory_with(&self, queue_bytes: usize) -> u64 {
         let parts = [
@@ -201,7 +203,7 @@ impl Store {
         (unchecked_sum(parts) as u64).saturating_add(self.memory.shell)
     }
 
-    /// The same bytes in detail.
+    /// Returns a detailed breakdown of the accounted bytes.
     pub(crate) fn memory_parts(&self) -> MemoryParts {
         let (results, retained) = self.outcomes.content_bytes();
         MemoryParts {
@@ -222,8 +224,10 @@ impl Store {
         }
     }
 
-    /// Records, profiles and bodies, cached ones too. A few remaining jobs can keep many pages of records, whose free slots are of
-    /// no use to bodies. So free slots count too, where they exceed an eighth of the limit.
+    /// Returns the bytes of records, profiles and bodies, including cached bodies.
+    ///
+    /// A few remaining jobs can keep many pages of records allocated, and bodies cannot use the free slots. Free slots
+    /// therefore count too, to the extent that they exceed an eighth of the limit.
     #[inline]
     fn job_bytes(&self) -> usize {
         let (max, free) = (self.memory.limit, self.jobs.free_slot_bytes());
@@ -254,8 +258,10 @@ impl Store {
         }
     }
 
-    /// Far below the limit this leaves out the queue that changed last, which is slow to count. Apart from a small constant,
-    /// one queue's structures are smaller than the records of its jobs.
+    /// Whether the memory level is critical.
+    ///
+    /// A fast first check leaves out the most recently changed queue, which is slow to measure. That is safe far below
+    /// the limit, because apart from a small constant, a queue's structures are smaller than the records of its jobs.
     #[inline(always)]
     pub(crate) fn is_short_of_memory(&self) -> bool {
         let max = self.memory.limit;
@@ -275,7 +281,7 @@ impl Store {
             return;
         }
         for _ in 0..EVICT_SLOTS.min(self.jobs.slot_count()) {
-            // Forgetting the last job of a page may give the page back.
+            // Removing the last job of a page may free the page.
             let slots = self.jobs.slot_count();
             if !self.is_short_of_memory() || slots == 0 {
                 return;
@@ -284,7 +290,7 @@ impl Store {
             let index = JobIndex(self.memory.evict as u32);
             if let Some(job) = self.jobs.get(index).filter(|job| may_be_evicted(job)) {
                 if job.phase == Phase::Ended {
-                    // For a minute or two its other holders are still told.
+                    // The tombstone lets this node still report the end to the other holders for a minute or two.
                     self.note_removed(job.id, job.end_reason());
                 }
                 self.end(index, EndReason::Evicted);
@@ -292,7 +298,8 @@ impl Store {
         }
     }
 
-    /// When the next queue is to be considered. Under pressure the sweep begins at once, whatever caused it.
+    /// Returns when queues are next checked for idleness. Under memory pressure from any cause, the scan starts at
+    /// once.
     pub(crate) fn next_idle_check(&self) -> Option<UnixMillis> {
         let pressing = self.queues.next_idle_check().is_some()
             && (self.memory_level() > MemoryLevel::Normal || self.queues.ledger.has_crowded_tenants());
@@ -300,7 +307,8 @@ impl Store {
         [self.queues.next_idle_check(), sweep].into_iter().flatten().min()
     }
 
-    /// Removes queues that nobody has used for long; sooner while the node or their tenant is short of memory.
+    /// Removes queues that have been idle for long. The idle time is shorter while the node or the queue's tenant is
+    /// low on memory.
     pub(crate) fn retire_idle_queues(&mut self) {
         for _ in 0..IDLE_QUEUES_PER_ADVANCE {
             if !self.queues.consider_idle(self.now) {
@@ -333,7 +341,7 @@ impl Store {
         self.memory.sweep_at = Some(self.now + SWEEP_PERIOD);
     }
 
-    /// Memory is short: evicts what the policy allows. True if that was enough.
+    /// Frees what the eviction policy allows when memory is critical. Returns true if memory is no longer critical.
     #[cold]
     pub(crate) fn free_memory(&mut self) -> bool {
         self.tombstones.each(|ids| ids.release_expired(self.now));
@@ -349,7 +357,8 @@ fn unchecked_sum<const N: usize>(parts: [usize; N]) -> usize {
     parts.into_iter().fold(0, usize::wrapping_add)
 }
 
-/// Losing an acknowledgement can only cause a duplicate, and a delivered at-most-once job is never delivered again.
+/// Whether a job can be evicted safely. Losing an acknowledgement can only cause a duplicate, and a delivered
+/// at-most-once job is never delivered again.
 fn may_be_evicted(job: &Job) -> bool {
     job.phase == Phase::Ended || (job.is_at_most_once() && job.flags.contains(JobFlags::DELIVERED))
 }

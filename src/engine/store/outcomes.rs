@@ -1,8 +1,8 @@
-//! What a job leaves behind when it is over: how and when it ended, and its result.
+//! Outcomes: the completion records that say how and when a job ended, and hold its result.
 //!
-//! The job itself goes as any other does. Its outcome is a row here, at every node that held the job, and in the append-only
-//! file. Outcomes are left by jobs that were added with KEEP, by those whose key stays taken for a while, by those that were
-//! acknowledged with a result, and by those for whose end a client waits.
+//! The job's own record is removed as usual. Its outcome is stored on every node that held the job, and in the AOF. A
+//! job leaves an outcome if it was added with KEEP, if its deduplication key stays reserved, if it was acknowledged
+//! with a result, or if a client is waiting for its end.
 
 mod eviction;
 mod expiry;
@@ -31,26 +31,28 @@ use crate::types::{Ctime, Derivation, EndReason, Extras, JobId, KeyMark, Millis,
 use expiry::Expiry;
 use rows::Rows;
 
-/// How long an outcome stays that no KEEP asked for.
+/// How long an outcome is kept if no KEEP was given.
 pub(crate) const SHORT_KEEP: Millis = Millis(60_000);
 
-/// The place of an outcome in a scan: a part of its job's ID that is random, and the ID.
+/// The sort key of an outcome in a scan: a random part of the job's ID, then the whole ID.
 type Key = (u64, JobId);
 
-/// What every outcome counts against the memory limit beside its list: its row, and its entry in a tree of ends.
+/// What every outcome counts against the memory limit apart from its extras: its row, and its entry in the expiry
+/// index.
 pub(super) const OUTCOME_BYTES: usize = 2 * (size_of::<(Key, Outcome)>() + size_of::<(UnixMillis, Key)>());
 
 /// How one job ended.
 #[derive(Clone, Debug)]
 pub(crate) struct Outcome {
-    /// When it is forgotten.
+    /// When the outcome expires.
     pub(crate) until: UnixMillis,
     /// Reason, time and result.
     pub(crate) extras: Extras<'static>,
 }
 
 impl Outcome {
-    /// Whether a job has left it. Strict groups leave outcomes too (`groups/voter.rs`), which no client sees.
+    /// Whether this is the outcome of a job. Strict groups also store internal records as outcomes (`groups/voter.rs`),
+    /// which clients never see.
     pub(crate) fn is_of_job(&self) -> bool {
         self.extras.get(ENDED).is_some()
     }
@@ -65,7 +67,7 @@ impl Outcome {
         OUTCOME_BYTES + self.extras.bytes().len()
     }
 
-    /// What it counts against the quotas of tenants, wherever its retained body is.
+    /// What the outcome counts against tenant quotas, including a retained body that is spilled to disk.
     pub(crate) fn bytes(&self) -> usize {
         match SpilledBody::of(&self.extras) {
             Some(at) => OUTCOME_BYTES + self.extras.without(SPILLED).bytes().len() + at.len as usize,
@@ -80,24 +82,24 @@ pub(crate) struct Outcomes {
     pub(crate) topic_successors: TopicSuccessors,
     rows: Rows,
     expiry: Expiry,
-    /// Of the rows and their indexes.
+    /// The memory of the rows and their indexes.
     bytes: usize,
-    /// Parts of that: whole outcomes that have a result, the results alone, and retained jobs.
+    /// Parts of `bytes`: whole outcomes that have a result, the results alone, and retained jobs.
     bytes_with_results: usize,
     result_bytes: usize,
     retained_bytes: usize,
 
     purging: purge::Purging,
-    /// The same by queue, so that a new tenant need not visit every row.
+    /// The bytes of outcomes by queue, so that a new tenant need not visit every row.
     queue_bytes: BTreeMap<Box<[u8]>, u64>,
     keys: KeyIndex,
-    /// Those that tell more than how the job ended.
+    /// The index of the outcomes that retain their job.
     pub(crate) kept: KeptIndex,
     /// The jobs whose end clients wait for. They get an outcome even without KEEP.
     watchers: BTreeSet<(JobId, ClientId)>,
 }
 
-/// The entry of a queue in the bytes by queue.
+/// Returns the size of a queue's entry in `queue_bytes`.
 fn queue_entry_bytes(queue: &[u8]) -> usize {
     tree_entry_bytes::<(Box<[u8]>, u64)>() + block_bytes(queue.len())
 }
@@ -111,7 +113,7 @@ impl Outcomes {
         self.rows.get(id)
     }
 
-    /// The outcomes of those of these jobs that have one.
+    /// Looks up the outcomes of `ids`, skipping the jobs that have none.
     pub(crate) fn get_each(
         &self,
         ids: impl Iterator<Item = JobId>,
@@ -119,7 +121,7 @@ impl Outcomes {
         self.rows.get_each(ids)
     }
 
-    /// Adds an outcome whose ID has no row yet, and returns when it is due.
+    /// Adds an outcome whose ID has no row yet, and returns when it is due in the expiry index.
     fn insert(&mut self, id: JobId, outcome: Outcome, now: UnixMillis) -> UnixMillis {
         let before = self.index_bytes();
         if let Some(queue) = outcome.queue() {
@@ -200,7 +202,7 @@ impl Outcomes {
         self.purging.is_running()
     }
 
-    /// The job that is over and still has this key to itself.
+    /// Finds the ended job whose deduplication window still reserves `key`.
     pub(crate) fn with_key(&self, key: KeyMark, now: UnixMillis) -> Option<JobId> {
         let taken = |id: &JobId| {
             let extras = &self.get(id)?.extras;
@@ -213,17 +215,17 @@ impl Outcomes {
         *self = Outcomes { watchers: std::mem::take(&mut self.watchers), ..Outcomes::default() };
     }
 
-    /// When the next outcome is forgotten.
+    /// Returns when the next outcome is due in the expiry index.
     pub(crate) fn next_deadline(&self) -> Option<UnixMillis> {
         self.expiry.first().map(|(at, _)| at)
     }
 
-    /// Outcomes from a place on, in an order that does not change.
+    /// Iterates over the outcomes from scan position `place` on, in a stable order.
     pub(crate) fn from(&self, place: u64) -> impl Iterator<Item = (u64, JobId, &Outcome)> {
         self.rows.from(place)
     }
 
-    /// Recounts the rows.
+    /// Checks the counters and indexes against the rows.
     pub(crate) fn audit(&self) -> Result<(), String> {
         let mut again = Outcomes::default();
         self.rows.values().for_each(|outcome| again.count(outcome, |sum, bytes| *sum += bytes));
@@ -245,7 +247,7 @@ impl Outcomes {
         Ok(())
     }
 
-    /// A client waits for the end of a job from now on.
+    /// Registers a client that waits for the end of a job.
     pub(crate) fn watch(&mut self, id: JobId, client: ClientId) {
         self.watchers.insert((id, client));
     }
@@ -269,7 +271,7 @@ impl Outcomes {
 }
 
 impl JobTable {
-    /// What is known of a job that is over and has left no outcome; `None` if the job is not over.
+    /// Builds an outcome from the record of an ended job that has left none. Returns `None` if the job has not ended.
     pub(crate) fn ended_unseen(&self, index: JobIndex) -> Option<Extras<'static>> {
         let job = Some(&self[index]).filter(|job| job.phase == Phase::Ended)?;
         let mut extras = Extras::NONE;
@@ -277,23 +279,24 @@ impl JobTable {
         Some(extras)
     }
 
-    /// How long the job's outcome is to stay, if its producer said so.
+    /// Returns how long the job's outcome must be kept, if its options require one.
     pub(crate) fn keep_of(&self, index: JobIndex, now: UnixMillis) -> Option<Millis> {
         let extras = self.extras_at(index);
         let keep = extras.number(KEEP).max(extras.number(REPEATABLE)).map(Millis);
         keep.max(self.window_left(index, now))
     }
 
-    /// For how much longer the job has its key to itself, also if it ends now.
+    /// Returns how much longer the job's deduplication key stays reserved, even if the job ends now.
     fn window_left(&self, index: JobIndex, now: UnixMillis) -> Option<Millis> {
         let job = &self[index];
-        // A job that ends before its commit leaves its key free.
+        // A prepared job that ends before its commit releases its key.
         let extras = self.extras_at(index);
         let window = Millis(extras.number(WINDOW).filter(|_| extras.get(PREPARED).is_none())?);
         Some((job.ctime.millis() + window).since(now).min(window)).filter(|left| *left > Millis(0))
     }
 
-    /// Notes in the job's outcome which key it has, if that stays taken, and for how long a THEN may be repeated.
+    /// Copies the job's deduplication key into its outcome if the key stays reserved, along with the time for which a
+    /// THEN may be repeated.
     pub(crate) fn note_key(&self, index: JobIndex, outcome: &mut Extras<'static>, now: UnixMillis) {
         let extras = self.extras_at(index);
         if let (Some(left), Some(key)) = (self.window_left(index, now), extras.get(KEY)) {
@@ -313,7 +316,7 @@ impl Store {
         }
     }
 
-    /// A job is over: leaves its outcome, if somebody is to see it.
+    /// Records the outcome of a job that has ended, if one is needed.
     #[inline]
     pub(crate) fn record_outcome(&mut self, index: JobIndex, why: EndReason) {
         if self.may_record_outcome(index) {
@@ -321,7 +324,7 @@ impl Store {
         }
     }
 
-    /// False for most jobs, whose end nobody is to see.
+    /// A fast check that is false for most jobs, which need no outcome.
     #[inline]
     pub(super) fn may_record_outcome(&self, index: JobIndex) -> bool {
         self.jobs[index].has_extras() || !self.outcomes.watchers.is_empty()
@@ -333,7 +336,8 @@ impl Store {
         let (id, extras) = (job.id, self.jobs.extras_at(index));
         let is_waited_for = self.outcomes.is_watched(id);
         let tags = TagSet::of(extras);
-        // An ID that derives from a key must not be used again. A tombstone would also end the replicas that DELJOB leaves.
+        // An ID derived from a key must not be reused. A deleted job gets no ordinary tombstone, because that would
+        // also end the replicas that DELJOB leaves on other nodes.
         let is_from_key = tags.has(KEY) && id.may_be_derived();
         if is_from_key && why == EndReason::Deleted {
             self.tombstones.disowned.insert(id, self.now);
@@ -364,7 +368,7 @@ impl Store {
         self.keep_outcome(id, self.now + keep.unwrap_or(SHORT_KEEP), outcome);
     }
 
-    /// Notes the job's queue in its outcome: permissions and the dashboard's lists depend on it.
+    /// Copies the job's queue into its outcome. Permissions and the dashboard's lists depend on it.
     pub(crate) fn note_queue(&self, index: JobIndex, outcome: &mut Extras<'static>) {
         if let Some(queue) = self.queues.name_of(&self.jobs[index])
             && queue.len() <= MAX_ENDED_IN
@@ -373,13 +377,14 @@ impl Store {
         }
     }
 
-    /// Keeps an outcome, unless there is one that says as much.
+    /// Stores an outcome, dropping a result that exceeds a tenant's quota. If the job already has an outcome, only adds
+    /// a missing result.
     pub(crate) fn keep_outcome(&mut self, id: JobId, until: UnixMillis, mut extras: Extras<'static>) {
         self.tenants.drop_result_beyond_quota(&self.queues, &mut extras);
         self.keep_admitted_outcome(id, until, extras);
     }
 
-    /// The same for an outcome that a holder has checked against the tenant's quota.
+    /// Like [`Store::keep_outcome`], for an outcome that a holder has already checked against the tenant's quota.
     pub(crate) fn keep_admitted_outcome(
         &mut self,
         id: JobId,
@@ -396,7 +401,8 @@ impl Store {
             (until, extras) = (until.max(known.until), more);
         }
         self.make_room_for_outcome(&mut extras);
-        // The result is in the log, and in the next base. While the log cannot be written it takes no room there.
+        // The result is charged twice: for the log and for the next AOF base. It is not charged while the log cannot be
+        // written.
         if extras
             .get(RESULT)
             .is_some_and(|result| !self.disk.fails && !self.disk.take_for_text(2 * result.len()))
@@ -410,7 +416,8 @@ impl Store {
         }
     }
 
-    /// Keeps an outcome, here and in the append-only file, in place of the one with its ID.
+    /// Stores and logs an outcome, replacing any with the same ID. A leaving node also emits an event, so that the
+    /// outcome is handed over.
     pub(crate) fn put_outcome(&mut self, id: JobId, until: UnixMillis, extras: Extras<'static>) {
         self.replace_outcome(id, until, extras);
         if self.membership.is_leaving {
@@ -418,13 +425,13 @@ impl Store {
         }
     }
 
-    /// The same for a change that concerns no other node.
+    /// Like [`Store::put_outcome`], for a change that does not concern other nodes.
     pub(super) fn replace_outcome(&mut self, id: JobId, until: UnixMillis, extras: Extras<'static>) {
         self.journal.log_outcome(id, until, &extras);
         self.insert_outcome(id, Outcome { until, extras });
     }
 
-    /// Takes up an outcome from the append-only file. The last record of a job counts, also if it has expired.
+    /// Applies an outcome record from the AOF. A job's last record wins, even if it has expired.
     pub(super) fn restore_outcome(&mut self, id: JobId, until: UnixMillis, extras: &Extras<'_>) {
         let spilled = SpilledBody::of(extras);
         if until > self.now && !spilled.is_some_and(|at| self.memory.segments.is_emptied(at)) {
@@ -453,7 +460,7 @@ impl Store {
         Some(outcome)
     }
 
-    /// Forgets the outcomes whose time is over, and makes those evictable whose keys have become free.
+    /// Removes expired outcomes, and makes those evictable whose keys are no longer reserved.
     pub(crate) fn expire_outcomes(&mut self) {
         const OUTCOMES_PER_ADVANCE: usize = 1000;
         for _ in 0..OUTCOMES_PER_ADVANCE {
@@ -465,19 +472,20 @@ impl Store {
                 self.outcomes.expiry.insert(&id, outcome, self.now);
                 continue;
             }
-            // Otherwise a clock that is set back could bring the outcome back after its segment is deleted.
+            // Log the removal. Otherwise a clock that is set back could revive the outcome after its segment file is
+            // deleted.
             if self.remove_outcome(&id).is_some_and(|outcome| outcome.extras.get(SPILLED).is_some()) {
                 self.journal.log_outcome_removal(id);
             }
         }
     }
 
-    /// Whether this node knows, or remembers, a job with this ID.
+    /// Whether this node has a record, an outcome or a tombstone for this ID.
     pub(crate) fn remembers(&self, id: &JobId) -> bool {
         self.jobs.find(id).is_some() || self.outcomes.get(id).is_some() || self.was_removed(id)
     }
 
-    /// Whether this node has heard that the job is over. The other one hears it at this moment.
+    /// Whether this node knows that the job has ended.
     pub(crate) fn is_over(&self, id: &JobId) -> bool {
         match self.jobs.find(id) {
             Some(index) => self.jobs[index].phase == Phase::Ended,
@@ -486,9 +494,10 @@ impl Store {
     }
 }
 
-/// The ID of the job that takes the place of this one.
+/// Returns the ID of the job that replaces `job`.
 pub(crate) fn successor_of(job: &JobId, why: Derivation) -> JobId {
-    // Not of the queue, which those who do the old job after all, or move it elsewhere, may not know.
+    // The ID does not depend on the target queue. A node that completes the old job after all, or moves it elsewhere,
+    // may not know that queue.
     job.derive(why, b"")
 }
 

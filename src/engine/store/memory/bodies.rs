@@ -1,7 +1,8 @@
-//! The bodies of jobs in the memory account. A body that several jobs share counts once.
+//! Memory accounting and deduplication of job bodies. A body that several jobs share counts once.
 //!
-//! Fan-out, dead letters and MOVE share the body of their source. Files and messages may carry it for each job, so this module
-//! finds equal bodies again when such jobs are restored or copied. Otherwise a restart could need a hundred times the memory.
+//! Fan-out jobs, dead letters and moved jobs share the body of their source. The AOF and peer messages may carry a
+//! separate copy for each job, so this module deduplicates equal bodies when such jobs are restored or replicated.
+//! Otherwise a restart could need a hundred times the memory.
 
 use std::hash::BuildHasher as _;
 use std::sync::Arc;
@@ -17,23 +18,24 @@ use crate::engine::store::phase::Phase;
 use crate::engine::store::sharded::{Hashed, ShardedTable};
 use crate::types::extras::{BodyReference, KEY};
 
-/// Bodies from this length on are shared by the jobs that were made of one.
+/// A body of at least this length is shared by the jobs derived from one source.
 pub(crate) const SHARED_FROM: usize = 64;
-/// How many bodies of copies are remembered. Copies of the jobs of one fan-out come close together.
+/// How many recent replicas are remembered for deduplication. The replicas of one fan-out arrive close together.
 const RECENT_COPIES: usize = 4096;
 
-/// Bytes of a shared body: the block with its reference counts and its vector, and the block of the vector.
+/// Returns the cost of a shared body: the `Arc` allocation, and the vector's buffer.
 fn shared_bytes(bytes: &[u8]) -> usize {
     48 + block_bytes(bytes.len())
 }
 
-/// One more job has a shared body. [`Job::heap_bytes`] counts the other bodies.
+/// Adds a reference to a shared body in the accounting. [`Job::heap_bytes`] counts unshared bodies.
 #[inline(never)]
 pub(super) fn retain(bodies: &mut SharedBlocks, bytes: &Arc<Vec<u8>>) {
     bodies.retain::<Vec<u8>>(bytes, || shared_bytes(bytes));
 }
 
-/// Derived jobs that came from a file or a peer, by the hashes of their bodies. The jobs may be gone.
+/// Derived jobs loaded from the AOF or received from a peer, indexed by the hashes of their bodies. An entry may
+/// outlive its job.
 #[derive(Debug, Default)]
 pub(crate) struct SeenBodies {
     jobs: ShardedTable<Seen>,
@@ -63,7 +65,7 @@ impl SeenBodies {
 }
 
 impl Store {
-    /// Gives a job that is accounted for another body.
+    /// Replaces the body of a job in the table, and updates the memory accounting.
     pub(crate) fn replace_body(&mut self, index: JobIndex, body: JobBody) {
         let mut job = self.jobs.edit(index);
         self.memory.sub_job(&job);
@@ -71,7 +73,7 @@ impl Store {
         self.memory.add_job(&job);
     }
 
-    /// The body that a replica names, if it is here and not suspected to be unreadable.
+    /// Resolves a replica's reference to another job's body, if that body is here and not suspected to be unreadable.
     pub(crate) fn referenced_body(&self, named: BodyReference) -> Option<BodyView<'_>> {
         let job = &self.jobs[self.jobs.find(&named.job)?];
         let is_suspect = job.body().spilled().is_some_and(|at| self.spill.suspects.contains(at.segment));
@@ -79,7 +81,7 @@ impl Store {
             .then(|| job.body())
     }
 
-    /// A copy that a peer has sent shares its body with a recent one, if they are equal.
+    /// Makes a replica received from a peer share its body with a recent replica that has an equal one.
     #[inline]
     pub(crate) fn share_copied_body(&mut self, index: JobIndex) {
         if may_be_derived(&self.jobs[index]) {
@@ -90,7 +92,7 @@ impl Store {
         }
     }
 
-    /// A restored job shares its body with an earlier one, if they are equal.
+    /// Makes a restored job share its body with an earlier job that has an equal one.
     #[inline]
     pub(crate) fn share_restored_body(&mut self, index: JobIndex) {
         if may_be_derived(&self.jobs[index]) {
@@ -121,7 +123,8 @@ impl Store {
     }
 }
 
-/// The ID of a derived job tells the longest time to live.
+/// Whether the job may be derived from another job and has a body worth sharing. The ID of a derived job encodes the
+/// longest time to live.
 #[inline]
 pub(super) fn may_be_derived(job: &Job) -> bool {
     job.id.ttl_minutes() | 1 == u16::MAX && job.body().len() >= SHARED_FROM

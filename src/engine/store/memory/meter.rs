@@ -1,7 +1,8 @@
-//! The meter: whatever a client makes this node hold is checked here, against the node and its tenants, before it is allocated.
+//! Admission control: any memory that a client makes this node hold is checked here against the limits of the node and
+//! its tenants, before it is allocated.
 //!
-//! The caller states a [`Cost`] and a [`Purpose`]. The purpose selects the limits, so that a full node or tenant refuses new work
-//! first, and what drains it last:
+//! The caller states a [`Cost`] and a [`Purpose`]. The purpose selects the limits, so that a full node or tenant
+//! refuses new work first, and the operations that free memory last:
 //!
 //! | Purpose | Node | Tenant |
 //! | --- | --- | --- |
@@ -24,12 +25,12 @@ use crate::engine::store::queue_table::ledger::name_cost;
 /// What memory is needed for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Purpose {
-    /// New jobs, with all that they will become.
+    /// New jobs, including the memory that they will need later.
     Jobs,
     /// A worker's progress report.
     Progress,
-    /// What a stored job grows by: the reason of a NACK, or the fan-out of a dead letter or a moved job. Tenants also charge a
-    /// successor of THEN so.
+    /// Growth of a stored job: the reason of a NACK, or the fan-out of a dead letter or a moved job. Tenants also
+    /// charge a successor of THEN under this purpose.
     Note,
     /// The result of a job.
     Result,
@@ -39,10 +40,10 @@ pub(crate) enum Purpose {
     Settings,
 }
 
-/// Bytes, by the accounts that a tenant has.
+/// An amount of memory in bytes, split into the categories that tenants account for.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Cost {
-    /// Not bytes, but the number of jobs.
+    /// The number of jobs, not bytes.
     pub(crate) jobs: u64,
     /// Bodies, attributes, progress reports and outcomes.
     pub(crate) payload: u64,
@@ -64,7 +65,7 @@ impl Cost {
         Cost { records: bytes as u64, ..Cost::NONE }
     }
 
-    /// A queue that does not exist yet.
+    /// The cost of creating the queue `name`.
     pub(crate) const fn queue(name: &[u8]) -> Cost {
         Cost { queues: name_cost(name), ..Cost::NONE }
     }
@@ -103,7 +104,8 @@ impl Cost {
 /// Costs by the name of a tenant.
 type Shares = BTreeMap<Box<[u8]>, Cost>;
 
-/// What a request will hold while it is blocked. It may name the queues or jobs of several tenants.
+/// The memory that a request will hold while it is blocked. The request may involve the queues or jobs of several
+/// tenants.
 #[derive(Debug, Default)]
 pub(crate) struct Claim {
     total: Cost,
@@ -119,7 +121,7 @@ pub(crate) struct Reservation {
 }
 
 impl Claim {
-    /// Adds a cost, which the tenants of `queue` share if it has any.
+    /// Adds a cost, and also charges it to each tenant of `queue`.
     #[inline]
     pub(crate) fn add(&mut self, store: &Store, queue: Option<&[u8]>, cost: Cost) {
         self.total.gain(cost);
@@ -141,7 +143,8 @@ impl Claim {
 }
 
 impl Memory {
-    /// Work that was admitted already holds more bytes, which only the node counts.
+    /// Adds `bytes` to the reservation of a request that was already admitted. They count against the node, but not its
+    /// tenants.
     pub(crate) fn extend(&mut self, reservation: &mut Reservation, bytes: usize) {
         self.waiters += bytes;
         reservation.bytes += bytes;
@@ -153,7 +156,7 @@ impl Memory {
         reservation.bytes -= bytes;
     }
 
-    /// How many bytes of bodies background work may have on their way to other nodes.
+    /// Returns how many bytes of bodies background work may have in transit to other nodes.
     pub(crate) fn transfer_window(&self) -> u64 {
         const LARGEST: u64 = 64 << 20;
         match self.limit {
@@ -164,13 +167,13 @@ impl Memory {
 }
 
 impl Store {
-    /// Whether this node and the tenants of a queue with this policy have room for `cost`.
+    /// Checks that `cost` fits the limits of this node and of the tenants of a queue with `policy`.
     pub(crate) fn check_room(&self, purpose: Purpose, policy: &Policy, cost: Cost) -> Result<(), Refusal> {
         self.check_node(purpose, cost)?;
         policy.tenants.iter().try_for_each(|tenant| self.tenants.check(&self.queues, tenant, purpose, cost))
     }
 
-    /// The node's part of [`Store::check_room`].
+    /// Checks that `cost` fits the limits of this node, ignoring tenants.
     #[inline]
     pub(crate) fn check_node(&self, purpose: Purpose, cost: Cost) -> Result<(), Refusal> {
         let (max, bytes) = (self.memory.limit, cost.bytes());
@@ -181,7 +184,7 @@ impl Store {
                 Purpose::Jobs | Purpose::Note => fits(),
                 Purpose::Progress => !self.is_short_of_memory(),
                 Purpose::Result => !self.refuses_results(bytes as usize),
-                // The queues of a backlog must not keep its workers out.
+                // The memory of a backlog's queues must not keep workers from waiting on them.
                 Purpose::Wait if cost.queues == 0 => has_headroom(self.memory.waiters) || fits(),
                 Purpose::Wait => has_headroom(self.memory.waiters + self.queues.bytes()) || fits(),
                 Purpose::Settings => has_headroom(self.queues.policies.heap_bytes()) || fits(),
@@ -189,7 +192,7 @@ impl Store {
         if has_room { Ok(()) } else { Err(Refusal::OutOfMemory) }
     }
 
-    /// Whether a claim would be granted.
+    /// Checks whether a claim would be granted.
     #[inline]
     pub(crate) fn check_claim(&self, claim: &Claim) -> Result<(), Refusal> {
         self.check_node(Purpose::Wait, claim.total)?;
@@ -199,14 +202,14 @@ impl Store {
             .try_for_each(|(tenant, cost)| self.tenants.check(&self.queues, tenant, Purpose::Wait, *cost))
     }
 
-    /// Grants a claim if there is room. The queues in it count when the caller creates them.
+    /// Grants a claim if it fits. Its queues are counted only when the caller creates them.
     #[inline]
     pub(crate) fn reserve(&mut self, claim: Claim) -> Result<Reservation, Refusal> {
         self.check_claim(&claim)?;
         Ok(self.grant(claim))
     }
 
-    /// Grants a claim of a request that was admitted already.
+    /// Grants the claim of an already admitted request, without checking the limits.
     #[inline]
     pub(crate) fn grant(&mut self, Claim { total, shares }: Claim) -> Reservation {
         self.memory.waiters += total.waits as usize;

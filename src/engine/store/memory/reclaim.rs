@@ -1,11 +1,12 @@
-//! Gives up what matters less than jobs, before memory is so short that jobs or replicas are refused.
+//! Frees data that matters less than jobs, before memory is so low that jobs or replicas are refused.
 //!
-//! Above a share of `maxmemory`, a node frees memory in this order, oldest first:
+//! Above a threshold relative to `maxmemory`, a node frees memory in this order, oldest first:
 //!
 //! 1. It shortens error texts to the line that names the exception.
 //! 2. It evicts results and outcomes, unless `maxmemory-policy` is `noeviction`.
 //!
-//! Each kind keeps a small share. So the latest stack traces can be read, and request and reply work, while a backlog drains.
+//! Error texts and outcomes each keep a small guaranteed share, so that the latest stack traces stay readable and
+//! request-reply keeps working while a backlog drains.
 
 use super::meter::{Cost, Purpose};
 use crate::engine::store::Store;
@@ -16,16 +17,16 @@ use crate::types::{Millis, UnixMillis};
 /// without peers refuses jobs at 95%.
 const PERCENT_IN_CLUSTER: u64 = 70;
 const PERCENT_ALONE: u64 = 85;
-/// Long error texts may always take this fraction of `maxmemory`, and so may outcomes.
+/// Long error texts and outcomes may each always take one part in this many of `maxmemory`.
 const GUARANTEED_FRACTION: u64 = 32;
-/// What outcomes may always take: a few results of the greatest length.
+/// The minimum share of outcomes: enough for a few results of the maximum length.
 const GUARANTEED_OUTCOME_BYTES: u64 = 256 << 10;
-/// How many texts and outcomes one call gives up, so that it does not stall clients.
+/// The maximum number of texts and outcomes that one call frees, so that it does not stall clients.
 const MOST_AT_ONCE: usize = 512;
 /// The shortest time between two warnings in the log.
 const WARNING_INTERVAL: Millis = Millis(600_000);
 
-/// How much this node has given up since it started.
+/// How many error texts, results and outcomes this node has shortened or evicted since it started.
 #[derive(Debug, Default)]
 pub(crate) struct Reclaimed {
     pub(crate) errors: u64,
@@ -34,7 +35,7 @@ pub(crate) struct Reclaimed {
     next_warning: UnixMillis,
 }
 
-/// The next thing to give up.
+/// The next way to free memory.
 #[derive(Clone, Copy)]
 enum Step {
     ShortenError,
@@ -48,7 +49,8 @@ impl Store {
         self.next_reclaim_step(0).is_some()
     }
 
-    /// Frees a bounded amount of memory if it is short, or would be with `more` bytes. It removes no job.
+    /// Frees a bounded amount of memory if usage is above the threshold, or would be with `more` bytes. Never removes a
+    /// job.
     #[inline]
     pub(crate) fn reclaim_memory(&mut self, more: usize) {
         if self.next_reclaim_step(more).is_some() {
@@ -56,10 +58,12 @@ impl Store {
         }
     }
 
-    /// Whether a job that replaces another one may need `growth` more bytes than that one. It may use the headroom.
+    /// Makes space for a successor that needs `growth` more bytes than the job that it replaces, and returns whether
+    /// the successor is allowed. It may use the headroom above `maxmemory`.
     ///
-    /// Each successor of THEN leaves an outcome, and those could fill the headroom for minutes. So they are evicted here as a last
-    /// resort. The tombstones of the latest ones still keep a repeated THEN from adding its job again.
+    /// Each successor of THEN leaves an outcome, and those could fill the headroom for minutes, so they are evicted
+    /// here as a last resort. The tombstones of the latest ones still prevent a repeated THEN from adding its job
+    /// again.
     pub(crate) fn make_room_for_successor(&mut self, growth: usize) -> bool {
         let fits = |store: &Store| store.check_node(Purpose::Jobs, Cost::payload(growth)).is_ok();
         for _ in 0..MOST_AT_ONCE {
@@ -70,7 +74,7 @@ impl Store {
         (growth == 0 && self.memory.evicts) || fits(self)
     }
 
-    /// Shortens error texts if memory is short. The AOF has them in full, so loading must do this as well.
+    /// Shortens error texts while memory is low. The AOF stores them in full, so loading must shorten them again.
     pub(in crate::engine::store) fn shorten_restored_errors(&mut self) {
         while let Some(Step::ShortenError) = self.next_reclaim_step(0) {
             self.shorten_oldest_error();

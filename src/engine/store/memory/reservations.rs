@@ -1,7 +1,7 @@
-//! Memory that a job will need later, counted from its creation on.
+//! Reserves the memory that a job will need later, from the time of its creation.
 //!
-//! A node cannot refuse the end of a job or its fan-out. So a job whose outcome is retained, or that will become one job for
-//! each bound queue, counts with the size of what it becomes, and producers are refused in time.
+//! A node cannot refuse the end of a job or its fan-out. A job whose outcome is retained, or that will become one job
+//! per bound queue, is therefore accounted at its future size, so that producers are refused in time.
 
 use super::bodies::{SHARED_FROM, may_be_derived};
 use crate::engine::runtime::JobIndex;
@@ -23,7 +23,7 @@ const OUTCOME_LIST_BYTES: usize = 56;
 const TAKEN_KEY_BYTES: usize = 64;
 
 impl Store {
-    /// Reserves what a job that is new in the table will need. The job has extras.
+    /// Reserves the memory that a newly inserted job will need. The job must have extras.
     pub(crate) fn reserve_memory_for(&mut self, index: JobIndex) {
         let (job, extras) = (&self.jobs[index], self.jobs.extras_at(index));
         let (mut has_outcome, mut has_targets) = (false, false);
@@ -31,11 +31,11 @@ impl Store {
             has_outcome |= tag == KEEP || tag == WINDOW || tag == crate::types::extras::REPEATABLE;
             has_targets |= tag == TARGETS;
         }
-        // What follows from a job with a spilled body gets its reference.
+        // Jobs derived from a job with a spilled body get only a reference to the body.
         let (mut bytes, body) = (0, job.body().bytes().map_or(0, <[u8]>::len));
         if has_outcome {
             let retains_body = self.queues.policy(job.queue).keep_body;
-            // A retained body is a copy, also of a body that other jobs share.
+            // A retained body is a copy, even if other jobs share the original.
             let is_shared = may_be_derived(job) && extras.get(KEY).is_none();
             let copied = if is_shared { body } else { 0 };
             bytes += growth_at_end(self.queues.name(job.queue), extras, retains_body.then_some(copied));
@@ -43,7 +43,8 @@ impl Store {
         if has_targets && (!job.delay().is_zero() || job.phase == Phase::Prepared) {
             bytes += self.fan_out_bytes(extras, body);
         } else if has_targets {
-            // It waits only for its replicas, so the policies of the bound queues are not worth looking up.
+            // The job waits only for its replicas, which is too brief to justify looking up the policies of the bound
+            // queues.
             bytes += fan_out_bytes(extras, body, |_| None);
         }
         if bytes > 0 {
@@ -51,7 +52,7 @@ impl Store {
         }
     }
 
-    /// Bytes of the jobs that a job with these extras and this length of body becomes in its bound queues.
+    /// Returns the total size of the jobs that the fan-out of a job with these extras and this body length will create.
     pub(crate) fn fan_out_bytes(&self, extras: &Extras<'_>, body: usize) -> usize {
         let is_kept = extras.get(KEEP).is_some();
         fan_out_bytes(extras, body, |queue| {
@@ -61,7 +62,8 @@ impl Store {
     }
 }
 
-/// The same, where `keeps_body` tells for a queue whose jobs leave outcomes whether those have the body.
+/// Like [`Store::fan_out_bytes`], with the policy lookup supplied by the caller. `keeps_body` returns `None` for a
+/// queue whose jobs leave no outcomes, and otherwise whether the outcomes retain the body.
 pub(crate) fn fan_out_bytes(
     extras: &Extras<'_>,
     body: usize,
@@ -75,7 +77,7 @@ pub(crate) fn fan_out_bytes(
     Pairs::new(extras.get(TARGETS).unwrap_or_default()).map(of_queue).sum()
 }
 
-/// Bytes of the extras that each job of a batch or a fan-out has for itself.
+/// Returns the size of the extras that each job of a batch or a fan-out stores separately.
 pub(crate) fn inherited_bytes(extras: &Extras<'_>) -> usize {
     let texts = [ATTRIBUTES, DEAD_LETTER, LAST_ERROR, HISTORY].into_iter().filter_map(|tag| extras.get(tag));
     let group = extras.get(GROUP).map_or(0, |group| group.len() + GROUPED_JOB_BYTES);
@@ -86,7 +88,8 @@ pub(crate) fn inherited_bytes(extras: &Extras<'_>) -> usize {
     size_of::<Extras<'_>>() + block_bytes(values + 48)
 }
 
-/// By how much an outcome is larger than its job. `retained` is the part of a retained body that the job's end does not free.
+/// Returns how much larger an outcome is than its job. `retained` is the part of a retained body that the job's end
+/// does not free.
 pub(crate) fn growth_at_end(queue: &[u8], extras: &Extras<'_>, retained: Option<usize>) -> usize {
     let key = extras.get(WINDOW).map_or(0, |_| TAKEN_KEY_BYTES);
     let body = retained.map_or(0, |body| RETAINED_BYTES + queue.len() + body);

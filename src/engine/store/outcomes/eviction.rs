@@ -1,7 +1,7 @@
 //! Evicts results and outcomes, oldest first. `memory/reclaim.rs` decides when.
 //!
-//! An evicted result leaves its outcome with a marker, so that a client learns why there is none. When outcomes without long
-//! results take the larger share of the memory, the oldest of those are evicted as a whole.
+//! An evicted result leaves a marker in its outcome, so that a client learns why the result is missing. When outcomes
+//! without long results take the larger share of the memory, the oldest of them are evicted entirely.
 
 use super::expiry::{Class, Traits};
 use super::{Outcome, Outcomes, SHORT_KEEP};
@@ -33,7 +33,8 @@ impl Store {
         let id = self.outcomes.oldest_of(class).expect("a class with bytes has an outcome");
         let outcome = self.remove_outcome(&id).expect("every entry has its outcome");
         let traits = Traits::of(&outcome);
-        // Without KEEP an outcome exists only for its result. A peer's clock may have set the time of the end.
+        // Without KEEP, an outcome exists only for its result. KEEP is inferred from the lifetime with a margin,
+        // because a peer's clock may have set the end time.
         let has_keep = traits.lifetime().0 > 2 * SHORT_KEEP.0;
         if class == Class::Plain || !(has_keep || traits.is_protected(self.now)) {
             return self.finish_eviction(id, &outcome);
@@ -43,7 +44,8 @@ impl Store {
         self.replace_outcome(id, until, extras);
     }
 
-    /// Evicts the oldest outcome that keeps a repeated `ACKJOB … THEN` from adding its job again. False if there is none.
+    /// Evicts the oldest outcome that prevents a repeated `ACKJOB … THEN` from adding its job again. Returns false if
+    /// there is none.
     pub(in crate::engine::store) fn evict_oldest_successor_outcome(&mut self) -> bool {
         let Some(id) = self.outcomes.oldest_of(Class::Successor) else { return false };
         let outcome = self.remove_outcome(&id).expect("every entry has its outcome");
@@ -51,7 +53,7 @@ impl Store {
         true
     }
 
-    /// Counts and logs that an outcome was removed as a whole.
+    /// Counts and logs the eviction of an entire outcome.
     fn finish_eviction(&mut self, id: JobId, outcome: &Outcome) {
         self.memory.reclaimed.outcomes += 1;
         self.memory.reclaimed.results += u64::from(outcome.extras.get(RESULT).is_some());
@@ -64,9 +66,9 @@ impl Store {
         outcome.set(RESULT_DROPPED, b"maxmemory");
     }
 
-    /// Whether a client that brings results of so many bytes is refused, which happens only under `noeviction`.
+    /// Whether a client's results of `bytes` bytes are refused, which happens only under `noeviction`.
     ///
-    /// Results may always fill the headroom, so that request and reply work while a backlog drains.
+    /// Results may always fill the headroom, so that request-reply keeps working while a backlog drains.
     pub(crate) fn refuses_results(&self, bytes: usize) -> bool {
         let (max, more) = (self.memory.limit, bytes as u64);
         !self.memory.evicts
@@ -75,8 +77,8 @@ impl Store {
             && self.used_memory() + more > max
     }
 
-    /// Makes room for a new outcome. If its result would be refused, the outcome loses it instead: it comes from a peer, which
-    /// has accepted the acknowledgement.
+    /// Reclaims memory for a new outcome, and drops its result if [`Store::refuses_results`] applies. Such an outcome
+    /// cannot be refused, because it comes from a peer that has already accepted the acknowledgement.
     pub(super) fn make_room_for_outcome(&mut self, outcome: &mut Extras<'static>) {
         self.reclaim_memory(outcome.bytes().len());
         if outcome.get(RESULT).is_some_and(|result| self.refuses_results(result.len())) {

@@ -1,7 +1,8 @@
 //! Orders outcomes by time, for expiry and for eviction.
 //!
-//! Each outcome is in one list, chosen by its [`Class`] and by roughly how long it is kept. A list is sorted by expiry, which among
-//! outcomes with similar lifetimes is also their age. So the oldest outcome of a class is the first one of one of its lists.
+//! Each outcome is in one list, chosen by its [`Class`] and roughly by how long it is kept. A list is sorted by expiry
+//! time, which among outcomes with similar lifetimes is also the order of their ages. The oldest outcome of a class is
+//! therefore at the front of one of that class's lists.
 
 use std::collections::BTreeSet;
 use std::ops::Bound;
@@ -11,38 +12,39 @@ use crate::engine::store::derived::predecessor_of;
 use crate::types::extras::{ENDED, ENDED_AT, KEPT, REPEATABLE, RESULT, WINDOW};
 use crate::types::{JobId, Millis, UnixMillis};
 
-/// A longer result is worth evicting by itself. Replacing a shorter one by a marker would free next to nothing.
+/// Only a result longer than this is evicted separately. Replacing a shorter one by a marker would free almost nothing.
 const SHORT_RESULT: usize = 128;
 
 /// How an outcome is treated when memory is short.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Class {
-    /// It has a long result, which may be evicted.
+    /// The outcome has a long result, which may be evicted.
     LongResult,
-    /// It may be evicted as a whole.
+    /// The outcome may be evicted entirely.
     Plain,
-    /// It keeps a repeated `ACKJOB … THEN` from adding its job again. It is evicted only at the hard limit.
+    /// The outcome prevents a repeated `ACKJOB … THEN` from adding its job again. It is evicted only at the hard limit.
     Successor,
-    /// It reserves a key, retains a body, or is a record of the engine. It is never evicted.
+    /// The outcome reserves a key, retains a job, or is an internal record. It is never evicted.
     Pinned,
 }
 
-/// When an outcome is due, and which one it is. A successor or pinned outcome is due when it becomes plain, if that comes first.
+/// An outcome's due time and key. The due time is the expiry time or, for a successor or pinned outcome, the end of its
+/// protection if that is earlier.
 pub(super) type Entry = (UnixMillis, Key);
 
-/// Names a list: the class, and the number of binary digits of the outcomes' lifetime.
+/// Identifies a list: the class, and the number of binary digits of the outcomes' lifetime.
 type ListName = (Class, u32);
 
 #[derive(Debug, Default)]
 pub(super) struct Expiry {
-    /// There are few lists, and they stay when they are empty.
+    /// There are few lists, so empty ones are not removed.
     lists: Vec<(ListName, BTreeSet<Entry>)>,
     /// The memory of the outcomes of each class.
     bytes: [usize; 4],
 }
 
 impl Expiry {
-    /// Returns when the outcome is due.
+    /// Adds an outcome to its list, and returns its due time.
     pub(super) fn insert(&mut self, id: &JobId, outcome: &Outcome, now: UnixMillis) -> UnixMillis {
         let traits = Traits::of(outcome);
         let (name, due) =
@@ -70,7 +72,7 @@ impl Expiry {
         self.lists.iter_mut().find(|(known, _)| *known == name).map(|(_, list)| list)
     }
 
-    /// The outcome that is due next.
+    /// Returns the outcome that is due next, with its due time.
     pub(super) fn first(&self) -> Option<(UnixMillis, JobId)> {
         self.lists.iter().filter_map(|(_, list)| list.first()).min().map(|(due, (_, id))| (*due, *id))
     }
@@ -81,7 +83,7 @@ impl Expiry {
         lists.filter_map(|(_, list)| list.first()).map(|(_, (_, id))| *id)
     }
 
-    /// The next `count` entries of all lists, in order.
+    /// Returns the first `count` entries after the bound `from`, merged from all lists in order.
     pub(super) fn next_entries(&self, from: Bound<Entry>, count: usize) -> Vec<Entry> {
         let of_lists =
             self.lists.iter().flat_map(|(_, list)| list.range((from, Bound::Unbounded)).take(count));
@@ -96,18 +98,18 @@ impl Expiry {
         self.bytes[class as usize]
     }
 
-    /// How many outcomes the lists have, and their memory. For audits.
+    /// Returns the number of outcomes in all lists, and their memory. For audits.
     pub(super) fn totals(&self) -> (usize, usize) {
         (self.lists.iter().map(|(_, list)| list.len()).sum(), self.bytes.iter().sum())
     }
 }
 
-/// What decides the list of an outcome.
+/// The properties of an outcome that select its list.
 pub(super) struct Traits {
     until: UnixMillis,
     ended_at: UnixMillis,
     has_long_result: bool,
-    /// The class that keeps the outcome from being evicted as a whole, and until when.
+    /// The class that protects the outcome from being evicted entirely, and when the protection ends.
     protection: Option<(Class, UnixMillis)>,
 }
 

@@ -1,8 +1,8 @@
-//! QPURGE frees the outcomes of its queues, with their results and retained bodies.
+//! Applies QPURGE to the outcomes of the purged queues, including their results and retained bodies.
 //!
-//! Every node does that itself when it learns of the purge, in a pass over its outcomes, and again after a restart. A key stays
-//! taken until its window is over, because producers rely on that. Only retained jobs have attributes, so a purge with a filter
-//! leaves other outcomes alone.
+//! Each node scans its own outcomes when it learns of a purge, and again after a restart. A deduplication key stays
+//! reserved until its window ends, because producers rely on that. Only retained jobs have attributes, so a purge with
+//! a filter leaves other outcomes alone.
 
 use std::collections::BTreeMap;
 use std::ops::Bound;
@@ -17,18 +17,20 @@ use crate::engine::store::policy::map::QueuePolicy;
 use crate::types::extras::{ENDED_AT, ENDED_IN, KEPT, RESULT, SPILLED, SURVIVES_PURGE, WINDOW};
 use crate::types::{EndReason, Extras, JobId, KeptJob, Millis, UnixMillis};
 
-/// How many outcomes one piece of the pass looks at.
+/// How many outcomes one batch of the scan visits.
 const AT_ONCE: usize = 1000;
 
-/// The pass over the outcomes.
+/// The state of the scan over the outcomes.
 #[derive(Debug, Default)]
 pub(super) struct Purging {
-    /// The end of the last outcome that was looked at, while the pass runs. In the order of their ends, outcomes lie next to each
-    /// other in the indexes and in memory.
+    /// The expiry entry of the last outcome visited, while the scan runs. The scan follows expiry order, in which
+    /// outcomes are adjacent in the indexes and in memory.
     cursor: Option<Bound<Entry>>,
-    /// How many outcomes were added since the last piece. The next one is longer by as many, so that the pass catches up.
+    /// How many outcomes were added since the last batch. The next batch is larger by that number, so that the scan
+    /// catches up.
     added: usize,
-    /// Another purge came meanwhile. Starting over at once would never reach the end if purges are frequent.
+    /// Whether another purge arrived during the scan, which then runs again. Restarting at once would never reach the
+    /// end if purges are frequent.
     is_repeated: bool,
 }
 
@@ -49,7 +51,7 @@ impl Purging {
 }
 
 impl Store {
-    /// The queues that a name stands for were purged, here or elsewhere.
+    /// Starts purging the outcomes of the queues that `name` matches, after a purge on any node.
     pub(crate) fn purge_outcomes(&mut self, name: &[u8]) {
         let prefix = name.strip_suffix(b"*").unwrap_or(name);
         if self.outcomes.bytes_by_queue(prefix).next().is_some() || self.outcomes.kept.has_prefix(prefix) {
@@ -58,7 +60,7 @@ impl Store {
         }
     }
 
-    /// The last run may have stopped before its pass was over.
+    /// Restarts the scan at startup, because the previous run may have stopped before finishing it.
     pub(crate) fn resume_purging_outcomes(&mut self) {
         if self.outcomes.len() > 0 && self.queues.policies.last_purge_within(b"") > UnixMillis(0) {
             self.outcomes.purging.begin(&mut self.agenda, self.now);
@@ -113,7 +115,8 @@ impl Store {
         self.insert_outcome(id, Outcome { until: key_ends, extras });
     }
 
-    /// A job ends now: marks its outcome if a purge that is known already would otherwise seem to cover it.
+    /// Marks the outcome of a job that is ending now, if an already known purge would otherwise appear to cover the
+    /// outcome.
     pub(super) fn note_purge(&self, index: JobIndex, why: EndReason, outcome: &mut Extras<'static>) {
         let purged_until = self.policy_of(index).purged_until;
         if purged_until >= self.now || (why == EndReason::Purged && purged_until > UnixMillis(0)) {
@@ -121,7 +124,8 @@ impl Store {
         }
     }
 
-    /// Whether a purged job leaves the outcome that its KEEP asks for. Otherwise QPURGE could not relieve a node with small jobs.
+    /// Whether there is enough memory for a purged job to leave the outcome that its KEEP requests. Without this limit,
+    /// QPURGE could not free memory on a node full of small jobs.
     pub(super) fn has_room_for_purged_outcomes(&self) -> bool {
         let max = self.memory.limit;
         max == 0 || self.used_memory() <= (max / 2).max(self.memory.headroom())

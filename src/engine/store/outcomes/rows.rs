@@ -1,6 +1,7 @@
 //! The outcomes by ID: a hash table that can also be scanned in a stable order.
 //!
-//! The random part of an ID is both its place in a scan and its hash. Each shard so holds one range of places.
+//! The random part of an ID serves both as its position in a scan and as its hash, so each shard holds one contiguous
+//! range of positions.
 
 use std::iter;
 
@@ -17,13 +18,14 @@ impl Hashed for Row {
     }
 }
 
-/// The place of an outcome in a scan.
+/// Returns the position of a job's outcome in a scan.
 pub(super) fn place_of(id: &JobId) -> u64 {
     let [_, _, _, _, random @ ..] = id.bytes();
     u64::from_be_bytes(*random.first_chunk().expect("20 bytes are left"))
 }
 
-/// Shards are chosen by the lowest bits of a hash, which are the highest of the place.
+/// Reverses the bits, so that the lowest bits of the hash, which select the shard, are the highest bits of the
+/// position.
 fn hash_of(place: u64) -> u32 {
     place.reverse_bits() as u32
 }
@@ -44,7 +46,7 @@ impl Rows {
         self.0.find(hash_of(place_of(id)), |row| row.0 == *id).map(|row| &row.1)
     }
 
-    /// The rows of those of these IDs that have one. They are looked up in batches, whose cache misses overlap.
+    /// Looks up the rows of `ids`, skipping missing ones. The lookups are batched so that their cache misses overlap.
     pub(super) fn get_each(
         &self,
         mut ids: impl Iterator<Item = JobId>,
@@ -57,7 +59,7 @@ impl Rows {
         batches.flatten()
     }
 
-    /// There is no row with this ID yet.
+    /// Adds a row. The ID must not have one yet.
     pub(super) fn insert(&mut self, id: JobId, outcome: Outcome) {
         self.0.insert(Row(id, outcome));
     }
@@ -66,12 +68,12 @@ impl Rows {
         self.0.remove(hash_of(place_of(id)), |row| row.0 == *id).map(|row| row.1)
     }
 
-    /// In no order.
+    /// Iterates over all outcomes in no particular order.
     pub(super) fn values(&self) -> impl Iterator<Item = &Outcome> {
         self.0.iter().map(|row| &row.1)
     }
 
-    /// From a place on, by place and ID.
+    /// Iterates over the rows from scan position `place` on, ordered by position and ID.
     pub(super) fn from(&self, place: u64) -> impl Iterator<Item = (u64, JobId, &Outcome)> {
         let mut next = Some(place);
         let shards = iter::from_fn(move || {
