@@ -1,7 +1,9 @@
-//! The replicated map of policies: a register for each field of a queue, a prefix or a schedule.
+//! The replicated map of policies: a last-writer-wins register for each field of a queue, a queue-name prefix or a
+//! schedule.
 //!
-//! Of two values for the same name and field the later wins, wherever it was set, so nodes that have exchanged all rows have the
-//! same map. A deleted value leaves a tombstone, which wins over the value at a node that was away.
+//! Of two values for the same name and field, the one with the later stamp wins, wherever it was set. Nodes that have
+//! exchanged all rows therefore have the same map. Deleting a value leaves a tombstone, which overrides the value on a
+//! node that was unreachable at the time.
 
 pub(crate) mod bindings;
 mod entry;
@@ -28,44 +30,44 @@ use timed_pauses::{PauseEnds, is_of_timed_pause};
 use tombstones::{Tombstone, Tombstones};
 pub(crate) use walk::Cursor;
 
-/// The fields of a schedule: its definition, its state, and its last run. No field of a queue begins like them.
+/// The fields of a schedule: its definition, its state, and its last run. No field of a queue starts with `cron`.
 pub(crate) const SCHEDULE_FIELDS: [&[u8]; 3] = [b"cron", b"cron-state", b"cron-run"];
 /// How long a tombstone stays, unless all nodes agree to drop it earlier.
 const DELETIONS_KEPT: Millis = Millis(30 * 86_400_000);
-/// Into how many parts the map is divided when nodes look for where theirs differ.
+/// The number of partitions of the map. Nodes compare one digest per partition to find where their maps differ.
 pub(crate) const PARTS: usize = 32;
 const PAUSE: &[u8] = PolicyField::Pause.name().as_bytes();
 
 type Name = Box<[u8]>;
-/// Entries, and what makes the name of one from its key.
+/// A table of entries, and the function that turns an entry's key into its name.
 type Table<'a> = (&'a BTreeMap<Name, Entry>, fn(&[u8]) -> Cow<'_, [u8]>);
 
 /// All policies, bindings, purges and schedules.
 #[derive(Debug, Default)]
 pub(crate) struct PolicyMap {
     queues: BTreeMap<Name, Entry>,
-    /// By the prefix, without its `*`.
+    /// Keyed by the prefix, without its `*`.
     prefixes: BTreeMap<Name, Entry>,
     schedules: BTreeMap<Name, Entry>,
-    /// The lengths of all prefixes, and of some that are gone.
+    /// The lengths of all prefixes. It may also contain the lengths of removed ones.
     prefix_lengths: BTreeSet<usize>,
     /// The names that have bindings.
     topics: BTreeSet<Name>,
     /// Each binding as queue and topic.
     bound: BTreeSet<(Name, Name)>,
     pause_ends: PauseEnds,
-    /// The latest time that was ever seen in a stamp.
+    /// The latest time seen in any stamp.
     clock: HybridClock,
     space: Space,
     tombstones: Tombstones,
-    /// A sum over the rows of each part: equal where two nodes know the same.
+    /// The sum of the row hashes of each partition. It is equal on nodes that have the same rows.
     digests: [u64; PARTS],
     /// The rows that have changed since the map was stored; `None` if all must be stored.
     unsaved: Option<Vec<PolicyRow>>,
 }
 
 impl PolicyMap {
-    /// The map with these stored rows.
+    /// Builds the map from stored rows.
     pub(crate) fn new(rows: &[PolicyRow]) -> PolicyMap {
         let mut map = PolicyMap::default();
         for row in rows {
@@ -75,7 +77,7 @@ impl PolicyMap {
         map
     }
 
-    /// Takes a row in. False if nothing changed by it: what is known is as late, or there is no room.
+    /// Merges a row into the map. Returns false if nothing changed, because the row is not newer or the map is full.
     pub(crate) fn insert(&mut self, row: &PolicyRow) -> bool {
         let Some(stamp) = row.stamp else {
             let word = row.value.as_deref().unwrap_or_default();
@@ -91,7 +93,8 @@ impl PolicyMap {
             return false;
         }
         self.clock = self.clock.max(stamp.clock);
-        // A node whose clock lags, and that lost its last change in a crash, uses a stamp twice. Then the value decides.
+        // A node with a lagging clock that lost its last change in a crash can reuse a stamp. The value then breaks the
+        // tie.
         let known = self.register(&row.queue, &row.field);
         if known.is_some_and(|known| (known.stamp, &known.value) >= (stamp, &row.value)) {
             return false;
@@ -136,7 +139,7 @@ impl PolicyMap {
         }
     }
 
-    /// Where a field of a name is stored, and under which key.
+    /// Returns the table that stores this field of `name`, and the key in that table.
     fn entries_for<'n>(&mut self, name: &'n [u8], field: &[u8]) -> (&mut BTreeMap<Name, Entry>, &'n [u8]) {
         match split(name) {
             _ if is_of_schedule(field) => (&mut self.schedules, name),
@@ -174,7 +177,7 @@ impl PolicyMap {
         self.register(name, field)?.value.as_deref()
     }
 
-    /// The names of all schedules, those too that were removed lately.
+    /// The names of all schedules, including recently removed ones.
     pub(crate) fn schedules(&self) -> Vec<Name> {
         self.schedules.keys().cloned().collect()
     }
@@ -185,7 +188,7 @@ impl PolicyMap {
         Some((register.value.as_deref()?, UnixMillis(register.stamp.clock.0 >> 16)))
     }
 
-    /// Whether a schedule still exists, and this time has neither had its job nor was skipped.
+    /// Whether a schedule still exists, and its run at `time` has been neither started nor skipped.
     pub(crate) fn schedule_awaits(&self, name: &[u8], time: UnixMillis) -> bool {
         let [says, _, run] = SCHEDULE_FIELDS.map(|field| self.schedule(name, field));
         let done_until =
@@ -193,14 +196,14 @@ impl PolicyMap {
         says.is_some() && done_until.map(UnixMillis) < Some(time)
     }
 
-    /// The stamp of a change that this node makes now: later than all that it has seen.
+    /// Returns the stamp for a local change, which is later than every stamp that this node has seen.
     pub(crate) fn next_stamp(&mut self, now: UnixMillis, node: NodeId) -> Stamp {
         let wall = HybridClock(now.0.min(u64::MAX >> 16) << 16);
         self.clock = wall.max(HybridClock(self.clock.0.saturating_add(1)));
         Stamp { clock: self.clock, node }
     }
 
-    /// PAUSE for this node alone. False if that changes nothing.
+    /// Applies PAUSE on this node only. Returns false if that changes nothing.
     pub(crate) fn pause_here(&mut self, name: &[u8], state: PauseState) -> bool {
         let old = self.set_pause_here(name, None);
         let new = (self.untimed_pause(name) != state).then_some(state);
@@ -218,7 +221,7 @@ impl PolicyMap {
         self.entry(name).is_none_or(|entry| entry.pause_here.is_none()) && self.told(name).pause != state
     }
 
-    /// Returns what it was.
+    /// Sets or clears the local pause of `name`, and returns the previous one.
     fn set_pause_here(&mut self, name: &[u8], pause: Option<PauseState>) -> Option<PauseState> {
         let (text, is_prefix) = split(name);
         let entries = if is_prefix { &mut self.prefixes } else { &mut self.queues };
@@ -246,7 +249,7 @@ impl PolicyMap {
         self.entry(name).into_iter().flat_map(Entry::purge_fields).map(Name::from).collect()
     }
 
-    /// Everything there is to store, tombstones included.
+    /// Returns all rows to be stored, including tombstones.
     pub(crate) fn rows(&self) -> impl Iterator<Item = RowRef<'_>> {
         self.entries().flat_map(|(name, entry)| rows_of_entry(name, entry, None))
     }
@@ -257,7 +260,7 @@ impl PolicyMap {
         registers.map(|(field, register)| row_of(name, field, register)).collect()
     }
 
-    /// The rows that have changed since the last call, in order; `None` if the whole map must be stored.
+    /// Takes the rows that have changed since the last call, in order. Returns `None` if the whole map must be stored.
     pub(crate) fn take_unsaved(&mut self) -> Option<Vec<PolicyRow>> {
         self.unsaved.replace(Vec::new())
     }
@@ -267,7 +270,7 @@ impl PolicyMap {
         self.unsaved.as_ref().map_or(0, Vec::len)
     }
 
-    /// Drops the tombstones that have had their time.
+    /// Drops the tombstones that are older than `DELETIONS_KEPT`.
     pub(crate) fn drop_old_deletions(&mut self, now: UnixMillis) {
         self.drop_deletions(HybridClock((now - DELETIONS_KEPT).0 << 16));
     }
@@ -279,7 +282,8 @@ impl PolicyMap {
         }
     }
 
-    /// Removes a tombstone or a timed pause, as if it had never been set. The caller has taken it out of its index.
+    /// Removes a tombstone or a timed pause as if it had never been set. The caller must already have removed it from
+    /// its index.
     fn remove_register(&mut self, name: &[u8], field: &[u8]) {
         let (entries, key) = self.entries_for(name, field);
         let entry = entries.get_mut(key).expect("an indexed register has its entry");
@@ -297,7 +301,7 @@ impl PolicyMap {
         self.tombstones.end_of_round(self.space.excess_of(self.tombstones.len()))
     }
 
-    /// A sum over the tombstones up to this time.
+    /// Returns a digest of the tombstones up to `until`.
     pub(crate) fn digest_of_deletions(&self, until: HybridClock) -> u64 {
         self.tombstones.digest(until)
     }
@@ -311,7 +315,8 @@ impl PolicyMap {
         self.bound.iter().map(|(queue, _)| &**queue)
     }
 
-    /// The queues that `idle-delete` applies to, perhaps repeatedly. A writer's binding does not count.
+    /// Returns the queues that `idle-delete` applies to, possibly with duplicates. Skips bindings made by a user who
+    /// may only write to the queue.
     pub(crate) fn queues_deleted_if_idle(&self) -> impl Iterator<Item = &[u8]> {
         let applies = |(queue, topic): &&(Name, Name)| {
             !self.told(queue).idle_delete.is_zero() && !self.is_bound_by_writer(topic, queue)
@@ -334,18 +339,18 @@ impl PolicyMap {
         self.value(topic, &Binding::field_for(queue)).is_some()
     }
 
-    /// One number for each part of the map.
+    /// Returns the digest of each partition.
     pub(crate) fn digests(&self) -> &[u64; PARTS] {
         &self.digests
     }
 
-    /// Forgets everything but the time.
+    /// Removes everything, but keeps the clock.
     pub(crate) fn clear(&mut self) {
         let unsaved = self.unsaved.take().filter(|_| self.is_empty());
         *self = PolicyMap { clock: self.clock, unsaved, ..PolicyMap::default() };
     }
 
-    /// Forgets the pauses of this node alone.
+    /// Removes all local pauses.
     pub(crate) fn forget_pauses_here(&mut self) {
         self.space.forget_pauses();
         for entries in [&mut self.queues, &mut self.prefixes] {
@@ -367,7 +372,7 @@ fn set_member<T: Ord>(set: &mut BTreeSet<T>, member: T, is_in: bool) {
     _ = if is_in { set.insert(member) } else { set.remove(&member) };
 }
 
-/// The rows of an entry, or those after one of its fields. The local pause comes last.
+/// Returns the rows of an entry, or only those after the field `after`. The local pause comes last.
 fn rows_of_entry<'a>(
     name: Cow<'a, [u8]>,
     entry: &'a Entry,
@@ -403,19 +408,19 @@ pub(crate) fn is_of_schedule(field: &[u8]) -> bool {
     field.starts_with(b"cron")
 }
 
-/// Where a value belongs, the same on all nodes.
+/// Returns the partition of a field. The result is the same on all nodes.
 pub(crate) fn part_of(name: &[u8], field: &[u8]) -> usize {
     fold(fold(0, name), field) as usize % PARTS
 }
 
-/// A number that tells a value from all others, the same on all nodes.
+/// Hashes a register with its name and field. The result is the same on all nodes.
 fn digest_of(name: &[u8], field: &[u8], register: &Register) -> u64 {
     let value = register.value.as_deref().map_or(0, |value| fold(1, value));
     let Stamp { clock, node } = register.stamp;
     fold(fold(fold(fold(value, name), field), &clock.0.to_le_bytes()), node.bytes())
 }
 
-/// Mixes bytes, and how many there are, into a number, the same on all nodes.
+/// Mixes `bytes` and their length into the hash `number`. The result is the same on all nodes.
 pub(crate) fn fold(number: u64, bytes: &[u8]) -> u64 {
     let mix = |number: u64, word: u64| {
         let product = (number ^ word).wrapping_mul(0x9e37_79b9_7f4a_7c15);
@@ -424,7 +429,8 @@ pub(crate) fn fold(number: u64, bytes: &[u8]) -> u64 {
     bytes.iter().fold(mix(number, bytes.len() as u64 + 256), |number, byte| mix(number, u64::from(*byte)))
 }
 
-/// The name without `*` at its end, and whether there was one: it then means all queues that begin so.
+/// Strips a trailing `*` from a name, and returns whether there was one. Such a name matches all queues with that
+/// prefix.
 fn split(name: &[u8]) -> (&[u8], bool) {
     name.strip_suffix(b"*").map_or((name, false), |prefix| (prefix, true))
 }

@@ -1,7 +1,7 @@
-//! Queue policies: applying a change to the queues.
+//! Queue policies: applies changes of the policy map to the queues.
 //!
-//! A queue holds the policy that applies to it, resolved when the queue is created and again when the map changes. A queue
-//! without any holds an empty pointer.
+//! Each queue caches its policy, which is resolved when the queue is created and again when the map changes. The
+//! default policy is a null pointer.
 
 pub(crate) mod map;
 pub(crate) mod sweep;
@@ -17,7 +17,7 @@ use crate::types::{Filter, JobImage, PolicyRow};
 use map::{PolicyMap, QueuePolicy};
 
 impl QueueTable {
-    /// The policy of a queue that may not exist; `id` is what was found for its name.
+    /// Returns the policy of a queue that may not exist. `id` is the result of looking up `name`.
     pub(crate) fn policy_by_name(&self, id: Option<QueueId>, name: &[u8]) -> QueuePolicy {
         id.map_or_else(|| self.policies.told(name), |id| self.policy(id))
     }
@@ -31,13 +31,14 @@ impl QueueTable {
         self.policy(job.queue).has_purged(job.ctime, passes)
     }
 
-    /// The same for a job that comes from another node or from the file. `name` is that of its queue, if it was found.
+    /// Like [`Store::is_purged`], for a job image from another node or from the AOF. `name` is the job's queue, if it
+    /// was found.
     #[inline]
     pub(crate) fn is_image_purged(&self, image: &JobImage<'_>, name: Option<QueueId>) -> bool {
         self.policy_by_name(name, &image.queue).has_purged(image.ctime, |filter| filter.admits(&image.extras))
     }
 
-    /// Whether a name may stand for more queues than one step can update.
+    /// Whether `name` may match more queues than one step can update.
     pub(crate) fn needs_sweep(&self, name: &[u8]) -> bool {
         name.ends_with(b"*") && self.slots() > sweep::SLOTS_WITHOUT_SWEEP
     }
@@ -48,7 +49,7 @@ impl QueueTable {
 }
 
 impl Store {
-    /// Takes up what the last run has stored.
+    /// Loads the policies that the previous run stored.
     pub(crate) fn load_policies(&mut self, policies: &[PolicyRow]) {
         self.queues.policies = PolicyMap::new(policies);
         policies.iter().for_each(|row| self.follow_tenant(&row.queue));
@@ -59,14 +60,14 @@ impl Store {
         }
     }
 
-    /// Queues that the name stands for do what they are told now.
+    /// Applies the current policy to the queues that `name` matches.
     pub(crate) fn policy_changed(&mut self, name: &[u8]) {
         self.follow_tenant(name);
         if let Some(end) = self.queues.policies.next_pause_end() {
             self.agenda.work_by(end);
         }
         if !name.ends_with(b"*") && self.queues.policies.told(name).pause != PauseState::NONE {
-            // So that QSTAT and QSCAN show it.
+            // Create the paused queue, so that QSTAT and QSCAN show it.
             let id = self.queues.intern(name);
             self.queues.open(id, self.now);
         }
@@ -79,7 +80,7 @@ impl Store {
         self.emit(Event::Lifecycle(Lifecycle::PolicyChanged));
     }
 
-    /// These values were set, here or elsewhere: reports the purges among them.
+    /// Emits an event for each purge among `rows`, which were just set on this or another node.
     pub(crate) fn note_purges(&mut self, rows: &[PolicyRow]) {
         for row in rows.iter().filter(|row| is_of_purge(&row.field) && row.value.is_some()) {
             self.creation.date_jobs_after(self.queues.policies.told(&row.queue).last_purge(), self.now);
@@ -93,7 +94,7 @@ impl Store {
         self.signal(id);
     }
 
-    /// Whether the queue was purged after the job was created, and the job still is to be delivered.
+    /// Whether an unfinished job is covered by a purge of its queue.
     pub(crate) fn is_purged(&self, job: &Job) -> bool {
         self.queues.is_purged_by(job, |filter| filter.admits(self.jobs.extras(job)))
     }

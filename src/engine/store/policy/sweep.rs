@@ -1,6 +1,6 @@
-//! Applying a wildcard policy to many queues, a bounded number per step.
+//! Applies a changed wildcard policy to many queues in a background sweep, a bounded number per step.
 //!
-//! The change holds at once all the same. Until the sweep has passed, policies are read from the map, and a queue is updated
+//! The change still takes effect at once. Until the sweep ends, policies are read from the map, and a queue is updated
 //! before it delivers or drops a job.
 
 use crate::engine::runtime::{Event, QueueId};
@@ -16,7 +16,7 @@ const SLOTS_AT_ONCE: usize = 512;
 /// A sweep over the queue table. It wraps around, so that further changes extend it instead of starting it again.
 #[derive(Debug)]
 pub(crate) struct Sweep {
-    /// What all changed wildcards begin with.
+    /// The common prefix of all changed wildcards.
     prefix: Vec<u8>,
     next: usize,
     /// How many slots the table had at the last change. Later queues were created with their policy.
@@ -25,7 +25,7 @@ pub(crate) struct Sweep {
 }
 
 impl QueueTable {
-    /// Whether some queues whose names begin so may have an outdated policy.
+    /// Whether some queues whose names start with `prefix` may have an outdated policy.
     pub(crate) fn is_sweeping(&self, prefix: &[u8]) -> bool {
         let overlaps = |sweep: &Sweep| sweep.prefix.iter().zip(prefix).all(|(a, b)| a == b);
         self.sweep.as_ref().is_some_and(overlaps)
@@ -60,7 +60,7 @@ impl Store {
         }
     }
 
-    /// Brings the queues whose names begin so up to date at once.
+    /// Runs the sweep until the queues whose names start with `prefix` are up to date.
     pub(crate) fn finish_sweep(&mut self, prefix: &[u8]) {
         let signalled = self.agenda.ready.len();
         while self.queues.is_sweeping(prefix) {
@@ -78,13 +78,13 @@ impl Store {
         }
     }
 
-    /// Gives a queue its policy from the map, which may have a purge that was left to the sweep.
+    /// Updates a queue's policy from the map, and starts any purge that was deferred to the sweep.
     pub(super) fn take_policy(&mut self, id: QueueId) {
         let before = self.queues.follow_policy(id, &self.jobs).filter(|_| self.queues.sweep.is_some());
         if before.is_some_and(|before| !before.has_purges_of(&self.queues.policy(id)))
             && self.queues.has_jobs(id)
         {
-            // The event's handler knows the pass.
+            // `u64::MAX` is a placeholder. The event's handler supplies the number of the purge scan.
             self.queues.open(id, self.now).begin_purge(u64::MAX, true, &self.jobs);
             self.emit(Event::QueuePurged(id));
         }

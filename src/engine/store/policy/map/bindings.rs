@@ -1,7 +1,7 @@
 //! The bindings of one topic or pattern.
 //!
-//! Bindings whose filters require a value of an attribute or of a field of the body are indexed by that value. So a job is tested
-//! only against those that it may pass, however many subscribers want other values.
+//! A binding whose filter requires a specific value of an attribute or a body field is indexed by that value. A job is
+//! therefore tested only against the bindings that it may match, however many subscribers want other values.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -14,14 +14,14 @@ type Queue = Arc<[u8]>;
 
 #[derive(Debug, Default)]
 pub(crate) struct Bindings {
-    /// Those that any job may pass.
+    /// The bindings that cannot be indexed, against which every job is tested.
     general: BTreeMap<Queue, Binding>,
     indexed: BTreeMap<Queue, Binding>,
     by_key: BTreeSet<(u64, Queue)>,
-    /// The fields of the body that keys are made of, and how many keys each has.
+    /// The body fields that index keys use, with the number of keys for each.
     keyed_fields: BTreeMap<BodyField, usize>,
     bytes: usize,
-    /// How many of them have a filter with BODY.
+    /// How many bindings have a filter with BODY.
     body_readers: usize,
     /// How many bindings were made at each time.
     stamps: BTreeMap<Stamp, usize>,
@@ -59,17 +59,17 @@ impl Bindings {
         }
     }
 
-    /// What they add to a job of the topic, at most.
+    /// The maximum number of bytes that these bindings add to a job of the topic.
     pub(super) fn bytes(&self) -> usize {
         self.bytes
     }
 
-    /// When the oldest one was made.
+    /// The stamp of the oldest binding.
     pub(super) fn first_stamp(&self) -> Option<Stamp> {
         self.stamps.keys().next().copied()
     }
 
-    /// One of them, if there are any.
+    /// Returns an arbitrary binding, if there is one.
     pub(crate) fn any(&self) -> Option<&Binding> {
         self.general.values().chain(self.indexed.values()).next()
     }
@@ -103,7 +103,7 @@ impl Bindings {
         };
         let keys = Filter::keys_of_attributes(extras)
             .chain(self.keyed_fields.keys().filter_map(|field| field.key_in(body)));
-        // A body that is not at hand may have any value.
+        // A body that is not in memory may have any value.
         let all = (body.is_unknown() && !self.keyed_fields.is_empty()).then(|| self.indexed.values());
         self.general.values().chain(all.into_iter().flatten()).chain(keys.flat_map(with_key))
     }

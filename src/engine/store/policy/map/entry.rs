@@ -1,4 +1,5 @@
-//! All fields of one name, with its bindings and filtered purges already parsed.
+//! The policy map's entry for one name (a queue, a prefix or a schedule): its fields, with its bindings and filtered
+//! purges already parsed.
 
 use std::collections::BTreeMap;
 use std::ops::Bound;
@@ -21,12 +22,12 @@ pub(super) struct Register {
 #[derive(Debug, Default)]
 pub(super) struct Entry {
     fields: BTreeMap<Box<[u8]>, Register>,
-    /// How many of them have a value.
+    /// How many of the fields have a value.
     values: usize,
-    /// Set by PAUSE on this node alone. Wins over the field until the field is set again.
+    /// The local pause, set by PAUSE without BCAST. It overrides the `pause` field until that field is set again.
     pub(super) pause_here: Option<PauseState>,
     parsed: Option<Box<Parsed>>,
-    /// The policy of the queues whose most specific entry this is.
+    /// The cached policy of the queues for which this is the most specific entry.
     pub(super) resolved: OnceLock<QueuePolicy>,
 }
 
@@ -58,7 +59,7 @@ impl Entry {
         self.fields.get(field)?.value.as_deref()
     }
 
-    /// The fields that begin so and have a value.
+    /// Returns the fields that start with `start` and have a value.
     pub(super) fn values_from(&self, start: &'static [u8]) -> impl Iterator<Item = (&[u8], &[u8])> {
         let fields = self.fields.range::<[u8], _>((Bound::Included(start), Bound::Unbounded));
         fields
@@ -66,7 +67,8 @@ impl Entry {
             .filter_map(|(field, register)| Some((&**field, register.value.as_deref()?)))
     }
 
-    /// Returns the register that it replaces. `is_exact` tells a queue's entry from a pattern's.
+    /// Sets a register, and returns the one that it replaces. `is_exact` is true for a queue's entry and false for a
+    /// pattern's.
     pub(super) fn set(&mut self, field: &[u8], register: Register, is_exact: bool) -> Option<Register> {
         let old = self.fields.remove(field);
         if let Some(Register { value: Some(value), stamp }) = &old {
@@ -98,7 +100,7 @@ impl Entry {
         self.parsed.as_ref().map(|parsed| &parsed.bindings)
     }
 
-    /// What its bindings add to a job of the topic, at most.
+    /// The maximum number of bytes that the entry's bindings add to a job of the topic.
     pub(super) fn binding_bytes(&self) -> usize {
         self.bindings().map_or(0, Bindings::bytes)
     }
@@ -112,7 +114,7 @@ impl Entry {
         PolicyField::OF_TENANTS.iter().any(|field| self.value(field.name().as_bytes()).is_some())
     }
 
-    /// Whether it has more than tombstones.
+    /// Whether the entry has anything other than tombstones.
     pub(super) fn has_effect(&self) -> bool {
         self.values > 0 || self.pause_here.is_some()
     }
@@ -121,7 +123,7 @@ impl Entry {
         self.fields.is_empty() && self.pause_here.is_none()
     }
 
-    /// Fields and values that only a later version knows have no effect here.
+    /// Applies the entry's values to `policy`. Fields and values that only a later version understands are ignored.
     pub(super) fn apply(&self, policy: &mut Policy) {
         let purged = policy.purged_until;
         for field in PolicyField::ALL {
@@ -130,7 +132,7 @@ impl Entry {
             }
         }
         policy.add_purges(self.parsed.iter().flat_map(|parsed| parsed.purges.values().cloned()));
-        // A purge of many queues holds for all of them, also for one that was purged by itself before.
+        // A purge by pattern applies to every matching queue, even one that has an earlier purge of its own.
         policy.purged_until = policy.purged_until.max(purged);
         if let Some(pause) = self.pause_here {
             policy.pause = pause;

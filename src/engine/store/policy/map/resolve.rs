@@ -1,6 +1,7 @@
-//! What applies to a queue. The most specific value wins, field by field: the queue's own, then that of the longest prefix.
+//! Resolves the policy that applies to a queue. For each field the most specific value wins: the queue's own, then that
+//! of the longest prefix.
 //!
-//! The result is cached in the most specific entry, so a job parses nothing, whether its queue exists or not.
+//! The result is cached in the most specific entry, so adding a job parses nothing, whether or not its queue exists.
 
 use std::ops::{Bound, Deref};
 use std::sync::Arc;
@@ -41,13 +42,14 @@ impl Deref for QueuePolicy {
 }
 
 impl QueuePolicy {
-    /// Whether queues are bound to this one. [`PolicyMap::bindings`] lists them.
+    /// Whether this queue is a topic, meaning that other queues are bound to it. [`PolicyMap::bindings`] lists them.
     #[inline]
     pub(crate) fn is_topic(&self) -> bool {
         self.0.as_ref().is_some_and(|resolved| resolved.is_topic)
     }
 
-    /// Whether queues are bound to this one by its name. Such a topic stays while it is idle, and with it its counters.
+    /// Whether queues are bound to this topic by its exact name. Such a topic and its counters are kept while it is
+    /// idle.
     pub(crate) fn has_own_bindings(&self) -> bool {
         self.0.as_ref().is_some_and(|resolved| resolved.has_own_bindings)
     }
@@ -57,7 +59,7 @@ impl QueuePolicy {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Source {
     Default,
-    /// It was set for this name, which may end with `*`.
+    /// Set for this name, which may end with `*`.
     SetFor(Vec<u8>),
     /// PAUSE, without BCAST, for this name.
     PausedHere(Vec<u8>),
@@ -82,7 +84,7 @@ impl PolicyMap {
     /// The policy of a queue.
     #[inline]
     pub(crate) fn told(&self, queue: &[u8]) -> QueuePolicy {
-        // ADDJOB asks for each job whose queue does not exist yet, and most clusters have no policies.
+        // ADDJOB calls this for each job whose queue does not exist yet, and most clusters have no policies.
         if self.queues.is_empty() && self.prefixes.is_empty() {
             return QueuePolicy(None);
         }
@@ -109,20 +111,20 @@ impl PolicyMap {
         QueuePolicy((*policy != Policy::DEFAULT).then(|| Arc::new(resolved)))
     }
 
-    /// Adds the timed pauses of a name and of its prefixes to a state. Returns the one that ends last.
+    /// Adds the timed pauses of a name and of its prefixes to `state`. Returns the source of the one that ends last.
     fn apply_timed_pauses(&self, name: &[u8], state: &mut PauseState) -> Option<Source> {
         let ends = self.matches(name, false).filter_map(|it| Some((it.entry.apply_timed_pauses(state)?, it)));
         ends.max_by_key(|(end, _)| *end).map(|(end, found)| Source::PausedUntil(end, found.name()))
     }
 
-    /// The state of a name once all timed pauses have ended.
+    /// Returns the pause state that a name will have once all timed pauses have ended.
     pub(crate) fn untimed_pause(&self, name: &[u8]) -> PauseState {
         let mut policy = Policy::DEFAULT;
         self.matches(name, false).for_each(|found| found.entry.apply(&mut policy));
         policy.pause
     }
 
-    /// The entry of a name has changed: drops the cached policies that depend on it.
+    /// Drops the cached policies that depend on the entry of `name`, which has changed.
     pub(super) fn invalidate(&mut self, name: &[u8]) {
         let (text, is_prefix) = split(name);
         if !is_prefix {
@@ -154,7 +156,7 @@ impl PolicyMap {
         prefixes.chain(own).filter(|found| found.entry.has_effect())
     }
 
-    /// The values of exactly this name, if they make it a tenant.
+    /// Returns the values set for exactly this name, if they make it a tenant.
     pub(crate) fn tenant(&self, name: &[u8]) -> Option<Policy> {
         let mut policy = Policy::DEFAULT;
         self.entry(name).filter(|entry| entry.is_tenant())?.apply(&mut policy);

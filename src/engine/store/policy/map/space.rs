@@ -1,4 +1,5 @@
-//! The limits of the map. Values, tombstones and purges are counted apart, so that only values can fill it.
+//! The size limits of the policy map. Values, tombstones and purges are counted separately, so that only values can
+//! fill the map.
 
 use std::ops::Bound;
 
@@ -6,22 +7,22 @@ use super::entry::{Entry, Register};
 use super::{PolicyMap, split};
 use crate::engine::api::policy::purge::is_of_purge;
 
-/// Most bytes of values.
+/// The maximum total size of values.
 const MAX_BYTES: usize = 4 << 20;
-/// The part of those bytes that only users of all queues can fill.
+/// The part of `MAX_BYTES` that only users with access to all queues can fill.
 const RESERVED_BYTES: usize = MAX_BYTES / 4;
-/// Most bytes of values after a pause or a replacement, which are accepted in a full map too.
+/// The higher limit for pauses and for replacements of existing values, which are accepted even in a full map.
 const MAX_BYTES_IF_URGENT: usize = MAX_BYTES + RESERVED_BYTES;
-/// From this size on, the nodes agree to drop the older tombstones.
+/// When tombstones exceed this size, the nodes agree to drop the older ones.
 const COLLECTED_FROM: usize = 1 << 20;
-/// Beyond so many bytes of tombstones, which means that a node is away, no value is added.
+/// When tombstones exceed this size, no value is added. It means that an unreachable node is blocking their collection.
 const MAX_DELETED_BYTES: usize = 4 << 20;
-/// What a row is counted beside its text.
+/// The overhead that is counted for each row, in addition to its text.
 pub(crate) const VALUE_BYTES: usize = 100;
 
 /// The memory of a name: a tree node and a resolved policy.
 const NAME_BYTES: usize = 1500;
-/// Rows are also kept parsed, and take so many times their counted size.
+/// Rows are also stored in parsed form, so they take this multiple of their counted size in memory.
 const ROW_FACTOR: usize = 4;
 
 /// Bytes in use.
@@ -30,7 +31,7 @@ pub(super) struct Space {
     values: usize,
     deletions: usize,
     purges: usize,
-    /// Pauses of this node alone. Only memory and shares limit them.
+    /// Local pauses. Only the memory limit and the users' shares limit them.
     pauses: usize,
 }
 
@@ -57,7 +58,7 @@ impl Space {
         self.count_pause(name, false, entry.pause_here.is_some());
     }
 
-    /// All but tombstones.
+    /// The size of everything except tombstones.
     fn live(&self) -> usize {
         self.values + self.purges + self.pauses
     }
@@ -70,12 +71,13 @@ impl Space {
         }
     }
 
-    /// How many of so many tombstones lie beyond the size from which they are collected.
+    /// Estimates how many of the `tombstones` are in excess of the collection threshold.
     pub(super) fn excess_of(&self, tombstones: usize) -> usize {
         self.deletions.saturating_sub(COLLECTED_FROM) / (self.deletions / tombstones.max(1)).max(1)
     }
 
-    /// Whether values from other nodes are ignored. Nodes that add at the same time can exceed the limit together.
+    /// Whether the map is so far over its limit that values from other nodes are ignored. Nodes that add values
+    /// concurrently can exceed the limit together.
     pub(super) fn is_flooded(&self) -> bool {
         self.values > 2 * MAX_BYTES
     }
@@ -96,7 +98,8 @@ impl PolicyMap {
         names * NAME_BYTES + ROW_FACTOR * self.space.live() + 2 * self.space.deletions
     }
 
-    /// The same for the names that a tenant stands for, without tombstones, which its users cannot remove.
+    /// What the names of `tenant` count against its quota. Tombstones are excluded, because its users cannot remove
+    /// them.
     pub(crate) fn heap_bytes_of(&self, tenant: &[u8]) -> usize {
         let ((text, is_prefix), mut space, mut names) = (split(tenant), Space::default(), 0);
         for (entries, _) in self.tables() {
@@ -111,7 +114,7 @@ impl PolicyMap {
         names * NAME_BYTES + ROW_FACTOR * space.live()
     }
 
-    /// The same for so many bytes of rows under one new name.
+    /// What `row_bytes` of rows under one new name would count against `maxmemory`.
     pub(crate) const fn heap_bytes_for(row_bytes: usize) -> usize {
         NAME_BYTES + ROW_FACTOR * row_bytes
     }
@@ -124,22 +127,22 @@ impl PolicyMap {
         }
     }
 
-    /// Whether there is room for so many bytes of new values.
+    /// Whether `bytes` of new values fit into the map.
     pub(crate) fn has_room_for(&self, bytes: usize) -> bool {
         bytes == 0 || (self.space.values + bytes <= MAX_BYTES && self.space.deletions <= MAX_DELETED_BYTES)
     }
 
-    /// The same for a pause, or for longer values in place of existing ones.
+    /// Whether `bytes` fit under the higher limit for pauses and for longer values that replace existing ones.
     pub(crate) fn has_urgent_room_for(&self, bytes: usize) -> bool {
         bytes == 0 || self.space.values + bytes <= MAX_BYTES_IF_URGENT
     }
 
-    /// Whether users of some queues may exceed their share to purge a queue that exists.
+    /// Whether a user who is restricted to some queues may exceed their share in order to purge an existing queue.
     pub(crate) fn has_room_for_purges(&self) -> bool {
         self.space.purges <= MAX_BYTES
     }
 
-    /// The same to resume one that a pattern has paused.
+    /// Whether such a user may exceed their share in order to resume a queue that a pattern has paused.
     pub(crate) fn has_room_for_resuming(&self) -> bool {
         self.space.values <= MAX_BYTES - RESERVED_BYTES / 2 && self.space.deletions <= MAX_DELETED_BYTES
     }
@@ -148,9 +151,11 @@ impl PolicyMap {
         self.space.deletions > COLLECTED_FROM
     }
 
-    /// Whether a user of some queues may store so many more bytes. `is_own` tells the names that the user can change.
+    /// Whether a user who is restricted to some queues may store `more` bytes. `is_own` selects the names that the user
+    /// can change.
     ///
-    /// A user may fill as much as remains free for the others, so the share adapts to their number and needs no setting.
+    /// A user may fill as much as remains free for the others, so the share adapts to the number of users and needs no
+    /// setting.
     pub(crate) fn has_share_for(&self, more: usize, is_own: impl Fn(&[u8]) -> bool) -> bool {
         let Some(free) = (MAX_BYTES - RESERVED_BYTES).checked_sub(self.space.values + more) else {
             return false;

@@ -1,11 +1,14 @@
-//! `PAUSE … FOR`: one register for each direction of a name and each node, whose value is the end time.
+//! Timed pauses (`PAUSE … FOR`) in the policy map. There is one register per name, direction and node, and its value is
+//! the end time.
 //!
-//! A node sets only its own registers, so a short pause cannot replace a longer one that another node has just set. A timed pause
-//! holds while its register has a value, on top of the `pause` field. So its end never resumes a queue that an operator has paused.
+//! A node sets only its own registers, so a short pause cannot replace a longer one that another node has just set. A
+//! timed pause applies in addition to the `pause` field, for as long as its register has a value. Its end therefore
+//! never resumes a queue that an operator has paused.
 //!
-//! At the end time each node removes the register without a message. It needs no tombstone: a node that still has the value ends
-//! the pause by itself. The exception is a pause that has replaced a tombstone or a longer pause, which a node that was away may
-//! still have. Each node then leaves the same tombstone, whose stamp follows from the value's.
+//! At the end time, each node removes the register without sending a message. No tombstone is needed, because a node
+//! that still has the value ends the pause by itself. The exception is a pause that replaced a tombstone or a longer
+//! pause, since a node that was unreachable may still have the older value. Each node then leaves the same tombstone,
+//! whose stamp is derived from that of the value.
 
 use std::collections::BTreeMap;
 
@@ -15,7 +18,7 @@ use crate::engine::api::PauseState;
 use crate::types::value::Value as _;
 use crate::types::{HybridClock, NodeId, PolicyRow, Stamp, UnixMillis};
 
-/// What the fields begin with. The start of a node's ID follows.
+/// The prefixes of the field names. The first eight characters of a node ID follow.
 const INPUT: &[u8] = b"paused-in-until:";
 const OUTPUT: &[u8] = b"paused-out-until:";
 
@@ -26,19 +29,19 @@ pub(crate) fn is_of_timed_pause(field: &[u8]) -> bool {
     field.starts_with(INPUT) || field.starts_with(OUTPUT)
 }
 
-/// A node's fields for these directions.
+/// Returns the names of a node's fields for the directions that `state` pauses.
 pub(crate) fn timed_pause_fields(state: PauseState, node: NodeId) -> impl Iterator<Item = Name> {
     let directions = state.input.then_some(INPUT).into_iter().chain(state.output.then_some(OUTPUT));
     directions.map(move |direction| [direction, &node.text()[..8]].concat().into())
 }
 
-/// A value that cannot be read has ended long ago.
+/// Parses an end time. A malformed value counts as a pause that ended long ago.
 fn end_of(value: &[u8]) -> UnixMillis {
     UnixMillis::parse(&[value]).unwrap_or_default()
 }
 
 impl Entry {
-    /// Adds its timed pauses to a state. Returns the end of the last one.
+    /// Adds the entry's timed pauses to `state`. Returns the latest end time.
     pub(super) fn apply_timed_pauses(&self, state: &mut PauseState) -> Option<UnixMillis> {
         let [input, output] =
             [INPUT, OUTPUT].map(|start| self.values_from(start).map(|(_, value)| end_of(value)).max());
@@ -68,7 +71,7 @@ impl PolicyMap {
         self.pause_ends.keys().next().map(|(end, ..)| *end)
     }
 
-    /// Ends one timed pause whose time is over, and returns its name.
+    /// Ends one timed pause that is due, and returns its queue name or pattern.
     pub(crate) fn end_due_pause(&mut self, now: UnixMillis) -> Option<Name> {
         let first = self.pause_ends.first_entry().filter(|first| first.key().0 <= now)?;
         let ((_, name, field), needs_tombstone) = first.remove_entry();

@@ -1,11 +1,11 @@
-//! The tombstones of the map by age, so that dropping some does not visit all rows.
+//! The policy map's tombstones ordered by age, so that dropping the oldest does not visit all rows.
 
 use std::collections::BTreeSet;
 
 use super::Name;
 use crate::types::{HybridClock, PolicyRow, Stamp};
 
-/// How many tombstones one round drops while the rounds keep up with the deletions.
+/// How many tombstones one round of garbage collection drops, as long as collection keeps up with the deletions.
 const PER_ROUND: usize = 1024;
 
 #[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -39,18 +39,19 @@ impl Tombstones {
         self.0.remove(tombstone);
     }
 
-    /// Takes out the oldest one, unless it is later than this time.
+    /// Removes and returns the oldest tombstone, unless it is later than `until`.
     pub(super) fn pop_until(&mut self, until: HybridClock) -> Option<Tombstone> {
         if self.0.first()?.clock <= until { self.0.pop_first() } else { None }
     }
 
-    /// The time of the last tombstone that the next round drops. A round grows with the `excess`, up to half of all.
+    /// Returns the time of the last tombstone that the next round drops. A round grows with `excess`, up to half of all
+    /// tombstones.
     pub(super) fn end_of_round(&self, excess: usize) -> Option<HybridClock> {
         let last = (self.0.len().checked_sub(1)? / 2).min(PER_ROUND + excess / 8);
         self.0.iter().nth(last).map(|tombstone| tombstone.clock)
     }
 
-    /// A sum over those up to this time.
+    /// Returns the sum of the digests of the tombstones up to `until`.
     pub(super) fn digest(&self, until: HybridClock) -> u64 {
         let older = self.0.iter().take_while(|tombstone| tombstone.clock <= until);
         older.fold(0, |sum, tombstone| sum.wrapping_add(tombstone.digest))

@@ -1,24 +1,25 @@
-//! Visiting all rows of the map in pieces. Rows that exist throughout are visited once, whatever changes in between.
+//! Iterates over all rows of the policy map in batches. A row that exists throughout is visited once, whatever changes
+//! between batches.
 
 use std::ops::Bound;
 
 use super::{Name, PolicyMap, rows_of_entry};
 use crate::types::policy::RowRef;
 
-/// Replicated rows in a piece.
+/// The number of replicated rows in a batch.
 const PIECE: usize = 1000;
 
-/// How far a walk has come.
+/// The position of an iteration between batches.
 #[derive(Debug, Default)]
 pub(crate) struct Cursor {
-    /// Queues, prefixes, schedules, or the end.
+    /// The index of the current table: queues, prefixes or schedules. A higher value means the end.
     table: usize,
     /// The key of the entry and the field that were visited last.
     after: Option<(Name, Name)>,
 }
 
 impl PolicyMap {
-    /// Shows the next piece. False if none follows.
+    /// Visits the next batch of rows. Returns false if no batch follows.
     pub(crate) fn visit_piece(&self, cursor: &mut Cursor, visit: &mut impl FnMut(RowRef<'_>)) -> bool {
         let mut visited = 0;
         while let Some((entries, name_of)) = self.tables().get(cursor.table) {
