@@ -1,7 +1,8 @@
-//! One queue: the jobs that wait in it behind one door, the clients that wait for them, and what is counted.
+//! The state of one queue: the jobs that wait in it, the clients that wait for them, and the queue's counters.
 //!
-//! Others push a job, take the next one that may go, remove one, and look at either end. Which job is next, and whether
-//! one may go at all, is decided in here alone.
+//! Callers can push a job, take the next deliverable one, remove one, and inspect either end. Only this module decides
+//! which job is next and whether it may be delivered. A plain FIFO queue keeps its jobs in [`Lanes`], and any other
+//! queue in a [`Discipline`].
 
 pub(crate) mod allocator;
 pub(crate) mod capacity;
@@ -44,33 +45,33 @@ use traffic::Traffic;
 
 /// A queue in use.
 ///
-/// The fields are laid out as written, and few: with many queues, the time of most operations is the time to fetch the
-/// cache lines of this record, of its entry in the queue table and of the jobs' places.
+/// The fields are few and laid out in declaration order. With many queues, most operations are dominated by fetching
+/// the cache lines of this record, of its entry in the queue table, and of its list of jobs.
 #[repr(C)]
 pub(crate) struct Queue {
     /// The jobs of a plain queue.
     lanes: Lanes,
-    /// Holds the jobs instead, if some have a priority or a group, or the queue was told which is next.
+    /// Holds the jobs instead of `lanes` if some have a priority or a group, or if the policy sets non-default rules.
     discipline: Option<Box<Discipline>>,
     pub(super) jobs_in: u64,
     pub(super) jobs_out: u64,
     /// When a job was last queued or fetched, or expired.
     pub(super) last_access: UnixMillis,
-    /// When this queue is looked at as a candidate for removal; NEVER: it is not. Only the queue table writes it.
+    /// When the queue is next considered for removal, or NEVER. Only the queue table writes it.
     pub(super) idle_check: UnixMillis,
-    /// What is known about its traffic between nodes; nothing on a lone node.
+    /// The state of job routing between nodes. `None` on a node without peers.
     pub(crate) traffic: Option<Box<Traffic>>,
-    /// What the queue is told to do; follows the policies in the queue table, by [`Queue::set_policy`].
+    /// The cached policy. [`Queue::set_policy`] keeps it in sync with the policy map.
     pub(super) policy: QueuePolicy,
     pub(crate) line: Line,
     pub(super) created: UnixMillis,
-    /// Jobs of it that were acknowledged.
+    /// How many of the queue's jobs were acknowledged.
     acknowledged: u64,
-    /// What happens to few of them, if it has happened to any.
+    /// Allocated when the first rare event is counted.
     seldom: Option<Box<Seldom>>,
 }
 
-/// Counts of what happens to few jobs of most queues.
+/// Counters of events that are rare in most queues.
 #[derive(Debug, Default)]
 struct Seldom {
     /// Jobs that ended without being acknowledged.
@@ -79,9 +80,10 @@ struct Seldom {
     timed_out: u64,
     /// How often a job returned to the queue.
     queued_again: u64,
-    /// Jobs that only changed their place: from another node's queue, from the AOF, or from a reply that was not sent.
+    /// Jobs that were queued without being new or retried: from another node's queue, from the AOF, or from a reply
+    /// that was not sent.
     moved_in: u64,
-    /// New jobs that this node, while leaving, had another one queue.
+    /// New jobs that this node, while leaving, passed to another node to queue.
     passed_on: u64,
     timing: Option<Box<QueueTiming>>,
 }
@@ -142,7 +144,7 @@ impl Queue {
 
     #[inline(never)]
     fn bytes_of_parts(&self) -> usize {
-        /// With its lists of nodes, and the queue's timer.
+        /// Includes the traffic's lists of nodes, and the queue's timer.
         const TRAFFIC_BYTES: usize = block_bytes(size_of::<Traffic>()) + 256;
         const LINE_BYTES: usize = 96;
         self.discipline.as_ref().map_or(0, |discipline| discipline.heap_bytes())
@@ -152,7 +154,8 @@ impl Queue {
             + if self.line.is_empty() { 0 } else { LINE_BYTES }
     }
 
-    /// Counts the end of one of its jobs. A queue of which jobs were lost can be looked at for a while.
+    /// Counts the end of a job. An expiry or a fan-out also counts as an access, so that the queue can still be
+    /// inspected for a while.
     pub(super) fn count_end(&mut self, why: EndReason, now: UnixMillis) {
         match why {
             EndReason::Acknowledged => self.acknowledged += 1,
@@ -175,17 +178,18 @@ impl Queue {
         self.seldom.get_or_insert_default().queued_again += 1;
     }
 
-    /// Counts that a job is queued which has only changed its place.
+    /// Counts a queued job that is neither new nor retried, but only moved.
     pub(crate) fn count_moved_in(&mut self) {
         self.seldom.get_or_insert_default().moved_in += 1;
     }
 
-    /// Counts a new job that another node queues, which takes it for one that has only changed its place.
+    /// Counts a new job that another node queues, and which that node counts as only moved.
     pub(crate) fn count_passed_on(&mut self) {
         self.seldom.get_or_insert_default().passed_on += 1;
     }
 
-    /// Jobs queued, and jobs delivered to workers. Unlike `jobs_in` and `jobs_out`, they add up over nodes.
+    /// Returns the number of jobs queued, and of jobs delivered to workers. Unlike `jobs_in` and `jobs_out`, these can
+    /// be summed over nodes.
     pub(crate) fn throughput(&self) -> (u64, u64) {
         let again = self.seldom.as_ref().map_or(0, |seldom| seldom.queued_again);
         (self.comings().added + again, self.jobs_out.saturating_sub(self.moved().went))
@@ -200,34 +204,34 @@ impl Queue {
         self.seldom.get_or_insert_default().timing.get_or_insert_default()
     }
 
-    /// Counts that a worker gave a job back.
+    /// Counts a NACK.
     pub(crate) fn count_nack(&mut self) {
         self.seldom.get_or_insert_default().nacked += 1;
     }
 
-    /// Counts that the lease of a worker ran out.
+    /// Counts an expired lease.
     pub(crate) fn count_time_out(&mut self) {
         self.seldom.get_or_insert_default().timed_out += 1;
     }
 
-    /// How many jobs came for the first time, and how many came back.
+    /// Returns how many jobs were added, and how many returned after a NACK or a timeout.
     pub(crate) fn comings(&self) -> Comings {
         let Some(seldom) = &self.seldom else { return Comings { added: self.jobs_in, ..Comings::default() } };
         let added = self.jobs_in.saturating_sub(seldom.queued_again + seldom.moved_in) + seldom.passed_on;
         Comings { added, nacked: seldom.nacked, timed_out: seldom.timed_out }
     }
 
-    /// What is known about its traffic between nodes.
+    /// Returns the state of job routing between nodes, creating it if necessary.
     pub(crate) fn traffic_mut(&mut self, now: UnixMillis) -> &mut Traffic {
         self.traffic.get_or_insert_with(|| Box::new(Traffic::new(now)))
     }
 
-    /// How many jobs have changed their node.
+    /// Returns how many jobs were transferred from and to other nodes.
     pub(crate) fn moved(&self) -> Moved {
         self.traffic.as_ref().map_or(Moved::default(), |traffic| traffic.demand.moved)
     }
 
-    /// The queue is told something else than before.
+    /// Applies a changed policy.
     pub(super) fn set_policy(&mut self, policy: QueuePolicy, jobs: &JobTable) {
         let rules = Rules::of(&policy);
         self.policy = policy;
@@ -242,7 +246,7 @@ impl Queue {
         }
     }
 
-    /// From now on a discipline holds the jobs.
+    /// Moves the jobs from the plain lanes into a new discipline.
     fn begin_discipline(&mut self, jobs: &JobTable) -> &mut Discipline {
         let mut discipline = Discipline::new(Rules::of(&self.policy));
         discipline.take_over(std::mem::take(&mut self.lanes), jobs);
@@ -259,22 +263,22 @@ impl Queue {
         self.len() == 0
     }
 
-    /// Whether a job waits that may go to a worker now.
+    /// Whether a worker could get a job now.
     pub(crate) fn has_next(&self) -> bool {
         self.has_next_for(Taker::Worker)
     }
 
-    /// Whether a job waits that may go now.
+    /// Whether `taker` could get a job now.
     pub(crate) fn has_next_for(&self, taker: Taker) -> bool {
         self.discipline.as_ref().map_or(!self.lanes.is_empty(), |discipline| discipline.has_next(taker))
     }
 
-    /// How many jobs may go to other nodes.
+    /// How many jobs may be transferred to other nodes.
     pub(crate) fn may_go(&self) -> usize {
         self.discipline.as_ref().map_or(self.lanes.len(), |discipline| discipline.may_go())
     }
 
-    /// What keeps the jobs that wait here from workers, as a word: `none` if nothing does, or nobody wants them.
+    /// Names what keeps the waiting jobs from workers. Returns `none` if nothing does, or if no worker wants them.
     pub(crate) fn held_by(&self) -> &'static str {
         match self.len() {
             0 => "none",
@@ -286,7 +290,7 @@ impl Queue {
         }
     }
 
-    /// The same in numbers.
+    /// Counts the waiting jobs that groups and limits hold back.
     pub(crate) fn holdups(&self) -> Holdups {
         self.discipline.as_ref().map_or(Holdups::default(), |discipline| Holdups {
             groups: discipline.groups.count() as u64,
@@ -301,17 +305,17 @@ impl Queue {
         self.discipline.as_ref().is_some_and(|discipline| discipline.groups.count() > 0)
     }
 
-    /// About how many jobs the nodes vote at the moment.
+    /// The number of jobs on which the nodes are currently voting.
     pub(crate) fn open_votes(&self) -> u32 {
         self.discipline.as_ref().map_or(0, |discipline| discipline.groups.asked() as u32)
     }
 
-    /// The job about which the nodes should vote next, for the clients that wait and so many others.
+    /// Returns the job on which the nodes should vote next, for the waiting clients and `others` further workers.
     pub(crate) fn next_to_vote_on(&self, others: usize) -> Option<JobIndex> {
         self.discipline.as_ref()?.next_to_vote_on(self.line.len() as usize + others)
     }
 
-    /// The job that would be next, if its vote is too old.
+    /// Returns the next granted job if its vote has expired.
     pub(crate) fn lapsed_grant(&self, now: UnixMillis) -> Option<JobIndex> {
         let (job, until) = self.discipline.as_ref()?.groups.first_granted()?;
         (until <= now).then_some(job)
@@ -322,55 +326,55 @@ impl Queue {
         self.discipline.as_ref()?.groups.head(group, is_barrier)
     }
 
-    /// Takes the first waiting job of a group to another stage.
+    /// Moves the first waiting job of a group to another stage.
     pub(crate) fn set_stage(&mut self, head: Head, stage: Stage, jobs: &JobTable) {
         self.discipline.iter_mut().for_each(|discipline| discipline.set_stage(head, stage, jobs));
     }
 
-    /// Jobs of a group have come or ended outside of this queue.
+    /// Updates a group after its jobs were added or ended outside of this queue.
     pub(crate) fn follow_group(&mut self, group: GroupId, jobs: &JobTable) {
         self.discipline.iter_mut().for_each(|discipline| discipline.follow_group(group, jobs));
     }
 
-    /// Whether a worker waits, or has asked for a job since the last call. Only queues with `idle-delete` are sure to notice.
+    /// Whether a worker is waiting, or has asked for a job since the last call. Requests are reliably recorded only for
+    /// queues with `idle-delete`.
     pub(crate) fn take_sign_of_workers(&mut self) -> bool {
         let was_asked =
             self.discipline.as_mut().is_some_and(|discipline| std::mem::take(&mut discipline.was_asked));
         was_asked || !self.line.is_empty()
     }
 
-    /// Whether a job waits that a worker could have with a permit.
+    /// Whether a job is waiting only for a rate or in-flight permit.
     pub(crate) fn lacks_permit(&self) -> bool {
         self.limiter().is_some() && !self.has_next() && self.has_next_for(Taker::Node)
     }
 
-    /// What keeps the limits of the queue, if it has any.
+    /// The queue's rate and in-flight limiter, if it has such limits.
     pub(crate) fn limiter(&self) -> Option<&Limiter> {
         self.discipline.as_ref()?.limiter.as_deref()
     }
 
-    /// The same.
     pub(crate) fn limiter_mut(&mut self) -> Option<&mut Limiter> {
         self.discipline.as_mut()?.limiter.as_deref_mut()
     }
 
-    /// Whether more jobs wait than there is room for, so that some must end.
+    /// Whether the queue is over its capacity, so that some jobs must be dropped.
     #[inline]
     pub(crate) fn has_excess(&self) -> bool {
         self.discipline.as_ref().is_some_and(|discipline| discipline.has_excess())
     }
 
-    /// The job that must end first since there is no room for all, and how.
+    /// Returns the next job to drop from a queue that is over its capacity, and the overflow policy.
     pub(crate) fn excess(&self, jobs: &JobTable) -> Option<(JobIndex, Overflow)> {
         self.discipline.as_ref()?.excess(jobs)
     }
 
-    /// The jobs that must end before those, since no room can be made for them.
+    /// Returns the jobs to drop before those of [`Queue::excess`], because no space can be made for them.
     pub(crate) fn take_misfits(&mut self, jobs: &JobTable) -> Vec<JobIndex> {
         self.discipline.as_mut().map_or(Vec::new(), |discipline| discipline.take_misfits(jobs))
     }
 
-    /// Adds a job, which must be in no queue, at its place in the order. True if there is no room for all jobs now.
+    /// Inserts a job in order. The job must not be in any queue. Returns true if the queue is now over its capacity.
     #[inline]
     pub(super) fn push(&mut self, jobs: &mut JobTable, job: JobIndex, now: UnixMillis) -> bool {
         self.jobs_in += 1;
@@ -397,7 +401,7 @@ impl Queue {
         self.has_excess()
     }
 
-    /// Takes the next job that may go.
+    /// Dequeues the next job that `taker` may have.
     pub(super) fn take_next(
         &mut self,
         jobs: &mut JobTable,
@@ -413,7 +417,7 @@ impl Queue {
         Some(job)
     }
 
-    /// Takes out a job that waits here, whatever its place.
+    /// Removes a job from any position in this queue.
     pub(super) fn remove(&mut self, jobs: &mut JobTable, job: JobIndex) {
         match &mut self.discipline {
             None => self.lanes.remove(jobs, job),
@@ -426,7 +430,7 @@ impl Queue {
         self.all_lanes().filter_map(|lanes| lanes.first(jobs)).min_by_key(|job| jobs[*job].order())
     }
 
-    /// Of each priority the oldest jobs, up to the first of which `is_old` is not true; `most` in all.
+    /// Returns the oldest jobs of each priority for as long as `is_old` holds, up to `most` in total.
     pub(crate) fn oldest_while(
         &self,
         jobs: &JobTable,
@@ -439,28 +443,28 @@ impl Queue {
     }
 
     fn all_lanes(&self) -> impl Iterator<Item = &Lanes> {
-        // Those of a queue with a discipline are empty.
+        // `self.lanes` is empty if the queue has a discipline.
         iter::once(&self.lanes).chain(self.discipline.iter().flat_map(|discipline| discipline.lanes()))
     }
 
-    /// All jobs, in the order in which they will be handed out.
+    /// Iterates over all jobs in delivery order.
     pub(crate) fn iter<'a>(&'a self, jobs: &'a JobTable) -> impl Iterator<Item = JobIndex> + 'a {
         let by_priority = self.discipline.iter().flat_map(|discipline| discipline.iter(jobs));
         self.lanes.iter(jobs).chain(by_priority)
     }
 
-    /// All jobs, the last one first.
+    /// Iterates over all jobs in reverse delivery order.
     pub(crate) fn iter_rev<'a>(&'a self, jobs: &'a JobTable) -> impl Iterator<Item = JobIndex> + 'a {
         let by_priority = self.discipline.iter().flat_map(|discipline| discipline.iter_rev(jobs));
         self.lanes.iter_rev(jobs).chain(by_priority)
     }
 
-    /// When the queue may be removed if it stays unused, and if queues go after this idle time.
+    /// Returns when the queue may be removed if it stays unused, given the idle timeout `idle`.
     pub(super) fn removable_at(&self, idle: Millis) -> UnixMillis {
         (self.last_access + idle).max(self.limiter().map_or(UnixMillis(0), Limiter::busy_until))
     }
 
-    /// Whether nothing holds the queue but its age.
+    /// Whether nothing but the idle timeout keeps the queue from being removed.
     pub(crate) fn is_unused(&self) -> bool {
         let asks = self.traffic.as_ref().is_some_and(|traffic| traffic.ask_at.is_some());
         let is_counting = self.limiter().is_some_and(|limiter| !limiter.is_idle());
@@ -473,7 +477,7 @@ impl Queue {
             && !self.policy.has_own_bindings()
     }
 
-    /// Recounts the jobs that wait.
+    /// Checks the order and the counts of the waiting jobs.
     pub(crate) fn audit(&self, jobs: &JobTable) -> Result<(), String> {
         if let Some(discipline) = &self.discipline {
             if !self.lanes.is_empty() {
@@ -484,17 +488,17 @@ impl Queue {
         self.lanes.audit(jobs)
     }
 
-    /// The jobs that wait now may stay, whatever the length limits say.
+    /// Lets the currently waiting jobs stay even if they exceed the capacity.
     pub(crate) fn tolerate_excess(&mut self) {
         self.discipline.iter_mut().for_each(|discipline| discipline.tolerate_excess());
     }
 
-    /// Bytes of the bodies that wait, if the queue has a limit on them.
+    /// The total size of the waiting bodies if the queue has `max-bytes`, and otherwise 0.
     pub(crate) fn bytes(&self) -> u64 {
         self.discipline.as_ref().map_or(0, |discipline| discipline.bytes())
     }
 
-    /// The jobs that were created until then: the most urgent first, and of each priority the oldest.
+    /// Iterates over the jobs created up to `until`: highest priority first, and oldest first within a priority.
     pub(crate) fn created_until<'a>(
         &'a self,
         jobs: &'a JobTable,

@@ -1,10 +1,10 @@
-//! Queue names, interned, and the queues that hang below them while they are in use.
+//! The table of interned queue names, and of the queues that exist under them.
 //!
-//! A name lives as long as a job refers to it or its queue exists. A queue comes into being when a job is
-//! queued, a client waits for it or it is paused; it goes when it has been idle for long.
+//! A name lives as long as a job refers to it or its queue exists. A queue is created when a job is queued in it, a
+//! client waits on it, or it is paused. It is removed after it has been idle for a long time.
 //!
-//! Invariants: every name is in the index exactly once; a name without queue and without jobs is gone; a queue
-//! that is empty, open and without waiting clients has an entry in `idle`.
+//! Invariants: every name is in the index exactly once; no name is without both a queue and jobs; a queue that is
+//! empty, not paused and without waiting clients has an entry in `idle`.
 
 pub(crate) mod ledger;
 pub(crate) mod prefixes;
@@ -30,27 +30,28 @@ use scan_order::ScanOrder;
 /// How long a queue must have been idle before it is removed.
 pub(crate) const IDLE_TIME: Millis = Millis(300_000);
 
-/// A name and what refers to it: one cache line, with the name itself unless it is long.
+/// A name, its reference counts and its queue. It takes one cache line, which includes the name unless that is long.
 #[repr(align(64))]
 struct Entry {
     name: Name,
     /// How many jobs refer to the name.
     jobs: u32,
-    /// How many of them are in flight. Here and not in the queue, which may go while workers have its jobs.
+    /// How many of those jobs are in flight. The count is not in the queue, which may be removed while workers have its
+    /// jobs.
     in_flight: u32,
     queue: Option<Box<Queue>>,
 }
 
 const _: () = assert!(size_of::<Option<Entry>>() == 64);
 
-/// The text of a name. Names that fit have no block of their own.
+/// The text of a name. Short names are stored inline.
 enum Name {
     Short { len: u8, bytes: [u8; Name::SHORT] },
     Long(Box<[u8]>),
 }
 
 impl Name {
-    /// The longest name without a block.
+    /// The maximum length of an inline name.
     const SHORT: usize = 46;
 
     fn new(name: &[u8]) -> Name {
@@ -82,8 +83,8 @@ impl Hashed for Indexed {
     }
 }
 
-/// With so many names, the table reserves address space for [`RESERVED_NAMES`]. That takes no memory until it is used, and spares
-/// the table both the copying of its entries and an indirection through pages.
+/// On reaching this many names, the table reserves address space for [`RESERVED_NAMES`]. That takes no memory until it
+/// is used, and avoids both copying the entries and an indirection through pages.
 const MANY_NAMES: usize = 4096;
 const RESERVED_NAMES: usize = 1 << 22;
 
@@ -94,9 +95,9 @@ pub(crate) struct QueueTable {
     index: ShardedTable<Indexed>,
     hasher: FixedState,
     queues: usize,
-    /// Without the heap bytes of `changing`.
+    /// The accounted bytes, excluding the heap bytes of the queue `changing`.
     bytes: usize,
-    /// The queue that was last borrowed for a change. It is counted anew when the next one is.
+    /// The queue that was last borrowed mutably. Its size is added to `bytes` when another queue is borrowed.
     changing: QueueId,
     idle: BTreeSet<(UnixMillis, QueueId)>,
     prefixes: Prefixes,
@@ -104,17 +105,17 @@ pub(crate) struct QueueTable {
     pub(super) ledger: Ledger,
     #[cfg(test)]
     pub(crate) slots_visited: std::cell::Cell<usize>,
-    /// What queues are told to do, those too that do not exist.
+    /// The policies of all queues, including queues that do not exist.
     pub(crate) policies: PolicyMap,
-    /// While there is one, some queues have an outdated policy.
+    /// While a sweep runs, some queues have an outdated policy.
     pub(super) sweep: Option<Sweep>,
 }
 
-/// Bytes that a name is accounted for beside its text: with the text of a name of 20 bytes, an entry and its place in
-/// the index. Longer names that fit into the entry count more than they take.
+/// The accounted size of a name, excluding its text. With a text of 20 bytes, the total equals an entry plus its index
+/// entry. Longer inline names count more than they take.
 const NAME_BYTES: usize = size_of::<Option<Entry>>() + size_of::<Indexed>() - 20;
-/// Bytes that a queue is accounted for, without the entries for jobs: its record, its entry in `idle`, and the block of
-/// the first places.
+/// The accounted size of a queue, excluding the entries for jobs: its record, its entry in `idle`, and the first
+/// allocation of its ring.
 const QUEUE_BYTES: usize = size_of::<Queue>() + size_of::<(UnixMillis, QueueId)>() + 40;
 
 impl QueueTable {
@@ -149,7 +150,7 @@ impl QueueTable {
         self.settled_bytes() + self.heap_bytes_of(self.changing)
     }
 
-    /// The same without the structures of the queue that changed last.
+    /// Like [`QueueTable::bytes`], but without the heap bytes of the queue that changed last.
     #[inline]
     pub(super) fn settled_bytes(&self) -> usize {
         self.bytes.wrapping_add(self.prefixes.bytes()).wrapping_add(self.scan_order.bytes())
@@ -163,7 +164,7 @@ impl QueueTable {
             .map_or(0, Queue::heap_bytes)
     }
 
-    /// Must precede every change of a queue.
+    /// Updates the memory accounting. Must be called before every change of a queue.
     #[inline]
     fn begin_change(&mut self, id: QueueId) {
         if self.changing != id {
@@ -177,7 +178,7 @@ impl QueueTable {
         self.changing = id;
     }
 
-    /// One more than the highest name ever in use: the end of a scan.
+    /// One more than the highest ID ever in use, which is where a scan ends.
     pub(crate) fn slots(&self) -> usize {
         self.entries.len()
     }
@@ -222,7 +223,7 @@ impl QueueTable {
         self.entry_mut(id).queue.as_deref_mut()
     }
 
-    /// The name's ID; a name that was not known is added. A job or a queue must follow.
+    /// Returns the ID of a name, adding the name if it is new. The caller must then attach a job or a queue to it.
     pub(crate) fn intern(&mut self, name: &[u8]) -> QueueId {
         if let Some(id) = self.find(name) {
             return id;
@@ -246,12 +247,12 @@ impl QueueTable {
         id
     }
 
-    /// A job refers to the name from now on.
+    /// Counts a job that refers to the name.
     pub(crate) fn retain(&mut self, id: QueueId) {
         self.entry_mut(id).jobs += 1;
     }
 
-    /// A job no longer refers to the name.
+    /// Uncounts a job that referred to the name, and removes the name if it is now unused.
     pub(crate) fn release(&mut self, id: QueueId) {
         let entry = self.entry_mut(id);
         entry.jobs -= 1;
@@ -260,18 +261,18 @@ impl QueueTable {
         }
     }
 
-    /// Whether jobs refer to the name. False if it is gone.
+    /// Whether any job refers to the name. False if the name was removed.
     pub(crate) fn has_jobs(&self, id: QueueId) -> bool {
         self.entries[id.0 as usize].as_ref().is_some_and(|entry| entry.jobs > 0)
     }
 
-    /// A worker has a job of this name from now on.
+    /// Counts a job of this queue that was delivered to a worker.
     pub(super) fn flight_begins(&mut self, id: QueueId) {
         self.entry_mut(id).in_flight += 1;
     }
 
-    /// A job of this name that a worker had is acknowledged, gone, or to be queued again. True if another one may follow for
-    /// it.
+    /// Uncounts an in-flight job that was acknowledged, removed or requeued. Returns true if the queue has a limiter,
+    /// which may now allow another delivery.
     #[inline]
     pub(super) fn flight_ends(&mut self, id: QueueId) -> bool {
         let entry = self.entry_mut(id);
@@ -284,7 +285,7 @@ impl QueueTable {
         entry(&self.entries, id).in_flight
     }
 
-    /// The name's queue, made if it does not exist.
+    /// Returns the name's queue, creating it if necessary.
     #[inline]
     pub(crate) fn open(&mut self, id: QueueId, now: UnixMillis) -> &mut Queue {
         self.begin_change(id);
@@ -306,7 +307,7 @@ impl QueueTable {
         self.watch_idle(id, now);
     }
 
-    /// What the queue of this name is told to do, or would be if it existed.
+    /// Returns the policy for this name, whether or not its queue exists.
     pub(crate) fn policy(&self, id: QueueId) -> QueuePolicy {
         match self.queue(id) {
             Some(queue) if self.sweep.is_none() => queue.policy.clone(),
@@ -314,7 +315,8 @@ impl QueueTable {
         }
     }
 
-    /// The policies have changed: the queue learns what it is told now. Returns its policy of before.
+    /// Updates the queue's policy from the policy map. Returns the previous policy, or `None` if the queue does not
+    /// exist.
     pub(super) fn follow_policy(&mut self, id: QueueId, jobs: &JobTable) -> Option<QueuePolicy> {
         let policy = self.policies.told(entry(&self.entries, id).name.bytes());
         let queue = self.queue_mut(id)?;
@@ -323,24 +325,24 @@ impl QueueTable {
         Some(before)
     }
 
-    /// To be called when a queue may have become unused: sees to it that its removal is considered in time.
+    /// Schedules an idle check if the queue is unused. Call this whenever a queue may have become unused.
     pub(crate) fn watch_idle(&mut self, id: QueueId, now: UnixMillis) {
         let Some(queue) = self.queue_mut(id) else { return };
         if queue.idle_check.is_never() && queue.is_unused() {
-            // It counts since the last job, not since the last waiting client left or the pause was lifted.
+            // The idle time counts from the last job, not from when the last waiting client left or the pause ended.
             let at = (queue.last_access + IDLE_TIME).max(now);
             queue.idle_check = at;
             self.idle.insert((at, id));
         }
     }
 
-    /// When the next queue is to be considered.
+    /// Returns when the next idle check is due.
     pub(crate) fn next_idle_check(&self) -> Option<UnixMillis> {
         self.idle.first().map(|(at, _)| *at)
     }
 
-    /// Considers one queue that is due: removes it if it has been idle for long, else says when to look again.
-    /// False if none is due.
+    /// Runs one due idle check, which removes the queue if it has been idle for long enough. Returns false if no check
+    /// is due.
     pub(super) fn consider_idle(&mut self, now: UnixMillis) -> bool {
         let Some(&(at, id)) = self.idle.first() else { return false };
         if at > now {
@@ -396,7 +398,7 @@ impl QueueTable {
         self.index.remove(hash, |found| found.id == id).expect("every name is in the index");
     }
 
-    /// Forgets all names and queues, not what queues are told.
+    /// Removes all names and queues, but keeps the policies.
     pub(crate) fn clear(&mut self) {
         self.entries.clear();
         self.free.clear();
@@ -418,8 +420,8 @@ impl QueueTable {
         self.entries[id.0 as usize].as_mut().expect("a name in use is in the table")
     }
 
-    /// Recounts names, queues and what is watched; `jobs_of` tells how many jobs refer to a name,
-    /// and how many of them are in flight.
+    /// Checks the counts of names and queues, and the idle checks. `jobs_of` returns how many jobs refer to a name, and
+    /// how many of them are in flight.
     pub(crate) fn audit(&self, jobs_of: impl Fn(QueueId) -> (u32, u32)) -> Result<(), String> {
         let (mut names, mut queues, mut bytes) = (0, 0, 0);
         for (slot, entry) in self.entries.iter().enumerate() {
@@ -458,7 +460,8 @@ impl QueueTable {
         }
     }
 
-    /// The existing queues that a name stands for: its own, or with `*` at its end all that begin with the rest.
+    /// Returns the existing queues that `name` matches: the queue of that name or, if it ends in `*`, all queues with
+    /// that prefix.
     pub(crate) fn matching(&self, name: &[u8]) -> Vec<QueueId> {
         let Some(prefix) = name.strip_suffix(b"*") else {
             return self.find_queue(name).map(|(id, _)| id).into_iter().collect();
@@ -467,7 +470,7 @@ impl QueueTable {
         all.filter(|id| self.name(*id).starts_with(prefix)).collect()
     }
 
-    /// The name of a job's queue. A record that only stands for an acknowledgement has none.
+    /// Returns the name of a job's queue. A placeholder for an acknowledgement has none.
     pub(crate) fn name_of(&self, job: &Job) -> Option<&[u8]> {
         (job.queue != QueueId::NONE).then(|| self.name(job.queue))
     }
@@ -501,14 +504,14 @@ mod tests {
     #[derive(Clone, Debug)]
     enum Op {
         AddJob(Vec<u8>),
-        /// Of the name with this number.
+        /// Removes a job of the nth name that has any.
         RemoveJob(usize),
         OpenQueue(Vec<u8>),
-        /// All queues that are idle.
+        /// Removes all idle queues.
         Retire,
     }
 
-    /// Short and long names, with those around the greatest length that needs no block.
+    /// Short and long names, including those around the maximum inline length.
     fn name() -> impl Strategy<Value = Vec<u8>> {
         let len = prop_oneof![0..4usize, Name::SHORT - 1..Name::SHORT + 2, Just(300)];
         (len, prop::sample::select(vec![b'a', b'b'])).prop_map(|(len, byte)| vec![byte; len])

@@ -1,38 +1,39 @@
-//! Who may deliver how many jobs of a limited queue: the books of the queue's home.
+//! The permit allocator that the coordinator of a limited queue runs. It decides which node may deliver how many jobs.
 //!
-//! A permit is the right to hand one job to a worker. The home gives permits to the nodes, this one included, as their
-//! workers ask for jobs, and never more than the limits allow:
+//! A permit is the right to deliver one job to a worker. The coordinator grants permits to the nodes, including itself,
+//! as their workers ask for jobs, and never more than the limits allow:
 //!
-//! * `rate`: permits are given at even distances, or up to [`AHEAD`] earlier;
-//! * `in-flight`: permits that are on their way or not used yet count like jobs that workers have.
+//! * `rate`: permits are evenly spaced, with a burst tolerance of [`AHEAD`] (the generic cell rate algorithm);
+//! * `in-flight`: permits that are in transit or unused count like jobs that workers have.
 //!
-//! A message may be lost with its link. So both sides tell totals: a node how many permits it has got since it asked first,
-//! the home how many it has given.
+//! Messages can be lost when a link fails, so both sides send cumulative totals. A node reports how many permits it has
+//! received since its first request, and the coordinator how many it has granted.
 
 use std::collections::BTreeMap;
 
 use crate::types::{NodeId, UnixMillis};
 
-/// How much earlier permits may be given than at even distances. Must exceed the time that clocks and messages take, or the
-/// rate is never reached.
+/// How much earlier than its evenly spaced time a permit may be granted. It must exceed the delays of timers and
+/// messages, or the rate is never reached.
 pub(crate) const AHEAD_MILLIS: u64 = 100;
 const AHEAD: u64 = AHEAD_MILLIS * NANOS_PER_MS;
 const NANOS_PER_MS: u64 = 1_000_000;
-/// How many permits a node is given at a time. It asks again when it has them.
+/// The maximum number of permits that one request can ask for. A node asks again when it has received them.
 const MOST_WANTED: u32 = 10_000;
-/// No node gets there in a round. Greater numbers are mistakes, after which there would be no room to count.
+/// No node receives this many permits in one round. A larger number is an error, and could overflow the counters.
 const MOST_RECEIVED: u64 = u64::MAX / 2;
 
-/// What a node says about itself.
+/// A node's request for permits, which also reports its current usage.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Ask {
-    /// Since when it asks this home; a node that lost count begins another round.
+    /// Identifies the series of requests to this coordinator by its start time. A node that has lost count starts a new
+    /// round.
     pub(crate) round: u64,
-    /// Permits that it has got in this round.
+    /// The permits that the node has received in this round.
     pub(crate) received: u64,
-    /// Jobs that its workers have, and permits that it has not used.
+    /// The jobs that the node's workers have, plus its unused permits.
     pub(crate) used: u32,
-    /// How many more it could use now.
+    /// How many more permits the node could use now.
     pub(crate) wanted: u32,
 }
 
@@ -40,7 +41,7 @@ pub(crate) struct Ask {
 struct Account {
     said: Ask,
     said_at: UnixMillis,
-    /// Permits that it was given in this round.
+    /// The permits granted to the node in this round.
     given: u64,
 }
 
@@ -54,16 +55,17 @@ impl Account {
     }
 }
 
-/// What may be given in all. This side of a cut has its share of the limits only.
+/// The limits that this coordinator enforces. During a network partition, each side gets only its share of the queue's
+/// limits.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Budget {
-    /// The distance between two permits; zero: none.
+    /// The interval between two permits. Zero means no rate limit.
     pub(crate) nanos_apart: u64,
-    /// Jobs in flight.
+    /// The maximum number of jobs in flight.
     pub(crate) in_flight: u32,
 }
 
-/// Permits that a node was given, in all in a round.
+/// The total number of permits granted to a node in a round.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Given {
     pub(crate) node: NodeId,
@@ -71,22 +73,23 @@ pub(crate) struct Given {
     pub(crate) total: u64,
 }
 
-/// The books.
+/// The coordinator's accounting of permits for one queue.
 #[derive(Debug, Default)]
 pub(crate) struct Allocator {
     accounts: BTreeMap<NodeId, Account>,
-    /// When the next permit would be due if all were given at even distances, in nanoseconds since 1970.
+    /// When the next permit would be due if all were evenly spaced, in nanoseconds since 1970.
     next_due: u64,
-    /// Who got the last one: the next in order has the next.
+    /// The node that got the last permit. Permits are granted round-robin.
     last: Option<NodeId>,
     /// What the last permit has added to `next_due`, unless it was refunded.
     last_cost: u64,
-    /// The `next_due` of the last permit that was refunded. A record of the pace that is no later is out of date.
+    /// The value of `next_due` before the last refund. [`Allocator::resume_pace`] ignores times up to this one as
+    /// outdated.
     refunded: u64,
 }
 
 impl Allocator {
-    /// Takes down what a node says.
+    /// Records a node's request.
     pub(crate) fn hear(&mut self, node: NodeId, said: Ask, now: UnixMillis) {
         if said.received > MOST_RECEIVED {
             return;
@@ -99,13 +102,13 @@ impl Allocator {
         (account.said, account.said_at) = (said, now);
     }
 
-    /// What a node was given and may not have heard of.
+    /// Returns the grant to `node` if the node has not confirmed receiving all of it.
     pub(crate) fn under_way_to(&self, node: NodeId) -> Option<Given> {
         let account = self.accounts.get(&node).filter(|account| account.under_way() > 0)?;
         Some(Given { node, round: account.said.round, total: account.given })
     }
 
-    /// What all nodes were given and may not have heard of.
+    /// Returns all grants that their nodes have not fully confirmed.
     pub(crate) fn under_way(&self) -> Vec<Given> {
         self.accounts.keys().filter_map(|node| self.under_way_to(*node)).collect()
     }
@@ -115,7 +118,8 @@ impl Allocator {
         self.accounts.values().any(Account::is_open)
     }
 
-    /// A node has not used its last permit. Unless another has been given since, it does not count against the rate.
+    /// Refunds a node's last permit, which it has not used, so that it does not count against the rate. Does nothing if
+    /// another permit was granted since.
     pub(crate) fn refund(&mut self, node: NodeId) {
         if self.last == Some(node) && self.under_way_to(node).is_none() && self.last_cost > 0 {
             self.refunded = self.next_due;
@@ -128,9 +132,11 @@ impl Allocator {
         self.last.is_some()
     }
 
-    /// Another node is the coordinator. What this one has noted would be wrong when it is the coordinator again.
+    /// Drops the accounts because another node has become the coordinator. They would be wrong if this node became the
+    /// coordinator again.
     ///
-    /// What it has heard since `recently` stays: other nodes may know before this one that it is the next coordinator.
+    /// If this node has granted nothing, it keeps the requests received since `recently`: other nodes may learn before
+    /// this one that it is the next coordinator.
     pub(crate) fn resign(&mut self, recently: UnixMillis) {
         let has_given = self.last.take().is_some();
         self.accounts.retain(|_, account| !has_given && account.said_at > recently);
@@ -140,7 +146,8 @@ impl Allocator {
         !self.accounts.is_empty()
     }
 
-    /// Closes the accounts of nodes that cannot be reached. `is_here` also gets the time of a node's last message.
+    /// Closes the accounts of the nodes for which `is_here` returns false. `is_here` also gets the time of the node's
+    /// last message.
     pub(crate) fn keep_only(&mut self, is_here: impl Fn(&NodeId, UnixMillis) -> bool) {
         self.accounts.retain(|node, account| is_here(node, account.said_at));
     }
@@ -151,7 +158,7 @@ impl Allocator {
         self.accounts.values().map(used).fold(0, u32::saturating_add)
     }
 
-    /// Gives as many permits as are wanted and allowed, one after the other to all nodes in turn.
+    /// Grants as many permits as are wanted and allowed, round-robin among the nodes.
     pub(crate) fn give(&mut self, budget: Budget, now: UnixMillis) -> Vec<Given> {
         let (mut used, now) = (self.used(), now.0 * NANOS_PER_MS);
         let mut given: BTreeMap<NodeId, Given> = BTreeMap::new();
@@ -169,7 +176,7 @@ impl Allocator {
         given.into_values().collect()
     }
 
-    /// When the rate allows another permit, if somebody wants one.
+    /// Returns when the rate allows the next permit, if a node wants one and the in-flight limit allows it.
     pub(crate) fn next_at(&self, budget: Budget) -> Option<UnixMillis> {
         let is_wanted = self.has_demand() && self.used() < budget.in_flight;
         is_wanted.then(|| UnixMillis(self.next_due.saturating_sub(AHEAD).div_ceil(NANOS_PER_MS)))
@@ -180,7 +187,7 @@ impl Allocator {
         UnixMillis(self.next_due / NANOS_PER_MS)
     }
 
-    /// The permits that were given count against the rate no more.
+    /// Stops counting earlier permits against the rate.
     pub(super) fn forget_pace(&mut self) {
         (self.next_due, self.refunded) = (0, 0);
     }
@@ -196,7 +203,7 @@ impl Allocator {
         self.accounts.get(&node).is_some_and(Account::is_open)
     }
 
-    /// Permits that were given earlier, or by another coordinator, count against the rate until then.
+    /// Counts permits that were granted earlier, or by another coordinator, against the rate until `until`.
     pub(crate) fn resume_pace(&mut self, until: UnixMillis) {
         let until = until.0.saturating_mul(NANOS_PER_MS);
         if until > self.refunded.max(self.next_due) {
@@ -213,7 +220,7 @@ mod tests {
 
     use super::*;
 
-    /// A node whose workers take jobs as soon as they may, and its link with the home, on which everything takes a while.
+    /// A node whose workers take jobs as soon as they may, and its link to the coordinator, which delays all messages.
     #[derive(Default)]
     struct Node {
         ask: Ask,
@@ -224,11 +231,11 @@ mod tests {
 
     #[derive(Clone, Debug)]
     enum Event {
-        /// So many workers of a node want a job.
+        /// This many workers of a node want a job.
         Want(usize, u32),
-        /// So many workers of a node are done.
+        /// This many workers of a node finish their jobs.
         Done(usize, u32),
-        /// What is on its way to and from a node is lost.
+        /// The messages in transit to and from a node are lost.
         Reset(usize),
     }
 
@@ -307,7 +314,8 @@ mod tests {
                 let out: u32 = nodes.iter().map(|node| node.ask.used).sum();
                 prop_assert!(out <= in_flight, "{out} jobs are in flight");
             }
-            // In any span there are as many as the rate allows, one more, and what may follow later, here with the messages.
+            // Any interval has at most as many deliveries as the rate allows, plus one, plus the burst tolerance and
+            // the message latency.
             for (first, begin) in deliveries.iter().enumerate() {
                 for (last, end) in deliveries.iter().enumerate().skip(first) {
                     let most = (end - begin + 100 + 2 * latency) * per_sec / 1000 + 2;
@@ -323,7 +331,7 @@ mod tests {
             let budget = Budget { nanos_apart: 1_000_000_000 / per_sec, in_flight: u32::MAX };
             let (mut allocator, mut ask, mut now) = (Allocator::default(), Ask::default(), 1_000_000);
             while now < 1_020_000 {
-                // The home is called a little late, and hears a little later that workers are there again.
+                // The coordinator runs slightly late, and learns slightly later that workers are waiting again.
                 let due = allocator.next_at(budget).map_or(0, |at| at.0);
                 now = (now + 2).max(due + 1);
                 ask.wanted = 100;

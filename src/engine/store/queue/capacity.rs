@@ -1,9 +1,9 @@
-//! How many jobs may wait in a queue, and what becomes of those for which there is no room.
+//! The length limits of a queue (`max-length` and `max-bytes`), and the policy for jobs that exceed them.
 
 use crate::engine::api::Policy;
 use crate::engine::api::policy::values::Overflow;
 
-/// The room of a queue on one node. A maximum of zero is none.
+/// The capacity of a queue on one node. A maximum of zero means no limit.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Capacity {
     max_jobs: u64,
@@ -20,17 +20,17 @@ impl Capacity {
         }
     }
 
-    /// Whether the bytes of the bodies matter, which are counted only then.
+    /// Whether there is a byte limit. Body sizes are summed only if there is.
     pub(super) fn counts_bytes(self) -> bool {
         self.max_bytes > 0
     }
 
-    /// Whether a queue with so many jobs and bytes takes no new job.
+    /// Whether a queue with this many jobs and bytes has reached a limit.
     pub(crate) fn is_full(self, jobs: u64, bytes: u64) -> bool {
         (self.max_jobs > 0 && jobs >= self.max_jobs) || (self.max_bytes > 0 && bytes >= self.max_bytes)
     }
 
-    /// Whether so many jobs and bytes are more than may wait.
+    /// Whether this many jobs and bytes exceed a limit.
     pub(crate) fn is_exceeded(self, jobs: u64, bytes: u64) -> bool {
         (self.max_jobs > 0 && jobs > self.max_jobs) || (self.max_bytes > 0 && bytes > self.max_bytes)
     }

@@ -1,9 +1,12 @@
-//! What a node wants for the workers of a queue, and what it has for the workers of others.
+//! One node's supply of jobs and demand for jobs in one queue, which it reports to the queue coordinator
+//! (`directory.rs`).
 //!
-//! It follows from the clients that wait and from the pace at which jobs come and go here. A job is for others only if no
-//! worker of this node would get it within a few milliseconds. Where jobs come from elsewhere, so many are asked for ahead
-//! as workers take while the next ones are on their way. The busier the cluster, the longer jobs are on their way, and workers
-//! between two jobs: what is sought for a worker that has just left holds for a few times that long.
+//! Both follow from the number of waiting clients and from the rates at which jobs are added and taken here. A job is
+//! offered to other nodes only if no local worker would get it within a few milliseconds. While jobs are being
+//! imported, the node prefetches as many as its workers take during one fetch.
+//!
+//! In a busier cluster, fetches take longer and workers stay away longer between two jobs. The demand of a worker that
+//! has just left is therefore kept for a few fetch times.
 
 use std::collections::VecDeque;
 
@@ -12,21 +15,21 @@ use super::line::WaiterKey;
 use crate::engine::api::reply::Moved;
 use crate::types::{ExpBackoff, Millis, NodeId, UnixMillis};
 
-/// A job whose turn comes within this time stays: moving it would take as long.
+/// A job that a local worker will take within this time is not transferred, because the transfer would take as long.
 const TURN: Millis = Millis(5);
-/// Clients that are served by jobs of this node within this time need none from elsewhere.
+/// Clients that local jobs will serve within this time need no jobs from other nodes.
 const SUPPLY: Millis = Millis(2);
-/// So long after jobs came from elsewhere, more are asked for ahead.
+/// Prefetching continues for this long after the last imported job.
 const IMPORTING: Millis = Millis(100);
-/// The longest time that jobs are asked for ahead of, and that a worker is expected back.
+/// The upper bound on the measured fetch time, and on the time for which a worker is expected back.
 const LONGEST_FETCH: Millis = Millis(200);
-/// How many fetches a worker may be away until what is sought for it is taken back.
+/// How many fetch times a worker may be away before its demand is withdrawn.
 const FETCHES_AWAY: u64 = 4;
-/// The first pause after which a word is said again that nothing followed, and the longest.
+/// The bounds of the exponential backoff for repeating a message that had no effect.
 const FIRST_PAUSE: Millis = Millis(1000);
 const LONGEST_PAUSE: Millis = Millis(30_000);
 
-/// How often something happens.
+/// Measures the rate of an event.
 #[derive(Clone, Copy, Debug)]
 struct Pace {
     since: UnixMillis,
@@ -35,7 +38,7 @@ struct Pace {
 }
 
 impl Pace {
-    /// Over how long it is measured, at least.
+    /// The minimum length of a measurement.
     const SPAN: Millis = Millis(20);
 
     fn new(now: UnixMillis) -> Pace {
@@ -56,24 +59,24 @@ impl Pace {
         }
     }
 
-    /// How many are to be expected within a time.
+    /// Returns how many events are expected within `span`.
     fn within(&self, span: Millis, now: UnixMillis) -> u32 {
         (u64::from(self.per_sec(now)) * span.0 / 1000) as u32
     }
 }
 
-/// What a node says to the coordinator of a queue.
+/// A message from a node to the queue coordinator.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Say {
-    /// So many more jobs are wanted; in all, if none were before.
+    /// The node wants `jobs` more jobs. With `in_all` the number is a total, because the node wanted none before.
     Seek { jobs: u32, in_all: bool },
-    /// So many fewer.
+    /// The node wants this many fewer jobs.
     Withdraw(u32),
-    /// So many jobs wait in all that nobody here takes.
+    /// The node has this many jobs in total that no local worker takes.
     Offer(u32),
 }
 
-/// A call for jobs that wait for their copies.
+/// A coordinator's call for jobs that is deferred until the jobs have their replicas.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Owed {
     /// The coordinator.
@@ -83,43 +86,43 @@ pub(crate) struct Owed {
     pub(crate) is_poll: bool,
 }
 
-/// How a queue stands at this node.
+/// The current load of a queue on this node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Stand {
-    /// Jobs in it.
+    /// The number of queued jobs.
     pub(crate) jobs: u32,
-    /// Clients that wait for one, however long.
+    /// The number of clients that wait for a job, with any timeout.
     pub(crate) waiting: u32,
 }
 
-/// Supply and demand of one queue at this node, and what others were told of it.
+/// The supply and demand of one queue on this node, and what was last reported of them.
 #[derive(Clone, Debug)]
 pub(crate) struct Demand {
     /// Jobs that were asked for and have not come yet.
     asked: u32,
     /// Jobs that were offered and have not been called for yet.
     offered: u32,
-    /// How many of them wait for their copies, and cannot go yet.
+    /// How many of the offered jobs are still waiting for their replicas, and cannot be transferred yet.
     promised: u32,
-    /// Who called for those.
+    /// The deferred calls for those jobs.
     owed: VecDeque<Owed>,
     told_at: UnixMillis,
-    /// Clients that wait, or have left a moment ago and are expected back; and since when there are fewer.
+    /// The number of clients that are waiting or have just left and are expected back, and when the first of them left.
     expected: u32,
     left_at: Option<UnixMillis>,
-    /// How often it was told again without success.
+    /// How often the last message was repeated without success.
     repeats: u8,
-    /// Who was told last.
+    /// The node to which the last message was sent.
     pub(crate) told: Option<NodeId>,
-    /// Jobs that workers of this node take, and jobs that are added to it.
+    /// The rates at which local workers take jobs, and at which jobs are added here.
     taken: Pace,
     added: Pace,
     imported_at: UnixMillis,
-    /// How long jobs take to come from elsewhere, as this node knows from all queues.
+    /// How long fetching jobs from other nodes takes, as measured over all queues.
     pub(crate) fetch_time: Millis,
     /// Jobs that came from other nodes, and that went there.
     pub(crate) moved: Moved,
-    /// Clients that want a job now or none, in the order in which others were asked for them.
+    /// Non-blocking clients, in the order in which other nodes were asked for jobs on their behalf.
     pub(crate) polls: VecDeque<WaiterKey>,
     /// What this node knows as the coordinator of the queue.
     pub(crate) directory: Directory,
@@ -147,18 +150,18 @@ impl Demand {
         }
     }
 
-    /// A worker of this node got a job.
+    /// Records that a local worker got a job.
     pub(crate) fn job_taken(&mut self, now: UnixMillis) {
         self.taken.note(now);
     }
 
-    /// A job was queued that did not come from another node.
+    /// Records that a job was queued which did not come from another node.
     pub(crate) fn job_added(&mut self, now: UnixMillis) {
         self.added.note(now);
     }
 
-    /// A job came from another node. The result is how long it took, if it was asked for: until it was created there was
-    /// nothing to fetch.
+    /// Records that a job came from another node. If it was requested, returns the fetch time. That counts from the
+    /// job's creation at the earliest, because there was nothing to fetch before.
     pub(crate) fn job_came(&mut self, created: UnixMillis, now: UnixMillis) -> Option<Millis> {
         let was_asked_for = self.asked > 0;
         self.asked = self.asked.saturating_sub(1);
@@ -168,7 +171,7 @@ impl Demand {
         was_asked_for.then(|| now.since(self.told_at.max(created)).clamp(Millis(1), LONGEST_FETCH))
     }
 
-    /// How long a worker that got a job is expected back.
+    /// Returns how long a worker that got a job is expected back.
     fn patience(&self) -> Millis {
         Millis(FETCHES_AWAY * self.fetch_time.0).clamp(TURN, LONGEST_FETCH)
     }
@@ -183,8 +186,8 @@ impl Demand {
         }
     }
 
-    /// The coordinator calls for jobs of this node. How many may go, if there are so many: those stay whose turn comes
-    /// soon, unless a client waits for nothing but an answer.
+    /// Handles the coordinator's call for `wanted` jobs, and returns how many of the `jobs` queued ones to transfer.
+    /// Jobs that local workers will take soon stay, unless the call is for a non-blocking client.
     pub(crate) fn called(&mut self, wanted: u32, jobs: u32, is_poll: bool, now: UnixMillis) -> u32 {
         self.offered = self.offered.saturating_sub(wanted);
         // A call for jobs that are long gone must not make a node that seeks jobs repeat itself sooner.
@@ -195,7 +198,8 @@ impl Demand {
         wanted.min(jobs.saturating_sub(staying))
     }
 
-    /// A job is added that nobody here waits for: whether its copies tell the others. `jobs` are those that wait already.
+    /// Decides whether a new job that no local worker waits for is offered to other nodes along with its replicas.
+    /// `jobs` is the number already queued.
     pub(crate) fn promise(&mut self, jobs: u32, now: UnixMillis) -> bool {
         let others_know = jobs > 0 || self.offered > 0 || self.asked > 0;
         let is_for_others = !others_know && self.taken.within(TURN, now) == 0;
@@ -207,12 +211,12 @@ impl Demand {
         is_for_others
     }
 
-    /// A job that was promised has its copies, or will not have them.
+    /// Records that the replication of a job offered by [`Demand::promise`] has completed or failed.
     pub(crate) fn settle_promise(&mut self) {
         self.promised = self.promised.saturating_sub(1);
     }
 
-    /// Notes a call for a job that waits for its copies. False if there is none.
+    /// Defers a call for jobs that are still waiting for their replicas. Returns false if too few such jobs remain.
     pub(crate) fn owe(&mut self, owed: Owed) -> bool {
         let before: u32 = self.owed.iter().map(|owed| owed.jobs).sum();
         let can_be = before.saturating_add(owed.jobs) <= self.promised;
@@ -222,16 +226,16 @@ impl Demand {
         can_be
     }
 
-    /// The next call that can be answered now, be it with a job or not.
+    /// Takes the next deferred call that can be answered now, with or without a job.
     pub(crate) fn next_owed(&mut self, stand: Stand) -> Option<Owed> {
         let has_answer = self.promised == 0 || stand.jobs > 0 && stand.waiting == 0;
         if has_answer { self.owed.pop_front() } else { None }
     }
 
-    /// How many jobs are wanted from elsewhere for so many workers.
+    /// Returns how many jobs to request from other nodes for `workers` workers.
     fn wanted(&self, workers: u32, stand: Stand, now: UnixMillis) -> u32 {
         let imports = now.since(self.imported_at) < IMPORTING;
-        // Twice, since asking begins when half of them are left.
+        // Prefetch for two fetch times, because the next request is sent when half of the jobs are left.
         let ahead = if imports { self.taken.within(Millis(2 * (self.fetch_time.0 + 1)), now) } else { 0 };
         (workers + ahead).saturating_sub(stand.jobs)
     }
@@ -241,7 +245,7 @@ impl Demand {
         if stand.waiting > 0 { 0 } else { stand.jobs.saturating_sub(self.taken.within(TURN, now)) }
     }
 
-    /// What is to be said after something has changed, and when to look again.
+    /// Re-evaluates supply and demand after a change. Returns the message to send, if any, and when to evaluate again.
     pub(crate) fn look(&mut self, stand: Stand, now: UnixMillis) -> (Option<Say>, Option<UnixMillis>) {
         self.note_workers(stand.waiting, now);
         let (wanted, surplus) = (self.wanted(stand.waiting, stand, now), self.surplus(stand, now));
@@ -252,7 +256,7 @@ impl Demand {
             if is_served {
                 return (None, Some(now + SUPPLY + Millis(1)));
             }
-            // What is asked for ahead need not be asked for one by one.
+            // Prefetched jobs are requested in batches, not one by one.
             let seek = Say::Seek { jobs: more, in_all: self.asked == 0 };
             (stand.waiting > self.asked || more > wanted / 2).then_some(seek)
         } else if self.asked > 2 * still_wanted {
@@ -279,10 +283,11 @@ impl Demand {
         let next = if self.asked > 0 || self.offered > 0 {
             Some(self.next_repeat())
         } else {
-            // Its worker may not come. One that waits behind a limit is there, and its departure is signalled.
+            // Check again in case the expected worker does not come. A worker that waits behind a limit needs no timer,
+            // because its departure is signalled.
             (stand.jobs > 0 && stand.waiting == 0).then(|| now + TURN)
         };
-        // Nor may one come back that has left.
+        // A worker that has left may not come back either.
         let over = self.left_at.map(|at| at + self.patience());
         (say, next.map(|at| over.map_or(at, |over| over.min(at))))
     }
@@ -296,25 +301,26 @@ impl Demand {
         self.is_known() && self.next_repeat().since(now) > FIRST_PAUSE
     }
 
-    /// Whether it is time to say again what nothing followed.
+    /// Whether it is time to repeat a message that has had no effect.
     pub(crate) fn is_repeat_due(&self, now: UnixMillis) -> bool {
         (self.asked > 0 || self.offered > 0) && self.next_repeat() <= now
     }
 
-    /// Forgets what others were told, so that it is told anew: to whom, besides the coordinator, is the result. Two nodes
-    /// that do not agree on that, since the network is cut between some, find each other at one of the next.
+    /// Resets what was reported, so that it is sent again. Returns the number of repetitions, which selects a recipient
+    /// in addition to the coordinator. Two nodes that disagree about the coordinator during a partial network partition
+    /// then meet at one of those recipients.
     pub(crate) fn repeat(&mut self) -> usize {
         (self.asked, self.offered) = (0, 0);
         self.repeats = self.repeats.saturating_add(1);
         usize::from(self.repeats)
     }
 
-    /// Forgets what others were told: another node is the coordinator now.
+    /// Resets what was reported, because another node has become the coordinator.
     pub(crate) fn begin_anew(&mut self) {
         (self.asked, self.offered, self.repeats, self.told) = (0, 0, 0, None);
     }
 
-    /// Whether others believe that it seeks or has jobs.
+    /// Whether other nodes believe that this node seeks or offers jobs.
     pub(crate) fn is_known(&self) -> bool {
         self.asked > 0 || self.offered > 0
     }
@@ -330,7 +336,7 @@ mod tests {
         demand.look(Stand { jobs, waiting }, NOW + Millis(after)).0
     }
 
-    /// Else a worker that waits for many queues says anew for each of them at every job that it wants more, and then fewer.
+    /// Otherwise a worker that waits on many queues would request and withdraw in each of them for every job.
     #[test]
     fn a_worker_that_has_left_is_expected_back_the_longer_the_slower_jobs_come() {
         for (fetch_time, patience) in [(0, 5), (20, 80), (200, 200)] {

@@ -1,16 +1,17 @@
-//! What the coordinator of a queue knows: which nodes have workers without jobs, and which have jobs without workers.
+//! The supply and demand directory of a queue coordinator: which nodes have workers without jobs, and which have jobs
+//! without workers.
 //!
-//! Nodes that meet leave the lists at once, so there is never one of each kind, unless it is the same node or one could
-//! not reach the other.
+//! Matched nodes leave the lists at once. Both lists therefore have entries only if they are of the same node, or of
+//! nodes that could not reach each other.
 
 use std::collections::VecDeque;
 
 use crate::types::{Millis, NodeId, UnixMillis};
 
-/// How long a word counts. Nodes repeat theirs after half a minute at the latest.
+/// How long an entry is valid. Nodes repeat their messages after half a minute at the latest.
 const LIFETIME: Millis = Millis(65_000);
 
-/// How long a node that had jobs is asked for more before it has said that there are more.
+/// How long a node whose offer is used up is still polled, before it has made a new offer.
 const RECENT: Millis = Millis(1000);
 
 #[derive(Clone, Copy, Debug)]
@@ -20,16 +21,16 @@ struct Entry {
     until: UnixMillis,
 }
 
-/// Who waits for whom, in the order in which they came.
+/// The nodes that seek jobs and those that offer jobs, each in order of arrival.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Directory {
     seeking: VecDeque<Entry>,
     offering: VecDeque<Entry>,
-    /// Who had jobs last, and may have more than it had said.
+    /// The node whose offer was used up last, and when. It may have more jobs than it reported.
     exhausted: Option<(NodeId, UnixMillis)>,
 }
 
-/// Two nodes that have found each other.
+/// A match between a node that offers jobs and one that seeks them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Pair {
     pub(crate) holder: NodeId,
@@ -38,25 +39,25 @@ pub(crate) struct Pair {
 }
 
 impl Directory {
-    /// Workers at a node want so many jobs, in addition to what they wanted before, or in all.
+    /// Adds `jobs` to a node's demand, or with `in_all` replaces the demand.
     pub(crate) fn seek(&mut self, node: NodeId, jobs: u32, in_all: bool, now: UnixMillis) {
         let before = if in_all { 0 } else { jobs_of(&self.seeking, node) };
         set(&mut self.seeking, node, before.saturating_add(jobs), now);
     }
 
-    /// Workers at a node want so many jobs less.
+    /// Subtracts `jobs` from a node's demand.
     pub(crate) fn withdraw(&mut self, node: NodeId, jobs: u32, now: UnixMillis) {
         let before = jobs_of(&self.seeking, node);
         set(&mut self.seeking, node, before.saturating_sub(jobs), now);
     }
 
-    /// So many jobs wait at a node in all, for which it has no worker.
+    /// Sets the total number of jobs for which a node has no worker.
     pub(crate) fn offer(&mut self, node: NodeId, jobs: u32, now: UnixMillis) {
         set(&mut self.offering, node, jobs, now);
         self.exhausted = self.exhausted.filter(|(last, _)| *last != node);
     }
 
-    /// Who is to be asked for a job on behalf of a client that waits for nothing but an answer.
+    /// Chooses the node to ask for a job on behalf of a non-blocking client.
     pub(crate) fn take_for_poll(
         &mut self,
         now: UnixMillis,
@@ -68,13 +69,13 @@ impl Directory {
         self.take(1, now, &can_give).map(|(node, _)| node).or_else(|| Some(last(self)?.0))
     }
 
-    /// One job more waits at a node.
+    /// Adds one job to a node's offer.
     pub(crate) fn offer_more(&mut self, node: NodeId, now: UnixMillis) {
         let before = jobs_of(&self.offering, node);
         set(&mut self.offering, node, before.saturating_add(1), now);
     }
 
-    /// The next two that fit together. A node that has left or failed withdraws nothing, so `takes_part` passes it over.
+    /// Takes the next match. A node that has left or failed withdraws nothing, so `takes_part` must exclude it.
     pub(crate) fn next_pair(
         &mut self,
         now: UnixMillis,
@@ -99,8 +100,8 @@ impl Directory {
         None
     }
 
-    /// Jobs for a node: who has them, and how many of those wanted. The next one asks another node, so that none is
-    /// emptied before the others.
+    /// Takes up to `wanted` jobs from the first usable offer, and returns its node and the number taken. Offers are
+    /// used round-robin, so that no node is emptied before the others.
     fn take(
         &mut self,
         wanted: u32,

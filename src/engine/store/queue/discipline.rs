@@ -1,11 +1,12 @@
-//! What a queue does beyond "first in, first out": priorities, aging, the last job first, no more jobs than there is room for.
+//! The queueing discipline: everything that a queue does beyond plain FIFO, such as priorities, aging, LIFO order,
+//! groups, limits and overflow.
 //!
-//! A queue whose jobs all have the priority 0, and that was told nothing about its order, has no discipline: its jobs lie
-//! in [`Lanes`] of its own. Otherwise there are lanes for each priority in use, the 0 included. Each has a rank, which
-//! follows from its first job, and the next job is that of the lane with the least rank. So a priority costs what its
-//! lanes cost, whichever number it has. Jobs of groups wait beside the lanes (`groups.rs`).
+//! A queue with default rules whose jobs all have priority 0 has no discipline, and keeps its jobs in its own
+//! [`Lanes`]. Otherwise there is one lane for each priority in use, including 0. A lane's rank is derived from its
+//! first job, and the next job comes from the lane with the lowest rank. The cost of a priority is therefore that of
+//! its lane, whatever its value. Jobs of groups wait outside the lanes (`groups.rs`).
 //!
-//! What `audit` checks: no lane is empty, each has the rank that follows from its first job, and the length is right.
+//! `audit` checks that no lane is empty, that each has the rank of its first job, and that the length is correct.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
@@ -33,11 +34,11 @@ pub(crate) enum Taker {
     Node,
 }
 
-/// A lane with its first places.
+/// The cost of a lane, including its first allocation of entries.
 const LANE_BYTES: usize = block_bytes(size_of::<Lane>()) + 32;
-/// A limiter with the first node of its tree of accounts.
+/// The cost of a limiter, including the first node of its tree of accounts.
 const LIMITER_BYTES: usize = block_bytes(size_of::<Limiter>()) + 640;
-/// How many older jobs are looked at to find out whether dropping them would make room for a new one.
+/// How many older jobs are examined to find out whether dropping them would make space for a new one.
 const MOST_EXAMINED: usize = 4096;
 
 struct Lane {
@@ -53,7 +54,8 @@ impl Lane {
         }
     }
 
-    /// The lane, which is not empty, may have another first job than before. Only aging makes that change its rank.
+    /// Updates the rank after the lane's first job may have changed, which matters only with aging. The lane must not
+    /// be empty.
     fn follow_first(&mut self, ranks: &mut BTreeSet<Rank>, rules: Rules, jobs: &JobTable) {
         if !rules.has_aging() {
             return;
@@ -67,7 +69,7 @@ impl Lane {
         }
     }
 
-    /// All jobs, in the order in which they will be handed out or the other way round.
+    /// Iterates over the lane's jobs, oldest first for FIFO and newest first for LIFO.
     fn iter<'a>(&'a self, order: QueueOrder, jobs: &'a JobTable) -> LaneIter<'a> {
         let jobs: Box<dyn Iterator<Item = JobIndex> + 'a> = match order {
             QueueOrder::Fifo => Box::new(self.lanes.iter(jobs)),
@@ -83,30 +85,31 @@ type LaneIter<'a> = Peekable<Box<dyn Iterator<Item = JobIndex> + 'a>>;
 #[derive(Default)]
 pub(super) struct Discipline {
     rules: Rules,
-    /// By priority.
+    /// Keyed by priority.
     lanes: BTreeMap<i64, Box<Lane>>,
-    /// The sum of their spare bytes.
+    /// The sum of the lanes' spare bytes.
     spare_bytes: usize,
     /// The ranks of all lanes.
     ranks: BTreeSet<Rank>,
     pub(super) groups: Groups,
     /// Whether a ready job of a group comes before all jobs in the lanes.
     is_group_next: bool,
-    /// The place in a fair round of the jobs without a group, which take turns like one more group.
+    /// The position of the ungrouped jobs in the fair round-robin, where they count as one more group.
     ticket: u64,
-    /// Whether a worker has asked for a job since somebody looked last.
+    /// Whether a worker has asked for a job since this flag was last taken.
     pub(super) was_asked: bool,
-    /// Jobs in all, those of groups included.
+    /// The total number of jobs, including those of groups.
     len: usize,
-    /// Of the bodies, if that matters.
+    /// The total size of the bodies, if the queue has `max-bytes`.
     bytes: u64,
-    /// Jobs and bytes that may wait although the limits are lower, since jobs came back. A new job displaces only its share.
+    /// The number of jobs and bytes that may wait in excess of the limits, because jobs were requeued. A new job then
+    /// displaces only as much as it adds.
     tolerated: (u64, u64),
-    /// The new jobs that have found no room under `max-bytes`, until room is made.
+    /// The new jobs that exceeded `max-bytes`, until space is made for them.
     arrivals: BTreeSet<JobIndex>,
     /// Only with `overflow drop-expiring`.
     deadlines: Option<Box<Deadlines>>,
-    /// Keeps the limits, if there are any.
+    /// Enforces the rate and in-flight limits, if there are any.
     pub(super) limiter: Option<Box<Limiter>>,
     pub(super) purging: Option<Box<Purging>>,
 }
@@ -131,7 +134,7 @@ impl Discipline {
         }
     }
 
-    /// Whether the queue can do without, until the next job with a priority or a group comes.
+    /// Whether the queue can revert to plain lanes until the next job with a priority or a group arrives.
     pub(super) fn is_needless(&self) -> bool {
         self.len == 0 && self.rules == Rules::default() && self.purging.is_none()
     }
@@ -179,7 +182,7 @@ impl Discipline {
         self.len
     }
 
-    /// Whether a job waits that may go now.
+    /// Whether `taker` could get a job now.
     pub(super) fn has_next(&self, taker: Taker) -> bool {
         let needs_no_vote =
             taker == Taker::Node || self.groups.first_granted().is_some() || self.is_lane_open();
@@ -191,7 +194,7 @@ impl Discipline {
         !self.ranks.is_empty() && (!self.is_group_next || self.groups.asked() > 0)
     }
 
-    /// The job about which the nodes should vote next, if so many workers want a job.
+    /// Returns the job on which the nodes should vote next, if `workers` workers want a job.
     pub(super) fn next_to_vote_on(&self, workers: usize) -> Option<JobIndex> {
         let is_wanted = self.groups.asked() < workers && self.groups.first_granted().is_none();
         let (_, job) = self.groups.first_ready()?;
@@ -224,7 +227,7 @@ impl Discipline {
         self.lanes[priority].first(self.rules, jobs)
     }
 
-    /// How many jobs may go to other nodes.
+    /// How many jobs may be transferred to other nodes.
     pub(super) fn may_go(&self) -> usize {
         if self.purging.as_ref().is_some_and(|purging| purging.obstacle.is_some()) {
             return 0;
@@ -237,17 +240,17 @@ impl Discipline {
         self.groups.by_age.len() - self.groups.may_go(self.rules)
     }
 
-    /// Jobs go from node to node without a permit.
+    /// Whether the limits allow `taker` to take a job. Transfers between nodes need no permit.
     fn is_permitted(&self, taker: Taker) -> bool {
         taker == Taker::Node || self.limiter.as_ref().is_none_or(|limiter| limiter.has_permit())
     }
 
-    /// Whether more jobs wait than there is room for, so that some must end.
+    /// Whether the queue is over its capacity, so that some jobs must be dropped.
     pub(super) fn has_excess(&self) -> bool {
         self.is_excess(self.len as u64, self.bytes)
     }
 
-    /// The same if so many jobs and bytes waited.
+    /// Whether the queue would be over its capacity with `len` jobs and `bytes` bytes.
     fn is_excess(&self, len: u64, bytes: u64) -> bool {
         let room = self.rules.room;
         let over = |now: u64, tolerated: u64| if now > tolerated { now } else { 0 };
@@ -256,7 +259,7 @@ impl Discipline {
             && self.purging.as_ref().is_none_or(|purging| !purging.has_backlog)
     }
 
-    /// The jobs that wait now may stay, whatever the limits say.
+    /// Lets the currently waiting jobs stay even if they exceed the capacity.
     pub(super) fn tolerate_excess(&mut self) {
         self.tolerated = (self.len as u64, self.bytes);
         self.arrivals.clear();
@@ -267,7 +270,7 @@ impl Discipline {
         self.bytes
     }
 
-    /// The job that ends first, and how.
+    /// Returns the next job to drop from a queue that is over its capacity, and the overflow policy.
     pub(super) fn excess(&self, jobs: &JobTable) -> Option<(JobIndex, Overflow)> {
         let job = self.has_excess().then(|| self.drop_order(jobs).next())??;
         Some((job, self.rules.room.overflow))
@@ -296,8 +299,8 @@ impl Discipline {
         })
     }
 
-    /// The jobs that must end ahead of their turn: those that are larger than `max-bytes`, and new ones that would be
-    /// dropped after they have displaced others for nothing.
+    /// Returns the jobs to drop ahead of the normal drop order: those larger than `max-bytes`, and new jobs that would
+    /// be dropped anyway after needlessly displacing others.
     pub(super) fn take_misfits(&mut self, jobs: &JobTable) -> Vec<JobIndex> {
         let (arrivals, room) = (std::mem::take(&mut self.arrivals), self.rules.room);
         if !room.counts_bytes() {
@@ -317,7 +320,7 @@ impl Discipline {
             (len, bytes) = (len - 1, bytes - size(job));
             dropped.push(job);
         }
-        // A job gives up its turn only if that saves one which would be dropped before it.
+        // A job is dropped early only if that saves a job that precedes it in the drop order.
         let mut candidates = Vec::new();
         for job in dropped.into_iter().rev() {
             if !self.is_excess(len + 1, bytes + size(job)) {
@@ -331,7 +334,7 @@ impl Discipline {
         misfits
     }
 
-    /// Adds a job, which must be in no queue, at its place in the order.
+    /// Inserts a job in order. The job must not be in any queue.
     pub(super) fn push(&mut self, jobs: &mut JobTable, job: JobIndex) {
         self.len += 1;
         if let Some(deadlines) = &mut self.deadlines {
@@ -365,7 +368,7 @@ impl Discipline {
         lane.follow_first(&mut self.ranks, self.rules, jobs);
     }
 
-    /// Takes the next job that may go.
+    /// Dequeues the next job that `taker` may have.
     pub(super) fn take_next(
         &mut self,
         jobs: &mut JobTable,
@@ -399,7 +402,7 @@ impl Discipline {
         Some(job)
     }
 
-    /// Takes out a job that waits here, whatever its place.
+    /// Removes a job from any position in this queue.
     pub(super) fn remove(&mut self, jobs: &mut JobTable, job: JobIndex) {
         self.len -= 1;
         if let Some(deadlines) = &mut self.deadlines {
@@ -428,12 +431,12 @@ impl Discipline {
         self.note_next(jobs);
     }
 
-    /// All jobs in the order in which they will be handed out, and behind them the jobs of groups, by age.
+    /// Iterates over the ungrouped jobs in delivery order, and then over the jobs of groups by age.
     pub(super) fn iter<'a>(&'a self, jobs: &'a JobTable) -> impl Iterator<Item = JobIndex> + 'a {
         self.iter_lanes(jobs).chain(self.groups.by_age.iter(jobs))
     }
 
-    /// Looks at no lane before its turn comes.
+    /// Merges the lanes lazily: a lane is not read before its first job is next.
     fn iter_lanes<'a>(&'a self, jobs: &'a JobTable) -> impl Iterator<Item = JobIndex> + 'a {
         let mut to_come = self.ranks.iter().peekable();
         let mut begun: BTreeMap<Rank, LaneIter<'a>> = BTreeMap::new();
@@ -452,7 +455,7 @@ impl Discipline {
         })
     }
 
-    /// All jobs, the last one first.
+    /// Iterates over all jobs in the reverse order of [`Discipline::iter`].
     pub(super) fn iter_rev<'a>(&'a self, jobs: &'a JobTable) -> impl Iterator<Item = JobIndex> + 'a {
         self.groups.by_age.iter_rev(jobs).chain(self.iter_lanes_rev(jobs))
     }
@@ -514,7 +517,7 @@ impl Discipline {
         self.lanes().flat_map(|lanes| lanes.iter(jobs)).map(|job| jobs[job].body().len() as u64).sum()
     }
 
-    /// Recounts everything.
+    /// Checks the invariants listed in the module comment, and the byte counts.
     pub(super) fn audit(&self, jobs: &JobTable) -> Result<(), String> {
         self.groups.audit(self.rules, jobs)?;
         let mut len = self.groups.by_age.len();
@@ -575,9 +578,9 @@ mod tests {
         /// A job with this priority, created at this second.
         Push(i64, u64),
         Take,
-        /// One that waits.
+        /// Removes a waiting job.
         Remove(usize),
-        /// Seconds of aging, and the order.
+        /// Sets the seconds of aging, the order, and whether output is paused.
         Tell(u64, QueueOrder, bool),
     }
 
@@ -606,7 +609,7 @@ mod tests {
     /// A job as the model sees it: priority, creation time, and the job.
     type Waiting = (i64, Ctime, JobIndex);
 
-    /// The jobs in the order in which they are to be handed out, by the words of the manual.
+    /// Sorts the jobs into the delivery order that the manual specifies.
     fn sorted(model: &[Waiting], policy: &Policy, jobs: &JobTable) -> Vec<JobIndex> {
         let mut model = model.to_vec();
         let aging = policy.aging.millis().0 as f64;

@@ -1,9 +1,10 @@
 //! The jobs of one queue that belong to groups, and which of them is next.
 //!
-//! Only the first waiting job of a group, its *head*, can be next. A head passes through the [`Stage`]s: the jobs before it end,
-//! a worker wants it, the nodes agree (`delivery/groups/votes.rs`), and the worker gets it.
+//! Only the first waiting job of a group, its *head*, can be next. A head passes through the [`Stage`]s: the jobs
+//! before it end, a worker wants it, the nodes vote for it (`delivery/groups/votes.rs`), and the worker gets it.
 //!
-//! The barriers of a group wait in a line of their own, with a head of its own. So they do not hold up later jobs.
+//! A barrier is a job that waits until all earlier jobs of its group have ended. A group's barriers wait in a separate
+//! line with its own head, so that they do not block later jobs.
 //!
 //! What `audit` checks: each group has its first waiting job as head, and the lists of heads agree with their stages.
 
@@ -20,18 +21,18 @@ use crate::engine::store::sharded::{Hashed, ShardedTable};
 use crate::types::UnixMillis;
 use crate::types::extras::BARRIER;
 
-/// How far the head of a group has come. The numbers are the tokens of votes.
+/// The progress of a group's head towards delivery. The numbers are the tokens of votes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Stage {
     /// Unfinished jobs on this node come first.
     Behind,
-    /// This node knows no reason to keep the job back. The job may go to another node.
+    /// This node knows of nothing that blocks the job. The job may be transferred to another node.
     Ready,
-    /// A worker wants the job, and the nodes vote.
+    /// A worker wants the job, and the nodes are voting.
     Asked(u64),
     /// Unfinished jobs on other nodes come first.
     Refused(u64),
-    /// The next worker gets the job, until this time.
+    /// The vote has succeeded. The next worker gets the job if it asks before this time.
     Granted(u64, UnixMillis),
 }
 
@@ -51,13 +52,13 @@ impl Head {
         Line { group: self.member.group, is_barrier: self.is_barrier }
     }
 
-    /// Whether it is a barrier that no job is known to hold back.
+    /// Whether the head is a barrier that no known job blocks.
     fn is_due_barrier(&self) -> bool {
         self.is_barrier && !matches!(self.stage, Stage::Behind | Stage::Refused(_))
     }
 }
 
-/// The barriers of a group, or its other jobs.
+/// Identifies one of a group's two lines: its barriers, or its other jobs.
 #[derive(Clone, Copy, PartialEq, Eq)]
 struct Line {
     group: GroupId,
@@ -70,10 +71,10 @@ impl Line {
     }
 }
 
-/// A line with jobs that wait in the queue.
+/// The waiting jobs of one line.
 struct Waiting {
     head: Head,
-    /// The head is one of them.
+    /// Includes the head.
     members: MemberSet,
 }
 
@@ -125,14 +126,14 @@ impl Stages {
 pub(super) struct Groups {
     /// All jobs in order of creation.
     pub(super) by_age: Lanes,
-    /// The same jobs by group and place.
+    /// The same jobs by group and sequence number.
     waiting: ShardedTable<Waiting>,
     stages: Stages,
     /// How many of the jobs are barriers.
     barriers: usize,
     /// How many groups have two lines.
     split_groups: usize,
-    /// The last number that a group has drawn to wait for its fair turn.
+    /// The last ticket drawn for the fair round-robin among groups.
     last_ticket: u64,
 }
 
@@ -142,7 +143,7 @@ impl Groups {
         self.waiting.len() - self.split_groups
     }
 
-    /// How many jobs could go now, or after a vote that has not begun.
+    /// How many jobs could be delivered now, or after a vote that has not started yet.
     pub(super) fn may_go(&self, rules: Rules) -> usize {
         if rules.group_in_flight == 0 {
             self.by_age.len() - self.barriers + self.stages.due_barriers - self.stages.asked
@@ -151,7 +152,7 @@ impl Groups {
         }
     }
 
-    /// About how many jobs the nodes vote at the moment.
+    /// The number of jobs on which the nodes are currently voting.
     pub(super) fn asked(&self) -> usize {
         self.stages.asked
     }
@@ -160,7 +161,7 @@ impl Groups {
         self.stages.ready.first().copied()
     }
 
-    /// The job that the next worker gets, and until when.
+    /// Returns the job that the next worker gets, and when its grant expires.
     pub(super) fn first_granted(&self) -> Option<(JobIndex, UnixMillis)> {
         self.stages.granted.first_key_value().map(|((_, job), until)| (*job, *until))
     }
@@ -177,7 +178,7 @@ impl Groups {
         self.head(line.group, !line.is_barrier).is_some()
     }
 
-    /// A place at the end of the round in which groups take turns.
+    /// Returns a position at the end of the round-robin among groups.
     pub(super) fn draw_ticket(&mut self) -> u64 {
         self.last_ticket += 1;
         self.last_ticket
@@ -214,7 +215,7 @@ impl Groups {
         self.follow_line(line, rules, jobs);
     }
 
-    /// A group may have another head than before, or other jobs before its head.
+    /// Updates a group whose head, or the jobs before its head, may have changed.
     pub(super) fn follow(&mut self, group: GroupId, rules: Rules, jobs: &JobTable) {
         self.follow_line(Line { group, is_barrier: false }, rules, jobs);
         if self.barriers > 0 {
@@ -238,7 +239,7 @@ impl Groups {
         }
     }
 
-    /// The queue has other rules: all groups line up anew, and votes under the old rules do not count.
+    /// Recomputes all heads after the queue's rules have changed. Votes under the old rules are discarded.
     pub(super) fn follow_rules(&mut self, rules: Rules, jobs: &JobTable) {
         let mut firsts: Vec<(Member, Line)> =
             self.waiting.iter().map(|waiting| (waiting.head.member, waiting.head.line())).collect();
@@ -250,7 +251,7 @@ impl Groups {
         }
     }
 
-    /// Takes the head of a group to another stage.
+    /// Moves the head of a group to another stage.
     pub(super) fn set_stage(&mut self, head: Head, stage: Stage) {
         let refusals = head.refusals.saturating_add(u8::from(matches!(stage, Stage::Refused(_))));
         self.replace_head(Head { stage, refusals, ..head });
@@ -314,7 +315,7 @@ fn is_of(line: Line) -> impl Fn(&Waiting) -> bool {
 }
 
 fn new_head(member: Member, line: Line, is_behind: bool, rules: Rules, jobs: &JobTable, ticket: u64) -> Head {
-    // A head that is behind becomes ready as a new head, with a new turn.
+    // A blocked head needs no turn: it is recreated with a new one when it becomes ready.
     let (stage, turn) = match is_behind {
         true => (Stage::Behind, Turn::default()),
         false => (Stage::Ready, rules.turn(jobs, member.job, ticket)),
@@ -322,7 +323,8 @@ fn new_head(member: Member, line: Line, is_behind: bool, rules: Rules, jobs: &Jo
     Head { member, stage, refusals: 0, is_barrier: line.is_barrier, turn }
 }
 
-/// Whether as many unfinished jobs stand before this one as workers may have of a group. One is enough for a barrier.
+/// Whether the unfinished jobs before this one reach the group's in-flight limit. For a barrier, one such job is
+/// enough.
 fn is_behind(member: Member, line: Line, rules: Rules, jobs: &JobTable) -> bool {
     let last = if line.is_barrier { Some(0) } else { usize::from(rules.group_in_flight).checked_sub(1) };
     last.is_some_and(|last| jobs.groups().before(member).nth(last).is_some())

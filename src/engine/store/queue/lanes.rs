@@ -1,20 +1,19 @@
 //! The order of the jobs that wait in one queue: by creation time, then by ID.
 //!
-//! Almost every job is the newest when it arrives; some, queued again or imported, are not. So there are
-//! two lanes: a *ring* for jobs that are newer than its last one, where appending takes a few nanoseconds
-//! and an entry four bytes, and a tree for the *late* ones. A job may be in either; the first of the queue
-//! is the lesser of the two fronts.
+//! Almost every job is the newest when it arrives, but requeued and imported jobs are not. There are therefore two
+//! lanes. A *ring* takes the jobs that are newer than its last one, at a few nanoseconds per append and four bytes per
+//! entry. A B-tree takes the *late* jobs. The front of the queue is the lesser of the two fronts.
 //!
-//! The ring is a double-ended queue of chunks of up to 508 slot numbers. A job's ticket tells its chunk and
-//! its place in there, so that a job which leaves from the middle (acknowledged, or claimed by another node)
-//! clears its place at once: there are no entries of jobs that left, and reused slots, repeated queueing and
-//! wrapping counters cannot be confused with anything. What stays behind is holes:
+//! The ring is a double-ended queue of chunks of up to 508 slot numbers. A job's ticket encodes its chunk and its place
+//! in that chunk, so a job that leaves from the middle (acknowledged, or claimed by another node) clears its place at
+//! once. There are thus no stale entries that reused slots, repeated queueing or wrapping counters could be confused
+//! with. The holes that remain are cleaned up as follows:
 //!
-//! * when the holes of a chunk outnumber its jobs by a few, the chunk is rewritten, and the tickets of its
-//!   jobs with it. One chunk at a time, paid for by as many removals;
-//! * a chunk without jobs gives up its memory. At the ends it goes altogether; in between its 32 bytes stay,
-//!   because chunks are found by number. When they cost more than a tree of all jobs would, the jobs of
-//!   the first chunk, which keeps them there, move to the tree.
+//! * When the holes of a chunk outnumber its jobs by a few, the chunk is compacted and its jobs get new tickets. The
+//!   cost is amortized over the removals that made the holes.
+//! * A chunk without jobs frees its memory. At either end it is removed. In the middle its 32-byte header stays,
+//!   because chunks are found by number. When these headers cost more than a tree of all jobs would, the jobs of the
+//!   first chunk move to the tree, so that the empty chunks behind it can be removed.
 //!
 //! No operation touches more than about two chunks' worth of jobs, however long the queue is.
 //!
@@ -35,13 +34,13 @@ use crate::engine::store::job::Job;
 use crate::engine::store::job_table::JobTable;
 use crate::types::{Ctime, JobId};
 
-/// Jobs of a chunk: with an allocator's header, 2 KiB. Tests have many small chunks.
+/// The number of jobs in a chunk, which then takes 2 KiB with the allocator's header. Tests use many small chunks.
 const CHUNK_LEN: usize = if cfg!(test) { 8 } else { 508 };
-/// Bits of a ticket that tell the place in the chunk.
+/// The number of ticket bits that encode the place in the chunk.
 const PLACE_BITS: u32 = 9;
 /// The ticket of a job in the late lane.
 const LATE: u32 = 1;
-/// What the places of chunk 0 begin with in tickets, leaving out [`Job::NO_TICKET`] and [`LATE`].
+/// The offset added to a place in a ticket, so that chunk 0 avoids [`Job::NO_TICKET`] and [`LATE`].
 const FIRST_PLACE: u32 = 2;
 
 const _: () = assert!(CHUNK_LEN + FIRST_PLACE as usize <= 1 << PLACE_BITS);
@@ -50,20 +49,19 @@ const _: () = assert!(Job::NO_TICKET < FIRST_PLACE && LATE < FIRST_PLACE && LATE
 /// Chunk numbers wrap around here; there are never as many chunks at a time.
 const CHUNK_NUMBERS: u32 = 1 << (u32::BITS - PLACE_BITS);
 
-/// A place whose job has left; no job has this slot.
+/// Marks a place whose job has left. No job has this slot number.
 const HOLE: u32 = u32::MAX;
 
-/// How many more holes than jobs a chunk may have: rewriting the last few jobs of a chunk again and again
-/// is not worth it.
+/// How many more holes than jobs a chunk may have. This avoids repeatedly compacting the last few jobs of a chunk.
 const HOLES_ALLOWED: usize = if cfg!(test) { 1 } else { 16 };
 
-/// How many chunks without jobs may be kept besides two for each job, the price of which is a tree entry.
+/// How many empty chunks may be kept in addition to two per job. Two cost about as much as a tree entry.
 const EMPTY_CHUNKS_ALLOWED: u32 = if cfg!(test) { 2 } else { 64 };
 
-/// An empty ring keeps room for so many jobs, so that a queue that hovers around zero does not allocate.
+/// The capacity that an empty ring keeps, so that a queue whose length hovers around zero does not allocate.
 const KEPT_CAPACITY: usize = 64;
 
-/// Places of a chunk that the account of every queue includes.
+/// The number of places that the fixed cost of every queue already includes.
 const COUNTED_PLACES: usize = 8;
 
 /// The jobs of one queue in their order.
@@ -81,8 +79,8 @@ pub(crate) struct Lanes {
     late: Late,
 }
 
-/// A late job at its place in the order: its creation time, and as much of its ID as breaks ties. In words of 32 bits, it has no
-/// padding.
+/// A late job with its sort key: its creation time, and enough of its ID to break ties. The key uses 32-bit words to
+/// avoid padding.
 type LateJob = ([u32; 4], JobIndex);
 type LateJobs = BTreeSet<LateJob>;
 
@@ -91,7 +89,7 @@ fn late_key(job: &Job) -> [u32; 4] {
     [(job.ctime.0 >> 32) as u32, job.ctime.0 as u32, (id >> 32) as u32, id as u32]
 }
 
-/// The late jobs. Most queues never have any, and then this is an empty pointer.
+/// The late jobs. Most queues never have any, and then this is a null pointer.
 #[derive(Default)]
 struct Late(
     #[allow(clippy::box_collection, reason = "8 bytes instead of 24 in the record of every queue")]
@@ -125,7 +123,7 @@ impl Lanes {
         self.len() == 0
     }
 
-    /// Adds a job, which must be in no queue, at its place in the order.
+    /// Inserts a job in order. The job must not be in any queue.
     pub(crate) fn push(&mut self, jobs: &mut JobTable, job: JobIndex) {
         let record = &jobs[job];
         assert_eq!(record.ticket, Job::NO_TICKET, "{} is in a queue already", record.id);
@@ -213,7 +211,7 @@ impl Lanes {
         unused.wrapping_mul(size_of::<u32>()) + self.late.0.as_deref().map_or(0, late)
     }
 
-    /// What the lanes hold on the heap. Looks at every chunk.
+    /// Returns the heap size of the lanes. Visits every chunk.
     #[cfg(test)]
     pub(crate) fn heap_bytes(&self) -> usize {
         let places: usize = self.chunks.iter().map(|chunk| chunk.places.capacity()).sum();
@@ -259,7 +257,7 @@ impl Lanes {
         Some(())
     }
 
-    /// Index of the chunk, and place in it.
+    /// Decodes a ticket into the index of the chunk and the place in it.
     fn position(&self, ticket: u32) -> (usize, usize) {
         let number = ticket >> PLACE_BITS;
         let at = number.wrapping_sub(self.first_number) % CHUNK_NUMBERS;
@@ -267,7 +265,7 @@ impl Lanes {
         (at as usize, place as usize)
     }
 
-    /// Restores ends and limits after a job has left chunk `at` from the middle of the ring.
+    /// Restores the invariants on ends and holes after a job was removed from chunk `at`.
     fn tidy_up(&mut self, jobs: &mut JobTable, at: usize) {
         let is_last = at + 1 == self.chunks.len();
         if self.chunks[at].jobs == 0 && at > 0 && !is_last {
@@ -288,7 +286,7 @@ impl Lanes {
         }
     }
 
-    /// Makes the ring begin with a job again.
+    /// Drops leading holes and empty chunks, so that the ring starts with a job.
     fn trim_front(&mut self) {
         if self.ring_len == 0 {
             return self.reset();
@@ -305,7 +303,7 @@ impl Lanes {
         self.head += holes as u32;
     }
 
-    /// Makes the ring end with a job again.
+    /// Drops trailing holes and empty chunks, so that the ring ends with a job.
     fn trim_back(&mut self) {
         if self.ring_len == 0 {
             return self.reset();
@@ -332,7 +330,7 @@ impl Lanes {
         self.head = 0;
     }
 
-    /// Leaves a ring without jobs ready for the next, with little memory.
+    /// Resets an empty ring, keeping only a small allocation.
     fn reset(&mut self) {
         self.chunks.keep_first();
         let chunk = &mut self.chunks[0];
@@ -343,7 +341,7 @@ impl Lanes {
         self.empty_chunks = 0;
     }
 
-    /// Rewrites a chunk if it has too many holes.
+    /// Compacts a chunk if it has too many holes.
     fn fill_holes(&mut self, jobs: &mut JobTable, at: usize) {
         let (number, is_last) = (self.first_number, at + 1 == self.chunks.len());
         let gone = if at == 0 { self.head as usize } else { 0 };
@@ -378,7 +376,7 @@ impl Lanes {
         self.trim_front();
     }
 
-    /// Recounts everything.
+    /// Checks the invariants listed in the module comment.
     pub(crate) fn audit(&self, jobs: &JobTable) -> Result<(), String> {
         let (mut ring_len, mut empty_chunks, mut previous) = (0, 0, None);
         for (at, chunk) in self.chunks.iter().enumerate() {
@@ -441,7 +439,7 @@ fn ticket(first_number: u32, at: usize, place: usize) -> u32 {
     number << PLACE_BITS | (place as u32 + FIRST_PLACE)
 }
 
-/// Two ordered lanes as one; of two jobs the one from the ring comes first if it compares as `ring_first`.
+/// Merges the two sorted lanes. A job from the ring comes first if it compares to the late job as `ring_first`.
 fn merge<'a>(
     jobs: &'a JobTable,
     ring_first: Ordering,
@@ -545,16 +543,16 @@ mod tests {
 
     #[derive(Clone, Debug)]
     enum Op {
-        /// Jobs, each created so much after the newest so far.
+        /// Pushes jobs, each created the given time after the newest so far.
         PushNew(usize, Vec<u8>),
         /// A job created long ago.
         PushLate(usize, u16),
-        /// One that left a queue before, into any.
+        /// Pushes a job that left a queue earlier into either queue.
         PushAgain(usize, usize),
         Pop(usize, usize),
-        /// So many neighbours in the order, from one on.
+        /// Removes consecutive jobs: the queue, the position of the first, and the count.
         Remove(usize, usize, usize),
-        /// One that is in no queue leaves the table, so that its slot is used again.
+        /// Removes an unqueued job from the table, so that its slot is reused.
         Forget(usize),
     }
 

@@ -1,11 +1,12 @@
-//! The permits that one node holds for a queue with `rate` or `in-flight`.
+//! The permits that one node holds for a queue with `rate` or `in-flight`, and its requests for more to the queue's
+//! rate-limit coordinator (`allocator.rs`).
 
 use super::allocator::{AHEAD_MILLIS, Allocator, Ask, Budget, Given};
 use crate::engine::api::Policy;
 use crate::engine::api::policy::values::Rate;
 use crate::types::{ExpBackoff, JobId, Millis, NodeId, UnixMillis};
 
-/// What a queue was told about limits.
+/// The rate and in-flight limits from a queue's policy.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Limits {
     rate: Option<Rate>,
@@ -24,7 +25,8 @@ impl Limits {
         self.in_flight.is_some()
     }
 
-    /// What `here` of `all` nodes may use. Two sides of a cut never have more than the limits together.
+    /// Returns the share of the limits for `here` of `all` nodes. The sides of a network partition together never
+    /// exceed the limits.
     pub(crate) fn share(self, here: u32, all: u32) -> Budget {
         let (here, all) = (u64::from(here), u64::from(all.max(here)));
         let nanos_apart = self.rate.map_or(0, |rate| {
@@ -32,7 +34,7 @@ impl Limits {
         });
         let in_flight = self.in_flight.map_or(u32::MAX, |jobs| {
             let jobs = u64::from(jobs);
-            // What remains when it is divided is for the majority.
+            // The remainder of the division goes to the majority.
             let share = if 2 * here > all { jobs - jobs * (all - here) / all } else { jobs * here / all };
             share as u32
         });
@@ -40,37 +42,37 @@ impl Limits {
     }
 }
 
-/// A limited queue at one node: its permits, and the books if the node is the queue's home.
+/// One node's state of a limited queue: its permits, and the allocator if the node is the coordinator.
 #[derive(Debug, Default)]
 pub(crate) struct Limiter {
     permits: u32,
     home: Option<NodeId>,
-    /// What the home was told last, and when.
+    /// The last request sent to the coordinator, and when it was sent.
     said: Ask,
     said_at: UnixMillis,
-    /// How often that was repeated.
+    /// How often that request was repeated.
     repeats: u8,
-    /// How often the leases are still reported although nothing has changed. Nobody confirms such a report.
+    /// How many more times the leases are reported even if nothing changes. Such reports are not acknowledged.
     reports_left: u8,
     received: u64,
-    /// Until when workers do not wait for the coordinator, since it has left a request unanswered.
+    /// Until this time workers do not wait for the coordinator, because it has left a request unanswered.
     silent_until: UnixMillis,
-    /// Until when the rate allows no permit, since this node has used one.
+    /// Until this time the rate allows no permit, because this node has used one.
     rests_until: UnixMillis,
-    /// Until when a worker with other queues passes this one over, since the coordinator had no permit.
+    /// Until this time a worker with other queues skips this one, because the coordinator had no permit.
     exhausted_until: UnixMillis,
-    /// Whether a permit that counts against the rate was dropped, and the coordinator is yet to hear that.
+    /// Whether a permit that counts against the rate was dropped unused, and the coordinator has not been notified yet.
     has_unused: bool,
     /// The leases that have gone to other nodes. Each counts here until its new owner has had time to report it.
     transferred: Vec<(JobId, UnixMillis)>,
     pub(crate) allocator: Allocator,
-    /// The rate by which the books were kept.
+    /// The rate that the allocator's state is based on.
     rate: Option<Rate>,
     limits_in_flight: bool,
 }
 
 impl Limiter {
-    /// These limits hold from now on. A new rate does not wait for the next permit of the old rate.
+    /// Applies new limits. A new rate takes effect without waiting for the next permit of the old rate.
     pub(crate) fn follow(&mut self, limits: Limits) {
         self.limits_in_flight = limits.limits_in_flight();
         if std::mem::replace(&mut self.rate, limits.rate) != limits.rate {
@@ -84,7 +86,7 @@ impl Limiter {
         self.permits > 0
     }
 
-    /// A worker gets a job.
+    /// Consumes a permit for a delivery.
     pub(super) fn use_permit(&mut self, now: UnixMillis) {
         self.permits -= 1;
         self.rests_until = now + Millis(self.interval().0.saturating_sub(AHEAD_MILLIS));
@@ -95,12 +97,12 @@ impl Limiter {
         Millis(self.rate.map_or(0, |rate| u64::from(rate.per) * 1000 / u64::from(rate.jobs)))
     }
 
-    /// Until when it is of no use to ask for a permit, if that is after `now`.
+    /// Returns the time before which requesting a permit is pointless, if that is after `now`.
     pub(crate) fn rests_until(&self, now: UnixMillis) -> Option<UnixMillis> {
         Some(self.rests_until).filter(|until| *until > now && self.permits == 0)
     }
 
-    /// Whether a permit is unlikely to be had at the moment.
+    /// Whether a permit is currently unlikely to be granted.
     pub(crate) fn is_exhausted(&self, now: UnixMillis) -> bool {
         self.permits == 0 && self.rests_until.max(self.exhausted_until) > now
     }
@@ -109,7 +111,7 @@ impl Limiter {
         self.exhausted_until = now + Millis((self.interval().0 / 4).clamp(10, 250));
     }
 
-    /// Whether the coordinator is to be told of a permit that no worker has used. True once.
+    /// Takes the flag that the coordinator must be notified of an unused permit.
     pub(crate) fn take_unused(&mut self) -> bool {
         std::mem::take(&mut self.has_unused)
     }
@@ -124,7 +126,8 @@ impl Limiter {
         self.transferred.len() as u32
     }
 
-    /// What the home must be told, if anything: workers could use so many jobs now, and have others.
+    /// Returns the request to send to the coordinator, if one is needed. Workers could take `usable` jobs now, and
+    /// already have `in_flight`.
     pub(crate) fn next_ask(
         &mut self,
         home: NodeId,
@@ -141,7 +144,7 @@ impl Limiter {
             (self.home, self.received, self.said) = (Some(home), 0, Ask { round, ..Ask::default() });
             self.reports_left = if in_flight > 0 && self.limits_in_flight { REPORTS } else { 0 };
         }
-        // Workers may have jobs for which there never was a permit, since the limit is new.
+        // If the limit is new, workers may have jobs that never had a permit.
         self.received = self.received.max(u64::from(used));
         let (received, wanted) = (self.received, usable - self.permits);
         let ask = Ask { round: self.said.round, received, used, wanted };
@@ -149,7 +152,7 @@ impl Limiter {
             (ask.received.saturating_add(u64::from(ask.wanted)), ask.received - u64::from(ask.used))
         };
         let is_unheard = self.repeat_at(wanted > 0).is_some_and(|at| at <= now);
-        // A new home, or one that may have missed something, must hear it even if that is nothing.
+        // A coordinator that is new, or may have missed a message, needs a request even if nothing has changed.
         let is_repeated = in_all(ask) == in_all(self.said) && !is_new;
         if is_repeated && !is_unheard {
             return None;
@@ -169,7 +172,8 @@ impl Limiter {
         (self.reports_left > 0).then_some(REPORT_AGAIN).or(request).map(|pause| self.said_at + pause)
     }
 
-    /// The last message may have been lost, or the coordinator may have closed this node's account.
+    /// Restarts the repetitions, because the last message may have been lost or the coordinator may have closed this
+    /// node's account.
     pub(crate) fn reset_backoff(&mut self) {
         self.repeats = 0;
         self.reports_left = self.reports_left.max((self.limits_in_flight && self.said.used > 0).into());
@@ -183,17 +187,17 @@ impl Limiter {
         }
     }
 
-    /// Whether the queue can be removed: nothing is counted that would be forgotten with it.
+    /// Whether the queue can be removed without losing track of any permit or lease.
     pub(super) fn is_idle(&self) -> bool {
         self.permits == 0 && self.said.used == 0 && self.allocator.used() == 0
     }
 
-    /// Until when the queue must stay, or a slow rate would begin anew.
+    /// Returns the time until which the queue must be kept. Removing it earlier would reset a slow rate.
     pub(crate) fn busy_until(&self) -> UnixMillis {
         self.allocator.busy_until()
     }
 
-    /// The home may have lost its books, or be another one.
+    /// Starts a new round with the next request, because the coordinator may have changed or lost its state.
     pub(crate) fn doubt_home(&mut self) {
         self.home = None;
     }
@@ -213,14 +217,14 @@ impl Limiter {
     }
 }
 
-/// Within this time every node has told the coordinator of the leases that it owns.
+/// Within this time, every node reports the leases that it owns to the coordinator.
 pub(crate) const REPORT_TIME: Millis = Millis(500);
-/// A new coordinator ignores reports until it knows the limit, so they are repeated so often, at this distance.
+/// A new coordinator ignores reports until it knows the limit, so they are repeated this many times, at this interval.
 const REPORTS: u8 = 3;
 const REPORT_AGAIN: Millis = Millis(200);
-/// After what time a node asks again for what it did not get.
+/// How long a node waits before it repeats an unanswered request.
 pub(crate) const ASK_AGAIN: Millis = Millis(1000);
-/// After so many repetitions the pause begins to grow.
+/// The repetition delay starts to grow after this many repetitions.
 const PROMPT_REPEATS: u8 = 2;
 const REPEATS: ExpBackoff = ExpBackoff::new(ASK_AGAIN, Millis(16_000));
 

@@ -2,23 +2,24 @@
 
 use std::collections::VecDeque;
 
-/// A waiting client's place; a stale key hits nothing.
+/// A generational handle of a waiting client. A stale key matches no client.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct WaiterKey {
     pub(crate) slot: u32,
     pub(crate) serial: u32,
 }
 
-/// Marks a queue that a pattern in use matches. It shares a field because the record of a queue has no byte to spare.
+/// A flag in `Line::polling`: a pattern in use matches the queue. It shares that field because the queue's record has
+/// no byte to spare.
 const WATCHED: u32 = 1 << 31;
 
 /// The clients waiting for one queue, first come, first served.
 #[derive(Debug, Default)]
 pub(crate) struct Line {
     waiting: u32,
-    /// How many of them want an answer at once, which other nodes are asked for; and [`WATCHED`].
+    /// How many of the clients are non-blocking and wait only while other nodes are polled, plus the flag [`WATCHED`].
     polling: u32,
-    /// `None` if nobody waited since the line was empty: most queues need no room for it.
+    /// `None` while no client waits, so that most queues need no allocation.
     #[allow(clippy::box_collection, reason = "8 bytes instead of 32 in the record of every queue")]
     places: Option<Box<VecDeque<WaiterKey>>>,
 }
@@ -32,7 +33,7 @@ impl Line {
         self.waiting
     }
 
-    /// How many wait until there is a job.
+    /// The number of blocking clients.
     pub(crate) fn waiting_for_long(&self) -> u32 {
         self.waiting - (self.polling & !WATCHED)
     }
@@ -51,7 +52,7 @@ impl Line {
         self.waiting | self.polling != 0
     }
 
-    /// A client leaves the line. Its place stays until it is skipped, or the line is mostly void.
+    /// Counts a client that leaves. Its entry is removed lazily: when it is popped, or when most entries are stale.
     pub(crate) fn leave(&mut self, is_poll: bool, is_live: impl Fn(WaiterKey) -> bool) {
         const SLACK: usize = 16;
         self.waiting -= 1;
@@ -71,7 +72,7 @@ impl Line {
         self.waiting += 1;
     }
 
-    /// Takes the first place, which may be void.
+    /// Takes the first entry, which may be stale.
     pub(crate) fn pop_place(&mut self) -> Option<WaiterKey> {
         self.places.as_mut()?.pop_front()
     }

@@ -1,9 +1,11 @@
-//! When a node whose workers never wait asks for the jobs of nodes that have no workers (`delivery/routing/pulling.rs`).
+//! Decides when a node whose workers never wait pulls jobs from nodes that have no workers
+//! (`delivery/routing/pulling.rs`).
 
 use crate::bus::MAX_JOBS;
 use crate::types::{ExpBackoff, Millis, UnixMillis};
 
-/// How long workers are busy before the first pull. A node at which no job was taken for so long has no workers.
+/// How long workers must be busy before the first pull. A node on which no job was taken for this long counts as having
+/// no workers.
 pub(crate) const PERIOD: Millis = Millis(500);
 const BACKOFF: ExpBackoff = ExpBackoff::new(PERIOD, Millis(4000));
 
@@ -12,7 +14,7 @@ const BACKOFF: ExpBackoff = ExpBackoff::new(PERIOD, Millis(4000));
 pub(crate) struct Pulls {
     /// `None` until a worker finds a backlog here, or passes over the empty queue.
     next_at: Option<UnixMillis>,
-    /// How many pulls have been made since a job came.
+    /// How many pulls were made since a job last arrived.
     in_vain: u8,
     /// How many jobs workers have taken since the last pull, and when they took the last.
     taken: u32,
@@ -20,7 +22,7 @@ pub(crate) struct Pulls {
 }
 
 impl Pulls {
-    /// A worker has taken a job. True if it is time to pull.
+    /// Records that a worker has taken a job. Returns true if it is time to pull.
     #[inline]
     pub(crate) fn job_taken(&mut self, is_last: bool, now: UnixMillis) -> bool {
         (self.taken, self.taken_at) = (self.taken.saturating_add(1), now);
@@ -28,17 +30,18 @@ impl Pulls {
             self.next_at = None;
             return false;
         }
-        // One pull brings only so many jobs.
+        // A pull brings a limited number of jobs, so fast workers pull early.
         self.is_due(now) || self.in_vain == 0 && self.taken >= 2 * MAX_JOBS
     }
 
-    /// A worker that wants jobs of this queue is busy. True if it is time to pull.
+    /// Returns whether it is time to pull, starting the timer if necessary. Call this while a worker of this queue is
+    /// busy.
     #[inline]
     pub(crate) fn is_due(&mut self, now: UnixMillis) -> bool {
         *self.next_at.get_or_insert(now + PERIOD) <= now
     }
 
-    /// A pull is made. Returns how many jobs were taken since the last one.
+    /// Records a pull. Returns how many jobs were taken since the previous one.
     pub(crate) fn begin(&mut self, now: UnixMillis) -> u32 {
         self.next_at = Some(now + BACKOFF.delay(self.in_vain));
         self.in_vain = self.in_vain.saturating_add(1);

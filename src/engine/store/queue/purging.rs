@@ -1,23 +1,24 @@
-//! A queue whose purged jobs have not all been removed yet. It delivers nothing while its next job is a purged one.
+//! The state of a queue whose purged jobs have not all been removed yet. The queue delivers nothing while its next job
+//! is a purged one.
 
 use super::Queue;
 use crate::engine::runtime::JobIndex;
 use crate::engine::store::job_table::JobTable;
 use crate::engine::store::policy::map::QueuePolicy;
 
-/// What a queue keeps until a pass over all jobs has removed the purged ones (`features/bulk/purge.rs`).
+/// Kept by a queue until a scan over all jobs has removed the purged ones (`features/bulk/purge.rs`).
 pub(super) struct Purging {
     policy: QueuePolicy,
-    /// The number of that pass.
+    /// The number of that scan.
     pass: u64,
-    /// Purged jobs may wait in the queue, so its length says nothing about the room in it.
+    /// Whether purged jobs may still be queued, in which case the queue's length does not count against its capacity.
     pub(super) has_backlog: bool,
-    /// A purged job that is next.
+    /// A purged job that would be delivered next.
     pub(super) obstacle: Option<JobIndex>,
 }
 
 impl Purging {
-    /// Any of these jobs may be delivered next.
+    /// Looks for a purged job among `next`, the candidates for the next delivery.
     #[cold]
     pub(super) fn check_next(&mut self, next: [Option<JobIndex>; 3], jobs: &JobTable) {
         self.obstacle = next.into_iter().flatten().find(|index| {
@@ -43,7 +44,7 @@ impl Queue {
         discipline.note_next(jobs);
     }
 
-    /// A pass has ended. The queue may be waiting for a later one.
+    /// Ends the checks after scan `pass` has finished, unless the queue waits for a later scan.
     pub(crate) fn end_purge(&mut self, pass: u64) {
         if let Some(discipline) = &mut self.discipline {
             discipline.purging.take_if(|purging| purging.pass <= pass);
@@ -54,7 +55,7 @@ impl Queue {
         self.purging().is_some()
     }
 
-    /// The purged job that keeps the others from being delivered.
+    /// Returns the purged job that blocks the delivery of the others.
     pub(crate) fn purged_next(&self) -> Option<JobIndex> {
         self.purging()?.obstacle
     }

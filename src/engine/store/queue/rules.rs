@@ -1,4 +1,4 @@
-//! What a queue was told about the order of its jobs, and the place in that order that follows for each job.
+//! The parts of a queue's policy that govern its order and limits, and the sort keys that they give to jobs.
 
 use std::cmp::Reverse;
 
@@ -12,11 +12,11 @@ use crate::engine::store::job_table::JobTable;
 use crate::types::Millis;
 use crate::types::extras::PRIORITY;
 
-/// What a queue was told that decides which job is next, whether one may go, and whether one may come.
+/// The policy settings that decide which job is next, whether a job may be delivered, and whether one may be added.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Rules {
     pub(super) order: QueueOrder,
-    /// So long a job waits for one step of priority. Zero: for ever.
+    /// How long a job must wait to gain one level of priority. Zero disables aging.
     aging: Millis,
     pub(super) pause: PauseState,
     pub(super) room: Capacity,
@@ -29,7 +29,7 @@ pub(super) struct Rules {
     watches_workers: bool,
 }
 
-/// The rules of a queue that was told nothing.
+/// The rules of the default policy.
 impl Default for Rules {
     fn default() -> Rules {
         Rules::of(&Policy::DEFAULT)
@@ -57,7 +57,8 @@ impl Rules {
         self == Rules { pause, room, limits, watches_workers, ..other }
     }
 
-    /// The turn of a job that is next in its group, or among the jobs without a group. `ticket` is the group's place in a fair round.
+    /// Returns the sort key of a job that is next in its group, or among the ungrouped jobs. `ticket` is the group's
+    /// position in the fair round-robin.
     pub(super) fn turn(self, jobs: &JobTable, job: JobIndex, ticket: u64) -> Turn {
         let (priority, job) = (priority_of(jobs, job), &jobs[job]);
         match self.order {
@@ -74,7 +75,7 @@ impl Rules {
     /// The rank of a job's lane while the job is its first one. A job does not age during its delay.
     pub(super) fn rank(self, priority: i64, job: &Job) -> Rank {
         let by_age = match self {
-            // That a job becomes more urgent while it waits is the same as that an urgent one counts as older.
+            // Raising a job's priority as it waits is equivalent to treating a job of higher priority as older.
             Rules { aging: Millis(aging @ 1..), order: QueueOrder::Fifo, .. } => {
                 (job.ctime.millis() + job.delay().millis()).0 as i64 - priority * aging as i64
             }
@@ -84,13 +85,13 @@ impl Rules {
     }
 }
 
-/// A lane's place among the others, and its priority.
+/// The sort key of a lane: an age adjusted for priority (0 without aging), then the priority.
 pub(super) type Rank = (i64, Reverse<i64>);
 
-/// Of the jobs that may go, the job with the least turn is next.
+/// The sort key of a deliverable job. The job with the lowest turn is next.
 pub(super) type Turn = (Rank, u64);
 
-/// What the producer said, else 0.
+/// Returns the priority that the producer set, or 0.
 pub(super) fn priority_of(jobs: &JobTable, job: JobIndex) -> i64 {
     jobs.extras_at(job).integer(PRIORITY).unwrap_or(0)
 }

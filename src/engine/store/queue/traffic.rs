@@ -1,11 +1,12 @@
-//! What a node knows about the traffic of one queue between nodes.
+//! The per-queue state for routing jobs between nodes: requests for jobs, the nodes that supply them, and the import
+//! rate.
 
 use super::demand::Demand;
 use super::pulls::Pulls;
 use crate::bus::MAX_JOBS;
 use crate::types::{ExpBackoff, Millis, NodeIndex, NodeSet, UnixMillis};
 
-/// How many jobs are asked for when it is not known how fast they are consumed, and at least.
+/// The minimum number of jobs to request, which is also used while the consumption rate is unknown.
 const FEWEST_WANTED: u64 = 5;
 
 /// How long a node counts as a provider after its last job, in whole seconds.
@@ -16,10 +17,10 @@ const BUCKET: Millis = Millis(1000);
 
 const RATE_WINDOW: Millis = Millis(5000);
 
-/// An import rate is not measured over less.
+/// The minimum period over which an import rate is measured.
 const SHORTEST_MEASURE: Millis = Millis(50);
 
-/// When and how often one kind of question was asked.
+/// When one kind of request was last sent, and how often it was tried.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Asked {
     last: UnixMillis,
@@ -27,7 +28,7 @@ pub(crate) struct Asked {
 }
 
 impl Asked {
-    /// When the next question may be asked.
+    /// Returns when the next request may be sent.
     pub(crate) fn next(&self, backoff: ExpBackoff) -> UnixMillis {
         self.last + backoff.delay(self.attempt)
     }
@@ -45,21 +46,21 @@ struct Bucket {
     count: u64,
 }
 
-/// What a node knows about the traffic of one queue between nodes.
+/// One queue's state for routing jobs between nodes.
 #[derive(Clone, Debug)]
 pub(crate) struct Traffic {
     pub(crate) all: Asked,
     pub(crate) pulls: Pulls,
     pub(crate) providers_asked: Asked,
-    /// Nodes that sent jobs, or said that they have some, and when last.
+    /// Nodes that sent or offered jobs, and when they last did.
     pub(crate) providers: Vec<(NodeIndex, UnixMillis)>,
-    /// Nodes of version 0.1.0 that asked in vain, and until when they are told of jobs.
+    /// Nodes of version 0.1.0 whose requests found no job, and until when they are notified of new jobs.
     pub(crate) askers: Vec<(NodeIndex, UnixMillis)>,
     current: Bucket,
     previous: Bucket,
-    /// What the nodes that know coordinators are told.
+    /// The supply and demand that is reported to nodes that support queue coordinators.
     pub(crate) demand: Demand,
-    /// When it is looked again whether something is to be said about the queue, if it is.
+    /// When the queue's supply and demand are next evaluated, if that is scheduled.
     pub(crate) ask_at: Option<UnixMillis>,
 }
 
@@ -112,7 +113,7 @@ impl Traffic {
         self.askers.push((node, until));
     }
 
-    /// Whether a node is to be told when there are jobs.
+    /// Whether any node must be notified of new jobs.
     pub(crate) fn has_askers(&self) -> bool {
         !self.askers.is_empty()
     }
@@ -131,7 +132,7 @@ impl Traffic {
             .fold(NodeSet::EMPTY, |set, (node, _)| set.union(NodeSet::only(*node)))
     }
 
-    /// How many jobs to ask each provider for, when so many clients wait.
+    /// Returns how many jobs to request from each provider while `waiting` clients wait.
     pub(crate) fn wanted(&self, providers: u32, waiting: u32, now: UnixMillis) -> u32 {
         let by_rate =
             if providers == 0 { FEWEST_WANTED } else { self.import_rate(now) / u64::from(providers) };

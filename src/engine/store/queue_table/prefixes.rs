@@ -1,10 +1,11 @@
-//! For each name prefix that workers fetch from, the matching queues by the age of their oldest job.
+//! For each name prefix that workers fetch from, an index of the matching queues, ordered by the age of their oldest
+//! job.
 //!
-//! An index exists only while its prefix is in use, and is built in bounded pieces. Its queues are *watched*: they signal every
-//! job that they get, and [`QueueTable::update_prefixes`] follows. Deliveries are not signalled, so an entry may be too old, and
+//! An index exists only while its prefix is in use, and is built in bounded batches. Its queues are *watched*: each job
+//! that they get schedules a call of [`QueueTable::update_prefixes`]. Deliveries do not, so an entry may be too old. It
 //! is corrected when a fetch reaches it.
 //!
-//! What `audit` checks: every queue with a job that may go has an entry that is no younger than its oldest job.
+//! `audit_prefixes` checks that every queue with a deliverable job has an entry that is no younger than its oldest job.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -15,15 +16,15 @@ use crate::engine::store::job_table::JobTable;
 use crate::engine::store::queue::Queue;
 use crate::types::{Ctime, UnixMillis};
 
-/// The age of a queue without a job that may go.
+/// The age of a queue without a deliverable job.
 const NO_JOB: Ctime = Ctime(u64::MAX);
-/// What indexing a queue costs, in slots that are only looked at.
+/// The cost of indexing one queue, measured in visits of slots that do not match.
 const SLOTS_PER_MEMBER: usize = 16;
 /// What a prefix and each of its queues count against the memory limit.
 const PREFIX_BYTES: usize = 512;
 const MEMBER_BYTES: usize = 4 * size_of::<Position>();
 
-/// A queue's place in an index.
+/// A queue's sort key in an index.
 pub(crate) type Position = (Ctime, QueueId);
 
 #[derive(Debug, Default)]
@@ -31,7 +32,7 @@ struct Index {
     members: BTreeMap<QueueId, Ctime>,
     /// The members that have jobs.
     by_age: BTreeSet<Position>,
-    /// The first slot that has not been looked at, until the index is complete.
+    /// The first slot that has not been indexed, or `None` once the index is complete.
     unseen: Option<usize>,
     /// Until when workers of this node are known to have wanted jobs.
     wanted_until: UnixMillis,
@@ -67,7 +68,8 @@ impl Prefixes {
         self.bytes
     }
 
-    /// Sets a queue's age in each index that its name belongs to, or removes it. False if there is no such index.
+    /// Sets a queue's age in each index whose prefix matches its name, or removes the queue. Returns false if there is
+    /// no such index.
     pub(super) fn set(&mut self, id: QueueId, name: &[u8], age: impl Fn(&[u8]) -> Option<Ctime>) -> bool {
         let mut is_member = false;
         for prefix in self.lengths.keys().map_while(|len| name.get(..*len)) {
@@ -87,7 +89,8 @@ impl Prefixes {
 }
 
 impl QueueTable {
-    /// Begins the index of a prefix, or continues it with about as much work as looking at `slots` slots. True if it is complete.
+    /// Starts or continues building the index of a prefix, with a budget of about `slots` slot visits. Returns true if
+    /// the index is complete.
     pub(crate) fn index_prefix(&mut self, prefix: &[u8], jobs: &JobTable, mut slots: usize) -> bool {
         if !self.prefixes.indexes.contains_key(prefix) {
             self.prefixes.indexes.insert(prefix.into(), Index { unseen: Some(0), ..Index::default() });
@@ -118,7 +121,7 @@ impl QueueTable {
         }
     }
 
-    /// A queue may have another oldest job than before, or none.
+    /// Updates a queue's index entries after its oldest job may have changed.
     pub(crate) fn update_prefixes(&mut self, id: QueueId, jobs: &JobTable) {
         let Some(entry) = &mut self.entries[id.0 as usize] else { return };
         let (name, Some(queue)) = (entry.name.bytes(), &mut entry.queue) else { return };
@@ -126,7 +129,7 @@ impl QueueTable {
         queue.line.set_watched(is_member);
     }
 
-    /// A queue has been created.
+    /// Adds a newly created queue to the indexes that match it.
     pub(super) fn add_to_prefixes(&mut self, id: QueueId) {
         if let Some(entry) = &mut self.entries[id.0 as usize]
             && self.prefixes.set(id, entry.name.bytes(), |_| Some(NO_JOB))
@@ -135,7 +138,7 @@ impl QueueTable {
         }
     }
 
-    /// The next queue with a job that may go, in the order of their oldest jobs.
+    /// Returns the next queue after `after` that has a deliverable job, in the order of the queues' oldest jobs.
     pub(crate) fn next_by_age(
         &mut self,
         prefix: &[u8],
@@ -154,7 +157,7 @@ impl QueueTable {
         }
     }
 
-    /// All queues that a prefix matches, unless there are more than `most`.
+    /// Returns all queues that a prefix matches, or none if there are more than `most`.
     pub(crate) fn few_with_prefix(&self, prefix: &[u8], most: usize, jobs: &JobTable) -> Vec<QueueId> {
         let index = self.prefixes.indexes.get(prefix).filter(|index| index.members.len() <= most);
         let is_shown = |id: &QueueId| {
@@ -169,12 +172,12 @@ impl QueueTable {
         self.prefixes.of(self.name(id)).filter(move |(_, index)| has_job(index)).map(|(prefix, _)| prefix)
     }
 
-    /// Workers of this node want jobs under a prefix until this time.
+    /// Records that local workers want jobs under `prefix` until `until`.
     pub(crate) fn want_prefix(&mut self, prefix: &[u8], until: UnixMillis) {
         self.prefixes.indexes.get_mut(prefix).into_iter().for_each(|index| index.wanted_until = until);
     }
 
-    /// Whether a worker has wanted jobs of a queue by a pattern since then.
+    /// Whether a worker has wanted jobs of this queue through a pattern since `since`.
     pub(crate) fn is_wanted_by_pattern(&self, id: QueueId, since: UnixMillis, jobs: &JobTable) -> bool {
         let (name, Some(queue)) = (self.name(id), self.queue(id)) else { return false };
         let mut indexes = self.prefixes.of(name);
@@ -200,14 +203,14 @@ impl QueueTable {
     }
 }
 
-/// When the oldest job of a queue was created, if a job may go to workers of this prefix.
+/// Returns the creation time of a queue's oldest job, or `NO_JOB` if workers of this prefix can get no job from it.
 fn age_for(prefix: &[u8], name: &[u8], queue: &Queue, jobs: &JobTable) -> Ctime {
     let is_open = queue.may_go() > 0 && !is_hidden_from(prefix, name, queue, jobs);
     is_open.then(|| queue.oldest(jobs)).flatten().map_or(NO_JOB, |job| jobs[job].ctime)
 }
 
-/// A queue of dead letters or status checks matches only a pattern that reaches into its suffix. A client may have named an
-/// ordinary queue like one, which shows by its jobs.
+/// Whether a queue of dead letters or status checks is hidden from a pattern. It matches only a pattern that reaches
+/// into its suffix. A client may have given an ordinary queue such a name, so the queue's oldest job is checked too.
 fn is_hidden_from(prefix: &[u8], name: &[u8], queue: &Queue, jobs: &JobTable) -> bool {
     derived_suffix(name).is_some_and(|suffix| prefix.len() + suffix.len() <= name.len() + 1)
         && queue.oldest(jobs).is_none_or(|job| is_derived(jobs.extras(&jobs[job])))

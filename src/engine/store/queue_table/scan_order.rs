@@ -1,6 +1,7 @@
-//! The queues in the order of QSCAN GLOBAL, which follows from their names and so is the same on all nodes.
+//! An index of the queues in the order of QSCAN GLOBAL. The order depends only on the names, so it is the same on all
+//! nodes.
 //!
-//! The index exists only while clients scan, and is built in bounded pieces.
+//! The index exists only while clients scan, and is built in bounded batches.
 
 use std::collections::BTreeSet;
 use std::ops::Bound;
@@ -17,7 +18,7 @@ pub(super) struct ScanOrder {
     queues: BTreeSet<(u64, QueueId)>,
     /// The queues in the slots before this one are indexed.
     indexed_slots: usize,
-    /// New slots are indexed too.
+    /// Whether all slots are indexed, including those added from now on.
     is_complete: bool,
 }
 
@@ -63,14 +64,14 @@ impl QueueTable {
         self.scan_order = ScanOrder::default();
     }
 
-    /// The queues behind a place. The index must be complete.
+    /// Returns the queues after scan position `after`. The index must be complete.
     pub(crate) fn in_scan_order(&self, after: u64) -> impl Iterator<Item = QueueId> {
         let behind = (Bound::Excluded((after, QueueId::NONE)), Bound::Unbounded);
         self.scan_order.queues.range(behind).map(|(_, id)| *id)
     }
 }
 
-/// Where a queue stands in the order of scans; not at either end.
+/// Returns a queue's position in the scan order, which is never 0 or `u64::MAX`.
 pub(crate) fn scan_place(name: &[u8]) -> u64 {
     fold(0, name).clamp(1, u64::MAX - 1)
 }
