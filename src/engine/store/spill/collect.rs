@@ -1,4 +1,5 @@
-//! Finding the bodies for the next segment, a bounded piece at a time.
+//! Finds the bodies for the next segment file, in bounded batches. The owner of a body is the job or the outcome that
+//! has it.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -9,35 +10,35 @@ use crate::engine::runtime::JobIndex;
 use crate::engine::store::Store;
 use crate::types::{Ctime, JobId, SpilledBody};
 
-/// The most bodies in a segment. It bounds the time for building one.
+/// The maximum number of bodies in a segment, which bounds the time to build one.
 const MOST_BODIES: u64 = 8192;
-/// The most owners of them, when jobs share their bodies.
+/// The maximum number of owners of a segment's bodies. It is higher because jobs can share a body.
 const MOST_OWNERS: usize = 4 * MOST_BODIES as usize;
-/// How many slots, and how many outcomes, one piece looks at.
+/// How many slots, and how many outcomes, one batch visits.
 const SLOTS_AT_ONCE: u64 = 4096;
 const OUTCOMES_AT_ONCE: usize = 1024;
-/// Slots are noted in ranges of this length.
+/// New bodies are tracked per range of this many slots.
 const RANGE: u64 = 1024;
 /// If more outcomes than this are new, the next search visits all of them instead.
 const MOST_NEW_OUTCOMES: usize = 1 << 16;
 
-/// What a body counts towards a full segment.
+/// Returns how much a body counts towards filling a segment.
 fn weight(len: usize, limits: &SpillLimits) -> u64 {
     ((SpilledBody::CHECKSUMS + len) as u64).max(limits.segment_bytes / MOST_BODIES)
 }
 
-/// Where bodies have entered memory since a search last passed.
+/// The slots and outcomes where bodies have entered memory since a search last visited them.
 #[derive(Debug, Default)]
 pub(super) struct Arrivals {
     ranges: BTreeSet<u64>,
-    /// `None`: too many to list.
+    /// `None` if there are too many to list.
     outcomes: Option<Vec<JobId>>,
-    /// Their weight since the last search began. Many of them may be gone.
+    /// The total weight of the bodies that arrived since the last search began. Many of them may be gone again.
     pub(super) weight: u64,
 }
 
 impl Arrivals {
-    /// Any slot and any outcome may have a body.
+    /// Returns arrivals that cover every slot and every outcome.
     pub(super) fn everywhere(store: &Store) -> Arrivals {
         let ranges = (0..(store.jobs.slot_count() as u64).div_ceil(RANGE)).collect();
         Arrivals { ranges, outcomes: None, weight: 0 }
@@ -60,7 +61,8 @@ fn is_resident(source: BodySource<'_>, limits: &SpillLimits) -> bool {
     !matches!(source, BodySource::Spilled(_)) && source.len() >= limits.shortest
 }
 
-/// What is equal for the owners of one body: its address or its place. Nothing depends on the value of an address.
+/// Identifies a body that several owners share: its address in memory, or its location on disk. No behaviour depends on
+/// the value of an address.
 type Identity = Result<usize, SpilledBody>;
 
 fn identity(source: BodySource<'_>) -> Option<Identity> {
@@ -73,9 +75,9 @@ fn identity(source: BodySource<'_>) -> Option<Identity> {
 
 #[derive(Debug, Default)]
 enum Stage {
-    /// From this slot on.
+    /// Scanning jobs from this slot on.
     Jobs(u64),
-    /// From this place on.
+    /// Scanning outcomes from this position on.
     AllOutcomes(u64),
     ListedOutcomes(Vec<JobId>),
     #[default]
@@ -85,28 +87,29 @@ enum Stage {
 /// A search for bodies, and those that it has found for the next segment.
 #[derive(Debug, Default)]
 pub(super) struct Collector {
-    /// The segments to compact. Without any, it looks for bodies in memory.
+    /// The segments to compact. If empty, the search looks for bodies in memory.
     sparse: BTreeSet<u32>,
     stage: Stage,
-    /// With queue and creation time, so that workers read a segment from front to back.
+    /// The owners found, with queue and creation time as the sort key, so that workers read a segment sequentially.
     found: Vec<((u32, Ctime), Owner)>,
     weight: u64,
-    /// The found bodies of derived jobs. Other jobs may share them, and a body frees its memory only when all have spilled.
+    /// The found bodies of derived jobs. Other jobs may share them, and a body's memory is freed only when all its
+    /// owners have spilled.
     shared: BTreeSet<Identity>,
-    /// The segment is full, and such jobs are looked for from this slot on.
+    /// Once the segment is full, the slot from which to look for further jobs that share a found body.
     sharers_from: Option<u64>,
 }
 
 /// A segment, and the index of each owner's body in it.
 pub(super) type Built = (NewSegment, Vec<(Owner, usize)>);
 
-/// What a search works with.
+/// The context of a search.
 pub(super) struct Search<'a> {
     pub(super) store: &'a Store,
     pub(super) limits: &'a SpillLimits,
-    /// The owners whose bodies are found already, or on their way to a segment.
+    /// The owners whose bodies were already found, or are being written to a segment.
     pub(super) taken: &'a mut BTreeSet<Owner>,
-    /// `None`: every job and outcome is visited.
+    /// With `None`, every job and outcome is visited.
     pub(super) arrivals: Option<&'a mut Arrivals>,
 }
 
@@ -126,7 +129,7 @@ impl Collector {
         }
     }
 
-    /// Takes a body if it is wanted. False if the segment is full.
+    /// Takes a body if the search wants it. Returns false if the segment is full.
     fn offer(
         &mut self,
         owner: Owner,
@@ -145,7 +148,7 @@ impl Collector {
         self.weight < search.limits.segment_bytes
     }
 
-    /// Does a piece of the search. True if it is time to build a segment.
+    /// Runs one batch of the search. Returns true if it is time to build a segment.
     pub(super) fn go_on(&mut self, search: &mut Search<'_>) -> bool {
         if let Some(cursor) = self.sharers_from {
             return self.take_sharers(cursor, search);
@@ -163,8 +166,8 @@ impl Collector {
         }
     }
 
-    /// Takes the jobs of one piece whose bodies are found already. True if there are probably no more: those of one fan-out got the
-    /// lowest free slots.
+    /// Takes one batch of jobs that share an already found body. Returns true if there are probably no more, since the
+    /// jobs of one fan-out got the lowest free slots.
     fn take_sharers(&mut self, cursor: u64, search: &mut Search<'_>) -> bool {
         let before = self.found.len();
         let next = search.store.jobs.scan(cursor, SLOTS_AT_ONCE as usize, |JobIndex(slot), job| {
@@ -228,7 +231,8 @@ impl Collector {
         Stage::ListedOutcomes(ids)
     }
 
-    /// Builds a segment of the found bodies that still exist. If they are too few for a file of their own, they wait for the next.
+    /// Builds a segment from the found bodies that still exist. If they are too few to justify a file, they wait for
+    /// the next segment.
     pub(super) fn build(&mut self, number: u32, search: &mut Search<'_>) -> Option<Built> {
         let (store, limits) = (search.store, search.limits);
         let mut found = std::mem::take(&mut self.found);
@@ -252,7 +256,7 @@ impl Collector {
         let (mut owners, mut shared) = (Vec::new(), BTreeMap::new());
         self.weight = 0;
         for (order, owner, source) in bodies {
-            // Slots can have got longer bodies since they were found.
+            // A slot may have been reused for a longer body since it was found.
             if !is_worth_it || segment.size() > 1 << 30 {
                 self.weight += weight(source.len(), limits);
                 self.found.push((order, owner));

@@ -1,7 +1,9 @@
-//! Bodies for filters with BODY: how many one step parses, and a small cache of spilled ones.
+//! Supplies job bodies to filters with BODY: limits how much one step parses, and keeps a small cache of spilled
+//! bodies.
 //!
-//! JSCAN, MOVE, admission and fan-out cannot wait for the disk, but all of them try again. One that meets a spilled body asks for it and
-//! for those that it will need next, and finds them here later. The cache counts against `maxmemory`.
+//! JSCAN, MOVE, admission and fan-out cannot wait for the disk, but all of them retry. An operation that meets a
+//! spilled body requests it along with those that it will need next, and finds them in the cache when it retries. The
+//! cache counts against `maxmemory`.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -17,17 +19,17 @@ use crate::engine::store::memory::Memory;
 use crate::engine::store::phase::Phase;
 use crate::types::{Filter, JobId, JsonBody, Millis, PendingBody, ReadFailure, SpilledBody, UnixMillis};
 
-/// A piece of a scan ends with the body that reaches so many bytes.
+/// A batch of a scan ends with the body that brings its total to this many bytes.
 pub(crate) const PARSED_AT_ONCE: usize = 256 << 10;
-/// What a body counts beside its bytes.
+/// The overhead that is counted for each body.
 const BODY_OVERHEAD: usize = 256;
-/// The same for one fetch, unless `maxmemory` is small.
+/// The size of one fetch, unless `maxmemory` is small.
 const FETCHED_AT_ONCE: usize = 1 << 20;
 /// How many fetches the cache holds, so that scans which run together do not evict each other's bodies.
 const FETCHES_CACHED: usize = 4;
-/// How many jobs may be noted for the next fetch. Whoever finds no room asks again.
+/// The maximum number of jobs requested for the next fetch. A caller whose request does not fit asks again later.
 const MOST_WANTED: usize = 4096;
-/// How long the cache outlasts its last fetch, and how long a fetch keeps the next one from starting.
+/// How long the cache is kept after its last fetch, and how long an unfinished fetch blocks the next one.
 const LIFETIME: Millis = Millis(60_000);
 
 #[derive(Debug, Default)]
@@ -36,7 +38,7 @@ pub(crate) struct FilterBodies {
     /// The oldest first.
     order: VecDeque<JobId>,
     bytes: usize,
-    /// How many bodies the last fetch has brought. They stay, or its scan would never advance.
+    /// How many bodies the last fetch returned. They are not evicted, or their scan would never advance.
     last_fetched: usize,
     wanted: Vec<JobId>,
     is_fetching: bool,
@@ -53,7 +55,7 @@ impl FilterBodies {
         self.bytes
     }
 
-    /// Frees what can be freed while memory is short.
+    /// Evicts all bodies except those of the last fetch. Called when memory is low.
     pub(crate) fn keep_last_fetch(&mut self) {
         self.evict(0, self.last_fetched);
     }
@@ -71,7 +73,7 @@ impl FilterBodies {
         self.cached.get(job).filter(|read| read.at() == at)
     }
 
-    /// A job's body as filters see it. `None` until it has been fetched.
+    /// Returns a job's body for filtering, or `None` if it is spilled and has not been fetched.
     pub(crate) fn body_of<'a>(&'a self, job: &'a Job) -> Option<Result<JsonBody<'a>, ReadFailure>> {
         let bytes = match job.body().bytes() {
             Ok(bytes) => bytes,
@@ -87,12 +89,12 @@ impl FilterBodies {
         Some(Ok(JsonBody::new(bytes)))
     }
 
-    /// Whether a job within [`Store::filterable_slots`] passes. One whose body cannot be read does not.
+    /// Whether a job within [`Store::filterable_slots`] matches `filter`. A job whose body cannot be read does not.
     pub(crate) fn passes(&self, jobs: &JobTable, job: &Job, filter: &Filter) -> bool {
         self.verdict(jobs, job, filter).unwrap_or(false)
     }
 
-    /// The same, but an error if it depends on a body that cannot be read.
+    /// Like [`FilterBodies::passes`], but returns an error if the result depends on a body that cannot be read.
     pub(crate) fn verdict(&self, jobs: &JobTable, job: &Job, filter: &Filter) -> Result<bool, ReadFailure> {
         let extras = jobs.extras(job);
         if !filter.reads_body() {
@@ -105,7 +107,7 @@ impl FilterBodies {
         }
     }
 
-    /// Lets bodies that could not be read be fetched again.
+    /// Drops failed reads from the cache, so that they are retried.
     pub(crate) fn forget_failed_reads(&mut self) {
         let FilterBodies { cached, order, bytes, .. } = self;
         for (_, read) in cached.extract_if(.., |_, read| read.failure().is_some()) {
@@ -115,7 +117,7 @@ impl FilterBodies {
     }
 }
 
-/// What filters count for a body of this length. They do not look into the longest ones.
+/// Returns the cost of filtering a body of this length. Filters do not parse bodies over the maximum length.
 fn cost(len: usize) -> usize {
     BODY_OVERHEAD + if len <= JsonBody::MAX_LEN { len } else { 0 }
 }
@@ -127,9 +129,8 @@ impl Memory {
 }
 
 impl Store {
-    /// How far a scan from `cursor` can apply a filter with BODY in this step: the slot before which it must stop, if any.
-    ///
-    /// Asks for the bodies that are missing there.
+    /// Determines how far a scan from `cursor` can apply a filter with BODY in this step. Returns the slot before which
+    /// the scan must stop, if any, and requests the bodies that are missing from there on.
     pub(crate) fn filterable_slots(
         &mut self,
         (cursor, slots): (u64, usize),
@@ -157,7 +158,7 @@ impl Store {
         end
     }
 
-    /// Asks for the body of a job that is to enter a topic, and for those of the next jobs of its queue.
+    /// Requests the body of a job that is about to enter a topic, and those of the next jobs of its queue.
     pub(crate) fn want_bodies_from(&mut self, job: JobIndex) {
         let queue = self.queues.queue(self.jobs[job].queue);
         let next = queue.into_iter().flat_map(|queue| queue.iter(&self.jobs)).take(MOST_WANTED / 4);
@@ -197,10 +198,10 @@ impl Store {
         }
     }
 
-    /// The reads of a fetch are complete.
+    /// Stores the bodies of a completed fetch in the cache.
     pub(crate) fn bodies_for_filters_came(&mut self, reads: Vec<PendingBody>) {
         for read in &reads {
-            // A fan-out that waited for its next look could find the body evicted again.
+            // Wake a waiting fan-out now. By its next timer, the body could have been evicted again.
             let waits = |job: &Job| {
                 job.phase == Phase::AwaitingFanOut && job.is_owned() && is_derived(self.jobs.extras(job))
             };
@@ -221,7 +222,7 @@ impl Store {
                 None => bodies.order.push_back(job),
             }
         }
-        // A large body is a fetch of its own.
+        // A large body fills a whole fetch, so keep a minimum number of bodies regardless of their size.
         bodies.evict(most_bytes, bodies.last_fetched.max(FETCHES_CACHED - 1));
     }
 }

@@ -1,7 +1,8 @@
-//! Moving bodies to segments when memory is short, and out of segments that are mostly dead.
+//! Spills job bodies to segment files when memory is low, and compacts segments that are mostly dead.
 //!
-//! A search finds the bodies, and the driver writes them. When the segment is durable, each owner whose body is still the same
-//! gets the reference and a new record. The driver calls for each piece of this work, since it depends on the disk.
+//! A search finds the bodies, and the driver (the I/O layer) writes them. When the segment is durable, each owner (a
+//! job or an outcome) whose body is unchanged gets a reference to it and a new AOF record. The driver triggers each
+//! batch of this work, because the pace depends on the disk.
 
 mod collect;
 pub(crate) mod for_filters;
@@ -25,11 +26,11 @@ use suspects::Suspects;
 
 /// How many segments are written at a time.
 const MOST_UNDER_WAY: usize = 2;
-/// How many owners get their references in one piece.
+/// How many owners get their references in one batch.
 const ASSIGNED_AT_ONCE: usize = 1024;
-/// The pause after a segment that could not be written.
+/// The delay before retrying after a segment could not be written.
 const RETRY_PAUSE: Millis = Millis(1000);
-/// The least time between two compactions, each of which visits all jobs.
+/// The minimum time between two compactions, each of which visits all jobs.
 const COMPACTION_PAUSE: Millis = Millis(5000);
 const COMPACTION_PAUSE_ON_LOW_DISK: Millis = Millis(250);
 
@@ -37,43 +38,43 @@ const COMPACTION_PAUSE_ON_LOW_DISK: Millis = Millis(250);
 #[derive(Debug)]
 struct UnderWay {
     segment: Arc<NewSegment>,
-    /// Who has not got its reference yet, the next one last.
+    /// The owners that have no reference yet, in reverse order, with the index of each one's body.
     owners: Vec<(Owner, usize)>,
-    /// Once the segment is durable: the bodies that it lacks.
+    /// Set once the segment is durable: the bodies that could not be copied into it.
     unmoved: Option<BTreeMap<SpilledBody, ReadFailure>>,
 }
 
-/// What the store notes of bodies that may spill or have spilled.
+/// The store's state for bodies that may spill or have spilled.
 #[derive(Debug, Default)]
 pub(crate) struct Spill {
     limits: Option<SpillLimits>,
-    /// `None` until memory is short for the first time, so that it costs nothing before.
+    /// `None` until memory is first low, so that tracking costs nothing before then.
     arrivals: Option<Arrivals>,
     pub(crate) suspects: Suspects,
     pub(crate) for_filters: for_filters::FilterBodies,
 }
 
-/// The searches for bodies, and the segments that they have led to.
+/// Runs the searches for bodies, and tracks the segments that are being written.
 #[derive(Debug, Default)]
 pub(crate) struct Spiller {
     spilling: Collector,
     compacting: Collector,
     taken: BTreeSet<Owner>,
     under_way: Vec<UnderWay>,
-    /// After a failure, until the next success: when to try again.
+    /// When to retry. Set after a failure, until the next success.
     retry_at: Option<UnixMillis>,
-    /// The last segment was given up because it would have exceeded the limit for all segments.
+    /// Whether the last segment was abandoned because it would have exceeded the total size limit for segments.
     has_hit_limit: bool,
     last_compaction: UnixMillis,
-    /// How much one compaction may write before it frees anything. `None`: any amount.
+    /// How much one compaction may write before it frees anything. `None` means no limit.
     pub(crate) compaction_room: Option<u64>,
-    /// The driver has many reads to do, so background work should add none.
+    /// Whether the driver has a backlog of reads, in which case background work should add none.
     pub(crate) are_reads_behind: bool,
     /// Dead letters and moved jobs that were sent with spilled bodies, and the jobs that they replace.
     pub(crate) sources: BTreeMap<JobId, JobId>,
 }
 
-/// What a piece of work has led to.
+/// The result of one batch of work.
 #[derive(Debug, Default)]
 pub(crate) struct Spilled {
     pub(crate) to_write: Option<Arc<NewSegment>>,
@@ -82,7 +83,7 @@ pub(crate) struct Spilled {
 }
 
 impl Spill {
-    /// `None` stops new segments.
+    /// Sets the limits for spilling. `None` stops the creation of segments.
     pub(crate) fn set_limits(&mut self, limits: Option<SpillLimits>) {
         if self.limits != limits {
             (self.limits, self.arrivals) = (limits, None);
@@ -115,14 +116,15 @@ impl Spill {
 }
 
 impl Spiller {
-    /// Whether the limit for all segments keeps bodies in memory. A long body can hit it before the segments are full.
+    /// Whether the total size limit for segments keeps bodies in memory. A long body can hit the limit before the
+    /// segments are full.
     pub(crate) fn is_at_limit(&self, store: &Store) -> bool {
         store.spill.are_segments_full(&store.memory.segments)
             || (self.has_hit_limit
                 && store.spill.limits.is_some_and(|limits| self.wants_to_spill(store, &limits)))
     }
 
-    /// Whether bodies come faster than the disk takes them, and memory runs short for that reason.
+    /// Whether memory is running low because bodies arrive faster than the disk takes them.
     pub(crate) fn is_behind(&self, store: &Store) -> bool {
         let (Some(limits), None) = (&store.spill.limits, self.retry_at) else { return false };
         if store.used_memory() > limits.wait_above {
@@ -142,7 +144,7 @@ impl Spiller {
             && !store.spill.are_segments_full(&store.memory.segments)
     }
 
-    /// When compaction goes on. It is due when over half of the bytes in the referenced segments are dead.
+    /// Returns when compaction next runs. It is due when over half of the bytes in the referenced segments are dead.
     fn next_compaction(&self, store: &Store, limits: &SpillLimits) -> Option<UnixMillis> {
         let totals = store.memory.segments.totals();
         if self.under_way.iter().any(|new| new.segment.is_compaction()) {
@@ -166,7 +168,7 @@ impl Spiller {
         spilling.into_iter().chain(self.next_compaction(store, limits)).min()
     }
 
-    /// Does one bounded piece of what is due.
+    /// Runs one bounded batch of the work that is due.
     pub(crate) fn spill_some(&mut self, store: &mut Store) -> Spilled {
         if let Some(at) = self.under_way.iter().position(|new| new.unmoved.is_some()) {
             return Spilled { corrupt: self.assign_bodies(store, at), to_write: None };
@@ -186,8 +188,8 @@ impl Spiller {
         Spilled { to_write, corrupt: Vec::new() }
     }
 
-    /// While records are restored: the next segment to write, if memory is short. Nothing is compacted, since references are still
-    /// to come.
+    /// Returns the next segment to write if memory is low while the AOF is loading. Nothing is compacted, because more
+    /// references may follow.
     pub(crate) fn spill_while_loading(&mut self, store: &mut Store) -> Option<Arc<NewSegment>> {
         while let Some(at) = self.under_way.iter().position(|new| new.unmoved.is_some()) {
             self.assign_bodies(store, at);
@@ -230,7 +232,7 @@ impl Spiller {
         owners.reverse();
         self.under_way.push(UnderWay { segment: Arc::clone(&segment), owners, unmoved: None });
         if !compacts && store.memory.segments.totals().size > limits.max_bytes {
-            // Its last body is too long for what is left.
+            // The segment's last body is too long for the remaining space.
             self.segment_was_written(store, store.now, segment.number(), None);
             self.has_hit_limit = true;
             return None;
@@ -238,7 +240,7 @@ impl Spiller {
         Some(segment)
     }
 
-    /// The driver has made a segment durable, or has failed to.
+    /// Handles the result of writing a segment: `Some` if it is durable, `None` if the write failed.
     pub(crate) fn segment_was_written(
         &mut self,
         store: &mut Store,
@@ -265,7 +267,7 @@ impl Spiller {
         store.memory.segments.set_new(number, false);
     }
 
-    /// Gives some owners their references into a durable segment.
+    /// Gives one batch of owners their references into a durable segment. Returns the bodies found to be corrupt.
     fn assign_bodies(&mut self, store: &mut Store, at: usize) -> Vec<(JobId, SpilledBody)> {
         let (mut new, mut corrupt) = (self.under_way.remove(at), Vec::new());
         let unmoved = new.unmoved.as_ref().expect("the segment is durable");
@@ -299,7 +301,8 @@ impl Spiller {
 }
 
 impl Store {
-    /// A job has got a whole record, as every job does when it comes into being here.
+    /// Records that a job's body may be spilled. Called whenever a job gets a complete AOF record, as every new job
+    /// does.
     #[inline]
     pub(super) fn note_job_body(&mut self, index: JobIndex) {
         if self.spill.arrivals.is_some() {

@@ -1,4 +1,5 @@
-//! Who has a body: a job, or the outcome that retains it.
+//! The owners of spillable bodies: jobs, and outcomes that retain a body. Reads an owner's body, and replaces it by a
+//! reference into a segment file or back.
 
 use crate::aof::BodySource;
 use crate::engine::api::reply::JobDetails;
@@ -12,14 +13,16 @@ use crate::engine::store::phase::Phase;
 use crate::types::extras::{KEPT, SPILLED};
 use crate::types::{Extras, JobId, KeptJob, SpilledBody, spill_retained_body};
 
-/// A slot may get another job. That does no harm, since a body is compared before it is replaced by a reference.
+/// Identifies the owner of a body. A slot may be reused for another job, which is harmless because a body is compared
+/// before it is replaced by a reference.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Owner {
     Job(u32),
     Outcome(JobId),
 }
 
-/// A job that waits for its replicas has no record yet, and will probably be sent again.
+/// Returns a job's body if it may be spilled or compacted. A job that is still replicating is skipped: it has no AOF
+/// record yet, and its body will probably be sent again.
 pub(super) fn body_of_job(job: &Job) -> Option<BodySource<'_>> {
     match (job.body(), job.phase) {
         (_, Phase::Ended) => None,
@@ -61,7 +64,7 @@ impl JobTable {
         }
     }
 
-    /// Has the driver read the bodies that the details in a reply lack.
+    /// Asks the driver to read the spilled bodies that the job details in `reply` lack.
     pub(crate) fn show_bodies(&self, reply: &Reply, out: &mut Effects) {
         match reply {
             Reply::Job(job) | Reply::JobAndWorker(job) => self.show_body(job, out),
@@ -88,7 +91,8 @@ impl Store {
         self.journal.mark_changed(index, Change::New);
     }
 
-    /// Removes the retained job from an outcome, if its body is at this place. Other holders have their own.
+    /// Removes the retained job from an outcome if its body is at `at`, and returns whether it did. Other holders keep
+    /// their own copies.
     pub(crate) fn drop_retained_body(&mut self, id: JobId, at: SpilledBody) -> bool {
         let outcome = self.outcomes.get(&id).filter(|outcome| SpilledBody::of(&outcome.extras) == Some(at));
         let Some(outcome) = outcome else { return false };
@@ -99,14 +103,14 @@ impl Store {
         true
     }
 
-    /// The place of each spilled body, once for each of its owners.
+    /// Returns the location of each spilled body, once for each of its owners.
     pub(crate) fn spilled_bodies(&self) -> impl Iterator<Item = SpilledBody> {
         let of_jobs = self.jobs.iter().filter_map(|(_, job)| job.body().spilled());
         of_jobs.chain(self.outcomes.from(0).filter_map(|(.., outcome)| SpilledBody::of(&outcome.extras)))
     }
 }
 
-/// Replaces a body by the place of an equal one, and logs that.
+/// Replaces an owner's body by a reference to an equal body at `at`, and logs the change.
 pub(super) fn refer_to(store: &mut Store, owner: Owner, at: SpilledBody) {
     match owner {
         Owner::Job(slot) => store.store_body(JobIndex(slot), JobBody::Spilled(at)),

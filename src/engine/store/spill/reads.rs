@@ -1,7 +1,7 @@
-//! Looking into bodies that may be spilled.
+//! Read access to bodies that may be spilled, by optimistic execution and retry.
 //!
-//! Code that needs their contents runs without changing anything, and takes missing bodies for empty ones. If any were
-//! missing, it discards its result and fetches them. When they have come, it runs again from the start.
+//! Code that needs the contents of bodies runs without side effects, and sees missing bodies as empty. If any were
+//! missing, it discards its result and fetches them. When they arrive, it runs again from the start.
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
@@ -11,7 +11,7 @@ use crate::engine::api::spill::{Fetch, Purpose};
 use crate::engine::store::job::Job;
 use crate::types::{Extras, JobId, PendingBody, SpilledBody, inline_retained_body};
 
-/// The spilled bodies of one attempt.
+/// The spilled bodies that one attempt has available, and those that it has accessed.
 #[derive(Debug, Default)]
 pub(crate) struct BodyReads {
     fetched: BTreeMap<SpilledBody, PendingBody>,
@@ -48,7 +48,8 @@ impl BodyReads {
         }
     }
 
-    /// An attempt reads either heads or whole bodies, so the place identifies a read.
+    /// Returns a fetched body, or an empty one, and records the access. An attempt reads either only heads or only
+    /// whole bodies, so the location identifies a read.
     #[cold]
     fn read(&self, at: SpilledBody, new: impl FnOnce() -> PendingBody) -> &[u8] {
         let fetched = self.fetched.get(&at);
@@ -65,12 +66,12 @@ impl BodyReads {
         self.used_bytes.get()
     }
 
-    /// Whether a body that the attempt took for empty could not be read.
+    /// Whether reading any of the accessed bodies has failed.
     pub(crate) fn has_failed(&self) -> bool {
         self.used.borrow().values().any(|read| read.failure().is_some())
     }
 
-    /// Fetches what the attempt has missed. False if it has missed nothing, and its result stands.
+    /// Fetches the bodies that the attempt lacked. Returns false if it lacked none, in which case its result is valid.
     pub(crate) fn fetch_missing(&self, purpose: impl FnOnce() -> Purpose, out: &mut Effects) -> bool {
         let used = self.used.borrow();
         let has_missed = used.values().any(|read| !read.is_complete());

@@ -1,4 +1,4 @@
-//! The segments of this node, and how much of each is still referred to.
+//! Reference counts and sizes of this node's segment files, which hold spilled bodies.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -7,16 +7,16 @@ use crate::types::{SegmentKey, SpilledBody};
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 struct Segment {
-    /// The size of the file. `None` if records name it and it does not exist.
+    /// The size of the file, or `None` if records refer to it but it does not exist.
     size: Option<u64>,
     references: u64,
     /// The sizes of the referenced bodies. A shared body counts once for each reference.
     referenced_bytes: u64,
-    /// It is being written, or its bodies are being assigned to their jobs.
+    /// Whether the segment is being written, or its bodies are being assigned to their owners.
     is_new: bool,
-    /// Some of its bodies live on in other segments, or in memory.
+    /// Whether some of its bodies were moved to other segments, or back into memory.
     was_compacted: bool,
-    /// The file is the segment with this key, emptied to free a full disk.
+    /// The key of the segment, if its file was emptied to free space on a full disk.
     emptied: Option<SegmentKey>,
 }
 
@@ -58,9 +58,10 @@ pub(crate) struct Segments {
     /// The files that nothing refers to.
     unused: BTreeSet<u32>,
     totals: Totals,
-    /// No file and no record has a higher number. Numbers are not reused, so that a stale record finds no other body.
+    /// The highest segment number in any file or record. Numbers are never reused, so that a stale record cannot
+    /// resolve to another body.
     last_number: u32,
-    /// Loading has left out a reference that the files still have.
+    /// Whether loading has skipped a reference that the AOF still contains.
     has_skipped_references: bool,
 }
 
@@ -107,7 +108,7 @@ impl Segments {
         }
     }
 
-    /// A file has this size, or is gone.
+    /// Records the size of a segment's file, or with `None` that the file is gone.
     pub(crate) fn set_size(&mut self, number: u32, size: Option<u64>) {
         self.change(number, |segment| segment.size = size);
     }
@@ -124,7 +125,7 @@ impl Segments {
         self.rows.entry(number).and_modify(|segment| segment.was_compacted = true);
     }
 
-    /// Whether a record's body was given up with its segment.
+    /// Whether the body at `at` was discarded when its segment was emptied.
     pub(crate) fn is_emptied(&self, at: SpilledBody) -> bool {
         self.rows.get(&at.segment).is_some_and(|segment| segment.emptied == Some(at.key))
     }
@@ -133,13 +134,13 @@ impl Segments {
         self.change(number, |segment| segment.emptied = Some(key));
     }
 
-    /// The segments that are as long as a header.
+    /// Returns the segments whose files contain only a header.
     pub(crate) fn header_only(&self) -> Vec<u32> {
         let rows = self.rows.iter().filter(|(_, segment)| segment.size == Some(SEGMENT_HEADER_LEN));
         rows.map(|(number, _)| *number).collect()
     }
 
-    /// Loading drops a record with this reference. No later record will release it.
+    /// Records that loading drops a record with this reference. No later record will release it.
     pub(crate) fn skip(&mut self, at: SpilledBody) {
         self.last_number = self.last_number.max(at.segment);
         self.has_skipped_references = true;
@@ -165,7 +166,8 @@ impl Segments {
         self.unused.iter().copied()
     }
 
-    /// The unused segments that still take space, and whose bodies nobody needs even if their release is forgotten.
+    /// Returns the unused segments that still take space, and whose bodies are not needed even if the records that
+    /// released them are lost.
     pub(crate) fn finished(&self) -> impl Iterator<Item = u32> {
         self.unused().filter(|number| {
             let segment = &self.rows[number];
@@ -178,8 +180,8 @@ impl Segments {
         self.rows.iter().filter(|(_, segment)| segment.size.is_none()).map(|(number, _)| *number)
     }
 
-    /// The segments of which less than half is referred to, the emptiest first, as long as their bodies fit into `room`. One
-    /// is always taken.
+    /// Selects segments for compaction: those that are less than half live, emptiest first, as long as their live bytes
+    /// fit into `budget`. The first is always taken.
     pub(super) fn sparse(&self, room: u64) -> BTreeSet<u32> {
         let rows = self.rows.iter().map(|(number, segment)| (segment.live_and_dead(), *number));
         let mut sparse: Vec<_> = rows.filter(|((live, dead), _)| dead > live).collect();
@@ -193,7 +195,7 @@ impl Segments {
         sparse.into_iter().take_while(fits).map(|(_, number)| number).collect()
     }
 
-    /// Recounts the references; `all` are all that there are.
+    /// Checks the reference counts. `all` must yield all references.
     pub(crate) fn audit(&self, all: impl Iterator<Item = SpilledBody>) -> Result<(), String> {
         let mut again = Segments::default();
         for (number, segment) in &self.rows {

@@ -1,8 +1,8 @@
-//! Segments with read errors. Their jobs must not hold up those behind them.
+//! Tracks segment files that had read errors, so that their jobs do not block the jobs behind them.
 //!
-//! A reply whose body cannot be read costs its connection. So after one read error, a job of that segment is delivered only once
-//! a background read has shown that its body is readable, and is held back until then. The suspicion ends when the read that
-//! failed last succeeds.
+//! A reply whose body cannot be read closes its connection. After one read error, the jobs of that segment are
+//! therefore held back until a background read (a probe) shows that their bodies are readable. A segment stops being
+//! suspect when the read that failed last succeeds.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -13,7 +13,7 @@ use crate::engine::store::job_table::JobTable;
 use crate::engine::store::spill::segments::Segments;
 use crate::types::{JobId, PendingBody, SpilledBody};
 
-/// One piece of work probes so many bodies, or ends with the one that reaches so many bytes.
+/// One batch probes at most this many bodies, and ends with the body that reaches this many bytes.
 const PROBES_AT_ONCE: usize = 1024;
 const PROBE_BYTES: u64 = 1 << 20;
 
@@ -21,7 +21,7 @@ const PROBE_BYTES: u64 = 1 << 20;
 pub(crate) struct Suspects {
     /// For each segment, the read that failed last.
     failed: BTreeMap<u32, SpilledBody>,
-    /// The bodies in them that were read since.
+    /// The bodies in suspect segments that were read successfully since.
     readable: BTreeSet<SpilledBody>,
     to_probe: BTreeMap<SpilledBody, JobId>,
 }
@@ -47,14 +47,14 @@ impl Suspects {
         }
     }
 
-    /// A segment is gone, or readable again.
+    /// Clears the suspicion of a segment that is gone or readable again.
     pub(crate) fn clear(&mut self, segment: u32) {
         if self.failed.remove(&segment).is_some() {
             self.readable.retain(|at| at.segment != segment);
         }
     }
 
-    /// Whether a job's body must be probed before the job is handed out. If so, it will be.
+    /// Whether a job's body must be probed before the job is delivered. If so, schedules the probe.
     pub(crate) fn needs_probe(&mut self, jobs: &JobTable, index: JobIndex) -> bool {
         let job = &jobs[index];
         let is_suspect =
@@ -64,7 +64,7 @@ impl Suspects {
         true
     }
 
-    /// Has the driver read some of the bodies that wait for a probe.
+    /// Asks the driver to read one batch of the bodies that wait for a probe.
     pub(crate) fn begin_probes(&mut self, jobs: &JobTable, out: &mut Effects) {
         let (mut bodies, mut bytes) = (Vec::new(), 0);
         while bodies.len() < PROBES_AT_ONCE
@@ -82,7 +82,7 @@ impl Suspects {
         }
     }
 
-    /// The driver has reported the failed ones among these reads already.
+    /// Records the successful probes among `bodies`. The driver has already reported the failed ones.
     pub(crate) fn finish_probes(&mut self, bodies: &[PendingBody]) {
         for at in bodies.iter().filter(|body| body.bytes().is_some()).map(PendingBody::at) {
             match self.failed.get(&at.segment) {
