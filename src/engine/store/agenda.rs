@@ -1,4 +1,5 @@
-//! What a step leaves for the router and for background work to do.
+//! The work that an engine step leaves behind: events for the router, queues to serve, and the time at which background
+//! work is next due.
 
 use std::collections::VecDeque;
 
@@ -7,13 +8,14 @@ use crate::engine::runtime::effort::Effort;
 use crate::engine::runtime::{Event, QueueId};
 use crate::types::UnixMillis;
 
-/// Work that is announced and not done yet, and the budgets for it.
+/// Pending work, and the budgets that limit it.
 pub(crate) struct Agenda {
-    /// What the router has yet to deliver, in order.
+    /// Events that the router has yet to deliver, in order.
     pub(crate) events: VecDeque<Event>,
-    /// Queues of which something has changed in this step that may concern clients or nodes that wait, in that order.
+    /// Queues whose waiting clients or nodes may need to be served at the end of this step, in the order in which the
+    /// queues changed.
     pub(crate) ready: Vec<QueueId>,
-    /// Until then there is no background work to do.
+    /// The earliest time at which background work is due.
     pub(crate) work_at: UnixMillis,
     pub(crate) effort: Effort,
     pub(crate) scan_slots: ScanSlots,
@@ -25,7 +27,7 @@ impl Agenda {
         Agenda { events, ready, work_at: UnixMillis::NEVER, effort, scan_slots: ScanSlots::FULL }
     }
 
-    /// There is background work that must go on at this time, if not before.
+    /// Schedules background work for `at`, unless it is already due earlier.
     #[inline]
     pub(crate) fn work_by(&mut self, at: UnixMillis) {
         self.work_at = self.work_at.min(at);

@@ -1,4 +1,6 @@
-//! Recounting everything that is kept twice. For tests, simulations and DEBUG; linear in all jobs.
+//! Checks the store's consistency by recomputing its counters and indexes from the job records.
+//!
+//! The check takes time linear in the number of jobs, so only tests, simulations and DEBUG use it.
 
 use std::collections::BTreeMap;
 
@@ -9,7 +11,7 @@ use crate::engine::runtime::{JobIndex, QueueId};
 use crate::types::NodeIndex;
 
 impl Store {
-    /// Compares index, slab, lanes, timers, nodes and the memory account with each other.
+    /// Checks that the job table, outcomes, timers, queues, tenants and memory accounting agree with each other.
     pub(crate) fn audit_store(&self) -> Result<(), String> {
         self.jobs.audit()?;
         self.outcomes.audit()?;
@@ -54,7 +56,7 @@ impl Store {
     fn audit_job(&self, index: JobIndex) -> Result<(), String> {
         let job = &self.jobs[index];
         let must_wake = next_awake(job);
-        // What should have been done already is done at once.
+        // A deadline in the past is met by a timer that fires now.
         if job.awake_at() > must_wake.max(self.now) {
             return Err(format!("job {} wakes at {:?}, not by {must_wake:?}", job.id, job.awake_at()));
         }

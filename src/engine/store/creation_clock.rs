@@ -1,8 +1,9 @@
-//! The creation times of jobs. They increase within each queue, and a new job is later than the last purge of its queue.
+//! Assigns creation times to jobs. The times increase within each queue, and a new job is always later than the last
+//! purge of its queue, so that the purge does not remove it.
 //!
-//! One clock serves all queues, and follows a purge that is slightly ahead of this node's time. A time that is far ahead comes
-//! from a wrong clock or an earlier release, and moves only the jobs of its own queue: windows and status checks count from
-//! a job's creation.
+//! All queues share one monotonic clock, which jumps forward to a purge time that is slightly ahead of this node's
+//! time. A time that is far ahead comes from a wrong clock or an earlier release. Such a time affects only the jobs of
+//! its own queue, because deduplication windows and status checks count from a job's creation.
 
 use std::collections::BTreeMap;
 use std::ops::Bound;
@@ -17,13 +18,14 @@ const MAX_LEAD: Millis = Millis(100);
 
 #[derive(Debug, Default)]
 pub(crate) struct CreationClock {
-    /// The last time of the shared clock.
+    /// The latest time of the shared clock.
     last: Ctime,
-    /// No queue's own time is later than this.
+    /// An upper bound on the times of all queues that run ahead of the shared clock.
     horizon: Ctime,
-    /// How many jobs were dated by their queue's own time. Adding it keeps them in order.
+    /// How many jobs were dated ahead of the shared clock. Adding this count to a queue's own time keeps its jobs in
+    /// order.
     dated_ahead: u64,
-    /// The queues whose jobs were far ahead when they were loaded, with a time after the latest of them.
+    /// The queues whose jobs were dated far ahead when they were loaded, each with a time just after its latest job.
     restored: BTreeMap<Box<[u8]>, Ctime>,
 }
 
@@ -49,7 +51,8 @@ impl CreationClock {
         ctime
     }
 
-    /// The earliest time for a new job in any of the queues that a name stands for.
+    /// Returns the earliest creation time for a new job in the queue `name`, or in any matching queue if `name` ends in
+    /// `*`.
     fn own_time(&self, queues: &QueueTable, name: &[u8]) -> Ctime {
         let (restored, policies) = (&self.restored, &queues.policies);
         let (purged_until, restored) = match name.strip_suffix(b"*") {
@@ -64,7 +67,7 @@ impl CreationClock {
             .max(restored.copied().unwrap_or_default())
     }
 
-    /// Some queue is purged until this time.
+    /// Ensures that new jobs are dated after a purge that removes jobs created up to `purged_until`.
     pub(super) fn date_jobs_after(&mut self, purged_until: UnixMillis, now: UnixMillis) {
         if purged_until <= now + MAX_LEAD {
             self.last = self.last.max(Ctime(first_after(purged_until).0 - 1));
@@ -77,14 +80,15 @@ impl CreationClock {
         self.horizon = self.horizon.max(Ctime(first_after(purged_until).0 + self.dated_ahead));
     }
 
-    /// The creation time of a job from the append-only file. Later jobs of its queue come after it, even if the wall clock was
-    /// set back.
+    /// Returns the creation time to use for a job loaded from the AOF. Also ensures that new jobs of its queue are
+    /// dated after it, even if the wall clock was set back.
     pub(super) fn restore_ctime(&mut self, queue: &[u8], ctime: Ctime, now: UnixMillis) -> Ctime {
         if ctime.millis() <= now + MAX_LEAD {
             self.last = self.last.max(ctime);
             return ctime;
         }
-        // Earlier releases dated jobs at the end of the range after a purge with such a time, which no longer counts.
+        // Earlier releases dated jobs at the end of the time range after a purge with such a time. That purge is now
+        // ignored, so the job is dated now.
         let ctime = match ctime.millis() < UnixMillis::LIMIT {
             true => ctime,
             false => Ctime(Ctime::at(now).0 + ctime.0 % 1_000_000),
@@ -102,7 +106,7 @@ impl CreationClock {
 }
 
 impl Store {
-    /// The creation time of a new job in this queue.
+    /// Returns the creation time for a new job in `queue`.
     #[inline(always)]
     pub(crate) fn new_ctime(&mut self, queue: QueueId) -> Ctime {
         let ctime = Ctime::at(self.now).max(Ctime(self.creation.last.0 + 1));
@@ -110,8 +114,8 @@ impl Store {
         if ctime > self.creation.horizon { ctime } else { self.creation.date_in_queue(&self.queues, queue) }
     }
 
-    /// The first of `count` consecutive creation times for jobs that must also outlive the purge of another queue, if the
-    /// shared clock is too early for that.
+    /// Reserves `count` consecutive creation times for jobs in `queue` that must also survive another queue's purge up
+    /// to `until`, and returns the first. Returns `None` if the shared clock is already late enough.
     pub(crate) fn ctime_after_purge(
         &mut self,
         queue: QueueId,
@@ -125,8 +129,8 @@ impl Store {
         })
     }
 
-    /// The latest creation time that a job can have which exists now in the queues that a name stands for. Jobs that this node
-    /// creates there from now on are younger.
+    /// Returns an upper bound on the creation times of the existing jobs in the queues that `name` matches. Jobs that
+    /// this node creates there from now on get later times.
     pub(crate) fn close_generation(&mut self, name: &[u8]) -> Ctime {
         self.creation.date_jobs_after(self.now.max(self.creation.last.millis()), self.now);
         let clock = &self.creation;

@@ -1,4 +1,5 @@
-//! Facts about jobs that queries report.
+//! Lookups for the commands that report on jobs: a job's original delay, its queue, and the age of a queue's oldest
+//! job.
 
 use super::Store;
 use super::job_table::JobTable;
@@ -8,14 +9,16 @@ use crate::types::extras::{ENDED_IN, FIRST_DELAY};
 use crate::types::{ArgList, JobId, Millis, UnixMillis};
 
 impl JobTable {
-    /// The delay as the producer gave it. A replica that was made later has only the rest in its own field.
+    /// Returns the delay that the producer specified. The `delay` field of a replica created later holds only the
+    /// remainder.
     pub(crate) fn first_delay(&self, index: JobIndex) -> Millis {
         self.extras_at(index).number(FIRST_DELAY).map_or(self[index].delay().millis(), Millis)
     }
 
-    /// Since when the job of a queue waits that has waited longest. A delay is no waiting.
+    /// Returns the time at which the longest-waiting job of `queue` began to wait. A job's delay does not count as
+    /// waiting.
     pub(crate) fn oldest_in(&self, queue: &Queue) -> Option<UnixMillis> {
-        /// Jobs stand in the order of their creation, so one that was delayed may hide older ones.
+        /// Jobs are sorted by creation time, so a job that was delayed may precede jobs that have waited longer.
         const MOST_EXAMINED: usize = 100;
         let due = |index: JobIndex| self[index].ctime.millis() + self.first_delay(index);
         let first = queue.oldest(self)?;
@@ -25,14 +28,14 @@ impl JobTable {
 }
 
 impl Store {
-    /// The queue of a job or of its outcome.
+    /// Returns the name of a job's queue, from the job's record or else from its outcome.
     pub(crate) fn queue_of(&self, id: &JobId) -> Option<&[u8]> {
         let of_job = self.jobs.by_id(id).and_then(|job| self.queues.name_of(job));
         of_job.or_else(|| self.outcomes.get(id)?.extras.get(ENDED_IN))
     }
 }
 
-/// The IDs of a list that a job can have.
+/// Parses a list of job IDs, skipping the malformed ones.
 pub(crate) fn job_ids(list: ArgList<'_>) -> impl Iterator<Item = JobId> {
     list.iter().filter_map(|text| JobId::parse(text).ok())
 }

@@ -1,16 +1,17 @@
-//! What stored jobs may still log, beside the records that end them.
+//! The budget of disk space for what existing jobs may still write to the AOF, apart from the records that end them.
 //!
-//! Producers are refused at the disk's reserve, but workers go on, and their jobs grow: by reasons, results, dead letters and
-//! their fan-out. Each of these takes its bytes here, so that the room for a rewrite remains. The driver renews the budget
-//! whenever it measures the disk.
+//! When only the disk's reserve is left, producers are refused but workers continue. Their jobs still add error texts,
+//! results, dead letters and fan-out jobs to the AOF. Each of these is charged to the budget, so that enough space for
+//! an AOF rewrite remains. The driver renews the budget whenever it measures the disk.
 
-/// Bytes until only the room for draining and for a rewrite is left.
+/// The bytes that may be written before only the space for finishing all jobs and for a rewrite is left.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct DiskBudget {
-    /// Whether only the reserve is left, so that no new jobs and no replicas of them are taken.
+    /// Whether only the reserve is left, in which case new jobs and their replicas are refused.
     pub(crate) is_low: bool,
     pub(crate) left: u64,
-    /// The part that only successors may use. Without them some jobs could never end.
+    /// The part of `left` that only successors (jobs derived from a job that ends) may use. Some jobs cannot end
+    /// without creating one.
     pub(crate) for_successors: u64,
 }
 
@@ -18,9 +19,9 @@ impl DiskBudget {
     pub(crate) const UNLIMITED: DiskBudget = DiskBudget { is_low: false, left: u64::MAX, for_successors: 0 };
 }
 
-/// The disk of the append-only file.
+/// The state of the disk that holds the AOF.
 pub(crate) struct Disk {
-    /// The file cannot be written at the moment.
+    /// Whether writes to the AOF are currently failing.
     pub(crate) fails: bool,
     pub(crate) budget: DiskBudget,
 }
@@ -30,12 +31,13 @@ impl Disk {
         bytes as u64 <= self.budget.left
     }
 
-    /// For a dead letter or a fan-out. False if it has to wait.
+    /// Charges a dead letter or a fan-out to the budget. Returns false if it does not fit and must wait.
     pub(crate) fn take_for_successor(&mut self, bytes: usize) -> bool {
         self.take(bytes, 0)
     }
 
-    /// For a reason, a report or a result. False if it has to be dropped.
+    /// Charges an error text, a progress report or a result to the budget. Returns false if it does not fit and must be
+    /// dropped.
     pub(super) fn take_for_text(&mut self, bytes: usize) -> bool {
         self.take(bytes, self.budget.for_successors)
     }

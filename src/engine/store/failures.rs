@@ -1,10 +1,12 @@
-//! What the holders of a job know of its failed deliveries: how many there were, the last error, and the history.
+//! Records a job's failed deliveries in its extras: their number, the last error, and the history of attempts.
 //!
-//! Only a delivery to a worker counts: a NACK, or a lease that ran out. `additional_deliveries` is RC1's counter, which also
-//! grows when a job that no worker saw is queued again, as after a restart. So timeouts have a counter of their own.
+//! A failure is a delivery to a worker that ends in a NACK or an expired lease. Timeouts have their own counter,
+//! because `additional_deliveries`, the counter of Disque 1.0 RC1, also grows when a job is requeued without having
+//! reached a worker, for example after a restart.
 //!
-//! A slow worker can fail twice with one delivery: its lease runs out, and then it sends NACK, or renews the lease and lets it
-//! run out again. So where deliveries are limited, they are counted from the first failure on, and cap the failures.
+//! A slow worker can fail twice on one delivery: its lease expires, and then it sends NACK, or renews the lease and
+//! lets it expire again. For a job with a delivery limit, deliveries are therefore counted from the first failure on,
+//! and that count caps the number of failures.
 
 use super::Store;
 use super::job_table::JobTable;
@@ -20,16 +22,17 @@ use crate::types::{Extras, JobId};
 
 /// The extras that change when a job fails. The AOF can hold them in a record of their own.
 pub(super) const FAILURE_TAGS: [Tag; 5] = [TIMEOUTS, DELIVERIES, MORE_ATTEMPTS, LAST_ERROR, HISTORY];
-/// From this length on, a body is not logged again with each failure. Shorter ones are, since 0.4.0 reads only that form.
+/// A body of at least this length is not logged again with each failure. A shorter one is, because 0.4.0 reads only
+/// that form.
 const LARGE_BODY: usize = 4096;
 
 impl JobTable {
-    /// How often the job was delivered in vain, as far as this node knows.
+    /// Returns the number of failed deliveries of the job that this node knows of.
     pub(crate) fn failures(&self, index: JobIndex) -> u32 {
         self.failures_with(index, false)
     }
 
-    /// The same, with a failure that has just happened and is not recorded yet.
+    /// Like [`JobTable::failures`], but with `is_failing` also counts a failure that is not recorded yet.
     pub(crate) fn failures_with(&self, index: JobIndex, is_failing: bool) -> u32 {
         attempts::failed_deliveries(
             u64::from(self[index].nacks()) + u64::from(is_failing),
@@ -37,7 +40,7 @@ impl JobTable {
         )
     }
 
-    /// How often the job was queued again, for any reason. Fencing tokens are derived from it.
+    /// Returns how often the job was requeued, for any reason. Fencing tokens are derived from this count.
     pub(crate) fn earlier_attempts(&self, index: JobIndex) -> u64 {
         let (job, more) = (&self[index], self.extras_at(index).number(MORE_ATTEMPTS));
         more.unwrap_or(0).saturating_add(u64::from(job.nacks()) + u64::from(job.additional_deliveries()))
@@ -45,7 +48,7 @@ impl JobTable {
 }
 
 impl Store {
-    /// An attempt is over, so the next one has a higher token.
+    /// Counts a finished attempt, so that the next one gets a higher fencing token.
     #[inline(never)]
     pub(crate) fn count_attempt(&mut self, index: JobIndex, counts: Counts) {
         let mut job = self.jobs.edit(index);
@@ -59,7 +62,8 @@ impl Store {
         self.record_failure(index, MORE_ATTEMPTS, &more.to_le_bytes());
     }
 
-    /// A worker gets a job that has extras. True if its deliveries are counted.
+    /// Counts the delivery of a job that has extras, if the job's deliveries are being counted. Returns whether they
+    /// are.
     #[inline(never)]
     pub(super) fn count_delivery(&mut self, index: JobIndex) -> bool {
         let before = self.jobs.extras_at(index).number(DELIVERIES);
@@ -68,7 +72,7 @@ impl Store {
             .is_some()
     }
 
-    /// The job has not reached its worker after all.
+    /// Reverts [`Store::count_delivery`] for a job that did not reach its worker.
     pub(super) fn uncount_delivery(&mut self, index: JobIndex) {
         if let Some(counted) = self.jobs.extras_at(index).number(DELIVERIES) {
             self.record_failure(index, DELIVERIES, &counted.saturating_sub(1).to_le_bytes());
@@ -85,7 +89,8 @@ impl Store {
         }
     }
 
-    /// Stores a count or a text about a job's failures. A text without room is shortened, and dropped if that does not help.
+    /// Stores a failure counter or text in the job's extras. A text that does not fit is shortened, and dropped if it
+    /// still does not fit.
     pub(crate) fn record_failure(&mut self, index: JobIndex, tag: Tag, value: &[u8]) {
         if ERROR_TAGS.contains(&tag) {
             self.reclaim_memory(value.len());
@@ -97,12 +102,13 @@ impl Store {
         }
     }
 
-    /// False if the value is a text for which the memory, the disk or a tenant has no room.
+    /// Stores `value`. Returns false if it is a text that exceeds the memory limit, the disk budget or a tenant's
+    /// quota.
     fn try_to_record_failure(&mut self, index: JobIndex, tag: Tag, value: &[u8]) -> bool {
         let unlogged = self.jobs[index].body().bytes().map_or(0, <[u8]>::len);
         let (change, unlogged) =
             if unlogged >= LARGE_BODY { (Change::Failures, unlogged) } else { (Change::New, 0) };
-        // The value is in this record, and in the next base.
+        // The value is charged twice: for this record and for the next AOF base.
         let is_logged = self.disk.take_for_text(self.record_len(index) - unlogged + 2 * value.len());
         if ERROR_TAGS.contains(&tag) && !(is_logged && self.has_room_for_note(index, tag, value)) {
             return false;
@@ -112,7 +118,7 @@ impl Store {
         true
     }
 
-    /// Takes in the AOF record of a job's failures.
+    /// Applies the AOF record of a job's failures.
     pub(super) fn restore_failures(&mut self, id: &JobId, logged: &Extras<'_>) {
         let Some(index) = self.jobs.find_live(id) else {
             return;
@@ -123,7 +129,7 @@ impl Store {
         self.shorten_restored_errors();
     }
 
-    /// Whether a job may get this text in place of the one that it has under the tag.
+    /// Whether the memory limits allow replacing the job's extra `tag` with `text`.
     pub(crate) fn has_room_for_note(&self, index: JobIndex, tag: Tag, text: &[u8]) -> bool {
         let more = text.len().saturating_sub(self.jobs.extras_at(index).get(tag).map_or(0, <[u8]>::len));
         let policy =
@@ -131,7 +137,7 @@ impl Store {
         more == 0 || self.check_room(Purpose::Note, &policy(), Cost::records(more)).is_ok()
     }
 
-    /// Takes over what the owner has recorded.
+    /// Copies the delivery count and last error that the job's owner sent, and merges the other failure data.
     pub(crate) fn adopt_failures(&mut self, index: JobIndex, told: &Extras<'_>) {
         for (tag, value) in told.iter().filter(|(tag, _)| [DELIVERIES, LAST_ERROR].contains(tag)) {
             if value.len() <= extras::MAX_ERROR_BYTES && self.jobs.extras_at(index).get(tag) != Some(value) {
@@ -141,7 +147,7 @@ impl Store {
         self.merge_failures(index, told);
     }
 
-    /// Takes over from another replica of a job what this node has missed of its failures.
+    /// Merges the failure data from another replica of the job, keeping whatever this node has missed.
     pub(crate) fn merge_failures(&mut self, index: JobIndex, other: &Extras<'_>) {
         if other.is_empty() || self.jobs[index].phase == Phase::Ended {
             return;

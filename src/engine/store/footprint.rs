@@ -1,6 +1,7 @@
-//! How much of the append-only file the jobs of this node take, and will take until they have ended.
+//! Estimates how much of the AOF this node's jobs occupy, and how much more they will write before they end.
 //!
-//! Bodies are counted exactly. The rest of a record is estimated from a sample, so that no job pays for a counter.
+//! Bodies are counted exactly. The rest of each record is estimated from a sample, which avoids updating a counter for
+//! every job.
 
 use super::Store;
 use super::job::Job;
@@ -12,30 +13,32 @@ use crate::types::extras::{Pairs, TARGETS};
 /// How many jobs are sampled, and how many slots are searched for each.
 const SAMPLES: u64 = 64;
 const SLOTS_PER_SAMPLE: usize = 256;
-/// A job's frame and fixed fields.
+/// The size of a job record's frame and fixed fields.
 const RECORD_BYTES: u64 = 84;
-/// What takes the place of a body that is in a segment.
+/// The size of the reference that replaces a body spilled to a segment file.
 const REFERENCE_BYTES: u64 = 24;
 /// Options up to this length may be shared in memory, but each record repeats them.
 const SHARED_OPTIONS_BYTES: u64 = 96;
 const HOLDER_BYTES: u64 = 20;
-/// The record of a job's owner, which a job has once it has changed its owner or its stage.
+/// The size of the ownership record, which a job has once its owner or stage has changed.
 const OWNER_RECORD_BYTES: u64 = 64;
-/// The records of one delivery and of an end, without those that only replicated jobs have.
+/// The size of the records for one delivery and the job's end, excluding those that only replicated jobs have.
 const END_BYTES: u64 = 96;
-/// What an outcome takes less in a file than in memory, where it has a row and indexes.
+/// How much smaller an outcome is in the AOF than in memory, where it also has a row and index entries.
 const OUTCOME_INDEX_BYTES: usize = OUTCOME_BYTES - 64;
-/// From so many bytes of repeated bodies on, the file stores them once. Below that, it keeps the format of earlier releases.
+/// Once repeated bodies total this many bytes, the AOF stores each body only once. Below that, it keeps the format of
+/// earlier releases.
 const SHARING_FROM: usize = 4 << 20;
-/// The same for so many bindings. Changing the format takes a rewrite, and their first fan-outs would not wait for it.
+/// The AOF also stores bodies once when this many topic bindings exist. Changing the format takes a rewrite, which the
+/// first fan-outs would not wait for.
 const SHARING_FROM_BINDINGS: usize = 8;
 
 /// Estimated bytes in the append-only file.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Footprint {
-    /// The size of a base written now.
+    /// The size that the AOF base would have if it were rewritten now.
     pub(crate) base: u64,
-    /// The room to reserve for delivering and acknowledging all jobs, including the fan-out of delayed topic jobs.
+    /// The space to reserve for delivering and acknowledging all jobs, including the fan-out of delayed topic jobs.
     ///
     /// A replicated job logs over three times as much as a local one until it ends. About half of that is reserved, since a node
     /// with a full disk rewrites its file long before its workers have finished half of its jobs.
@@ -70,7 +73,7 @@ impl Store {
         }
     }
 
-    /// About what a record of the whole job takes.
+    /// Estimates the size of the job's complete AOF record.
     pub(crate) fn record_len(&self, index: JobIndex) -> usize {
         let job = &self.jobs[index];
         let fixed = footprint_without_body(self, job).base as usize;
@@ -95,7 +98,7 @@ fn footprint_without_body(store: &Store, job: &Job) -> Footprint {
     let end = END_BYTES + if job.is_shared() { (OWNER_RECORD_BYTES + 2 * holders) / 2 } else { 0 };
     let targets = store.jobs.extras(job).get(TARGETS).filter(|_| job.phase != Phase::Ended);
     let copies = targets.map_or(0, |targets| Pairs::new(targets).count()) as u64;
-    // Each bound queue's job is in the log, and then in a base.
+    // The job for each bound queue is written twice: to the log, and later to a base.
     let copy = 2 * (base + job.body().bytes().map_or(0, <[u8]>::len) as u64) + end;
     Footprint { base, to_drain: end + copies * copy }
 }

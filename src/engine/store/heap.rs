@@ -1,15 +1,15 @@
-//! What data structures count against `maxmemory`.
+//! Estimates the heap usage of data structures, for accounting against `maxmemory`.
 //!
-//! The figures follow from lengths and types alone, so they are the same in every run. They model glibc's allocator and the
-//! B-trees of the standard library; `tests/server/memory.rs` compares them with the resident size of a real server.
+//! The estimates depend only on lengths and types, so they are deterministic. They model glibc's allocator and the
+//! B-trees of the standard library. `tests/server/memory.rs` compares them with the resident size of a real server.
 
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
 
-/// Most entries of a B-tree node.
+/// The maximum number of entries in a B-tree node.
 const NODE_ENTRIES: usize = 11;
 
-/// A heap block of so many bytes with its header; none for no bytes.
+/// Returns the size of a heap allocation of `len` bytes, including its header. An empty allocation costs nothing.
 pub(crate) const fn block_bytes(len: usize) -> usize {
     match len {
         0 => 0,
@@ -18,26 +18,26 @@ pub(crate) const fn block_bytes(len: usize) -> usize {
     }
 }
 
-/// One entry of a large B-tree. Insertions in order leave its nodes about half full.
+/// Returns the cost of one entry in a large B-tree. Inserting in order leaves the nodes about half full.
 pub(crate) const fn tree_entry_bytes<T>() -> usize {
     2 * size_of::<T>() + 4
 }
 
-/// A B-tree that has had entries: it keeps its root node when it is empty.
+/// Returns the cost of a B-tree with `len` entries. A tree that has had entries keeps its root node when it is empty.
 pub(crate) const fn tree_bytes<T>(len: usize) -> usize {
     let root = block_bytes(NODE_ENTRIES * size_of::<T>() + 12);
     if len <= NODE_ENTRIES { root } else { root + len * tree_entry_bytes::<T>() }
 }
 
-/// One entry of a hash table, which fills 44 to 87 % of its buckets.
+/// Returns the cost of one entry in a hash table, which fills 44 to 87 % of its buckets.
 pub(crate) const fn table_entry_bytes<T>() -> usize {
     2 * (size_of::<T>() + 1)
 }
 
 /// Counts each reference-counted block once, however many owners it has.
 ///
-/// The block's own count cannot tell that, because replies and messages hold references too. Addresses only identify blocks:
-/// nothing depends on their values.
+/// The block's own reference count cannot be used, because replies and messages also hold references. Addresses serve
+/// only to identify blocks, so no behaviour depends on their values.
 #[derive(Debug, Default)]
 pub(crate) struct SharedBlocks {
     by_address: BTreeMap<usize, Block>,
@@ -51,7 +51,7 @@ struct Block {
 }
 
 impl SharedBlocks {
-    /// A block has one more owner, who keeps it alive until [`SharedBlocks::release`].
+    /// Adds an owner of `block`. The owner must keep the block alive until it calls [`SharedBlocks::release`].
     pub(crate) fn retain<T>(&mut self, block: &T, bytes: impl FnOnce() -> usize) {
         let entry = self.by_address.entry(std::ptr::from_ref(block).addr()).or_insert_with(|| {
             let bytes = bytes() + tree_entry_bytes::<(usize, Block)>();

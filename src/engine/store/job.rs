@@ -1,9 +1,11 @@
-//! The record that a node keeps of a job.
+//! Defines [`Job`], the 80-byte record that a node keeps for each job, and its flags.
 //!
-//! This file knows what is in a record and what it costs. It does not know where records live
-//! (`job_table`), when they are looked at again (`timer_wheel`), nor in which order they wait (`queue`);
-//! each of those keeps one field here: its own `Links`, `awake_at` and `ticket`. `job_fields.rs` has the fields that
-//! are packed.
+//! This file defines the record's contents and memory cost. Records are stored in `job_table`, scheduled by
+//! `timer_wheel` (which owns `links` and `awake_at`), and ordered by `queue` (which owns `ticket`). The accessors for
+//! packed fields are in `job_fields.rs`.
+//!
+//! A job's holders are the nodes that may have a replica, and its owner is the holder that may deliver it. RC1 is
+//! Disque 1.0 RC1, with which this server is compatible.
 
 use super::heap::block_bytes;
 use super::job_content::Content;
@@ -16,33 +18,32 @@ use crate::engine::runtime::QueueId;
 use crate::types::ownership::Stage;
 use crate::types::{Ctime, JobId, Millis, NodeIndex, NodeSet, Span32, UnixMillis};
 
-/// The shortest time that a holder waits which is not the one to act. RC1 knows no shorter RETRY, and a safety net that is
-/// drawn before an answer can come delivers a waiting job again and again.
+/// The minimum time that a holder waits for another node to act on a job. RC1 has no shorter RETRY, and a timeout that
+/// fires before a reply can arrive would deliver a waiting job repeatedly.
 pub(crate) const SHORTEST_PATIENCE: Millis = Millis(1000);
 
-/// What this node knows of one job.
+/// This node's record of one job.
 ///
-/// The fields are laid out as written: first what index, queue and wheel look at, so that they find it in
-/// neighbouring cache lines. With a million jobs, the time of most operations is the time to fetch those.
+/// The fields are laid out in declaration order. Those that the index, the queue and the timer wheel read come first,
+/// so that they are in adjacent cache lines. With a million jobs, fetching them dominates the cost of most operations.
 #[repr(C)]
 pub(crate) struct Job {
-    /// The identity; the key of the job table.
+    /// The key in the job table.
     pub(crate) id: JobId,
-    /// When it was created, and the first half of its place in the queue's order. The expiry counts from it.
+    /// The creation time. Queues sort by it and then by ID, and the time to live counts from it.
     pub(crate) ctime: Ctime,
-    /// Neighbours in the wheel's slot. Only the wheel looks at them.
+    /// The job's neighbours in its slot of the timer wheel. Only the wheel uses them.
     pub(crate) links: Links,
-    /// Place in the queue's lanes, which alone write it; [`Job::NO_TICKET`] when in none.
+    /// The job's position in its queue's lanes, or [`Job::NO_TICKET`] if it is not queued. Only the lanes write it.
     pub(crate) ticket: u32,
-    /// Where it is in its life.
+    /// The job's stage in its lifecycle on this node.
     pub(crate) phase: Phase,
-    /// Who may deliver it, beside the owner and version in the profile.
+    /// The ownership state, apart from the owner and version, which are in the profile.
     pub(super) ownership: OwnerBits,
-    /// What this node has told, and will tell, the others about it.
     pub(crate) flags: JobFlags,
     /// The body, and [`Job::awake_at`].
     pub(super) content: Content,
-    /// What it has alike with other jobs.
+    /// The fields that the job shares with similar jobs.
     pub(super) profile: SharedProfile,
     /// [`Job::requeue_at`].
     pub(super) requeue: Offset,
@@ -50,8 +51,8 @@ pub(crate) struct Job {
     pub(crate) queue: QueueId,
 }
 
-// A million jobs are 80 MB of records. Whoever adds a field: will the profile or a side table do? Then fix the table in
-// docs/internals/storage.md, "Job store".
+// A million jobs take 80 MB of records. Before adding a field, consider the profile or a side table. If the size
+// changes, update the table in docs/internals/storage.md, "Job store".
 const _: () = assert!(size_of::<Job>() == 80);
 const _: () = assert!(size_of::<Option<Job>>() == 80);
 
@@ -64,11 +65,11 @@ impl std::fmt::Debug for Job {
 }
 
 impl Job {
-    /// The ticket of a job that waits in no queue.
+    /// The ticket of a job that is not queued.
     pub(crate) const NO_TICKET: u32 = 0;
 
-    /// When a delay that counts from the creation is over. Creation times never go back, so they are ahead of a clock
-    /// that was set back while the process was down: then it counts from `now`.
+    /// Returns when the job's delay ends. The delay counts from the creation time, or from `now` if that is earlier.
+    /// Creation times never decrease, so they are ahead of a clock that was set back while the process was down.
     pub(crate) fn end_of_delay(&self, now: UnixMillis) -> UnixMillis {
         self.ctime.millis().min(now) + self.delay().millis()
     }
@@ -83,34 +84,35 @@ impl Job {
         self.retry() == Span32::ZERO
     }
 
-    /// Whether another node may hold a copy.
+    /// Whether another node may hold a replica.
     pub(crate) fn is_shared(&self) -> bool {
         !self.holders().without(NodeSet::only(NodeIndex::MYSELF)).is_empty()
     }
 
-    /// Whether the job has anything that only some jobs have.
+    /// Whether the job has extras: optional fields, which are stored in a side table.
     pub(crate) fn has_extras(&self) -> bool {
         self.flags.contains(JobFlags::EXTRAS)
     }
 
-    /// Whether fewer nodes have confirmed their copy than the producer wanted. Nobody copies an at-most-once job.
+    /// Whether fewer nodes have confirmed their replica than the producer requested. Always false for an at-most-once
+    /// job, which is never replicated again.
     pub(crate) fn lacks_copies(&self) -> bool {
         self.phase != Phase::Ended
             && !self.is_at_most_once()
             && self.replicas().confirmed().len() < u32::from(self.replicate())
     }
 
-    /// Whether a worker that got the job from this node may still be at it.
+    /// Whether a worker that got the job from this node still has an unexpired lease.
     pub(crate) fn is_leased(&self, now: UnixMillis) -> bool {
         self.phase == Phase::Leased && !self.is_at_most_once() && self.requeue_at() > now
     }
 
-    /// Whether the job is kept from its queue on purpose, here or at its owner.
+    /// Whether the job is deliberately kept out of its queue by a backoff or a hand-off, here or at its owner.
     pub(crate) fn is_held(&self) -> bool {
         self.phase != Phase::Ended && matches!(self.stage(), Stage::BackingOff | Stage::HandingOff)
     }
 
-    /// Whether a worker has the job through this node. The queue table counts these jobs.
+    /// Whether this node has delivered the job to a worker that still has it. The queue table counts these jobs.
     pub(crate) fn is_in_flight(&self) -> bool {
         self.phase == Phase::Leased
     }
@@ -126,7 +128,7 @@ impl Job {
         self.profile.holders
     }
 
-    /// The flags for the append-only file. There DELIVERED means that a worker may have the job now.
+    /// Returns the flags to write to the AOF, where DELIVERED means that a worker may have the job now.
     pub(super) fn stored_flags(&self) -> u8 {
         let mut flags = self.flags;
         if self.phase != Phase::Leased && !self.is_at_most_once() {
@@ -142,18 +144,19 @@ impl Job {
             | if self.phase.is_held() { JobFlags::HELD_IN_FILES } else { 0 }
     }
 
-    /// Whether the job waits for copies that must be on disks.
+    /// Whether the job is waiting for its replicas to be written to disk.
     pub(crate) fn waits_for_disks(&self) -> bool {
         self.phase == Phase::Replicating && self.flags.contains(JobFlags::ON_DISK)
     }
 
-    /// How long a holder waits that is not the one to act: the retry time, but not less than the shortest patience.
+    /// Returns how long a holder waits for another node to act on the job: the retry time, but for a replicated job at
+    /// least [`SHORTEST_PATIENCE`].
     pub(crate) fn patience(&self) -> Millis {
         let retry = self.retry().millis();
         if self.is_shared() { retry.max(SHORTEST_PATIENCE) } else { retry }
     }
 
-    /// Whether the record only stands for the acknowledgement of a job that this node does not know.
+    /// Whether the record is only a placeholder for the acknowledgement of a job that this node does not hold.
     pub(crate) fn is_dummy(&self) -> bool {
         self.queue == QueueId::NONE && self.holders().is_empty()
     }
@@ -161,9 +164,10 @@ impl Job {
     /// What every job counts against the memory limit: record, index and queue entry.
     pub(crate) const FIXED_BYTES: usize = size_of::<Job>() + INDEX_BYTES + QUEUE_ENTRY_BYTES;
 
-    /// What the job counts against the memory limit, without its profile and a body that it may share (`memory/bodies.rs`).
+    /// Returns what the job counts against the memory limit, excluding its profile and a shareable body
+    /// (`memory/bodies.rs`).
     ///
-    /// A function of the body alone, so that what is added for a job is what is subtracted for it later.
+    /// The result depends only on the body, so the amount added for a job equals the amount subtracted later.
     pub(crate) fn heap_bytes(&self) -> usize {
         match self.body() {
             BodyView::Small(bytes) => Job::FIXED_BYTES + block_bytes(bytes.len()),
@@ -176,7 +180,7 @@ impl Job {
 const INDEX_BYTES: usize = 8;
 const QUEUE_ENTRY_BYTES: usize = 4;
 
-/// Neighbours in a list of the wheel: the numbers of two slots of the job table.
+/// A job's neighbours in a doubly linked list of the timer wheel, as slot numbers of the job table.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Links {
     pub(crate) prev: u32,
@@ -190,10 +194,10 @@ impl Links {
     pub(crate) const NONE: Links = Links { prev: Links::END, next: Links::END };
 }
 
-/// What a node has told, and will tell, the others about a job, and what it notes for itself.
+/// A job's flags.
 ///
-/// The low byte are the bits that travel; those without a name are kept and sent on, as RC1 does. The
-/// high byte never leaves the node: four flags, and a counter of four bits.
+/// The low byte is sent to other nodes. Its unnamed bits are preserved and forwarded, as RC1 does. The high byte is
+/// local to this node, and holds four flags and a four-bit counter.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct JobFlags(u16);
 
@@ -204,60 +208,62 @@ impl JobFlags {
     pub(crate) const ANNOUNCED: JobFlags = JobFlags(1);
     /// This node delivered the job at least once. Never sent.
     pub(crate) const DELIVERED: JobFlags = JobFlags(4);
-    /// Nobody waits for the job at the node that adds it. The copy that the coordinator of its queue gets says so.
+    /// No worker is waiting for the job at the node that adds it. Set on the replica that is sent to the queue
+    /// coordinator.
     pub(crate) const OFFERED: JobFlags = JobFlags(8);
     /// The job was made by a fan-out, so it stays in its queue if that turns out to be a topic.
     pub(crate) const BOUND: JobFlags = JobFlags(1 << 7);
 
-    /// Of an ended job: legacy nodes are told that a worker has done it, or that it was fanned out.
+    /// On an ended job: legacy nodes are notified that a worker has completed the job, or that it was fanned out.
     pub(crate) const DONE: JobFlags = JobFlags(1 << 8);
     /// An at-most-once job is on its way to another node, which has yet to confirm its replica or its term.
     pub(crate) const HANDED_ON: JobFlags = JobFlags(1 << 9);
-    /// Of a job that waits for its copies: they must be on disks (ADDJOB … SYNC).
+    /// On a job that waits for its replicas: they must be written to disk (ADDJOB … SYNC).
     pub(crate) const ON_DISK: JobFlags = JobFlags(1 << 10);
 
-    /// Of an ended job: its holders confirm and forget it together with others. Shares the bit of `ON_DISK`.
+    /// On an ended job: its holders confirm and remove it in a batch with other jobs. Shares the bit of `ON_DISK`.
     pub(crate) const NUMBERED: JobFlags = JobFlags::ON_DISK;
 
-    /// There is a row for the job in the side table of extras, which alone sets this.
+    /// The job has a row in the side table of extras. Only that table sets the flag.
     pub(crate) const EXTRAS: JobFlags = JobFlags(1 << 11);
 
-    /// In a message, a legacy node is to send WILLQUEUE before it queues the job again.
+    /// In a message: a legacy node must send WILLQUEUE before it requeues the job.
     pub(crate) const WARNS_ON_WIRE: u8 = 2;
-    /// In a file, the job is in a phase that [is held](Phase::is_held). RC1 has no meaning for the bit.
+    /// In the AOF: the job is in a phase that [is held](Phase::is_held). RC1 does not use the bit.
     pub(crate) const HELD_IN_FILES: u8 = 1 << 6;
-    /// In a file, this node owns the job, and others hold it too.
+    /// In the AOF: this node owns the job, and other nodes also hold it.
     pub(crate) const OWNED_IN_FILES: u8 = 1 << 4;
-    /// In a file, the job is a replica whose owner announces its leases.
+    /// In the AOF: the job is a replica whose owner announces its leases.
     pub(crate) const FOLLOWS_IN_FILES: u8 = 1 << 5;
     const IN_FILES: u8 = JobFlags::HELD_IN_FILES | JobFlags::OWNED_IN_FILES | JobFlags::FOLLOWS_IN_FILES;
 
     const TRIES_SHIFT: u32 = 12;
-    /// The most that [`JobFlags::tries`] counts to.
+    /// The maximum value of [`JobFlags::tries`].
     pub(crate) const MAX_TRIES: u8 = 15;
 
-    /// What came in a message.
+    /// Decodes the flags received in a message.
     pub(crate) fn from_wire(bits: u8) -> JobFlags {
         JobFlags(u16::from(bits & !JobFlags::WARNS_ON_WIRE))
     }
 
-    /// Takes over what a record of a file says.
+    /// Replaces the flags with those of an AOF record, keeping `EXTRAS` and `HANDED_ON`.
     pub(crate) fn restore(&mut self, bits: u8) {
         self.0 =
             self.0 & (JobFlags::EXTRAS.0 | JobFlags::HANDED_ON.0) | u16::from(bits & !JobFlags::IN_FILES);
     }
 
-    /// What goes into a message: never that this node delivered the job.
+    /// Encodes the flags for a message. `DELIVERED` is never sent.
     pub(crate) fn to_wire(self) -> u8 {
         self.0 as u8 & !(JobFlags::DELIVERED.0 as u8)
     }
 
-    /// How often the step at hand was tried: sending copies, or collecting acknowledgements.
+    /// Returns how often the current protocol step was attempted, such as sending replicas or collecting
+    /// acknowledgements.
     pub(crate) fn tries(self) -> u8 {
         (self.0 >> JobFlags::TRIES_SHIFT) as u8
     }
 
-    /// Sets [`JobFlags::tries`], which stops counting at its highest value.
+    /// Sets [`JobFlags::tries`], saturating at its maximum.
     pub(crate) fn set_tries(&mut self, tries: u8) {
         let tries = u16::from(tries.min(JobFlags::MAX_TRIES));
         self.0 = self.0 & !(u16::from(JobFlags::MAX_TRIES) << JobFlags::TRIES_SHIFT)
@@ -286,12 +292,12 @@ pub(crate) mod tests {
     use crate::engine::api::body::JobBody;
     use crate::engine::store::job_fields::NewJob;
 
-    /// A job that differs from others by `number`, created at `ctime`.
+    /// Returns a job whose ID is derived from `number`, created at `ctime`.
     pub(crate) fn sample(number: u32, ctime: u64) -> Job {
         plain(number, ctime).alone()
     }
 
-    /// The same, unpacked.
+    /// Like `sample`, but returns the fields unpacked.
     pub(crate) fn plain(number: u32, ctime: u64) -> NewJob {
         let mut random = [0; 18];
         random[..4].copy_from_slice(&number.to_be_bytes());

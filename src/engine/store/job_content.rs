@@ -1,7 +1,8 @@
-//! The sixteen bytes of a record that hold its body.
+//! The sixteen bytes of a job record that hold the job's body, and five bytes of unrelated fields.
 //!
-//! A body takes eleven. Safe Rust cannot borrow a pointer that is not aligned, so the other five cannot lie beside the enum:
-//! each variant has them at the same offset, where reading them needs no branch.
+//! A body needs eleven bytes. Safe Rust cannot borrow an unaligned pointer, so the enum cannot be packed and the other
+//! five bytes cannot be stored next to it. Instead, every variant holds them at the same offset, so reading them needs
+//! no branch.
 
 use std::sync::Arc;
 
@@ -11,7 +12,7 @@ use super::profile::Profile;
 use crate::engine::api::{BodyView, JobBody};
 use crate::types::SpilledBody;
 
-/// Fields that have nothing to do with the body. `job_fields.rs` gives them their meaning.
+/// Fields that are unrelated to the body. `job_fields.rs` defines their meaning.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Inline {
     pub(super) low_bits: u8,
@@ -22,7 +23,7 @@ pub(super) struct Inline {
 pub(super) enum Content {
     Small(Inline, SlimmerBox<[u8], u16>),
     Shared(Inline, Arc<Vec<u8>>),
-    /// The profile names the segment.
+    /// A body in a segment file. The job's profile identifies the segment.
     Spilled {
         inline: Inline,
         offset: u32,

@@ -1,7 +1,8 @@
-//! The fields of a job that are divided between its record and its profile: making, reading and changing them.
+//! Creates, reads and changes the fields of a job that are split between its record and its profile. A profile holds
+//! the values that similar jobs share (`profile.rs`).
 //!
-//! Every value is kept exactly. The record has the part that changes in the usual life of a job, so that it seldom needs
-//! another profile:
+//! No value loses precision. The record holds the parts that change during a typical job's life, so that the job seldom
+//! needs a different profile:
 //! * its two times, as offsets of up to 24 days from bases in the profile;
 //! * the confirmations of the first seven nodes;
 //! * the lowest bit of the owner's step, which is enough for one delivery and for the end reason "acknowledged".
@@ -18,20 +19,21 @@ use crate::engine::api::{BodyView, JobBody};
 use crate::engine::runtime::QueueId;
 use crate::types::{Ctime, JobId, NodeIndex, NodeSet, SegmentKey, Span32, UnixMillis};
 
-/// The parts of [`Inline::low_bits`].
+/// [`Inline::low_bits`] holds the confirmations of the first seven nodes, and above them the lowest bit of the step.
 const LOW_ROWS: u8 = 0x7f;
 const STEP_SHIFT: u32 = 7;
 
-/// A time as milliseconds after a base, or one of two marks.
+/// A time in milliseconds after a base, or one of two sentinel values.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Offset(i32);
 
 impl Offset {
     const NEVER: Offset = Offset(-1);
-    /// The job's expiry. With it a long time to live needs no base of its own.
+    /// Stands for the job's expiry time, so that a long time to live needs no base of its own.
     const EXPIRY: Offset = Offset(-2);
 
-    /// A base for this time and the 21 days after it. It stays the same for three days, so that jobs have it alike.
+    /// Returns a base that covers `at` and the following 21 days. The base changes only every three days, so that jobs
+    /// can share it.
     #[inline(always)]
     fn base_for(at: UnixMillis) -> u64 {
         at.0 >> 28 << 28
@@ -45,7 +47,7 @@ impl Offset {
         i32::try_from(at.0.wrapping_sub(base)).ok().map(Offset)
     }
 
-    /// The base that a time needs, which is `base` if that will do, and the offset from it.
+    /// Returns a base that covers `at`, preferring `base`, and the offset of `at` from that base.
     #[inline(always)]
     fn with_base(base: u64, at: UnixMillis) -> (u64, Offset) {
         let own = Offset::base_for(at);
@@ -53,7 +55,7 @@ impl Offset {
     }
 }
 
-/// All that a record begins with, unpacked.
+/// The initial fields of a job record, unpacked.
 pub(crate) struct NewJob {
     pub(crate) id: JobId,
     pub(crate) ctime: Ctime,
@@ -73,7 +75,7 @@ pub(crate) struct NewJob {
 }
 
 impl NewJob {
-    /// An active job of this node that nobody holds, that waits for nothing, and never expires.
+    /// Returns an active job that this node owns, with no holders, no due time and no expiry.
     #[inline(always)]
     pub(crate) fn plain(id: JobId, ctime: Ctime, queue: QueueId, body: JobBody) -> NewJob {
         NewJob {
@@ -95,13 +97,14 @@ impl NewJob {
         }
     }
 
-    /// The record, with a profile that no other job shares.
+    /// Builds the record with a profile that no other job shares.
     pub(crate) fn alone(self) -> Job {
         let now = self.ctime.millis();
         self.pack(now, SharedProfile::new)
     }
 
-    /// The record, which is in no queue and not in the wheel. Times from `now` on will be the cheapest to set.
+    /// Builds the record, which is not yet in a queue or the timer wheel. The time bases are chosen so that times from
+    /// `now` on are cheapest to set.
     #[inline(always)]
     pub(super) fn pack(self, now: UnixMillis, share: impl FnOnce(Fields) -> SharedProfile) -> Job {
         let awake_base = Offset::base_for(now);
@@ -144,38 +147,39 @@ impl NewJob {
     }
 }
 
-/// The rows of a set that the record keeps, and the others.
+/// Splits a node set into the bits that the record stores and the rest, which the profile stores.
 #[inline(always)]
 fn split_rows(nodes: NodeSet) -> (u8, NodeSet) {
     (nodes.bits() as u8 & LOW_ROWS, nodes.without(NodeSet::from_bits(LOW_ROWS.into())))
 }
 
 impl Job {
-    /// The bytes that the producer gave.
+    /// The body that the producer supplied.
     #[inline(always)]
     pub(crate) fn body(&self) -> BodyView<'_> {
         self.content.body(&self.profile)
     }
 
-    /// When it is forgotten, acknowledged or not.
+    /// The time at which the job is removed, whether or not it was acknowledged.
     #[inline(always)]
     pub(crate) fn expires_at(&self) -> UnixMillis {
         UnixMillis(self.ctime.millis().0.wrapping_add(self.profile.life()))
     }
 
-    /// When it goes (back) to its queue unless it is acknowledged first; NEVER: not by itself.
+    /// The time at which the job is queued or requeued unless it is acknowledged first. NEVER means not automatically.
     #[inline(always)]
     pub(crate) fn requeue_at(&self) -> UnixMillis {
         self.time(self.profile.requeue_base, self.requeue)
     }
 
-    /// When it must next be looked at: its place in the wheel, which alone writes it. NEVER: not in it.
+    /// The time at which the job's timer fires, or NEVER if the job is not in the timer wheel. Only the wheel writes
+    /// it.
     #[inline(always)]
     pub(crate) fn awake_at(&self) -> UnixMillis {
         self.time(self.profile.awake_base, self.awake())
     }
 
-    /// Whether it is in the wheel.
+    /// Whether the job is in the timer wheel.
     #[inline(always)]
     pub(crate) fn has_timer(&self) -> bool {
         self.awake() != Offset::NEVER
@@ -205,51 +209,51 @@ impl Job {
         }
     }
 
-    /// Time before the first queueing, as given.
+    /// The delay before the job is first queued, as specified.
     #[inline(always)]
     pub(crate) fn delay(&self) -> Span32 {
         self.profile.delay()
     }
 
-    /// Time between queueings; zero: at most once.
+    /// The time after which the job is requeued. Zero means at-most-once delivery.
     #[inline(always)]
     pub(crate) fn retry(&self) -> Span32 {
         self.profile.retry
     }
 
-    /// Copies asked for; a cluster has fewer nodes than this can count.
+    /// The requested number of replicas. A cluster has fewer nodes than a `u8` can count.
     #[inline(always)]
     pub(crate) fn replicate(&self) -> u8 {
         self.profile.replicate
     }
 
-    /// The nodes that hold it.
+    /// The nodes that may hold a replica, and those that have confirmed theirs.
     #[inline(always)]
     pub(crate) fn replicas(&self) -> ReplicaSet {
         let low = NodeSet::from_bits((self.content.inline().low_bits & LOW_ROWS).into());
         ReplicaSet::new(self.profile.holders, low.union(self.profile.confirmed))
     }
 
-    /// How often a worker gave it back.
+    /// How often a worker has returned the job with NACK.
     #[inline(always)]
     pub(crate) fn nacks(&self) -> u16 {
         self.profile.nacks
     }
 
-    /// How often it was queued again without a NACK, as far as this node knows.
+    /// How often the job was requeued without a NACK, as far as this node knows.
     #[inline(always)]
     pub(crate) fn additional_deliveries(&self) -> u16 {
         self.profile.additional_deliveries
     }
 
-    /// The step within the owner's term. Of a job that has ended: the code of the reason.
+    /// The step within the owner's term. For an ended job, this is the code of the end reason.
     #[inline(always)]
     pub(crate) fn step(&self) -> u16 {
         self.profile.step | u16::from(self.content.inline().low_bits >> STEP_SHIFT)
     }
 }
 
-/// A job in the table, with the means to give it another profile.
+/// Mutable access to a job and to the profile table, for changes that may need a different profile.
 pub(crate) struct JobMut<'a> {
     pub(super) job: &'a mut Job,
     pub(super) profiles: &'a mut Profiles,
@@ -316,7 +320,8 @@ impl JobMut<'_> {
         }
     }
 
-    /// The caller keeps the memory account. A body in memory ignores the segment in the profile.
+    /// Replaces the body. The caller must update the memory accounting. A body in memory ignores the segment in the
+    /// profile.
     #[inline]
     pub(super) fn set_body(&mut self, body: JobBody) {
         if let JobBody::Spilled(at) = body {
@@ -331,7 +336,8 @@ impl JobMut<'_> {
     }
 }
 
-/// The offset of a time that is too far from its base.
+/// Returns the offset for a time that is out of range of its base. Changes the base unless the time is the job's
+/// expiry.
 #[cold]
 #[inline(never)]
 fn rebase(job: &mut Job, profiles: &mut Profiles, at: UnixMillis, set_base: fn(&mut Profile, u64)) -> Offset {
@@ -359,7 +365,7 @@ impl DerefMut for JobMut<'_> {
     }
 }
 
-/// A job as higher layers may change it: its flags, its counters and what is to be done about it.
+/// Restricted mutable access to a job for the layers above the store: its flags, counters and pending actions.
 pub(crate) struct Marks<'a>(pub(super) JobMut<'a>);
 
 impl Marks<'_> {

@@ -1,27 +1,28 @@
-//! Background passes over the job table, a bounded piece at a time.
+//! Incremental background scans of the job table, in batches of bounded size.
 //!
-//! A pass visits every job that exists from its start to its end exactly once. A job that is inserted meanwhile is visited
-//! only if its slot lies ahead of the cursor. So whoever runs a pass must also apply its rule to new jobs as they are
-//! inserted, or run another pass.
+//! A scan visits each job that exists throughout the scan exactly once. A job inserted during the scan is visited only
+//! if its slot is ahead of the cursor. The caller must therefore also apply its rule to new jobs as they are inserted,
+//! or run another scan.
 
 use super::job::Job;
 use super::job_table::JobTable;
 use crate::engine::runtime::JobIndex;
 
-/// How many slots all passes together look at in one round of background work: about half a millisecond.
+/// How many slots all scans together visit in one round of background work, which takes about half a millisecond.
 const SLOTS_PER_ROUND: usize = 8192;
-/// What one piece gets at most, and what it gets when the round's slots are used up, so that no pass starves.
+/// The bounds on the size of a batch. A scan gets the minimum even when the round's budget is spent, so that no scan
+/// starves.
 const LARGEST_PIECE: usize = 4096;
 const SMALLEST_PIECE: usize = 1024;
 
-/// The slots that passes may still look at in this round of background work.
+/// The number of slots that scans may still visit in this round of background work.
 #[derive(Debug)]
 pub(crate) struct ScanSlots(usize);
 
 impl ScanSlots {
     pub(crate) const FULL: ScanSlots = ScanSlots(SLOTS_PER_ROUND);
 
-    /// The size of the next piece.
+    /// Charges the next batch to the budget, and returns its size in slots.
     pub(crate) fn take(&mut self) -> usize {
         let slots = self.0.clamp(SMALLEST_PIECE, LARGEST_PIECE);
         self.0 = self.0.saturating_sub(slots);
@@ -29,26 +30,26 @@ impl ScanSlots {
     }
 }
 
-/// One pass. The default is one that has ended.
+/// The cursor of one scan. The default is a finished scan.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct JobScan {
     cursor: Option<u64>,
 }
 
 impl JobScan {
-    /// A pass that has not looked at any job yet.
+    /// A scan that has not visited any job yet.
     pub(crate) const START: JobScan = JobScan { cursor: Some(0) };
 
     pub(crate) fn is_running(self) -> bool {
         self.cursor.is_some()
     }
 
-    /// Whether the pass has left this slot behind.
+    /// Whether the scan has passed the slot of `job`.
     pub(super) fn has_passed(self, job: JobIndex) -> bool {
         self.cursor.is_none_or(|cursor| u64::from(job.0) < cursor)
     }
 
-    /// Looks at the next `slots` slots, and returns the jobs that are `wanted`. Stops early when it has `most` of them.
+    /// Visits the next `slots` slots, and returns the jobs that are `wanted`. Stops early after finding `most` of them.
     pub(crate) fn next(
         &mut self,
         jobs: &JobTable,
@@ -66,7 +67,7 @@ impl JobScan {
         found
     }
 
-    /// The next slot, while the pass runs.
+    /// Returns the next slot to visit, or `None` if the scan has finished.
     pub(crate) fn cursor(self) -> Option<u64> {
         self.cursor
     }
@@ -89,7 +90,7 @@ impl JobScan {
         found
     }
 
-    /// Shows the jobs in the next `slots` slots, until `visit` returns false.
+    /// Calls `visit` for each job in the next `slots` slots, until it returns false.
     pub(crate) fn visit(&mut self, jobs: &JobTable, slots: usize, visit: impl FnMut(JobIndex, &Job) -> bool) {
         self.cursor = self.cursor.map(|cursor| jobs.scan(cursor, slots, visit)).filter(|next| *next != 0);
     }

@@ -1,11 +1,12 @@
-//! Records for the append-only file: what this node must know after a restart.
+//! Produces the records for the append-only file (AOF), from which this node restores its state after a restart.
 //!
-//! A step notes which jobs it changes. When it is over, each of them gets one record, which tells how the job stands then. The
-//! replies and messages of the step wait until its records are written, or on the disk if the operator wants that. There is
-//! one exception: the delivery of a job that may be delivered again does not wait, since forgetting it does no harm.
+//! An engine step marks the jobs that it changes. At the end of the step, each of them is logged in its final state.
+//! The step's replies and messages wait until the records are written, or synced to disk if so configured. The
+//! exception is the delivery of a job that may be delivered again, because losing that record does no harm.
 //!
-//! A job gets its first record when it has its copies. Its expiry needs none, since the first record tells when it expires.
-//! The records of a step with several new jobs form a group, so that a crash leaves no part of a batch.
+//! A job is first logged when its replication completes. Its expiry needs no record, because the first record contains
+//! the expiry time. The records of a step with several new jobs form an atomic group, so that a crash never leaves part
+//! of a batch.
 
 use std::borrow::Cow;
 use std::sync::Arc;
@@ -25,17 +26,17 @@ use crate::engine::runtime::{JobIndex, QueueId};
 use crate::types::extras::{PROGRESS, SPILLED};
 use crate::types::{BodyArg, Extras, JobId, JobImage, NodeId, UnixMillis};
 
-/// Whether records are written, and what the step at hand has changed so far.
+/// Whether records are written, and what the current step has changed so far.
 #[derive(Debug, Default)]
 pub(crate) struct Journal {
     on: bool,
-    /// The file stays in use, so clients can be promised that a job is in it.
+    /// Whether the AOF stays in use, so that clients can be guaranteed that a job is stored in it.
     lasting: bool,
     /// How many milliseconds the wall clock is ahead of the engine's time.
     wall_ahead: i64,
     changed: Vec<(JobIndex, Change)>,
     log: Appended,
-    /// Kept for its capacity.
+    /// A scratch buffer, kept to reuse its allocation.
     nodes: Vec<NodeId>,
 }
 
@@ -44,7 +45,7 @@ impl Journal {
         self.wall_ahead = ahead;
     }
 
-    /// A time of the engine as the wall clock shows it, for records.
+    /// Converts an engine time to wall-clock time, for use in a record.
     pub(super) fn wall_time(&self, at: UnixMillis) -> UnixMillis {
         if at.is_never() || at == JobRecord::DUE_UNKNOWN {
             return at;
@@ -52,13 +53,13 @@ impl Journal {
         UnixMillis(at.0.saturating_add_signed(self.wall_ahead))
     }
 
-    /// Whether this node can promise that something will be on its disk.
+    /// Whether this node can guarantee that data will reach its disk.
     pub(crate) fn has_file(&self) -> bool {
         self.lasting
     }
 
-    /// Makes the replies of the step at hand wait for all records so far. A reply may confirm something that an earlier step
-    /// did, and whose record is not safe yet.
+    /// Makes the replies of the current step wait for all records so far. A reply may confirm a change from an earlier
+    /// step whose record is not durable yet.
     #[inline]
     pub(crate) fn hold_replies(&mut self, hold: Hold) {
         if self.on {
@@ -66,7 +67,8 @@ impl Journal {
         }
     }
 
-    /// The same for replies that only confirm that jobs have ended. They need not wait for a disk that fails.
+    /// Like [`Journal::hold_replies`], for replies that only confirm that jobs have ended. These need not wait for a
+    /// failing disk.
     #[inline]
     pub(crate) fn hold_replies_to_ends(&mut self) {
         if self.on {
@@ -74,7 +76,7 @@ impl Journal {
         }
     }
 
-    /// Notes that a job has changed.
+    /// Marks a job to be logged at the end of the step.
     #[inline]
     pub(crate) fn mark_changed(&mut self, index: JobIndex, change: Change) {
         if !self.on {
@@ -86,21 +88,21 @@ impl Journal {
         }
     }
 
-    /// Adds a record that tells how a job ended.
+    /// Logs a job's outcome.
     pub(super) fn log_outcome(&mut self, id: JobId, until: UnixMillis, extras: &Extras<'_>) {
         if self.on {
             self.log.add(&Record::Trace { id, until, extras: extras.borrowed() }, Hold::Policy);
         }
     }
 
-    /// Adds a record that an outcome was removed before its time: one that has expired replaces it.
+    /// Logs the early removal of an outcome, by writing an expired outcome that replaces it.
     pub(super) fn log_outcome_removal(&mut self, id: JobId) {
         if self.on {
             self.log.add(&Record::Trace { id, until: UnixMillis(0), extras: Extras::NONE }, Hold::No);
         }
     }
 
-    /// Adds a record that this node has removed everything.
+    /// Logs that this node has removed everything.
     pub(crate) fn flushed(&mut self) {
         self.changed.clear();
         if self.on {
@@ -108,7 +110,7 @@ impl Journal {
         }
     }
 
-    /// Turns records on or off. They are off at first.
+    /// Turns logging on or off. It is initially off.
     pub(crate) fn set_persistent(&mut self, jobs: &JobTable, persistence: Persistence) {
         let on = persistence != Persistence::Off;
         let (lasting, wall_ahead) = (persistence == Persistence::On, self.wall_ahead);
@@ -118,18 +120,18 @@ impl Journal {
         }
     }
 
-    /// Adds a record that this node has removed a job.
+    /// Logs that this node has removed a job.
     #[inline]
     pub(super) fn log_removal(&mut self, jobs: &JobTable, index: JobIndex, now: UnixMillis) {
         let job = &jobs[index];
-        // Also of an expired job: by the next start its queue may want dead letters of such jobs.
+        // An expired job is logged too: by the next start, its queue may be configured to dead-letter expired jobs.
         let would_return = || job.expires_at() > now || job.queue != QueueId::NONE;
         if self.on && job.phase != Phase::Replicating && would_return() {
             self.log.add(&Record::Forgotten { id: job.id }, Hold::Policy);
         }
     }
 
-    /// Whether one step cannot log so many bytes: its records stay in memory until they are written.
+    /// Whether `bytes` is too much for one step to log, given that records stay in memory until they are written.
     pub(crate) fn exceeds_limit(&self, memory: &Memory, bytes: usize) -> bool {
         const MIN_LIMIT: u64 = 256 << 20;
         let max = memory.limit;
@@ -137,35 +139,36 @@ impl Journal {
     }
 }
 
-/// What has changed of a job.
+/// Which parts of a job have changed. Each variant includes the ones before it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Change {
-    /// Where it is in its life.
+    /// Its phase, due time, counters or flags.
     Standing,
-    /// That, and who owns it.
+    /// Its owner.
     Owner,
-    /// Those, and who may hold it.
+    /// Its holders.
     Holders,
-    /// Those, and what is known of its failures. See [`FAILURE_TAGS`].
+    /// Its failure data. See [`FAILURE_TAGS`].
     Failures,
-    /// It is new to the file.
+    /// Everything: the complete job is logged.
     New,
 }
 
-/// How many bytes of bodies one call of [`Engine::walk`](crate::engine::Engine::walk) shows before it stops.
+/// How many bytes of bodies one call of [`Engine::walk`](crate::engine::Engine::walk) visits before it stops.
 const WALK_BYTES: usize = 256 << 10;
 
-/// Where [`Engine::walk`](crate::engine::Engine::walk) goes on.
+/// The cursor from which [`Engine::walk`](crate::engine::Engine::walk) continues.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Walk {
-    /// At its beginning.
+    /// The beginning.
     #[default]
     Start,
-    /// At a slot of the job table, in the low half. Unless the high half is 0, the walk ends before that slot.
+    /// A slot of the job table, in the low 32 bits. Unless the high 32 bits are 0, they hold the slot before which the
+    /// walk of jobs ends.
     Jobs(u64),
-    /// At this place among the outcomes of jobs that are over.
+    /// A position among the outcomes of ended jobs.
     Traces(u64),
-    /// Nowhere: all was visited.
+    /// The end: everything was visited.
     Done,
 }
 
@@ -235,7 +238,7 @@ impl Store {
         self.journal.nodes = nodes;
     }
 
-    /// Shows the complete record of a job.
+    /// Builds the complete record of a job and passes it to `emit`.
     fn with_record<T>(
         &self,
         rows: &impl NodeRows,
@@ -280,8 +283,8 @@ impl Store {
         show(Record::Job(JobRecord { image, requeue_at: self.journal.wall_time(job.requeue_at()) }))
     }
 
-    /// Shows a record for each job and each outcome, in pieces: one call looks at about `slots` slots, and returns where the next
-    /// call goes on. A call also stops after 256 KiB of bodies.
+    /// Emits a record for each job and each outcome, in batches. One call visits about `slots` slots or 256 KiB of
+    /// bodies, and returns the cursor for the next call.
     pub(crate) fn walk(
         &self,
         rows: &impl NodeRows,
@@ -292,7 +295,8 @@ impl Store {
         match walk {
             Walk::Start => {
                 show(&Entry::Record(Record::Slots { key: self.jobs.key() }));
-                // Later slots hold only jobs that the log has. Following a growing backlog would write each of them twice.
+                // Later slots hold only jobs that are already in the log. Following a growing backlog would write each
+                // of them twice.
                 let end = u32::try_from(self.jobs.slot_count()).unwrap_or(0);
                 self.walk(rows, Walk::Jobs(u64::from(end) << 32), slots, show)
             }
@@ -338,7 +342,7 @@ impl Store {
     }
 }
 
-/// The failures of a live job, in the form of an outcome that has expired. Releases up to 0.4.0 load it without effect.
+/// Encodes the failures of a live job as an expired outcome, which releases up to 0.4.0 load without effect.
 fn failures_record(id: JobId, all: &Extras<'_>) -> Record<'static> {
     let mut extras = Extras::NONE;
     all.iter().filter(|(tag, _)| FAILURE_TAGS.contains(tag)).for_each(|(tag, value)| extras.set(tag, value));

@@ -1,15 +1,16 @@
-//! The keys (ADDJOB … DEDUP) that finished jobs still have. The job table indexes those of unfinished jobs.
+//! The index of the deduplication keys (ADDJOB … DEDUP) that ended jobs still hold. The job table indexes the keys of
+//! unfinished jobs.
 
 use std::collections::BTreeSet;
 
 use crate::types::extras::KEY;
 use crate::types::{Extras, JobId, KeyMark};
 
-/// Keys and their jobs. Two jobs have the same key only after the cluster was cut, or while one takes the place of the other.
+/// Keys and their jobs. Two jobs have the same key only after a network partition, or while one replaces the other.
 #[derive(Debug, Default)]
 pub(crate) struct KeyIndex(BTreeSet<(KeyMark, JobId)>);
 
-/// The mark of the job's key, if it has one.
+/// Returns the fixed-size mark that identifies the job's key, if the job has a key.
 pub(crate) fn mark_of(extras: &Extras<'_>) -> Option<KeyMark> {
     extras.get(KEY)?.first_chunk().copied().map(KeyMark)
 }
@@ -36,7 +37,7 @@ impl KeyIndex {
         self.0.len()
     }
 
-    /// What the entries count against the memory limit, with the room that trees leave free.
+    /// What the entries count against the memory limit, including the unused space in B-tree nodes.
     pub(crate) fn bytes(&self) -> usize {
         self.0.len() * size_of::<(KeyMark, JobId)>() * 3 / 2
     }

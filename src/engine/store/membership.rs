@@ -1,8 +1,8 @@
-//! All that the store may know of the cluster.
+//! The store's view of the cluster. The store may depend on nothing else about other nodes.
 
 use crate::types::{NodeId, NodeIndex, UnixMillis};
 
-/// This node's place in its cluster. It is set anew after each change of membership.
+/// This node's status in its cluster. It is updated after each membership change.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Membership {
     pub(crate) me: NodeId,
@@ -11,10 +11,10 @@ pub(crate) struct Membership {
     pub(crate) is_leaving: bool,
 }
 
-/// Jobs name nodes by their rows in the node table, and records by their identities.
+/// Translates between rows of the node table, by which jobs refer to nodes, and node IDs, which AOF records use.
 pub(crate) trait NodeRows {
     fn id_of(&self, row: NodeIndex) -> NodeId;
 
-    /// `None` for a node that no job may name.
+    /// Returns the row for a node ID, or `None` for a node that jobs may not refer to.
     fn row_for(&mut self, id: NodeId, now: UnixMillis) -> Option<NodeIndex>;
 }

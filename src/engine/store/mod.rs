@@ -1,7 +1,9 @@
-//! The store: jobs, queues, timers and outcomes of this node, the memory that they take, and their records for the append-only file.
+//! The store: this node's jobs, queues, timers and outcomes, their memory accounting, and their records for the
+//! append-only file (AOF).
 //!
-//! It keeps these consistent with each other, and decides nothing about features. It has no way to send, and knows of the cluster
-//! only what `membership.rs` has. It reports upwards by return values and by its [`Agenda`].
+//! The store keeps these consistent with each other, and contains no feature logic. It cannot send messages, and knows
+//! only what `membership.rs` says about the cluster. It reports to the layers above through return values and its
+//! [`Agenda`].
 
 pub(crate) mod agenda;
 pub(crate) mod audit;
@@ -80,9 +82,9 @@ pub(crate) use queue::Queue;
 pub(crate) use spill::reads::BodyReads;
 pub(crate) use tenants::Usage;
 
-/// What this node knows of jobs and queues.
+/// This node's state of all jobs and queues.
 pub(crate) struct Store {
-    /// The time of the step. It never goes back.
+    /// The time of the current engine step. It never decreases.
     pub(crate) now: UnixMillis,
     pub(crate) membership: Membership,
     pub(crate) agenda: Agenda,
@@ -101,7 +103,7 @@ pub(crate) struct Store {
     pub(crate) statistics: Statistics,
 }
 
-/// What is counted and timed for operators. No decision depends on it.
+/// Counters and timings for operators. No decision depends on them.
 #[derive(Default)]
 pub(crate) struct Statistics {
     pub(crate) ended: Ended,
@@ -139,7 +141,7 @@ impl Store {
         }
     }
 
-    /// When the store has background work next.
+    /// Returns when the store next has background work.
     pub(crate) fn next_work(&self) -> Option<UnixMillis> {
         let has_pass =
             self.tenants.are_counting() || self.outcomes.are_being_purged() || self.queues.sweep.is_some();

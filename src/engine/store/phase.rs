@@ -1,4 +1,4 @@
-//! Where a job is in its life on this node.
+//! The phases of a job's lifecycle on this node.
 //!
 //! Only `lifecycle/` changes a phase. Drain, restore, timers and bulk commands match on it without a wildcard, so a new
 //! phase forces a decision in each of them. Clients and peers see the coarser [`JobState`].
@@ -11,29 +11,29 @@ use crate::types::extras::{PREPARED, TARGETS};
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(u8)]
 pub(crate) enum Phase {
-    /// This node is creating the job, and waits for its replicas. Nobody may deliver it yet.
+    /// This node is creating the job, and waits for its replicas. No node may deliver it yet.
     Replicating,
-    /// It waits for a worker in its queue.
+    /// The job waits in its queue for a worker.
     Queued,
-    /// It is over. The record stays until every holder has confirmed that.
+    /// The job has ended. The record stays until every holder has confirmed that.
     Ended,
-    /// A worker got it from this node. An at-most-once job stays in this phase until it ends.
+    /// This node has delivered the job to a worker. An at-most-once job stays in this phase until it ends.
     Leased,
-    /// Another holder owns it, or it was taken out of its queue here.
+    /// Another holder owns the job, or it was taken out of its queue here.
     Standby,
-    /// This node queues it for the first time when its delay is over.
+    /// This node will queue the job for the first time when its delay ends.
     Delayed,
-    /// A delivery has failed, and no node queues it before the backoff is over.
+    /// A delivery has failed, and no node queues the job before the backoff ends.
     BackingOff,
-    /// It fell due while its queue was paused for input, or is an at-most-once job whose delivery the failing disk could
-    /// not record. It is queued when that ends.
+    /// The job fell due while its queue was paused for input, or it is an at-most-once job whose delivery a failing
+    /// disk could not record. It is queued when that condition ends.
     Suspended,
-    /// It is to be replaced by a dead letter or a moved job: the disk has no room for that yet, or this node has taken over
-    /// an interrupted hand-off.
+    /// The job is about to be replaced by a dead letter or a moved job. Either the disk has no space for that yet, or
+    /// this node has taken over an interrupted hand-off.
     HandingOff,
-    /// Its producer has not committed it yet.
+    /// The producer has not committed the job yet.
     Prepared,
-    /// It was added to a topic, and is replaced by one job for each bound queue when it falls due.
+    /// The job was added to a topic, and is replaced by one job for each bound queue when it falls due.
     AwaitingFanOut,
 }
 
@@ -52,7 +52,7 @@ impl Phase {
         Phase::AwaitingFanOut,
     ];
 
-    /// The phase in which a job with these extras waits while nothing else is known of it.
+    /// Returns the default phase of a job with these extras, when nothing else is known about it.
     pub(super) fn at_rest(extras: &Extras<'_>) -> Phase {
         if extras.get(PREPARED).is_some() {
             Phase::Prepared
@@ -63,7 +63,7 @@ impl Phase {
         }
     }
 
-    /// The state that SHOW, the bus and RC1 know.
+    /// Returns the state that SHOW, the cluster bus and Disque 1.0 RC1 use.
     #[inline]
     pub(crate) const fn state(self) -> JobState {
         match self {
@@ -97,7 +97,7 @@ impl Phase {
         }
     }
 
-    /// Whether the job is kept from its queue on purpose, and its next queueing has been counted already.
+    /// Whether the job is deliberately kept out of its queue, and its next attempt is already counted.
     pub(crate) const fn is_held(self) -> bool {
         matches!(self, Phase::BackingOff | Phase::Suspended | Phase::HandingOff)
     }

@@ -1,6 +1,6 @@
-//! Immutable values that their users share, with an account of those in use.
+//! A pool that interns immutable values, and counts the memory of those in use.
 //!
-//! A bounded cache finds equal values; where it misses one, that costs memory and nothing else.
+//! A bounded cache finds equal values. A miss only costs memory, because the value is then stored twice.
 
 use std::collections::BTreeMap;
 use std::fmt::Debug;
@@ -13,14 +13,15 @@ use hashbrown::HashTable;
 
 use super::heap::block_bytes;
 
-/// The cache starts afresh when it has so many values: what 8,192 buckets hold.
+/// The cache is cleared when it has this many values, which is what 8,192 buckets hold.
 const MOST_CACHED: usize = 7168;
-/// The cache drops the values without a user when it has so many more than twice those in use.
+/// The cache drops its unused values when its length exceeds twice the number in use by this much.
 const MOST_SPARE: usize = 256;
 
-/// How many use a value. It is a field of the value, where it fills padding, and does not take part in comparisons.
+/// The number of users of a value. It is a field of the value, where it fills padding, and comparisons ignore it.
 ///
-/// Atomic only so that the engine is `Send`: one thread reads and writes it. It cannot overflow: jobs have 32-bit slots.
+/// It is atomic only so that the engine is `Send`: one thread reads and writes it. It cannot overflow, because jobs
+/// have 32-bit slots.
 #[derive(Debug, Default)]
 pub(super) struct Users(AtomicU32);
 
@@ -47,7 +48,7 @@ fn users_of(value: &impl Pooled) -> u32 {
     value.users().0.load(Relaxed)
 }
 
-/// A bucket of the cache that has served before. It may hold anything by now.
+/// The index of a cache bucket that matched before. The bucket may hold any value by now.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Hint(usize);
 
@@ -73,7 +74,7 @@ impl<T: Pooled> Pool<T> {
         self.cache.get_bucket(hint.0)
     }
 
-    /// An equal value from the cache, or this one. `hint` then names it.
+    /// Returns an equal value from the cache, or else interns `value`. Points `hint` at the value's bucket.
     pub(super) fn share(&mut self, value: T, hint: &mut Hint) -> Arc<T> {
         let hash = self.hasher.hash_one(&value);
         if let Ok(found) = self.cache.find_entry(hash, |known| **known == value) {
@@ -88,7 +89,7 @@ impl<T: Pooled> Pool<T> {
         added.get().clone()
     }
 
-    /// Counts a user. True for the first.
+    /// Adds a user. Returns true if it is the first.
     #[inline(always)]
     pub(super) fn retain(&mut self, value: &T) -> bool {
         let before = users_of(value);
@@ -99,7 +100,7 @@ impl<T: Pooled> Pool<T> {
         before == 0
     }
 
-    /// Counts a user less. True for the last.
+    /// Removes a user. Returns true if it was the last.
     #[inline(always)]
     pub(super) fn release(&mut self, value: &T) -> bool {
         let left = users_of(value).wrapping_sub(1);
@@ -110,7 +111,8 @@ impl<T: Pooled> Pool<T> {
         left == 0
     }
 
-    /// Spare values are not accounted, and keep the allocator from returning the memory around them, so few may stay.
+    /// Accounts for a value that has lost its last user, and prunes the cache if many are unused. Unused values are not
+    /// accounted and keep the allocator from returning the memory around them, so only a few may stay.
     #[inline(never)]
     fn note_unused(&mut self) {
         self.bytes -= T::BYTES;
@@ -119,12 +121,12 @@ impl<T: Pooled> Pool<T> {
         }
     }
 
-    /// All users are gone.
+    /// Empties the pool. No value may have a user any more.
     pub(super) fn clear(&mut self) {
         (self.cache, self.bytes) = (HashTable::new(), 0);
     }
 
-    /// Recounts everything; `of_users` has the value of each user. Returns the values in use, each once.
+    /// Checks the user counts against `of_users`, which yields each user's value. Returns the distinct values in use.
     pub(super) fn audit<'a>(&'a self, of_users: impl Iterator<Item = &'a T>) -> Result<Vec<&'a T>, String> {
         let mut counts = BTreeMap::new();
         for value in of_users {

@@ -1,9 +1,11 @@
-//! What the jobs of one producer have alike, stored once.
+//! Interns the job fields that the jobs of one producer typically have in common, so that they are stored once.
 //!
-//! A record points to its spans, and those to a profile. Both are immutable: a job that comes to differ gets others, which it
-//! shares with the jobs that differ in the same way. The spans are apart because each job that has a due time can have its own.
+//! A job record points to its spans (time to live and delay), and the spans point to a profile (all other shared
+//! fields). Both are immutable and copy-on-write: a job that changes gets new ones, which it shares with the jobs that
+//! changed in the same way. The spans are separate because each job with a due time may need its own.
 //!
-//! What `audit` checks: spans count the jobs in the table that point to them, and a profile the spans that have such jobs.
+//! `audit` checks that each set of spans counts the jobs in the table that point to it, and that each profile counts
+//! the spans that have such jobs.
 
 use std::hash::{Hash, Hasher};
 use std::sync::Arc;
@@ -11,24 +13,24 @@ use std::sync::Arc;
 use super::pool::{Hint, Pool, Pooled, Users};
 use crate::types::{NodeSet, SegmentKey, Span32};
 
-/// The fields of a job that its record has no room for. `job_fields.rs` packs and unpacks them.
+/// The fields of a job that do not fit into its record. `job_fields.rs` packs and unpacks them.
 ///
 /// Packed, so that the count of users fits into the same heap block.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 #[repr(C, packed(4))]
 pub(super) struct Profile {
-    /// The times from which the record counts its own two.
+    /// The bases from which the record's two time offsets count.
     pub(super) awake_base: u64,
     pub(super) requeue_base: u64,
     pub(super) holders: NodeSet,
-    /// Without the rows that the record has.
+    /// Excludes the first seven nodes, whose confirmations the record stores.
     pub(super) confirmed: NodeSet,
     pub(super) retry: Span32,
     pub(super) term: u32,
-    /// Where the body is, if it is spilled.
+    /// The segment file that holds the body, if it is spilled.
     pub(super) segment: u32,
     pub(super) segment_key: SegmentKey,
-    /// Without the lowest bit, which the record has.
+    /// Excludes the lowest bit, which the record stores.
     pub(super) step: u16,
     pub(super) nacks: u16,
     pub(super) additional_deliveries: u16,
@@ -40,7 +42,7 @@ pub(super) struct Profile {
 struct Counted {
     profile: Profile,
     spans: Users,
-    /// Stands for the address in hashes, so that the cache is deterministic.
+    /// Replaces the address in hashes, so that the cache is deterministic.
     serial: u32,
 }
 
@@ -99,7 +101,7 @@ impl Pooled for Spans {
 
 const _: () = assert!(Spans::BYTES == 48 && Counted::BYTES == 96);
 
-/// All that a [`SharedProfile`] says.
+/// All values of a [`SharedProfile`], unpacked.
 #[derive(Clone, Copy)]
 pub(super) struct Fields {
     /// Milliseconds from the creation to the expiry, modulo 2⁶⁴.
@@ -125,10 +127,10 @@ impl Fields {
 pub(super) struct SharedProfile(Arc<Spans>);
 
 impl SharedProfile {
-    /// What a job with a delay or a time to live of its own adds.
+    /// The extra memory of a job whose delay or time to live no other job shares.
     pub(super) const SPANS_BYTES: usize = Spans::BYTES;
 
-    /// Shared with nobody.
+    /// Creates a profile that is not shared.
     pub(super) fn new(fields: Fields) -> SharedProfile {
         SharedProfile(Arc::new(fields.spans(0, Arc::new)))
     }
@@ -157,7 +159,7 @@ impl std::ops::Deref for SharedProfile {
 pub(super) struct Profiles {
     spans: Pool<Spans>,
     profiles: Pool<Counted>,
-    /// What served the last new job and the last changed one.
+    /// Cache hints: the spans of the last new job and of the last changed job, and the last profile used.
     last_new: Hint,
     last_changed: Hint,
     last_profile: Hint,
@@ -182,7 +184,7 @@ impl Profiles {
         self.spans.bytes().wrapping_add(self.profiles.bytes())
     }
 
-    /// For a job that is not in the table yet.
+    /// Returns the shared profile for a job that is not in the table yet.
     #[inline(always)]
     pub(super) fn for_new_job(&mut self, fields: Fields) -> SharedProfile {
         match self.spans.at(self.last_new) {
@@ -220,7 +222,7 @@ impl Profiles {
         )
     }
 
-    /// A job enters the table.
+    /// Counts a job that enters the table.
     #[inline(always)]
     pub(super) fn retain(&mut self, of_job: &SharedProfile) {
         if self.spans.retain(&of_job.0) {
@@ -228,7 +230,7 @@ impl Profiles {
         }
     }
 
-    /// A job leaves the table.
+    /// Uncounts a job that leaves the table.
     #[inline(always)]
     pub(super) fn release(&mut self, of_job: &SharedProfile) {
         if self.spans.release(&of_job.0) {
@@ -236,13 +238,13 @@ impl Profiles {
         }
     }
 
-    /// All jobs are gone.
+    /// Empties both pools. The job table must be empty.
     pub(super) fn clear(&mut self) {
         self.spans.clear();
         self.profiles.clear();
     }
 
-    /// Recounts everything; `of_jobs` has the pointer of each job in the table.
+    /// Checks the user counts. `of_jobs` must yield the profile of each job in the table.
     pub(super) fn audit<'a>(
         &'a self,
         of_jobs: impl Iterator<Item = &'a SharedProfile>,

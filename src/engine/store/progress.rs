@@ -1,7 +1,7 @@
-//! What the worker of a job last reported of its progress.
+//! Stores the latest progress report of a job's worker.
 //!
-//! The text is an extra that belongs to one attempt. It is best effort: it travels with the ownership record, is not written to
-//! the append-only file, and is dropped when there is no room for it.
+//! The text is an extra that belongs to one attempt. It is best effort: it is sent with the ownership record, is not
+//! written to the AOF, and is dropped if it does not fit.
 
 use super::Store;
 use super::memory::meter::{Cost, Purpose};
@@ -9,7 +9,7 @@ use crate::engine::runtime::JobIndex;
 use crate::types::extras::{MAX_PROGRESS, PROGRESS};
 
 impl Store {
-    /// The attempt is over.
+    /// Removes the progress report, because the attempt has ended.
     #[inline]
     pub(crate) fn clear_progress(&mut self, index: JobIndex) {
         if self.jobs[index].has_extras() {
@@ -17,7 +17,8 @@ impl Store {
         }
     }
 
-    /// An empty text removes the report. So does one without room, since the earlier report is outdated.
+    /// Replaces the progress report. An empty text removes it. So does a text that does not fit, because the earlier
+    /// report is outdated.
     #[cold]
     pub(crate) fn set_progress(&mut self, index: JobIndex, text: &[u8]) {
         let before = self.jobs.extras_at(index).get(PROGRESS).unwrap_or_default();

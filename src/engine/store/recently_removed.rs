@@ -1,8 +1,9 @@
-//! The IDs of jobs that were removed a moment ago and why they ended, so that a late message does not bring one back to life
+//! Tombstones: the IDs and end reasons of recently removed jobs, so that a late message does not resurrect a job
 //! (docs/internals/protocol/jobs.md, "Ends").
 //!
-//! Two generations: the younger takes new IDs; when it is full or old it becomes the elder, whose IDs are forgotten.
-//! An ID is remembered for one to two lifetimes, or for at least a generation's number of others. Memory is bounded.
+//! The set has two generations. New IDs go into the young one. When that is full or has reached its lifetime, it
+//! replaces the old one, whose IDs are dropped. Memory is therefore bounded, and an ID is remembered for one to two
+//! lifetimes, or for at least one generation's worth of later IDs.
 
 use std::hash::BuildHasher as _;
 
@@ -12,30 +13,30 @@ use hashbrown::HashTable;
 use crate::engine::api::{Refusal, Reply};
 use crate::types::{EndReason, JobId, Millis, UnixMillis};
 
-/// How long a generation takes new IDs: longer than any message is under way.
+/// How long a generation takes new IDs. It is longer than any message is in transit.
 const LIFETIME: Millis = Millis(60_000);
-/// The same for jobs that workers have, who ask now and then whether they may go on.
+/// The lifetime for cancelled jobs, whose workers ask only occasionally whether they may continue.
 const LIFETIME_FOR_WORKERS: Millis = Millis(3_600_000);
-/// How many IDs a generation takes: 100,000 jobs per second are remembered for over half a second, by which time
-/// what was sent before on a link that works has arrived.
+/// How many IDs a generation takes. At 100,000 jobs per second, an ID is remembered for over half a second. By then,
+/// earlier messages on a working link have arrived.
 const CAPACITY: usize = 1 << 16;
-/// How many IDs enter the table together. Each costs a cache miss, and those of one loop overlap.
+/// How many IDs are inserted into the table in one batch. Each costs a cache miss, and the misses of one loop overlap.
 const STAGED: usize = 16;
 
-/// IDs of jobs that are gone.
+/// A bounded set of the IDs of removed jobs.
 #[derive(Debug)]
 pub(crate) struct RecentlyRemoved {
-    /// Marks, with the code of the reason in their low bits.
+    /// Fingerprints of IDs, with the code of the end reason in their low bits.
     young: HashTable<u64>,
     old: HashTable<u64>,
     hasher: FixedState,
-    /// IDs of the younger generation that are not in its table yet.
+    /// Entries of the young generation that are not in its table yet.
     staged: Vec<u64>,
-    /// When the younger generation began.
+    /// When the young generation began.
     since: UnixMillis,
     /// How long a generation takes new IDs.
     lifetime: Millis,
-    /// What both hold. The memory limit asks for it with every request.
+    /// The cached size of both tables, which the memory limit reads on every request.
     bytes: usize,
 }
 
@@ -52,7 +53,7 @@ impl RecentlyRemoved {
         }
     }
 
-    /// For jobs that workers may have.
+    /// Creates a set with the longer lifetime for jobs that workers may still have.
     pub(super) fn for_workers(seed: u64) -> RecentlyRemoved {
         RecentlyRemoved { lifetime: LIFETIME_FOR_WORKERS, ..RecentlyRemoved::new(seed) }
     }
@@ -62,7 +63,7 @@ impl RecentlyRemoved {
         self.insert_with(job, None, now);
     }
 
-    /// The same with the reason, which replaces an earlier one.
+    /// Remembers that a job is gone, and why. A reason replaces an earlier one.
     pub(crate) fn insert_with(&mut self, job: JobId, reason: Option<EndReason>, now: UnixMillis) {
         if self.young.len() >= CAPACITY || now.since(self.since) >= self.lifetime {
             self.unstage();
@@ -74,7 +75,7 @@ impl RecentlyRemoved {
             self.since = now;
         }
         self.staged.push(mark(&job) | u64::from(EndReason::code(reason)));
-        // A small table is in the cache anyway.
+        // A small table is in the CPU cache anyway, so batching would gain nothing.
         if self.staged.len() >= STAGED || self.young.len() < STAGED * STAGED {
             self.unstage();
             self.bytes = (self.young.capacity() + self.old.capacity()) * (size_of::<u64>() + 1);
@@ -110,19 +111,19 @@ impl RecentlyRemoved {
         self.entries(job, now).next().is_some()
     }
 
-    /// Why it is gone, if that is known.
+    /// Returns why the job ended, if that is known.
     pub(crate) fn reason(&self, job: &JobId, now: UnixMillis) -> Option<EndReason> {
         self.entries(job, now).find_map(|entry| EndReason::from_code((entry & REASON) as u8))
     }
 
-    /// Gives the memory back if all IDs have expired.
+    /// Frees the memory if all IDs have expired.
     pub(super) fn release_expired(&mut self, now: UnixMillis) {
         if self.bytes > 0 && now.since(self.since).0 >= 2 * self.lifetime.0 {
             self.clear();
         }
     }
 
-    /// Forgets all of them, and gives their memory back.
+    /// Removes all IDs and frees their memory.
     pub(crate) fn clear(&mut self) {
         (self.young, self.old, self.bytes) = (HashTable::new(), HashTable::new(), 0);
         self.staged.clear();
@@ -138,20 +139,20 @@ impl RecentlyRemoved {
 const REASON: u64 = 15;
 const _: () = assert!(EndReason::ALL.len() <= REASON as usize);
 
-/// The 60 bits that stand for an ID. A shorter entry means fewer cache misses. Among 131,072 entries, one of eight million
-/// million new jobs is mistaken for a removed one.
+/// Returns a 60-bit fingerprint of an ID. Shorter entries mean fewer cache misses. With 131,072 entries, one in eight
+/// trillion new jobs is mistaken for a removed one.
 fn mark(job: &JobId) -> u64 {
     let [first, second, third] = job.words();
     let mix = |word: u64| word.wrapping_mul(0x9e37_79b9_7f4a_7c15);
     mix(mix(second ^ first.rotate_left(32)).rotate_left(32) ^ third) & !REASON
 }
 
-/// What this node remembers for a while of jobs whose records are gone.
+/// The sets of tombstones for jobs whose records were removed.
 pub(crate) struct Tombstones {
     pub(crate) removed: RecentlyRemoved,
     /// Jobs that an operator has ended while workers may have had them.
     pub(crate) cancelled: RecentlyRemoved,
-    /// Jobs that are not over, and of which this node has recently given up a replica or denied having one.
+    /// Unfinished jobs of which this node has recently dropped a replica, or denied having one.
     pub(crate) disowned: RecentlyRemoved,
 }
 
@@ -170,12 +171,13 @@ impl Tombstones {
         [&mut self.removed, &mut self.cancelled, &mut self.disowned].into_iter().for_each(change);
     }
 
-    /// CANCELLED: an operator has ended these jobs.
+    /// Handles the CANCELLED message: records that an operator has ended these jobs.
     pub(crate) fn cancel(&mut self, ids: &[JobId], now: UnixMillis) {
         ids.iter().for_each(|id| self.cancelled.insert(*id, now));
     }
 
-    /// Why WORKING is refused for a job that is over, or not known.
+    /// Returns the refusal of WORKING for an ended or unknown job: `Cancelled` if an operator ended it, and `otherwise`
+    /// if not.
     pub(crate) fn why_over(&self, id: Option<JobId>, otherwise: Refusal, now: UnixMillis) -> Reply {
         let cancelled = id.is_some_and(|id| self.cancelled.contains(&id, now));
         Reply::Refused(if cancelled { Refusal::Cancelled } else { otherwise })

@@ -1,7 +1,8 @@
-//! The nodes that hold a job, and what they have confirmed. Nothing outside this file changes either.
+//! The nodes that hold a job, and which of them have confirmed. Only this file changes either set.
 //!
-//! One set serves two purposes in turn: while the job lives it has the nodes that confirmed their replica, and once the job
-//! has ended, those that confirmed the end. The interface keeps the two apart, and new holders are noted for the log here.
+//! The confirmed set has two meanings in succession. While the job is live, it holds the nodes that confirmed their
+//! replica. After the job has ended, it holds those that confirmed the end. Separate methods keep the two meanings
+//! apart. New holders are also marked for the journal here.
 
 use super::Store;
 use super::job_table::JobTable;
@@ -31,13 +32,13 @@ impl ReplicaSet {
         self.holders
     }
 
-    /// Of a job that lives: the nodes that are believed to have their replica.
+    /// For a live job: the nodes that are believed to have their replica.
     #[inline]
     pub(crate) fn confirmed(self) -> NodeSet {
         self.confirmed
     }
 
-    /// Of a job that has ended: the nodes that know it.
+    /// For an ended job: the nodes that have confirmed the end.
     #[inline]
     pub(crate) fn acknowledged(self) -> NodeSet {
         self.confirmed
@@ -50,7 +51,7 @@ impl ReplicaSet {
 }
 
 impl JobTable {
-    /// These nodes know that a job has ended.
+    /// Records that `nodes` have confirmed the end of a job.
     #[inline]
     pub(crate) fn confirm_end(&mut self, index: JobIndex, nodes: NodeSet) {
         let mut job = self.edit(index);
@@ -58,13 +59,13 @@ impl JobTable {
         job.set_confirmed(job.replicas().confirmed.union(nodes));
     }
 
-    /// What these nodes have confirmed counts no more. They stay holders.
+    /// Discards the confirmations of `nodes`, which stay holders.
     pub(crate) fn doubt(&mut self, index: JobIndex, nodes: NodeSet) {
         let mut job = self.edit(index);
         job.set_confirmed(job.replicas().confirmed.without(nodes));
     }
 
-    /// All other nodes must confirm again. Returns those that had.
+    /// Discards the confirmations of all other nodes. Returns the nodes that had confirmed.
     #[inline]
     pub(crate) fn reset_confirmations(&mut self, index: JobIndex) -> NodeSet {
         let myself = NodeSet::only(NodeIndex::MYSELF);
@@ -74,8 +75,8 @@ impl JobTable {
         before.without(myself)
     }
 
-    /// Holders of an ended job are back. One that has not confirmed the end may have replicated the job to nodes that had, so
-    /// those must confirm again. Returns them.
+    /// Handles the return of the holders `back` of an ended job. One that has not confirmed the end may have replicated
+    /// the job to nodes that had, so those must confirm again. Returns them.
     pub(crate) fn doubt_end(&mut self, index: JobIndex, back: NodeSet) -> NodeSet {
         if self[index].replicas().confirmed.contains_all(back) {
             NodeSet::EMPTY
@@ -84,15 +85,15 @@ impl JobTable {
         }
     }
 
-    /// These nodes hold the job no more. Needs no record: a restart skips forgotten nodes, and any other surplus holder only
-    /// costs a message.
+    /// Removes `nodes` from the holders. This needs no AOF record: a restart skips forgotten nodes, and any other
+    /// surplus holder only costs a message.
     pub(crate) fn remove_holders(&mut self, index: JobIndex, nodes: NodeSet) {
         let mut job = self.edit(index);
         job.set_holders(job.holders().without(nodes));
         self.doubt(index, nodes);
     }
 
-    /// Takes over what a record of the append-only file says.
+    /// Sets the holders and confirmations from an AOF record.
     pub(super) fn restore_replicas(&mut self, index: JobIndex, holders: NodeSet, confirmed: NodeSet) {
         let mut job = self.edit(index);
         job.set_holders(holders);
@@ -101,7 +102,8 @@ impl JobTable {
 }
 
 impl Store {
-    /// These nodes may hold a job too, and must hear of its end, also after a restart of this node.
+    /// Adds `nodes` to the holders and logs that, so that they are notified of the job's end even after this node
+    /// restarts.
     #[inline]
     pub(crate) fn add_holders(&mut self, index: JobIndex, nodes: NodeSet) {
         let mut job = self.jobs.edit(index);
@@ -114,7 +116,7 @@ impl Store {
         }
     }
 
-    /// These nodes have a replica of a job that lives.
+    /// Records that `nodes` have a replica of a live job.
     #[inline]
     pub(crate) fn confirm_replicas(&mut self, index: JobIndex, nodes: NodeSet) {
         self.add_holders(index, nodes);

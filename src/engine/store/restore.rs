@@ -1,16 +1,18 @@
-//! Taking up what an earlier run of this node has left in the append-only file.
+//! Restores the store from the append-only file (AOF) of an earlier run.
 //!
-//! Records come one by one; nothing is queued and no timer is set before all have come, since a later record may say
-//! that it was otherwise. Then the jobs that were queued go back to their queues if nobody else can have them:
+//! Records are applied one by one. Nothing is queued and no timer is set until all are loaded, because a later record
+//! may supersede an earlier one. Then the jobs that were queued are requeued if no other node can have them:
 //!
-//! * a job of which this node holds the only copy, and which was queued and not delivered, is queued again at once; so is
-//!   one that may be delivered only once, since it is queued at one node at a time;
-//! * another holder may have taken over any other job that this node owned. It goes on from where it was once this node has won a
-//!   bid for it;
-//! * files of RC1 do not say whether a queued job was delivered, so it waits for its whole retry period;
-//! * after a controlled restart (`aof-enqueue-jobs-once`) everything that was queued is, unless another member holds it.
+//! * A queued, undelivered job of which this node holds the only replica is requeued at once. So is an at-most-once
+//!   job, because it is queued on only one node at a time.
+//! * Any other job that this node owned may have been taken over by another holder. It continues from its last stage
+//!   once this node has won a bid for it.
+//! * The files of Disque 1.0 RC1 do not say whether a queued job was delivered, so such a job waits for its whole retry
+//!   period.
+//! * After a controlled restart (`aof-enqueue-jobs-once`), every job that was queued is requeued, unless another member
+//!   owns it.
 //!
-//! A job that may be delivered only once, and was, is never queued again. Delays go on where they were.
+//! An at-most-once job that was delivered is never requeued. Delays continue where they left off.
 
 use super::Store;
 use super::job::{Job, JobFlags};
@@ -26,14 +28,14 @@ use crate::types::extras::SPILLED;
 use crate::types::ownership::Stage;
 use crate::types::{Ctime, Extras, JobId, Millis, NodeId, NodeIndex, NodeSet, SpilledBody, UnixMillis};
 
-/// What is noted between the first record and the last.
+/// The state that is kept while the AOF is loaded.
 #[derive(Debug, Default)]
 pub(crate) struct Restoring {
     /// Slots of jobs that were queued, one bit each.
     queued: Vec<u64>,
-    /// The queue of the last job, which most often is that of the next.
+    /// A cache of the last job's queue, which is usually that of the next job too.
     last_queue: Option<QueueId>,
-    /// A time that the clock of the file has reached, as far as its jobs tell.
+    /// A lower bound on the time that the clock had reached when the file was written, estimated from its jobs.
     reached: UnixMillis,
 }
 
@@ -51,7 +53,7 @@ impl Restoring {
         self.queued.get(slot as usize / 64).is_some_and(|word| word & 1 << (slot % 64) != 0)
     }
 
-    /// Takes in one record. All records of the file must come in their order, before any step, and then
+    /// Applies one record. All records of the file must be applied in order before any engine step, followed by
     /// [`Engine::finish_restore`](crate::engine::Engine::finish_restore).
     pub(crate) fn restore(&mut self, store: &mut Store, rows: &mut impl NodeRows, record: Record<'_>) {
         match record {
@@ -89,7 +91,7 @@ impl Restoring {
             image.extras.remove(SPILLED);
         }
         let name = store.queues.find(&image.queue);
-        // A job that has expired meanwhile is restored too. Its timer then counts and logs it, or makes its dead letter.
+        // A job that has expired meanwhile is restored too. Its timer then counts and logs it, or dead-letters it.
         if store.queues.is_image_purged(&image, name)
             || spilled.is_some_and(|at| store.memory.segments.is_emptied(at))
         {
@@ -119,7 +121,7 @@ impl Restoring {
         }
     }
 
-    /// Takes a job that is new in the table into account. Workers may have it.
+    /// Completes the setup of a newly inserted job: its extras, accounting and flags. A worker may have the job.
     fn take_in(
         &mut self,
         store: &mut Store,
@@ -142,7 +144,8 @@ impl Restoring {
         self.set_queued(index, queued);
     }
 
-    /// A job comes again. Usually the later record counts: the job stood so when it was written.
+    /// Handles another complete record of a known job. Usually the later record wins, because it is the job's newer
+    /// state.
     fn restore_again(
         &mut self,
         store: &mut Store,
@@ -152,9 +155,10 @@ impl Restoring {
         flags: u8,
         queued: bool,
     ) {
-        // In a file of RC1 the first record counts until the job is deleted, and done is done everywhere.
+        // In a file of RC1, the first record wins until the job is deleted. An ended job stays ended in every format.
         let first_counts = job.requeue_at() == JobRecord::DUE_UNKNOWN;
-        // The name must not go with the job that is replaced, and must go if nobody else uses it.
+        // Hold a reference, so that the queue name survives the removal of the replaced job. Releasing it removes the
+        // name if it is unused.
         let name = job.queue;
         store.queues.retain(name);
         if !first_counts && store.jobs[known].phase != Phase::Ended {
@@ -195,28 +199,29 @@ impl Restoring {
         };
         self.set_queued(index, false);
         store.restore_done(index);
-        // Without holders it stands for a job that this node did not know.
+        // A record without holders is a placeholder for a job that this node did not know.
         store.jobs.set_extras(index, Extras::NONE);
         let holders =
             if acked.holders.is_empty() { NodeSet::EMPTY } else { node_set(rows, &acked.holders, store.now) };
         let confirmed = node_set(rows, &acked.confirmed, store.now);
         let job = &store.jobs[index];
-        // The job is known and the record is of somebody who did not know it: what stood between them, that it was
-        // forgotten, is lost.
+        // If the job is known but the record is a placeholder, the record of the job's removal between the two was
+        // lost.
         let is_odd = job.holders().contains(NodeIndex::MYSELF) && !holders.contains(NodeIndex::MYSELF);
         let held = if is_odd { job.holders() } else { NodeSet::EMPTY };
         store.jobs.restore_replicas(index, holders.union(held), confirmed);
     }
 
-    /// Forgets a job that was restored, and that no queue and no timer knows yet.
+    /// Removes a restored job, which is not yet in a queue or the timer wheel.
     fn drop_restored(&mut self, store: &mut Store, index: JobIndex) {
         self.set_queued(index, false);
-        // The name may go with its last job.
+        // The queue name may be removed with its last job.
         self.last_queue = None;
         store.drop_record(index);
     }
 
-    /// All records were taken in: queues what is to be queued, and sets the timers. Returns how many jobs were queued.
+    /// Queues the jobs that can be requeued, and sets the timers of the others. Call this after the last record.
+    /// Returns how many jobs were queued.
     pub(crate) fn finish(&mut self, store: &mut Store, rows: &impl NodeRows, requeueing: Requeueing) -> u64 {
         let restoring = std::mem::take(self);
         let mut queued: Vec<(Ctime, JobIndex)> = Vec::new();
@@ -241,17 +246,17 @@ impl Restoring {
                 resume_waiting(store, index, restoring.was_queued(index), (restoring.reached, requeueing));
             }
         }
-        // In their order, so that most of them go to the fast lane of their queue.
+        // Queue the jobs in creation order, so that most of them take the fast path into their queue's ring.
         queued.sort_unstable_by_key(|(ctime, JobIndex(slot))| (*ctime, *slot));
         for (_, index) in &queued {
             store.queue_again(rows, *index);
             let job = &store.jobs[*index];
             if job.is_shared() && !job.is_at_most_once() {
-                // The file does not have the last step of the term, which the other holders know.
+                // The file lacks the last step of the term, which the other holders know.
                 store.reassert(*index, job.term().saturating_add(1));
             }
         }
-        // The queues have seen the groups as they are now.
+        // The queues already reflect the current state of the groups.
         store.jobs.groups_mut().forget_changes();
 
         store.memory.seen_bodies.clear();
@@ -262,39 +267,41 @@ impl Restoring {
     }
 }
 
-/// How many restored ends are repeated to their holders in each millisecond.
+/// How many restored ends are resent to their holders per millisecond.
 const ENDS_PER_MILLI: u64 = 100;
 
-/// Which of the jobs that were queued are queued again.
+/// Which of the jobs that were queued before a restart are requeued at once.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Requeueing {
-    /// Those that nobody else can have.
+    /// Those that no other node can have.
     Own,
-    /// All.
+    /// All of them, except replicated jobs that another node owns.
     All,
 }
 
-/// When a job was created by the clock of the file, or up to two minutes earlier. Its creation time may be that of another
-/// node's clock. The ID of a derived job, or of one that lives for 45 days, tells no time to live.
+/// Estimates when a job was created by the clock of the file, at most two minutes too early. The job's own creation
+/// time may come from another node's clock. Returns `None` for a derived job or one that lives for 45 days or more,
+/// whose ID encodes no time to live.
 fn birth(id: JobId, expires_at: UnixMillis) -> Option<UnixMillis> {
     let minutes = Some(id.ttl_minutes() | 1).filter(|minutes| *minutes < u16::MAX)?;
     Some(expires_at - Millis::from_secs(60 * (u64::from(minutes) + 1)))
 }
 
-/// The rows of the nodes that a record names, and this node.
+/// Returns the set of the nodes that a record names, plus this node.
 fn node_set(rows: &mut impl NodeRows, nodes: &[NodeId], now: UnixMillis) -> NodeSet {
     let known = nodes.iter().filter_map(|id| rows.row_for(*id, now));
     known.fold(NodeSet::only(NodeIndex::MYSELF), |set, node| set.union(NodeSet::only(node)))
 }
 
-/// The IDs of jobs that were added here name slots.
+/// Chooses the slot for a restored job. The IDs of jobs that were added here encode their slots.
 fn place_of(store: &Store, id: JobId) -> SlotChoice {
     if id.is_from(&store.membership.me) { SlotChoice::Named } else { SlotChoice::Any }
 }
 
 fn may_queue_restored(job: &Job, requeueing: Requeueing) -> bool {
     let is_spent = job.is_at_most_once() && job.flags.contains(JobFlags::DELIVERED) || job.is_stub();
-    // Nobody takes over a job that may be delivered once, whoever handed it over or was this node under another name.
+    // No other node takes over an at-most-once job, whichever node handed it over and whichever ID this node had
+    // before.
     let is_alone = job.is_at_most_once() || !job.is_shared();
     !is_spent
         && match requeueing {
@@ -303,7 +310,7 @@ fn may_queue_restored(job: &Job, requeueing: Requeueing) -> bool {
         }
 }
 
-/// A job that is neither queued now nor over goes on to wait.
+/// Resumes the wait of a restored job that is neither being queued now nor ended.
 fn resume_waiting(
     store: &mut Store,
     index: JobIndex,
@@ -314,7 +321,7 @@ fn resume_waiting(
     let is_known = job.requeue_at() != JobRecord::DUE_UNKNOWN || requeueing == Requeueing::All;
     let needs_bid = job.is_owned() && job.is_shared() && !job.is_at_most_once();
     if was_queued && !job.is_at_most_once() {
-        // If it had been delivered before, that worker has it no more.
+        // If the job was delivered before it was queued, that worker no longer has it.
         store.jobs.job_mut(index).flags.remove(JobFlags::DELIVERED);
     }
     let due = due_by_record(store, index, was_queued, reached);
@@ -336,7 +343,8 @@ fn due_by_record(store: &Store, index: JobIndex, was_queued: bool, reached: Unix
         if was_queued {
             return store.now;
         }
-        // A wall clock that was set back must not postpone a job: it waits no longer than when it was new.
+        // A wall clock that was set back must not postpone a job, so the wait is capped at what it was when the job was
+        // new.
         let born = birth(job.id, job.expires_at());
         let may_be_set_back = store.now < reached.max(job.ctime.millis());
         let stage = job.stage();
@@ -356,7 +364,7 @@ fn due_by_record(store: &Store, index: JobIndex, was_queued: bool, reached: Unix
         let due = if job.requeue_at().is_never() { job.requeue_at() } else { job.requeue_at().min(latest) };
         return due.max(store.now);
     }
-    // RC1 does not say, but a delay counts from the creation. Copies leave the first queueing to the creator.
+    // RC1 stores no due time, but a delay counts from the creation. Replicas leave the first queueing to the creator.
     let mine = job.id.is_from(&store.membership.me);
     let first = job.end_of_delay(store.now);
     let first = if mine { first } else { first + job.retry().millis() };

@@ -11,20 +11,21 @@ use crate::types::extras::{
 };
 use crate::types::{Ctime, EndReason, Extras, JobId, KeptJob};
 
-/// The longest body that is kept, and the longest name of its queue: with both and a result an outcome still fits into a record.
+/// The maximum lengths of a retained body and of its queue's name. With both and a result, an outcome still fits into a
+/// record.
 const LONGEST_BODY: usize = 128 * 1024;
 
 const LONGEST_NAME: usize = 32 * 1024;
 
 /// What a retained job counts against the memory limit for its entry in the index.
 pub(super) const INDEX_BYTES: usize = tree_entry_bytes::<(Ctime, JobId)>();
-/// The same with what its outcome stores beside body, attributes and queue.
+/// `INDEX_BYTES` plus what the outcome stores apart from the body, attributes and queue name.
 pub(super) const RETAINED_BYTES: usize = INDEX_BYTES + 30;
 
-/// What the keys of jobs begin with that were delivered again into their own queue. They are not kept once more.
+/// The key prefix of jobs that were replayed into their own queue. They are not retained a second time.
 pub(crate) const AGAIN: &[u8] = b"again ";
 
-/// Which jobs are kept of which queue, in order of creation.
+/// The retained jobs of each queue, in order of creation.
 #[derive(Debug, Default)]
 pub(crate) struct KeptIndex(BTreeMap<Box<[u8]>, BTreeSet<(Ctime, JobId)>>);
 
@@ -51,7 +52,7 @@ impl KeptIndex {
         self.0.len()
     }
 
-    /// Whether a queue whose name begins so has retained jobs.
+    /// Whether any queue whose name starts with `prefix` has retained jobs.
     pub(super) fn has_prefix(&self, prefix: &[u8]) -> bool {
         let mut from = self.0.range::<[u8], _>((Bound::Included(prefix), Bound::Unbounded));
         from.next().is_some_and(|(queue, _)| queue.starts_with(prefix))
@@ -65,10 +66,11 @@ impl KeptIndex {
 }
 
 impl Store {
-    /// Adds to the outcome of a job what its queue wants to be kept of it.
+    /// Copies a job into its outcome, if its queue retains bodies.
     pub(crate) fn note_kept(&self, index: JobIndex, why: EndReason, outcome: &mut Extras<'static>) {
         let job = &self.jobs[index];
-        // A replay would deliver an uncommitted job. Of the commit of a job for a topic, replicas learn only by its fan-out.
+        // An uncommitted job is not retained, because a replay would deliver it. A fanned-out job always qualifies,
+        // because replicas learn of a topic job's commit only through its fan-out.
         let is_kept = why == EndReason::Distributed
             || (matches!(why, EndReason::Acknowledged | EndReason::Expired)
                 && self.jobs.extras_at(index).get(PREPARED).is_none());

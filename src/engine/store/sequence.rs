@@ -1,4 +1,4 @@
-//! The logical clock from which grouped jobs get their sequence numbers, and deliveries their tokens.
+//! The logical clock that gives grouped jobs their sequence numbers, and their deliveries their fencing tokens.
 
 use std::collections::BTreeSet;
 
@@ -9,10 +9,12 @@ use crate::engine::runtime::JobIndex;
 use crate::types::extras::{GROUP, PLACE, Pairs, TARGETS, TOKEN};
 use crate::types::{JobId, UnixMillis};
 
-/// No clock gets here before the year 2255, and JavaScript reads all smaller numbers exactly. Greater numbers are mistakes.
+/// The upper bound of the clock. It is not reached before the year 2255, and JavaScript represents all smaller integers
+/// exactly. A larger value is an error.
 const LATEST: u64 = 1 << 53;
 
-/// The highest sequence number or token that this node has given or heard of. It counts microseconds at least.
+/// The highest sequence number or token that this node has issued or received. It is never behind the time in
+/// microseconds when it issues one.
 #[derive(Debug, Default)]
 pub(crate) struct LogicalClock(u64);
 
@@ -27,7 +29,7 @@ impl LogicalClock {
 }
 
 impl JobTable {
-    /// Whether the job names a group, and has no place in the group yet.
+    /// Whether the job names a group but has no sequence number yet.
     #[inline]
     pub(crate) fn lacks_place(&self, index: JobIndex) -> bool {
         let extras = self.extras_at(index);
@@ -45,22 +47,22 @@ impl Outcomes {
 }
 
 impl Store {
-    /// A number above all places and tokens that this node knows.
+    /// Returns a number greater than all sequence numbers and tokens that this node knows.
     pub(crate) fn next_group_number(&mut self) -> u64 {
         self.group_clock.hear(self.jobs.groups().last_place().max(self.now.0.saturating_mul(1000)));
         self.group_clock.0 += 1;
         self.group_clock.get()
     }
 
-    /// Puts a job behind all jobs of its group that this node has heard of.
+    /// Gives a job a sequence number after all jobs of its group that this node knows of.
     pub(crate) fn give_place(&mut self, index: JobIndex) {
         let place = self.next_group_number();
         self.jobs.set_extra(index, PLACE, &place.to_le_bytes());
         self.hold_group_places(index);
     }
 
-    /// A grouped job for a topic holds its place in each bound queue, so that later jobs of its group do not overtake it while
-    /// it is delayed or prepared.
+    /// Reserves the position of a grouped topic job in each bound queue, so that later jobs of its group do not
+    /// overtake it while it is delayed or prepared.
     pub(super) fn hold_group_places(&mut self, index: JobIndex) {
         let job = &self.jobs[index];
         let extras = self.jobs.extras_at(index);
@@ -68,7 +70,8 @@ impl Store {
         let (Some(group), Some(place)) = (extras.get(GROUP), extras.number(PLACE)) else { return };
         let (id, targets, group) = (job.id, targets.to_vec(), group.to_vec());
         self.release_group_places(index);
-        // A list from another node may name a queue twice. In a topic that is bound to itself, the job holds its own place.
+        // A list from another node may name a queue twice. In a topic that is bound to itself, the job is already a
+        // member and needs no placeholder.
         let own = self.jobs.member(index).map(|member| self.queues.name(member.group.queue).to_vec());
         let mut seen = BTreeSet::from_iter(own.as_deref());
         for (queue, _) in Pairs::new(&targets).filter(|(queue, _)| seen.insert(*queue)) {
@@ -86,7 +89,7 @@ impl Store {
     }
 }
 
-/// The last turn in a strict group that this node has agreed to.
+/// The last delivery in a strict group that this node has voted for.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct LastTurn {
     pub(crate) place: u64,
@@ -94,7 +97,7 @@ pub(crate) struct LastTurn {
     pub(crate) until: UnixMillis,
 }
 
-/// The ID of a group's outcome. No job with a key has this number.
+/// Returns the ID under which a group's state is stored as an outcome. No job with a key uses this number.
 pub(crate) fn group_record_id(queue: &[u8], group: &[u8]) -> JobId {
     JobId::with_key(queue, group, u64::MAX, true)
 }

@@ -6,11 +6,11 @@
 
 use hashbrown::HashTable;
 
-/// Entries of a shard before it is split: as many as fit into 512 buckets.
+/// How many entries a shard holds before it is split: as many as fit into 512 buckets.
 const SHARD_CAPACITY: usize = if cfg!(test) { 14 } else { 448 };
-/// Most bits of a hash that address the directory. Shards of this depth grow instead of splitting.
+/// The maximum number of hash bits that address the directory. A shard at this depth grows instead of splitting.
 const MAX_DEPTH: u8 = 20;
-/// A shard with at least so many buckets shrinks when most are empty.
+/// A shard with at least this many buckets shrinks when most are empty.
 const SHRINK_FROM_BUCKETS: usize = 16;
 
 /// An entry of a [`ShardedTable`].
@@ -30,7 +30,7 @@ pub(crate) struct ShardedTable<T> {
 #[derive(Debug)]
 struct Shard<T> {
     entries: HashTable<T>,
-    /// In how many of the lowest bits the hashes of all entries agree.
+    /// The local depth: how many of the lowest hash bits all entries have in common.
     depth: u8,
 }
 
@@ -68,12 +68,12 @@ impl<T: Hashed> ShardedTable<T> {
         near.filter(move |entry| entry.hash() == hash)
     }
 
-    /// The entries of the shard that a hash belongs to, and in how many of the lowest bits their hashes agree with it.
+    /// Returns the local depth and the entries of the shard that `hash` belongs to.
     pub(crate) fn shard_with(&self, hash: u32) -> Option<(u8, impl Iterator<Item = &T>)> {
         self.shards.get(self.shard_of(hash)).map(|shard| (shard.depth, shard.entries.iter()))
     }
 
-    /// Adds an entry, also if there is an equal one.
+    /// Adds an entry, even if an equal one exists.
     pub(crate) fn insert(&mut self, entry: T) {
         if self.shards.is_empty() {
             self.shards = vec![Shard { entries: HashTable::new(), depth: 0 }];
@@ -145,7 +145,8 @@ impl<T: Hashed> ShardedTable<T> {
     }
 }
 
-/// The hash within a shard, whose entries agree in their lowest bits. A shard uses the lowest and the highest bits of this one.
+/// Mixes a hash for use within a shard. The entries of a shard agree in their lowest bits, but the shard's table uses
+/// both the lowest and the highest bits.
 #[inline]
 fn spread(hash: u32) -> u64 {
     let product = u64::from(hash).wrapping_mul(0x9e37_79b9_7f4a_7c15);

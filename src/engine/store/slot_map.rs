@@ -1,7 +1,7 @@
-//! A value for some of the jobs, stored by their slots.
+//! A sparse map from job slots to values.
 //!
-//! Pages come with their first value and go with their last one, so the map grows without moving anything, and a lookup
-//! needs no hash.
+//! A page is allocated with its first value and freed with its last, so the map grows without moving any value, and a
+//! lookup needs no hash.
 
 use super::heap::block_bytes;
 use crate::engine::runtime::JobIndex;
@@ -18,7 +18,7 @@ struct Page<T> {
 #[derive(Debug)]
 pub(crate) struct SlotMap<T> {
     pages: Vec<Option<Box<Page<T>>>>,
-    /// An empty page, so that a job that comes and goes allocates none.
+    /// A spare empty page, so that repeatedly adding and removing one job does not allocate.
     spare: Option<Box<Page<T>>>,
     pages_in_use: usize,
 }
@@ -39,7 +39,7 @@ impl<T> SlotMap<T> {
         self.pages.get_mut(slot as usize / PAGE_SLOTS)?.as_mut()?.values[slot as usize % PAGE_SLOTS].as_mut()
     }
 
-    /// Returns the value that the job had.
+    /// Sets a job's value, and returns the previous one.
     pub(crate) fn insert(&mut self, JobIndex(slot): JobIndex, value: T) -> Option<T> {
         let number = slot as usize / PAGE_SLOTS;
         if self.pages.len() <= number {

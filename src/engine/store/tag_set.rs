@@ -1,9 +1,9 @@
-//! Which tags a list of extras has. One pass over the list answers all such questions.
+//! A bit set of the tags in a list of extras. It is built in one pass, and then answers any number of membership tests.
 
 use crate::types::Extras;
 use crate::types::extras::Tag;
 
-/// Tags from 63 on cannot be told apart.
+/// All tags from 63 upwards share the last bit.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct TagSet(u64);
 

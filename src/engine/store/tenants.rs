@@ -1,16 +1,16 @@
-//! Tenants: limits that hold for all queues together whose names begin alike.
+//! Tenants: quotas that apply jointly to all queues with a common name prefix.
 //!
-//! A tenant is a name in the map of policies with a `tenant-…` field. A queue belongs to every tenant whose name stands for it.
-//! Each node counts the jobs that it holds, copies included, and refuses its own clients. It never refuses a copy, a dead letter or
-//! a job that moves: those jobs were promised already.
+//! A tenant is a name in the policy map that has a `tenant-…` field. A queue belongs to every tenant whose name matches
+//! it. Each node counts the jobs that it holds, including replicas, and refuses its own clients. It never refuses a
+//! replica, a dead letter or a job that moves between nodes, because those jobs were already accepted.
 //!
-//! `tenant-max-bytes` limits the payload. It also limits each other account of [`Cost`], but those have at least
-//! [`LEAST_OVERHEAD`], so that a small quota still admits as many bytes of bodies as it says.
+//! `tenant-max-bytes` limits the payload. It also limits each other category of [`Cost`], but never to less than
+//! [`MIN_OVERHEAD_LIMIT`], so that a small quota still admits its full size in bodies.
 //!
-//! A new tenant may have jobs. A pass counts them in pieces, and the books follow only the slots that the pass has left behind.
+//! A new tenant may already have jobs, so a background scan counts them in batches. Until the scan ends, the accounting
+//! tracks changes only in the slots that the scan has passed.
 //!
-//! Invariant: the usage of a tenant is that of its jobs that are not over and lie before its cursor, and of all outcomes of its
-//! queues.
+//! Invariant: a tenant's usage is that of its unfinished jobs before its scan cursor, plus all outcomes of its queues.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -33,7 +33,7 @@ use crate::engine::runtime::{JobIndex, QueueId};
 use crate::types::extras::{ATTRIBUTES, ENDED_IN, GROUP, MAX_ENDED_IN, PROGRESS, RESULT, RESULT_DROPPED};
 use crate::types::{Extras, JobId, UnixMillis};
 
-/// The least limit on a tenant's records and queues, on its blocked requests, and on its settings.
+/// The minimum limit on each of a tenant's overheads: its records and queues, its blocked requests, and its settings.
 const LEAST_OVERHEAD: u64 = 1 << 20;
 
 /// Jobs, and the bytes of their bodies.
@@ -60,15 +60,16 @@ impl Usage {
     }
 }
 
-/// The extras that count as payload.
+/// Returns the size of the extras that count as payload.
 fn payload_bytes(extras: &Extras<'_>) -> usize {
     [ATTRIBUTES, PROGRESS].into_iter().filter_map(|tag| extras.get(tag)).map(<[u8]>::len).sum()
 }
 
-/// What a plain record costs a tenant: its size with spans of its own, so that the charge does not depend on other jobs.
+/// What a plain record costs a tenant. It assumes unshared spans (`profile.rs`), so that the charge does not depend on
+/// other jobs.
 const RECORD_BYTES: usize = Job::FIXED_BYTES + SharedProfile::SPANS_BYTES;
 
-/// What a job with these extras takes beside its payload. Every other extra counts here, whatever its tag.
+/// Returns the size of a job with these extras, excluding its payload. All extras that are not payload count here.
 pub(crate) fn record_bytes(extras: &Extras<'_>) -> usize {
     if extras.is_empty() {
         return RECORD_BYTES;
@@ -93,31 +94,32 @@ fn cost_of_job(jobs: &JobTable, job: &Job, charge: u32) -> Cost {
 
 #[derive(Debug, Default)]
 struct Tenant {
-    /// Zero is no limit.
+    /// The quota. Zero means no limit.
     most: Usage,
     rate: Rate,
     connections: u32,
-    /// Its jobs and outcomes. The queue table counts its queues, and the map of policies its settings.
+    /// The usage of its jobs and outcomes. The queue table counts its queues, and the policy map its settings.
     usage: Cost,
     /// Bytes of its blocked requests.
     waits: u64,
-    /// The pass that counts the jobs which the tenant had at its creation.
+    /// The scan that counts the jobs which existed when the tenant was created.
     scan: JobScan,
-    /// When the jobs that were added will have taken their time at the rate, in nanoseconds since 1970.
+    /// The rate limiter's state: when the jobs added so far are paid off at the rate, in nanoseconds since 1970.
     busy_until: u64,
 }
 
 /// All tenants.
 #[derive(Debug)]
 pub(crate) struct Tenants {
-    /// By the name that QCONF SET gave.
+    /// Keyed by the name that was given to QCONF SET.
     by_name: BTreeMap<Box<[u8]>, Tenant>,
-    /// Those whose pass is not over.
+    /// The tenants whose scan has not finished.
     uncounted: BTreeSet<Box<[u8]>>,
-    /// What the tenants of a job were charged for its record. They get the same back, whatever its extras are by then.
+    /// What each job's tenants were charged for its record. The same amount is refunded, even if the job's extras have
+    /// changed.
     charges: SlotMap<u32>,
-    /// Jobs of queues below this number need no books: all while there is no tenant, else none. A job must be asked whether it
-    /// has a queue in any case, so one comparison answers both.
+    /// Jobs whose queue ID is below this need no tenant accounting: all queues if there is no tenant, and none
+    /// otherwise. Callers must check whether a job has a queue anyway, so one comparison answers both questions.
     unwatched_below: u32,
 }
 
@@ -133,7 +135,7 @@ impl Default for Tenants {
 }
 
 impl Tenants {
-    /// Whether this is a queue, and surely not that of a tenant.
+    /// Whether `queue` is a real queue that certainly belongs to no tenant.
     #[inline]
     pub(super) fn ignore(&self, queue: QueueId) -> bool {
         queue.0 < self.unwatched_below
@@ -148,7 +150,7 @@ impl Tenants {
         !self.uncounted.is_empty()
     }
 
-    /// All jobs are gone.
+    /// Resets the usage after all jobs were removed.
     pub(super) fn forget_jobs(&mut self) {
         self.by_name.values_mut().for_each(|tenant| tenant.usage = Cost::NONE);
         self.charges = SlotMap::default();
@@ -158,14 +160,15 @@ impl Tenants {
         self.by_name.get_mut(tenant).into_iter().for_each(|tenant| tenant.waits += bytes);
     }
 
-    /// The tenant may have been removed and created again since the wait began.
+    /// Releases the bytes of a blocked request. Saturates, because the tenant may have been removed and recreated since
+    /// the wait began.
     pub(super) fn end_wait(&mut self, tenant: &[u8], bytes: u64) {
         if let Some(tenant) = self.by_name.get_mut(tenant) {
             tenant.waits = tenant.waits.saturating_sub(bytes);
         }
     }
 
-    /// Shows the tenants of a queue with this policy.
+    /// Calls `visit` for each tenant of a queue with this policy.
     fn each(&mut self, policy: &Policy, mut see: impl FnMut(&mut Tenant)) {
         for name in &policy.tenants {
             self.by_name.get_mut(name).map(&mut see);
@@ -178,7 +181,8 @@ impl Tenants {
         all.filter(|(_, most)| *most > 0)
     }
 
-    /// A tenant's part of [`Store::check_room`]. An account refuses only what adds to it.
+    /// Checks a cost against one tenant's limits, for [`Store::check_room`]. A category refuses only requests that add
+    /// to it.
     pub(crate) fn check(
         &self,
         queues: &QueueTable,
@@ -198,7 +202,7 @@ impl Tenants {
         }
         let Some(limit) = tenant.overhead_limit() else { return Ok(()) };
         let (policies, queues) = (&queues.policies, queues.ledger.bytes_of(name));
-        // Whoever has set `tenant-max-jobs` expects so many plain jobs to fit.
+        // An operator who sets `tenant-max-jobs` expects that many plain jobs to fit.
         let with_records = limit.saturating_add(most.jobs * RECORD_BYTES as u64);
         let is_exceeded = (more.records > 0
             && exceeds(used.records + queues, more.records + more.queues, with_records))
@@ -210,7 +214,7 @@ impl Tenants {
         if is_exceeded { Err(Refusal::TenantOverheadFull) } else { Ok(()) }
     }
 
-    /// A client adds so many jobs to a queue with this policy: they count against the rates of its tenants.
+    /// Charges `jobs` new jobs against the rates of the tenants of a queue with this policy.
     #[cold]
     #[inline(never)]
     pub(crate) fn charge(&mut self, policy: &Policy, jobs: u64, now: UnixMillis) {
@@ -220,7 +224,7 @@ impl Tenants {
         });
     }
 
-    /// A job is new on this node.
+    /// Charges a job that is new on this node to its tenants.
     #[cold]
     #[inline(never)]
     pub(super) fn gain(&mut self, jobs: &JobTable, queues: &QueueTable, index: JobIndex) {
@@ -235,7 +239,7 @@ impl Tenants {
         }
     }
 
-    /// A job is about to be over, or to leave this node.
+    /// Refunds a job that is about to end or to leave this node.
     #[cold]
     #[inline(never)]
     pub(super) fn lose(&mut self, jobs: &JobTable, queues: &QueueTable, index: JobIndex) {
@@ -260,7 +264,7 @@ impl Tenants {
         });
     }
 
-    /// Takes the result out of an outcome if its tenant uses twice its quota already.
+    /// Removes the result from an outcome if one of its tenants already uses twice its quota.
     pub(super) fn drop_result_beyond_quota(&self, queues: &QueueTable, outcome: &mut Extras<'static>) {
         if !self.exist() || outcome.get(RESULT).is_none() {
             return;
@@ -290,7 +294,7 @@ impl Tenants {
         }
     }
 
-    /// Recounts what tenants use.
+    /// Checks each tenant's usage against its jobs, outcomes and queues.
     pub(super) fn audit(
         &self,
         jobs: &JobTable,
@@ -318,13 +322,14 @@ impl Tenants {
 }
 
 impl Tenant {
-    /// The limit on each account but the payload.
+    /// The limit on each category except the payload.
     fn overhead_limit(&self) -> Option<u64> {
         (self.most.bytes > 0).then(|| self.most.bytes.max(LEAST_OVERHEAD))
     }
 
     fn check_rate(&self, now: u64) -> Result<(), Refusal> {
-        // Capacity for one job lets a whole batch in, or one that is larger than the rate would never pass. It is paid off later.
+        // Capacity for one job admits a whole batch, which is paid off later. Otherwise a batch larger than the rate
+        // would never pass.
         if self.busy_until.saturating_sub(now).saturating_add(self.rate.nanos_for(1))
             > self.rate.period_nanos()
         {
@@ -334,7 +339,8 @@ impl Tenant {
     }
 }
 
-/// As the map of policies has it, for which a star at the end of a queue's name is no part of the name.
+/// Whether `queue` belongs to `tenant`. As in the policy map, a trailing `*` in a queue's name is ignored when matching
+/// a prefix.
 pub(super) fn stands_for(tenant: &[u8], queue: &[u8]) -> bool {
     let begins_with = |prefix| queue.strip_suffix(b"*").unwrap_or(queue).starts_with(prefix);
     tenant.strip_suffix(b"*").map_or(tenant == queue, begins_with)
@@ -347,7 +353,7 @@ fn usage_of_outcomes(outcomes: &Outcomes, tenant: &[u8]) -> Cost {
 }
 
 impl Store {
-    /// The policy of a name has changed: it becomes a tenant, gets other limits, or is a tenant no more.
+    /// Creates, updates or removes the tenant `name` after its policy has changed.
     pub(super) fn follow_tenant(&mut self, name: &[u8]) {
         let tenants = &mut self.tenants;
         if let Some(told) = self.queues.policies.tenant(name) {
@@ -376,7 +382,7 @@ impl Store {
         self.go_on_counting();
     }
 
-    /// Does a piece of the pass of a new tenant.
+    /// Runs one batch of the scan for a new tenant.
     pub(crate) fn go_on_counting(&mut self) {
         let Some(name) = self.tenants.uncounted.pop_first() else { return };
         let Some((name, mut tenant)) = self.tenants.by_name.remove_entry(&name) else { return };
@@ -400,8 +406,9 @@ impl Store {
         }
     }
 
-    /// Whether the tenants of a queue with this policy take more jobs with these extras, as far as their number, payload and rate
-    /// go. A job that replaces `source` needs no room from the tenants that `source` belongs to, and does not count against rates.
+    /// Checks the job count, payload and rate of the tenants of a queue with this policy, for `more` jobs with these
+    /// extras. A job that replaces `source` is not checked against the tenants that `source` belongs to, nor against
+    /// any rate.
     #[cold]
     #[inline(never)]
     pub(crate) fn check_tenants(
@@ -426,7 +433,8 @@ impl Store {
         })
     }
 
-    /// Changes the extras of a stored job, and what its tenants pay for them. Every text of a client must come this way.
+    /// Changes the extras of a stored job, and updates the charge to its tenants. Every text from a client must be
+    /// stored through this method.
     pub(crate) fn change_extras(&mut self, index: JobIndex, change: impl FnOnce(&mut JobTable)) {
         if !self.tenants.exist() {
             return change(&mut self.jobs);
@@ -436,7 +444,7 @@ impl Store {
         self.tenants.gain(&self.jobs, &self.queues, index);
     }
 
-    /// Names the queue in an outcome that has none, so that its tenant pays for it.
+    /// Sets the queue in an outcome that has none, so that its tenant is charged for it.
     pub(crate) fn set_queue_of_outcome(&mut self, id: JobId, queue: &[u8]) {
         let known =
             self.outcomes.get(&id).filter(|known| known.queue().is_none() && queue.len() <= MAX_ENDED_IN);

@@ -1,21 +1,21 @@
-//! When each job must next be looked at.
+//! The timers of all jobs. Each job has at most one, which fires when the job next needs attention.
 //!
-//! A hierarchical timer wheel: seven levels of 64 slots over absolute milliseconds. Level 0 has a slot for
-//! each millisecond of the 64 that the wheel's time lies in, level 1 one for each 64 of 4,096, and so on; a
-//! time belongs to the level of the highest six-bit digit in which it differs from the wheel's time. Times
-//! that differ above the seventh digit (beyond 2⁴² ms, 139 years) wait in a list of their own.
+//! This is a hierarchical timer wheel with seven levels of 64 slots over absolute milliseconds. Level 0 has a slot for
+//! each millisecond of the 64 that contain the wheel's time, level 1 a slot for each 64 of 4,096, and so on. A time
+//! belongs to the level of the highest six-bit digit in which it differs from the wheel's time. Times that differ above
+//! the seventh digit (beyond 2⁴² ms, 139 years) wait in a separate list.
 //!
-//! Slots are lists linked through the records, so timers cost no memory, and setting and cancelling change
-//! the record and its neighbours only. The slot of a record follows from its time and the wheel's: the
-//! wheel's time never passes the beginning of an occupied slot, until then every digit that decides stays
-//! the same.
+//! Slots are intrusive lists, linked through the job records. Timers therefore need no extra memory, and setting or
+//! cancelling one changes only the record and its neighbours. A record's slot can be computed from its time and the
+//! wheel's time, because the wheel's time never passes the start of an occupied slot, and until then the deciding
+//! digits do not change.
 //!
-//! When the wheel's time reaches the beginning of a slot above level 0, its jobs are sorted into the levels
-//! below. Five million jobs may share a slot, so this is not done at once: the whole list becomes the
-//! *unsorted* list in one move, and each call of `pop_due` sorts in a bounded number. Until it is empty
-//! nothing is popped, for the earliest time may be in it, and `next_deadline` asks for another call. Jobs in
-//! the unsorted list can be set and cancelled like all others: only the ends of a list need to know which
-//! list they are the ends of, and they are compared with those of the unsorted one.
+//! When the wheel's time reaches the start of a slot above level 0, the slot's jobs cascade into the levels below. Five
+//! million jobs may share a slot, so this is incremental: the whole list becomes the *unsorted* list in one move, and
+//! each call of `pop_due` cascades a bounded number. Nothing is popped until that list is empty, because it may contain
+//! the earliest time, and meanwhile `next_deadline` asks for another call. Timers in the unsorted list can be set and
+//! cancelled as usual. Only a job at an end of a list needs to know its list, and it is compared with the ends of the
+//! unsorted list first.
 //!
 //! What `audit` checks:
 //! * the jobs in the lists are those whose `awake_at` is not NEVER, and they are counted;
@@ -33,19 +33,20 @@ const DIGIT_BITS: usize = 6;
 const SLOTS: usize = 1 << DIGIT_BITS;
 const WHEEL_BITS: usize = LEVELS * DIGIT_BITS;
 
-/// The list of jobs beyond the wheel's last level, after those of all slots.
+/// The index of the overflow list for times beyond the last level. It follows the lists of all slots.
 const FAR: usize = LEVELS * SLOTS;
-/// The list of jobs that are being sorted in.
+/// The index of the list of jobs that are being cascaded.
 const UNSORTED: usize = FAR + 1;
 const LISTS: usize = UNSORTED + 1;
 
-/// How many jobs one call of `pop_due` sorts into lower levels.
+/// How many jobs one call of `pop_due` cascades into lower levels.
 ///
-/// Each may cost a few cache misses: measured with five million jobs in random order, this many take up to
-/// 0.3 ms. Smaller would make catching up slower, as each call goes through the event loop. Tests are interrupted more often.
+/// Each may cost a few cache misses. With five million jobs in random order, this many were measured at up to 0.3 ms. A
+/// smaller number would slow catching up, because each call goes through the event loop. Tests are interrupted more
+/// often.
 const SORTED_PER_CALL: usize = if cfg!(test) { 3 } else { 512 };
 
-/// The next look at each job.
+/// The timer wheel of all jobs.
 pub(crate) struct TimerWheel {
     /// The wheel's time in milliseconds: not after any job's time, and never after the latest `now`.
     time: u64,
@@ -55,7 +56,7 @@ pub(crate) struct TimerWheel {
     len: usize,
 }
 
-/// The ends of a list, in the order in which jobs came.
+/// The ends of a doubly linked list of jobs in insertion order.
 #[derive(Clone, Copy)]
 struct List {
     first: u32,
@@ -82,9 +83,10 @@ impl TimerWheel {
         self.len
     }
 
-    /// Lets the job be popped at `at` and no longer at the time set before; NEVER cancels.
+    /// Sets the job's timer to `at`, replacing any earlier timer. NEVER cancels it.
     ///
-    /// A time before the wheel's, which the caller's present never is, becomes the wheel's: due at once.
+    /// A time before the wheel's time is raised to it, so the job is due at once. The caller's current time is never
+    /// before the wheel's.
     pub(crate) fn set(&mut self, jobs: &mut JobTable, job: JobIndex, at: UnixMillis) {
         if at.is_never() {
             return self.cancel(jobs, job);
@@ -92,7 +94,7 @@ impl TimerWheel {
         let at = UnixMillis(at.0.max(self.time));
         if jobs[job].has_timer() {
             if self.place_of(jobs[job].awake_at().0) == self.place_of(at.0) {
-                // The same slot; or not sorted in yet, then sorting in will look at the new time.
+                // The job stays in the same slot, or is in the unsorted list, where the cascade will use the new time.
                 jobs.edit(job).set_awake_at(at);
                 return;
             }
@@ -101,18 +103,18 @@ impl TimerWheel {
         self.link(jobs, job, at);
     }
 
-    /// Takes the job out, if it is in.
+    /// Cancels the job's timer, if it has one.
     pub(crate) fn cancel(&mut self, jobs: &mut JobTable, job: JobIndex) {
         if jobs[job].has_timer() {
             self.unlink(jobs, job);
         }
     }
 
-    /// Takes out a job whose time has come: of those, one with the earliest time, the first to be set in that
-    /// millisecond as a rule. `now` must not be before that of the last call.
+    /// Removes and returns a due job with the earliest time. Within one millisecond, jobs usually come in the order in
+    /// which they were set. `now` must not be earlier than in the last call.
     ///
-    /// `None` also when there was more to sort in than one call may take; then `next_deadline` is not after
-    /// `now`, and the next call goes on.
+    /// Also returns `None` if a cascade needs more than one call. `next_deadline` is then not after `now`, and the next
+    /// call continues the cascade.
     pub(crate) fn pop_due(&mut self, jobs: &mut JobTable, now: UnixMillis) -> Option<JobIndex> {
         let mut budget = SORTED_PER_CALL;
         loop {
@@ -133,8 +135,8 @@ impl TimerWheel {
         }
     }
 
-    /// When `pop_due` must next be called: the earliest time, or the beginning of a slot of times after it.
-    /// Exact or early, never late.
+    /// Returns when `pop_due` must next be called: the earliest timer, or the start of the slot that contains it. The
+    /// result may be early, but is never late.
     pub(crate) fn next_deadline(&self) -> Option<UnixMillis> {
         if !self.lists[UNSORTED].is_empty() {
             return Some(UnixMillis(self.time));
@@ -142,13 +144,13 @@ impl TimerWheel {
         self.earliest().map(|(begin, _)| UnixMillis(begin))
     }
 
-    /// Forgets all jobs. Their records must go too, or be told: they still believe to be in the wheel.
+    /// Removes all timers without updating the job records. The caller must remove or reset those too.
     pub(crate) fn clear(&mut self) {
         *self = TimerWheel::new(UnixMillis(self.time));
     }
 
-    /// The earliest occupied slot and where it begins. What is on a lower level is earlier: it agrees with
-    /// the wheel's time in a digit in which the rest is greater.
+    /// Returns the start time and the index of the earliest occupied slot. A lower level is always earlier, because its
+    /// times agree with the wheel's time in a digit in which those of higher levels are greater.
     fn earliest(&self) -> Option<(u64, usize)> {
         for (level, occupied) in self.occupied.iter().enumerate() {
             if *occupied != 0 {
@@ -163,7 +165,7 @@ impl TimerWheel {
         (!self.lists[FAR].is_empty()).then(|| (next_span(), FAR))
     }
 
-    /// The list for this time, which is not before the wheel's.
+    /// Returns the index of the list for `at`, which must not be before the wheel's time.
     fn place_of(&self, at: u64) -> usize {
         // With the lowest digit set, times that differ nowhere are on level 0 as well.
         let differing = at ^ self.time | (SLOTS as u64 - 1);
@@ -201,7 +203,7 @@ impl TimerWheel {
         self.len += 1;
     }
 
-    /// Takes the first job out of a list that is not empty. Who knows the list need not search for its ends.
+    /// Removes the first job of a non-empty list. Faster than `unlink`, because the list is known.
     fn take_first(&mut self, jobs: &mut JobTable, place: usize) -> (JobIndex, UnixMillis) {
         let job = JobIndex(self.lists[place].first);
         let record = jobs.job_mut(job);
@@ -233,7 +235,7 @@ impl TimerWheel {
         self.len -= 1;
     }
 
-    /// Corrects an end of the list that `job` was at the end of.
+    /// Updates the first or last pointer of the list at whose end `job` was.
     fn move_end(&mut self, job: JobIndex, at: UnixMillis, links: Links) {
         let unsorted = self.lists[UNSORTED];
         let is_unsorted = unsorted.first == job.0 || unsorted.last == job.0;
@@ -252,7 +254,7 @@ impl TimerWheel {
         }
     }
 
-    /// Notes that a list has no jobs any more.
+    /// Marks a list as empty.
     fn empty(&mut self, place: usize) {
         self.lists[place] = List::EMPTY;
         if place < FAR {
@@ -260,7 +262,7 @@ impl TimerWheel {
         }
     }
 
-    /// Recounts everything.
+    /// Checks the invariants listed in the module comment.
     pub(crate) fn audit(&self, jobs: &JobTable) -> Result<(), String> {
         let mut len = 0;
         for place in 0..LISTS {
@@ -315,7 +317,7 @@ mod tests {
         (jobs, TimerWheel::new(UnixMillis(START)))
     }
 
-    /// Pops all that is due and tells which and how many calls it took.
+    /// Pops all due jobs, and returns them with the number of calls that it took.
     fn pop_all(jobs: &mut JobTable, wheel: &mut TimerWheel, now: u64) -> (Vec<u32>, usize) {
         let (mut popped, mut calls) = (Vec::new(), 0);
         while wheel.next_deadline().is_some_and(|deadline| deadline.0 <= now) {
@@ -385,7 +387,7 @@ mod tests {
         Set(u32, i64),
         Never(u32),
         Cancel(u32),
-        /// A few calls, as an engine with little patience would do.
+        /// Only a few calls, as an engine with a small budget would make.
         PopSome(u64, usize),
         PopAll(u64),
         /// A driver that sleeps exactly until the deadline.

@@ -11,24 +11,24 @@ use crate::types::{JobDurations, Millis, UnixMillis};
 
 /// Deliveries per queue and second that are all timed.
 const EXACT_PER_SECOND: u32 = 100;
-/// A prime, so that the sample does not keep to one position in workers' batches.
+/// A prime, so that the sample does not always hit the same position in workers' batches.
 const STRIDE: u32 = 61;
 
 /// The leases that are being timed on this node.
 #[derive(Debug, Default)]
 pub(crate) struct Timing {
     pub(crate) is_on: bool,
-    /// When each began, and for how many deliveries it stands.
+    /// The start time of each lease, and how many deliveries the sample represents.
     leases: SlotMap<(UnixMillis, u32)>,
 }
 
 impl Timing {
-    /// All jobs are gone.
+    /// Drops all samples after all jobs were removed.
     pub(super) fn forget_leases(&mut self) {
         self.leases = SlotMap::default();
     }
 
-    /// A job has left its queue for a worker.
+    /// Samples a delivery: records the job's waiting time, and starts timing its lease.
     #[inline(never)]
     pub(super) fn time_delivery(
         &mut self,
@@ -46,7 +46,7 @@ impl Timing {
         self.leases.insert(index, (now, weight));
     }
 
-    /// The lease of a job has ended, for whatever reason.
+    /// Records the running time of a sampled job whose lease has ended for any reason.
     #[inline]
     pub(super) fn time_end_of_lease(
         &mut self,
@@ -60,7 +60,7 @@ impl Timing {
         }
     }
 
-    /// The queue may have been retired as idle while a long job ran.
+    /// Recreates the queue if necessary, because it may have been removed as idle while a long job ran.
     #[cold]
     fn record_running_time(
         &mut self,
@@ -84,7 +84,7 @@ pub(crate) struct QueueTiming {
 }
 
 impl QueueTiming {
-    /// For how many deliveries this one stands; `None` if it is not timed.
+    /// Returns how many deliveries this one represents, or `None` if it is not sampled.
     #[inline]
     pub(super) fn sample(&mut self, now: UnixMillis) -> Option<u32> {
         if now >= self.second_ends {

@@ -1,7 +1,7 @@
-//! The bound queues of ended jobs whose successor is in a topic.
+//! Remembers the bound queues of ended jobs whose successor (a dead letter or a moved job) was added to a topic.
 //!
-//! Such a successor fans out and ends at once. A holder that has missed it keeps the source until it has the bound jobs, and only
-//! this table leads from the source to them. An entry lasts as long as the source's record.
+//! Such a successor fans out and ends at once. A holder that has missed it keeps the source job until it has the
+//! fanned-out jobs, and only this table maps the source to those jobs. An entry lasts as long as the source's record.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -21,7 +21,7 @@ struct Entry {
     served: NodeSet,
 }
 
-/// By the ID of the source.
+/// Keyed by the ID of the source job.
 #[derive(Debug, Default)]
 pub(crate) struct TopicSuccessors(BTreeMap<JobId, Entry>);
 
@@ -33,7 +33,7 @@ impl TopicSuccessors {
         }
     }
 
-    /// A shared job ends, and another takes its place.
+    /// Records the bound queues of the successor of a replicated job that is ending, if the successor is a topic job.
     #[cold]
     pub(super) fn note(&mut self, jobs: &JobTable, source: JobId, why: Derivation) {
         let successor = successor_of(&source, why);
@@ -45,7 +45,8 @@ impl TopicSuccessors {
         self.0.insert(source, Entry { successor, targets, served: NodeSet::EMPTY });
     }
 
-    /// The same at a holder that has no record of the successor. It finds the bound jobs that it has by trying these queues.
+    /// Like [`TopicSuccessors::note`], on a holder that has no record of the successor. Tries each of `queues` to find
+    /// the fanned-out jobs that this node has.
     #[cold]
     pub(crate) fn search<'a>(
         &mut self,
@@ -66,7 +67,8 @@ impl TopicSuccessors {
         }
     }
 
-    /// The open jobs into which the successor of `source` has fanned out, and those of `nodes` that are named for the first time.
+    /// Returns the unfinished jobs into which the successor of `source` has fanned out, and those of `nodes` that were
+    /// not served yet. Marks `nodes` as served.
     pub(crate) fn bound(
         &mut self,
         jobs: &JobTable,
