@@ -1,13 +1,14 @@
 //! Everything that the server keeps on disk, and the messages that wait for it.
 //!
 //! * `aof/`: the append-only file (AOF), its loading and its rewrites;
-//! * `hold.rs`: the rule that says when output may leave;
+//! * `hold.rs`: the rule for when a reply or message may be sent;
 //! * `reserve.rs`: how much of the disk must stay free;
 //! * `spill/`: segments with the bodies that do not fit into memory;
 //! * `nodes_file.rs` and `nodes_saver.rs`: the node table with policies and users;
-//! * `worker.rs` and `watchdog.rs`: the threads that wait for the disk in place of the loop, and the check that they get on.
+//! * `worker.rs` and `watchdog.rs`: the threads that make blocking disk calls for the event loop, and the detection of
+//!   stalls.
 //!
-//! Methods that have news for the engine return it, and the event loop makes the step.
+//! Methods never run an engine step. They return what the engine must learn, and the event loop runs the step.
 
 mod aof;
 mod hold;
@@ -51,7 +52,7 @@ impl Storage {
         Ok(Storage { aof: Aof::loading(Load::open(config, None, now)?), spill: Spill::default(), nodes })
     }
 
-    /// When there is work that no thread will report.
+    /// Returns the next deadline for work that no thread will wake the loop for.
     pub(in crate::net) fn next_deadline(&self, engine: &Engine) -> Option<UnixMillis> {
         [
             self.next_rewrite(),

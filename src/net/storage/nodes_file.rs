@@ -1,7 +1,7 @@
-//! `nodes.conf` on disk: read at start, locked while the server runs, replaced durably when the table changes.
+//! The file `nodes.conf`, which stores the node table. It is read at startup, locked while the server runs, and
+//! replaced atomically when the nodes change. Changed policies are appended instead.
 //!
-//! Changed policies are appended instead. Every method waits for the disk, so after the start only the thread of
-//! `nodes_saver.rs` calls them.
+//! Every method blocks on the disk, so after startup only the thread of `nodes_saver.rs` calls them.
 
 use std::fmt;
 use std::fs::{self, File, OpenOptions, TryLockError};
@@ -19,14 +19,15 @@ use crate::types::{PolicyRow, text};
 #[derive(Debug)]
 pub(crate) struct NodesFile {
     path: PathBuf,
-    /// Holds the lock; the file is replaced together with it.
+    /// The open file, which holds the lock. It is replaced along with the file on disk.
     locked: File,
     /// Where the lines about nodes end.
     nodes_len: u64,
     sizes: Sizes,
 }
 
-/// Where the table ends in the file, and where its changes end. Both are 0 until this process has written the file.
+/// The offset at which the table ends, and the length of the file with the appended changes. Both are 0 until this
+/// process has written the file.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Sizes {
     pub(super) table: u64,
@@ -38,7 +39,7 @@ pub(super) struct Sizes {
 pub(super) struct Update {
     /// The lines that are appended first.
     pub(super) changes: String,
-    /// Rows of users hold hashes of passwords, so the file becomes private.
+    /// Whether the file has users. Their rows contain password hashes, so the file is then made private.
     pub(super) has_users: bool,
     pub(super) replacement: Option<Replacement>,
 }
@@ -52,14 +53,14 @@ pub(super) enum Replacement {
     Table { nodes: String, rows: String, kept: u64 },
 }
 
-/// Why the node table could not be taken.
+/// Why the node table could not be opened.
 #[derive(Debug)]
 pub enum NodesFileError {
-    /// Another process holds it.
+    /// Another process has locked the file.
     InUse(PathBuf),
-    /// It cannot be read or written.
+    /// The file cannot be read or written.
     Io(PathBuf, io::Error),
-    /// It holds something else.
+    /// The file is not a valid node table.
     Corrupted(PathBuf, NodesConfError),
 }
 
@@ -97,8 +98,8 @@ impl NodesFile {
         let mut locked =
             OpenOptions::new().read(true).write(true).create(true).truncate(false).open(path).map_err(io)?;
         lock(&locked, path)?;
-        // The other process may have replaced the file between our opening and our locking it; the lock that
-        // counts is then the one on the new file.
+        // Another process may have replaced the file between our opening and locking it. The lock that counts is then
+        // the one on the new file.
         if fs::metadata(path).map_err(io)?.ino() != locked.metadata().map_err(io)?.ino() {
             return Err(NodesFileError::InUse(path.to_owned()));
         }
@@ -128,8 +129,8 @@ impl NodesFile {
         self.sizes
     }
 
-    /// After an error, the next update must replace the whole file: a sync that follows a failed one may succeed without having
-    /// written anything.
+    /// Applies an update durably. After an error, the next update must replace the whole file, because a sync that
+    /// follows a failed one may succeed without having written anything.
     pub(super) fn apply(&mut self, update: &Update) -> io::Result<()> {
         if !update.changes.is_empty()
             || !matches!(update.replacement, Some(Replacement::Table { kept: 0, .. }))
@@ -154,7 +155,8 @@ impl NodesFile {
         }
     }
 
-    /// Replaces the file, durably and together with its lock, by these lines and its own last `kept` bytes.
+    /// Atomically replaces the file with these lines followed by its own last `kept` bytes, and moves the lock to the
+    /// new file.
     fn replace(&mut self, nodes: &str, rows: &str, kept: u64) -> io::Result<()> {
         let mut old = &self.locked;
         old.seek(SeekFrom::Start(self.sizes.file - kept))?;
@@ -170,7 +172,7 @@ impl NodesFile {
         Ok(())
     }
 
-    /// Somebody may have deleted, replaced or edited the file.
+    /// Fails if another process has deleted, replaced or resized the file.
     fn check_untouched(&self) -> io::Result<()> {
         let found = fs::metadata(&self.path)?;
         let is_same = found.ino() == self.locked.metadata()?.ino() && found.len() == self.sizes.file;
@@ -178,8 +180,8 @@ impl NodesFile {
     }
 }
 
-/// Takes the cluster name that a restore has stored beside the node table. It overrides the configuration, which may be a copy
-/// of the original cluster's.
+/// Applies the cluster name that a restore has stored beside the node table. It overrides the configuration, which may
+/// be a copy of the original cluster's.
 pub(in crate::net) fn take_cluster_name(config: &mut Configuration) -> Result<(), String> {
     let path = cluster_name_file(&config.path_of(config.cluster_config_file.path()));
     let name = match fs::read(&path).and_then(|bytes| Ok(text::decode(&bytes)?)) {

@@ -1,10 +1,10 @@
 //! Keeps `nodes.conf` up to date from a thread, so that only the replies that depend on the file wait for the disk.
 //!
-//! Each change gets a number. The changes that gather while the thread is busy are written and synced together. The file is
-//! compacted when they outgrow the table.
+//! Each change gets a sequence number. The changes that accumulate while the thread is busy are written and synced
+//! together (group commit). The file is compacted when the appended changes outgrow the table.
 //!
-//! The text of many policies takes too long for one turn of the loop. So a large file is compacted in pieces, and its policies are
-//! copied when only the nodes have changed.
+//! Formatting many policies takes too long for one iteration of the event loop. A large file is therefore compacted in
+//! batches, and its policies are copied from the old file when only the nodes have changed.
 
 use std::io;
 use std::time::Duration;
@@ -23,12 +23,13 @@ use crate::types::{Millis, PolicyRow, UnixMillis};
 
 /// How long after a failure the file is written again.
 const RETRY: Millis = Millis(1000);
-/// After this time, those who wait for an update are told that it has failed.
+/// After this time, the replies and messages that wait for an update treat it as failed.
 const TIMEOUT: Millis = Millis(4000);
 const TIMED_OUT: &str = "the disk does not answer";
-/// So many bytes of changes may follow a table, however small it is.
+/// The appended changes may always reach this size before compaction, however small the table is.
 const MIN_CHANGES: u64 = 256 << 10;
-/// The length from which a file is large: about a thousand rows, which is what one turn may format.
+/// A file of this size or more is not rewritten in one step. It has about a thousand rows, which is what one iteration
+/// may format.
 const LARGE: u64 = MIN_CHANGES / 2;
 
 #[derive(Debug)]
@@ -39,12 +40,12 @@ pub(super) struct NodesSaver {
     next: Update,
     /// The next update must replace the whole file.
     needs_whole: bool,
-    /// The running update does.
+    /// The running update replaces the whole file.
     is_writing_whole: bool,
     /// The running update replaces the table, so `sizes` is out of date.
     is_replacing_table: bool,
-    /// The numbers of the last change, of the last one that was handed to the thread, of the last one that it has finished, and
-    /// of the last one whose result was reported.
+    /// Sequence numbers: of the last change, of the last one passed to the thread, of the last one that the thread has
+    /// finished, and of the last one whose result was reported.
     changed: u64,
     submitted: u64,
     finished: u64,
@@ -52,17 +53,17 @@ pub(super) struct NodesSaver {
     /// Why the file could not be written, and when that is tried again.
     failure: Option<(String, UnixMillis)>,
     watchdog: Watchdog,
-    /// What `Stored::replacements` said when the rows were written.
+    /// The value of `Stored::replacements` when the rows were last written.
     replacements: u64,
     compaction: Option<Compaction>,
 }
 
-/// The rows of the next file, as far as they are collected.
+/// A compaction in progress: the rows collected so far for the next file.
 #[derive(Debug, Default)]
 struct Compaction {
     walk: RowWalk,
     rows: String,
-    /// Bytes of the changes since the walk began, which are the end of the file.
+    /// The size of the changes since the walk began. They form the end of the current file.
     changes: u64,
     is_complete: bool,
 }
@@ -97,7 +98,7 @@ impl NodesSaver {
         self.settled
     }
 
-    /// When there is work that the thread will not report.
+    /// Returns the next deadline for work that the thread will not wake the loop for.
     pub(super) fn next_deadline(&self) -> Option<UnixMillis> {
         let is_walking = self.compaction.as_ref().is_some_and(|compaction| !compaction.is_complete);
         if is_walking || !self.worker.is_busy() && self.changed > self.submitted {
@@ -174,7 +175,7 @@ impl NodesSaver {
         self.worker.submit(update);
     }
 
-    /// Takes the report of the thread if it comes within `patience`. Returns the result for those who wait.
+    /// Takes the thread's report if it arrives within `timeout`. Returns the result for the waiting replies.
     fn collect(&mut self, patience: Duration, now: UnixMillis) -> Option<Result<(), String>> {
         let report = self.worker.report(patience)?;
         (self.finished, self.is_replacing_table) = (self.submitted, false);
@@ -215,13 +216,13 @@ impl NodesSaver {
 }
 
 impl Storage {
-    /// Notes changes to the node table. Returns what must wait for them.
+    /// Queues changes to the node table for saving. Returns the hold for output that depends on them.
     pub(in crate::net) fn store_nodes(&mut self, changes: &NodesConf, engine: &Engine) -> Hold {
         self.nodes.note(changes, engine);
         self.nodes_hold()
     }
 
-    /// What waits for all changes to the node table so far.
+    /// Returns the hold that waits for all changes to the node table so far.
     pub(in crate::net) fn nodes_hold(&self) -> Hold {
         if self.nodes.settled < self.nodes.changed { Hold::of_table(self.nodes.changed) } else { Hold::NONE }
     }
@@ -231,8 +232,8 @@ impl Storage {
         self.nodes.continue_compaction(engine);
     }
 
-    /// Goes on with saving the node table, and waits for the running update for up to `patience`. Returns a result if changes
-    /// have settled. An error holds for all changes so far.
+    /// Continues saving the node table, waiting up to `timeout` for the running update. Returns a result if changes
+    /// have settled. An error applies to all changes so far.
     #[inline]
     pub(in crate::net) fn save_nodes(
         &mut self,
@@ -257,7 +258,7 @@ impl Storage {
         self.nodes.finished < self.nodes.changed
     }
 
-    /// Why the node table on disk lacks something, if it does and that is not about to change.
+    /// Returns why the node table on disk is out of date, if saving it has failed or stalled.
     pub(in crate::net) fn nodes_file_failure(&self) -> Option<&str> {
         let failure = self.nodes.failure.as_ref().map(|(why, _)| why.as_str());
         self.nodes.watchdog.is_overdue().then_some(TIMED_OUT).or(failure)

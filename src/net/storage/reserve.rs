@@ -1,17 +1,18 @@
-//! The disk reserve: new jobs are refused while there is still room to finish those that exist.
+//! The disk reserve: new jobs are refused while there is still enough space to finish the existing ones.
 //!
-//! The reserve holds the records that drain the node, a dead letter for each job, one new base and one compaction. Workers so never meet a disk that the
-//! node has filled itself, and a rewrite can always turn their acknowledgements into free space. This file decides, and does no
-//! I/O; `aof/space.rs` measures and acts.
+//! The reserve covers the records needed to drain the node, a dead letter for each job, one new base and one
+//! compaction. Workers therefore never hit a disk that the node has filled itself, and a rewrite can always turn their
+//! acknowledgements into free space. This file only decides, and does no I/O. `aof/space.rs` measures and acts.
 
 use crate::disk::Capacity;
 use crate::engine::{DiskBudget, Footprint};
 
-/// The margin is this share of the file system, within these bounds. It covers what is logged between two measurements.
+/// The safety margin is one part in `MARGIN_SHARE` of the file system, within these bounds. It covers what is logged
+/// between two measurements.
 const MARGIN_SHARE: u64 = 32;
 const LEAST_MARGIN: u64 = 64 << 10;
 const MOST_MARGIN: u64 = 64 << 20;
-/// The most space that is allocated in advance, for a disk that another program fills.
+/// The maximum size of the ballast: space that is preallocated in case another program fills the disk.
 const MOST_BALLAST: u64 = 4 << 20;
 
 /// How much of the disk is left.
@@ -25,15 +26,15 @@ pub(super) enum Level {
     Low,
 }
 
-/// One measurement.
+/// One measurement of disk usage.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Usage {
-    /// As it will be when all records are written, and without an unfinished base.
+    /// The disk as it will be when all pending records are written, not counting an unfinished base.
     pub(super) disk: Capacity,
     /// The size of the base and the logs.
     pub(super) files: u64,
     pub(super) jobs: Footprint,
-    /// What compacting one segment takes.
+    /// The space needed to compact one segment.
     pub(super) compaction: u64,
 }
 
@@ -46,17 +47,18 @@ impl Usage {
         self.margin().min(MOST_BALLAST)
     }
 
-    /// The part of the reserve that the log may use. The share of the base allows for errors of its estimate.
+    /// Returns the part of the reserve that the log may use. The eighth of the base covers errors in its estimate.
     fn log_room(&self) -> u64 {
         self.jobs.to_drain.saturating_add(self.jobs.base / 8 + self.margin())
     }
 
     pub(super) fn reserve(&self) -> u64 {
-        // The second base is for what the jobs grow by: see `budget`.
+        // The second base covers the growth of the jobs. See `budget`.
         self.log_room().saturating_add(2 * self.jobs.base + self.compaction)
     }
 
-    /// What workers may log beside the ends of jobs. It leaves room for those, for a base, and for half of the margin.
+    /// Returns what workers may log apart from the ends of jobs. It leaves space for those ends, for a base, and for
+    /// half of the margin.
     pub(super) fn budget(&self, level: Level) -> DiskBudget {
         let needed = self.log_room().saturating_add(self.jobs.base) - self.margin() / 2;
         DiskBudget {
@@ -75,7 +77,8 @@ impl Usage {
         }
     }
 
-    /// Whether a rewrite frees enough to be worth its writes. At `Low`, that is so before the log has used up its room.
+    /// Whether a rewrite frees enough to be worth its writes. At `Low`, this becomes true before the log has used up
+    /// its allowance.
     pub(super) fn is_rewrite_useful(&self, level: Level) -> bool {
         let dead = self.files.saturating_sub(self.jobs.base);
         match level {
@@ -85,12 +88,12 @@ impl Usage {
         }
     }
 
-    /// Whether a base fits, with so many more free bytes.
+    /// Whether a base would fit if `more` further bytes were free.
     pub(super) fn fits_base(&self, more: u64) -> bool {
         self.disk.free.saturating_add(more) > self.jobs.base + LEAST_MARGIN / 4
     }
 
-    /// How much a compaction may write without taking the room of a base.
+    /// Returns how much a compaction may write without using the space needed for a base.
     pub(super) fn compaction_room(&self) -> u64 {
         self.disk.free.saturating_sub(self.jobs.base + self.margin()) / 2
     }

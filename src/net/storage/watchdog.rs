@@ -1,4 +1,4 @@
-//! Notices that a thread which writes to the disk makes no progress.
+//! Detects that a thread which writes to the disk has stalled.
 
 use crate::types::{Millis, UnixMillis};
 
@@ -6,7 +6,7 @@ use crate::types::{Millis, UnixMillis};
 /// not count against the disk.
 const PERIOD: Millis = Millis(250);
 
-/// Times the oldest unfinished piece of a sequence of work.
+/// Times the oldest unfinished part of a sequence of work.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Watchdog(Option<Watch>);
 
@@ -19,7 +19,8 @@ struct Watch {
 }
 
 impl Watchdog {
-    /// Work up to `submitted` was handed over, and it is done up to `done`. New work must be done within `allowance`.
+    /// Updates the timer, given that work was submitted up to `submitted` and is finished up to `done`. New work must
+    /// finish within `allowance`.
     #[inline]
     pub(super) fn check(&mut self, submitted: u64, done: u64, allowance: Millis, now: UnixMillis) {
         self.0 = match self.0 {

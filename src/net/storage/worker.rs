@@ -1,4 +1,4 @@
-//! A thread that makes calls which may wait for the disk, so that the event loop does not.
+//! A worker thread for blocking disk calls, which the event loop must not make itself.
 
 use std::io;
 use std::sync::mpsc::{Receiver, Sender, channel};
@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use crate::disk::Wake;
 
-/// The loop's handle to such a thread, which runs one task at a time.
+/// The event loop's handle to a worker thread, which runs one task at a time.
 #[derive(Debug)]
 pub(super) struct Worker<Task, Report> {
     tasks: Sender<Task>,
@@ -45,7 +45,7 @@ impl<Task: Send + 'static, Report: Send + 'static> Worker<Task, Report> {
         self.tasks.send(task).unwrap_or_else(|_| unreachable!("the thread runs until its tasks end"));
     }
 
-    /// The report of the running task, if that ends within `patience`.
+    /// Returns the report of the running task, if it finishes within `timeout`.
     #[inline]
     pub(super) fn report(&mut self, patience: Duration) -> Option<Report> {
         let report = match self.is_busy {

@@ -1,4 +1,4 @@
-//! Turning the file on and off, writing it anew at once, and the end of the server.
+//! Operator control of the append-only file (AOF): turning it on and off, synchronous rewrites, and shutdown.
 
 use std::collections::VecDeque;
 use std::path::Path;
@@ -13,25 +13,25 @@ use crate::net::reactor::Reactor;
 use crate::net::storage::Storage;
 use crate::types::UnixMillis;
 
-/// How many slots are visited between two pieces that are written.
+/// How many job slots are visited between two writes of a synchronous rewrite.
 const SLOTS: usize = 4096;
 
-/// So far the wall clock may go from the one that records tell times by before the file is written anew. The engine's
-/// time is drawn towards the wall clock by half a millisecond a second, so a clock that was set far costs a rewrite
-/// every five and a half hours.
+/// How far the wall clock may drift from the clock used in records before the AOF is rewritten. The engine's time is
+/// slewed towards the wall clock by half a millisecond per second, so a large clock change costs a rewrite every five
+/// and a half hours.
 const WALL_CLOCK_SLACK: u64 = 10_000;
 
-/// What a file that is written once is for.
+/// Why the AOF is turned on.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(in crate::net) enum Purpose {
-    /// To be written from now on.
+    /// To log all changes from now on.
     ToStay,
-    /// To write a base of all jobs that this process has.
+    /// To write one base with all jobs of this process, and then turn off again.
     Once,
 }
 
 impl Storage {
-    /// Where the files are written.
+    /// Returns the directory and the names of the AOF's files.
     pub(super) fn aof_place(
         &self,
         engine: &Engine,
@@ -40,7 +40,8 @@ impl Storage {
         self.spill.fixed_place(engine).map_or_else(|| place(config), Ok)
     }
 
-    /// CONFIG SET dir: why it is refused, if it is. Files do not move, and jobs need their segments where they are.
+    /// Checks whether CONFIG SET dir is allowed. Files are not moved, so it is refused while jobs refer to segment
+    /// files in another directory.
     pub(in crate::net) fn check_new_dir(&self, engine: &Engine, dir: &Path) -> Result<(), String> {
         let is_other = |files: &OsFiles| dir.canonicalize().is_ok_and(|dir| dir != files.dir());
         if let Some((files, _)) = self.spill.fixed_place(engine).filter(|(files, _)| is_other(files)) {
@@ -69,8 +70,8 @@ impl Storage {
         kept
     }
 
-    /// CONFIG SET appendonly yes, and BGREWRITEAOF while it is off: makes a file, and writes all that is known to it in
-    /// the background. Returns what the engine must be told.
+    /// Creates the AOF, and writes the current state to it in the background. Used by CONFIG SET appendonly yes, and by
+    /// BGREWRITEAOF while the AOF is off. Returns the engine's new persistence mode, if it changes.
     pub(in crate::net) fn turn_on(
         &mut self,
         purpose: Purpose,
@@ -79,7 +80,7 @@ impl Storage {
         reactor: &Reactor,
     ) -> Result<Option<Persistence>, AofError> {
         if let Some(file) = &mut self.aof.file {
-            // It was to be written once only.
+            // A file that was to be written only once becomes permanent.
             let stays = purpose == Purpose::ToStay && std::mem::take(&mut file.once);
             return Ok(stays.then_some(Persistence::On));
         }
@@ -96,8 +97,8 @@ impl Storage {
         Ok(Some(if purpose == Purpose::Once { Persistence::Once } else { Persistence::On }))
     }
 
-    /// Writes and syncs what there is, and writes no more. Waits for the disk. Returns whether all records have reached it, or
-    /// `None` if the file was off.
+    /// Writes and syncs the pending records and closes the AOF, blocking on the disk. Returns whether all records are
+    /// durable, or `None` if the AOF was off.
     pub(in crate::net) fn turn_off(&mut self, engine: &Engine, config: &Configuration) -> Option<bool> {
         self.submit_records();
         let all_written = self.aof.file.take()?.stop();
@@ -108,8 +109,7 @@ impl Storage {
         Some(all_written)
     }
 
-    /// Writes a fresh file with all that is known, here and now, in the place of whatever there is. The file must be
-    /// off.
+    /// Synchronously replaces the AOF with a new one that holds the current state. The AOF must be off.
     pub(in crate::net) fn rewrite_now(
         &mut self,
         engine: &Engine,
@@ -126,7 +126,7 @@ impl Storage {
         rewriter.allow_references(engine.segments().exist());
         let (log, base) = (origin(engine.me(), now)?, origin(engine.me(), now)?);
         if let Err(failure) = write_all_files(engine, &mut rewriter, number, log, base) {
-            // The disk may be full, and the file that is turned on again needs room.
+            // Remove the partial file: the disk may be full, and the AOF needs space when it is turned on again.
             rewriter.give_up();
             return Err(AofError::Load(LoadError::Io { file: names.base(number), failure }));
         }
@@ -135,7 +135,7 @@ impl Storage {
         Ok(())
     }
 
-    /// DEBUG LOADAOF: begins to load the file again. It must be off.
+    /// Starts reloading the AOF for DEBUG LOADAOF. The AOF must be off.
     pub(in crate::net) fn begin_loading(
         &mut self,
         engine: &Engine,
@@ -148,13 +148,14 @@ impl Storage {
         Ok(())
     }
 
-    /// Whether the file was just turned on, and still lacks the jobs of that moment.
+    /// Whether the AOF was just turned on, and does not yet contain the jobs that existed then.
     pub(in crate::net) fn awaits_base(&self) -> bool {
         self.aof.file.as_ref().is_some_and(|file| file.awaits_base)
     }
 
-    /// Somebody may have set the wall clock, from which the next process starts. The file tells times by it: otherwise that
-    /// process would take jobs for expired, or keep them too long. True if the clock was set; the file is then rewritten.
+    /// Detects that the wall clock was set, and if so requests a rewrite and returns true. Records use wall-clock
+    /// times, because the next process starts from the wall clock. With outdated times it would expire jobs early or
+    /// keep them too long.
     pub(in crate::net) fn follow_wall_clock(&mut self, ahead: i64) -> bool {
         let moved = ahead.abs_diff(self.aof.wall_ahead);
         if moved < WALL_CLOCK_SLACK || self.aof.load.is_some() {

@@ -1,11 +1,12 @@
-//! Measures the free space and keeps the ballast, on a thread: both calls wait while a network volume hangs.
+//! A thread that measures the AOF's free disk space and manages the ballast: space preallocated in the lock file, which
+//! is freed when the disk is full. Both calls block while a network volume hangs, so they cannot run on the event loop.
 
 use std::io;
 
 use crate::disk::{Capacity, Lock, OsFiles, Wake};
 use crate::net::storage::worker::Worker;
 
-/// Space that the lock file holds.
+/// The state of the space that is preallocated in the lock file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Ballast {
     /// An earlier process may have left it.
@@ -24,7 +25,7 @@ pub(super) enum BallastChange {
 /// The result of a measurement.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Reading {
-    /// `None` if the file system does not tell.
+    /// `None` if the file system does not report it.
     pub(super) capacity: Option<Capacity>,
     pub(super) ballast: Ballast,
 }

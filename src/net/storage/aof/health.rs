@@ -1,4 +1,4 @@
-//! Whether the AOF can be written. A write that is overdue counts as a failed one: a disk that hangs reports no error.
+//! Detects whether the AOF can be written. An overdue write counts as failed, because a hanging disk reports no error.
 
 use super::OpenFile;
 use crate::aof::{Failure, SyncPolicy};
@@ -6,10 +6,12 @@ use crate::net::storage::Storage;
 use crate::net::storage::watchdog::Watchdog;
 use crate::types::{Millis, UnixMillis};
 
-/// How long records may take to become as safe as `appendfsync` says. Large ones get more time, at the slowest rate.
+/// How long records may take to become as durable as `appendfsync` requires. A large backlog gets extra time, computed
+/// at the slowest acceptable rate.
 const WRITE_TIMEOUT: Millis = Millis(3000);
 const SLOWEST_BYTES_PER_MILLI: u64 = 20_000;
-/// After this time a sync of `appendfsync everysec` is reported. Jobs are still accepted: no reply waits for it.
+/// A sync under `appendfsync everysec` is reported as stalled after this time. Jobs are still accepted, because no
+/// reply waits for it.
 const SYNC_TIMEOUT: Millis = Millis(6000);
 
 /// What is known of the writer's health.
@@ -21,7 +23,7 @@ pub(super) struct WriterHealth {
     syncs: Watchdog,
 }
 
-/// How a disk that reports no error is overdue.
+/// Which operation is overdue on a disk that reports no error.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(in crate::net) enum Stall {
     Writes,
@@ -29,7 +31,7 @@ pub(in crate::net) enum Stall {
 }
 
 impl OpenFile {
-    /// Takes over the state of the writer. True if the file became writable, or ceased to be.
+    /// Polls the writer's status and checks for stalls. Returns true if the file became writable or unwritable.
     #[inline]
     fn update_health(&mut self, now: UnixMillis) -> bool {
         let status = self.disk.changed_status();
@@ -77,7 +79,7 @@ impl OpenFile {
 }
 
 impl Storage {
-    /// Takes over the state of the writer. Returns whether it fails, if that has changed.
+    /// Polls the writer's status. If the AOF became writable or unwritable, returns whether it is now failing.
     #[inline]
     pub(in crate::net) fn update_health(&mut self, now: UnixMillis) -> Option<bool> {
         let file = self.aof.file.as_mut()?;
@@ -88,7 +90,7 @@ impl Storage {
         Some(is_failing)
     }
 
-    /// What the disk of the AOF is overdue with, if anything.
+    /// Returns the overdue operation of the AOF's disk, if any.
     pub(in crate::net) fn stall(&self) -> Option<Stall> {
         let health = &self.aof.file.as_ref()?.health;
         if health.writes.is_overdue() {

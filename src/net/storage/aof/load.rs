@@ -1,4 +1,5 @@
-//! Loading the file at the start, in slices between which clients are told that they must wait.
+//! Loads the AOF at startup. Loading runs in time slices, between which the event loop answers clients that the node is
+//! still loading.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -17,12 +18,12 @@ use crate::net::reactor::Reactor;
 use crate::net::storage::Storage;
 use crate::types::{UnixMillis, counted, size_text};
 
-/// How long one slice may take. Clients that ask meanwhile wait so long for an answer that says no.
+/// The length of one slice, and so the longest that a client waits for its refusal.
 const SLICE: Duration = Duration::from_millis(20);
-/// How much is read between two looks at the clock and at the memory.
+/// How many bytes are read between two checks of the clock and the memory.
 const STEP: usize = 256 << 10;
 
-/// How often the log tells how far it is.
+/// The interval between progress lines in the log.
 const PROGRESS: Duration = Duration::from_secs(5);
 
 /// A file that is being loaded.
@@ -31,19 +32,20 @@ pub(crate) struct Load {
     files: OsFiles,
     names: Names,
     has_begun: bool,
-    /// A segment has lost bodies whose jobs may not have ended.
+    /// Whether an emptied segment has lost bodies of jobs that may not have ended.
     has_lost_bodies: bool,
-    /// Before the lock, so that it is dropped first.
+    /// Declared before `lock`, so that it is dropped first.
     spill: Option<LoadSpill>,
     lock: Lock,
     started: UnixMillis,
     begin: Instant,
-    /// When the log last told how far it is.
+    /// When progress was last logged.
     told: Instant,
 }
 
 impl Load {
-    /// Finds the files that a configuration asks for, or those at a fixed place; `None` if none are to be loaded.
+    /// Opens the files that the configuration names, or those at the location `fixed`. Returns `None` if nothing is to
+    /// be loaded.
     pub(in crate::net) fn open(
         config: &Configuration,
         fixed: Option<(OsFiles, Names)>,
@@ -80,12 +82,13 @@ impl Load {
         }))
     }
 
-    /// For a node that goes on with its jobs if the load fails, and so could not give up their segments.
+    /// Disables spilling during the load. A node that keeps its current jobs if the load fails could not discard the
+    /// new segments.
     pub(super) fn without_spilling(self) -> Load {
         Load { spill: None, ..self }
     }
 
-    /// What INFO tells.
+    /// Returns the loading progress for INFO.
     pub(in crate::net) fn facts(&self) -> Loading {
         let summary = self.loader.summary();
         Loading { started: self.started, total_bytes: summary.bytes, loaded_bytes: summary.bytes_read }
@@ -116,7 +119,7 @@ impl Load {
         tracing::info!("loading the append-only file: {read} of {all}; clients must wait");
     }
 
-    /// Whether records are missing that somebody may have been told of.
+    /// Whether records are missing that may already have been confirmed to a client or a node.
     fn is_incomplete(&self) -> bool {
         let summary = self.loader.summary();
         summary.damage_count > 0 || !summary.tails.is_empty() || self.has_lost_bodies
@@ -127,7 +130,7 @@ impl Load {
         segments::check(&mut self.files.clone(), &self.names, engine, is_new)
     }
 
-    /// Logs damaged places as errors, since jobs may be missing.
+    /// Logs the damage found while loading. Damaged regions are errors, because jobs may be missing.
     fn complain(&self) {
         let summary = self.loader.summary();
         for damage in &summary.damages {
@@ -155,7 +158,8 @@ impl Load {
 }
 
 impl Storage {
-    /// Loads for a while. True when all records are read; [`Storage::finish_loading`] must follow.
+    /// Loads one time slice. Returns true when all records are read, after which the caller must call
+    /// [`Storage::finish_loading`].
     pub(in crate::net) fn load_slice(
         &mut self,
         engine: &mut Engine,
@@ -171,7 +175,7 @@ impl Storage {
         Ok(step == Step::Done)
     }
 
-    /// Queues the loaded jobs, and goes on writing the file if it is on. True if records were lost.
+    /// Queues the loaded jobs, and resumes writing if the AOF is on. Returns true if records were lost.
     pub(in crate::net) fn finish_loading(
         &mut self,
         engine: &mut Engine,
@@ -226,7 +230,7 @@ impl Storage {
             file.rewrites.ask();
         }
         if let Some(spill) = load.spill.filter(|_| has_spilled) {
-            // Until then the bodies are on the disk twice, and the next start would spill them again.
+            // Until the rewrite, the bodies are on disk twice, and the next start would spill them again.
             file.rewrites.ask();
             self.spill.adopt_segments(spill.keep(), reactor.waker()).map_err(AofError::Io)?;
         }
@@ -235,7 +239,7 @@ impl Storage {
     }
 }
 
-/// Any record may now refer to a segment, and the last log may have a format that does not allow that.
+/// Starts a new log, because any record may now refer to a segment and the last log's format may not allow that.
 fn begin_log_for_references(
     ready: &mut Ready<OsFiles>,
     names: &Names,

@@ -1,7 +1,7 @@
-//! Spilling while the AOF loads, for files that were written with more memory than the node has now.
+//! Spills bodies to segment files while the AOF loads, for an AOF that was written when the node had more memory.
 //!
-//! Nothing is logged meanwhile. The files still have these bodies, so after a crash the new segments are only leftovers. The loop
-//! writes them itself, since the loader would have to wait for them anyway.
+//! Nothing is logged during the load. The AOF still contains these bodies, so after a crash the new segments are merely
+//! unused files. The event loop writes them synchronously, because the loader would have to wait for them anyway.
 
 use std::collections::BTreeSet;
 
@@ -11,12 +11,12 @@ use crate::engine::internal::{Engine, SpillLimits};
 use crate::net::storage::reserve::Usage;
 use crate::types::{UnixMillis, size_text};
 
-/// The segments that a load has made. Dropping it removes them, so that a start that fails leaves none.
+/// The segments that a load has created. Dropping this value deletes them, so that a failed start leaves none behind.
 pub(super) struct LoadSpill {
     files: OsFiles,
     names: Names,
     limits: SpillLimits,
-    /// Memory has been short. Until then nothing spills, so that an ordinary restart writes no segment.
+    /// Whether memory has been low. Until then nothing spills, so that an ordinary restart writes no segment.
     has_begun: bool,
     made: BTreeSet<u32>,
     written_bytes: u64,
@@ -27,7 +27,8 @@ impl LoadSpill {
         LoadSpill { files, names, limits, has_begun: false, made: BTreeSet::new(), written_bytes: 0 }
     }
 
-    /// Moves bodies to segments as far as the limits ask. After a failure they stay in memory until loading has ended.
+    /// Spills as many bodies as the limits require. After a failed write, bodies stay in memory until loading has
+    /// ended.
     pub(super) fn make_room(&mut self, engine: &mut Engine, now: UnixMillis) {
         if !self.has_begun {
             if !engine.segments().is_memory_short() {
@@ -46,7 +47,7 @@ impl LoadSpill {
         }
     }
 
-    /// Later records have ended their jobs, or named other places for the bodies.
+    /// Deletes the new segments that later records have made unused, by ending their jobs or relocating the bodies.
     fn remove_unused(&mut self, engine: &mut Engine) {
         let unused: Vec<u32> = engine.segments().unused().filter(|number| self.has_made(*number)).collect();
         for number in unused {
@@ -83,7 +84,8 @@ impl LoadSpill {
         true
     }
 
-    /// A record that is read later may name the same number, for a segment that no longer exists. Its key tells them apart.
+    /// Whether this load has created the segment. A later record may name the same number for a segment that no longer
+    /// exists, and the segment key tells the two apart.
     pub(super) fn has_made(&self, number: u32) -> bool {
         self.made.contains(&number)
     }
@@ -92,7 +94,7 @@ impl LoadSpill {
         !self.made.is_empty()
     }
 
-    /// The node starts with the segments. Returns how many bytes were written.
+    /// Keeps the segments for the running node. Returns how many bytes were written.
     pub(super) fn keep(mut self) -> u64 {
         self.made.clear();
         self.written_bytes

@@ -1,4 +1,5 @@
-//! What segments need of the append-only file: a format that can refer to them, and the certainty that it no longer does.
+//! Coordinates the AOF with the segment files of spilled bodies. A segment may be used only when the log's format can
+//! refer to it, and deleted only when the durable AOF no longer does.
 
 use super::{Aof, OpenFile};
 use crate::aof::{Seq, SyncPolicy};
@@ -9,13 +10,13 @@ use crate::types::UnixMillis;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(in crate::net) enum References {
     Allowed,
-    /// As soon as a rewrite has begun a log in the format for them.
+    /// Allowed as soon as a rewrite has started a log in the format that supports references.
     Soon,
     Impossible,
 }
 
 impl Aof {
-    /// Whether it is on, stays on, and can be written.
+    /// Whether the AOF is permanently on and can be written.
     pub(in crate::net::storage) fn is_working(&self) -> bool {
         self.file.as_ref().is_some_and(|file| !file.once && file.failure.is_none())
     }
@@ -27,18 +28,18 @@ impl OpenFile {
         !self.awaits_base && !self.keeps_segments
     }
 
-    /// Whether segments whose jobs have ended must be emptied, because their deletion waits for space that is not there. Loading
-    /// drops the jobs of an emptied segment, so that needs no record.
+    /// Whether the segments of ended jobs must be emptied, because deleting them would first need disk space that is
+    /// not available. Emptying needs no record, because loading drops the jobs of an emptied segment.
     pub(in crate::net::storage) fn must_empty_segments(&self) -> bool {
         !self.awaits_base && (self.is_out_of_space() || (self.keeps_segments && self.is_low_on_space()))
     }
 
-    /// The position behind all records so far.
+    /// Returns the position after all records so far.
     pub(in crate::net) fn position(&self) -> Seq {
         self.journal.seq()
     }
 
-    /// Whether the log is durable up to this position. If not, the loop is woken when it has got further.
+    /// Whether the log is durable up to `position`. If not, the event loop is woken when the writer makes progress.
     pub(in crate::net::storage) fn await_durable(&mut self, position: Seq) -> bool {
         self.disk.await_progress();
         let is_durable = self.failure.is_none() && self.disk.durable() >= position;
@@ -51,7 +52,8 @@ impl OpenFile {
 }
 
 impl Storage {
-    /// A segment is ready. Starts a rewrite if the log has the format of earlier releases.
+    /// Returns whether records may refer to a segment that is ready. Requests a rewrite if the log has the format of
+    /// earlier releases.
     pub(in crate::net::storage) fn ask_for_references(&mut self, now: UnixMillis) -> References {
         match &mut self.aof.file {
             Some(file) if file.allows_references => References::Allowed,

@@ -1,4 +1,7 @@
-//! Rewriting the file while everything goes on: in slices between the other duties of the loop.
+//! Rewrites the append-only file (AOF) in the background, in time slices between the event loop's other work.
+//!
+//! A rewrite first switches to a new log. It then walks all jobs and writes them to a new base, which replaces the
+//! older files. A helper thread does the disk I/O.
 
 use std::fs::File;
 use std::sync::Arc;
@@ -16,26 +19,27 @@ use crate::types::{Millis, UnixMillis, size_text};
 
 /// How long one slice may take.
 const SLICE: Duration = Duration::from_micros(800);
-/// How much longer than a slice the loop does other things.
+/// The loop spends this many times the length of a slice on other work before the next slice.
 const SHARE: u32 = 3;
-/// How many slots are visited between two looks at the clock.
+/// How many job slots are visited between two checks of the clock.
 const SLOTS: usize = 64;
-/// Frames are handed over in pieces of this size.
+/// Frames are passed to the helper thread in chunks of this size.
 const PIECE: usize = 256 << 10;
-/// The walk waits while so much is handed over and not written.
+/// The walk pauses while the helper thread has more than this many bytes left to write.
 const MAX_BACKLOG: usize = 8 << 20;
-/// Pause if the log of the last rewrite cannot be switched to yet.
+/// The delay before retrying while the switch to the previous rewrite's log is still pending.
 const SWITCH_PAUSE: Millis = Millis(50);
-/// Pause after a rewrite that failed, and the longest.
+/// The bounds of the exponential backoff after a failed rewrite.
 const FIRST_PAUSE: Millis = Millis(1000);
 const LONGEST_PAUSE: Millis = Millis(60_000);
 
-/// A file is rewritten when it is this many times as large as its live records, or by `auto-aof-rewrite-percentage` if more.
+/// The AOF is rewritten when its size reaches this percentage of its live records, or when it exceeds them by
+/// `auto-aof-rewrite-percentage` if that is more.
 const DEAD_PERCENTAGE: u64 = 300;
-/// How often an idle node looks whether a large file has become mostly dead.
+/// How often an idle node checks whether a large AOF has become mostly dead.
 const IDLE_CHECK: Millis = Millis(1000);
 
-/// What is known about rewrites.
+/// The schedule and history of rewrites.
 #[derive(Debug)]
 pub(super) struct Rewrites {
     next_number: u64,
@@ -53,7 +57,7 @@ pub(super) struct Rewrites {
     checked_at: UnixMillis,
 }
 
-/// A rewrite under way.
+/// A rewrite in progress.
 #[derive(Debug)]
 pub(crate) struct Rewrite {
     log_salt: u64,
@@ -63,16 +67,16 @@ pub(crate) struct Rewrite {
     /// Whether they have the format in which records share bodies.
     shares_bodies: bool,
     began: UnixMillis,
-    /// What the files took before.
+    /// The size of the files when the rewrite began.
     size_before: u64,
     /// The accounted bytes of the jobs at its start.
     live_before: u64,
-    /// Nothing before the log is there to be switched to, and nothing when the walk is over.
+    /// `None` until the new log is ready, and again after the walk has finished.
     walk: Option<(Walk, BaseFrames)>,
-    /// The end of the log when the walk was over, until the log is durable up to there.
+    /// The end of the log when the walk finished. Set until the log is durable up to there.
     awaits_log: Option<Seq>,
     bytes: Vec<u8>,
-    /// How much of the base the helper has got.
+    /// How many bytes of the base were passed to the helper thread.
     handed_over: u64,
     next_slice: Instant,
 }
@@ -94,17 +98,17 @@ impl Rewrites {
         }
     }
 
-    /// One is wanted, as soon as possible.
+    /// Requests a rewrite as soon as possible.
     pub(super) fn ask(&mut self) {
         self.asked = true;
     }
 
-    /// The next one need not wait for the pause after a failure.
+    /// Ends the backoff after a failure, so that the next rewrite can start at once.
     pub(super) fn end_pause(&mut self) {
         self.not_before = UnixMillis(0);
     }
 
-    /// The size of the unfinished base, with what is not written yet.
+    /// The size of the unfinished base, including what is not written yet.
     pub(super) fn handed_over(&self) -> u64 {
         self.running.as_ref().map_or(0, |running| running.handed_over)
     }
@@ -113,7 +117,7 @@ impl Rewrites {
         self.asked
     }
 
-    /// When a rewrite of files of this size is to be considered again.
+    /// Returns when a rewrite is next considered, given the current size of the files.
     pub(super) fn next_try(&self, size: u64) -> Option<UnixMillis> {
         match self.running {
             Some(_) => None,
@@ -149,10 +153,12 @@ impl Rewrites {
         self.last_failed
     }
 
-    /// Whether the file has grown enough since the last time, or is mostly dead. `live` is the accounted bytes of the jobs.
+    /// Whether the AOF has grown enough since the last rewrite, or is mostly dead. `live` is the accounted bytes of the
+    /// jobs.
     fn is_due(&self, size: u64, live: u64, percentage: u64) -> bool {
         let exceeds = |base: u64, percent: u64| size.saturating_mul(100) / base.max(1) >= percent;
-        // Records can be larger than jobs in memory, as when bodies are shared. The last rewrite has shown by how much.
+        // Records can be larger than jobs in memory, for example when bodies are shared. Scale by the ratio from the
+        // last rewrite.
         let (base, live_then) = self.calibration;
         let scaled = u128::from(live) * u128::from(base) / u128::from(live_then.max(1));
         let needed = u64::try_from(scaled).unwrap_or(u64::MAX).max(live);
@@ -170,29 +176,30 @@ impl Rewrites {
 }
 
 impl Rewrite {
-    /// When the walk goes on; `None` while it waits for the disk.
+    /// Returns when the walk continues, or `None` while the rewrite waits for the disk.
     fn next_slice(&self) -> Option<Instant> {
         self.walk.as_ref().map(|_| self.next_slice)
     }
 }
 
-/// The accounted bytes of what a rewrite would store, and some more.
+/// Returns a slight overestimate of the accounted bytes that a rewrite would store.
 fn live_bytes(engine: &Engine) -> u64 {
     let used = engine.memory_use();
     used.total() - used.shell - used.waiters
 }
 
 impl OpenFile {
-    /// Begins a rewrite if one is wanted or due, and possible.
+    /// Starts a rewrite if one is requested or due, and possible.
     fn consider_rewrite(&mut self, config: &Configuration, engine: &Engine, now: UnixMillis) {
         let (size, live) = (self.size(), live_bytes(engine));
         let (rewrites, percentage) = (&mut self.rewrites, u64::from(config.auto_aof_rewrite_percentage));
-        // The log grows with the spilled bodies and the base does not, so growth alone would start one rewrite after another.
+        // The log grows with spilled bodies but the base does not, so a growth threshold alone would start one rewrite
+        // after another.
         let beside_segments = engine.segments().live_bytes().min(config.maxmemory.0.saturating_mul(2));
         rewrites.min_size =
             if percentage == 0 { u64::MAX } else { config.auto_aof_rewrite_min_size.0.max(beside_segments) };
         rewrites.checked_at = now;
-        // Until one that runs is finished the old files count too, and would ask for another one.
+        // While a rewrite runs, the size still includes the old files and would trigger another one.
         if rewrites.running.is_some() {
             return;
         }
@@ -210,7 +217,8 @@ impl OpenFile {
         }
     }
 
-    /// Only a new log can have the format for shared bodies. Until it is there, a fan-out writes its body for each queue.
+    /// Requests a rewrite to switch to the format with shared bodies, which needs a new log. Until then, a fan-out
+    /// writes its body once per queue.
     fn ask_for_shared_bodies(&mut self, config: &Configuration, engine: &Engine) {
         self.rewrites.asked |= !self.journal.shares_bodies()
             && self.rewrites.running.is_none()
@@ -222,7 +230,8 @@ impl OpenFile {
     fn begin_rewrite(&mut self, config: &Configuration, engine: &Engine, now: UnixMillis) {
         let (size, live, node) = (self.size(), live_bytes(engine), engine.me());
         let (rewrites, shares_bodies) = (&mut self.rewrites, engine.segments().are_bodies_worth_sharing());
-        // The switch that a failed rewrite has left waits for the old log. If that cannot be written, only a base ends it.
+        // A failed rewrite may have left a log switch that waits for the old log. If the old log cannot be written,
+        // only a new base completes the switch.
         let reuses_log = self.disk.is_switching();
         if reuses_log && self.failure.is_none() {
             rewrites.not_before = now + SWITCH_PAUSE;
@@ -261,7 +270,7 @@ impl OpenFile {
         tracing::debug!(number, "rewriting the append-only file");
     }
 
-    /// Records go to the new log from here on, and the walk begins.
+    /// Switches to the new log, and starts the walk.
     fn switch(&mut self, log: LogFile<Arc<File>>) {
         let Some(running) = &mut self.rewrites.running else { return };
         self.rewrites.next_number = log.number + 1;
@@ -281,8 +290,11 @@ impl OpenFile {
             Some((Walk::Start, BaseFrames::new(running.base_salt).sharing_bodies(running.shares_bodies)));
     }
 
-    /// The walk misses a job that was replaced meanwhile, and may miss its successor. Only the log has that one, so it must be
-    /// durable before the base replaces the old files. A log that fails is replaced by the base as it is.
+    /// Finishes the base once the log is durable up to the end of the walk.
+    ///
+    /// The walk misses a job that was replaced meanwhile, and may miss its successor. Only the log has the successor,
+    /// so the log must be durable before the base replaces the old files. If the log is failing, the base replaces it
+    /// without waiting.
     fn finish_base_behind_log(&mut self) {
         let Some(running) = &mut self.rewrites.running else { return };
         let Some(end) = running.awaits_log else { return };
@@ -319,7 +331,7 @@ impl OpenFile {
     fn rewrite_failed(&mut self, failure: &Failure, now: UnixMillis) {
         tracing::error!(call = failure.call, reason = failure.reason, "Background AOF rewrite failed");
         self.rewrites.failed(now);
-        // Without space, `space.rs` asks when a base fits.
+        // If the disk is full, `space.rs` requests the rewrite once a base fits.
         if !self.has_all_releases() || (self.failure.is_some() && !self.is_out_of_space()) {
             self.rewrites.ask();
         }
@@ -327,7 +339,7 @@ impl OpenFile {
 }
 
 impl Storage {
-    /// Takes what the helper thread reports. True if a file that was to be written once is finished, and must be turned off.
+    /// Handles the helper thread's events. Returns true if a one-time AOF is finished and must be turned off.
     pub(in crate::net) fn take_rewrite_events(&mut self, engine: &Engine, now: UnixMillis) -> bool {
         let Some(file) = &mut self.aof.file else { return false };
         for event in file.disk.events() {
@@ -345,7 +357,7 @@ impl Storage {
         false
     }
 
-    /// Begins a rewrite if one is due; asked from time to time, and when one is wanted.
+    /// Starts a rewrite if one is due. Called periodically, and when a rewrite is requested.
     pub(in crate::net) fn consider_rewrite(
         &mut self,
         engine: &Engine,
@@ -364,7 +376,7 @@ impl Storage {
         }
     }
 
-    /// BGREWRITEAOF: whether one could be asked for.
+    /// Requests a rewrite for BGREWRITEAOF. Returns the error reply if one is already running.
     pub(in crate::net) fn ask_for_rewrite(
         &mut self,
         engine: &Engine,
@@ -381,7 +393,7 @@ impl Storage {
         Ok(())
     }
 
-    /// Goes on with the walk for a while, if it is its turn.
+    /// Runs one time slice of the walk, if one is due.
     pub(in crate::net) fn continue_rewrite(&mut self, engine: &Engine) {
         let Some(file) = &mut self.aof.file else { return };
         file.finish_base_behind_log();
@@ -411,7 +423,7 @@ impl Storage {
         }
     }
 
-    /// How long the loop may sleep before the walk goes on.
+    /// Returns how long the loop may sleep before the next slice of the walk.
     pub(in crate::net) fn time_to_rewrite(&self) -> Option<Duration> {
         let file = self.aof.file.as_ref()?;
         let next = file.rewrites.running()?.next_slice()?;

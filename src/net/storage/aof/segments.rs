@@ -1,4 +1,5 @@
-//! What loading checks of the segment files. It reads their headers, and no bodies unless a header is wrong.
+//! Validates the segment files of spilled bodies when the AOF is loaded. Only headers are read, unless a header is
+//! wrong.
 
 use std::collections::BTreeSet;
 use std::io;
@@ -9,7 +10,8 @@ use crate::disk::OsFiles;
 use crate::engine::internal::Engine;
 use crate::types::SegmentKey;
 
-/// Before loading: tells the engine whose bodies were given up on a full disk. True if jobs may be lost instead.
+/// Reports to the engine which segments were emptied on a full disk. Call this before loading. Returns true if a
+/// segment is empty without the marker for that, in which case jobs may be lost.
 pub(super) fn note_emptied(files: &mut OsFiles, names: &Names, engine: &mut Engine) -> io::Result<bool> {
     let mut may_have_lost = false;
     for number in engine.segments().header_only() {
@@ -32,8 +34,9 @@ pub(super) fn note_emptied(files: &mut OsFiles, names: &Names, engine: &mut Engi
     Ok(may_have_lost)
 }
 
-/// After loading: refuses a segment that is missing, cut off or foreign. The right file may exist elsewhere, and deliveries of its
-/// jobs would fail. `is_new` tells the segments that the load has made, which can have the numbers of missing ones.
+/// Fails if a referenced segment is missing, truncated or foreign. Call this after loading. The right file may exist
+/// elsewhere, and without it the deliveries of its jobs would fail. `is_new` identifies the segments that the load has
+/// created, which can reuse the numbers of missing ones.
 pub(super) fn check(
     files: &mut OsFiles,
     names: &Names,

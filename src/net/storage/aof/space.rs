@@ -1,7 +1,8 @@
-//! Has the disk measured, and does what `reserve.rs` decides: refuses jobs, starts rewrites, and frees the ballast.
+//! Measures the AOF's disk and carries out the decisions of `reserve.rs`: refusing jobs, starting rewrites, and freeing
+//! the ballast.
 //!
-//! The ballast is space that the lock file holds. After another program has filled the disk, it makes room for the small base
-//! of a drained node.
+//! The ballast is space that is preallocated in the lock file. If another program fills the disk, freeing it makes
+//! space for the small base of a drained node.
 
 use std::io;
 use std::io::ErrorKind;
@@ -20,11 +21,11 @@ use crate::net::storage::Storage;
 use crate::net::storage::reserve::{Level, Usage};
 use crate::types::{Millis, UnixMillis, size_text};
 
-/// How often the disk is measured while there is enough space and the loop runs anyway, and while there is not.
+/// How often the disk is measured: while there is enough space and the loop is awake anyway, and while space is low.
 const PERIOD: Millis = Millis(1000);
 const PERIOD_WHEN_LOW: Millis = Millis(100);
 
-/// What is known of the disk of an open file.
+/// The state of the disk that holds an open AOF.
 #[derive(Debug)]
 pub(super) struct Space {
     files: OsFiles,
@@ -35,7 +36,7 @@ pub(super) struct Space {
     rewrites: u64,
     level: Level,
     reserve: u64,
-    /// `None` before the first measurement, and if the file system does not tell.
+    /// `None` before the first measurement, and if the file system does not report it.
     free: Option<u64>,
     /// The next measurement is due at this time, or at this position of the log.
     measure_at: UnixMillis,
@@ -44,11 +45,12 @@ pub(super) struct Space {
     /// What the next measurement does with the ballast.
     ballast_change: Option<BallastChange>,
 
-    /// The measurement at which a rewrite was last asked for, until one succeeds.
+    /// The measurement that last caused a rewrite request. Cleared when a rewrite succeeds.
     asked_at: Option<Usage>,
     /// The highest estimate of the base since just before the running rewrite.
     highest_estimate: u64,
-    /// By how much the last base exceeded which estimate. Without this, rewrites that free nothing would follow each other.
+    /// By how much the last base exceeded its estimate, and that estimate. Without this correction, rewrites that free
+    /// nothing would follow one another.
     underestimate: (u64, u64),
 }
 
@@ -57,7 +59,7 @@ pub(super) struct Space {
 struct Written {
     log: Seq,
     base: u64,
-    /// How many rewrites had finished. A measurement that spans the end of one is void.
+    /// How many rewrites had finished. A measurement that spans the end of a rewrite is discarded.
     rewrites: u64,
 }
 
@@ -82,7 +84,7 @@ impl Space {
         })
     }
 
-    /// Gives the lock back. Waits for the disk.
+    /// Stops the measuring thread, which releases the lock. Blocks on the disk.
     pub(super) fn stop(self) {
         self.gauge.stop();
     }
@@ -91,14 +93,14 @@ impl Space {
         &self.files
     }
 
-    /// Notes an estimate of the base, and corrects it by what the last rewrite has shown.
+    /// Records an estimate of the base, and returns it corrected by the error of the last rewrite.
     pub(super) fn corrected(&mut self, estimate: u64, is_rewriting: bool) -> u64 {
         self.highest_estimate = if is_rewriting { self.highest_estimate.max(estimate) } else { estimate };
         let (excess, then) = self.underestimate;
         estimate + (u128::from(excess) * u128::from(estimate.min(then)) / u128::from(then)) as u64
     }
 
-    /// A rewrite has made a base of this size.
+    /// Records the size of a finished base, and schedules a measurement.
     pub(super) fn note_rewrite(&mut self, size: u64) {
         self.underestimate = (size.saturating_sub(self.highest_estimate), self.highest_estimate.max(1));
         (self.measure_at, self.asked_at, self.rewrites) = (UnixMillis(0), None, self.rewrites + 1);
@@ -125,7 +127,7 @@ impl OpenFile {
     }
 
     fn usage(&mut self, engine: &Engine, capacity: Option<Capacity>) -> Usage {
-        // A log that fails takes nothing more, and a base replaces what it lacks.
+        // A failing log will not be written any further, because a new base replaces the records that it lacks.
         let unwritten = if self.failure.is_some() {
             0
         } else {
@@ -155,7 +157,7 @@ impl OpenFile {
         }
     }
 
-    /// Acts on the measurement that has ended, if one has.
+    /// Acts on a finished measurement, if there is one.
     #[inline]
     fn take_reading(&mut self, engine: &mut Engine, now: UnixMillis) {
         if let Some(reading) = self.space.first.take().or_else(|| self.space.gauge.report(Duration::ZERO)) {
@@ -205,7 +207,7 @@ impl OpenFile {
     fn ballast_change(&self, usage: &Usage, wants_rewrite: bool) -> Option<BallastChange> {
         let is_lacking = !usage.fits_base(0) || self.is_out_of_space();
         let completes_base = wants_rewrite && is_lacking && usage.fits_base(usage.ballast());
-        // Under `always` no worker gets on before the log does.
+        // With `appendfsync always`, workers are blocked until the log can be written.
         let blocks_workers = self.is_out_of_space() && self.policy == SyncPolicy::Always;
         if self.space.ballast != Ballast::Freed && (completes_base || blocks_workers) {
             return Some(BallastChange::Free);
@@ -215,7 +217,8 @@ impl OpenFile {
         is_wanted.then(|| BallastChange::Allocate(usage.ballast()))
     }
 
-    /// The pause after a failed rewrite ends early if its chances have become much better.
+    /// Requests a rewrite to free space. Ends the backoff after a failed rewrite early if success has become much more
+    /// likely.
     fn ask_for_space(&mut self, usage: Usage) {
         let is_better =
             |last: Usage| usage.jobs.base < last.jobs.base / 2 || usage.disk.free / 2 > last.disk.free;
@@ -251,20 +254,21 @@ impl Storage {
         }
     }
 
-    /// With enough space, an idle node does not wake up to measure.
+    /// Returns when the disk is next measured, but only while space is low. An idle node with enough space does not
+    /// wake up to measure.
     pub(in crate::net::storage) fn next_measurement(&self) -> Option<UnixMillis> {
         let file = self.aof.file.as_ref()?;
         ((file.is_low_on_space() || file.cannot_grow()) && !file.space.gauge.is_busy())
             .then_some(file.space.measure_at)
     }
 
-    /// Why new jobs are refused although the AOF may be writable.
+    /// Returns the reason for refusing new jobs when the disk is low on space, even though the AOF may be writable.
     #[inline]
     pub(in crate::net) fn lack_of_space(&self) -> Option<&'static str> {
         self.aof.file.as_ref().filter(|file| file.is_low_on_space() && !file.once).map(|_| DISK_LOW)
     }
 
-    /// What INFO and the metrics tell.
+    /// Returns the disk reserve's statistics for INFO and the metrics.
     pub(in crate::net) fn reserve_facts(&self) -> Option<ReserveFacts> {
         let space = &self.aof.file.as_ref()?.space;
         let is_low = self.lack_of_space().is_some();

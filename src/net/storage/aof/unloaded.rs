@@ -1,4 +1,5 @@
-//! Files of an earlier run that this process has not loaded: said at the start, and never overwritten.
+//! Protects the AOF files of an earlier run that this process has not loaded. It warns about them at startup, and
+//! renames them instead of overwriting them.
 
 use std::path::PathBuf;
 
@@ -10,17 +11,17 @@ use crate::engine::internal::Engine;
 use crate::net::storage::Storage;
 use crate::types::UnixMillis;
 
-/// The files of a log that hold records, and their sizes. Two lists are equal if nobody has touched the files.
+/// The AOF files that contain records, with their sizes. Two lists are equal if the files were not changed in between.
 pub(super) type Records = Vec<(PathBuf, u64)>;
 
-/// What a directory has under the configured name.
+/// Lists the files with records that a directory has under the configured name.
 fn records(files: &mut OsFiles, names: &Names) -> Result<Records, AofError> {
     let mut found = Vec::new();
     let all = names.all(&files.list().map_err(AofError::Io)?);
     for name in all.into_iter().filter(|name| names.segment_number(name).is_none()) {
         let file = files.open(&name).map_err(AofError::Io)?;
         let size = files.size(&file).map_err(AofError::Io)?;
-        // A file of RC1 has no header, and a log of ours without records is as good as none.
+        // A file of Disque 1.0 RC1 has no header. A log in our format that has only its header counts as absent.
         if size > if name == names.rc1() { 0 } else { HEADER_LEN as u64 } {
             found.push((files.path(&name), size));
         }
@@ -28,8 +29,8 @@ fn records(files: &mut OsFiles, names: &Names) -> Result<Records, AofError> {
     Ok(found)
 }
 
-/// Warns if jobs of an earlier run lie in the directory and are not loaded. Whatever is wrong with the directory shows when
-/// the file is turned on.
+/// Warns if the directory has jobs of an earlier run that are not loaded. Errors are ignored here, because they are
+/// reported when the AOF is turned on.
 pub(super) fn warn_of_unloaded(config: &Configuration) {
     let Ok((mut files, names)) = place(config) else { return };
     let bytes: u64 = records(&mut files, &names).unwrap_or_default().iter().map(|(_, size)| size).sum();
@@ -51,13 +52,14 @@ pub(super) fn warn_of_unloaded(config: &Configuration) {
 }
 
 impl Storage {
-    /// Notes the files as they are now: this process knows all that they say.
+    /// Records the current state of the files, whose entire contents this process knows.
     pub(super) fn note_known_files(&mut self, engine: &Engine, config: &Configuration) {
         let found = self.aof_place(engine, config).and_then(|(mut files, names)| records(&mut files, &names));
         self.aof.known = found.unwrap_or_default();
     }
 
-    /// Before files are written for all jobs of this process: gives those that it does not know another name.
+    /// Renames the AOF files that this process has not loaded. Call this before writing a new AOF with the jobs of this
+    /// process.
     pub(super) fn set_unknown_files_aside(
         &mut self,
         engine: &Engine,

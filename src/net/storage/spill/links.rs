@@ -1,8 +1,8 @@
 //! Messages to other nodes that wait for spilled bodies.
 //!
-//! Messages about jobs wait behind them, because the protocol relies on their order. Gossip passes, so that a slow disk does
-//! not look like a failed node. A link is closed if a body cannot be read, or takes too long: peers recover from a lost link,
-//! but not from one missing message.
+//! Later messages about jobs wait behind them, because the protocol relies on their order. Gossip does not wait, so
+//! that a slow disk does not look like a failed node. A link is closed if a body cannot be read in time, because peers
+//! recover from a lost link but not from one missing message.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -14,14 +14,14 @@ use crate::net::storage::Storage;
 use crate::net::storage::hold::Hold;
 use crate::types::{Millis, PendingBody, UnixMillis};
 
-/// How long a message may wait. Well below the time for which nodes remember that a job is over.
+/// How long a message may wait. It is well below the lifetime of the tombstones of ended jobs.
 const PATIENCE: Millis = Millis(10_000);
 
 #[derive(Debug)]
 struct Waiting {
     message: Message<'static>,
     bodies: Vec<PendingBody>,
-    /// The records that it must wait for afterwards.
+    /// The AOF records that the message must also wait for, once it has its bodies.
     hold: Option<Hold>,
     since: UnixMillis,
 }
@@ -40,7 +40,8 @@ impl WaitingMessages {
         now: UnixMillis,
     ) -> bool {
         let SendTo::Own(link) = to else { return false };
-        // Before the message is built: a read that completes in between is filled in once more.
+        // Collect the missing bodies before building the message. A read that completes in between is then just filled
+        // in twice.
         let bodies = effects.missing_bodies(outgoing);
         if bodies.is_empty() && (!self.0.contains_key(&link) || is_gossip(outgoing)) {
             return false;
@@ -65,7 +66,7 @@ fn is_gossip(outgoing: &Outgoing) -> bool {
 }
 
 impl Storage {
-    /// Takes a message if it must wait for a body, or behind one that does.
+    /// Keeps a message that must wait for a body, or behind such a message. Returns whether it did.
     #[inline]
     pub(in crate::net) fn defer_message(
         &mut self,
@@ -80,7 +81,7 @@ impl Storage {
             && messages.take_if_behind(to, message, effects, hold, now)
     }
 
-    /// Sends the messages whose bodies have come. Returns the links that it has closed instead.
+    /// Sends the messages whose bodies were read. Closes and returns the links whose bodies failed or timed out.
     pub(in crate::net) fn release_spilled_messages(
         &mut self,
         peers: &mut Peers,

@@ -1,4 +1,5 @@
-//! Spilled bodies as the loop sees them. It never waits for a segment: threads write, read and delete them.
+//! The event loop's interface to the segment files that hold spilled bodies. The loop never blocks on a segment:
+//! threads write, read and delete them.
 //!
 //! * `writes.rs`: new segments, and producers that wait for them;
 //! * `reads.rs`: bodies for replies and for the engine, and reads that fail;
@@ -45,12 +46,14 @@ pub(crate) struct Spill {
 }
 
 impl Spill {
-    /// The segments that jobs refer to cannot move, so the append-only file stays with them when `dir` changes.
+    /// Returns the location of the segments, if there are any. They cannot move, so the AOF stays with them when `dir`
+    /// changes.
     pub(super) fn fixed_place(&self, engine: &Engine) -> Option<(OsFiles, Names)> {
         self.place.clone().filter(|_| engine.segments().exist())
     }
 
-    /// The append-only file is about to be loaded or written here. Tells the engine of the segments that it does not know.
+    /// Sets the location in which the AOF is about to be loaded or written, and reports the segment files there to the
+    /// engine.
     pub(in crate::net) fn open(
         &mut self,
         (files, names): (OsFiles, Names),
@@ -73,7 +76,7 @@ impl Spill {
         Ok(())
     }
 
-    /// Loading has written segments of so many bytes.
+    /// Takes over the segments, of `bytes` in total, that loading has written.
     pub(super) fn adopt_segments(&mut self, bytes: u64, waker: &Arc<Waker>) -> io::Result<()> {
         self.writes.written_bytes += bytes;
         self.start_disk(waker).map(drop)
@@ -109,7 +112,7 @@ impl Storage {
         self.spill.writes.throttles
     }
 
-    /// Takes what the threads report. Returns the numbers of the segments that could not be written.
+    /// Handles the reports of the segment threads. Returns the numbers of the segments that could not be written.
     pub(in crate::net) fn take_segment_reports(
         &mut self,
         engine: &mut Engine,
@@ -121,7 +124,7 @@ impl Storage {
         for report in self.spill.disk.as_ref().map(SegmentDisk::reports).unwrap_or_default() {
             match report {
                 Report::Written { number, size, result: Ok(unmoved) } => {
-                    // Once for each `maxmemory` of written bodies.
+                    // Trim the heap each time another `maxmemory` bytes of bodies were written.
                     if self.spill.writes.written(number, size, unmoved) % config.maxmemory.0.max(1) < size {
                         slack.give_back_gaps(resident_bytes(), engine.memory_use().total());
                     }
@@ -136,7 +139,7 @@ impl Storage {
         failed
     }
 
-    /// When segments need work that no thread will report.
+    /// Returns the next deadline for segment work that no thread will wake the loop for.
     pub(super) fn next_spill_deadline(&self, engine: &Engine) -> Option<UnixMillis> {
         self.spill.place.as_ref().filter(|_| self.aof.load.is_none())?;
         let Spill { reads, messages, reclaim, .. } = &self.spill;
@@ -174,7 +177,8 @@ impl Storage {
         facts
     }
 
-    /// The `OOM` error, with what keeps bodies from moving to disk, and with the largest user of memory unless that is jobs.
+    /// Returns the text of the `OOM` error. It says what keeps bodies from spilling, and names the largest use of
+    /// memory unless that is jobs or queues.
     #[cold]
     pub(in crate::net) fn out_of_memory_text(&self, engine: &Engine, config: &Configuration) -> String {
         let remedy = match self.spill_state(engine, config) {

@@ -1,7 +1,7 @@
 //! Reading spilled bodies for replies, messages and the engine.
 //!
-//! What the page cache has is read on the spot. The rest goes to the threads, and only the connection that needs it waits.
-//! A reply cannot be taken back, so a connection whose body cannot be read is closed.
+//! A body in the page cache is read at once. Other reads go to the threads, and only the connection that needs the body
+//! waits. A reply cannot be retracted, so a connection whose body cannot be read is closed.
 
 use std::collections::BTreeMap;
 
@@ -10,18 +10,18 @@ use crate::net::log_limit::Said;
 use crate::net::storage::Storage;
 use crate::types::{PendingBody, ReadFailure, SpillFacts, UnixMillis};
 
-/// Repair rests while the threads have so much to read.
+/// Replica repair pauses while the threads have more than this many bytes to read.
 const BEHIND_BYTES: usize = 2 << 20;
 /// Fetches beyond this number are dropped, as if the request had been lost.
 const MOST_FETCHES: usize = 4096;
 
 #[derive(Debug, Default)]
 pub(crate) struct Reads {
-    /// How many reads of each segment the threads have.
+    /// The number of pending reads of each segment.
     pending: BTreeMap<u32, u64>,
     pending_bytes: usize,
     fetches: Vec<Fetch>,
-    /// Some fetch may be complete.
+    /// Whether a fetch may have completed.
     has_news: bool,
     total: u64,
     cached: u64,
@@ -77,7 +77,7 @@ impl Storage {
         reads.fetches.append(&mut fetches);
     }
 
-    /// The reads that the threads have finished, whether they have succeeded or not.
+    /// Takes the reads that the threads have finished, successfully or not.
     pub(in crate::net) fn take_finished_reads(&mut self, engine: &mut Engine) -> Vec<PendingBody> {
         let finished = self.spill.disk.as_ref().map(|disk| disk.finished_reads()).unwrap_or_default();
         let reads = &mut self.spill.reads;

@@ -1,4 +1,4 @@
-//! Deleting the segments that nothing refers to, once the records that say so are durable.
+//! Deletes the segments that nothing refers to any more, once the AOF records that released them are durable.
 
 use crate::aof::Seq;
 use crate::disk::Order;
@@ -6,20 +6,20 @@ use crate::engine::internal::Engine;
 use crate::net::storage::Storage;
 use crate::types::{Millis, UnixMillis};
 
-/// The pause after segments could not be freed, as during a backup.
+/// The delay before retrying when segments could not be freed, for example during a backup.
 const RETRY_PAUSE: Millis = Millis(1000);
 
 #[derive(Debug, Default)]
 pub(super) struct Reclaim {
     /// Segments that were unused when the log had this length.
     unused: Option<(Vec<u32>, Seq)>,
-    /// How many the thread is freeing.
+    /// How many segments the thread is freeing.
     ordered: usize,
     retry_at: Option<UnixMillis>,
 }
 
 impl Reclaim {
-    /// Positions count anew in another file.
+    /// Drops the saved log position, because positions restart in a newly opened AOF.
     pub(super) fn forget_positions(&mut self) {
         self.unused = None;
     }

@@ -31,7 +31,7 @@ impl Writes {
         self.ordered > 0
     }
 
-    /// A segment is durable. Returns how many bytes were written since the start.
+    /// Records that a segment is durable. Returns the total bytes written since the start.
     pub(super) fn written(&mut self, number: u32, size: u64, unmoved: Unmoved) -> u64 {
         if self.written_bytes == 0 || self.trouble.is_some() {
             tracing::info!("memory is short, so bodies spill to disk");
@@ -45,7 +45,7 @@ impl Writes {
 }
 
 impl Storage {
-    /// Tells the engine when bodies spill. They do not while the AOF is off or fails.
+    /// Passes the spill limits to the engine. Nothing spills while the AOF is off or failing.
     pub(in crate::net) fn set_spill_limits(&self, engine: &mut Engine, config: &Configuration) {
         let limits = SpillLimits::new(config.maxmemory.0, config.spill_max_bytes.0)
             .or_else(|| engine.segments().exist().then(|| SpillLimits::only_compaction(config.maxmemory.0)));
@@ -61,7 +61,8 @@ impl Storage {
     pub(in crate::net) fn write_segments(&mut self, reactor: &Reactor) -> Vec<u32> {
         let mut failed = Vec::new();
         for segment in std::mem::take(&mut self.spill.writes.built) {
-            // Bodies that spill leave the base, and so the reserve. A compaction is part of the reserve.
+            // Spilled bodies leave the base, which shrinks the reserve by the segment's size. A compaction is already
+            // part of the reserve.
             let reserve =
                 if segment.is_compaction() { 0 } else { self.disk_reserve().saturating_sub(segment.size()) };
             self.spill.writes.ordered += 1;
@@ -76,7 +77,7 @@ impl Storage {
         failed
     }
 
-    /// Makes producers wait while the disk is behind. True if they may go on again.
+    /// Throttles producers while the disk is behind. Returns true if the throttling has just ended.
     pub(in crate::net) fn update_throttle(&mut self, engine: &Engine) -> bool {
         let throttles = engine.segments().is_behind();
         std::mem::replace(&mut self.spill.writes.throttles, throttles) && !throttles
@@ -100,7 +101,8 @@ impl Storage {
         }
     }
 
-    /// The durable segments, once it is known whether records may refer to them. `None` stands for one that they may not.
+    /// Takes the durable segments, once it is known whether records may refer to them. A segment comes with `None` if
+    /// they may not.
     pub(in crate::net) fn take_durable_segments(&mut self, now: UnixMillis) -> Vec<(u32, Option<Unmoved>)> {
         if self.spill.writes.durable.is_empty() {
             return Vec::new();
