@@ -1,34 +1,36 @@
-//! Memory that jobs have left goes back to the system.
+//! Returns the memory that removed jobs have freed to the operating system.
 //!
-//! The allocator of the GNU C library gives back by itself only what is free at the end of its heap, and one small block
-//! there holds all the rest. It returns every free page when it is asked, and holds up the event loop meanwhile: 40 to
-//! 70 µs per megabyte, and half a microsecond for each gap between the jobs that stay. So it is asked in pieces, while a
-//! backlog drains. Other C libraries give memory back by themselves.
+//! By itself, glibc's allocator returns only the free memory at the top of its heap, so one small block there pins all
+//! the rest. `malloc_trim` returns every free page, but blocks the event loop meanwhile: 40 to 70 µs per megabyte, plus
+//! half a microsecond for each gap between the remaining jobs. It is therefore called repeatedly while a backlog
+//! drains. Other C libraries return memory by themselves.
 //!
-//! Where much is free at once, asking it would hold up the loop for too long. Then free blocks are taken from the allocator,
-//! so many per turn, their pages are given back, and the blocks as well in the end.
+//! When much memory becomes free at once, one call would block the loop for too long. In that case the free blocks are
+//! allocated, a limited number per iteration, their pages are released with `madvise`, and finally the blocks are freed
+//! again.
 
 use std::time::{Duration, Instant};
 
-/// How much has to become free before the system gets it: some 0.7 ms of work when jobs leave in order.
+/// How much must become free before it is returned. That takes about 0.7 ms when jobs leave in order.
 const PIECE: u64 = 16 << 20;
-/// Jobs that leave in no order make gaps everywhere. When looking at those takes longer, the rest waits until few jobs are left.
+/// Jobs that leave in random order fragment the heap. If a trim takes longer than this, the next one waits until few
+/// jobs are left.
 const LONG: Duration = Duration::from_millis(5);
 const FEW_JOBS: usize = 10_000;
-/// More than this is given back block by block.
+/// More than this is returned block by block.
 const MUCH: u64 = 2 * PIECE;
-/// Blocks of this size are found in most gaps between few jobs.
+/// Most gaps between a few remaining jobs can hold a block of this size.
 const BLOCK: usize = 32 << 10;
-/// How much of that is done per turn, and the pause in which the loop does other things.
+/// The time spent on blocks per iteration of the loop, and the pause between two slices.
 const SLICE: Duration = Duration::from_micros(500);
 const PAUSE: Duration = Duration::from_millis(1);
-/// How many blocks are looked after between two looks at the clock.
+/// How many blocks are processed between two checks of the clock.
 const BLOCKS: usize = 16;
 
-/// What is to be given back.
+/// Decides when to return freed memory to the system.
 #[derive(Debug, Default)]
 pub(crate) struct Slack {
-    /// The most that was in use since memory was given back last.
+    /// The peak usage since memory was last returned.
     peak: u64,
     is_full_of_gaps: bool,
     /// Whether jobs remained when memory was last given back. A few scattered jobs can pin many pages.
@@ -36,17 +38,17 @@ pub(crate) struct Slack {
     emptying: Option<Emptying>,
 }
 
-/// Free memory that is given back block by block.
+/// An incremental release of free memory, block by block.
 #[derive(Debug)]
 struct Emptying {
-    /// How many blocks are still to be taken from the allocator.
+    /// How many blocks remain to be allocated.
     to_take: usize,
-    /// Blocks without pages.
+    /// The allocated blocks, whose pages were released.
     blocks: Vec<Vec<u8>>,
 }
 
 impl Slack {
-    /// So much is in use now, by so many jobs.
+    /// Records the current memory usage and number of jobs, and returns memory if enough has become free.
     #[inline]
     pub(crate) fn used(&mut self, bytes: u64, jobs: usize) {
         self.peak = self.peak.max(bytes);
@@ -58,7 +60,8 @@ impl Slack {
         }
     }
 
-    /// Gives back free memory that the count in use does not show, as when records have taken the place of spilled bodies.
+    /// Returns free memory that the accounted usage does not reveal, for example when job records have replaced spilled
+    /// bodies.
     pub(crate) fn give_back_gaps(&mut self, resident: u64, used: u64) {
         let free = resident.saturating_sub(used);
         if free > MUCH && self.emptying.is_none() {
@@ -66,7 +69,7 @@ impl Slack {
         }
     }
 
-    /// How long the loop may sleep before more is given back.
+    /// Returns how long the loop may sleep before the next slice of an incremental release.
     pub(crate) fn pause(&self) -> Option<Duration> {
         self.emptying.is_some().then_some(PAUSE)
     }
@@ -86,7 +89,7 @@ impl Slack {
         } else {
             self.peak = bytes;
         }
-        // What was given back before costs next to nothing.
+        // Pages that were already released cost almost nothing here.
         system::give_back_all();
         self.had_jobs = jobs > 0;
         self.is_full_of_gaps = begin.elapsed() > LONG && jobs > FEW_JOBS;
@@ -98,7 +101,7 @@ impl Emptying {
         Emptying { to_take: (bytes / BLOCK as u64) as usize, blocks: Vec::new() }
     }
 
-    /// Takes, empties and returns blocks for a while. True if none is left.
+    /// Allocates, releases and frees blocks for one time slice. Returns true when finished.
     fn go_on(&mut self, begin: Instant) -> bool {
         while begin.elapsed() < SLICE {
             for _ in 0..BLOCKS {
@@ -136,7 +139,7 @@ mod system {
         malloc_trim(0);
     }
 
-    /// Gives back the pages that lie within a block.
+    /// Releases the whole pages inside a block.
     #[expect(
         unsafe_code,
         reason = "the pages are within the block, which is empty: nobody reads what they held"

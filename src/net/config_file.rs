@@ -1,4 +1,4 @@
-//! The configuration file, as CONFIG REWRITE needs it.
+//! Tracks the settings that were changed at run time, and writes them to the configuration file for CONFIG REWRITE.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -9,7 +9,7 @@ use crate::config::{Configuration, Setting, SettingSet};
 
 pub(in crate::net) struct ConfigFile {
     path: Option<PathBuf>,
-    /// What was changed since the start, and is to be written.
+    /// The settings that were changed since the start.
     changed: SettingSet,
 }
 
@@ -27,7 +27,7 @@ impl ConfigFile {
         self.changed.insert(setting);
     }
 
-    /// Keeps the changes for the next start, if there is a file.
+    /// Writes the changes to the configuration file, if there is one.
     pub(in crate::net) fn keep_changes(&self, config: &Configuration) -> Result<(), String> {
         if self.path.is_some() { self.rewrite(config) } else { Ok(()) }
     }

@@ -1,4 +1,4 @@
-//! Replacing a file so that a crash at any moment leaves either the old one or the new one.
+//! Atomic file replacement: a crash at any moment leaves either the old file or the new one.
 
 use std::ffi::OsString;
 use std::fs::{self, File};
@@ -6,16 +6,17 @@ use std::io::{self, Write as _};
 use std::os::unix::fs::{FileExt as _, MetadataExt as _, OpenOptionsExt as _, PermissionsExt as _, fchown};
 use std::path::{Path, PathBuf};
 
-/// Has `write` fill a file beside `path`, syncs, renames it over `path` and syncs the directory. Returns the new file,
-/// locked if the old one's lock is to be carried over (nobody else can have locked it before it has its name).
+/// Atomically replaces `path`: `write` fills a temporary file next to it, which is synced and renamed over `path`, and
+/// then the directory is synced. Returns the new file. It is locked before the rename, so that a lock on the old file
+/// carries over without a gap.
 ///
-/// A symbolic link stays, and the file that it leads to is replaced. Mode, owner and group stay what they were, the latter
-/// two if this process may give files away. If anything fails, nothing is left beside the old file.
+/// If `path` is a symbolic link, its target is replaced. The mode is preserved, and so are the owner and group if this
+/// process may set them. On failure, the temporary file is removed.
 pub(crate) fn replace(path: &Path, write: impl FnOnce(&mut File) -> io::Result<()>) -> io::Result<File> {
     replace_with(path, write, Owner::KeptIfPossible)
 }
 
-/// What becomes of owner and group of a file that is replaced.
+/// Whether failing to preserve the owner and group of a replaced file is an error.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Owner {
     Kept,
@@ -43,7 +44,7 @@ fn replace_by(
     owner: Owner,
 ) -> io::Result<File> {
     let old = fs::metadata(path).ok();
-    // It may hold a password, and is readable for others only when it is like the old one.
+    // The file may hold a password, so it is private until it gets the permissions of the old file.
     let mode = if old.is_some() { 0o600 } else { 0o666 };
     let mut file =
         File::options().read(true).write(true).create(true).truncate(true).mode(mode).open(beside)?;
@@ -63,9 +64,9 @@ fn replace_by(
     Ok(file)
 }
 
-/// Like [`replace`], for a file that operators made. Where a new file cannot take its place it is written in place: it may be
-/// mounted by itself into a container, lie in a directory that this process must not write, or have an owner that only
-/// root can give a file. A crash at that moment may leave a part of the new text.
+/// Like [`replace`], for a file that operators created. If the file cannot be replaced, it is overwritten in place: it
+/// may be bind-mounted into a container, lie in a read-only directory, or have an owner that only root can set. A crash
+/// during that write may leave a partial file.
 pub(crate) fn update(path: &Path, bytes: &[u8]) -> io::Result<()> {
     match replace_with(path, |file| file.write_all(bytes), Owner::Kept) {
         Err(error) if !is_full(&error) && path.exists() => write_in_place(path, bytes),
@@ -73,13 +74,13 @@ pub(crate) fn update(path: &Path, bytes: &[u8]) -> io::Result<()> {
     }
 }
 
-/// Before a secret is written to a file: takes it away from others if everybody can read it, and creates it for its owner alone.
-/// A file that only its owner and its group can read was set up for secrets, and stays as it is.
+/// Restricts a file to its owner before a secret is written to it, or creates it that way. A file that only its owner
+/// and group can access was already set up for secrets, and is left unchanged.
 pub(crate) fn make_private(path: &Path) {
     let changed = match fs::metadata(path) {
         Ok(file) if file.mode() & 0o007 == 0 => Ok(()),
         Ok(file) => fs::set_permissions(path, fs::Permissions::from_mode(file.mode() & 0o700)),
-        // Writing it reports what is wrong.
+        // Errors are ignored here, because writing the file reports them.
         Err(_) => File::options().write(true).create_new(true).mode(0o600).open(path).map(drop).or(Ok(())),
     };
     if let Err(error) = changed {
@@ -140,7 +141,7 @@ mod tests {
         let (target, link) = (dir.join("real"), dir.join("link"));
         fs::write(&target, "old").expect("it can be written");
         fs::set_permissions(&target, fs::Permissions::from_mode(0o640)).expect("it is ours");
-        // Only root can give a file away, and then it must stay with its owner.
+        // Only root can change a file's owner, and must then preserve it.
         let is_root = fs::metadata(&dir).expect("it is there").uid() == 0;
         if is_root {
             std::os::unix::fs::chown(&target, Some(1234), Some(4321)).expect("root may");
@@ -162,7 +163,7 @@ mod tests {
         let path = dir.join("conf");
         fs::write(&path, "a longer text").expect("it can be written");
         let number = fs::metadata(&path).expect("it is there").ino();
-        // A directory with the name of the file beside it refuses, as a directory without permission does.
+        // A directory with the temporary file's name makes the replacement fail, as a read-only directory would.
         fs::create_dir(dir.join("conf.new")).expect("it can be made");
         assert!(replace(&path, |file| file.write_all(b"short")).is_err());
         update(&path, b"short").expect("it is written");

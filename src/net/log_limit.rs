@@ -1,8 +1,8 @@
-//! Log lines that others can cause, so that nobody fills the disk with them.
+//! Rate-limits the log lines that clients and peers can cause, so that they cannot fill the disk.
 
 use crate::types::{Millis, UnixMillis};
 
-/// What is said about links between nodes and about clients, each at most once in [`PERIOD`].
+/// The kinds of rate-limited log lines. Each is logged at most once per [`PERIOD`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Said {
     Dropped,
@@ -32,7 +32,7 @@ pub(crate) enum Said {
 const KINDS: usize = Said::Distrusted as usize + 1;
 const PERIOD: Millis = Millis(10_000);
 
-/// When something was last said, and how often it was not said since.
+/// For each kind of line, when it was last logged and how often it was suppressed since.
 #[derive(Debug, Default)]
 pub(crate) struct LogLimit {
     said: [Option<UnixMillis>; KINDS],
@@ -40,7 +40,8 @@ pub(crate) struct LogLimit {
 }
 
 impl LogLimit {
-    /// How often this was not said since it was last said, if it is to be said now.
+    /// Returns `None` if the line must be suppressed. Otherwise returns how often it was suppressed since it was last
+    /// logged.
     pub(crate) fn due(&mut self, what: Said, now: UnixMillis) -> Option<u64> {
         let what = what as usize;
         if self.said[what].is_some_and(|then| now.since(then) < PERIOD) {

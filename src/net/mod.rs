@@ -1,8 +1,8 @@
 //! The server's I/O: event loop, connections, links, files, clock and signals.
 //!
-//! It decodes what comes in, hands it to the engine, performs the engine's effects in order, and runs the commands that need
-//! connections or the process. It decides nothing about jobs. This file builds the owners of that state and starts the loop;
-//! ARCHITECTURE.md, "Networking", describes them.
+//! This layer decodes input, passes it to the engine, performs the engine's effects in order, and runs the commands
+//! that need connections or the process. It makes no decisions about jobs. This file builds the components that own the
+//! I/O state and starts the event loop. ARCHITECTURE.md, "Networking", describes them.
 
 mod allocator;
 mod config_file;
@@ -60,22 +60,22 @@ pub enum ServeError {
     Setup {
         /// What was tried.
         what: String,
-        /// What the system said.
+        /// The system's error.
         error: io::Error,
     },
     /// A listening socket cannot be opened.
     Listen(ListenError),
     /// The configuration leaves nothing to listen on.
     NowhereToListen,
-    /// The configuration asks for a cluster, but leaves the node without a port to be known by.
+    /// The configuration asks for a cluster, but gives the node no TCP port by which other nodes identify it.
     NoPortForCluster,
     /// The node table cannot be used.
     Nodes(NodesFileError),
-    /// A line of the configuration that needs the command table to be judged.
+    /// A line of the configuration is invalid, which only the command table could reveal.
     Config(crate::config::ConfigError),
     /// The append-only file cannot be used.
     Aof(AofError),
-    /// The file with the secret of the cluster, one with a certificate or key, or that of the users cannot be used.
+    /// The cluster secret's file, a certificate or key file, or the users' file cannot be used.
     Secret(String),
     /// The event loop failed.
     Loop(io::Error),
@@ -108,7 +108,7 @@ fn setup<T>(what: impl Into<String>, result: io::Result<T>) -> Result<T, ServeEr
     result.map_err(|error| ServeError::Setup { what: what.into(), error })
 }
 
-/// [`run`], for a configuration that [`load`](crate::config::load) returned.
+/// Calls [`run`] with a configuration that [`load`](crate::config::load) returned.
 pub fn serve(loaded: Loaded) -> Result<ExitCode, ServeError> {
     run(loaded.into())
 }
@@ -126,7 +126,7 @@ pub fn run(loaded: Startup) -> Result<ExitCode, ServeError> {
     log_panics();
     for warning in &loaded.warnings {
         match warning {
-            // Nothing is wrong with the defaults.
+            // Running with the defaults is no reason for a warning.
             Warning::NoConfigFile => tracing::info!("{warning}"),
             warning => tracing::warn!("{warning}"),
         }
@@ -171,7 +171,7 @@ fn problem_of(error: RenameError) -> Problem {
     }
 }
 
-/// Asks for as many descriptors as `maxclients` needs, and lowers `maxclients` to what is granted.
+/// Raises the limit of open files to what `maxclients` needs, and lowers `maxclients` if that fails.
 fn grant_descriptors(config: &mut Configuration) {
     match process::reserve_descriptors(config.maxclients) {
         Ok(granted) if granted >= config.maxclients => {}
@@ -194,7 +194,7 @@ fn assemble(
     config_path: Option<PathBuf>,
 ) -> Result<Parts, ServeError> {
     let poll = setup("cannot create the event loop", Poll::new())?;
-    // The system has room for one, so all other threads share it.
+    // A `Poll` supports only one waker, so all other threads share it.
     let waker = setup("cannot create the event loop", Waker::new(poll.registry(), tokens::waker()))?;
     let signals = setup("cannot handle signals", Signals::install(poll.registry()))?;
     let reactor = Reactor::new(poll, waker, signals);
@@ -205,7 +205,7 @@ fn assemble(
     setup("the system gives no random bytes", random.map_err(io::Error::other))?;
 
     check_places(&config)?;
-    // Before the Unix socket: one that another server listens on must not be taken away from it.
+    // Lock the node table before opening the Unix socket, so that the socket of another running server is not replaced.
     let nodes_path = config.path_of(config.cluster_config_file.path());
     let (mut nodes_file, nodes) = NodesFile::open(&nodes_path).map_err(ServeError::Nodes)?;
     let tls = (config.tls_port != 0)
@@ -228,9 +228,10 @@ fn assemble(
         }
     };
     let engine = Engine::new(config.engine(), &nodes, Seed(seed), now);
-    // Even if nothing has changed: that it cannot be saved is better known now than when something has.
+    // Save even if nothing has changed, to find out now if the file cannot be written.
     match nodes_file.save_loaded(&nodes) {
-        // Only a running node can free its disk. The file has all that was loaded, and is written again later.
+        // Start despite a full disk, because only a running node can free it. The file has all that was loaded, and is
+        // saved again later.
         Err(error) if has_identity && durable::is_full(&error) => {
             tracing::error!(%error, "cannot save the node table")
         }
@@ -246,7 +247,7 @@ fn assemble(
     Ok(Parts { reactor, engine, config, config_file, connections, peers, storage, security, telemetry, http })
 }
 
-/// Refuses what leaves nothing to listen on, for clients or for the other nodes.
+/// Rejects a configuration that leaves no address for clients, or none for the other nodes of a cluster.
 fn check_places(config: &Configuration) -> Result<(), ServeError> {
     if config.client_port() != 0 {
         return Ok(());
@@ -282,7 +283,8 @@ fn open_listeners(config: &Configuration, tls: Option<&Rc<Acceptor>>) -> Result<
     Ok(listeners)
 }
 
-/// Where the other nodes connect: at the addresses for clients, since one of them is what others know of this node.
+/// Opens the cluster bus listeners. They use the same addresses as clients, because other nodes know this node by one
+/// of those.
 fn open_bus_listeners(config: &Configuration) -> Result<Vec<BusListener>, ListenError> {
     match config.bus_port() {
         Some(port) => {
@@ -292,7 +294,7 @@ fn open_bus_listeners(config: &Configuration) -> Result<Vec<BusListener>, Listen
     }
 }
 
-/// The thread that looks up `cluster-seeds`, if there are any.
+/// Starts the thread that resolves `cluster-seeds`, if there are any.
 fn start_resolver(
     config: &Configuration,
     waker: &Arc<Waker>,
@@ -305,7 +307,7 @@ fn start_resolver(
     Resolver::start(seeds, Arc::clone(waker), now).map(Some)
 }
 
-/// The identity of a node that had none.
+/// Returns the ID for a new node.
 fn new_identity(random: &[u8; 40]) -> NodeId {
     let mut bytes = [0; 20];
     bytes.copy_from_slice(&random[..20]);
@@ -313,7 +315,7 @@ fn new_identity(random: &[u8; 40]) -> NodeId {
 }
 
 fn run_loop(mut server: Server, start_dir: &Path) -> Result<ExitCode, ServeError> {
-    // Where they are now: `dir` may be changed while the server runs.
+    // Resolve the paths now, because `dir` may change while the server runs.
     let pidfile = server.config().pidfile.as_ref().map(|path| server.config().path_of(path));
     let unixsocket = server.config().unixsocket.as_ref().map(|path| server.config().path_of(path));
     if let Some(path) = &pidfile
@@ -354,8 +356,8 @@ fn run_loop(mut server: Server, start_dir: &Path) -> Result<ExitCode, ServeError
     }
 }
 
-/// Becomes a new run of the same program, with the same arguments, which may hold relative paths, and the same
-/// process ID. Returns only if that fails.
+/// Restarts the server with `exec`, keeping the process ID and the arguments. Runs in `start_dir`, because the
+/// arguments may contain relative paths. Returns only on failure.
 fn start_again(delay: Millis, start_dir: &Path) -> ServeError {
     thread::sleep(Duration::from_millis(delay.0));
     let mut arguments = std::env::args_os();
@@ -365,7 +367,8 @@ fn start_again(delay: Millis, start_dir: &Path) -> ServeError {
     ServeError::Setup { what: "cannot start the server again".to_owned(), error }
 }
 
-/// A panic is a defect of the server: it is logged with its place, and the process aborts, whichever thread it was in.
+/// Installs a panic hook that logs the panic with a backtrace and aborts the process, whichever thread panics. A panic
+/// is always a bug in the server.
 fn log_panics() {
     std::panic::set_hook(Box::new(|panic| {
         let backtrace = std::backtrace::Backtrace::force_capture();

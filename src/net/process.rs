@@ -1,4 +1,4 @@
-//! What the operating system knows of this process, and what it grants.
+//! Queries the operating system for this process's resource usage and limits, and raises the limit of open files.
 
 use std::fs;
 use std::io;
@@ -14,7 +14,7 @@ use crate::types::NodeSet;
 const RESERVED_DESCRIPTORS: u64 = 64 + HTTP_DESCRIPTORS + 2 * NodeSet::CAPACITY as u64;
 const HTTP_DESCRIPTORS: u64 = 48;
 
-/// Processor time in microseconds: in the system, in the program.
+/// Returns the CPU time used, in microseconds: system time, then user time.
 pub(crate) fn cpu_micros() -> (u64, u64) {
     match getrusage(UsageWho::RUSAGE_SELF) {
         Ok(usage) => {
@@ -24,7 +24,7 @@ pub(crate) fn cpu_micros() -> (u64, u64) {
     }
 }
 
-/// Resident memory in bytes; 0 where the system does not tell.
+/// Returns the resident memory in bytes, or 0 if the system does not report it.
 pub(crate) fn resident_bytes() -> u64 {
     let Ok(status) = fs::read_to_string("/proc/self/status") else { return 0 };
     let line = status.lines().find_map(|line| line.strip_prefix("VmRSS:"));
@@ -36,12 +36,12 @@ pub(crate) fn resident_bytes() -> u64 {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct MemoryLimit {
     pub(crate) bytes: u64,
-    /// Who says so.
+    /// What imposes the limit, as a phrase for the log.
     pub(crate) of: &'static str,
 }
 
-/// The least that the machine has, or a control group allows in which the process is: of containers and services.
-/// `root` is where the system's files are; `None` if they do not tell.
+/// Returns the lowest of the machine's memory and the limits of this process's control groups, which containers and
+/// services set. `root` is the root of the file system. Returns `None` if no limit can be read.
 pub(crate) fn memory_limit(root: &Path) -> Option<MemoryLimit> {
     let meminfo = fs::read_to_string(root.join("proc/meminfo")).unwrap_or_default();
     let total = meminfo.lines().find_map(|line| line.strip_prefix("MemTotal:"));
@@ -49,7 +49,7 @@ pub(crate) fn memory_limit(root: &Path) -> Option<MemoryLimit> {
     let machine = total.map(|kib| MemoryLimit { bytes: kib * 1024, of: "the machine" });
     let groups = fs::read_to_string(root.join("proc/self/cgroup")).unwrap_or_default();
     let limits = groups.lines().filter_map(|line| {
-        // number:controllers:path; the second version has no controllers here.
+        // The format is number:controllers:path. In cgroup v2 the list of controllers is empty.
         let mut fields = line.splitn(3, ':').skip(1);
         let (mount, file) = match fields.next()? {
             "" => ("sys/fs/cgroup", "memory.max"),
@@ -59,7 +59,7 @@ pub(crate) fn memory_limit(root: &Path) -> Option<MemoryLimit> {
             _ => return None,
         };
         let path = Path::new(fields.next()?.trim_start_matches('/'));
-        // The groups around a group limit it, too. "max" is no number.
+        // The parent groups limit the process too. "max" means no limit, and fails to parse.
         let read = |group: &Path| fs::read_to_string(root.join(mount).join(group).join(file)).ok();
         path.ancestors().filter_map(read).filter_map(|text| text.trim().parse::<u64>().ok()).min()
     });
@@ -67,7 +67,8 @@ pub(crate) fn memory_limit(root: &Path) -> Option<MemoryLimit> {
     machine.into_iter().chain(groups).min_by_key(|limit| limit.bytes)
 }
 
-/// Warns if jobs may take more memory than the process may use: the system would end it without a word.
+/// Warns if `maxmemory` exceeds the memory that the process may use, because the system would then kill it without
+/// notice.
 pub(crate) fn warn_of_memory_limit(maxmemory: u64) {
     if let Some(limit) = memory_limit(Path::new("/")).filter(|limit| maxmemory > limit.bytes) {
         tracing::warn!(
@@ -87,14 +88,15 @@ pub(crate) fn os_name() -> String {
     format!("{} {} {}", std::env::consts::OS, release.trim(), std::env::consts::ARCH)
 }
 
-/// Raises the limit of open files so that `maxclients` fit; tells how many do. The hard limit stays as it is.
+/// Raises the limit of open files so that `maxclients` connections fit, and returns how many do. Never lowers the hard
+/// limit.
 pub(crate) fn reserve_descriptors(maxclients: u32) -> io::Result<u32> {
     let wanted = u64::from(maxclients) + RESERVED_DESCRIPTORS;
     let (soft, hard) = getrlimit(Resource::RLIMIT_NOFILE)?;
     if soft >= wanted {
         return Ok(maxclients);
     }
-    // Privileged processes may raise the hard limit too; if not, its height has to do.
+    // A privileged process may raise the hard limit too. Otherwise the soft limit is raised as far as the hard limit.
     if setrlimit(Resource::RLIMIT_NOFILE, wanted, hard.max(wanted)).is_err() {
         setrlimit(Resource::RLIMIT_NOFILE, wanted.min(hard), hard)?;
     }
@@ -102,7 +104,7 @@ pub(crate) fn reserve_descriptors(maxclients: u32) -> io::Result<u32> {
     Ok(soft.min(wanted).saturating_sub(RESERVED_DESCRIPTORS) as u32)
 }
 
-/// The system's text without the number that Rust adds.
+/// Returns the text of an I/O error without the "(os error N)" that Rust appends.
 pub(crate) fn os_text(error: &io::Error) -> String {
     let text = error.to_string();
     match text.split_once(" (os error") {
