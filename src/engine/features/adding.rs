@@ -1,4 +1,5 @@
-//! Requests that add jobs, and what they may have to wait for before admission.
+//! Dispatches the requests that add jobs. Before admission, a request may have to wait for the start barrier
+//! (`joining.rs`) or for the verification of its token (`fencing.rs`).
 
 use super::FeatureSet;
 use super::job_commands::Context;
@@ -11,7 +12,7 @@ use crate::engine::replication::Replicator;
 use crate::types::JobId;
 
 impl FeatureSet {
-    /// ADDJOB in any form, THEN and ADDJOBS.
+    /// Handles ADDJOB in any form, THEN and ADDJOBS.
     pub(crate) fn add(
         &mut self,
         local: &mut Local,
@@ -38,7 +39,7 @@ impl FeatureSet {
         }
     }
 
-    /// A request for a unique job that a feature has made is settled.
+    /// Passes the result of adding a unique job to the feature that requested it.
     pub(crate) fn unique_job_settled(
         &mut self,
         local: &mut Local,
@@ -57,12 +58,12 @@ impl FeatureSet {
             (OnceAdded::ScheduleRan { schedule, .. }, Err(why)) => {
                 self.schedules.schedule_failed(local, &schedule, why, out)
             }
-            // Its client has the refusal.
+            // The client has already received the refusal.
             (OnceAdded::EndJob { .. }, _) => {}
         }
     }
 
-    /// Runs the THEN requests whose tokens the holders have been asked about.
+    /// Runs the THEN requests whose token verification has finished.
     pub(crate) fn continue_chains(
         &mut self,
         local: &mut Local,

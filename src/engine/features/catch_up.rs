@@ -1,4 +1,5 @@
-//! The peer's side of the start barrier (`joining.rs`): answers a node's probes, the last one behind all that it has missed.
+//! The peer's side of the start barrier (`joining.rs`). Answers the probes of a node that has just started. The last
+//! answer follows all the job ends and policies that the node has missed.
 
 use std::collections::BTreeMap;
 use std::collections::VecDeque;
@@ -14,14 +15,14 @@ use crate::engine::store::{Job, JobScan, Phase};
 use crate::types::JobId;
 use crate::types::{Millis, NodeId, NodeIndex, NodeSet, UnixMillis};
 
-/// How many ends a node is sent at a time, and at most per millisecond.
+/// How many job ends are sent to a node in one batch. At most one batch is sent per millisecond.
 const ENDS_AT_ONCE: usize = 250;
-/// How many such batches may be unconfirmed. Replicas of new jobs use the same link, and would wait behind more.
+/// How many full batches may be unconfirmed. Replicas of new jobs share the link, and more batches would delay them.
 const WINDOW: usize = 8;
 /// After this time a batch counts as confirmed, since a holder that must keep a job does not answer.
 const CONFIRMATION_TIMEOUT: Millis = Millis(250);
 
-/// The nodes that wait for their last answer, each with the pass that finds the ends which it has not confirmed.
+/// The nodes that wait for their last answer, each with the scan for the ends that it has not confirmed.
 #[derive(Debug, Default)]
 pub(crate) struct CatchUps {
     passes: BTreeMap<NodeId, Pass>,
@@ -54,7 +55,7 @@ impl CatchUps {
         (!self.passes.is_empty()).then_some(self.next_at)
     }
 
-    /// A node that has just joined or restarted probes this one.
+    /// Handles a probe from a node that has just joined or restarted.
     pub(crate) fn probed(&mut self, local: &mut Local, node: NodeIndex, is_last: bool, out: &mut Effects) {
         local.nodes.note_running(node);
         if is_last {
@@ -74,7 +75,7 @@ impl CatchUps {
         }
         local.rt.catching_up = NodeSet::EMPTY;
         self.passes.retain(|id, pass| {
-            // The node asks again.
+            // Drop the scan of a node without a link. It will probe again.
             let Some(node) = local.nodes.find_member(id).filter(|node| local.nodes.linked().contains(*node))
             else {
                 return false;
@@ -94,7 +95,7 @@ impl CatchUps {
     }
 }
 
-/// Goes on with the pass, and returns how many ends it has sent.
+/// Runs one batch of the scan, and returns how many ends were sent.
 fn send_ends(local: &mut Local, node: NodeIndex, pass: &mut Pass, out: &mut Effects) -> usize {
     if local.store.jobs.count_in(Phase::Ended) == 0 {
         pass.scan = JobScan::default();

@@ -1,4 +1,5 @@
-//! ENQUEUE: queues jobs, and commits prepared ones. A prepared job with a key takes it in the whole cluster first.
+//! ENQUEUE: queues jobs, and commits prepared ones. A prepared job with a deduplication key first claims the key in the
+//! whole cluster.
 
 use super::job_commands::{Act, Caller, Context, JobCommands};
 use super::prepared;
@@ -12,13 +13,15 @@ use crate::engine::store::{Cause, Phase, Store};
 use crate::types::extras::COMMITTED;
 use crate::types::{EndReason, JobId};
 
-/// A commit may be repeated, and must not take the job from its worker or cut its delay short.
+/// Whether a prepared job was already committed. A repeated commit must not take the job from its worker or cut its
+/// delay short.
 pub(super) fn is_committed(store: &Store, id: &JobId) -> bool {
     store.jobs.find(id).is_some_and(|index| store.jobs.extras_at(index).get(COMMITTED).is_some())
 }
 
-/// Queues or commits a job of this node. `None` if its key is being claimed. One that `has_arrived` for this may have come straight
-/// into its queue.
+/// Queues or commits a job that this node holds, and returns whether it did, or `None` while the job's key is being
+/// claimed. With `has_arrived`, the job was just acquired for this command, so it also counts if it went straight into
+/// its queue.
 pub(super) fn enqueue(
     cx: &mut Context<'_>,
     id: &JobId,
@@ -40,13 +43,14 @@ pub(super) fn enqueue(
     )
 }
 
-/// False if the job has ended, or is committed already.
+/// Commits a prepared job. Returns false if the job has ended or is already committed.
 pub(super) fn commit(cx: &mut Context<'_>, id: &JobId) -> bool {
     let index = cx.local.store.jobs.find(id).filter(|_| is_prepared(&cx.local.store, id));
     index.is_some_and(|index| prepared::commit_prepared(cx.local, cx.replicator, index, cx.out))
 }
 
-/// Forwards the IDs that this node cannot act on. They may be prepared, and a status check can be answered at any node.
+/// Sends COMMIT to the other nodes for the jobs that this node cannot act on. They may be prepared jobs, and a status
+/// check can be answered on any node.
 pub(super) fn commit_elsewhere(local: &mut Local, ids: impl Iterator<Item = JobId>, out: &mut Effects) {
     let store = &local.store;
     let is_elsewhere = |id: &JobId| match store.jobs.find(id) {
@@ -60,7 +64,7 @@ pub(super) fn commit_elsewhere(local: &mut Local, ids: impl Iterator<Item = JobI
 }
 
 impl JobCommands {
-    /// The other nodes have said which job, if any, keeps the key of a prepared one.
+    /// Continues a commit after the other nodes have reported which job, if any, holds the prepared job's key.
     pub(crate) fn key_claimed(
         &mut self,
         cx: &mut Context<'_>,
@@ -82,13 +86,14 @@ impl JobCommands {
                 (Some(index), Some(_)) if cx.local.store.jobs[index].is_owned() => {
                     return self.submit(cx, job, caller, Act::Commit);
                 }
-                // It has ended, or another holder has committed it.
+                // The job has ended, or another holder has committed it.
                 _ => false,
             };
         self.answer(cx, job, caller, Reply::Int(is_done.into()));
     }
 
-    /// COMMIT: the owner of each prepared job commits it, or another holder if the owner cannot be relied on to have heard this.
+    /// Handles the COMMIT message. The owner of each prepared job commits it. If the owner may not have received the
+    /// message, one other holder does.
     pub(crate) fn commit_message(&mut self, cx: &mut Context<'_>, jobs: &[JobId]) {
         for id in jobs {
             let local = &*cx.local;

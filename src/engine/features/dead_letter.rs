@@ -1,7 +1,7 @@
-//! Dead letters: a job that has failed for good becomes a job with the same body in another queue.
+//! Dead letters: a job that has permanently failed is replaced by a job with the same body in another queue.
 //!
-//! The letter's ID derives from the job's. So two sides of a partition that both give up on the job make one letter, and the
-//! letter can be found and withdrawn when a worker completes the job after all.
+//! The dead letter's ID is derived from the job's. If both sides of a network partition dead-letter a job, they
+//! therefore create the same dead letter. It can also be found and withdrawn if a worker completes the job after all.
 
 use rand::Rng as _;
 
@@ -26,32 +26,32 @@ use crate::types::ownership::Stage;
 use crate::types::value::Value as _;
 use crate::types::{Derivation, EndReason, JobId, Millis, NodeIndex, NodeSet, Span32};
 
-/// How long after an expiry a holder waits for the responsible one to queue the dead letter.
+/// How long after an expiry the other holders wait for the responsible holder to queue the dead letter.
 const TAKEOVER: Millis = Millis(2000);
-/// For so long after an expiry the other holders remember whether the job, or its dead letter, has been done.
+/// For this long after an expiry, the other holders still remember whether the job or its dead letter was completed.
 const RECENT_EXPIRY: Millis = Millis(30_000);
 
-/// How long a dead letter waits for room to fan out, and by how much its attempts are spread.
+/// How long a dead letter in a topic waits for capacity to fan out, and the maximum jitter between its attempts.
 const LONGEST_WAIT_FOR_ROOM: Millis = Millis(600_000);
 const MOST_JITTER: Millis = Millis(10_000);
 
-/// About how much more a dead letter logs than its job has: its metadata, twice, and the end of the job.
+/// Roughly how many more bytes a dead letter logs than its job's record: its metadata, twice, and the end of the job.
 const LETTER_BYTES: usize = 512;
 
 /// Why a job becomes a dead letter.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Death {
-    /// It was handed out as often as its queue allows.
+    /// The job has used up its deliveries.
     MaxDeliveries,
-    /// The same, found out after the last failure was counted.
+    /// Like `MaxDeliveries`, but detected after the last failure was already counted.
     Exhausted,
-    /// A worker said that it cannot be done.
+    /// A worker has rejected the job permanently.
     Rejected,
-    /// Nobody had done it when its time to live was over.
+    /// The job's time to live ended before it was completed.
     Expired,
-    /// A delivery has failed, and the next one would fall after its time to live.
+    /// A delivery has failed, and the next one would be after the job's expiry.
     OutOfTime,
-    /// Its queue was full.
+    /// The job's queue was full.
     NoRoom,
 }
 
@@ -75,8 +75,8 @@ impl Death {
     }
 }
 
-/// Replaces a job by its dead letter. False if that cannot be: a dead letter does not die again, and an uncommitted job
-/// never does.
+/// Replaces a job by its dead letter. Returns false if the job cannot be dead-lettered, for example because it is a
+/// dead letter itself or is uncommitted.
 pub(super) fn dead_letter(
     local: &mut Local,
     replicator: &mut Replicator,
@@ -90,7 +90,7 @@ pub(super) fn dead_letter(
     if handoff::resume_hand_off(local, index, out) {
         return true;
     }
-    // An at-most-once job has no timer by which to try again.
+    // An at-most-once job has no timer for a retry, so it ignores the disk budget.
     if local.store.disk.take_for_successor(local.store.record_len(index) + LETTER_BYTES)
         || local.store.jobs[index].is_at_most_once()
     {
@@ -104,7 +104,7 @@ pub(super) fn dead_letter(
     true
 }
 
-/// Tries again for a job whose dead letter has had no room on the disk. False for any other job.
+/// Retries dead-lettering a job whose dead letter did not fit on the disk. Returns false for any other job.
 pub(super) fn resume_dying(
     local: &mut Local,
     replicator: &mut Replicator,
@@ -116,11 +116,11 @@ pub(super) fn resume_dying(
     why.is_some_and(|why| dead_letter(local, replicator, index, why, out))
 }
 
-/// A job expires that nobody has done. It gets a dead letter if its queue wants that, if it is a barrier, or if it has
-/// failed and had deliveries left. The caller ends the job.
+/// Creates the dead letter of an expiring job if its queue is configured for that, if the job is a barrier, or if it
+/// has failed but had deliveries left. Returns whether the job gets a dead letter. The caller ends the job.
 ///
-/// All holders lose the job at this moment, and the responsible one may be down or have no replica. So the others make their
-/// own replicas of the letter, and queue it unless they hear that somebody has.
+/// The job expires on all holders at once, and the responsible holder may be down or have no replica. The others
+/// therefore create their own replicas of the dead letter, and queue it unless they learn that another node has.
 pub(super) fn dead_letter_expired(
     local: &mut Local,
     replicator: &mut Replicator,
@@ -133,7 +133,7 @@ pub(super) fn dead_letter_expired(
     let is_expected =
         local.store.queues.policy(job.queue).dead_letters_expired(extras) || extras.get(DYING).is_some();
     let is_limited = retry::retry_rules(&local.store, index).max_deliveries > 0;
-    // No worker gets a topic's job, which has another use for `nacks`.
+    // A topic job never fails at a worker. Its `nacks` field has another meaning.
     let has_failed = local.store.jobs.failures(index) > 0 && job.phase != Phase::AwaitingFanOut;
     let is_wanted = (is_expected || is_limited && (has_failed || job.stage() == Stage::Leased))
         && can_die(&local.store, job)
@@ -143,7 +143,8 @@ pub(super) fn dead_letter_expired(
         return false;
     }
     let is_recent = local.store.now.since(job.expires_at()) < RECENT_EXPIRY;
-    // The other holders may not know of a first delivery from this node. Whoever has only heard of one waits for its owner.
+    // The other holders may not know of a first delivery from this node, so it must act. A node that only received the
+    // lease announcement waits for the owner.
     let may_know_alone = !is_expected && !has_failed && (job.phase == Phase::Leased || !is_recent);
     if is_responsible || may_know_alone {
         let letter = admit_letter(local, replicator, index, Death::Expired);
@@ -162,7 +163,7 @@ pub(super) fn dead_letter_expired(
     true
 }
 
-/// Whether a job is a dead letter that has found no room to fan out, and that no worker has had.
+/// Whether a job is a dead letter that had no capacity to fan out, and was never delivered.
 pub(super) fn is_waiting_letter(store: &Store, index: JobIndex) -> bool {
     let job = &store.jobs[index];
     store.jobs.extras_at(index).get(STAYS) == Some(FOR_NOW)
@@ -170,8 +171,8 @@ pub(super) fn is_waiting_letter(store: &Store, index: JobIndex) -> bool {
         && !job.flags.contains(JobFlags::DELIVERED)
 }
 
-/// The timer has fired of a job that may be a dead letter which waits for room to fan out. False if it is to be queued: it is
-/// none, or it has waited so long that people should see it.
+/// Handles the timer of a job that may be a dead letter waiting for capacity to fan out. Returns false if the job must
+/// be queued instead: it is no such dead letter, or it has waited so long that operators should see it.
 pub(super) fn fan_out_waiting_letter(
     local: &mut Local,
     replicator: &mut Replicator,
@@ -185,7 +186,7 @@ pub(super) fn fan_out_waiting_letter(
     }
     let topic = local.store.queues.name(job.queue).to_vec();
     if check_room_to_fan_out(&local.store, &topic, index).is_err() {
-        // The letters of a burst try at different times, so that the workers stay busy.
+        // Jitter spreads the attempts of a burst of dead letters, so that the workers stay busy.
         let pause = Millis(1000 + local.rt.rng.next_u64() % waited.0.clamp(1, MOST_JITTER.0));
         let waits = waited < LONGEST_WAIT_FOR_ROOM && pause < left;
         if waits {
@@ -207,15 +208,16 @@ pub(super) fn fan_out_waiting_letter(
 
 fn can_die(store: &Store, job: &Job) -> bool {
     let queue = store.queues.name(job.queue);
-    // A letter that came by way of an older node has lost its metadata, and is known by its queue.
+    // A dead letter that passed through an older node has lost its metadata, and is recognized by its queue.
     let is_letter = store.jobs.extras(job).get(DEAD_LETTER).is_some()
         || (queue.ends_with(DEAD_SUFFIX) && store.queues.policy(job.queue).dead_queue == DeadQueue::Default);
-    // A redrive would deliver what its producer has never committed.
+    // A redrive would deliver a job that its producer never committed.
     let is_uncommitted = store.jobs.extras(job).get(PREPARED).is_some();
     !is_letter && !is_uncommitted && queue.len() <= extras::MAX_DEAD_FROM_BYTES
 }
 
-/// The retry time that a redrive restores. That of a job for a topic only times the takeover of its fan-out.
+/// Returns the retry time that a redrive restores. For a topic job this comes from its bound queues, because its own
+/// retry time only times the takeover of its fan-out.
 fn retry_for_workers(store: &Store, job: &Job) -> Span32 {
     let targets = Pairs::new(store.jobs.extras(job).get(TARGETS).unwrap_or_default());
     let retries = targets.filter_map(|(_, retry)| Span32::parse(&[retry]).ok());
@@ -252,7 +254,7 @@ fn admit_letter(local: &mut Local, replicator: &Replicator, index: JobIndex, why
         extras.set(STAYED, b"");
     }
     let ttl = job.expires_at().since(job.ctime.millis() + store.jobs.first_delay(index));
-    // The time of creation is by another node's clock.
+    // Allow a margin of 1 %, because the creation time may come from another node's clock.
     if ttl.0 > policy.ttl.millis().0 + policy.ttl.millis().0 / 100 {
         extras.set(FIRST_TTL, &ttl.0.to_le_bytes());
     }

@@ -1,8 +1,9 @@
-//! ACKJOB, NACK and WORKING with TOKEN: they act only for the worker that got the job last.
+//! Fencing for ACKJOB, NACK and WORKING: with TOKEN, they act only for the worker that got the job last.
 //!
-//! Only the job's owner can check a token. A node without a replica forwards the command to all others, and the owner runs it. So a
-//! worker may reconnect to any node. If no owner answers, one of the other holders is asked to acquire the job and run the command.
-//! For THEN the owner only verifies the token, and the node goes on itself.
+//! Only the job's owner can check a token. A node without a replica forwards the command to all other nodes, and the
+//! owner runs it, so a worker may reconnect to any node. If no owner answers, one of the other holders is asked to
+//! acquire the job and run the command. For THEN, the owner only verifies the token, and the client's node runs the
+//! command.
 
 use super::job_commands::{Act, Caller, Context, JobCommands};
 use super::{replacing, retry, worker};
@@ -26,7 +27,7 @@ use std::borrow::Cow;
 
 /// How long a node waits for the result of a forwarded command.
 const TIMEOUT: Millis = Millis(1000);
-/// The same if a holder has to acquire the job first.
+/// The timeout if a holder has to acquire the job first.
 const ACQUIRING_TIMEOUT: Millis = Millis(3000);
 
 // The fields of a forwarded command and its result, beside TOKEN, RESULT, LAST_ERROR and PROGRESS.
@@ -44,7 +45,7 @@ const UNCOUNTED: Tag = Tag(1005);
 /// The options that [`Fenced`] has no field for: WORKING's PROGRESS, and NACK's NOCOUNT.
 pub(super) type Options<'a> = (Option<&'a [u8]>, Attempt);
 
-/// What a holder can refuse such a command with. The position in this list travels.
+/// The refusals that a holder can return for a forwarded command. The position in this list is sent on the wire.
 const REFUSALS: [Refusal; 5] =
     [Refusal::Stale, Refusal::Cancelled, Refusal::TooLate, Refusal::OlderThanWorkingLimit, Refusal::Acked];
 
@@ -54,9 +55,9 @@ const VERIFY: &[u8] = b"verify";
 /// The commands that this node has forwarded.
 #[derive(Debug, Default)]
 pub(crate) struct Forwards {
-    /// Each with its worker, until a holder has answered.
+    /// The pending requests. Each holds its worker's command until a holder has answered.
     rounds: Gather<Option<Worker>>,
-    /// THEN requests that are to go on in this step.
+    /// THEN requests that are ready to continue in this step.
     verified: Vec<(Option<ClientId>, OwnedAdd)>,
 }
 
@@ -65,11 +66,11 @@ struct Worker {
     caller: Caller,
     id: JobId,
     command: WorkerCommand,
-    /// The job that it adds with THEN.
+    /// The job that the worker adds with THEN.
     then: Option<Box<OwnedAdd>>,
     /// A node that holds the job without owning it.
     holder: Option<NodeIndex>,
-    /// A node has not answered, and may own the job or have run the command.
+    /// Whether some node has not answered. That node may own the job, or have run the command.
     was_silent: bool,
 }
 
@@ -114,7 +115,7 @@ impl Forwards {
         }
     }
 
-    /// Lets a THEN request wait whose token this node cannot check yet. Returns any other request.
+    /// Defers a THEN request whose token this node cannot check yet. Returns any other request unchanged.
     pub(super) fn verify_token<'a>(
         &mut self,
         cx: &mut Context<'_>,
@@ -141,7 +142,7 @@ impl Forwards {
         None
     }
 
-    /// Runs a command, which may have a span, at the job's owner, wherever that is.
+    /// Runs the command `word`, with an optional duration, on the job's owner, whichever node that is.
     pub(super) fn run_at_owner(
         &mut self,
         cx: &mut Context<'_>,
@@ -173,7 +174,7 @@ impl Forwards {
         if let Caller::Client(client) = worker.caller {
             local.rt.blocked.insert(client, WaitsFor::Nodes);
         }
-        // A holder that is asked to acquire the job is the last hope, so it is waited for even if it lags.
+        // A holder that is asked to acquire the job is the last resort, so it is waited for even if it lags.
         let awaited =
             if command.get(HOLDER).is_some() { asked } else { asked.without(local.nodes.lagging()) };
         let request = self.rounds.begin(Some(worker), asked, awaited, deadline);
@@ -184,7 +185,7 @@ impl Forwards {
         local.store.agenda.work_by(deadline);
     }
 
-    /// A holder has answered, or none will.
+    /// Completes a forwarded command with a holder's reply, or with `None` if no holder will answer.
     fn settle(&mut self, local: &mut Local, worker: Worker, reply: Option<Reply>, out: &mut Effects) {
         let client = match worker.caller {
             Caller::Client(client) => client,
@@ -217,7 +218,7 @@ impl Forwards {
         }
     }
 
-    /// No owner has run the command: asks another holder, once.
+    /// Ends a round of forwarding. If no owner has run the command, asks another holder, but only once.
     fn end_forward(&mut self, local: &mut Local, gathered: Gathered<Option<Worker>>, out: &mut Effects) {
         let (worker, silent) = match gathered {
             Gathered::Complete(worker) => (worker, NodeSet::EMPTY),
@@ -246,7 +247,7 @@ impl Forwards {
         self.forward(local, worker, asked, out);
     }
 
-    /// A node has run a forwarded command, or has nothing to do with it.
+    /// Handles a node's response to a forwarded command: the result, or that the node does not own the job.
     pub(crate) fn forwarded_message(
         &mut self,
         local: &mut Local,
@@ -311,7 +312,7 @@ fn run(
 }
 
 impl JobCommands {
-    /// Another node forwards the command of its worker.
+    /// Handles a worker's command that another node has forwarded.
     pub(crate) fn forward_message(
         &mut self,
         cx: &mut Context<'_>,
@@ -328,7 +329,7 @@ impl JobCommands {
             .map(|index| &local.store.jobs[index])
             .filter(|job| job.phase != Phase::Ended);
         let runs = job.is_some_and(|job| match local.nodes.legacy().contains(sender) {
-            // It expects an answer from the holder that wins the comparison, too.
+            // A legacy sender also expects an answer from the holder that ranks first for this job.
             true => {
                 job.is_in_flight()
                     || is_first_of(
@@ -421,7 +422,7 @@ impl WorkerCommand {
         WorkerCommand(command)
     }
 
-    /// A command that only a later version knows has no result.
+    /// Runs the command on this node. A command that only a later version knows returns `NoJob`.
     pub(super) fn run(&self, cx: &mut Context<'_>, id: JobId) -> Reply {
         let (command, token) = (&self.0, self.0.number(TOKEN));
         let span = command.number(SPAN).map(|span| Span32::new(Millis(span)).millis());

@@ -1,7 +1,7 @@
-//! Commands that change a job run at its owner: ENQUEUE, NACK, WORKING, and all commands with a token.
+//! Runs the commands that change a job on the job's owner: ENQUEUE, NACK, WORKING, and all commands with a token.
 //!
-//! Another holder first acquires the job, which takes a round trip, and runs the command then. A node without a replica forwards it
-//! (`commits.rs`, `fencing.rs`).
+//! A holder that is not the owner first acquires the job, which takes a round trip, and then runs the command. A node
+//! without a replica forwards the command (`commits.rs`, `fencing.rs`).
 
 use std::collections::BTreeMap;
 
@@ -22,14 +22,14 @@ use crate::types::{ArgList, JobId, KeyMark, Millis, NodeId};
 #[derive(Debug)]
 pub(super) enum Act {
     Enqueue,
-    /// Commits a prepared job whose key is settled.
+    /// Commits a prepared job whose key has been claimed.
     Commit,
     Worker(WorkerCommand),
     /// ACKJOB … TOKEN … THEN.
     Then(Box<OwnedAdd>),
 }
 
-/// Who gets the result.
+/// The recipient of a command's result.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Caller {
     Client(ClientId),
@@ -52,7 +52,7 @@ pub(crate) struct Context<'a> {
     pub(crate) out: &'a mut Effects,
 }
 
-/// The commands that wait for their jobs, or for the keys of those.
+/// The commands that wait for their jobs to be acquired, or for the jobs' keys to be claimed.
 #[derive(Debug, Default)]
 pub(crate) struct JobCommands {
     parked: BTreeMap<JobId, Vec<(Caller, Act)>>,
@@ -66,7 +66,7 @@ struct Tally {
 }
 
 impl Context<'_> {
-    /// Whether a command on this job can run now. Otherwise the job is being acquired.
+    /// Returns whether a command on this job can run now. If it cannot, starts acquiring the job.
     #[inline]
     pub(super) fn has_job(&mut self, id: &JobId) -> bool {
         self.local
@@ -78,7 +78,7 @@ impl Context<'_> {
 }
 
 impl JobCommands {
-    /// NACK: replies with the number of jobs that were given back.
+    /// Handles NACK. Replies with the number of jobs that were returned.
     pub(crate) fn nack(
         &mut self,
         cx: &mut Context<'_>,
@@ -109,7 +109,7 @@ impl JobCommands {
         self.begin_tally(cx, client, tally);
     }
 
-    /// WORKING without a token.
+    /// Handles WORKING without a token.
     pub(crate) fn working(
         &mut self,
         cx: &mut Context<'_>,
@@ -131,7 +131,7 @@ impl JobCommands {
         }
     }
 
-    /// ENQUEUE: replies with the number of jobs that were queued or committed.
+    /// Handles ENQUEUE. Replies with the number of jobs that were queued or committed.
     pub(crate) fn enqueue(&mut self, cx: &mut Context<'_>, client: ClientId, ids: ArgList<'_>) {
         commits::commit_elsewhere(cx.local, job_ids(ids), cx.out);
         let mut tally = Tally::default();
@@ -160,7 +160,7 @@ impl JobCommands {
         self.parked.entry(id).or_default().push((caller, act));
     }
 
-    /// A client waits until its job is acquired.
+    /// Blocks a client until its job is acquired.
     pub(super) fn block(&mut self, cx: &mut Context<'_>, id: JobId, client: ClientId, act: Act) {
         cx.local.rt.blocked.insert(client, WaitsFor::Nodes);
         self.park(id, Caller::Client(client), act);
@@ -171,7 +171,7 @@ impl JobCommands {
         if cx.has_job(&id) { self.run(cx, id, caller, act) } else { self.park(id, caller, act) }
     }
 
-    /// A job is this node's now, or is over.
+    /// Runs the commands that waited for a job, which this node now owns or which has ended.
     pub(crate) fn job_acquired(&mut self, cx: &mut Context<'_>, id: JobId) {
         for (caller, act) in self.parked.remove(&id).unwrap_or_default() {
             // Another node may have acquired it since.
@@ -219,7 +219,7 @@ impl JobCommands {
         }
     }
 
-    /// All jobs are gone, and so are the searches for their keys.
+    /// Answers the clients that wait for a count, after a flush has removed all jobs and the searches for their keys.
     pub(super) fn flush(&mut self, local: &mut Local, out: &mut Effects) {
         for (client, tally) in std::mem::take(&mut self.tallies) {
             local.rt.blocked.answer(client, Reply::Int(tally.count), out);
@@ -228,7 +228,7 @@ impl JobCommands {
 }
 
 impl FeatureSet {
-    /// A client's command that needs the owner of its jobs.
+    /// Dispatches a client's command that must run on the owner of its jobs.
     pub(crate) fn job_command(&mut self, cx: &mut Context<'_>, client: ClientId, request: Request<'_>) {
         let commands = &mut self.commands;
         match request {

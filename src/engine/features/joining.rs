@@ -1,12 +1,18 @@
-//! The start barrier: a node that has just joined, restarted or stalled serves no client until it knows what it has missed.
+//! The start barrier: a node that has just joined, restarted or stalled serves no client until it has caught up.
 //!
-//! That is the cluster's members, users and policies, and the ends of its jobs. Otherwise it would let deleted users in, deliver
-//! jobs that are cancelled, purged or paused, and choose too few replicas. The driver holds its clients back. The engine holds
-//! back new jobs and schedules, and after a restart or a stall the timers of jobs and the requests of other nodes for them.
+//! It must learn the cluster's members, users and policies, and which of its jobs have ended. Otherwise it would admit
+//! deleted users, deliver jobs that are cancelled, purged or paused, and choose too few replicas. The driver holds back
+//! the clients. The engine holds back new jobs and schedules, and after a restart or a stall also the timers of jobs
+//! and other nodes' requests for jobs.
 //!
-//! It probes its peers. A reply proves that the peer takes it for a member, and says how many nodes the peer reaches. Then
-//! it asks for the policies and probes again: that reply arrives behind them and behind the ends (`catch_up.rs`). It needs this
-//! from every peer, except those that refuse its connection or are silent for [`SILENCE`].
+//! The node catches up with each peer in two steps:
+//!
+//! 1. It probes the peer. The reply proves that the peer accepts it as a member, and says how many nodes the peer can
+//!    reach.
+//! 2. It asks for the policies and probes again. That reply arrives after the policies and the job ends
+//!    (`catch_up.rs`).
+//!
+//! It waits for every peer, except those that refuse its connection or are silent for [`SILENCE`].
 
 use std::collections::VecDeque;
 
@@ -24,19 +30,19 @@ use crate::types::{Millis, NodeId, NodeIndex, NodeSet, UnixMillis};
 const SILENCE: Millis = Millis(1000);
 /// After a stall of this length, peers may have closed their links or taken jobs over.
 const LONG_STALL: Millis = Millis(2000);
-/// The most messages that are held back. Their senders repeat the others.
+/// The maximum number of deferred messages. Further ones are dropped, and their senders repeat them.
 const MAX_DEFERRED: usize = 10_000;
-/// A peer ignores probes until its own handshake is done.
+/// Probes are repeated at this interval, because a peer ignores them until its own handshake is done.
 const PROBE_EVERY: Millis = Millis(10);
 
-/// The wait, if there is one, and the requests that it holds back.
+/// The state of the start barrier, and the requests and messages that it holds back.
 #[derive(Debug, Default)]
 pub(crate) struct Joining {
     wait: Option<Wait>,
     held: VecDeque<Held>,
     reservation: Reservation,
     deferred: Vec<(NodeId, Message<'static>)>,
-    /// A lone node waits for its first handshake only: its seeds may never answer.
+    /// A node without peers waits only for its first handshake, because its seeds may never answer.
     has_waited: bool,
 }
 
@@ -49,7 +55,7 @@ struct Held {
 
 #[derive(Debug)]
 struct Wait {
-    /// It ends then, unless a peer that is still sending answers before.
+    /// The deadline of the wait. An answer from a peer that is still sending extends it.
     until: UnixMillis,
     began: UnixMillis,
     /// When the peers that have not sent everything are asked again, in case a link has lost the request.
@@ -60,7 +66,7 @@ struct Wait {
     /// The peers that were asked for their policies, and those that have sent everything.
     asked: NodeSet,
     synced: NodeSet,
-    /// The most nodes that any peer reaches.
+    /// The largest number of nodes that any peer can reach.
     reached_by_peers: u32,
 }
 
@@ -77,14 +83,14 @@ impl Joining {
         self.wait.as_ref().is_some_and(|wait| wait.has_restored_jobs)
     }
 
-    /// Holds back a message by which a peer may ask for jobs.
+    /// Defers a message in which a peer may ask for jobs.
     pub(crate) fn defer(&mut self, sender: NodeId, message: &Message<'_>) {
         if self.deferred.len() < MAX_DEFERRED {
             self.deferred.push((sender, message.to_static()));
         }
     }
 
-    /// The messages that were held back, once the wait is over.
+    /// Takes the deferred messages, once the wait is over.
     pub(crate) fn take_deferred(&mut self) -> Vec<(NodeId, Message<'static>)> {
         if self.is_waiting() { Vec::new() } else { std::mem::take(&mut self.deferred) }
     }
@@ -93,14 +99,14 @@ impl Joining {
         self.wait.as_ref().map(|wait| wait.probe_at.min(wait.until))
     }
 
-    /// This node has started, and its node table may name members.
+    /// Raises the barrier at startup, if the node has members or untried seeds.
     pub(crate) fn node_started(&mut self, local: &mut Local) {
         if !local.nodes.is_alone() || local.nodes.has_untried_seeds() {
             self.begin(local, local.nodes.is_alone());
         }
     }
 
-    /// The process has not run for some time.
+    /// Raises the barrier if the process was stalled for long enough that its peers may have moved on.
     pub(crate) fn node_stalled(&mut self, local: &mut Local, time: Millis) {
         if time >= LONG_STALL.min(local.nodes.takeover_timeout(local.rt.settings.node_timeout))
             && !local.nodes.is_alone()
@@ -109,7 +115,7 @@ impl Joining {
         }
     }
 
-    /// This node was alone before the last change of its node table.
+    /// Raises the barrier if this node, which was alone before the last change of its node table, is joining a cluster.
     pub(crate) fn was_alone(&mut self, local: &mut Local) {
         let may_join = local.nodes.known() > 1 || local.nodes.has_untried_seeds();
         if !local.nodes.is_alone() || (may_join && !self.has_waited) {
@@ -150,7 +156,8 @@ impl Joining {
         });
     }
 
-    /// The memory account was reset. Held requests are for jobs that do not exist yet, and stay.
+    /// Drops the reservation, because a flush has reset the memory accounting. The held requests stay, since their jobs
+    /// do not exist yet.
     pub(super) fn jobs_were_flushed(&mut self) {
         self.reservation = Reservation::default();
     }
@@ -190,7 +197,7 @@ impl Joining {
             .collect()
     }
 
-    /// A peer has answered a probe.
+    /// Handles a peer's reply to a probe.
     pub(crate) fn probe_answered(
         &mut self,
         local: &mut Local,

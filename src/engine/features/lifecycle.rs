@@ -1,4 +1,5 @@
-//! What the features do when the cluster or this node changes, and their background work.
+//! Dispatches lifecycle events (changes of the cluster or of this node) to the features, and runs their background
+//! work.
 
 use super::FeatureSet;
 use super::bulk::moving::Moves;
@@ -53,7 +54,7 @@ impl FeatureSet {
         }
     }
 
-    /// When a feature has background work next.
+    /// Returns when any feature next has background work.
     pub(crate) fn next_feature_work(&self, local: &Local) -> Option<UnixMillis> {
         let scans = (self.purges.has_work() || self.resumption.has_work() || self.transfers.has_work())
             .then_some(local.store.now);

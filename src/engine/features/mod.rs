@@ -1,4 +1,5 @@
-//! Features: everything that is built from the layers below. Each has a struct with private state, or needs none.
+//! The features that are built on the layers below, such as retries, dead letters, topics, schedules and queries. Each
+//! feature keeps its state, if it has any, in a private struct in [`FeatureSet`].
 
 pub(crate) mod adding;
 pub(crate) mod bulk;

@@ -1,8 +1,8 @@
-//! Queues with more jobs than they have room for: some of the jobs end.
+//! Enforces a queue's overflow policy: drops or dead-letters jobs while the queue is over its capacity.
 //!
-//! Workers that wait come first, so a job that somebody takes at once is never in excess. With `overflow reject` nothing
-//! ends: admission refuses new jobs. Jobs that come back from a worker or another node always find room. A job
-//! for which no room can be made ends alone.
+//! Waiting workers are served first, so a job that is taken at once never counts as excess. With `overflow reject` no
+//! job ends here, because admission refuses new jobs. Jobs that return from a worker or another node are always
+//! accepted. A job for which no space can be made is dropped without displacing others.
 
 use super::dead_letter::{self, Death};
 use crate::engine::api::policy::values::Overflow;
@@ -13,10 +13,11 @@ use crate::engine::runtime::{JobIndex, QueueId};
 use crate::engine::store::{Store, is_derived};
 use crate::types::EndReason;
 
-/// How many jobs a step ends at most. A queue that was given less room than it needs gets there with the next jobs.
+/// The maximum number of jobs that one step ends. After its capacity was lowered, a queue shrinks further as new jobs
+/// arrive.
 const MOST_AT_ONCE: usize = 1000;
 
-/// Ends jobs until the others have room.
+/// Ends jobs until the queue is within its capacity.
 #[inline]
 pub(crate) fn make_room(local: &mut Local, replicator: &mut Replicator, name: QueueId, out: &mut Effects) {
     if local.store.queues.queue(name).is_some_and(|queue| queue.has_excess()) {
@@ -47,7 +48,8 @@ fn end_excess(local: &mut Local, replicator: &mut Replicator, name: QueueId, out
     }
 }
 
-/// Dead letters and status checks make room only under a limit that was set for their queue by name.
+/// Whether a job is exempt from overflow. Dead letters and status checks are, unless a limit was set for their queue by
+/// its exact name.
 fn is_spared(store: &Store, index: JobIndex) -> bool {
     let job = &store.jobs[index];
     let is_own = |field| store.queues.policies.is_set_exactly(store.queues.name(job.queue), field);

@@ -1,12 +1,13 @@
-//! Prepared jobs (ADDJOB … PREPARED): jobs that exist once their producer says so.
+//! Prepared jobs (ADDJOB … PREPARED): jobs that are delivered only after their producer commits them.
 //!
-//! A producer that changes its database and adds a job wants both or neither. It adds the job prepared, changes its database,
-//! and then says ENQUEUE or CANCEL. Until then the job has its copies, and no worker gets it. If the producer says nothing, since
-//! it died, a question appears in a queue of its own: a job with the same body, which names the prepared job. Whoever answers it
-//! looks into the database and says ENQUEUE or CANCEL instead of the producer.
+//! A producer that changes its database and adds a job needs both or neither to happen. It adds the job as prepared,
+//! changes its database, and then sends ENQUEUE or CANCEL. Until then the job is replicated but not delivered. If the
+//! producer dies before deciding, a status check is added to a separate queue: a job with the same body that names the
+//! prepared job. The worker that gets the check looks into the database, and sends ENQUEUE or CANCEL for the producer.
 //!
-//! When each question is due follows from the time of the job's creation, and its ID from its number. So a new owner of the job does not
-//! ask it again. Until the commit, the job's `additional_deliveries` counts the questions that were asked.
+//! The due time of each check is derived from the job's creation time, and its ID from its number, so a new owner of
+//! the job does not repeat a check. Until the commit, the job's `additional_deliveries` counts the checks that were
+//! added.
 
 use super::topics::fan_out;
 use crate::bus::Counts;
@@ -26,21 +27,22 @@ use crate::types::extras::{ATTRIBUTES, FIRST_DELAY, PREPARED, set_attribute};
 use crate::types::ownership::Stage;
 use crate::types::{Derivation, EndReason, ExpBackoff, Extras, JobId, Millis, UnixMillis};
 
-/// How often is asked before a prepared job is given up.
+/// How many status checks are added before a prepared job is abandoned.
 const MOST_QUESTIONS: u32 = 15;
-/// The longest pause between two questions.
+/// The maximum interval between two status checks.
 const LONGEST_PAUSE: Millis = Millis(3_600_000);
 
-/// When a question is due.
+/// A status check that is due.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct Question {
-    /// How many were due before.
+    /// How many checks were due before this one.
     number: u32,
-    /// When the next one is.
+    /// When the next check is due.
     next_at: UnixMillis,
 }
 
-/// The last question that is due about a job that was created then, and prepared for so long; none if none is yet.
+/// Returns the latest status check that is due, if any, and when the next one is. The first check is due `first` after
+/// `created`.
 fn last_due(created: UnixMillis, first: Millis, now: UnixMillis) -> (Option<Question>, UnixMillis) {
     let backoff = ExpBackoff::new(first.max(Millis(1)), LONGEST_PAUSE.max(first));
     let mut at = created + first;
@@ -62,7 +64,8 @@ fn last_due(created: UnixMillis, first: Millis, now: UnixMillis) -> (Option<Ques
     unreachable!("the pause doubles until it is the longest")
 }
 
-/// Commits a prepared job, as far as this node knows its key. False if it does not exist yet.
+/// Commits a prepared job, checking its key only against what this node knows. Returns false if the job is still
+/// replicating or this node does not own it.
 pub(super) fn commit_prepared(
     local: &mut Local,
     replicator: &mut Replicator,
@@ -74,7 +77,7 @@ pub(super) fn commit_prepared(
     }
     local.store.journal.hold_replies(Hold::Policy);
     if !resolve::claim_key_here(local, replicator, index, out) {
-        // Another job has got its key meanwhile, and stands for it.
+        // Another job has taken the key meanwhile, and replaces this one.
         replicator.end_known(local, index, EndReason::Dropped, out);
         return true;
     }
@@ -83,21 +86,22 @@ pub(super) fn commit_prepared(
     let delay = Millis(local.store.jobs.extras(job).number(FIRST_DELAY).unwrap_or(0));
     let left = Millis(delay.0.saturating_sub(local.store.now.since(job.ctime.millis()).0));
     if left > Millis(0) {
-        // The other holders learn by this that it is prepared no more.
+        // The announcement tells the other holders that the job is no longer prepared.
         local.store.jobs.marks(index).flags_mut().remove(JobFlags::ANNOUNCED);
         local.store.set_due(index, Due::In(left));
         local.store.announce(index, Counts::NONE);
     } else if !(fan_out::has_missed_binding(&local.store, job)
         && fan_out::enter_topic_again(local, replicator, index, out))
     {
-        // So the queueing is announced.
+        // The flag makes `queue` announce this first queueing.
         local.store.jobs.marks(index).flags_mut().insert(JobFlags::ANNOUNCED);
         local.store.queue(index, Cause::First);
     }
     true
 }
 
-/// The timer of a prepared job has fired, or the job is new: asks about it if it is time to, and sets the timer again.
+/// Adds a status check for a prepared job if one is due, and sets the timer for the next. Called when the job is new
+/// and when its timer fires.
 pub(crate) fn check_on_prepared(
     local: &mut Local,
     replicator: &mut Replicator,
@@ -107,9 +111,11 @@ pub(crate) fn check_on_prepared(
     let job = &local.store.jobs[index];
     let Some(first) = local.store.jobs.extras(job).number(PREPARED).map(Millis) else { return };
     let (question, next_at) = last_due(job.ctime.millis(), first, local.store.now);
-    // Nobody could answer the questions that were due while this node was down, or that its clock has skipped.
+    // Count only the checks that were really added. Nobody could answer those that fell due while this node was down,
+    // or that its clock skipped.
     let asked = u32::from(job.additional_deliveries());
-    // A timer that a former owner set can fire early by this node's clock, when the question before is still the last one due.
+    // A timer that a former owner set can fire early by this node's clock, while the previous check is still the latest
+    // one due.
     let question =
         question.filter(|question| question.number >= asked || next_at > local.store.now + Millis(1000));
     if question.is_some_and(|question| question.number.min(asked) >= MOST_QUESTIONS) {
@@ -149,7 +155,7 @@ fn add_status_check(
     }
     let about = job.id.text();
     if !set_attribute(&mut extras, CHECKED_JOB, &about) {
-        // There is no room beside the job's own, and this one is what counts.
+        // The job's own attributes leave no space, and this one matters more.
         extras.remove(ATTRIBUTES);
         set_attribute(&mut extras, CHECKED_JOB, &about);
     }
@@ -165,7 +171,8 @@ fn add_status_check(
     );
 }
 
-/// A prepared job is committed or has ended: withdraws its status checks. One that a worker has is not retried.
+/// Cancels the status checks of a prepared job that was committed or has ended. A check that a worker has is only kept
+/// from being retried.
 pub(crate) fn withdraw_status_checks(
     local: &mut Local,
     replicator: &mut Replicator,
@@ -176,14 +183,15 @@ pub(crate) fn withdraw_status_checks(
 ) {
     let queue = [queue, CHECK_SUFFIX].concat();
     let due = last_due(created, first, local.store.now).0.map(|question| question.number);
-    // A drain can have given the check to other nodes than the job.
+    // A drain may have moved the check to other nodes than the job.
     let elsewhere =
         due.map(|number| status_check_id(job, &queue, number)).filter(|id| !local.store.remembers(id));
     if let Some(check) = elsewhere.filter(|_| was_owner && !local.nodes.is_alone()) {
         replicator.cancel(local, &[check], out);
     }
     let due = due.unwrap_or(0);
-    // The clocks of the holders differ, and a check lives a little beyond the next one.
+    // Also cover the adjacent checks, because the holders' clocks differ and a check slightly outlives the start of the
+    // next.
     for number in due.saturating_sub(1)..=due.saturating_add(1) {
         let Some(check) = local.store.jobs.find(&status_check_id(job, &queue, number)) else { continue };
         match local.store.jobs[check].phase {

@@ -1,4 +1,5 @@
-//! ADDJOB … REPLACE: the owner of the old job suspends it before the new one is added, so that no running job is cancelled.
+//! ADDJOB … REPLACE: the owner of the old job suspends it before the new one is added, so that a running job is never
+//! cancelled.
 
 use super::FeatureSet;
 use super::job_commands::{Caller, Context};
@@ -8,13 +9,13 @@ use crate::engine::runtime::{Event, JobIndex};
 use crate::engine::store::{Cause, Due, JobFlags, Phase, Store};
 use crate::types::{JobId, KeyMark, Millis, UnixMillis};
 
-/// The names of the commands, as they are forwarded.
+/// The names of the commands when they are forwarded to the owner.
 pub(super) const SUSPEND: &[u8] = b"suspend";
 pub(super) const RESUME: &[u8] = b"resume";
 pub(super) const RESCHEDULE: &[u8] = b"reschedule";
 
-/// The results of SUSPEND. That of a postponed job is `POSTPONED` plus the milliseconds that it had left. Nodes before 0.5.2 read it
-/// as `HELD`.
+/// The results of SUSPEND. For a postponed job the result is `POSTPONED` plus the milliseconds that the job had left,
+/// which nodes before 0.5.2 read as `HELD`.
 const RUNNING: i64 = 0;
 const HELD: i64 = 1;
 const DEQUEUED: i64 = 2;
@@ -39,7 +40,7 @@ impl FeatureSet {
     }
 }
 
-/// Keeps a job from workers for a moment, unless one has it.
+/// Keeps a job from being delivered for [`SUSPENSION`], unless a worker already has it.
 pub(super) fn suspend(store: &mut Store, id: &JobId) -> Reply {
     let Some(index) = store.jobs.find(id) else { return Reply::NoJob };
     let job = &store.jobs[index];
@@ -48,7 +49,7 @@ pub(super) fn suspend(store: &mut Store, id: &JobId) -> Reply {
         Phase::Leased | Phase::HandingOff => RUNNING,
         Phase::Queued if is_owned => {
             store.take_out_of_queue(index);
-            // Its return to the queue is no further attempt.
+            // Its return to the queue must not count as a further attempt.
             store.jobs.marks(index).flags_mut().remove(JobFlags::ANNOUNCED);
             store.set_due(index, Due::In(SUSPENSION));
             DEQUEUED
@@ -64,14 +65,14 @@ pub(super) fn resume(store: &mut Store, id: &JobId) -> Reply {
     Reply::Int(index.is_some_and(|index| store.queue(index, Cause::Moved)).into())
 }
 
-/// Gives a job that `suspend` has postponed its own due time back.
+/// Restores the due time of a job that `suspend` has postponed.
 pub(super) fn reschedule(store: &mut Store, id: &JobId, left: Millis) -> Reply {
     let is_postponed = |index: &JobIndex| store.jobs[*index].requeue_at() <= store.now + SUSPENSION;
     let index = store.jobs.find(id).filter(is_postponed);
     Reply::Int(index.is_some_and(|index| set_timer(store, index, left)).into())
 }
 
-/// Lets a job that waits for its timer here wait so long instead. False for any other job.
+/// Changes the remaining wait of an owned job that waits for its timer to `span`. Returns false for any other job.
 fn set_timer(store: &mut Store, index: JobIndex, span: Millis) -> bool {
     let job = &store.jobs[index];
     let due = match job.phase {
@@ -85,7 +86,7 @@ fn set_timer(store: &mut Store, index: JobIndex, span: Millis) -> bool {
     true
 }
 
-/// What the search for the key is told.
+/// Converts a SUSPEND result into the event for the search of the key.
 pub(super) fn answer(key: KeyMark, job: JobId, reply: &Reply, now: UnixMillis) -> Event {
     let result = match *reply {
         Reply::Int(RUNNING) => Suspension::Running,

@@ -1,7 +1,7 @@
-//! Failed deliveries: a worker gives a job back, or says nothing until its lease is over.
+//! Handles failed deliveries: a worker sends NACK, or its lease expires.
 //!
-//! The job is tried again, after a backoff that grows. It becomes a dead letter when it has had its deliveries, when a worker
-//! says that it cannot be done, or when its time to live would end before the next attempt.
+//! The job is retried after a growing backoff. It is dead-lettered when it has used up its deliveries, when a worker
+//! rejects it permanently, or when its time to live would end before the next attempt.
 
 use rand::Rng as _;
 
@@ -22,12 +22,12 @@ use crate::types::{EndReason, ExpBackoff, Millis, attempts, extras};
 /// How often a job is tried, and how long it waits in between.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct RetryRules {
-    /// Zero is no limit.
+    /// Zero means no limit.
     pub(crate) max_deliveries: u32,
     backoff: Backoff,
 }
 
-/// NACK. False if the job cannot be given back.
+/// Applies NACK to one job. Returns false if the job cannot be returned.
 pub(crate) fn give_back(
     local: &mut Local,
     replicator: &mut Replicator,
@@ -38,7 +38,7 @@ pub(crate) fn give_back(
 ) -> bool {
     let is_possible = match local.store.jobs[index].phase {
         Phase::Leased | Phase::Standby | Phase::Delayed | Phase::Suspended => true,
-        // Whoever knows that a job cannot be done may say so late.
+        // A permanent rejection is accepted even if it comes late.
         Phase::Queued | Phase::BackingOff | Phase::HandingOff => failure.dead,
         Phase::Replicating | Phase::Ended | Phase::Prepared | Phase::AwaitingFanOut => false,
     };
@@ -68,7 +68,8 @@ pub(crate) fn give_back(
     given_back
 }
 
-/// NACK with NOCOUNT. As after ENQUEUE, `additional_deliveries` grows, which outdates the worker's token and is no failure.
+/// Handles NACK with NOCOUNT. As after ENQUEUE, `additional_deliveries` grows, which invalidates the worker's token but
+/// does not count as a failure.
 fn postpone(
     local: &mut Local,
     replicator: &mut Replicator,
@@ -84,7 +85,7 @@ fn postpone(
     {
         return true;
     }
-    // The job may have been taken from an owner that had delivered it in silence.
+    // The job may have been taken over from an owner that delivered it without announcing that.
     local.store.jobs.marks(index).flags_mut().insert(JobFlags::ANNOUNCED);
     if delay > Millis(0) {
         local.store.hold_back(index, Cause::Command, delay)
@@ -93,7 +94,7 @@ fn postpone(
     }
 }
 
-/// The lease of a worker of this node is over, and the job is not done.
+/// Handles the expiry of a lease that this node has granted.
 pub(super) fn lease_ran_out(
     local: &mut Local,
     replicator: &mut Replicator,
@@ -105,8 +106,8 @@ pub(super) fn lease_ran_out(
     try_again_later(local, replicator, index, Cause::Timer, None, out);
 }
 
-/// A backoff is over. Another holder's count of the last delivery may have come only after the NACK. True if the job has had
-/// its deliveries, and becomes a dead letter.
+/// Dead-letters a job whose backoff has ended if it has used up its deliveries, and returns whether it did. This is
+/// checked again here, because another holder's count of the last delivery may have arrived after the NACK.
 pub(super) fn give_up_if_exhausted(
     local: &mut Local,
     replicator: &mut Replicator,
@@ -117,7 +118,7 @@ pub(super) fn give_up_if_exhausted(
         && dead_letter::dead_letter(local, replicator, index, Death::Exhausted, out)
 }
 
-/// The job's own rules, else those of its queue.
+/// Returns the job's own retry rules, falling back to those of its queue.
 pub(super) fn retry_rules(store: &Store, index: JobIndex) -> RetryRules {
     let job = &store.jobs[index];
     let (extras, policy) = (store.jobs.extras(job), store.queues.policy(job.queue));
@@ -130,7 +131,8 @@ pub(super) fn retry_rules(store: &Store, index: JobIndex) -> RetryRules {
     }
 }
 
-/// One more delivery has failed. `wish` is the delay that the worker asks for. False if the job cannot be delivered again.
+/// Retries, backs off or dead-letters a job after a failed delivery. `requested_delay` is the delay that the worker
+/// asked for. Returns false if the job cannot be delivered again.
 fn try_again_later(
     local: &mut Local,
     replicator: &mut Replicator,
@@ -151,7 +153,7 @@ fn try_again_later(
         return true;
     }
     let delay = wish.unwrap_or_else(|| backoff_after(local, index, rules.backoff, cause, failures));
-    // Without any of these the job has RC1's rules, by which it expires.
+    // Without any of these, the job follows the rules of Disque 1.0 RC1 and simply expires.
     let is_configured = rules.max_deliveries > 0 || rules.backoff != Backoff::Default || wish.is_some();
     if is_configured
         && local.store.now + delay >= local.store.jobs[index].expires_at()
@@ -175,11 +177,12 @@ fn try_again_later(
     }
 }
 
-/// How long a job waits after so many failures.
+/// Returns the backoff after `failures` failures.
 ///
-/// If its queue says nothing about it, the first NACK brings it back to the head of its queue at once, since the next worker
-/// may well do it. A job that fails again and again would keep the others from being done: so it waits for a second, then
-/// twice as long each time, up to its retry time. A worker that died has kept the job for its retry time already.
+/// By default, the first NACK returns the job to the head of its queue at once, because the next worker may well
+/// succeed. A job that keeps failing would block the others, so it then waits for a second, and twice as long each
+/// time, up to its retry time. An expired lease needs no default backoff, because the job has already waited for its
+/// retry time.
 fn backoff_after(
     local: &mut Local,
     index: JobIndex,
@@ -193,20 +196,20 @@ fn backoff_after(
         Backoff::Default => ExpBackoff::new(Millis(1000), job.retry().millis()).delay(job.nacks() - 1),
         Backoff::From { first, longest } => {
             let pause = ExpBackoff::new(first.millis(), longest.millis()).delay(failures - 1).0;
-            // Jobs that failed together must not come back together: up to a tenth more or less.
+            // Add jitter of up to a tenth either way, so that jobs that failed together do not return together.
             let spread = pause / 5;
             Millis(pause - spread / 2 + local.rt.rng.next_u64() % (spread + 1))
         }
     }
 }
 
-/// The lease of a worker of this node has run out.
+/// Counts an expired lease in the job's extras.
 fn record_timeout(store: &mut Store, index: JobIndex) {
     let timeouts = store.jobs.extras_at(index).number(TIMEOUTS).unwrap_or(0).saturating_add(1);
     store.record_failure(index, TIMEOUTS, &timeouts.to_le_bytes());
 }
 
-/// A worker says why it could not do the job.
+/// Stores the worker's reason for the failure as the job's last error.
 fn record_error(store: &mut Store, index: JobIndex, error: &[u8]) {
     store.record_failure(index, LAST_ERROR, &error_text::bounded(error, extras::MAX_ERROR_BYTES));
 }
@@ -215,7 +218,7 @@ fn record_error(store: &mut Store, index: JobIndex, error: &[u8]) {
 fn record_attempt(store: &mut Store, index: JobIndex, cause: FailureCause, reason: &[u8]) {
     let job = &store.jobs[index];
     let history = store.jobs.extras_at(index).get(HISTORY);
-    // These jobs accept a NACK again without another delivery.
+    // These jobs accept a repeated NACK without another delivery, which must not add an attempt.
     if job.phase == Phase::HandingOff || (job.is_at_most_once() && history.is_some()) {
         return;
     }
@@ -225,7 +228,7 @@ fn record_attempt(store: &mut Store, index: JobIndex, cause: FailureCause, reaso
     store.record_failure(index, HISTORY, &history);
 }
 
-/// The job has failed under a delivery limit: its deliveries are counted from now on.
+/// Starts counting the deliveries of a job that has failed under a delivery limit.
 pub(super) fn begin_counting_deliveries(store: &mut Store, index: JobIndex, so_far: u32) {
     if store.jobs.extras_at(index).get(DELIVERIES).is_none() {
         store.record_failure(index, DELIVERIES, &u64::from(so_far).to_le_bytes());

@@ -1,22 +1,22 @@
-//! How many MOVEs, and how many REPLAYs, a node keeps.
+//! Limits how many MOVE tasks and how many REPLAY tasks a node keeps.
 //!
-//! Each user with limited queues has a limit of its own, and all other clients share one. So no tenant's tasks keep others from
-//! starting theirs.
+//! Each user who is restricted to some queues has a separate limit, and all other clients share one. One tenant's tasks
+//! therefore cannot keep others from starting theirs.
 
 use crate::engine::api::request::Restriction;
 
-/// How many tasks one user has at most, running or ended.
+/// The maximum number of tasks per user, running or ended.
 const MOST_PER_USER: usize = 100;
-/// From this number of all tasks on, a new one displaces an ended one of any user.
+/// Once there are this many tasks in total, a new one evicts an ended task of any user.
 const MOST_REMEMBERED: usize = 1000;
 
-/// A background task whose state can be asked for after it has ended.
+/// A background task whose state can be queried after it has ended.
 pub(super) trait UserTask {
     fn restriction(&self) -> Option<&Restriction>;
     fn is_running(&self) -> bool;
 }
 
-/// Forgets the oldest ended task, if a new one needs its place. False if the user has too many running ones.
+/// Evicts the oldest ended task if a new one needs its place. Returns false if the user has too many running tasks.
 pub(super) fn make_room<T: UserTask>(tasks: &mut Vec<T>, restriction: Option<&Restriction>) -> bool {
     let user = restriction.map(|restriction| &restriction.user);
     let is_own = |task: &T| task.restriction().map(|restriction| &restriction.user) == user;

@@ -1,4 +1,5 @@
-//! What happens when the timer of a job fires.
+//! Handles the timer of a job: expiry, the end of a delay, lease or backoff, and protocol retries. Also resumes the
+//! jobs that were suspended by a pause or a failing disk.
 
 use super::topics::fan_out;
 use super::{dead_letter, retry};
@@ -13,10 +14,11 @@ use crate::types::extras::DEAD_LETTER;
 use crate::types::ownership::Stage;
 use crate::types::{EndReason, Millis};
 
-/// How many jobs one piece of the pass over suspended jobs queues.
+/// How many suspended jobs one batch of the scan queues.
 const RESUMED_AT_ONCE: usize = 1000;
 
-/// The pass that queues the jobs which fell due while their queue was paused for input.
+/// The scan that queues suspended jobs: those that fell due while their queue was paused for input, or while the disk
+/// was failing.
 #[derive(Debug, Default)]
 pub(crate) struct Resumption {
     scan: JobScan,
@@ -29,7 +31,7 @@ impl Resumption {
 }
 
 impl Resumption {
-    /// A pause may have ended, or a failure of the disk.
+    /// Starts the scan, because a pause or a disk failure may have ended.
     pub(crate) fn look_for_suspended_jobs(&mut self, store: &mut Store) {
         if store.jobs.count_in(Phase::Suspended) > 0 {
             self.scan = JobScan::START;
@@ -68,7 +70,7 @@ impl Resumption {
     }
 }
 
-/// Does what a job's time asks for.
+/// Handles a job whose timer has fired.
 pub(crate) fn on_timer(local: &mut Local, replicator: &mut Replicator, index: JobIndex, out: &mut Effects) {
     let job = &local.store.jobs[index];
     if job.expires_at() <= local.store.now {
@@ -82,13 +84,14 @@ pub(crate) fn on_timer(local: &mut Local, replicator: &mut Replicator, index: Jo
         JobState::Queued => {}
         JobState::Acked => collect::on_timer(local, index, out),
     }
-    // It may be gone now, and another job may have its slot.
+    // The job may be gone now, and another job may have its slot.
     if local.store.jobs.get(index).is_some() {
         local.store.wake_in_time(index);
     }
 }
 
-/// A job's life is over. Everybody finds out alone; only a producer that waits must be told.
+/// Removes a job whose time to live has ended. Each holder does this on its own, so only a waiting producer is
+/// notified.
 pub(crate) fn expire(local: &mut Local, replicator: &mut Replicator, index: JobIndex, out: &mut Effects) {
     if local.store.jobs[index].phase == Phase::Replicating {
         return replicator.give_up(local, index, Refusal::GoneBeforeReplicated, out);
@@ -98,14 +101,15 @@ pub(crate) fn expire(local: &mut Local, replicator: &mut Replicator, index: JobI
         if job.flags.contains(JobFlags::DONE) || job.end_reason() == Some(EndReason::Moved) {
             handoff::refuse_late_letter(local, &{ local.store.jobs[index].id });
         }
-        // By the clocks of others, who have not been told yet, it may live on, and they may want copies here.
+        // Leave a tombstone. By the clocks of holders that do not know of the end, the job may still be live, and they
+        // may replicate it here.
         return local.store.bury(index);
     }
     let is_responsible = is_counted_here(local, index);
     let is_dead = dead_letter::dead_letter_expired(local, replicator, index, is_responsible, out);
     let why = if is_dead { EndReason::Dead } else { EndReason::Expired };
     if local.store.jobs[index].is_shared() && local.store.jobs[index].is_owned() {
-        // A holder whose replica lasts a moment longer must not take it over.
+        // The tombstone keeps a holder whose replica expires slightly later from taking the job over.
         local.store.note_removed(local.store.jobs[index].id, Some(why));
     }
 
@@ -139,12 +143,13 @@ fn on_active_timer(local: &mut Local, replicator: &mut Replicator, index: JobInd
         }
         Phase::BackingOff if retry::give_up_if_exhausted(local, replicator, index, out) => return,
         Phase::BackingOff | Phase::HandingOff | Phase::Suspended => Cause::Released,
-        // A legacy holder may have gone on with the job, and objects only when it is asked.
+        // A legacy holder may have continued the job, and objects only when it is asked.
         Phase::Standby if !is_at_most_once && !holders.intersection(local.nodes.legacy()).is_empty() => {
             local.store.doubt_ownership(index, Stage::Dequeued, now);
             return replicator.watch(local, index);
         }
-        // DEQUEUE has taken it out, so the end of the pause does not put it back. A dead letter may never have been queued.
+        // DEQUEUE has removed the job, so the end of the pause must not put it back. A dead letter is exempt, because
+        // it may never have been queued.
         Phase::Standby if is_paused && local.store.jobs.extras_at(index).get(DEAD_LETTER).is_none() => {
             return local.store.set_due(index, Due::Dequeued(Some(local.store.jobs[index].retry().millis())));
         }
@@ -156,7 +161,8 @@ fn on_active_timer(local: &mut Local, replicator: &mut Replicator, index: JobInd
     if is_paused && phase.precedes_queueing() {
         return local.store.suspend(index, cause);
     }
-    // After a restart or a takeover, a letter that a pause had suspended is backing off, and one that another holder made stands by.
+    // After a restart or a takeover, a dead letter that a pause had suspended is backing off, and one that another
+    // holder created is in standby.
     if is_topic
         && (phase == Phase::Delayed
             || matches!(phase, Phase::BackingOff | Phase::Standby)
@@ -172,7 +178,8 @@ fn on_active_timer(local: &mut Local, replicator: &mut Replicator, index: JobInd
     {
         return;
     }
-    // A parked job gets its next time from its feature. One that was delivered once must not be looked at for ever.
+    // A parked job gets its next due time from its feature. A delivered at-most-once job must lose its due time, or its
+    // timer would fire forever.
     if !local.store.queue(index, cause) || phase.is_parked() {
         local.store.set_due(index, Due::Never);
     }

@@ -1,4 +1,5 @@
-//! Options that a node of an earlier release would ignore. They are refused while such a node is a member.
+//! Detects requests with options that a node of an earlier release would ignore. They are refused while such a node is
+//! a member.
 
 use crate::bus::Features;
 use crate::engine::api::policy::values::Overflow;
@@ -9,7 +10,7 @@ use crate::engine::local::Local;
 use crate::types::Filter;
 use crate::types::value::Value as _;
 
-/// Whether some member is too old for a request about a whole queue.
+/// Whether a request about a whole queue uses an option that some member does not support.
 pub(crate) fn is_too_new(local: &Local, request: &Request<'_>) -> bool {
     let is_new = match request {
         Request::PauseFor { .. } => true,
@@ -21,7 +22,7 @@ pub(crate) fn is_too_new(local: &Local, request: &Request<'_>) -> bool {
     is_new && local.nodes.has_member_without(Features::QUEUE_CONTROLS)
 }
 
-/// The filter that other nodes will have to read.
+/// Returns the request's filter, which other nodes will have to parse.
 fn filter_of<'a>(request: &'a Request<'_>) -> Option<&'a Filter> {
     match request {
         Request::Topic(TopicRequest::Bind { filter, .. }, _) => filter.as_ref(),

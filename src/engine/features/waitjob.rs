@@ -1,8 +1,9 @@
 //! WAITJOB: clients that wait for the end of jobs.
 //!
-//! A node that holds the job, or its outcome, answers at once when the job ends. Other nodes ask all members, and a holder that
-//! was asked tells them of the end. They repeat the question, soon and then every second, because messages and holders can be
-//! lost; a wait for thousands of jobs repeats it less often. A job that no node knows is reported as unknown.
+//! A node that holds the job or its outcome replies as soon as the job ends. Any other node polls all members, and a
+//! holder that was polled notifies it of the end. Polls are repeated, quickly at first and then every second, because
+//! messages and holders can be lost. A wait for thousands of jobs polls less often. A job that no node knows is
+//! reported as unknown.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
@@ -19,27 +20,29 @@ use crate::types::{ExpBackoff, Extras, JobId, Millis, NodeIndex, NodeSet, UnixMi
 
 /// The delay between two polls for jobs that this node does not hold.
 const POLLS: ExpBackoff = ExpBackoff::new(Millis(50), Millis(1000));
-/// After so many polls that nobody answered, nobody knows the job: 0.75 seconds.
+/// After this many unanswered polls, which take 0.75 seconds, the job counts as unknown.
 const MOST_UNANSWERED: u8 = 4;
 /// How many jobs one step polls for.
 const JOBS_PER_STEP: usize = 1024;
-/// The pause before a client's jobs that other nodes hold are asked about again: so long for each job, up to a limit.
+/// The delay before polling again for a client's jobs that other nodes are known to hold: this much per job, up to a
+/// maximum.
 const PAUSE_PER_JOB: Millis = Millis(1);
 const LONGEST_PAUSE: Millis = Millis(10_000);
-/// How long a holder remembers who has asked about a job.
+/// How long a holder remembers which nodes have polled for a job.
 const SUBSCRIPTION: Millis = Millis(15_000);
 /// What a job that a client waits for counts against the memory limit.
 const JOB_BYTES: usize = 2 * (size_of::<(JobId, JobEnd)>() + size_of::<(JobId, ClientId)>());
 /// What a job takes in the reply beside its outcome.
 const ROW_BYTES: usize = size_of::<(JobId, JobEnd)>();
 
-/// What the other nodes have said about an open job.
+/// What the other nodes have answered about an unfinished job.
 #[derive(Clone, Copy, Debug, Default)]
 struct Answers {
     unanswered: u8,
-    /// A holder has answered the last question.
+    /// A holder has answered the last poll.
     is_held: bool,
-    /// The client may not see the job. Nobody is asked, and it becomes unknown as late as one that does not exist.
+    /// The client may not see the job. No node is polled, and the job is reported as unknown after the same delay as
+    /// one that does not exist.
     is_hidden: bool,
 }
 
@@ -53,7 +56,7 @@ struct Wait {
     /// The jobs whose outcomes are in [`Results`], and the size of those.
     ended: BTreeSet<JobId>,
     ended_bytes: usize,
-    /// One end is enough.
+    /// Whether the end of any one job completes the wait.
     any: bool,
     poll_at: UnixMillis,
     polls: u8,
@@ -71,7 +74,7 @@ struct Wait {
 }
 
 impl Wait {
-    /// A wait whose reply has become too large is over too.
+    /// Whether the wait is complete. It also is when its reply has become too large.
     fn is_over(&self, out: &Effects) -> bool {
         self.open.is_empty() || (self.any && !self.ended.is_empty()) || self.ended_bytes > out.reply_limit()
     }
@@ -90,7 +93,7 @@ impl Wait {
     }
 }
 
-/// An outcome that clients have yet to be told. The store may drop it meanwhile.
+/// An outcome that waiting clients have not received yet. It is copied, because the store may drop it meanwhile.
 #[derive(Debug, Default)]
 struct Untold {
     outcome: Extras<'static>,
@@ -106,7 +109,8 @@ pub(crate) struct EndWaits {
     by_client: BTreeMap<ClientId, Wait>,
     results: Results,
     polls: BTreeSet<(UnixMillis, ClientId)>,
-    /// The jobs of this node that other nodes have asked about: who is told of the end, and until when.
+    /// The local jobs for which other nodes have polled: the nodes to notify of the end, and when the subscription
+    /// expires.
     subscriptions: BTreeMap<JobId, (NodeSet, UnixMillis)>,
     expiries: BTreeSet<(UnixMillis, JobId)>,
     for_subscriptions: Reservation,
@@ -121,7 +125,7 @@ impl EndWaits {
 }
 
 impl EndWaits {
-    /// WAITJOB: answers when all jobs have ended, or any, or the time is over.
+    /// Handles WAITJOB, which replies when all jobs or any job has ended, or on timeout.
     pub(crate) fn wait_job(
         &mut self,
         local: &mut Local,
@@ -159,12 +163,13 @@ impl EndWaits {
             reservation,
         };
         self.by_client.insert(client, wait);
-        // A lone node can answer at once if all jobs have ended, and needs no message for that.
+        // A node without peers needs no messages, so it checks all jobs at once and can reply immediately.
         let most = if local.nodes.is_alone() { usize::MAX } else { JOBS_PER_STEP };
         self.poll_for_ends(local, client, most, out);
     }
 
-    /// Looks at the next open jobs of a client, and asks the other nodes about those that are not known here. Returns how many.
+    /// Checks up to `most` of a client's unfinished jobs, and polls the other nodes for those that are unknown here.
+    /// Returns how many were checked.
     fn poll_for_ends(
         &mut self,
         local: &mut Local,
@@ -179,7 +184,7 @@ impl EndWaits {
         }
         let asks_holders = wait.polled_at >= wait.asks_holders_at;
         let rest = (wait.polled_to.map_or(Bound::Unbounded, Bound::Excluded), Bound::Unbounded);
-        // A node that does not know a job says nothing, and so does a frozen holder. A PONG tells them apart.
+        // Neither a node that does not know a job nor a frozen holder answers a poll. A PONG tells them apart.
         let members = local.nodes.members().intersection(local.nodes.alive());
         let have_all_listened = local.nodes.answered_since(wait.last_polled_at).contains_all(members);
         let (mut polled, mut ended, mut closed) = (0, Vec::new(), Vec::new());
@@ -223,7 +228,7 @@ impl EndWaits {
                     local.store.now + Millis(PAUSE_PER_JOB.0 * wait.asked).min(LONGEST_PAUSE);
             }
         } else {
-            // The pause lets the answers in.
+            // Pause briefly, so that the answers can be processed.
             wait.poll_at = local.store.now + Millis(1);
         }
         local.store.agenda.work_by(wait.poll_at);
@@ -234,7 +239,7 @@ impl EndWaits {
         polled
     }
 
-    /// ASKEND: another node has clients that wait for the end of a job.
+    /// Handles the ASKEND message: another node has clients that wait for the end of a job.
     pub(crate) fn ask_end(&mut self, local: &mut Local, sender: NodeIndex, id: JobId, out: &mut Effects) {
         outcome::ask_end(local, sender, id, out);
         if matches!(end_of(&local.store, id), JobEnd::Open) {
@@ -247,7 +252,7 @@ impl EndWaits {
         }
     }
 
-    /// Returns the nodes that had asked about the job.
+    /// Removes the subscription to a job, and returns the nodes that had subscribed.
     fn unsubscribe(&mut self, store: &mut Store, id: JobId) -> NodeSet {
         let Some((nodes, until)) = self.subscriptions.remove(&id) else { return NodeSet::EMPTY };
         self.expiries.remove(&(until, id));
@@ -256,7 +261,7 @@ impl EndWaits {
         nodes
     }
 
-    /// Forgets who has asked about jobs.
+    /// Removes all subscriptions.
     pub(super) fn forget_subscriptions(&mut self, store: &mut Store) {
         for (id, _) in std::mem::take(&mut self.subscriptions) {
             store.outcomes.unwatch(id, ClientId::NOBODY);
@@ -265,7 +270,7 @@ impl EndWaits {
         self.for_subscriptions = Reservation::default();
     }
 
-    /// A job that clients wait for has its outcome.
+    /// Notifies the clients and nodes that wait for a job whose outcome was just recorded.
     pub(crate) fn job_has_ended(&mut self, local: &mut Local, id: JobId, out: &mut Effects) {
         let JobEnd::Ended(_) = end_of(&local.store, id) else { return };
         for node in self.unsubscribe(&mut local.store, id).intersection(local.nodes.members()).iter() {
@@ -280,7 +285,7 @@ impl EndWaits {
         }
     }
 
-    /// Another node holds the job, which has not ended.
+    /// Records that another node holds the job, which has not ended.
     pub(crate) fn job_is_open(&mut self, store: &mut Store, id: JobId) {
         for client in store.outcomes.watchers_of(id) {
             if let Some(answers) = self.by_client.get_mut(&client).and_then(|wait| wait.open.get_mut(&id)) {
@@ -314,7 +319,7 @@ impl EndWaits {
         self.drop_wait(local, client);
     }
 
-    /// The client is answered, or has disconnected.
+    /// Removes the wait of a client that was answered or has disconnected.
     pub(crate) fn drop_wait(&mut self, local: &mut Local, client: ClientId) {
         let Some(wait) = self.by_client.remove(&client) else { return };
         self.polls.remove(&(wait.poll_at, client));
@@ -333,7 +338,7 @@ impl EndWaits {
         }
     }
 
-    /// Polls for the clients whose time has come, and drops old subscriptions.
+    /// Runs the polls that are due, and drops expired subscriptions.
     pub(super) fn poll_for_due_ends(&mut self, local: &mut Local, out: &mut Effects) {
         for _ in 0..JOBS_PER_STEP {
             let Some(&(_, id)) = self.expiries.first().filter(|(at, _)| *at <= local.store.now) else {
@@ -350,7 +355,8 @@ impl EndWaits {
     }
 }
 
-/// Each job is charged to the tenants of its queue. One that is unknown here goes to `payer`, or with the nearest known job.
+/// Builds the memory claim of a wait. Each job is charged to the tenants of its queue. A job that is unknown here is
+/// charged to `payer`, or else like the nearest known job.
 fn claim_for(store: &Store, request: &WaitJob<'_>, payer: Option<&[u8]>) -> Claim {
     let (mut claim, mut last, mut jobs) = (Claim::default(), None, 0);
     for id in request.ids.iter().filter_map(|text| JobId::parse(text).ok()) {
@@ -364,7 +370,8 @@ fn claim_for(store: &Store, request: &WaitJob<'_>, payer: Option<&[u8]>) -> Clai
     claim
 }
 
-/// Whether a node that may hold the job cannot be asked: one that has not failed yet, or the one that added the job.
+/// Whether a node that may hold the job is unreachable: one that has not been declared failed yet, or the one that
+/// added the job.
 fn may_be_held_out_of_reach(local: &Local, id: &JobId) -> bool {
     let away = local.nodes.members().without(local.nodes.acquainted()).union(local.nodes.unresponsive());
     away.iter().any(|node| local.nodes.alive().contains(node) || id.is_from(&local.nodes.id(node)))

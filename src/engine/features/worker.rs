@@ -9,7 +9,7 @@ use crate::engine::store::lifecycle::due::time_to_requeue;
 use crate::engine::store::{Change, Due, Job, Phase, Store};
 use crate::types::{ArgList, JobId, Millis, NodeId, UnixMillis};
 
-/// DEQUEUE: how many of the jobs were taken out of their queues.
+/// Handles DEQUEUE. Replies with the number of jobs that were taken out of their queues.
 pub(crate) fn dequeue_jobs(store: &mut Store, ids: ArgList<'_>) -> Reply {
     let mut count = 0;
     for id in job_ids(ids) {
@@ -24,7 +24,7 @@ pub(crate) fn dequeue_jobs(store: &mut Store, ids: ArgList<'_>) -> Reply {
     Reply::Int(count)
 }
 
-/// WORKING: the worker asks for more time, and may report its progress.
+/// Handles WORKING, with which a worker extends its lease and may report its progress.
 pub(crate) fn working(
     local: &mut Local,
     id: Option<JobId>,
@@ -53,7 +53,7 @@ pub(crate) fn working(
         _ => {}
     }
     let seconds = lease.unwrap_or(job.retry().millis()).secs_ceil() as i64;
-    // No worker can have a prepared job, and legacy holders would take WORKING for its commit.
+    // No worker can have a prepared job, and legacy holders would treat WORKING as its commit.
     if job.phase != Phase::Replicating && job.is_owned() && !local.store.jobs.stands_apart(index) {
         if job.phase != Phase::Leased && local.store.jobs.failures(index) > 0 {
             // The same delivery may fail a second time.
@@ -69,12 +69,13 @@ pub(crate) fn working(
     Reply::Int(seconds)
 }
 
-/// Whether more than half of a job's life is over, counted from its due time.
+/// Whether more than half of a job's lifetime has passed, counted from the end of its delay.
 ///
-/// The time of creation is by the clock of the node that made the job, which may differ by minutes.
-/// Other nodes go by the ID, which tells the whole life in minutes; lives that it cannot tell are measured by the clocks.
+/// The creation time comes from the clock of the node that created the job, which may differ by minutes. Other nodes
+/// therefore use the ID, which encodes the lifetime in minutes. They fall back to the clocks for a lifetime that the ID
+/// cannot encode.
 fn is_half_over(job: &Job, delay: Millis, me: NodeId, now: UnixMillis) -> bool {
-    // The lowest bit tells something else. Rather a minute too long than too short for the worker.
+    // The lowest bit has another meaning. Rounding is in the worker's favour, by up to a minute.
     const LONGEST: u16 = u16::MAX - 1;
     let life = match job.id.ttl_minutes() & !1 {
         minutes @ 2..LONGEST if !job.id.is_from(&me) => Millis::from_secs(u64::from(minutes) * 60),

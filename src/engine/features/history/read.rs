@@ -1,9 +1,10 @@
-//! QREAD: reading the retained jobs of a queue (`keep-body yes`), from any time on, as often as a client likes.
+//! QREAD: reads the retained jobs of a queue (`keep-body yes`), from any point in time and any number of times.
 //!
-//! The body lies in the outcome of the job at each node that held it. The node that is asked asks the others, and merges their
-//! replies in order of creation. A job that several nodes have retained is one row.
+//! A retained body is stored in the job's outcome on each node that held the job. The node that gets the command
+//! queries the others, and merges their replies in order of creation, with one row per job.
 //!
-//! A node examines a bounded number of jobs for one request. If a filter lets too few pass, the read takes several rounds.
+//! A node examines a bounded number of jobs per request. If too few of them match the filter, the read takes several
+//! rounds.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -21,15 +22,15 @@ use crate::types::{Ctime, Filter, JobId, KeptJob, Millis, NodeIndex, NodeSet, Sp
 
 /// How long other nodes may take to answer.
 const PATIENCE: Millis = Millis(1000);
-/// After so many bytes an answer ends, and tells that there is more.
+/// An answer is cut off after this many bytes, and marked as incomplete.
 const ANSWER_BYTES: usize = 1 << 20;
 /// How many retained jobs a node examines for one request.
 const MOST_EXAMINED: usize = 1024;
-/// Set in a request ID by a node that understands a boundary row: the creation time of the last examined job, and nothing else.
-/// Older nodes return the ID as it is, and examine as many jobs as it takes.
+/// Set in a request ID by a node that understands a boundary row, which contains only the creation time of the last
+/// examined job. Older nodes echo the ID unchanged, and examine as many jobs as it takes.
 const ACCEPTS_BOUNDARY: u64 = 1 << 63;
 
-/// Who reads.
+/// The consumer of a read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Reader {
     /// QREAD.
@@ -38,7 +39,7 @@ pub(crate) enum Reader {
     Replay(u64),
 }
 
-/// What is kept, by creation and ID.
+/// Encoded retained jobs, keyed by creation time and ID.
 pub(crate) type KeptRows = BTreeMap<(Ctime, JobId), Vec<u8>>;
 
 /// A read that has not finished.
@@ -55,7 +56,7 @@ struct Reading {
     rows: KeptRows,
     /// The size of the rows of finished rounds.
     bytes: usize,
-    /// Up to there all who answered in this round have told everything.
+    /// The creation time up to which all answers of this round are complete.
     told: Ctime,
 }
 
@@ -63,7 +64,7 @@ struct Reading {
 #[derive(Debug, Default)]
 pub(crate) struct Readings {
     rounds: Gather<Reading>,
-    /// Those between two rounds.
+    /// The reads that are between two rounds.
     paused: VecDeque<Reading>,
 }
 
@@ -104,7 +105,8 @@ impl Reading {
         }
     }
 
-    /// Keeps the rows that are complete and wanted. Returns where those behind them begin, if there are any.
+    /// Keeps the rows that are complete and within the count. Returns the creation time at which the remaining rows
+    /// begin, if there are any.
     fn finish_round(&mut self) -> Option<Ctime> {
         let mut end = self.told;
         // Jobs that were created at the same instant stay together.
@@ -138,7 +140,8 @@ impl Readings {
         self.read_page(local, Reader::Client(client), request, out);
     }
 
-    /// Begins a read. Like the next two functions, it returns the page of a replay as soon as that is finished.
+    /// Starts a read. Returns the page if the read is for a replay and finishes at once, as `answer_myself` and
+    /// `kept_message` also do.
     pub(super) fn read_page(
         &mut self,
         local: &mut Local,
@@ -189,7 +192,7 @@ impl Readings {
         self.kept_message(local, NodeIndex::MYSELF, question, whole, jobs, out)
     }
 
-    /// KEPT: a node has answered.
+    /// Handles the KEPT message, a node's answer.
     pub(crate) fn kept_message(
         &mut self,
         local: &mut Local,
@@ -230,7 +233,8 @@ impl Readings {
             Reader::Client(client) => client,
         };
         local.rt.blocked.waits_for(client)?;
-        // A reader that pages on would never see the jobs of a slow node. Those of a failed node are lost with it.
+        // Refuse instead of skipping a slow node, because a reader that continued to the next page would never see its
+        // jobs. The jobs of a failed node are lost with it.
         let silent = missing.intersection(local.nodes.alive()).len();
         if silent > 0 {
             out.reply(client, Reply::Refused(Refusal::RetainedUnanswered(silent)));
@@ -246,10 +250,10 @@ impl Readings {
     }
 }
 
-/// Rows, and whether there are no more.
+/// The rows of an answer, and whether they are complete.
 type Answer = (Vec<(JobId, Vec<u8>)>, bool);
 
-/// What this node has kept of a queue. After `most_examined` jobs it ends with a boundary row.
+/// Returns this node's retained jobs in `range`. After examining `most_examined` jobs, ends with a boundary row.
 fn kept_here(store: &Store, range: &RetainedRange, most_examined: usize, reads: &BodyReads) -> Answer {
     let &RetainedRange { ref queue, from, to, count, ref filter } = range;
     let policy = store.queues.policy_named(queue);
@@ -287,7 +291,7 @@ fn kept_here(store: &Store, range: &RetainedRange, most_examined: usize, reads: 
     (jobs, true)
 }
 
-/// ASKKEPT: another node wants to know what this one has kept.
+/// Handles the ASKKEPT message, another node's request for this node's retained jobs.
 pub(crate) fn ask_kept(
     local: &mut Local,
     sender: NodeIndex,
@@ -314,7 +318,8 @@ pub(crate) fn answer_node(
     }
 }
 
-/// `None` while bodies are being fetched, and if one cannot be read: the round then times out, and its reader tries again.
+/// Builds this node's answer. Returns `None` while bodies are being fetched, and if one cannot be read. In that case
+/// the round times out, and its reader tries again.
 fn answer(
     local: &Local,
     asked_by: NodeIndex,

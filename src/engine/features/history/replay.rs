@@ -1,8 +1,9 @@
-//! REPLAY: retained jobs are delivered again.
+//! REPLAY: delivers retained jobs again.
 //!
-//! The node that gets the command reads them page by page, as QREAD does, and adds a job for each. Each of these has a key made
-//! of the replay's name and the ID of the old job. So a page, or a whole replay under its name, can be repeated at any node,
-//! and adds only what is missing. A page counts only when every member has answered that has not failed.
+//! The node that gets the command reads the retained jobs page by page, as QREAD does, and adds a new job for each.
+//! Each new job has a deduplication key made of the replay's name and the old job's ID. Repeating a page, or a whole
+//! replay under the same name on any node, therefore adds only what is missing. A page counts only when every member
+//! that has not failed has answered.
 
 use std::collections::BTreeMap;
 
@@ -23,13 +24,14 @@ use crate::types::{BodyArg, Ctime, Extras, Filter, JobId, KeptJob, Millis, UnixM
 
 /// How many jobs are read and added at a time.
 const PAGE: u32 = 500;
-/// How long to wait before a page is read again that lacked a node, or whose jobs were refused.
+/// The delay before rereading a page that lacked a node's answer, or whose jobs were refused.
 const PAUSE: Millis = Millis(1000);
-/// For how long a replay can be repeated without doubling what is done already.
+/// How long a replay can be repeated without duplicating the jobs that it has already added.
 const REPEATABLE: Millis = Millis(86_400_000);
-/// The request for a job names its task, and in so many low bits its lane.
+/// The request number of a job consists of the task's number and, in this many low bits, the job's lane.
 const LANE_BITS: u32 = 24;
-/// How long a job waits for its replicas. Then its page is repeated, and the replay says what it waits for.
+/// How long a job waits for its replicas. After that its page is repeated, and the replay's status reports what it is
+/// waiting for.
 const REPLICATION_TIMEOUT: Millis = Millis(10_000);
 /// How long a drain waits for a replay that makes no progress.
 const DRAIN_TIMEOUT: Millis = Millis(10_000);
@@ -49,12 +51,12 @@ impl Replays {
             .min()
     }
 
-    /// How many replays keep a leaving node from being stopped. Each adds jobs, and would end with the node.
+    /// Returns how many replays keep a leaving node from stopping. Each adds jobs, and would be lost with the node.
     pub(crate) fn holding_up_drain(&self, local: &Local) -> usize {
         if local.nodes.is_leaving() { self.tasks.iter().filter(|task| task.is_running()).count() } else { 0 }
     }
 
-    /// Forgets all replays. Numbers are not used again, since reads may still be under way.
+    /// Removes all replays. Their numbers are not reused, because reads may still be in progress.
     pub(crate) fn clear(&mut self) {
         self.tasks.clear();
     }
@@ -68,15 +70,15 @@ struct Task {
     into: Box<[u8]>,
     name: Box<[u8]>,
     filter: Option<Filter>,
-    /// Where the page at hand begins.
+    /// Where the current page begins.
     from: Ctime,
     to: Ctime,
     stage: Stage,
-    /// The jobs of the finished pages, and the most that any attempt at the present one has added.
+    /// The jobs added by the finished pages, and the most that any attempt at the current page has added.
     replayed: u64,
     replayed_of_page: u64,
     progress_at: UnixMillis,
-    /// Why the page at hand has to be repeated.
+    /// Why the current page has to be repeated.
     waiting: Option<&'static str>,
     /// Whether some page lacked the jobs of a failed node, or jobs were left out.
     is_partial: bool,
@@ -90,12 +92,13 @@ enum Stage {
     Ended,
 }
 
-/// The jobs of a page on their way into the queue.
+/// The jobs of a page that are being added to the queue.
 #[derive(Debug)]
 struct Adding {
-    /// What is left to add, the next job last. The jobs of one group share a lane, and are added one after the other.
+    /// The jobs that remain to be added, each lane in reverse order. The jobs of one group share a lane, and are added
+    /// one after the other.
     lanes: Vec<Vec<(JobId, Vec<u8>)>>,
-    /// How many lanes have a job under way.
+    /// How many lanes have a job in progress.
     busy: usize,
     added: u64,
     next: Option<Ctime>,
@@ -127,7 +130,7 @@ impl Task {
         Reply::Words(rows.into_iter().chain(waiting).map(|(name, value)| vec![name.into(), value]).collect())
     }
 
-    /// The next job of a lane.
+    /// Takes the next job of a lane, and builds the request that adds it.
     fn take_job(&mut self, lane: usize) -> Option<AddUnique<'_>> {
         let Stage::Adding(adding) = &mut self.stage else { return None };
         let (id, bytes) = adding.lanes.get_mut(lane)?.pop()?;
@@ -149,7 +152,7 @@ impl Task {
         })
     }
 
-    /// Goes on to the next page, or repeats this one, if no job of it is under way any more.
+    /// Advances to the next page, or schedules a repetition of this one, once none of its jobs is in progress.
     fn finish_page(&mut self, now: UnixMillis) {
         let Stage::Adding(Adding { busy: 0, next, .. }) = self.stage else { return };
         if self.waiting.is_some() {
@@ -188,7 +191,7 @@ impl Replays {
             return out.reply(client, known.map_or(Reply::Words(Vec::new()), |at| tasks[at].state()));
         };
         let into = into.unwrap_or(queue);
-        // The same replay may be repeated, and then still covers what it was asked for.
+        // A running replay may be restarted under its name, and then still covers its original range.
         let running = known.map(|at| &tasks[at]).filter(|task| task.is_running());
         if running
             .is_some_and(|task| name != Some(&task.name) || *into != *task.into || filter != task.filter)
@@ -202,7 +205,7 @@ impl Replays {
         }
         self.last_number += 1;
         let name = name.map_or_else(|| local.store.now.0.to_string().into_bytes(), <[u8]>::to_vec);
-        // What is done from now on is none of it.
+        // Jobs created from now on are not part of the replay.
         let to = to.min(local.store.close_generation(queue));
         self.tasks.push(Task {
             number: self.last_number,
@@ -259,7 +262,7 @@ impl Replays {
         }
     }
 
-    /// A page was read: adds the first job of each lane.
+    /// Starts adding the jobs of a page that was read, with the first job of each lane.
     pub(crate) fn replay_page(
         &mut self,
         local: &mut Local,
@@ -288,7 +291,8 @@ impl Replays {
         local.store.agenda.work_by(local.store.now + Millis(1));
     }
 
-    /// A job of a replay exists, or was refused: then the rest of its lane waits for the repetition of the page.
+    /// Handles the result of adding a replayed job. If the job was refused, the rest of its lane waits for the page to
+    /// be repeated.
     pub(crate) fn job_was_replayed(
         &mut self,
         local: &mut Local,
@@ -324,7 +328,7 @@ impl Replays {
     }
 }
 
-/// Sorts the rows of a page into lanes: one for each group, in the order of its places, and one for each other job.
+/// Sorts the rows of a page into lanes: one per group, ordered by sequence number, and one per ungrouped job.
 fn lanes_of(rows: KeptRows) -> Vec<Vec<(JobId, Vec<u8>)>> {
     let (mut lanes, mut by_group) = (Vec::<Vec<_>>::new(), BTreeMap::new());
     for ((_, id), bytes) in rows {

@@ -1,10 +1,11 @@
-//! Drops tombstones early when there are many, once every member has stored them.
+//! Garbage-collects the policy map's tombstones early when there are many, once every member has stored them.
 //!
-//! A node with too many proposes the oldest: it stores its map, and sends the time and a digest of those tombstones to all
-//! members. A member with the same digest stores its map and sends the same to all. A node drops the tombstones when it has heard
-//! every member. By then no member has a value that they deleted, on its disk or on its link to this node.
+//! A node with too many tombstones proposes to drop the oldest: it saves its map, and sends the time and a digest of
+//! those tombstones to all members. A member with the same digest saves its map and sends the same message to all. A
+//! node drops the tombstones when every member has confirmed. By then, no member has a value that they deleted, either
+//! on its disk or in transit to this node.
 //!
-//! While a member is away or runs an earlier release, tombstones stay for their full time.
+//! While a member is unreachable or runs an earlier release, tombstones stay for their full lifetime.
 
 use std::collections::BTreeMap;
 
@@ -15,11 +16,11 @@ use crate::engine::local::Local;
 use crate::engine::store::Store;
 use crate::types::{HybridClock, Millis, NodeId, NodeIndex, PolicyRow, UnixMillis};
 
-/// The shortest time between two proposals that fail, and between two confirmations of one proposal.
+/// The minimum time between two failed proposals, and between two confirmations of one proposal.
 const RETRY: Millis = Millis(2000);
-/// For how long dropped tombstones are not taken back from members that have yet to drop theirs.
+/// How long dropped tombstones are ignored when they arrive from members that have not dropped theirs yet.
 const SETTLING: Millis = Millis(10_000);
-/// Most open proposals. Each member may have made one.
+/// The maximum number of open proposals. Each member may have made one.
 const MAX_PROPOSALS: usize = 64;
 
 /// The latest time of the tombstones, and their digest.
@@ -27,9 +28,9 @@ type Proposal = (HybridClock, u64);
 
 #[derive(Debug, Default)]
 struct Confirmations {
-    /// By ID, since a forgotten node's index is used again.
+    /// The members that have confirmed. They are stored by ID, because the index of a forgotten node is reused.
     members: Vec<NodeId>,
-    /// When this node may send its own again.
+    /// When this node may resend its own confirmation.
     own_again_at: UnixMillis,
 }
 
@@ -38,7 +39,7 @@ struct Confirmations {
 pub(crate) struct Deletions {
     proposals: BTreeMap<Proposal, Confirmations>,
     propose_at: UnixMillis,
-    /// Up to which time tombstones were dropped last, and until when they are kept out.
+    /// The time up to which tombstones were last dropped, and until when they are ignored.
     dropped: (HybridClock, UnixMillis),
 }
 
@@ -66,7 +67,7 @@ impl Deletions {
         self.confirm(local, (until, local.store.queues.policies.digest_of_deletions(until)), out);
     }
 
-    /// A member has stored exactly these tombstones.
+    /// Handles a member's confirmation that it has stored exactly the tombstones of `proposal`.
     pub(crate) fn confirmed_by(
         &mut self,
         local: &mut Local,
@@ -74,7 +75,8 @@ impl Deletions {
         proposal: Proposal,
         out: &mut Effects,
     ) {
-        // Also if this node lacks some of them yet: the sender may have dropped them by the time it has all.
+        // Record it even if this node still lacks some of the tombstones. By the time it has all, the sender may have
+        // dropped them.
         let (sender, members) = (local.nodes.id(sender), &mut self.confirmations(proposal).members);
         if !members.contains(&sender) {
             members.push(sender);
@@ -85,7 +87,7 @@ impl Deletions {
         }
     }
 
-    /// This node has these tombstones: tells the members, and drops them if all have confirmed.
+    /// Confirms a proposal whose tombstones this node has, and drops them if all members have confirmed.
     fn confirm(&mut self, local: &mut Local, proposal: Proposal, out: &mut Effects) {
         let confirmations = self.confirmations(proposal);
         let is_agreed =
@@ -126,7 +128,7 @@ fn can_all_confirm(local: &Local) -> bool {
 }
 
 fn send_confirmation(local: &mut Local, proposal: Proposal, out: &mut Effects) {
-    // The shell sends no confirmation if this fails.
+    // Save the map first. The I/O layer does not send the confirmation if the save fails.
     if !out.iter().any(|effect| matches!(effect, Effect::SaveNodes(_))) {
         local.save_nodes(out);
     }

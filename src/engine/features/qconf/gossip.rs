@@ -1,11 +1,12 @@
-//! All nodes know what queues are told.
+//! Replicates queue policies to all nodes, by broadcast and anti-entropy.
 //!
-//! A change goes to all nodes at once. What gets lost, and what happened while a node was away or no member yet, is found
-//! out with the pings: whoever is answered says what it knows as one number. If that differs from what the other knows,
-//! the other names the numbers of its parts, and gets the values of those that differ. Each node finds out what it
-//! lacks itself, so a pair knows the same after each has pinged the other once.
+//! A change is broadcast at once. Changes that a node has missed, because a message was lost or the node was down or
+//! not yet a member, are repaired with the pings. A node that gets an answer to its ping sends one digest of its map.
+//! If the receiver's digest differs, the receiver replies with the digest of each partition, and gets the rows of the
+//! partitions that differ. Each node pulls what it lacks, so two nodes agree after each has pinged the other once.
 //!
-//! Nodes that do not know such messages are told of pauses of single queues with PAUSE, as by RC1.
+//! Nodes that do not support these messages are notified of the pauses of single queues with PAUSE, as in Disque 1.0
+//! RC1.
 
 use super::deletions::Deletions;
 use super::publish;
@@ -19,7 +20,7 @@ use crate::engine::runtime::Event;
 use crate::engine::store::policy::map::{PARTS, is_of_schedule};
 use crate::types::{NodeIndex, PolicyRow};
 
-/// A node has answered: tells it what this one knows. Says nothing if it knows nothing.
+/// Sends the digest of this node's map to a node that has answered a ping. Sends nothing if the map is empty.
 pub(crate) fn compare_policies(local: &mut Local, node: NodeIndex, out: &mut Effects) {
     let knows_nothing = local.store.queues.policies.is_empty() && local.policies.users.shared().is_none();
     if knows_nothing || !local.nodes.those_with(Features::SKIPS).contains(node) {
@@ -31,13 +32,13 @@ pub(crate) fn compare_policies(local: &mut Local, node: NodeIndex, out: &mut Eff
     local.nodes.send(node, Outgoing::Other(Box::new(Message::PolicyDigests { digests })), out);
 }
 
-/// Makes a node send the values in which it differs from this one.
+/// Sends the digests of all partitions, which makes `node` send the rows of those that differ.
 pub(crate) fn ask_for_policies(local: &mut Local, node: NodeIndex, out: &mut Effects) {
     let digests = own_digests(local).to_vec();
     local.nodes.send(node, Outgoing::Other(Box::new(Message::PolicyDigests { digests })), out);
 }
 
-/// POLICYDIGESTS: another node tells what it knows, in one number or in one for each part.
+/// Handles the POLICYDIGESTS message, which has either one digest of the sender's whole map or one per partition.
 pub(crate) fn policy_digests(
     local: &mut Local,
     transfers: &mut Transfers,
@@ -52,19 +53,19 @@ pub(crate) fn policy_digests(
         }
         return;
     }
-    // Another version may divide its map otherwise; then it gets everything.
+    // Another version may partition its map differently, and then gets everything.
     let theirs = theirs.try_into().unwrap_or(ours.map(|digest| !digest));
     let differs = std::array::from_fn(|part| ours[part] != theirs[part]);
     transfers.begin(local, sender, differs, out);
 }
 
-/// What this node knows of queues and may tell of users, in one number for each part.
+/// Returns the digest of each partition, over the policies and the users that this node shares.
 fn own_digests(local: &Local) -> [u64; PARTS] {
     let of_users = local.policies.users.shared().map_or([0; PARTS], |users| *users.digests());
     std::array::from_fn(|part| local.store.queues.policies.digests()[part].wrapping_add(of_users[part]))
 }
 
-/// POLICIES: takes over what is later than what this node knows.
+/// Handles the POLICIES message: merges the rows that are newer than this node's.
 pub(crate) fn policies_message(local: &mut Local, deletions: &Deletions, rows: &[PolicyRow]) {
     let mut changed: Vec<(&[u8], bool)> = Vec::new();
     let mut has_binding = false;

@@ -61,7 +61,8 @@ pub(crate) fn qconf(local: &mut Local, request: QConf<'_>, out: &mut Effects) ->
     }
 }
 
-/// A purge ends only jobs that exist, so a later time means the same as QPURGE.
+/// Caps a `purged-until` time at the present. A purge ends only existing jobs, so a future time means the same as
+/// QPURGE.
 fn not_after_now(store: &mut Store, queue: &[u8], time: Box<[u8]>) -> Box<[u8]> {
     match UnixMillis::parse(&[&time]) {
         Ok(until) if until > store.now => until.min(store.close_generation(queue).millis()).show().into(),
@@ -69,7 +70,8 @@ fn not_after_now(store: &mut Store, queue: &[u8], time: Box<[u8]>) -> Box<[u8]> 
     }
 }
 
-/// QCONF GET. A field may be named many times, and its source may be a long name.
+/// Handles QCONF GET. The size of the reply is checked first, because a field may be named many times and its source
+/// may be a long name.
 fn get(store: &Store, queue: &[u8], fields: &[PolicyField], out: &mut Effects) -> Reply {
     /// The vectors of a row.
     const ROW_BYTES: usize = 4 * size_of::<Vec<u8>>();
@@ -90,7 +92,7 @@ fn get(store: &Store, queue: &[u8], fields: &[PolicyField], out: &mut Effects) -
     Reply::Words(places.iter().map(|at| rows[*at].clone()).collect())
 }
 
-/// QCONF DEL: how many values this node had.
+/// Handles QCONF DEL. Replies with the number of deleted values that this node had.
 fn delete(local: &mut Local, queue: &[u8], fields: &[PolicyField], out: &mut Effects) -> Reply {
     let is_deleted = |name: &[u8]| {
         if !fields.is_empty() {
@@ -98,7 +100,8 @@ fn delete(local: &mut Local, queue: &[u8], fields: &[PolicyField], out: &mut Eff
                 field.name().as_bytes() == name || (*field == PolicyField::Pause && is_of_timed_pause(name))
             });
         }
-        // Purged jobs must not come back, a tenant's users must not lift its limits, and bindings go by QUNBIND.
+        // Purges, tenant limits and bindings are kept: purged jobs must not return, a tenant's users must not lift its
+        // limits, and bindings are removed with QUNBIND.
         !is_of_purge(name)
             && PolicyField::named(name).is_none_or(|field| !PolicyField::OF_TENANTS.contains(&field))
             && !is_of_binding(name)
@@ -117,7 +120,7 @@ fn delete(local: &mut Local, queue: &[u8], fields: &[PolicyField], out: &mut Eff
     Reply::Int(count)
 }
 
-/// PAUSE: replaces the queue's state, or just tells it.
+/// Handles PAUSE: sets the queue's pause state if `change` is given, and replies with the state.
 pub(crate) fn pause(
     local: &mut Local,
     name: &[u8],
@@ -129,7 +132,7 @@ pub(crate) fn pause(
         return Reply::Pause(local.store.queues.policies.told(name).pause);
     };
     if broadcast {
-        // An open queue needs no entry, unless there is one that closes it with others.
+        // A resumed queue needs no value of its own, unless a pattern would pause it.
         let needs_none = state == PauseState::NONE
             && local.store.queues.policies.inherited(name).pause == PauseState::NONE;
         let value: Option<Box<[u8]>> = (!needs_none).then(|| state.word().as_bytes().into());
@@ -149,7 +152,8 @@ pub(crate) fn pause(
     Reply::Pause(local.store.queues.policies.told(name).pause)
 }
 
-/// PAUSE … FOR. A pause that ends later stays, so workers that report the same limit do not shorten each other's pauses.
+/// Handles PAUSE … FOR. An existing pause that ends later is kept, so that workers which report the same limit do not
+/// shorten each other's pauses.
 pub(crate) fn pause_for(
     local: &mut Local,
     name: &[u8],
@@ -180,7 +184,8 @@ fn end_of_timed_pauses(store: &Store, name: &[u8]) -> Vec<FieldValue> {
     store.queues.policies.timed_pauses_of(name).into_iter().map(|field| (field, None)).collect()
 }
 
-/// Whether these values may be set. A queue can always be resumed. A full map still takes pauses, and changes of existing values.
+/// Whether the policy map has space for these values. A queue can always be resumed, and a full map still accepts
+/// pauses and changes of existing values.
 fn has_room(store: &Store, name: &[u8], values: &[(PolicyField, Box<[u8]>)]) -> bool {
     let (policies, bytes) = (&store.queues.policies, growth(store, name, values));
     resumes(values)
@@ -194,8 +199,8 @@ fn are_urgent(store: &Store, name: &[u8], values: &[(PolicyField, Box<[u8]>)]) -
     })
 }
 
-/// Whether the node has memory for what a request stores. Operators relieve a full node by pauses and by changing values, so
-/// small ones of those need none.
+/// Checks that the node has memory for what a request stores. Small pauses and changes of existing values are exempt,
+/// because operators use them to relieve a full node.
 pub(crate) fn check_memory(local: &Local, request: &Request<'_>) -> Result<(), Refusal> {
     const SMALL: usize = 1024;
     let Some(stored) = stored_by(local, request) else { return Ok(()) };
@@ -236,9 +241,9 @@ impl Stored<'_> {
     }
 }
 
-/// What a request takes of the memory and of its user's share of the policy map; `None` if it needs neither.
+/// Returns what a request takes of the memory and of its user's share of the policy map, or `None` if it needs neither.
 ///
-/// Resuming or purging needs none if the queue exists, or if it replaces a value.
+/// Resuming or purging needs neither if the queue exists, or if the request replaces a value.
 pub(crate) fn stored_by<'a>(local: &Local, request: &Request<'a>) -> Option<Stored<'a>> {
     let policies = &local.store.queues.policies;
     let row = |name: &[u8], value: usize| VALUE_BYTES + name.len() + value;
@@ -283,7 +288,7 @@ pub(crate) fn stored_by<'a>(local: &Local, request: &Request<'a>) -> Option<Stor
             ),
         ),
         Request::Cron(cron) => match &**cron {
-            // Its state and its last run take a row each.
+            // The schedule's state and its last run take one row each.
             CronRequest::Set { name, schedule } => {
                 (*name, row(name, schedule.bytes().len()) + 2 * row(name, 0))
             }
@@ -295,7 +300,7 @@ pub(crate) fn stored_by<'a>(local: &Local, request: &Request<'a>) -> Option<Stor
 }
 
 impl Source {
-    /// How QCONF GET says it.
+    /// Returns the text that QCONF GET shows.
     fn text(self) -> Vec<u8> {
         match self {
             Source::Default => b"default".to_vec(),
@@ -308,7 +313,8 @@ impl Source {
     }
 }
 
-/// Whether a deletion is recorded although this node lacks the value: it is joining, and may get the value yet.
+/// Whether to record the deletion of a value that this node lacks. A joining node does, because it may still receive
+/// the value.
 pub(super) fn deletes_unknown_values(local: &Local, name: &[u8]) -> bool {
     local.rt.is_joining && local.store.queues.policies.has_room_for(name.len())
 }

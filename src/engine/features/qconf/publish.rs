@@ -1,4 +1,4 @@
-//! Changes of policies, schedules and users that are made at this node: they take effect here, and go to all members at once.
+//! Applies the changes of policies, schedules and users that are made on this node, and broadcasts them to all members.
 
 use crate::bus::Features;
 use crate::bus::internal::Message;
@@ -11,7 +11,7 @@ use crate::engine::runtime::Event;
 use crate::engine::store::Store;
 use crate::types::{NodeSet, PolicyRow};
 
-/// Most values in one message.
+/// The maximum number of rows in one message.
 pub(super) const ROWS: usize = 200;
 
 /// Sets or deletes fields for a name.
@@ -41,7 +41,7 @@ pub(crate) fn change_users(local: &mut Local, change: UsersChange, out: &mut Eff
     }
 }
 
-/// Returns the members that can read such rows.
+/// Sends `rows` to the members that support them, and returns those members.
 fn send_rows(local: &mut Local, rows: &[PolicyRow], out: &mut Effects) -> NodeSet {
     let able = local.nodes.those_with(Features::SKIPS);
     for rows in rows.chunks(ROWS) {
@@ -50,7 +50,7 @@ fn send_rows(local: &mut Local, rows: &[PolicyRow], out: &mut Effects) -> NodeSe
     able
 }
 
-/// Has tombstones collected in this step, if there are many.
+/// Triggers the collection of tombstones in this step, if there are many.
 pub(super) fn note_deletions(store: &mut Store) {
     if store.queues.policies.has_many_deletions() {
         store.emit(Event::ManyDeletions);

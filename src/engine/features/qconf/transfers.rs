@@ -1,4 +1,4 @@
-//! Sending a node the rows in which it differs from this one, a piece per step.
+//! Sends another node the policy rows of the partitions in which its map differs, one batch per step.
 
 use std::collections::BTreeMap;
 
@@ -15,7 +15,7 @@ struct Transfer {
     differs: [bool; PARTS],
     policies: Cursor,
     users: Cursor,
-    /// The parts that it has asked for again meanwhile, perhaps after a restart.
+    /// The partitions that the node has requested again during this transfer, perhaps after a restart.
     again: Option<[bool; PARTS]>,
 }
 
@@ -54,7 +54,7 @@ impl Transfers {
     }
 
     fn send_piece(&mut self, local: &mut Local, node: NodeIndex, mut transfer: Transfer, out: &mut Effects) {
-        // The next comparison finds what a lost link has lost.
+        // Abandon the transfer if the link is gone. The next comparison of digests finds what is missing.
         if !local.nodes.linked().contains(node) {
             return;
         }

@@ -1,16 +1,16 @@
 //! Fan-out: a job that enters a topic becomes one job in each bound queue.
 //!
-//! The job itself, the *parent*, never waits for a worker. It is replicated like any other, with the list of its bound
-//! queues. When it is due, its node makes the jobs for these queues and ends the parent. A holder that hears of this end
-//! first makes its replicas of those jobs from its replica of the parent. So the body travels once to each node, and no holder
-//! releases the parent without having its successors.
+//! The original job, the *parent*, is never delivered. It is replicated like any other job, with the list of its bound
+//! queues. When it is due, its owner creates the jobs for those queues (the *bound jobs*) and ends the parent. A holder
+//! that receives this end first creates its replicas of the bound jobs from its replica of the parent. The body is
+//! therefore sent to each node only once, and no holder releases the parent without having its successors.
 //!
-//! The IDs of the jobs derive from the parent's ID and the name of the queue. If the node dies in between, another holder
-//! does the same a moment later, and both have made the same jobs. That moment is short, since nodes remember only for a
-//! minute which jobs are over.
+//! The IDs of the bound jobs are derived from the parent's ID and the queue's name. If the owner dies during the
+//! fan-out, another holder repeats it and creates the same jobs. That takeover must come soon, because nodes remember
+//! ended jobs for only a minute.
 //!
-//! A node may accept a job before it has heard of a binding: it was cut off, or alone. When it learns of the
-//! binding, it hands each such job off to the same queue, and the successor fans out.
+//! A node that was partitioned or alone may accept a job before it knows of a binding. When it learns of the binding,
+//! it hands each such job off to a successor in the same queue, which then fans out.
 
 use std::collections::BTreeMap;
 use std::hint::black_box;
@@ -33,11 +33,11 @@ use crate::types::extras::{Pairs, STAYS, TARGET_TTLS, TARGETS};
 use crate::types::value::Value as _;
 use crate::types::{Body, BodyArg, Derivation, EndReason, JobId, Millis, NodeIndex, Span32, UnixMillis};
 
-/// How many jobs that missed a binding one piece of the pass hands off.
+/// How many jobs that missed a binding are handed off in one batch of the scan.
 const MOST_AT_ONCE: usize = 200;
-/// After what time the pass is repeated if it has met jobs that it could not hand off yet.
+/// The delay before the scan is repeated if it found jobs that it could not hand off yet.
 const LOOK_AGAIN: Millis = Millis(1000);
-/// After what time a parent asks for its spilled body again, in case another fetch was running.
+/// The delay before a parent requests its spilled body again, in case another fetch was running.
 const ASK_FOR_BODY_AGAIN: Millis = Millis(50);
 
 /// How many bound queues of a large topic are looked up together.
@@ -46,7 +46,7 @@ const PREFETCHED: usize = 32;
 /// The ID of a bound job, its queue, and the text of its retry time.
 type Target<'a> = (JobId, &'a [u8], &'a [u8]);
 
-/// The pass that looks for jobs which missed a binding.
+/// The scan for jobs that missed a binding.
 #[derive(Debug, Default)]
 pub(crate) struct MissedBindings {
     scan: JobScan,
@@ -60,7 +60,7 @@ impl MissedBindings {
 }
 
 impl MissedBindings {
-    /// Looks through all jobs for those that missed a binding.
+    /// Starts a scan of all jobs for those that missed a binding.
     pub(crate) fn look_for_missed_bindings(&mut self, store: &mut Store) {
         if store.queues.policies.bound_queues().next().is_some() {
             *self = MissedBindings { scan: JobScan::START, again_at: None };
@@ -88,7 +88,7 @@ impl MissedBindings {
             let Some(index) = local.store.jobs.find(&id) else { continue };
             let is_settled = match local.store.jobs[index].phase {
                 Phase::Queued => enter_topic_again(local, replicator, index, out),
-                // Its timer or its commit sees to it.
+                // The job's timer or its commit will hand it off.
                 Phase::Delayed | Phase::Standby | Phase::Prepared | Phase::BackingOff | Phase::Suspended => {
                     true
                 }
@@ -102,13 +102,13 @@ impl MissedBindings {
     }
 }
 
-/// A job for a topic is due.
+/// Fans out a topic job that is due: creates and queues its bound jobs, and ends it.
 pub(crate) fn fan_out(local: &mut Local, replicator: &mut Replicator, index: JobIndex, out: &mut Effects) {
     let Some(unwanted) = targets::unwanted_by(&local.store, &local.store.jobs[index]) else {
         local.store.want_bodies_from(index);
         return local.store.set_due(index, Due::In(ASK_FOR_BODY_AGAIN));
     };
-    // After a takeover the former owner may have made the same jobs.
+    // After a takeover, the former owner may have created the same jobs.
     let is_first = local.store.jobs[index].term() == 0;
     let jobs = make_bound_jobs(local, replicator, index, None, Millis(0));
     if Pairs::new(local.store.jobs.extras_at(index).get(TARGETS).unwrap_or_default())
@@ -116,7 +116,8 @@ pub(crate) fn fan_out(local: &mut Local, replicator: &mut Replicator, index: Job
     {
         local.store.count_unmatched(index);
     }
-    // They make their replicas when they hear of this, and only then know the jobs that are queued.
+    // End the parent before queueing. The other holders create their replicas when they receive the end, and only then
+    // know the bound jobs.
     let id = local.store.jobs[index].id;
     replicator.end_known(local, index, EndReason::Distributed, out);
     local.store.jobs.date_fan_out(&id, local.store.now);
@@ -130,14 +131,16 @@ pub(crate) fn fan_out(local: &mut Local, replicator: &mut Replicator, index: Job
         if lacks_copies {
             replicator.verify_copies_later(local, job);
         }
-        // More nodes may have been asked for the parent than it needed, and one that has refused it says so now.
+        // The parent may have been sent to more nodes than it needed. The report makes a node that refused the parent
+        // say so now.
         if !is_first || holders.len() > u32::from(local.store.jobs[job].replicate()) {
             ownership::report(local, holders, job);
         }
     }
 }
 
-/// Ends a bound job before it is queued. It had to be made, since the other holders make theirs from the parent's list.
+/// Ends a bound job that its queue's filter rejects, before it is queued. It had to be created, because the other
+/// holders create theirs from the parent's list.
 #[cold]
 fn withdraw(local: &mut Local, job: JobIndex, out: &mut Effects) {
     if local.store.jobs[job].is_shared() {
@@ -148,7 +151,8 @@ fn withdraw(local: &mut Local, job: JobIndex, out: &mut Effects) {
     }
 }
 
-/// The END of a holder that has fanned a job out, or has heard of that. The TTLs of the bound jobs count from the fan-out.
+/// Handles the END message of a fanned-out job, from its owner or another holder. The TTLs of the bound jobs count from
+/// the fan-out.
 #[inline(never)]
 pub(crate) fn take_end(
     local: &mut Local,
@@ -159,7 +163,8 @@ pub(crate) fn take_end(
     out: &mut Effects,
 ) {
     let at = end.sent_at.unwrap_or(local.store.now) - Millis(end.age.into());
-    // A holder that made its own replica of a dead letter may know no bound queues. A single confirmation has the sender check.
+    // A holder that created its own replica of a dead letter may know no bound queues. It confirms individually, which
+    // makes the sender check.
     let is_plain = |index| local.store.jobs.extras_at(index).get(TARGETS).is_none();
     let number = end.number.filter(|_| !local.store.jobs.find(&id).is_some_and(is_plain));
     replicate_fan_out(local, replicator, sender, &id, at);
@@ -167,7 +172,7 @@ pub(crate) fn take_end(
     local.store.jobs.date_fan_out(&id, at);
 }
 
-/// A holder has fanned this job out at this time. This node makes its replicas of the bound jobs.
+/// Creates this node's replicas of the bound jobs, after `sender` has reported that the job was fanned out at `at`.
 #[cold]
 #[inline(never)]
 pub(crate) fn replicate_fan_out(
@@ -187,7 +192,8 @@ pub(crate) fn replicate_fan_out(
     }
 }
 
-/// Makes a job for each queue that gets one, unless there is one, or was. `sender` has made them first, `age` ago. The caller says what they wait for.
+/// Creates a job for each bound queue, unless that job exists or has existed. `sender` is the node that created them
+/// first, `age` ago. The caller queues them or makes them replicas.
 fn make_bound_jobs(
     local: &mut Local,
     replicator: &Replicator,
@@ -203,7 +209,7 @@ fn make_bound_jobs(
     let ttls = local.store.jobs.extras(job).get(TARGET_TTLS).unwrap_or_default().to_vec();
     let ttls: BTreeMap<&[u8], &[u8]> = Pairs::new(&ttls).collect();
     let mut extras = local.store.jobs.extras(job).for_another_job();
-    // The bound jobs inherit the creation time, so their age must leave out the delay as the parent's does.
+    // The bound jobs inherit the creation time, so their age must exclude the delay, as the parent's does.
     let delay = local.store.jobs.first_delay(index);
     if delay > Millis(0) {
         extras.set(FIRST_DELAY, &delay.0.to_le_bytes());
@@ -215,7 +221,7 @@ fn make_bound_jobs(
     let (confirmed, left) = (job.replicas().confirmed(), job.expires_at().since(local.store.now));
     let span = |text: &[u8]| Span32::parse(&[text]).ok();
     let (mut jobs, mut last_retry) = (Vec::new(), (&b""[..], None));
-    // Only the owner makes the job of a queue with `retry 0`, and only if no owner before it can have done so.
+    // Only the owner creates the job for a queue with `retry 0`, and only if no earlier owner can have done so.
     let (once, is_first) =
         (Span32::ZERO.show(), job.is_owned() && sender.is_none() && !job.may_have_fanned_out());
     let with_id = |(queue, retry)| match parent.derive(Derivation::Topic, queue) {
@@ -248,7 +254,7 @@ fn make_bound_jobs(
         let child = admit::admit(local, replicator, spec, Origin::FanOut)
             .map(|draft| local.make(draft))
             .expect("fan-out obeys no limit");
-        // It has the creation time of its parent, so a purge of its queue since then covers it.
+        // The job has its parent's creation time, so any purge of its queue since then covers it.
         if local.store.is_purged(&local.store.jobs[child]) {
             local.store.drop_record(child);
             continue;
@@ -260,7 +266,7 @@ fn make_bound_jobs(
     jobs
 }
 
-/// Looks up what making these jobs needs. In short loops, the cache misses of the lookups overlap.
+/// Warms the CPU cache for creating these jobs. In short loops, the cache misses of the lookups overlap.
 fn prefetch(store: &Store, targets: &[Target<'_>]) {
     let queues: Vec<_> = targets.iter().filter_map(|(_, queue, _)| store.queues.find(queue)).collect();
     black_box(
@@ -269,7 +275,7 @@ fn prefetch(store: &Store, targets: &[Target<'_>]) {
     black_box(targets.iter().filter_map(|(id, ..)| store.jobs.find(id)).count());
 }
 
-/// Whether the job was added to its queue when that was a topic already, at a node that did not know.
+/// Whether the job was added after its queue became a topic, on a node that did not know of the binding.
 pub(crate) fn has_missed_binding(store: &Store, job: &Job) -> bool {
     if job.phase == Phase::Ended
         || !store.queues.policy(job.queue).is_topic()
@@ -286,7 +292,7 @@ pub(crate) fn has_missed_binding(store: &Store, job: &Job) -> bool {
         })
 }
 
-/// A job has come from a node that may not know that its queue is a topic.
+/// Fans out a job imported from a node that did not know that its queue is a topic.
 pub(crate) fn check_import(local: &mut Local, replicator: &mut Replicator, id: &JobId, out: &mut Effects) {
     let missed = |index: &JobIndex| {
         local.store.jobs[*index].phase == Phase::Queued
@@ -299,7 +305,8 @@ pub(crate) fn check_import(local: &mut Local, replicator: &mut Replicator, id: &
     }
 }
 
-/// Hands a job that missed a binding off to its own queue. False if that is refused for now.
+/// Hands a job that missed a binding off to a successor in the same queue, which fans out. Returns false if that is
+/// refused for now.
 pub(crate) fn enter_topic_again(
     local: &mut Local,
     replicator: &mut Replicator,

@@ -1,4 +1,4 @@
-//! Topics: queues to which others are bound. This file has QBIND, QUNBIND and QBINDINGS.
+//! Topics: queues to which other queues are bound. This file implements QBIND, QUNBIND and QBINDINGS.
 
 pub(crate) mod fan_out;
 pub(crate) mod subscriptions;
@@ -59,7 +59,8 @@ pub(crate) fn topic(
     }
 }
 
-/// The values of the topic that QBIND sets. A writer's new binding is marked, until an owner of the queue repeats it.
+/// Returns the fields of the topic that QBIND sets. A new binding by a user who may only write to the queue is marked
+/// as such, until an owner of the queue repeats it.
 pub(crate) fn binding(
     store: &Store,
     topic: &[u8],
@@ -106,7 +107,8 @@ fn check_room(local: &Local, topic: &[u8], queue: &[u8], values: &[FieldValue]) 
     }
 }
 
-/// The limit on the bindings of one topic. Earlier releases keep theirs: they parse all bindings at each change.
+/// Returns the limit on the total size of one topic's bindings. While a member runs an earlier release, its lower limit
+/// applies, because it parses all bindings at each change.
 fn max_binding_bytes(local: &Local) -> usize {
     if has_earlier_releases(local) { 16 * 1024 } else { MAX_TARGETS }
 }

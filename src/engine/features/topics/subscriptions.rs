@@ -1,8 +1,9 @@
-//! `idle-delete`: a queue that is bound to topics goes when its workers have gone.
+//! `idle-delete`: removes a queue that is bound to topics when it has had no workers for a given time.
 //!
-//! Each node looks at such a queue several times in its idle time, and tells all others (INUSE) if a worker has asked here. The
-//! node that has heard nothing for the whole time ends the bindings and cancels the jobs. Each node counts by its own clock, anew
-//! after a restart and while a member is away: a queue may go late, and never early.
+//! Each node checks such a queue several times per idle time, and broadcasts INUSE if a local worker has asked for its
+//! jobs. A node that has seen no use for the whole time removes the bindings and cancels the jobs. Each node counts by
+//! its own clock, and starts over after a restart and while a member is unreachable. A queue may therefore be removed
+//! late, but never early.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -18,11 +19,12 @@ use crate::engine::replication::Replicator;
 use crate::engine::store::Store;
 use crate::types::{JobSearch, Millis, UnixMillis};
 
-/// The time between two looks at a queue is a quarter of its idle time, within these bounds. The upper bound keeps the record of
-/// the queue alive, which notices workers.
+/// The bounds on the interval between two checks of a queue, which is otherwise a quarter of its idle time. The upper
+/// bound keeps the queue's record alive, which is what notices workers.
 const LOOKS: (Millis, Millis) = (Millis(100), Millis(60_000));
 
-/// How long after a change of the policies this node looks which queues to watch: many changes cost one look.
+/// The delay between a policy change and the update of the list of watched queues, so that many changes cost one
+/// update.
 const AFTER_CHANGE: Millis = Millis(100);
 
 /// The bound queues that have an idle time.
@@ -41,7 +43,7 @@ impl Subscriptions {
 }
 
 impl Subscriptions {
-    /// The policies have changed: other queues may be bound, or have an idle time.
+    /// Schedules an update of the watched queues, because the bindings or idle times may have changed.
     pub(crate) fn subscriptions_have_changed(&mut self, store: &mut Store) {
         if !self.used_at.is_empty() || store.queues.policies.bound_queues().next().is_some() {
             let at = *self.list_at.get_or_insert(store.now + AFTER_CHANGE);
@@ -49,14 +51,14 @@ impl Subscriptions {
         }
     }
 
-    /// INUSE: a worker has asked another node.
+    /// Handles the INUSE message: a worker has asked another node for jobs of the queue.
     pub(crate) fn subscription_is_in_use(&mut self, store: &mut Store, name: &[u8]) {
         if let Some(used_at) = self.used_at.get_mut(name) {
             *used_at = store.now;
         }
     }
 
-    /// Looks at the next queue whose time has come.
+    /// Checks the next queue that is due.
     pub(crate) fn look_at_subscriptions(
         &mut self,
         local: &mut Local,
@@ -78,7 +80,8 @@ impl Subscriptions {
         let (policies, Subscriptions { used_at, looks, .. }) = (&store.queues.policies, self);
         let names: BTreeSet<&[u8]> = policies.queues_deleted_if_idle().collect();
         used_at.retain(|name, _| names.contains(&**name));
-        // A queue whose idle time became shorter begins anew: the other nodes have reported its workers too seldom.
+        // Start over for a queue whose idle time became shorter, because the other nodes have reported its workers too
+        // rarely for the new time.
         looks.retain(|(at, name)| {
             names.contains(&**name) && *at <= store.now + look_every(policies.told(name).idle_delete.millis())
         });
@@ -117,7 +120,8 @@ impl Subscriptions {
             *used_at = store.now;
         }
         let pause = look_every(idle);
-        // Another node tells of its workers up to one pause late, and a cut shows only after a node timeout.
+        // Another node reports its workers up to one interval late, and a network partition is detected only after a
+        // node timeout.
         let unseen = if local.nodes.is_alone() {
             Millis(0)
         } else {
