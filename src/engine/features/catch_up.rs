@@ -16,9 +16,9 @@ use crate::types::JobId;
 use crate::types::{Millis, NodeId, NodeIndex, NodeSet, UnixMillis};
 
 /// How many job ends are sent to a node in one batch. At most one batch is sent per millisecond.
-const ENDS_AT_ONCE: usize = 250;
+const ENDS_PER_BATCH: usize = 250;
 /// How many full batches may be unconfirmed. Replicas of new jobs share the link, and more batches would delay them.
-const WINDOW: usize = 8;
+const MAX_UNCONFIRMED_BATCHES: usize = 8;
 /// After this time a batch counts as confirmed, since a holder that must keep a job does not answer.
 const CONFIRMATION_TIMEOUT: Millis = Millis(250);
 
@@ -38,7 +38,7 @@ struct Pass {
 
 impl Pass {
     /// Forgets the batches that `node` has confirmed, and returns whether another one may be sent.
-    fn has_room(&mut self, store: &Store, node: NodeIndex) -> bool {
+    fn may_send_batch(&mut self, store: &Store, node: NodeIndex) -> bool {
         let is_confirmed = |(id, sent_at): &(JobId, UnixMillis)| {
             store.now.since(*sent_at) >= CONFIRMATION_TIMEOUT
                 || store.jobs.by_id(id).is_none_or(|job| job.replicas().acknowledged().contains(node))
@@ -46,7 +46,7 @@ impl Pass {
         if let Some(last) = self.unconfirmed.iter().rposition(is_confirmed) {
             self.unconfirmed.drain(..=last);
         }
-        self.unconfirmed.len() < WINDOW
+        self.unconfirmed.len() < MAX_UNCONFIRMED_BATCHES
     }
 }
 
@@ -80,7 +80,8 @@ impl CatchUps {
             else {
                 return false;
             };
-            if !pass.has_room(&local.store, node) || send_ends(local, node, pass, out) == ENDS_AT_ONCE {
+            if !pass.may_send_batch(&local.store, node) || send_ends(local, node, pass, out) == ENDS_PER_BATCH
+            {
                 self.next_at = local.store.now + Millis(1);
             }
             let is_done = !pass.scan.is_running() && !policies.is_sending_to(id);
@@ -106,8 +107,8 @@ fn send_ends(local: &mut Local, node: NodeIndex, pass: &mut Pass, out: &mut Effe
             && !job.replicas().acknowledged().contains(node)
     };
     let missed =
-        pass.scan.next(&local.store.jobs, local.store.agenda.scan_slots.take(), ENDS_AT_ONCE, is_missed);
-    let last = missed.get(ENDS_AT_ONCE - 1).map(|index| local.store.jobs[*index].id);
+        pass.scan.next(&local.store.jobs, local.store.agenda.scan_slots.take(), ENDS_PER_BATCH, is_missed);
+    let last = missed.get(ENDS_PER_BATCH - 1).map(|index| local.store.jobs[*index].id);
     pass.unconfirmed.extend(last.map(|id| (id, local.store.now)));
     missed.iter().for_each(|index| collect::ask(local, *index, NodeSet::only(node), out));
     missed.len()

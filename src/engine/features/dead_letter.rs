@@ -27,20 +27,20 @@ use crate::types::value::Value as _;
 use crate::types::{Derivation, EndReason, JobId, Millis, NodeIndex, NodeSet, Span32};
 
 /// How long after an expiry the other holders wait for the responsible holder to queue the dead letter.
-const TAKEOVER: Millis = Millis(2000);
+const TAKEOVER_DELAY: Millis = Millis(2000);
 /// For this long after an expiry, the other holders still remember whether the job or its dead letter was completed.
 const RECENT_EXPIRY: Millis = Millis(30_000);
 
 /// How long a dead letter in a topic waits for capacity to fan out, and the maximum jitter between its attempts.
-const LONGEST_WAIT_FOR_ROOM: Millis = Millis(600_000);
-const MOST_JITTER: Millis = Millis(10_000);
+const MAX_FAN_OUT_WAIT: Millis = Millis(600_000);
+const MAX_JITTER: Millis = Millis(10_000);
 
 /// Roughly how many more bytes a dead letter logs than its job's record: its metadata, twice, and the end of the job.
-const LETTER_BYTES: usize = 512;
+const DEAD_LETTER_EXTRA_BYTES: usize = 512;
 
 /// Why a job becomes a dead letter.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Death {
+pub(crate) enum DeadLetterReason {
     /// The job has used up its deliveries.
     MaxDeliveries,
     /// Like `MaxDeliveries`, but detected after the last failure was already counted.
@@ -55,22 +55,22 @@ pub(crate) enum Death {
     NoRoom,
 }
 
-impl Death {
-    const ALL: [Death; 6] = [
-        Death::MaxDeliveries,
-        Death::Exhausted,
-        Death::Rejected,
-        Death::Expired,
-        Death::OutOfTime,
-        Death::NoRoom,
+impl DeadLetterReason {
+    const ALL: [DeadLetterReason; 6] = [
+        DeadLetterReason::MaxDeliveries,
+        DeadLetterReason::Exhausted,
+        DeadLetterReason::Rejected,
+        DeadLetterReason::Expired,
+        DeadLetterReason::OutOfTime,
+        DeadLetterReason::NoRoom,
     ];
 
     const fn word(self) -> &'static str {
         match self {
-            Death::MaxDeliveries | Death::Exhausted => "max-deliveries",
-            Death::Rejected => "rejected",
-            Death::Expired | Death::OutOfTime => "expired",
-            Death::NoRoom => "no-room",
+            DeadLetterReason::MaxDeliveries | DeadLetterReason::Exhausted => "max-deliveries",
+            DeadLetterReason::Rejected => "rejected",
+            DeadLetterReason::Expired | DeadLetterReason::OutOfTime => "expired",
+            DeadLetterReason::NoRoom => "no-room",
         }
     }
 }
@@ -81,38 +81,38 @@ pub(super) fn dead_letter(
     local: &mut Local,
     replicator: &mut Replicator,
     index: JobIndex,
-    why: Death,
+    why: DeadLetterReason,
     out: &mut Effects,
 ) -> bool {
-    if !can_die(&local.store, &local.store.jobs[index]) {
+    if !can_dead_letter(&local.store, &local.store.jobs[index]) {
         return false;
     }
     if handoff::resume_hand_off(local, index, out) {
         return true;
     }
     // An at-most-once job has no timer for a retry, so it ignores the disk budget.
-    if local.store.disk.take_for_successor(local.store.record_len(index) + LETTER_BYTES)
+    if local.store.disk.take_for_successor(local.store.record_len(index) + DEAD_LETTER_EXTRA_BYTES)
         || local.store.jobs[index].is_at_most_once()
     {
-        let letter = admit_letter(local, replicator, index, why);
+        let letter = admit_dead_letter(local, replicator, index, why);
         replicator.hand_off(local, index, letter, EndReason::Dead, out);
     } else {
         local.store.change_extras(index, |jobs| jobs.set_extra(index, DYING, &[why as u8]));
-        let pause = Millis(1000 + local.rt.rng.next_u64() % MOST_JITTER.0);
+        let pause = Millis(1000 + local.rt.rng.next_u64() % MAX_JITTER.0);
         local.store.begin_hand_off(index, pause);
     }
     true
 }
 
 /// Retries dead-lettering a job whose dead letter did not fit on the disk. Returns false for any other job.
-pub(super) fn resume_dying(
+pub(super) fn retry_dead_letter(
     local: &mut Local,
     replicator: &mut Replicator,
     index: JobIndex,
     out: &mut Effects,
 ) -> bool {
     let why = local.store.jobs.extras_at(index).get(DYING);
-    let why = Death::ALL.into_iter().find(|death| why == Some(&[*death as u8]));
+    let why = DeadLetterReason::ALL.into_iter().find(|death| why == Some(&[*death as u8]));
     why.is_some_and(|why| dead_letter(local, replicator, index, why, out))
 }
 
@@ -136,7 +136,7 @@ pub(super) fn dead_letter_expired(
     // A topic job never fails at a worker. Its `nacks` field has another meaning.
     let has_failed = local.store.jobs.failures(index) > 0 && job.phase != Phase::AwaitingFanOut;
     let is_wanted = (is_expected || is_limited && (has_failed || job.stage() == Stage::Leased))
-        && can_die(&local.store, job)
+        && can_dead_letter(&local.store, job)
         && !local.store.is_purged(job)
         && !handoff::is_replaced(&local.store, &job.id);
     if !is_wanted || !is_responsible && job.is_at_most_once() {
@@ -147,16 +147,16 @@ pub(super) fn dead_letter_expired(
     // lease announcement waits for the owner.
     let may_know_alone = !is_expected && !has_failed && (job.phase == Phase::Leased || !is_recent);
     if is_responsible || may_know_alone {
-        let letter = admit_letter(local, replicator, index, Death::Expired);
+        let letter = admit_dead_letter(local, replicator, index, DeadLetterReason::Expired);
         let letter = replicator.create_successor(local, letter, out);
         distribute::send_to_unconfirmed(local, letter, out);
     } else if is_recent {
         let confirmed = job.replicas().confirmed();
-        let letter = admit_letter(local, replicator, index, Death::Expired);
+        let letter = admit_dead_letter(local, replicator, index, DeadLetterReason::Expired);
         let letter = local.make(letter);
         let holders = confirmed.intersection(local.store.jobs[letter].holders());
         local.store.confirm_replicas(letter, holders.union(NodeSet::only(NodeIndex::MYSELF)));
-        local.store.follow_legacy(letter, None, Stage::Dequeued, local.store.now + TAKEOVER);
+        local.store.follow_legacy(letter, None, Stage::Dequeued, local.store.now + TAKEOVER_DELAY);
         local.store.wake_in_time(letter);
         replicator.watch(local, letter);
     }
@@ -164,7 +164,7 @@ pub(super) fn dead_letter_expired(
 }
 
 /// Whether a job is a dead letter that had no capacity to fan out, and was never delivered.
-pub(super) fn is_waiting_letter(store: &Store, index: JobIndex) -> bool {
+pub(super) fn is_dead_letter_awaiting_fan_out(store: &Store, index: JobIndex) -> bool {
     let job = &store.jobs[index];
     store.jobs.extras_at(index).get(STAYS) == Some(FOR_NOW)
         && job.nacks() == 0
@@ -173,7 +173,7 @@ pub(super) fn is_waiting_letter(store: &Store, index: JobIndex) -> bool {
 
 /// Handles the timer of a job that may be a dead letter waiting for capacity to fan out. Returns false if the job must
 /// be queued instead: it is no such dead letter, or it has waited so long that operators should see it.
-pub(super) fn fan_out_waiting_letter(
+pub(super) fn retry_dead_letter_fan_out(
     local: &mut Local,
     replicator: &mut Replicator,
     index: JobIndex,
@@ -187,8 +187,8 @@ pub(super) fn fan_out_waiting_letter(
     let topic = local.store.queues.name(job.queue).to_vec();
     if check_room_to_fan_out(&local.store, &topic, index).is_err() {
         // Jitter spreads the attempts of a burst of dead letters, so that the workers stay busy.
-        let pause = Millis(1000 + local.rt.rng.next_u64() % waited.0.clamp(1, MOST_JITTER.0));
-        let waits = waited < LONGEST_WAIT_FOR_ROOM && pause < left;
+        let pause = Millis(1000 + local.rt.rng.next_u64() % waited.0.clamp(1, MAX_JITTER.0));
+        let waits = waited < MAX_FAN_OUT_WAIT && pause < left;
         if waits {
             local.store.set_due(index, Due::In(pause));
             local.store.announce(index, Counts::NONE);
@@ -206,7 +206,7 @@ pub(super) fn fan_out_waiting_letter(
     true
 }
 
-fn can_die(store: &Store, job: &Job) -> bool {
+fn can_dead_letter(store: &Store, job: &Job) -> bool {
     let queue = store.queues.name(job.queue);
     // A dead letter that passed through an older node has lost its metadata, and is recognized by its queue.
     let is_letter = store.jobs.extras(job).get(DEAD_LETTER).is_some()
@@ -224,16 +224,21 @@ fn retry_for_workers(store: &Store, job: &Job) -> Span32 {
     retries.max_by_key(|retry| retry.millis()).unwrap_or(job.retry())
 }
 
-fn admit_letter(local: &mut Local, replicator: &Replicator, index: JobIndex, why: Death) -> Draft {
+fn admit_dead_letter(
+    local: &mut Local,
+    replicator: &Replicator,
+    index: JobIndex,
+    why: DeadLetterReason,
+) -> Draft {
     let store = &local.store;
     let job = &store.jobs[index];
     let (policy, from) = (store.queues.policy(job.queue), store.queues.name(job.queue));
     let to = policy.dead_queue.name_for(from);
     // The delivery that has just failed is not counted yet.
     let is_failing = match why {
-        Death::MaxDeliveries | Death::Rejected | Death::OutOfTime => true,
-        Death::Expired => job.stage() == Stage::Leased,
-        Death::Exhausted | Death::NoRoom => false,
+        DeadLetterReason::MaxDeliveries | DeadLetterReason::Rejected | DeadLetterReason::OutOfTime => true,
+        DeadLetterReason::Expired => job.stage() == Stage::Leased,
+        DeadLetterReason::Exhausted | DeadLetterReason::NoRoom => false,
     };
     let deliveries = store.jobs.failures_with(index, is_failing).to_string();
     let added = job.ctime.millis().0.to_string();

@@ -56,13 +56,13 @@ const VERIFY: &[u8] = b"verify";
 #[derive(Debug, Default)]
 pub(crate) struct Forwards {
     /// The pending requests. Each holds its worker's command until a holder has answered.
-    rounds: Gather<Option<Worker>>,
+    rounds: Gather<Option<ForwardedCommand>>,
     /// THEN requests that are ready to continue in this step.
     verified: Vec<(Option<ClientId>, OwnedAdd)>,
 }
 
 #[derive(Debug)]
-struct Worker {
+struct ForwardedCommand {
     caller: Caller,
     id: JobId,
     command: WorkerCommand,
@@ -74,9 +74,14 @@ struct Worker {
     was_silent: bool,
 }
 
-impl Worker {
-    fn new(caller: Caller, id: JobId, command: WorkerCommand, then: Option<Box<OwnedAdd>>) -> Worker {
-        Worker { caller, id, command, then, holder: None, was_silent: false }
+impl ForwardedCommand {
+    fn new(
+        caller: Caller,
+        id: JobId,
+        command: WorkerCommand,
+        then: Option<Box<OwnedAdd>>,
+    ) -> ForwardedCommand {
+        ForwardedCommand { caller, id, command, then, holder: None, was_silent: false }
     }
 }
 
@@ -103,7 +108,7 @@ impl Forwards {
         if needs_holder(cx.local, &id) {
             self.forward(
                 cx.local,
-                Worker::new(Caller::Client(client), id, command(), None),
+                ForwardedCommand::new(Caller::Client(client), id, command(), None),
                 peers(cx.local),
                 cx.out,
             );
@@ -131,8 +136,12 @@ impl Forwards {
         let id = *id;
         if needs_holder(cx.local, &id) {
             let command = WorkerCommand(Extras::NONE.with(COMMAND, VERIFY).with(TOKEN, token));
-            let worker =
-                Worker::new(Caller::Client(client), id, command, Some(Box::new(OwnedAdd::unique(request))));
+            let worker = ForwardedCommand::new(
+                Caller::Client(client),
+                id,
+                command,
+                Some(Box::new(OwnedAdd::unique(request))),
+            );
             self.forward(cx.local, worker, peers(cx.local), cx.out);
         } else if cx.has_job(&id) {
             return Some(request);
@@ -157,7 +166,7 @@ impl Forwards {
         let is_elsewhere = !id.is_at_least_once()
             && local.store.jobs.find(&id).is_some_and(|index| !local.store.jobs[index].is_owned());
         if needs_holder(local, &id) || is_elsewhere && !peers(local).is_empty() {
-            self.forward(cx.local, Worker::new(caller, id, command, None), peers(cx.local), cx.out);
+            self.forward(cx.local, ForwardedCommand::new(caller, id, command, None), peers(cx.local), cx.out);
         } else {
             commands.submit(cx, id, caller, Act::Worker(command));
         }
@@ -167,7 +176,7 @@ impl Forwards {
         std::mem::take(&mut self.verified)
     }
 
-    fn forward(&mut self, local: &mut Local, worker: Worker, asked: NodeSet, out: &mut Effects) {
+    fn forward(&mut self, local: &mut Local, worker: ForwardedCommand, asked: NodeSet, out: &mut Effects) {
         let (id, command) = (worker.id, worker.command.0.clone());
         let deadline =
             local.store.now + if command.get(HOLDER).is_some() { ACQUIRING_TIMEOUT } else { TIMEOUT };
@@ -186,7 +195,13 @@ impl Forwards {
     }
 
     /// Completes a forwarded command with a holder's reply, or with `None` if no holder will answer.
-    fn settle(&mut self, local: &mut Local, worker: Worker, reply: Option<Reply>, out: &mut Effects) {
+    fn settle(
+        &mut self,
+        local: &mut Local,
+        worker: ForwardedCommand,
+        reply: Option<Reply>,
+        out: &mut Effects,
+    ) {
         let client = match worker.caller {
             Caller::Client(client) => client,
             Caller::Key(key) => {
@@ -199,7 +214,8 @@ impl Forwards {
             }
             _ => return,
         };
-        let stale = local.store.tombstones.why_over(Some(worker.id), Refusal::Stale, local.store.now);
+        let stale =
+            local.store.tombstones.refusal_for_ended(Some(worker.id), Refusal::Stale, local.store.now);
         match (worker.then, reply) {
             (None, None | Some(Reply::Refused(Refusal::Stale))) if worker.was_silent => {
                 local.rt.blocked.answer(client, Reply::Refused(Refusal::OwnerUnanswered), out)
@@ -219,7 +235,12 @@ impl Forwards {
     }
 
     /// Ends a round of forwarding. If no owner has run the command, asks another holder, but only once.
-    fn end_forward(&mut self, local: &mut Local, gathered: Gathered<Option<Worker>>, out: &mut Effects) {
+    fn end_forward(
+        &mut self,
+        local: &mut Local,
+        gathered: Gathered<Option<ForwardedCommand>>,
+        out: &mut Effects,
+    ) {
         let (worker, silent) = match gathered {
             Gathered::Complete(worker) => (worker, NodeSet::EMPTY),
             Gathered::Partial(worker, silent) => (worker, silent),
@@ -297,7 +318,7 @@ fn run(
     let renews = matches!(act, FencedAct::Working { .. });
     let job = local.store.jobs.find_live(&id);
     if token.is_some_and(|token| !job.is_some_and(|job| is_token_current(&local.store, job, token, renews))) {
-        return local.store.tombstones.why_over(Some(id), Refusal::Stale, local.store.now);
+        return local.store.tombstones.refusal_for_ended(Some(id), Refusal::Stale, local.store.now);
     }
     match act {
         FencedAct::Ack { result } => {
@@ -305,7 +326,7 @@ fn run(
             Reply::Int(replicator.ack_job(local, id, result, out).into())
         }
         FencedAct::Nack(failure) => Reply::Int(
-            job.is_some_and(|job| retry::give_back(local, replicator, job, failure, attempt, out)).into(),
+            job.is_some_and(|job| retry::nack_job(local, replicator, job, failure, attempt, out)).into(),
         ),
         FencedAct::Working { lease } => worker::working(local, Some(id), lease, progress),
     }

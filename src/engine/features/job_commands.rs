@@ -96,7 +96,7 @@ impl JobCommands {
             };
             if cx.replicator.acquire(cx.local, index, cx.out) {
                 tally.count +=
-                    i64::from(retry::give_back(cx.local, cx.replicator, index, failure, attempt, cx.out));
+                    i64::from(retry::nack_job(cx.local, cx.replicator, index, failure, attempt, cx.out));
             } else {
                 tally.open += 1;
                 self.park(

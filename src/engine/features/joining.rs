@@ -12,7 +12,7 @@
 //! 2. It asks for the policies and probes again. That reply arrives after the policies and the job ends
 //!    (`catch_up.rs`).
 //!
-//! It waits for every peer, except those that refuse its connection or are silent for [`SILENCE`].
+//! It waits for every peer, except those that refuse its connection or are silent for [`PEER_TIMEOUT`].
 
 use std::collections::VecDeque;
 
@@ -27,13 +27,13 @@ use crate::engine::runtime::WaitsFor;
 use crate::engine::store::Reservation;
 use crate::types::{Millis, NodeId, NodeIndex, NodeSet, UnixMillis};
 
-const SILENCE: Millis = Millis(1000);
+const PEER_TIMEOUT: Millis = Millis(1000);
 /// After a stall of this length, peers may have closed their links or taken jobs over.
 const LONG_STALL: Millis = Millis(2000);
 /// The maximum number of deferred messages. Further ones are dropped, and their senders repeat them.
 const MAX_DEFERRED: usize = 10_000;
 /// Probes are repeated at this interval, because a peer ignores them until its own handshake is done.
-const PROBE_EVERY: Millis = Millis(10);
+const PROBE_INTERVAL: Millis = Millis(10);
 
 /// The state of the start barrier, and the requests and messages that it holds back.
 #[derive(Debug, Default)]
@@ -127,11 +127,11 @@ impl Joining {
         let (now, none) = (local.store.now, NodeSet::EMPTY);
         // Held requests keep their deadline.
         let earlier = self.wait.as_ref().filter(|_| !self.held.is_empty());
-        let until = earlier.map_or(now + SILENCE, |wait| wait.until);
+        let until = earlier.map_or(now + PEER_TIMEOUT, |wait| wait.until);
         self.wait = Some(Wait {
             until,
             began: now,
-            repeat_at: now + SILENCE,
+            repeat_at: now + PEER_TIMEOUT,
             probe_at: now,
             is_new_member,
             has_restored_jobs: !is_new_member && local.store.jobs.len() > 0,
@@ -173,7 +173,7 @@ impl Joining {
             return Vec::new();
         };
         if wait.until > now && !wait.is_over(local) {
-            wait.probe_at = now + PROBE_EVERY;
+            wait.probe_at = now + PROBE_INTERVAL;
             wait.probe(local, out);
             self.held.retain(|held| {
                 if held.deadline <= now {
@@ -209,7 +209,7 @@ impl Joining {
         wait.reached_by_peers = wait.reached_by_peers.max(reached);
         if !wait.synced.contains(sender) {
             let latest = wait.began + local.rt.settings.node_timeout;
-            wait.until = wait.until.max(latest.min(local.store.now + SILENCE));
+            wait.until = wait.until.max(latest.min(local.store.now + PEER_TIMEOUT));
         }
         if follows_policies && wait.asked.contains(sender) {
             wait.synced.insert(sender);
@@ -239,7 +239,7 @@ impl Wait {
         let awaited = local.nodes.linked().without(self.synced);
         local.nodes.send_if_supported(awaited, &Message::Probe { follows_policies: false }, out);
         if self.repeat_at <= local.store.now {
-            self.repeat_at = local.store.now + SILENCE;
+            self.repeat_at = local.store.now + PEER_TIMEOUT;
             awaited.intersection(self.asked).iter().for_each(|peer| ask_for_everything(local, peer, out));
         }
         if self.is_new_member && local.nodes.known() <= u64::from(self.reached_by_peers) {

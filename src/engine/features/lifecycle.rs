@@ -96,7 +96,7 @@ impl FeatureSet {
         if !local.rt.is_joining {
             self.replays.continue_replays(local, replicator, searches, &mut self.readings, out);
         }
-        for page in self.readings.continue_readings(local, out) {
+        for page in self.readings.continue_reads(local, out) {
             self.replays.replay_page(local, replicator, searches, page, out);
         }
         self.questions.continue_questions(local, out);
@@ -110,6 +110,6 @@ impl FeatureSet {
         self.continue_chains(local, replicator, searches, out);
         self.bulk.continue_bulk(local, replicator, out);
         self.bulk.start_waiting_bulk(local, replicator, out);
-        self.subscriptions.look_at_subscriptions(local, replicator, &mut self.bulk, out);
+        self.subscriptions.check_subscriptions(local, replicator, &mut self.bulk, out);
     }
 }

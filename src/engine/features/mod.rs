@@ -30,7 +30,7 @@ use bulk::matches::Shipments;
 use bulk::moving::Moves;
 use bulk::purge::Purges;
 use fencing::Forwards;
-use history::read::Readings;
+use history::read::RetainedReads;
 use history::replay::Replays;
 use joining::Joining;
 use qconf::deletions::Deletions;
@@ -56,7 +56,7 @@ pub(crate) struct FeatureSet {
     pub(crate) moves: Moves,
     pub(crate) shipments: Shipments,
     pub(crate) replays: Replays,
-    pub(crate) readings: Readings,
+    pub(crate) readings: RetainedReads,
     pub(crate) resumption: Resumption,
     pub(crate) missed_bindings: MissedBindings,
     pub(crate) forwards: Forwards,

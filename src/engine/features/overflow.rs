@@ -4,7 +4,7 @@
 //! job ends here, because admission refuses new jobs. Jobs that return from a worker or another node are always
 //! accepted. A job for which no space can be made is dropped without displacing others.
 
-use super::dead_letter::{self, Death};
+use super::dead_letter::{self, DeadLetterReason};
 use crate::engine::api::policy::values::Overflow;
 use crate::engine::api::{Effects, PolicyField};
 use crate::engine::local::Local;
@@ -15,7 +15,7 @@ use crate::types::EndReason;
 
 /// The maximum number of jobs that one step ends. After its capacity was lowered, a queue shrinks further as new jobs
 /// arrive.
-const MOST_AT_ONCE: usize = 1000;
+const MAX_PER_CALL: usize = 1000;
 
 /// Ends jobs until the queue is within its capacity.
 #[inline]
@@ -29,9 +29,9 @@ pub(crate) fn make_room(local: &mut Local, replicator: &mut Replicator, name: Qu
 fn end_excess(local: &mut Local, replicator: &mut Replicator, name: QueueId, out: &mut Effects) {
     let store = &mut local.store;
     store.update_policy_now(name);
-    let misfits = store.queues.queue_mut(name).map_or(Vec::new(), |queue| queue.take_misfits(&store.jobs));
+    let misfits = store.queues.queue_mut(name).map_or(Vec::new(), |queue| queue.take_unfitting(&store.jobs));
     let mut misfits = misfits.into_iter().map(|index| store.jobs[index].id).collect::<Vec<_>>().into_iter();
-    for _ in 0..MOST_AT_ONCE + misfits.len() {
+    for _ in 0..MAX_PER_CALL + misfits.len() {
         let queue = local.store.queues.queue(name);
         let Some((next, overflow)) = queue.and_then(|queue| queue.excess(&local.store.jobs)) else { return };
         let index = misfits.find_map(|id| local.store.jobs.find(&id)).unwrap_or(next);
@@ -39,7 +39,7 @@ fn end_excess(local: &mut Local, replicator: &mut Replicator, name: QueueId, out
             return local.store.queues.open(name, local.store.now).tolerate_excess();
         }
         if overflow == Overflow::Dead
-            && dead_letter::dead_letter(local, replicator, index, Death::NoRoom, out)
+            && dead_letter::dead_letter(local, replicator, index, DeadLetterReason::NoRoom, out)
         {
             continue;
         }

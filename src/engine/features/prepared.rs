@@ -28,13 +28,13 @@ use crate::types::ownership::Stage;
 use crate::types::{Derivation, EndReason, ExpBackoff, Extras, JobId, Millis, UnixMillis};
 
 /// How many status checks are added before a prepared job is abandoned.
-const MOST_QUESTIONS: u32 = 15;
+const MAX_STATUS_CHECKS: u32 = 15;
 /// The maximum interval between two status checks.
-const LONGEST_PAUSE: Millis = Millis(3_600_000);
+const MAX_CHECK_INTERVAL: Millis = Millis(3_600_000);
 
 /// A status check that is due.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-struct Question {
+struct StatusCheck {
     /// How many checks were due before this one.
     number: u32,
     /// When the next check is due.
@@ -43,8 +43,8 @@ struct Question {
 
 /// Returns the latest status check that is due, if any, and when the next one is. The first check is due `first` after
 /// `created`.
-fn last_due(created: UnixMillis, first: Millis, now: UnixMillis) -> (Option<Question>, UnixMillis) {
-    let backoff = ExpBackoff::new(first.max(Millis(1)), LONGEST_PAUSE.max(first));
+fn last_due(created: UnixMillis, first: Millis, now: UnixMillis) -> (Option<StatusCheck>, UnixMillis) {
+    let backoff = ExpBackoff::new(first.max(Millis(1)), MAX_CHECK_INTERVAL.max(first));
     let mut at = created + first;
     if at > now {
         return (None, at);
@@ -53,12 +53,12 @@ fn last_due(created: UnixMillis, first: Millis, now: UnixMillis) -> (Option<Ques
         let pause = backoff.delay(number + 1);
         at += pause;
         if at > now {
-            return (Some(Question { number, next_at: at }), at);
+            return (Some(StatusCheck { number, next_at: at }), at);
         }
-        if pause >= LONGEST_PAUSE {
+        if pause >= MAX_CHECK_INTERVAL {
             let further = now.since(at).0 / pause.0 + 1;
             let next_at = at + Millis(further * pause.0);
-            return (Some(Question { number: number.saturating_add(further as u32), next_at }), next_at);
+            return (Some(StatusCheck { number: number.saturating_add(further as u32), next_at }), next_at);
         }
     }
     unreachable!("the pause doubles until it is the longest")
@@ -110,29 +110,29 @@ pub(crate) fn check_on_prepared(
 ) {
     let job = &local.store.jobs[index];
     let Some(first) = local.store.jobs.extras(job).number(PREPARED).map(Millis) else { return };
-    let (question, next_at) = last_due(job.ctime.millis(), first, local.store.now);
+    let (check_due, next_at) = last_due(job.ctime.millis(), first, local.store.now);
     // Count only the checks that were really added. Nobody could answer those that fell due while this node was down,
     // or that its clock skipped.
     let asked = u32::from(job.additional_deliveries());
     // A timer that a former owner set can fire early by this node's clock, while the previous check is still the latest
     // one due.
-    let question =
-        question.filter(|question| question.number >= asked || next_at > local.store.now + Millis(1000));
-    if question.is_some_and(|question| question.number.min(asked) >= MOST_QUESTIONS) {
+    let check_due =
+        check_due.filter(|check_due| check_due.number >= asked || next_at > local.store.now + Millis(1000));
+    if check_due.is_some_and(|check_due| check_due.number.min(asked) >= MAX_STATUS_CHECKS) {
         replicator.end_known(local, index, EndReason::Unanswered, out);
         return;
     }
     let checks = [local.store.queues.name(job.queue), CHECK_SUFFIX].concat();
-    if question.is_some() && check_room_to_fan_out(&local.store, &checks, index).is_err() {
+    if check_due.is_some() && check_room_to_fan_out(&local.store, &checks, index).is_err() {
         return local.store.set_due(index, Due::In(next_at.since(local.store.now).min(Millis(1000))));
     }
     local.store.set_due(index, Due::In(next_at.since(local.store.now)));
     local.store.journal.mark_changed(index, Change::Standing);
-    if let Some(question) = question {
+    if let Some(check_due) = check_due {
         let mut job = local.store.jobs.marks(index);
         job.set_counters(job.nacks(), job.additional_deliveries().saturating_add(1));
         local.store.announce(index, Counts::NONE);
-        add_status_check(local, replicator, index, question, out);
+        add_status_check(local, replicator, index, check_due, out);
     }
 }
 
@@ -140,12 +140,12 @@ fn add_status_check(
     local: &mut Local,
     replicator: &mut Replicator,
     index: JobIndex,
-    question: Question,
+    check_due: StatusCheck,
     out: &mut Effects,
 ) {
     let job = &local.store.jobs[index];
     let queue = [local.store.queues.name(job.queue), CHECK_SUFFIX].concat();
-    let id = status_check_id(&job.id, &queue, question.number);
+    let id = status_check_id(&job.id, &queue, check_due.number);
     if local.store.remembers(&id) {
         return;
     }
@@ -159,7 +159,7 @@ fn add_status_check(
         extras.remove(ATTRIBUTES);
         set_attribute(&mut extras, CHECKED_JOB, &about);
     }
-    let ttl = question.next_at.since(local.store.now).max(Millis(1000));
+    let ttl = check_due.next_at.since(local.store.now).max(Millis(1000));
     let check = AddJob { ttl: Some(ttl), ..admit::derived_job(&local.store, index, &queue, extras) };
     add::add(
         local,
@@ -182,7 +182,7 @@ pub(crate) fn withdraw_status_checks(
     out: &mut Effects,
 ) {
     let queue = [queue, CHECK_SUFFIX].concat();
-    let due = last_due(created, first, local.store.now).0.map(|question| question.number);
+    let due = last_due(created, first, local.store.now).0.map(|check_due| check_due.number);
     // A drain may have moved the check to other nodes than the job.
     let elsewhere =
         due.map(|number| status_check_id(job, &queue, number)).filter(|id| !local.store.remembers(id));
@@ -214,11 +214,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn questions_come_at_growing_intervals_and_then_hourly() {
+    fn status_checks_come_at_growing_intervals_and_then_hourly() {
         let created = UnixMillis(1_800_000_000_000);
         let after = |seconds: u64| {
-            let (question, next_at) = last_due(created, Millis(10_000), created + Millis(seconds * 1000));
-            (question.map(|question| question.number), next_at.since(created).0 / 1000)
+            let (check_due, next_at) = last_due(created, Millis(10_000), created + Millis(seconds * 1000));
+            (check_due.map(|check_due| check_due.number), next_at.since(created).0 / 1000)
         };
         assert_eq!(after(9), (None, 10));
         assert_eq!(after(10), (Some(0), 30));

@@ -5,7 +5,7 @@
 
 use rand::Rng as _;
 
-use super::dead_letter::{self, Death};
+use super::dead_letter::{self, DeadLetterReason};
 use crate::engine::api::Effects;
 use crate::engine::api::policy::values::Backoff;
 use crate::engine::api::request::{Attempt, Failure};
@@ -28,7 +28,7 @@ pub(crate) struct RetryRules {
 }
 
 /// Applies NACK to one job. Returns false if the job cannot be returned.
-pub(crate) fn give_back(
+pub(crate) fn nack_job(
     local: &mut Local,
     replicator: &mut Replicator,
     index: JobIndex,
@@ -56,7 +56,8 @@ pub(crate) fn give_back(
     let name = local.store.jobs[index].queue;
     // The name must outlive this job, which may be the last one that refers to it.
     local.store.queues.retain(name);
-    let given_back = failure.dead && dead_letter::dead_letter(local, replicator, index, Death::Rejected, out)
+    let given_back = failure.dead
+        && dead_letter::dead_letter(local, replicator, index, DeadLetterReason::Rejected, out)
         || {
             local.store.take_out_of_queue(index);
             try_again_later(local, replicator, index, Cause::Nack, failure.delay, out)
@@ -81,21 +82,21 @@ fn postpone(
         return replicator.end_known(local, index, EndReason::Cancelled, out);
     }
     if local.store.now + delay >= local.store.jobs[index].expires_at()
-        && dead_letter::dead_letter(local, replicator, index, Death::OutOfTime, out)
+        && dead_letter::dead_letter(local, replicator, index, DeadLetterReason::OutOfTime, out)
     {
         return true;
     }
     // The job may have been taken over from an owner that delivered it without announcing that.
     local.store.jobs.marks(index).flags_mut().insert(JobFlags::ANNOUNCED);
     if delay > Millis(0) {
-        local.store.hold_back(index, Cause::Command, delay)
+        local.store.back_off(index, Cause::Command, delay)
     } else {
         local.store.queue(index, Cause::Command)
     }
 }
 
 /// Handles the expiry of a lease that this node has granted.
-pub(super) fn lease_ran_out(
+pub(super) fn on_lease_expired(
     local: &mut Local,
     replicator: &mut Replicator,
     index: JobIndex,
@@ -108,14 +109,14 @@ pub(super) fn lease_ran_out(
 
 /// Dead-letters a job whose backoff has ended if it has used up its deliveries, and returns whether it did. This is
 /// checked again here, because another holder's count of the last delivery may have arrived after the NACK.
-pub(super) fn give_up_if_exhausted(
+pub(super) fn dead_letter_if_exhausted(
     local: &mut Local,
     replicator: &mut Replicator,
     index: JobIndex,
     out: &mut Effects,
 ) -> bool {
     (1..=local.store.jobs.failures(index)).contains(&retry_rules(&local.store, index).max_deliveries)
-        && dead_letter::dead_letter(local, replicator, index, Death::Exhausted, out)
+        && dead_letter::dead_letter(local, replicator, index, DeadLetterReason::Exhausted, out)
 }
 
 /// Returns the job's own retry rules, falling back to those of its queue.
@@ -138,7 +139,7 @@ fn try_again_later(
     replicator: &mut Replicator,
     index: JobIndex,
     cause: Cause,
-    wish: Option<Millis>,
+    requested_delay: Option<Millis>,
     out: &mut Effects,
 ) -> bool {
     if local.store.tombstones.cancelled.contains(&{ local.store.jobs[index].id }, local.store.now) {
@@ -148,16 +149,18 @@ fn try_again_later(
         (local.store.jobs.failures_with(index, true).max(1), retry_rules(&local.store, index));
     if rules.max_deliveries > 0
         && failures >= rules.max_deliveries
-        && dead_letter::dead_letter(local, replicator, index, Death::MaxDeliveries, out)
+        && dead_letter::dead_letter(local, replicator, index, DeadLetterReason::MaxDeliveries, out)
     {
         return true;
     }
-    let delay = wish.unwrap_or_else(|| backoff_after(local, index, rules.backoff, cause, failures));
+    let delay =
+        requested_delay.unwrap_or_else(|| backoff_after(local, index, rules.backoff, cause, failures));
     // Without any of these, the job follows the rules of Disque 1.0 RC1 and simply expires.
-    let is_configured = rules.max_deliveries > 0 || rules.backoff != Backoff::Default || wish.is_some();
+    let is_configured =
+        rules.max_deliveries > 0 || rules.backoff != Backoff::Default || requested_delay.is_some();
     if is_configured
         && local.store.now + delay >= local.store.jobs[index].expires_at()
-        && dead_letter::dead_letter(local, replicator, index, Death::OutOfTime, out)
+        && dead_letter::dead_letter(local, replicator, index, DeadLetterReason::OutOfTime, out)
     {
         return true;
     }
@@ -168,7 +171,7 @@ fn try_again_later(
         record_timeout(&mut local.store, index);
     }
     if delay > Millis(0) {
-        local.store.hold_back(index, cause, delay)
+        local.store.back_off(index, cause, delay)
     } else if cause == Cause::Timer && local.store.policy_of(index).pause.input {
         local.store.suspend(index, cause);
         true

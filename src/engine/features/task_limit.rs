@@ -6,9 +6,9 @@
 use crate::engine::api::request::Restriction;
 
 /// The maximum number of tasks per user, running or ended.
-const MOST_PER_USER: usize = 100;
+const MAX_PER_USER: usize = 100;
 /// Once there are this many tasks in total, a new one evicts an ended task of any user.
-const MOST_REMEMBERED: usize = 1000;
+const MAX_REMEMBERED: usize = 1000;
 
 /// A background task whose state can be queried after it has ended.
 pub(super) trait UserTask {
@@ -20,8 +20,8 @@ pub(super) trait UserTask {
 pub(super) fn make_room<T: UserTask>(tasks: &mut Vec<T>, restriction: Option<&Restriction>) -> bool {
     let user = restriction.map(|restriction| &restriction.user);
     let is_own = |task: &T| task.restriction().map(|restriction| &restriction.user) == user;
-    let is_at_limit = tasks.iter().filter(|task| is_own(task)).count() >= MOST_PER_USER;
-    if !is_at_limit && tasks.len() < MOST_REMEMBERED {
+    let is_at_limit = tasks.iter().filter(|task| is_own(task)).count() >= MAX_PER_USER;
+    if !is_at_limit && tasks.len() < MAX_REMEMBERED {
         return true;
     }
     let ended = tasks.iter().position(|task| !task.is_running() && (!is_at_limit || is_own(task)));

@@ -15,7 +15,7 @@ use crate::types::ownership::Stage;
 use crate::types::{EndReason, Millis};
 
 /// How many suspended jobs one batch of the scan queues.
-const RESUMED_AT_ONCE: usize = 1000;
+const RESUMED_PER_BATCH: usize = 1000;
 
 /// The scan that queues suspended jobs: those that fell due while their queue was paused for input, or while the disk
 /// was failing.
@@ -57,11 +57,11 @@ impl Resumption {
             if job.phase == Phase::Suspended && !is_held() {
                 found.push(index);
             }
-            found.len() < RESUMED_AT_ONCE
+            found.len() < RESUMED_PER_BATCH
         });
         self.scan = scan;
         for index in found {
-            if dead_letter::is_waiting_letter(store, index) {
+            if dead_letter::is_dead_letter_awaiting_fan_out(store, index) {
                 store.set_due(index, Due::In(Millis(1)));
             } else {
                 store.queue(index, Cause::Released);
@@ -136,12 +136,14 @@ fn on_active_timer(local: &mut Local, replicator: &mut Replicator, index: JobInd
         (policy.pause.input && !is_at_most_once, policy.is_topic())
     };
     let cause = match phase {
-        Phase::Leased if !is_at_most_once => return retry::lease_ran_out(local, replicator, index, out),
+        Phase::Leased if !is_at_most_once => return retry::on_lease_expired(local, replicator, index, out),
         Phase::BackingOff | Phase::HandingOff if handoff::follow_successor(local, index, out) => return,
-        Phase::BackingOff | Phase::HandingOff if dead_letter::resume_dying(local, replicator, index, out) => {
+        Phase::BackingOff | Phase::HandingOff
+            if dead_letter::retry_dead_letter(local, replicator, index, out) =>
+        {
             return;
         }
-        Phase::BackingOff if retry::give_up_if_exhausted(local, replicator, index, out) => return,
+        Phase::BackingOff if retry::dead_letter_if_exhausted(local, replicator, index, out) => return,
         Phase::BackingOff | Phase::HandingOff | Phase::Suspended => Cause::Released,
         // A legacy holder may have continued the job, and objects only when it is asked.
         Phase::Standby if !is_at_most_once && !holders.intersection(local.nodes.legacy()).is_empty() => {
@@ -166,8 +168,8 @@ fn on_active_timer(local: &mut Local, replicator: &mut Replicator, index: JobInd
     if is_topic
         && (phase == Phase::Delayed
             || matches!(phase, Phase::BackingOff | Phase::Standby)
-                && dead_letter::is_waiting_letter(&local.store, index))
-        && dead_letter::fan_out_waiting_letter(local, replicator, index, out)
+                && dead_letter::is_dead_letter_awaiting_fan_out(&local.store, index))
+        && dead_letter::retry_dead_letter_fan_out(local, replicator, index, out)
     {
         return;
     }

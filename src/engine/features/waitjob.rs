@@ -19,17 +19,17 @@ use crate::types::extras::KEPT;
 use crate::types::{ExpBackoff, Extras, JobId, Millis, NodeIndex, NodeSet, UnixMillis};
 
 /// The delay between two polls for jobs that this node does not hold.
-const POLLS: ExpBackoff = ExpBackoff::new(Millis(50), Millis(1000));
+const POLL_BACKOFF: ExpBackoff = ExpBackoff::new(Millis(50), Millis(1000));
 /// After this many unanswered polls, which take 0.75 seconds, the job counts as unknown.
-const MOST_UNANSWERED: u8 = 4;
+const MAX_UNANSWERED: u8 = 4;
 /// How many jobs one step polls for.
 const JOBS_PER_STEP: usize = 1024;
 /// The delay before polling again for a client's jobs that other nodes are known to hold: this much per job, up to a
 /// maximum.
-const PAUSE_PER_JOB: Millis = Millis(1);
-const LONGEST_PAUSE: Millis = Millis(10_000);
+const POLL_DELAY_PER_JOB: Millis = Millis(1);
+const MAX_POLL_DELAY: Millis = Millis(10_000);
 /// How long a holder remembers which nodes have polled for a job.
-const SUBSCRIPTION: Millis = Millis(15_000);
+const SUBSCRIPTION_TTL: Millis = Millis(15_000);
 /// What a job that a client waits for counts against the memory limit.
 const JOB_BYTES: usize = 2 * (size_of::<(JobId, JobEnd)>() + size_of::<(JobId, ClientId)>());
 /// What a job takes in the reply beside its outcome.
@@ -86,22 +86,22 @@ impl Wait {
             self.ended_bytes += outcome.bytes().len();
             results.entry(id).or_default().clients += 1;
         }
-        let kept = results.get_mut(&id).expect("every ended job has an entry");
-        store.memory.shrink(&mut kept.reservation, kept.outcome.bytes().len());
-        store.memory.extend(&mut kept.reservation, outcome.bytes().len());
-        kept.outcome = outcome;
+        let entry = results.get_mut(&id).expect("every ended job has an entry");
+        store.memory.shrink(&mut entry.reservation, entry.outcome.bytes().len());
+        store.memory.extend(&mut entry.reservation, outcome.bytes().len());
+        entry.outcome = outcome;
     }
 }
 
 /// An outcome that waiting clients have not received yet. It is copied, because the store may drop it meanwhile.
 #[derive(Debug, Default)]
-struct Untold {
+struct PendingOutcome {
     outcome: Extras<'static>,
     clients: usize,
     reservation: Reservation,
 }
 
-type Results = BTreeMap<JobId, Untold>;
+type Results = BTreeMap<JobId, PendingOutcome>;
 
 /// All clients that wait for the end of jobs.
 #[derive(Debug, Default)]
@@ -186,7 +186,7 @@ impl EndWaits {
         let rest = (wait.polled_to.map_or(Bound::Unbounded, Bound::Excluded), Bound::Unbounded);
         // Neither a node that does not know a job nor a frozen holder answers a poll. A PONG tells them apart.
         let members = local.nodes.members().intersection(local.nodes.alive());
-        let have_all_listened = local.nodes.answered_since(wait.last_polled_at).contains_all(members);
+        let have_all_answered_ping = local.nodes.answered_since(wait.last_polled_at).contains_all(members);
         let (mut polled, mut ended, mut closed) = (0, Vec::new(), Vec::new());
         for (id, answers) in wait.open.range_mut(rest).take(most) {
             (polled, wait.polled_to) = (polled + 1, Some(*id));
@@ -196,18 +196,18 @@ impl EndWaits {
                 JobEnd::Ended(_) => ended.push(*id),
                 JobEnd::Unknown
                     if local.nodes.is_alone()
-                        || answers.unanswered >= MOST_UNANSWERED && have_all_listened =>
+                        || answers.unanswered >= MAX_UNANSWERED && have_all_answered_ping =>
                 {
                     closed.push(*id)
                 }
                 JobEnd::Unknown if answers.is_held && !asks_holders => {}
                 JobEnd::Unknown => {
-                    let unanswered = if may_be_held_out_of_reach(local, id) {
+                    let unanswered = if may_have_unreachable_holder(local, id) {
                         0
                     } else {
                         answers.unanswered.saturating_add(1)
                     };
-                    if unanswered >= MOST_UNANSWERED {
+                    if unanswered >= MAX_UNANSWERED {
                         local.nodes.ping_soon(members);
                     }
                     *answers = Answers { unanswered, is_held: false, ..*answers };
@@ -221,11 +221,11 @@ impl EndWaits {
         ended.into_iter().for_each(|id| wait.note_end(&mut local.store, &mut self.results, id));
         closed.iter().for_each(|id| _ = wait.open.remove(id));
         if polled < most {
-            (wait.poll_at, wait.polled_to) = (local.store.now + POLLS.delay(wait.polls), None);
+            (wait.poll_at, wait.polled_to) = (local.store.now + POLL_BACKOFF.delay(wait.polls), None);
             wait.polls = wait.polls.saturating_add(1);
             if asks_holders {
                 wait.asks_holders_at =
-                    local.store.now + Millis(PAUSE_PER_JOB.0 * wait.asked).min(LONGEST_PAUSE);
+                    local.store.now + Millis(POLL_DELAY_PER_JOB.0 * wait.asked).min(MAX_POLL_DELAY);
             }
         } else {
             // Pause briefly, so that the answers can be processed.
@@ -243,7 +243,7 @@ impl EndWaits {
     pub(crate) fn ask_end(&mut self, local: &mut Local, sender: NodeIndex, id: JobId, out: &mut Effects) {
         outcome::ask_end(local, sender, id, out);
         if matches!(end_of(&local.store, id), JobEnd::Open) {
-            let (nodes, until) = (self.unsubscribe(&mut local.store, id), local.store.now + SUBSCRIPTION);
+            let (nodes, until) = (self.unsubscribe(&mut local.store, id), local.store.now + SUBSCRIPTION_TTL);
             self.subscriptions.insert(id, (nodes.union(NodeSet::only(sender)), until));
             self.expiries.insert((until, id));
             local.store.outcomes.watch(id, ClientId::NOBODY);
@@ -329,10 +329,10 @@ impl EndWaits {
             local.store.outcomes.unwatch(*id, client);
         }
         for id in &wait.ended {
-            let untold = self.results.get_mut(id).expect("every ended job has an entry");
-            untold.clients -= 1;
-            if untold.clients == 0 {
-                local.store.release(std::mem::take(&mut untold.reservation));
+            let pending = self.results.get_mut(id).expect("every ended job has an entry");
+            pending.clients -= 1;
+            if pending.clients == 0 {
+                local.store.release(std::mem::take(&mut pending.reservation));
                 self.results.remove(id);
             }
         }
@@ -372,7 +372,7 @@ fn claim_for(store: &Store, request: &WaitJob<'_>, payer: Option<&[u8]>) -> Clai
 
 /// Whether a node that may hold the job is unreachable: one that has not been declared failed yet, or the one that
 /// added the job.
-fn may_be_held_out_of_reach(local: &Local, id: &JobId) -> bool {
+fn may_have_unreachable_holder(local: &Local, id: &JobId) -> bool {
     let away = local.nodes.members().without(local.nodes.acquainted()).union(local.nodes.unresponsive());
     away.iter().any(|node| local.nodes.alive().contains(node) || id.is_from(&local.nodes.id(node)))
 }

@@ -32,11 +32,11 @@ pub(crate) fn working(
     progress: Option<&[u8]>,
 ) -> Reply {
     let Some(index) = id.and_then(|id| local.store.jobs.find(&id)) else {
-        return local.store.tombstones.why_over(id, Refusal::UnknownJob, local.store.now);
+        return local.store.tombstones.refusal_for_ended(id, Refusal::UnknownJob, local.store.now);
     };
     let job = &local.store.jobs[index];
     if job.phase == Phase::Ended {
-        return local.store.tombstones.why_over(id, Refusal::Acked, local.store.now);
+        return local.store.tombstones.refusal_for_ended(id, Refusal::Acked, local.store.now);
     }
     match local.store.queues.policy(job.queue).working_limit {
         None if lease.is_none()

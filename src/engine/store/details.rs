@@ -19,10 +19,10 @@ impl JobTable {
     /// waiting.
     pub(crate) fn oldest_in(&self, queue: &Queue) -> Option<UnixMillis> {
         /// Jobs are sorted by creation time, so a job that was delayed may precede jobs that have waited longer.
-        const MOST_EXAMINED: usize = 100;
+        const MAX_EXAMINED: usize = 100;
         let due = |index: JobIndex| self[index].ctime.millis() + self.first_delay(index);
         let first = queue.oldest(self)?;
-        let most = if self.first_delay(first) == Millis(0) { 1 } else { MOST_EXAMINED };
+        let most = if self.first_delay(first) == Millis(0) { 1 } else { MAX_EXAMINED };
         queue.oldest_while(self, most, |_| true).into_iter().chain([first]).map(due).min()
     }
 }

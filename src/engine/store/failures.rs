@@ -110,7 +110,7 @@ impl Store {
             if unlogged >= LARGE_BODY { (Change::Failures, unlogged) } else { (Change::New, 0) };
         // The value is charged twice: for this record and for the next AOF base.
         let is_logged = self.disk.take_for_text(self.record_len(index) - unlogged + 2 * value.len());
-        if ERROR_TAGS.contains(&tag) && !(is_logged && self.has_room_for_note(index, tag, value)) {
+        if ERROR_TAGS.contains(&tag) && !(is_logged && self.has_memory_for_text(index, tag, value)) {
             return false;
         }
         self.change_extras(index, |jobs| jobs.set_extra(index, tag, value));
@@ -130,7 +130,7 @@ impl Store {
     }
 
     /// Whether the memory limits allow replacing the job's extra `tag` with `text`.
-    pub(crate) fn has_room_for_note(&self, index: JobIndex, tag: Tag, text: &[u8]) -> bool {
+    pub(crate) fn has_memory_for_text(&self, index: JobIndex, tag: Tag, text: &[u8]) -> bool {
         let more = text.len().saturating_sub(self.jobs.extras_at(index).get(tag).map_or(0, <[u8]>::len));
         let policy =
             || self.queues.policy_by_name(None, self.queues.name_of(&self.jobs[index]).unwrap_or_default());
@@ -138,13 +138,13 @@ impl Store {
     }
 
     /// Copies the delivery count and last error that the job's owner sent, and merges the other failure data.
-    pub(crate) fn adopt_failures(&mut self, index: JobIndex, told: &Extras<'_>) {
-        for (tag, value) in told.iter().filter(|(tag, _)| [DELIVERIES, LAST_ERROR].contains(tag)) {
+    pub(crate) fn adopt_failures(&mut self, index: JobIndex, received: &Extras<'_>) {
+        for (tag, value) in received.iter().filter(|(tag, _)| [DELIVERIES, LAST_ERROR].contains(tag)) {
             if value.len() <= extras::MAX_ERROR_BYTES && self.jobs.extras_at(index).get(tag) != Some(value) {
                 self.record_failure(index, tag, value);
             }
         }
-        self.merge_failures(index, told);
+        self.merge_failures(index, received);
     }
 
     /// Merges the failure data from another replica of the job, keeping whatever this node has missed.
@@ -157,10 +157,10 @@ impl Store {
         }
         for tag in [TIMEOUTS, DELIVERIES, MORE_ATTEMPTS, LAST_ERROR] {
             let own = self.jobs.extras_at(index);
-            let is_news =
+            let is_newer =
                 if tag != LAST_ERROR { other.number(tag) > own.number(tag) } else { own.get(tag).is_none() };
             if let Some(value) =
-                other.get(tag).filter(|value| is_news && value.len() <= extras::MAX_ERROR_BYTES)
+                other.get(tag).filter(|value| is_newer && value.len() <= extras::MAX_ERROR_BYTES)
             {
                 self.record_failure(index, tag, value);
             }

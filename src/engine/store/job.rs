@@ -315,7 +315,7 @@ pub(crate) mod tests {
     }
 
     #[test]
-    fn flags_without_a_name_are_sent_on_but_not_what_is_noted_here() {
+    fn unnamed_flags_are_forwarded_but_local_flags_are_not() {
         let mut flags = JobFlags::from_wire(0x40);
         flags.insert(JobFlags::ANNOUNCED);
         assert!(flags.contains(JobFlags::ANNOUNCED) && !flags.contains(JobFlags::DELIVERED));

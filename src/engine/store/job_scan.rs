@@ -12,8 +12,8 @@ use crate::engine::runtime::JobIndex;
 const SLOTS_PER_ROUND: usize = 8192;
 /// The bounds on the size of a batch. A scan gets the minimum even when the round's budget is spent, so that no scan
 /// starves.
-const LARGEST_PIECE: usize = 4096;
-const SMALLEST_PIECE: usize = 1024;
+const MAX_BATCH_SLOTS: usize = 4096;
+const MIN_BATCH_SLOTS: usize = 1024;
 
 /// The number of slots that scans may still visit in this round of background work.
 #[derive(Debug)]
@@ -24,7 +24,7 @@ impl ScanSlots {
 
     /// Charges the next batch to the budget, and returns its size in slots.
     pub(crate) fn take(&mut self) -> usize {
-        let slots = self.0.clamp(SMALLEST_PIECE, LARGEST_PIECE);
+        let slots = self.0.clamp(MIN_BATCH_SLOTS, MAX_BATCH_SLOTS);
         self.0 = self.0.saturating_sub(slots);
         slots
     }

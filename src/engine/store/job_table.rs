@@ -62,9 +62,9 @@ pub(crate) struct JobTable {
 /// glibc puts small freed blocks on a list, and merges all of them with their neighbours at the next allocation that
 /// its caches cannot serve. After five million jobs were acknowledged in random order, that took a full second, as
 /// measured. Batches of this size take about 0.1 ms each, and no longer in total.
-const REMOVALS_PER_TIDYING: usize = 512;
+const REMOVALS_PER_CONSOLIDATION: usize = 512;
 /// A size that glibc's per-thread cache, which goes up to 1,032 bytes, does not serve.
-const TIDYING_BYTES: usize = 4096;
+const CONSOLIDATION_TRIGGER_BYTES: usize = 4096;
 
 impl JobTable {
     /// Creates an empty table. The seed keys the hash of job IDs. Clients can craft IDs, so the seed must not be
@@ -104,7 +104,7 @@ impl JobTable {
     }
 
     /// Returns an ID that encodes an already reserved slot. `id` is as for [`JobTable::take_slot`].
-    pub(super) fn name_slot(&self, slot: JobIndex, id: &JobId) -> JobId {
+    pub(super) fn id_for_slot(&self, slot: JobIndex, id: &JobId) -> JobId {
         self.code.name(id, slot.0)
     }
 
@@ -199,9 +199,9 @@ impl JobTable {
         assert!(!record.has_timer(), "{} leaves a timer behind", record.id);
         assert_eq!(record.ticket, Job::NO_TICKET, "{} leaves a queue entry behind", record.id);
         self.removed += 1;
-        if self.removed >= REMOVALS_PER_TIDYING {
+        if self.removed >= REMOVALS_PER_CONSOLIDATION {
             self.removed = 0;
-            drop(std::hint::black_box(Vec::<u8>::with_capacity(TIDYING_BYTES)));
+            drop(std::hint::black_box(Vec::<u8>::with_capacity(CONSOLIDATION_TRIGGER_BYTES)));
         }
         if self.code.slot(&self[job].id) != job.0 {
             self.index.remove(job.0, &self.slab);
@@ -505,7 +505,7 @@ mod tests {
     }
 
     #[test]
-    fn any_cursor_will_do() {
+    fn a_scan_accepts_any_cursor() {
         let mut jobs = JobTable::new(1);
         assert_eq!(jobs.scan(0, 10, |_, _| true), 0, "nothing to show is the end");
         jobs.insert(sample(1, 1));

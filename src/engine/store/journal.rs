@@ -31,7 +31,7 @@ use crate::types::{BodyArg, Extras, JobId, JobImage, NodeId, UnixMillis};
 pub(crate) struct Journal {
     on: bool,
     /// Whether the AOF stays in use, so that clients can be guaranteed that a job is stored in it.
-    lasting: bool,
+    is_permanent: bool,
     /// How many milliseconds the wall clock is ahead of the engine's time.
     wall_ahead: i64,
     changed: Vec<(JobIndex, Change)>,
@@ -55,7 +55,7 @@ impl Journal {
 
     /// Whether this node can guarantee that data will reach its disk.
     pub(crate) fn has_file(&self) -> bool {
-        self.lasting
+        self.is_permanent
     }
 
     /// Makes the replies of the current step wait for all records so far. A reply may confirm a change from an earlier
@@ -113,8 +113,8 @@ impl Journal {
     /// Turns logging on or off. It is initially off.
     pub(crate) fn set_persistent(&mut self, jobs: &JobTable, persistence: Persistence) {
         let on = persistence != Persistence::Off;
-        let (lasting, wall_ahead) = (persistence == Persistence::On, self.wall_ahead);
-        *self = Journal { on, lasting, wall_ahead, ..Journal::default() };
+        let (is_permanent, wall_ahead) = (persistence == Persistence::On, self.wall_ahead);
+        *self = Journal { on, is_permanent, wall_ahead, ..Journal::default() };
         if on {
             self.log.add(&Record::Slots { key: jobs.key() }, Hold::No);
         }
@@ -188,7 +188,7 @@ impl Store {
         let mut new = changed.iter().filter(|(index, change)| *change == Change::New && is_logged(*index));
         let group = (changed.len() > 1 && new.nth(1).is_some()).then(|| self.journal.log.begin_group());
         for (index, change) in changed.drain(..) {
-            self.remember_job(rows, index, change);
+            self.log_job(rows, index, change);
         }
         if let Some(start) = group {
             self.journal.log.end_group(start);
@@ -197,7 +197,7 @@ impl Store {
         out.append(&mut self.journal.log);
     }
 
-    fn remember_job(&mut self, rows: &impl NodeRows, index: JobIndex, change: Change) {
+    fn log_job(&mut self, rows: &impl NodeRows, index: JobIndex, change: Change) {
         let mut nodes = std::mem::take(&mut self.journal.nodes);
         let mut log = std::mem::take(&mut self.journal.log);
         if change == Change::New {
@@ -206,8 +206,8 @@ impl Store {
         if let Some(job) = self.jobs.get(index)
             && job.phase != Phase::Replicating
         {
-            let known = change != Change::New && job.phase != Phase::Ended;
-            if known {
+            let is_update = change != Change::New && job.phase != Phase::Ended;
+            if is_update {
                 if change >= Change::Holders {
                     nodes.clear();
                     nodes.extend(job.holders().iter().map(|node| rows.id_of(node)));
@@ -230,8 +230,10 @@ impl Store {
                     _ => log.add(&record, Hold::Policy),
                 });
             }
-            if (change != Change::Standing || !known) && (job.is_shared() || job.is_dummy()) {
-                self.owner_record(rows, job, known).iter().for_each(|record| log.add_owner(record, Hold::No));
+            if (change != Change::Standing || !is_update) && (job.is_shared() || job.is_dummy()) {
+                self.owner_record(rows, job, is_update)
+                    .iter()
+                    .for_each(|record| log.add_owner(record, Hold::No));
             }
         }
         self.journal.log = log;
@@ -244,7 +246,7 @@ impl Store {
         rows: &impl NodeRows,
         job: &Job,
         nodes: &mut Vec<NodeId>,
-        show: impl FnOnce(Record<'_>) -> T,
+        emit: impl FnOnce(Record<'_>) -> T,
     ) -> T {
         nodes.clear();
         nodes.extend(job.holders().iter().map(|node| rows.id_of(node)));
@@ -252,7 +254,7 @@ impl Store {
             let holders = nodes.len();
             nodes.extend(job.replicas().acknowledged().iter().map(|node| rows.id_of(node)));
             let (holders, confirmed) = nodes.split_at(holders);
-            return show(Record::Acked(Acked {
+            return emit(Record::Acked(Acked {
                 id: job.id,
                 expires_at: self.journal.wall_time(job.expires_at()),
                 holders: Cow::Borrowed(holders),
@@ -280,7 +282,7 @@ impl Store {
             nodes: Cow::Borrowed(&nodes[..]),
             extras,
         };
-        show(Record::Job(JobRecord { image, requeue_at: self.journal.wall_time(job.requeue_at()) }))
+        emit(Record::Job(JobRecord { image, requeue_at: self.journal.wall_time(job.requeue_at()) }))
     }
 
     /// Emits a record for each job and each outcome, in batches. One call visits about `slots` slots or 256 KiB of
@@ -290,30 +292,30 @@ impl Store {
         rows: &impl NodeRows,
         walk: Walk,
         slots: usize,
-        mut show: impl FnMut(&Entry<'_>),
+        mut emit: impl FnMut(&Entry<'_>),
     ) -> Walk {
         match walk {
             Walk::Start => {
-                show(&Entry::Record(Record::Slots { key: self.jobs.key() }));
+                emit(&Entry::Record(Record::Slots { key: self.jobs.key() }));
                 // Later slots hold only jobs that are already in the log. Following a growing backlog would write each
                 // of them twice.
                 let end = u32::try_from(self.jobs.slot_count()).unwrap_or(0);
-                self.walk(rows, Walk::Jobs(u64::from(end) << 32), slots, show)
+                self.walk(rows, Walk::Jobs(u64::from(end) << 32), slots, emit)
             }
             Walk::Jobs(cursor) => {
-                let (mut nodes, mut shown, end) = (Vec::new(), 0, cursor >> 32);
+                let (mut nodes, mut emitted_bytes, end) = (Vec::new(), 0, cursor >> 32);
                 let next = self.jobs.scan(u64::from(cursor as u32), slots, |_, job| {
                     if job.phase != Phase::Replicating {
-                        self.with_record(rows, job, &mut nodes, |record| show(&Entry::Record(record)));
+                        self.with_record(rows, job, &mut nodes, |record| emit(&Entry::Record(record)));
                         if job.is_shared() || job.is_dummy() {
                             self.owner_record(rows, job, false)
                                 .into_iter()
-                                .for_each(|owner| show(&Entry::Owner(owner)));
+                                .for_each(|owner| emit(&Entry::Owner(owner)));
                         }
-                        shown +=
+                        emitted_bytes +=
                             job.body().bytes().map_or(0, <[u8]>::len) + self.jobs.extras(job).bytes().len();
                     }
-                    shown < WALK_BYTES
+                    emitted_bytes < WALK_BYTES
                 });
                 if next == 0 || (1..=next).contains(&end) {
                     Walk::Traces(0)
@@ -322,14 +324,14 @@ impl Store {
                 }
             }
             Walk::Traces(place) => {
-                let (mut next, mut shown) = (Walk::Done, 0);
+                let (mut next, mut emitted_bytes) = (Walk::Done, 0);
                 for (n, (place, id, outcome)) in self.outcomes.from(place).enumerate() {
-                    if n >= slots.max(1) || shown >= WALK_BYTES {
+                    if n >= slots.max(1) || emitted_bytes >= WALK_BYTES {
                         next = Walk::Traces(place);
                         break;
                     }
-                    shown += outcome.extras.bytes().len();
-                    show(&Entry::Record(Record::Trace {
+                    emitted_bytes += outcome.extras.bytes().len();
+                    emit(&Entry::Record(Record::Trace {
                         id,
                         until: outcome.until,
                         extras: outcome.extras.borrowed(),

@@ -73,7 +73,7 @@ pub(crate) struct Memory {
     pub(crate) shell: u64,
     pub(super) reclaimed: Reclaimed,
     /// The slot at which the scan for evictable jobs continues.
-    evict: usize,
+    evict_cursor: usize,
     /// The slot at which the scan for idle queues continues.
     sweep: usize,
     /// When the scan for idle queues runs next, while memory is under pressure.
@@ -137,9 +137,9 @@ impl Memory {
 
     /// Checks the byte counts of jobs. `jobs` must yield all jobs.
     pub(super) fn audit<'a>(&self, jobs: impl Iterator<Item = &'a Job>) -> Result<(), String> {
-        let mut again = Memory::default();
-        jobs.for_each(|job| again.add_job(job));
-        let [exist, counted] = [&again, self].map(|memory| (memory.jobs, memory.shared_bodies.bytes()));
+        let mut recount = Memory::default();
+        jobs.for_each(|job| recount.add_job(job));
+        let [exist, counted] = [&recount, self].map(|memory| (memory.jobs, memory.shared_bodies.bytes()));
         if exist != counted {
             return Err(format!("jobs and shared bodies hold {exist:?} bytes, {counted:?} are accounted"));
         }
@@ -149,12 +149,12 @@ impl Memory {
     /// Returns what workers may use above `maxmemory` while they drain a full node. `maxmemory` plus this is the hard
     /// limit.
     pub(super) fn headroom(&self) -> u64 {
-        (self.limit / 10).max(LEAST_HEADROOM)
+        (self.limit / 10).max(MIN_HEADROOM)
     }
 }
 
 /// The minimum headroom above `maxmemory`.
-const LEAST_HEADROOM: u64 = 1 << 20;
+const MIN_HEADROOM: u64 = 1 << 20;
 /// How long a queue may be idle before it is removed, at each level of memory pressure.
 const IDLE_TIME_HIGH: Millis = Millis(10_000);
 const IDLE_TIME_CRITICAL: Millis = Millis(2_000);
@@ -231,8 +231,8 @@ impl Store {
     #[inline]
     fn job_bytes(&self) -> usize {
         let (max, free) = (self.memory.limit, self.jobs.free_slot_bytes());
-        let counted = match free as u64 > LEAST_HEADROOM && max > 0 {
-            true => free.saturating_sub((max / 8).max(LEAST_HEADROOM) as usize),
+        let counted = match free as u64 > MIN_HEADROOM && max > 0 {
+            true => free.saturating_sub((max / 8).max(MIN_HEADROOM) as usize),
             false => 0,
         };
         let cached = self.spill.for_filters.bytes();
@@ -266,7 +266,7 @@ impl Store {
     pub(crate) fn is_short_of_memory(&self) -> bool {
         let max = self.memory.limit;
         max > 0
-            && self.memory_with(self.queues.settled_bytes()).saturating_add(LEAST_HEADROOM) > max / 4
+            && self.memory_with(self.queues.bytes_without_changing()).saturating_add(MIN_HEADROOM) > max / 4
             && self.is_above_limit()
     }
 
@@ -286,8 +286,8 @@ impl Store {
             if !self.is_short_of_memory() || slots == 0 {
                 return;
             }
-            self.memory.evict = (self.memory.evict + 1) % slots;
-            let index = JobIndex(self.memory.evict as u32);
+            self.memory.evict_cursor = (self.memory.evict_cursor + 1) % slots;
+            let index = JobIndex(self.memory.evict_cursor as u32);
             if let Some(job) = self.jobs.get(index).filter(|job| may_be_evicted(job)) {
                 if job.phase == Phase::Ended {
                     // The tombstone lets this node still report the end to the other holders for a minute or two.
@@ -301,9 +301,10 @@ impl Store {
     /// Returns when queues are next checked for idleness. Under memory pressure from any cause, the scan starts at
     /// once.
     pub(crate) fn next_idle_check(&self) -> Option<UnixMillis> {
-        let pressing = self.queues.next_idle_check().is_some()
-            && (self.memory_level() > MemoryLevel::Normal || self.queues.ledger.has_crowded_tenants());
-        let sweep = pressing.then(|| self.memory.sweep_at.unwrap_or(self.now));
+        let is_under_pressure = self.queues.next_idle_check().is_some()
+            && (self.memory_level() > MemoryLevel::Normal
+                || self.queues.ledger.has_tenants_over_half_quota());
+        let sweep = is_under_pressure.then(|| self.memory.sweep_at.unwrap_or(self.now));
         [self.queues.next_idle_check(), sweep].into_iter().flatten().min()
     }
 
@@ -318,7 +319,7 @@ impl Store {
         let level =
             if self.queues.next_idle_check().is_some() { self.memory_level() } else { MemoryLevel::Normal };
         let idle = match level {
-            MemoryLevel::Normal if self.queues.ledger.has_crowded_tenants() => IDLE_TIME,
+            MemoryLevel::Normal if self.queues.ledger.has_tenants_over_half_quota() => IDLE_TIME,
             MemoryLevel::Normal => {
                 self.memory.sweep_at = None;
                 return;
@@ -332,10 +333,10 @@ impl Store {
         self.tombstones.each(|ids| ids.release_expired(self.now));
         for _ in 0..SWEEP_QUEUES.min(self.queues.slots()) {
             self.memory.sweep = (self.memory.sweep + 1) % self.queues.slots();
-            let is_crowded = self.queues.ledger.has_crowded_tenants()
+            let is_over_half_quota = self.queues.ledger.has_tenants_over_half_quota()
                 && (self.queues.slot(self.memory.sweep))
-                    .is_some_and(|(id, _)| self.queues.ledger.is_crowded(self.queues.name(id)));
-            let idle = if is_crowded { IDLE_TIME_CRITICAL } else { idle };
+                    .is_some_and(|(id, _)| self.queues.ledger.is_over_half_quota(self.queues.name(id)));
+            let idle = if is_over_half_quota { IDLE_TIME_CRITICAL } else { idle };
             self.queues.remove_if_idle(self.memory.sweep, self.now, idle);
         }
         self.memory.sweep_at = Some(self.now + SWEEP_PERIOD);

@@ -18,7 +18,7 @@ use super::job_table::JobTable;
 use super::key_index::{KeyIndex, mark_of};
 use super::memory::meter::Cost;
 use super::phase::Phase;
-use super::retained::{self, KeptIndex};
+use super::retained::{self, RetainedIndex};
 use super::tag_set::TagSet;
 use super::topic_successors::TopicSuccessors;
 use crate::engine::api::ClientId;
@@ -94,7 +94,7 @@ pub(crate) struct Outcomes {
     queue_bytes: BTreeMap<Box<[u8]>, u64>,
     keys: KeyIndex,
     /// The index of the outcomes that retain their job.
-    pub(crate) kept: KeptIndex,
+    pub(crate) kept: RetainedIndex,
     /// The jobs whose end clients wait for. They get an outcome even without KEEP.
     watchers: BTreeSet<(JobId, ClientId)>,
 }
@@ -444,7 +444,7 @@ impl Store {
 
     fn insert_outcome(&mut self, id: JobId, outcome: Outcome) {
         self.remove_outcome(&id);
-        self.tenants.keep_books_of_outcome(&self.queues.policies, &outcome, Cost::gain);
+        self.tenants.account_for_outcome(&self.queues.policies, &outcome, Cost::gain);
         match SpilledBody::of(&outcome.extras) {
             Some(at) => self.memory.segments.retain(at),
             None => self.spill.note_retained_body(id, &outcome.extras),
@@ -455,7 +455,7 @@ impl Store {
 
     fn remove_outcome(&mut self, id: &JobId) -> Option<Outcome> {
         let outcome = self.outcomes.remove(id)?;
-        self.tenants.keep_books_of_outcome(&self.queues.policies, &outcome, Cost::lose);
+        self.tenants.account_for_outcome(&self.queues.policies, &outcome, Cost::lose);
         SpilledBody::of(&outcome.extras).into_iter().for_each(|at| self.memory.segments.release(at));
         Some(outcome)
     }

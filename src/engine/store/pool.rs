@@ -14,9 +14,9 @@ use hashbrown::HashTable;
 use super::heap::block_bytes;
 
 /// The cache is cleared when it has this many values, which is what 8,192 buckets hold.
-const MOST_CACHED: usize = 7168;
+const MAX_CACHED: usize = 7168;
 /// The cache drops its unused values when its length exceeds twice the number in use by this much.
-const MOST_SPARE: usize = 256;
+const MAX_UNUSED: usize = 256;
 
 /// The number of users of a value. It is a field of the value, where it fills padding, and comparisons ignore it.
 ///
@@ -81,7 +81,7 @@ impl<T: Pooled> Pool<T> {
             hint.0 = found.bucket_index();
             return found.get().clone();
         }
-        if self.cache.len() >= MOST_CACHED {
+        if self.cache.len() >= MAX_CACHED {
             self.cache.clear();
         }
         let added = self.cache.insert_unique(hash, Arc::new(value), |known| self.hasher.hash_one(known));
@@ -116,7 +116,7 @@ impl<T: Pooled> Pool<T> {
     #[inline(never)]
     fn note_unused(&mut self) {
         self.bytes -= T::BYTES;
-        if self.cache.len() > MOST_SPARE && self.cache.len() - MOST_SPARE > self.bytes / T::BYTES * 2 {
+        if self.cache.len() > MAX_UNUSED && self.cache.len() - MAX_UNUSED > self.bytes / T::BYTES * 2 {
             self.cache.retain(|value| users_of(&**value) > 0);
         }
     }
@@ -160,10 +160,10 @@ mod tests {
         for number in 0..20_000 {
             held.push(pool.share((number, Users::default()), &mut Hint::default()));
             assert!(pool.retain(&held[number as usize]));
-            assert!(pool.cache.len() <= MOST_CACHED);
+            assert!(pool.cache.len() <= MAX_CACHED);
         }
         assert!(held.iter().all(|value| pool.release(value)));
-        assert!(pool.cache.len() <= MOST_SPARE);
+        assert!(pool.cache.len() <= MAX_UNUSED);
         assert_eq!(pool.audit([].into_iter()), Ok(Vec::new()));
         assert!(pool.audit([&*held[0]].into_iter()).is_err(), "a user that was not counted");
     }

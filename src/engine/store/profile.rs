@@ -39,28 +39,28 @@ pub(super) struct Profile {
 }
 
 #[derive(Debug)]
-struct Counted {
+struct CountedProfile {
     profile: Profile,
     spans: Users,
     /// Replaces the address in hashes, so that the cache is deterministic.
     serial: u32,
 }
 
-impl PartialEq for Counted {
-    fn eq(&self, other: &Counted) -> bool {
+impl PartialEq for CountedProfile {
+    fn eq(&self, other: &CountedProfile) -> bool {
         self.profile == other.profile
     }
 }
 
-impl Eq for Counted {}
+impl Eq for CountedProfile {}
 
-impl Hash for Counted {
+impl Hash for CountedProfile {
     fn hash<H: Hasher>(&self, state: &mut H) {
         self.profile.hash(state);
     }
 }
 
-impl Pooled for Counted {
+impl Pooled for CountedProfile {
     #[inline(always)]
     fn users(&self) -> &Users {
         &self.spans
@@ -68,7 +68,7 @@ impl Pooled for Counted {
 }
 
 #[derive(Debug)]
-struct ByAddress(Arc<Counted>);
+struct ByAddress(Arc<CountedProfile>);
 
 impl PartialEq for ByAddress {
     fn eq(&self, other: &ByAddress) -> bool {
@@ -99,7 +99,7 @@ impl Pooled for Spans {
     }
 }
 
-const _: () = assert!(Spans::BYTES == 48 && Counted::BYTES == 96);
+const _: () = assert!(Spans::BYTES == 48 && CountedProfile::BYTES == 96);
 
 /// All values of a [`SharedProfile`], unpacked.
 #[derive(Clone, Copy)]
@@ -112,12 +112,13 @@ pub(super) struct Fields {
 
 impl Fields {
     #[inline(always)]
-    fn are(&self, spans: &Spans) -> bool {
+    fn matches(&self, spans: &Spans) -> bool {
         (spans.life, spans.delay) == (self.life, self.delay) && spans.profile.0.profile == self.profile
     }
 
-    fn spans(&self, serial: u32, share: impl FnOnce(Counted) -> Arc<Counted>) -> Spans {
-        let profile = ByAddress(share(Counted { profile: self.profile, spans: Users::default(), serial }));
+    fn spans(&self, serial: u32, share: impl FnOnce(CountedProfile) -> Arc<CountedProfile>) -> Spans {
+        let profile =
+            ByAddress(share(CountedProfile { profile: self.profile, spans: Users::default(), serial }));
         Spans { life: self.life, delay: self.delay, profile, jobs: Users::default() }
     }
 }
@@ -158,7 +159,7 @@ impl std::ops::Deref for SharedProfile {
 /// The spans and profiles of the jobs in a table.
 pub(super) struct Profiles {
     spans: Pool<Spans>,
-    profiles: Pool<Counted>,
+    profiles: Pool<CountedProfile>,
     /// Cache hints: the spans of the last new job and of the last changed job, and the last profile used.
     last_new: Hint,
     last_changed: Hint,
@@ -188,7 +189,7 @@ impl Profiles {
     #[inline(always)]
     pub(super) fn for_new_job(&mut self, fields: Fields) -> SharedProfile {
         match self.spans.at(self.last_new) {
-            Some(last) if fields.are(last) => SharedProfile(last.clone()),
+            Some(last) if fields.matches(last) => SharedProfile(last.clone()),
             _ => self.share(&fields, true),
         }
     }
@@ -203,7 +204,7 @@ impl Profiles {
 
     fn replace(&mut self, of_job: &mut SharedProfile, fields: &Fields) {
         let next = match self.spans.at(self.last_changed) {
-            Some(last) if fields.are(last) => SharedProfile(last.clone()),
+            Some(last) if fields.matches(last) => SharedProfile(last.clone()),
             _ => self.share(fields, false),
         };
         self.retain(&next);
@@ -264,7 +265,7 @@ mod tests {
     use crate::types::{Ctime, Millis, UnixMillis};
 
     const SPANS: usize = Spans::BYTES;
-    const PROFILE: usize = Counted::BYTES;
+    const PROFILE: usize = CountedProfile::BYTES;
     const BOTH: usize = SPANS + PROFILE;
     const NOW: UnixMillis = UnixMillis(1_800_000_000_000);
 

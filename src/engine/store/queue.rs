@@ -68,12 +68,12 @@ pub(crate) struct Queue {
     /// How many of the queue's jobs were acknowledged.
     acknowledged: u64,
     /// Allocated when the first rare event is counted.
-    seldom: Option<Box<Seldom>>,
+    rare: Option<Box<RareCounters>>,
 }
 
 /// Counters of events that are rare in most queues.
 #[derive(Debug, Default)]
-struct Seldom {
+struct RareCounters {
     /// Jobs that ended without being acknowledged.
     ended: Ended,
     nacked: u64,
@@ -106,7 +106,7 @@ impl Queue {
             line: Line::default(),
             created: now,
             acknowledged: 0,
-            seldom: None,
+            rare: None,
         }
     }
 
@@ -138,7 +138,7 @@ impl Queue {
     /// What it counts against the memory limit beyond its record, its policy and the entries of its jobs.
     #[inline]
     pub(super) fn heap_bytes(&self) -> usize {
-        let is_plain = self.discipline.is_none() && self.traffic.is_none() && self.seldom.is_none();
+        let is_plain = self.discipline.is_none() && self.traffic.is_none() && self.rare.is_none();
         self.lanes.spare_bytes() + if is_plain && self.line.is_empty() { 0 } else { self.bytes_of_parts() }
     }
 
@@ -149,7 +149,7 @@ impl Queue {
         const LINE_BYTES: usize = 96;
         self.discipline.as_ref().map_or(0, |discipline| discipline.heap_bytes())
             + self.traffic.as_ref().map_or(0, |_| TRAFFIC_BYTES)
-            + self.seldom.as_ref().map_or(0, |_| block_bytes(size_of::<Seldom>()))
+            + self.rare.as_ref().map_or(0, |_| block_bytes(size_of::<RareCounters>()))
             + self.timing().map_or(0, |_| block_bytes(size_of::<QueueTiming>()))
             + if self.line.is_empty() { 0 } else { LINE_BYTES }
     }
@@ -159,7 +159,7 @@ impl Queue {
     pub(super) fn count_end(&mut self, why: EndReason, now: UnixMillis) {
         match why {
             EndReason::Acknowledged => self.acknowledged += 1,
-            _ => self.seldom.get_or_insert_default().ended.count(why),
+            _ => self.rare.get_or_insert_default().ended.count(why),
         }
         if matches!(why, EndReason::Expired | EndReason::Distributed) {
             self.last_access = now;
@@ -168,57 +168,57 @@ impl Queue {
 
     /// How many of its jobs have ended on this node, by reason.
     pub(crate) fn ended(&self) -> Ended {
-        let mut ended = self.seldom.as_ref().map_or(Ended::default(), |seldom| seldom.ended);
+        let mut ended = self.rare.as_ref().map_or(Ended::default(), |rare| rare.ended);
         ended.set(EndReason::Acknowledged, self.acknowledged);
         ended
     }
 
     /// Counts that a job returns to the queue.
     pub(super) fn count_queued_again(&mut self) {
-        self.seldom.get_or_insert_default().queued_again += 1;
+        self.rare.get_or_insert_default().queued_again += 1;
     }
 
     /// Counts a queued job that is neither new nor retried, but only moved.
     pub(crate) fn count_moved_in(&mut self) {
-        self.seldom.get_or_insert_default().moved_in += 1;
+        self.rare.get_or_insert_default().moved_in += 1;
     }
 
     /// Counts a new job that another node queues, and which that node counts as only moved.
     pub(crate) fn count_passed_on(&mut self) {
-        self.seldom.get_or_insert_default().passed_on += 1;
+        self.rare.get_or_insert_default().passed_on += 1;
     }
 
     /// Returns the number of jobs queued, and of jobs delivered to workers. Unlike `jobs_in` and `jobs_out`, these can
     /// be summed over nodes.
     pub(crate) fn throughput(&self) -> (u64, u64) {
-        let again = self.seldom.as_ref().map_or(0, |seldom| seldom.queued_again);
+        let again = self.rare.as_ref().map_or(0, |rare| rare.queued_again);
         (self.comings().added + again, self.jobs_out.saturating_sub(self.moved().went))
     }
 
     /// How long its jobs have waited and run, if any was timed.
     pub(crate) fn timing(&self) -> Option<&QueueTiming> {
-        self.seldom.as_ref()?.timing.as_deref()
+        self.rare.as_ref()?.timing.as_deref()
     }
 
     pub(super) fn timing_mut(&mut self) -> &mut QueueTiming {
-        self.seldom.get_or_insert_default().timing.get_or_insert_default()
+        self.rare.get_or_insert_default().timing.get_or_insert_default()
     }
 
     /// Counts a NACK.
     pub(crate) fn count_nack(&mut self) {
-        self.seldom.get_or_insert_default().nacked += 1;
+        self.rare.get_or_insert_default().nacked += 1;
     }
 
     /// Counts an expired lease.
     pub(crate) fn count_time_out(&mut self) {
-        self.seldom.get_or_insert_default().timed_out += 1;
+        self.rare.get_or_insert_default().timed_out += 1;
     }
 
     /// Returns how many jobs were added, and how many returned after a NACK or a timeout.
     pub(crate) fn comings(&self) -> Comings {
-        let Some(seldom) = &self.seldom else { return Comings { added: self.jobs_in, ..Comings::default() } };
-        let added = self.jobs_in.saturating_sub(seldom.queued_again + seldom.moved_in) + seldom.passed_on;
-        Comings { added, nacked: seldom.nacked, timed_out: seldom.timed_out }
+        let Some(rare) = &self.rare else { return Comings { added: self.jobs_in, ..Comings::default() } };
+        let added = self.jobs_in.saturating_sub(rare.queued_again + rare.moved_in) + rare.passed_on;
+        Comings { added, nacked: rare.nacked, timed_out: rare.timed_out }
     }
 
     /// Returns the state of job routing between nodes, creating it if necessary.
@@ -338,7 +338,7 @@ impl Queue {
 
     /// Whether a worker is waiting, or has asked for a job since the last call. Requests are reliably recorded only for
     /// queues with `idle-delete`.
-    pub(crate) fn take_sign_of_workers(&mut self) -> bool {
+    pub(crate) fn take_worker_activity(&mut self) -> bool {
         let was_asked =
             self.discipline.as_mut().is_some_and(|discipline| std::mem::take(&mut discipline.was_asked));
         was_asked || !self.line.is_empty()
@@ -370,8 +370,8 @@ impl Queue {
     }
 
     /// Returns the jobs to drop before those of [`Queue::excess`], because no space can be made for them.
-    pub(crate) fn take_misfits(&mut self, jobs: &JobTable) -> Vec<JobIndex> {
-        self.discipline.as_mut().map_or(Vec::new(), |discipline| discipline.take_misfits(jobs))
+    pub(crate) fn take_unfitting(&mut self, jobs: &JobTable) -> Vec<JobIndex> {
+        self.discipline.as_mut().map_or(Vec::new(), |discipline| discipline.take_unfitting(jobs))
     }
 
     /// Inserts a job in order. The job must not be in any queue. Returns true if the queue is now over its capacity.

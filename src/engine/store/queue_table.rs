@@ -147,12 +147,12 @@ impl QueueTable {
     /// Accounted bytes of all names and queues, without the entries for jobs.
     #[inline]
     pub(crate) fn bytes(&self) -> usize {
-        self.settled_bytes() + self.heap_bytes_of(self.changing)
+        self.bytes_without_changing() + self.heap_bytes_of(self.changing)
     }
 
     /// Like [`QueueTable::bytes`], but without the heap bytes of the queue that changed last.
     #[inline]
-    pub(super) fn settled_bytes(&self) -> usize {
+    pub(super) fn bytes_without_changing(&self) -> usize {
         self.bytes.wrapping_add(self.prefixes.bytes()).wrapping_add(self.scan_order.bytes())
     }
 
@@ -168,12 +168,12 @@ impl QueueTable {
     #[inline]
     fn begin_change(&mut self, id: QueueId) {
         if self.changing != id {
-            self.change_another(id);
+            self.switch_changing(id);
         }
     }
 
     #[inline(never)]
-    fn change_another(&mut self, id: QueueId) {
+    fn switch_changing(&mut self, id: QueueId) {
         self.bytes = self.bytes + self.heap_bytes_of(self.changing) - self.heap_bytes_of(id);
         self.changing = id;
     }
@@ -241,7 +241,7 @@ impl QueueTable {
             }
         };
         self.bytes += NAME_BYTES + entry.name.bytes().len();
-        self.ledger.book(id, name, u64::strict_add);
+        self.ledger.account_for_name(id, name, u64::strict_add);
         self.entries[id.0 as usize] = Some(entry);
         self.index.insert(Indexed { hash: self.hash(name), id });
         id
@@ -267,14 +267,14 @@ impl QueueTable {
     }
 
     /// Counts a job of this queue that was delivered to a worker.
-    pub(super) fn flight_begins(&mut self, id: QueueId) {
+    pub(super) fn begin_in_flight(&mut self, id: QueueId) {
         self.entry_mut(id).in_flight += 1;
     }
 
     /// Uncounts an in-flight job that was acknowledged, removed or requeued. Returns true if the queue has a limiter,
     /// which may now allow another delivery.
     #[inline]
-    pub(super) fn flight_ends(&mut self, id: QueueId) -> bool {
+    pub(super) fn end_in_flight(&mut self, id: QueueId) -> bool {
         let entry = self.entry_mut(id);
         entry.in_flight -= 1;
         entry.queue.as_ref().is_some_and(|queue| queue.limiter().is_some())
@@ -392,7 +392,7 @@ impl QueueTable {
     fn remove_name(&mut self, id: QueueId) {
         let name = self.entries[id.0 as usize].take().expect("a name is removed once").name;
         self.bytes -= NAME_BYTES + name.bytes().len();
-        self.ledger.book(id, name.bytes(), u64::strict_sub);
+        self.ledger.account_for_name(id, name.bytes(), u64::strict_sub);
         self.free.push(id.0);
         let hash = self.hash(name.bytes());
         self.index.remove(hash, |found| found.id == id).expect("every name is in the index");

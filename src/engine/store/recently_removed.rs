@@ -21,7 +21,7 @@ const LIFETIME_FOR_WORKERS: Millis = Millis(3_600_000);
 /// earlier messages on a working link have arrived.
 const CAPACITY: usize = 1 << 16;
 /// How many IDs are inserted into the table in one batch. Each costs a cache miss, and the misses of one loop overlap.
-const STAGED: usize = 16;
+const BATCH_SIZE: usize = 16;
 
 /// A bounded set of the IDs of removed jobs.
 #[derive(Debug)]
@@ -74,20 +74,20 @@ impl RecentlyRemoved {
             }
             self.since = now;
         }
-        self.staged.push(mark(&job) | u64::from(EndReason::code(reason)));
+        self.staged.push(fingerprint(&job) | u64::from(EndReason::code(reason)));
         // A small table is in the CPU cache anyway, so batching would gain nothing.
-        if self.staged.len() >= STAGED || self.young.len() < STAGED * STAGED {
+        if self.staged.len() >= BATCH_SIZE || self.young.len() < BATCH_SIZE * BATCH_SIZE {
             self.unstage();
             self.bytes = (self.young.capacity() + self.old.capacity()) * (size_of::<u64>() + 1);
         }
     }
 
     fn unstage(&mut self) {
-        let hash = |entry: &u64| self.hasher.hash_one(entry & !REASON);
+        let hash = |entry: &u64| self.hasher.hash_one(entry & !REASON_MASK);
         for new in self.staged.drain(..) {
             let entry =
-                self.young.entry(hash(&new), |entry| (entry ^ new) & !REASON == 0, hash).or_insert(new);
-            if new & REASON != 0 {
+                self.young.entry(hash(&new), |entry| (entry ^ new) & !REASON_MASK == 0, hash).or_insert(new);
+            if new & REASON_MASK != 0 {
                 *entry.into_mut() = new;
             }
         }
@@ -96,13 +96,14 @@ impl RecentlyRemoved {
     /// The entries of a job, the latest first.
     #[inline]
     fn entries(&self, job: &JobId, now: UnixMillis) -> impl Iterator<Item = u64> {
-        let (age, mark) = (now.since(self.since), mark(job));
-        let (is_its, hash) = (move |entry: &u64| entry & !REASON == mark, self.hasher.hash_one(mark));
+        let (age, fingerprint) = (now.since(self.since), fingerprint(job));
+        let (is_match, hash) =
+            (move |entry: &u64| entry & !REASON_MASK == fingerprint, self.hasher.hash_one(fingerprint));
         let is_fresh = age.0 < 2 * self.lifetime.0;
-        let staged = self.staged.iter().rev().filter(move |entry| is_fresh && is_its(entry));
+        let staged = self.staged.iter().rev().filter(move |entry| is_fresh && is_match(entry));
         let tables = [(is_fresh, &self.young), (age < self.lifetime, &self.old)].into_iter();
         staged
-            .chain(tables.filter_map(move |(counts, table)| table.find(hash, is_its).filter(|_| counts)))
+            .chain(tables.filter_map(move |(counts, table)| table.find(hash, is_match).filter(|_| counts)))
             .copied()
     }
 
@@ -113,7 +114,7 @@ impl RecentlyRemoved {
 
     /// Returns why the job ended, if that is known.
     pub(crate) fn reason(&self, job: &JobId, now: UnixMillis) -> Option<EndReason> {
-        self.entries(job, now).find_map(|entry| EndReason::from_code((entry & REASON) as u8))
+        self.entries(job, now).find_map(|entry| EndReason::from_code((entry & REASON_MASK) as u8))
     }
 
     /// Frees the memory if all IDs have expired.
@@ -136,15 +137,15 @@ impl RecentlyRemoved {
 }
 
 /// The bits of an entry that hold the reason.
-const REASON: u64 = 15;
-const _: () = assert!(EndReason::ALL.len() <= REASON as usize);
+const REASON_MASK: u64 = 15;
+const _: () = assert!(EndReason::ALL.len() <= REASON_MASK as usize);
 
 /// Returns a 60-bit fingerprint of an ID. Shorter entries mean fewer cache misses. With 131,072 entries, one in eight
 /// trillion new jobs is mistaken for a removed one.
-fn mark(job: &JobId) -> u64 {
+fn fingerprint(job: &JobId) -> u64 {
     let [first, second, third] = job.words();
     let mix = |word: u64| word.wrapping_mul(0x9e37_79b9_7f4a_7c15);
-    mix(mix(second ^ first.rotate_left(32)).rotate_left(32) ^ third) & !REASON
+    mix(mix(second ^ first.rotate_left(32)).rotate_left(32) ^ third) & !REASON_MASK
 }
 
 /// The sets of tombstones for jobs whose records were removed.
@@ -178,7 +179,7 @@ impl Tombstones {
 
     /// Returns the refusal of WORKING for an ended or unknown job: `Cancelled` if an operator ended it, and `otherwise`
     /// if not.
-    pub(crate) fn why_over(&self, id: Option<JobId>, otherwise: Refusal, now: UnixMillis) -> Reply {
+    pub(crate) fn refusal_for_ended(&self, id: Option<JobId>, otherwise: Refusal, now: UnixMillis) -> Reply {
         let cancelled = id.is_some_and(|id| self.cancelled.contains(&id, now));
         Reply::Refused(if cancelled { Refusal::Cancelled } else { otherwise })
     }

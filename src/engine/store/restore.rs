@@ -101,9 +101,9 @@ impl Restoring {
             }
             return;
         }
-        let born = birth(image.id, image.expires_at).unwrap_or_default();
-        self.reached = self.reached.max(born);
-        let place = place_of(store, image.id);
+        let created = estimated_creation(image.id, image.expires_at).unwrap_or_default();
+        self.reached = self.reached.max(created);
+        let place = slot_choice_for(store, image.id);
         image.ctime = store.creation.restore_ctime(&image.queue, image.ctime, store.now);
         let name = self.restored_queue(store, &image.queue);
         let holders = node_set(rows, &image.nodes, store.now);
@@ -116,13 +116,13 @@ impl Restoring {
         }
         let job = store.jobs.build(job, store.now);
         match store.jobs.try_insert(job, place) {
-            Ok(index) => self.take_in(store, rows, index, extras, flags, queued),
-            Err(again) => self.restore_again(store, rows, *again, extras, flags, queued),
+            Ok(index) => self.register_job(store, rows, index, extras, flags, queued),
+            Err(again) => self.restore_duplicate(store, rows, *again, extras, flags, queued),
         }
     }
 
     /// Completes the setup of a newly inserted job: its extras, accounting and flags. A worker may have the job.
-    fn take_in(
+    fn register_job(
         &mut self,
         store: &mut Store,
         rows: &impl NodeRows,
@@ -137,7 +137,7 @@ impl Restoring {
         }
         store.account_for(index);
         store.restore_flags(rows, index, flags, queued);
-        store.hold_group_places(index);
+        store.add_group_placeholders(index);
         store.share_restored_body(index);
         store.note_job_body(index);
         store.shorten_restored_errors();
@@ -146,7 +146,7 @@ impl Restoring {
 
     /// Handles another complete record of a known job. Usually the later record wins, because it is the job's newer
     /// state.
-    fn restore_again(
+    fn restore_duplicate(
         &mut self,
         store: &mut Store,
         rows: &impl NodeRows,
@@ -156,16 +156,16 @@ impl Restoring {
         queued: bool,
     ) {
         // In a file of RC1, the first record wins until the job is deleted. An ended job stays ended in every format.
-        let first_counts = job.requeue_at() == JobRecord::DUE_UNKNOWN;
+        let first_wins = job.requeue_at() == JobRecord::DUE_UNKNOWN;
         // Hold a reference, so that the queue name survives the removal of the replaced job. Releasing it removes the
         // name if it is unused.
         let name = job.queue;
         store.queues.retain(name);
-        if !first_counts && store.jobs[known].phase != Phase::Ended {
+        if !first_wins && store.jobs[known].phase != Phase::Ended {
             self.drop_restored(store, known);
-            let place = place_of(store, job.id);
+            let place = slot_choice_for(store, job.id);
             let index = store.jobs.try_insert(job, place).expect("the job with its ID was just dropped");
-            self.take_in(store, rows, index, extras, flags, queued);
+            self.register_job(store, rows, index, extras, flags, queued);
         }
         self.last_queue = None;
         store.queues.release(name);
@@ -187,7 +187,7 @@ impl Restoring {
         if store.jobs[index].phase == Phase::Ended {
             return;
         }
-        store.restore_place(rows, index, standing);
+        store.restore_due_and_flags(rows, index, standing);
         self.set_queued(index, standing.queued);
     }
 
@@ -207,8 +207,9 @@ impl Restoring {
         let job = &store.jobs[index];
         // If the job is known but the record is a placeholder, the record of the job's removal between the two was
         // lost.
-        let is_odd = job.holders().contains(NodeIndex::MYSELF) && !holders.contains(NodeIndex::MYSELF);
-        let held = if is_odd { job.holders() } else { NodeSet::EMPTY };
+        let lacks_removal_record =
+            job.holders().contains(NodeIndex::MYSELF) && !holders.contains(NodeIndex::MYSELF);
+        let held = if lacks_removal_record { job.holders() } else { NodeSet::EMPTY };
         store.jobs.restore_replicas(index, holders.union(held), confirmed);
     }
 
@@ -282,7 +283,7 @@ pub enum Requeueing {
 /// Estimates when a job was created by the clock of the file, at most two minutes too early. The job's own creation
 /// time may come from another node's clock. Returns `None` for a derived job or one that lives for 45 days or more,
 /// whose ID encodes no time to live.
-fn birth(id: JobId, expires_at: UnixMillis) -> Option<UnixMillis> {
+fn estimated_creation(id: JobId, expires_at: UnixMillis) -> Option<UnixMillis> {
     let minutes = Some(id.ttl_minutes() | 1).filter(|minutes| *minutes < u16::MAX)?;
     Some(expires_at - Millis::from_secs(60 * (u64::from(minutes) + 1)))
 }
@@ -294,7 +295,7 @@ fn node_set(rows: &mut impl NodeRows, nodes: &[NodeId], now: UnixMillis) -> Node
 }
 
 /// Chooses the slot for a restored job. The IDs of jobs that were added here encode their slots.
-fn place_of(store: &Store, id: JobId) -> SlotChoice {
+fn slot_choice_for(store: &Store, id: JobId) -> SlotChoice {
     if id.is_from(&store.membership.me) { SlotChoice::Named } else { SlotChoice::Any }
 }
 
@@ -327,7 +328,7 @@ fn resume_waiting(
     let due = due_by_record(store, index, was_queued, reached);
     store.resume(index, due);
     if needs_bid {
-        store.doubt_restored(
+        store.contest_restored(
             index,
             if was_queued && is_known { Stage::Waiting } else { store.jobs[index].stage() },
         );
@@ -345,11 +346,11 @@ fn due_by_record(store: &Store, index: JobIndex, was_queued: bool, reached: Unix
         }
         // A wall clock that was set back must not postpone a job, so the wait is capped at what it was when the job was
         // new.
-        let born = birth(job.id, job.expires_at());
+        let created = estimated_creation(job.id, job.expires_at());
         let may_be_set_back = store.now < reached.max(job.ctime.millis());
         let stage = job.stage();
         let longest = match matches!(stage, Stage::BackingOff | Stage::HandingOff | Stage::Prepared) {
-            true => job.requeue_at().since(born.unwrap_or(reached)),
+            true => job.requeue_at().since(created.unwrap_or(reached)),
             // A worker may have asked for more than the retry time.
             false
                 if (stage == Stage::Leased || job.flags.contains(JobFlags::DELIVERED))
@@ -365,9 +366,9 @@ fn due_by_record(store: &Store, index: JobIndex, was_queued: bool, reached: Unix
         return due.max(store.now);
     }
     // RC1 stores no due time, but a delay counts from the creation. Replicas leave the first queueing to the creator.
-    let mine = job.id.is_from(&store.membership.me);
+    let is_created_here = job.id.is_from(&store.membership.me);
     let first = job.end_of_delay(store.now);
-    let first = if mine { first } else { first + job.retry().millis() };
+    let first = if is_created_here { first } else { first + job.retry().millis() };
     if !job.delay().is_zero() && !was_queued && first > store.now {
         first
     } else if job.is_at_most_once() {

@@ -13,9 +13,9 @@ use crate::types::{Ctime, EndReason, Extras, JobId, KeptJob};
 
 /// The maximum lengths of a retained body and of its queue's name. With both and a result, an outcome still fits into a
 /// record.
-const LONGEST_BODY: usize = 128 * 1024;
+const MAX_BODY_LEN: usize = 128 * 1024;
 
-const LONGEST_NAME: usize = 32 * 1024;
+const MAX_QUEUE_NAME_LEN: usize = 32 * 1024;
 
 /// What a retained job counts against the memory limit for its entry in the index.
 pub(super) const INDEX_BYTES: usize = tree_entry_bytes::<(Ctime, JobId)>();
@@ -23,13 +23,13 @@ pub(super) const INDEX_BYTES: usize = tree_entry_bytes::<(Ctime, JobId)>();
 pub(super) const RETAINED_BYTES: usize = INDEX_BYTES + 30;
 
 /// The key prefix of jobs that were replayed into their own queue. They are not retained a second time.
-pub(crate) const AGAIN: &[u8] = b"again ";
+pub(crate) const REPLAY_KEY_PREFIX: &[u8] = b"again ";
 
 /// The retained jobs of each queue, in order of creation.
 #[derive(Debug, Default)]
-pub(crate) struct KeptIndex(BTreeMap<Box<[u8]>, BTreeSet<(Ctime, JobId)>>);
+pub(crate) struct RetainedIndex(BTreeMap<Box<[u8]>, BTreeSet<(Ctime, JobId)>>);
 
-impl KeptIndex {
+impl RetainedIndex {
     pub(crate) fn insert(&mut self, outcome: &Extras<'_>, id: JobId) {
         if let Some(kept) = outcome.get(KEPT).and_then(KeptJob::read) {
             self.0.entry(kept.queue.into()).or_default().insert((kept.created, id));
@@ -74,13 +74,16 @@ impl Store {
         let is_kept = why == EndReason::Distributed
             || (matches!(why, EndReason::Acknowledged | EndReason::Expired)
                 && self.jobs.extras_at(index).get(PREPARED).is_none());
-        let fits = |queue: &[u8]| job.body().len() <= LONGEST_BODY && queue.len() <= LONGEST_NAME;
+        let fits = |queue: &[u8]| job.body().len() <= MAX_BODY_LEN && queue.len() <= MAX_QUEUE_NAME_LEN;
         let Some(queue) = self.queues.name_of(job).filter(|queue| is_kept && fits(queue)) else {
             return;
         };
         let extras = self.jobs.extras_at(index);
         let key = || extras.get(KEY).and_then(|key| key.get(KEY_MARK_LEN..)).unwrap_or_default();
-        if !self.queues.policy(job.queue).keep_body || key().starts_with(AGAIN) || self.is_purged(job) {
+        if !self.queues.policy(job.queue).keep_body
+            || key().starts_with(REPLAY_KEY_PREFIX)
+            || self.is_purged(job)
+        {
             return;
         }
         let attributes = extras.get(ATTRIBUTES).unwrap_or_default();

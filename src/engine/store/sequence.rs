@@ -58,18 +58,18 @@ impl Store {
     pub(crate) fn give_place(&mut self, index: JobIndex) {
         let place = self.next_group_number();
         self.jobs.set_extra(index, PLACE, &place.to_le_bytes());
-        self.hold_group_places(index);
+        self.add_group_placeholders(index);
     }
 
     /// Reserves the position of a grouped topic job in each bound queue, so that later jobs of its group do not
     /// overtake it while it is delayed or prepared.
-    pub(super) fn hold_group_places(&mut self, index: JobIndex) {
+    pub(super) fn add_group_placeholders(&mut self, index: JobIndex) {
         let job = &self.jobs[index];
         let extras = self.jobs.extras_at(index);
         let Some(targets) = extras.get(TARGETS) else { return };
         let (Some(group), Some(place)) = (extras.get(GROUP), extras.number(PLACE)) else { return };
         let (id, targets, group) = (job.id, targets.to_vec(), group.to_vec());
-        self.release_group_places(index);
+        self.remove_group_placeholders(index);
         // A list from another node may name a queue twice. In a topic that is bound to itself, the job is already a
         // member and needs no placeholder.
         let own = self.jobs.member(index).map(|member| self.queues.name(member.group.queue).to_vec());
@@ -82,7 +82,7 @@ impl Store {
         }
     }
 
-    pub(super) fn release_group_places(&mut self, index: JobIndex) {
+    pub(super) fn remove_group_placeholders(&mut self, index: JobIndex) {
         for member in self.jobs.groups_mut().take_placeholders(index) {
             self.queues.release(member.group.queue);
         }

@@ -34,7 +34,7 @@ use crate::types::extras::{ATTRIBUTES, ENDED_IN, GROUP, MAX_ENDED_IN, PROGRESS, 
 use crate::types::{Extras, JobId, UnixMillis};
 
 /// The minimum limit on each of a tenant's overheads: its records and queues, its blocked requests, and its settings.
-const LEAST_OVERHEAD: u64 = 1 << 20;
+const MIN_OVERHEAD_LIMIT: u64 = 1 << 20;
 
 /// Jobs, and the bytes of their bodies.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -95,7 +95,7 @@ fn cost_of_job(jobs: &JobTable, job: &Job, charge: u32) -> Cost {
 #[derive(Debug, Default)]
 struct Tenant {
     /// The quota. Zero means no limit.
-    most: Usage,
+    max: Usage,
     rate: Rate,
     connections: u32,
     /// The usage of its jobs and outcomes. The queue table counts its queues, and the policy map its settings.
@@ -169,16 +169,16 @@ impl Tenants {
     }
 
     /// Calls `visit` for each tenant of a queue with this policy.
-    fn each(&mut self, policy: &Policy, mut see: impl FnMut(&mut Tenant)) {
+    fn each(&mut self, policy: &Policy, mut visit: impl FnMut(&mut Tenant)) {
         for name in &policy.tenants {
-            self.by_name.get_mut(name).map(&mut see);
+            self.by_name.get_mut(name).map(&mut visit);
         }
     }
 
     /// The tenants that limit connections, with their limits.
     pub(crate) fn connection_limits(&self) -> impl Iterator<Item = (&[u8], u32)> {
         let all = self.by_name.iter().map(|(name, tenant)| (&**name, tenant.connections));
-        all.filter(|(_, most)| *most > 0)
+        all.filter(|(_, max)| *max > 0)
     }
 
     /// Checks a cost against one tenant's limits, for [`Store::check_room`]. A category refuses only requests that add
@@ -193,17 +193,17 @@ impl Tenants {
         let Some(tenant) = self.by_name.get(name) else { return Ok(()) };
         // Neither an acknowledgement nor a NACK can be refused. The margin lets a tenant with a full backlog finish its jobs.
         let margin = if matches!(purpose, Purpose::Result | Purpose::Note) { 2 } else { 1 };
-        let exceeds = |used: u64, more: u64, most: u64| most > 0 && used + more > most.saturating_mul(margin);
-        let (used, most) = (tenant.usage, tenant.most);
-        if (more.jobs > 0 && exceeds(used.jobs, more.jobs, most.jobs))
-            || (more.jobs + more.payload > 0 && exceeds(used.payload, more.payload, most.bytes))
+        let exceeds = |used: u64, more: u64, max: u64| max > 0 && used + more > max.saturating_mul(margin);
+        let (used, max) = (tenant.usage, tenant.max);
+        if (more.jobs > 0 && exceeds(used.jobs, more.jobs, max.jobs))
+            || (more.jobs + more.payload > 0 && exceeds(used.payload, more.payload, max.bytes))
         {
             return Err(Refusal::TenantFull);
         }
         let Some(limit) = tenant.overhead_limit() else { return Ok(()) };
         let (policies, queues) = (&queues.policies, queues.ledger.bytes_of(name));
         // An operator who sets `tenant-max-jobs` expects that many plain jobs to fit.
-        let with_records = limit.saturating_add(most.jobs * RECORD_BYTES as u64);
+        let with_records = limit.saturating_add(max.jobs * RECORD_BYTES as u64);
         let is_exceeded = (more.records > 0
             && exceeds(used.records + queues, more.records + more.queues, with_records))
             || (more.queues > 0 && exceeds(queues, more.queues, limit))
@@ -235,7 +235,7 @@ impl Tenants {
         let (policy, charge) = (queues.policy(job.queue), charge_for(jobs, index));
         if !policy.tenants.is_empty() {
             self.charges.insert(index, charge);
-            self.keep_books(jobs, index, &policy, charge, Cost::gain);
+            self.account_for_job(jobs, index, &policy, charge, Cost::gain);
         }
     }
 
@@ -244,11 +244,11 @@ impl Tenants {
     #[inline(never)]
     pub(super) fn lose(&mut self, jobs: &JobTable, queues: &QueueTable, index: JobIndex) {
         if let Some(charge) = self.charges.remove(index) {
-            self.keep_books(jobs, index, &queues.policy(jobs[index].queue), charge, Cost::lose);
+            self.account_for_job(jobs, index, &queues.policy(jobs[index].queue), charge, Cost::lose);
         }
     }
 
-    fn keep_books(
+    fn account_for_job(
         &mut self,
         jobs: &JobTable,
         index: JobIndex,
@@ -280,7 +280,7 @@ impl Tenants {
         }
     }
 
-    pub(super) fn keep_books_of_outcome(
+    pub(super) fn account_for_outcome(
         &mut self,
         policies: &PolicyMap,
         outcome: &Outcome,
@@ -324,7 +324,7 @@ impl Tenants {
 impl Tenant {
     /// The limit on each category except the payload.
     fn overhead_limit(&self) -> Option<u64> {
-        (self.most.bytes > 0).then(|| self.most.bytes.max(LEAST_OVERHEAD))
+        (self.max.bytes > 0).then(|| self.max.bytes.max(MIN_OVERHEAD_LIMIT))
     }
 
     fn check_rate(&self, now: u64) -> Result<(), Refusal> {
@@ -341,14 +341,14 @@ impl Tenant {
 
 /// Whether `queue` belongs to `tenant`. As in the policy map, a trailing `*` in a queue's name is ignored when matching
 /// a prefix.
-pub(super) fn stands_for(tenant: &[u8], queue: &[u8]) -> bool {
+pub(super) fn tenant_matches(tenant: &[u8], queue: &[u8]) -> bool {
     let begins_with = |prefix| queue.strip_suffix(b"*").unwrap_or(queue).starts_with(prefix);
     tenant.strip_suffix(b"*").map_or(tenant == queue, begins_with)
 }
 
 fn usage_of_outcomes(outcomes: &Outcomes, tenant: &[u8]) -> Cost {
     let queues = outcomes.bytes_by_queue(tenant.strip_suffix(b"*").unwrap_or(tenant));
-    let payload = queues.filter(|(queue, _)| stands_for(tenant, queue)).map(|(_, bytes)| bytes).sum();
+    let payload = queues.filter(|(queue, _)| tenant_matches(tenant, queue)).map(|(_, bytes)| bytes).sum();
     Cost { payload, ..Cost::NONE }
 }
 
@@ -356,17 +356,17 @@ impl Store {
     /// Creates, updates or removes the tenant `name` after its policy has changed.
     pub(super) fn follow_tenant(&mut self, name: &[u8]) {
         let tenants = &mut self.tenants;
-        if let Some(told) = self.queues.policies.tenant(name) {
+        if let Some(policy) = self.queues.policies.tenant(name) {
             let tenant = tenants.by_name.entry(name.into()).or_insert_with(|| Tenant {
                 scan: JobScan::START,
                 usage: usage_of_outcomes(&self.outcomes, name),
                 ..Tenant::default()
             });
-            if std::mem::replace(&mut tenant.rate, told.tenant_rate) != told.tenant_rate {
+            if std::mem::replace(&mut tenant.rate, policy.tenant_rate) != policy.tenant_rate {
                 tenant.busy_until = 0;
             }
-            tenant.most = Usage { jobs: told.tenant_max_jobs.into(), bytes: told.tenant_max_bytes.0 };
-            tenant.connections = told.tenant_max_connections;
+            tenant.max = Usage { jobs: policy.tenant_max_jobs.into(), bytes: policy.tenant_max_bytes.0 };
+            tenant.connections = policy.tenant_max_connections;
             self.queues.ledger.set_limit(name, tenant.overhead_limit());
             if self.queues.count_names_of(name) || tenant.scan.is_running() {
                 tenants.uncounted.insert(name.into());
@@ -458,5 +458,5 @@ impl Store {
 }
 
 fn counts_for(queues: &QueueTable, tenant: &[u8], job: &Job) -> bool {
-    job.phase != Phase::Ended && queues.name_of(job).is_some_and(|queue| stands_for(tenant, queue))
+    job.phase != Phase::Ended && queues.name_of(job).is_some_and(|queue| tenant_matches(tenant, queue))
 }

@@ -44,7 +44,7 @@ const LISTS: usize = UNSORTED + 1;
 /// Each may cost a few cache misses. With five million jobs in random order, this many were measured at up to 0.3 ms. A
 /// smaller number would slow catching up, because each call goes through the event loop. Tests are interrupted more
 /// often.
-const SORTED_PER_CALL: usize = if cfg!(test) { 3 } else { 512 };
+const CASCADED_PER_CALL: usize = if cfg!(test) { 3 } else { 512 };
 
 /// The timer wheel of all jobs.
 pub(crate) struct TimerWheel {
@@ -93,7 +93,7 @@ impl TimerWheel {
         }
         let at = UnixMillis(at.0.max(self.time));
         if jobs[job].has_timer() {
-            if self.place_of(jobs[job].awake_at().0) == self.place_of(at.0) {
+            if self.list_index_of(jobs[job].awake_at().0) == self.list_index_of(at.0) {
                 // The job stays in the same slot, or is in the unsorted list, where the cascade will use the new time.
                 jobs.edit(job).set_awake_at(at);
                 return;
@@ -116,22 +116,22 @@ impl TimerWheel {
     /// Also returns `None` if a cascade needs more than one call. `next_deadline` is then not after `now`, and the next
     /// call continues the cascade.
     pub(crate) fn pop_due(&mut self, jobs: &mut JobTable, now: UnixMillis) -> Option<JobIndex> {
-        let mut budget = SORTED_PER_CALL;
+        let mut budget = CASCADED_PER_CALL;
         loop {
-            self.sort_in(jobs, &mut budget);
+            self.cascade(jobs, &mut budget);
             if !self.lists[UNSORTED].is_empty() {
                 return None;
             }
-            let Some((begin, place)) = self.earliest().filter(|(begin, _)| *begin <= now.0) else {
+            let Some((begin, list_index)) = self.earliest().filter(|(begin, _)| *begin <= now.0) else {
                 self.time = self.time.max(now.0);
                 return None;
             };
             self.time = begin;
-            if place < SLOTS {
-                return Some(self.take_first(jobs, place).0);
+            if list_index < SLOTS {
+                return Some(self.take_first(jobs, list_index).0);
             }
-            self.lists[UNSORTED] = self.lists[place];
-            self.empty(place);
+            self.lists[UNSORTED] = self.lists[list_index];
+            self.empty(list_index);
         }
     }
 
@@ -166,7 +166,7 @@ impl TimerWheel {
     }
 
     /// Returns the index of the list for `at`, which must not be before the wheel's time.
-    fn place_of(&self, at: u64) -> usize {
+    fn list_index_of(&self, at: u64) -> usize {
         // With the lowest digit set, times that differ nowhere are on level 0 as well.
         let differing = at ^ self.time | (SLOTS as u64 - 1);
         let level = differing.ilog2() as usize / DIGIT_BITS;
@@ -176,7 +176,7 @@ impl TimerWheel {
         level * SLOTS + (at >> (level * DIGIT_BITS)) as usize % SLOTS
     }
 
-    fn sort_in(&mut self, jobs: &mut JobTable, budget: &mut usize) {
+    fn cascade(&mut self, jobs: &mut JobTable, budget: &mut usize) {
         while *budget > 0 && !self.lists[UNSORTED].is_empty() {
             let (job, at) = self.take_first(jobs, UNSORTED);
             self.link(jobs, job, at);
@@ -186,13 +186,13 @@ impl TimerWheel {
 
     /// Appends the job to the list of this time.
     fn link(&mut self, jobs: &mut JobTable, job: JobIndex, at: UnixMillis) {
-        let place = self.place_of(at.0);
-        let list = &mut self.lists[place];
+        let list_index = self.list_index_of(at.0);
+        let list = &mut self.lists[list_index];
         let last = std::mem::replace(&mut list.last, job.0);
         if last == Links::END {
             list.first = job.0;
-            if place < FAR {
-                self.occupied[place / SLOTS] |= 1 << (place % SLOTS);
+            if list_index < FAR {
+                self.occupied[list_index / SLOTS] |= 1 << (list_index % SLOTS);
             }
         } else {
             jobs.job_mut(JobIndex(last)).links.next = job.0;
@@ -204,15 +204,15 @@ impl TimerWheel {
     }
 
     /// Removes the first job of a non-empty list. Faster than `unlink`, because the list is known.
-    fn take_first(&mut self, jobs: &mut JobTable, place: usize) -> (JobIndex, UnixMillis) {
-        let job = JobIndex(self.lists[place].first);
+    fn take_first(&mut self, jobs: &mut JobTable, list_index: usize) -> (JobIndex, UnixMillis) {
+        let job = JobIndex(self.lists[list_index].first);
         let record = jobs.job_mut(job);
         let at = record.take_awake_at();
         let next = std::mem::replace(&mut record.links, Links::NONE).next;
         if next == Links::END {
-            self.empty(place);
+            self.empty(list_index);
         } else {
-            self.lists[place].first = next;
+            self.lists[list_index].first = next;
             jobs.job_mut(JobIndex(next)).links.prev = Links::END;
         }
         self.len -= 1;
@@ -239,8 +239,8 @@ impl TimerWheel {
     fn move_end(&mut self, job: JobIndex, at: UnixMillis, links: Links) {
         let unsorted = self.lists[UNSORTED];
         let is_unsorted = unsorted.first == job.0 || unsorted.last == job.0;
-        let place = if is_unsorted { UNSORTED } else { self.place_of(at.0) };
-        let list = &mut self.lists[place];
+        let list_index = if is_unsorted { UNSORTED } else { self.list_index_of(at.0) };
+        let list = &mut self.lists[list_index];
         if links.prev == Links::END {
             assert_eq!(list.first, job.0, "a job without predecessor is the first of its list");
             list.first = links.next;
@@ -250,23 +250,23 @@ impl TimerWheel {
             list.last = links.prev;
         }
         if list.is_empty() {
-            self.empty(place);
+            self.empty(list_index);
         }
     }
 
     /// Marks a list as empty.
-    fn empty(&mut self, place: usize) {
-        self.lists[place] = List::EMPTY;
-        if place < FAR {
-            self.occupied[place / SLOTS] &= !(1 << (place % SLOTS));
+    fn empty(&mut self, list_index: usize) {
+        self.lists[list_index] = List::EMPTY;
+        if list_index < FAR {
+            self.occupied[list_index / SLOTS] &= !(1 << (list_index % SLOTS));
         }
     }
 
     /// Checks the invariants listed in the module comment.
     pub(crate) fn audit(&self, jobs: &JobTable) -> Result<(), String> {
         let mut len = 0;
-        for place in 0..LISTS {
-            len += self.audit_list(jobs, place)?;
+        for list_index in 0..LISTS {
+            len += self.audit_list(jobs, list_index)?;
         }
         let with_time = jobs.iter().filter(|(_, job)| job.has_timer()).count();
         if len != self.len || with_time != self.len {
@@ -275,28 +275,33 @@ impl TimerWheel {
         Ok(())
     }
 
-    fn audit_list(&self, jobs: &JobTable, place: usize) -> Result<usize, String> {
-        let list = self.lists[place];
-        if place < FAR && (self.occupied[place / SLOTS] >> (place % SLOTS) & 1 == 1) == list.is_empty() {
-            return Err(format!("list {place}: the occupancy bit is wrong"));
+    fn audit_list(&self, jobs: &JobTable, list_index: usize) -> Result<usize, String> {
+        let list = self.lists[list_index];
+        if list_index < FAR
+            && (self.occupied[list_index / SLOTS] >> (list_index % SLOTS) & 1 == 1) == list.is_empty()
+        {
+            return Err(format!("list {list_index}: the occupancy bit is wrong"));
         }
         let (mut len, mut prev, mut next) = (0, Links::END, list.first);
         while next != Links::END {
             let Some(job) = jobs.get(JobIndex(next)) else {
-                return Err(format!("list {place}: slot {next} holds no job"));
+                return Err(format!("list {list_index}: slot {next} holds no job"));
             };
             if job.links.prev != prev || len > self.len {
-                return Err(format!("list {place}: {} has a wrong predecessor", job.id));
+                return Err(format!("list {list_index}: {} has a wrong predecessor", job.id));
             }
             let at = job.awake_at();
-            if at.is_never() || at.0 < self.time || (place != UNSORTED && self.place_of(at.0) != place) {
-                return Err(format!("list {place}: {} at {at:?} does not belong there", job.id));
+            if at.is_never()
+                || at.0 < self.time
+                || (list_index != UNSORTED && self.list_index_of(at.0) != list_index)
+            {
+                return Err(format!("list {list_index}: {} at {at:?} does not belong there", job.id));
             }
             (prev, next) = (next, job.links.next);
             len += 1;
         }
         if list.last != prev {
-            return Err(format!("list {place}: ends with {prev}, not {}", list.last));
+            return Err(format!("list {list_index}: ends with {prev}, not {}", list.last));
         }
         Ok(len)
     }
@@ -373,13 +378,13 @@ mod tests {
     }
 
     #[test]
-    fn one_call_sorts_in_a_bounded_number_of_jobs() {
+    fn one_call_cascades_a_bounded_number_of_jobs() {
         let (mut jobs, mut wheel) = world(100);
         (0..100).for_each(|n| wheel.set(&mut jobs, JobIndex(n), UnixMillis(START + 100_000)));
         // Each job passes at most the levels between that of 100 s and the lowest.
         let (popped, calls) = pop_all(&mut jobs, &mut wheel, START + 100_000);
         assert_eq!(popped.len(), 100);
-        assert!(calls > 100 + 100 / SORTED_PER_CALL, "{calls} calls: some were interrupted");
+        assert!(calls > 100 + 100 / CASCADED_PER_CALL, "{calls} calls: some were interrupted");
     }
 
     #[derive(Clone, Debug)]

@@ -21,11 +21,11 @@ use crate::types::extras::{KEPT, Pairs};
 use crate::types::{Ctime, Filter, JobId, KeptJob, Millis, NodeIndex, NodeSet, SpilledBody, UnixMillis};
 
 /// How long other nodes may take to answer.
-const PATIENCE: Millis = Millis(1000);
+const ANSWER_TIMEOUT: Millis = Millis(1000);
 /// An answer is cut off after this many bytes, and marked as incomplete.
 const ANSWER_BYTES: usize = 1 << 20;
 /// How many retained jobs a node examines for one request.
-const MOST_EXAMINED: usize = 1024;
+const MAX_EXAMINED: usize = 1024;
 /// Set in a request ID by a node that understands a boundary row, which contains only the creation time of the last
 /// examined job. Older nodes echo the ID unchanged, and examine as many jobs as it takes.
 const ACCEPTS_BOUNDARY: u64 = 1 << 63;
@@ -40,7 +40,7 @@ pub(crate) enum Reader {
 }
 
 /// Encoded retained jobs, keyed by creation time and ID.
-pub(crate) type KeptRows = BTreeMap<(Ctime, JobId), Vec<u8>>;
+pub(crate) type RetainedRows = BTreeMap<(Ctime, JobId), Vec<u8>>;
 
 /// A read that has not finished.
 #[derive(Debug)]
@@ -53,22 +53,22 @@ struct Reading {
     filter: Option<Filter>,
     count: usize,
     /// The rows of all rounds.
-    rows: KeptRows,
+    rows: RetainedRows,
     /// The size of the rows of finished rounds.
     bytes: usize,
     /// The creation time up to which all answers of this round are complete.
-    told: Ctime,
+    complete_until: Ctime,
 }
 
 /// All unfinished reads.
 #[derive(Debug, Default)]
-pub(crate) struct Readings {
+pub(crate) struct RetainedReads {
     rounds: Gather<Reading>,
     /// The reads that are between two rounds.
     paused: VecDeque<Reading>,
 }
 
-impl Readings {
+impl RetainedReads {
     pub(crate) fn next_deadline(&self) -> Option<UnixMillis> {
         if self.paused.is_empty() { self.rounds.next_deadline() } else { Some(UnixMillis(0)) }
     }
@@ -82,7 +82,7 @@ impl Readings {
 #[derive(Debug)]
 pub(crate) struct Page {
     pub(super) task: u64,
-    pub(super) rows: KeptRows,
+    pub(super) rows: RetainedRows,
     /// Where the next page begins, if there is one.
     pub(super) next: Option<Ctime>,
     /// The members whose jobs are missing from it.
@@ -101,14 +101,14 @@ impl Reading {
             }
         }
         if !whole {
-            self.told = self.told.min(last);
+            self.complete_until = self.complete_until.min(last);
         }
     }
 
     /// Keeps the rows that are complete and within the count. Returns the creation time at which the remaining rows
     /// begin, if there are any.
     fn finish_round(&mut self) -> Option<Ctime> {
-        let mut end = self.told;
+        let mut end = self.complete_until;
         // Jobs that were created at the same instant stay together.
         if self.rows.len() > self.count
             && let Some(((last, _), _)) = self.rows.iter().nth(self.count.saturating_sub(1))
@@ -127,7 +127,7 @@ impl Reading {
     }
 }
 
-impl Readings {
+impl RetainedReads {
     /// QREAD.
     pub(crate) fn read_kept(
         &mut self,
@@ -158,7 +158,7 @@ impl Readings {
             count: request.count as usize,
             rows: BTreeMap::new(),
             bytes: 0,
-            told: Ctime(u64::MAX),
+            complete_until: Ctime(u64::MAX),
         };
         self.begin_round(local, reading, out)
     }
@@ -173,8 +173,8 @@ impl Readings {
         let members = local.nodes.those_maybe_with(Features::KEYS);
         let asked = local.nodes.those_with(Features::KEYS).intersection(local.nodes.linked());
         let question =
-            self.rounds.begin(reading, members, asked, local.store.now + PATIENCE) | ACCEPTS_BOUNDARY;
-        local.store.agenda.work_by(local.store.now + PATIENCE);
+            self.rounds.begin(reading, members, asked, local.store.now + ANSWER_TIMEOUT) | ACCEPTS_BOUNDARY;
+        local.store.agenda.work_by(local.store.now + ANSWER_TIMEOUT);
         local.nodes.send_all(asked, &Message::AskKept { question, queue, from, to, count, filter }, out);
         self.answer_myself(local, question, range, &BodyReads::default(), out)
     }
@@ -208,7 +208,7 @@ impl Readings {
     }
 
     /// Begins the next round of one read, and ends the rounds whose time is up.
-    pub(crate) fn continue_readings(&mut self, local: &mut Local, out: &mut Effects) -> Vec<Page> {
+    pub(crate) fn continue_reads(&mut self, local: &mut Local, out: &mut Effects) -> Vec<Page> {
         let paused = self.paused.pop_front();
         let mut pages = Vec::from_iter(paused.and_then(|reading| self.begin_round(local, reading, out)));
         while let Some(gathered) = self.rounds.pop_overdue(local.store.now) {
@@ -239,7 +239,7 @@ impl Readings {
         if silent > 0 {
             out.reply(client, Reply::Refused(Refusal::RetainedUnanswered(silent)));
         } else if let Some(from) = next.filter(|next| *next > reading.from && !reading.is_full()) {
-            self.paused.push_back(Reading { from, told: Ctime(u64::MAX), ..reading });
+            self.paused.push_back(Reading { from, complete_until: Ctime(u64::MAX), ..reading });
             local.store.agenda.work_by(local.store.now);
             return None;
         } else {
@@ -253,8 +253,8 @@ impl Readings {
 /// The rows of an answer, and whether they are complete.
 type Answer = (Vec<(JobId, Vec<u8>)>, bool);
 
-/// Returns this node's retained jobs in `range`. After examining `most_examined` jobs, ends with a boundary row.
-fn kept_here(store: &Store, range: &RetainedRange, most_examined: usize, reads: &BodyReads) -> Answer {
+/// Returns this node's retained jobs in `range`. After examining `max_examined` jobs, ends with a boundary row.
+fn read_local(store: &Store, range: &RetainedRange, max_examined: usize, reads: &BodyReads) -> Answer {
     let &RetainedRange { ref queue, from, to, count, ref filter } = range;
     let policy = store.queues.policy_named(queue);
     let (mut jobs, mut bytes, mut last) = (Vec::new(), 0, from);
@@ -266,7 +266,7 @@ fn kept_here(store: &Store, range: &RetainedRange, most_examined: usize, reads: 
             continue;
         };
         // Jobs that were created at the same instant stay together.
-        if (examined >= most_examined || body_bytes >= PARSED_AT_ONCE) && job.created > last {
+        if (examined >= max_examined || body_bytes >= PARSED_AT_ONCE) && job.created > last {
             jobs.push((id, last.0.to_le_bytes().to_vec()));
             return (jobs, false);
         }
@@ -328,8 +328,8 @@ fn answer(
     reads: &BodyReads,
     out: &mut Effects,
 ) -> Option<Answer> {
-    let most_examined = if question & ACCEPTS_BOUNDARY == 0 { usize::MAX } else { MOST_EXAMINED };
-    let answer = kept_here(&local.store, &range, most_examined, reads);
+    let max_examined = if question & ACCEPTS_BOUNDARY == 0 { usize::MAX } else { MAX_EXAMINED };
+    let answer = read_local(&local.store, &range, max_examined, reads);
     let again = || Purpose::Retained { asked_by: local.nodes.id(asked_by), question, range };
     (!reads.fetch_missing(again, out) && !reads.has_failed()).then_some(answer)
 }

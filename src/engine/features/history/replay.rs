@@ -7,7 +7,7 @@
 
 use std::collections::BTreeMap;
 
-use super::read::{KeptRows, Page, Reader, Readings};
+use super::read::{Page, Reader, RetainedReads, RetainedRows};
 use crate::engine::admission::room;
 use crate::engine::admission::unique::Searches;
 use crate::engine::api::policy::binding::Binding;
@@ -18,16 +18,16 @@ use crate::engine::features::task_limit::{self, UserTask};
 use crate::engine::local::Local;
 use crate::engine::replication::Replicator;
 use crate::engine::runtime::effort::Effort;
-use crate::engine::store::retained::AGAIN;
+use crate::engine::store::retained::REPLAY_KEY_PREFIX;
 use crate::types::extras::{ATTRIBUTES, GROUP, PLACE};
 use crate::types::{BodyArg, Ctime, Extras, Filter, JobId, KeptJob, Millis, UnixMillis};
 
 /// How many jobs are read and added at a time.
-const PAGE: u32 = 500;
+const PAGE_SIZE: u32 = 500;
 /// The delay before rereading a page that lacked a node's answer, or whose jobs were refused.
-const PAUSE: Millis = Millis(1000);
+const RETRY_DELAY: Millis = Millis(1000);
 /// How long a replay can be repeated without duplicating the jobs that it has already added.
-const REPEATABLE: Millis = Millis(86_400_000);
+const DEDUP_WINDOW: Millis = Millis(86_400_000);
 /// The request number of a job consists of the task's number and, in this many low bits, the job's lane.
 const LANE_BITS: u32 = 24;
 /// How long a job waits for its replicas. After that its page is repeated, and the replay's status reports what it is
@@ -141,14 +141,20 @@ impl Task {
         if !kept.attributes.is_empty() {
             extras.set(ATTRIBUTES, kept.attributes);
         }
-        let word = if self.into == self.queue { AGAIN } else { b"replay " };
-        let key = [word, &self.name, b" ", &id.text()].concat().into();
+        let prefix = if self.into == self.queue { REPLAY_KEY_PREFIX } else { b"replay " };
+        let key = [prefix, &self.name, b" ", &id.text()].concat().into();
         let body = BodyArg::Owned(kept.body.to_vec());
         let job = AddJob { timeout: REPLICATION_TIMEOUT, ..AddJob::plain(&self.into, body, extras) };
         let once_added = Some(OnceAdded::Replayed { task: self.number << LANE_BITS | lane as u64 });
         Some(AddUnique {
             job,
-            unique: Unique { key, window: Some(REPEATABLE), is_cause: true, once_added, ..Unique::default() },
+            unique: Unique {
+                key,
+                window: Some(DEDUP_WINDOW),
+                is_cause: true,
+                once_added,
+                ..Unique::default()
+            },
         })
     }
 
@@ -156,7 +162,7 @@ impl Task {
     fn finish_page(&mut self, now: UnixMillis) {
         let Stage::Adding(Adding { busy: 0, next, .. }) = self.stage else { return };
         if self.waiting.is_some() {
-            self.stage = Stage::ReadAt(now + PAUSE);
+            self.stage = Stage::ReadAt(now + RETRY_DELAY);
             return;
         }
         self.replayed += std::mem::take(&mut self.replayed_of_page);
@@ -177,7 +183,7 @@ impl Replays {
         local: &mut Local,
         replicator: &mut Replicator,
         searches: &mut Searches,
-        readings: &mut Readings,
+        readings: &mut RetainedReads,
         client: ClientId,
         (queue, what, restriction): (&[u8], ReplayJobs<'_>, Option<Box<Restriction>>),
         out: &mut Effects,
@@ -234,7 +240,7 @@ impl Replays {
         local: &mut Local,
         replicator: &mut Replicator,
         searches: &mut Searches,
-        readings: &mut Readings,
+        readings: &mut RetainedReads,
         out: &mut Effects,
     ) {
         let due = |task: &Task| if let Stage::ReadAt(at) = task.stage { at } else { UnixMillis::NEVER };
@@ -254,7 +260,7 @@ impl Replays {
             queue: &task.queue,
             from: task.from,
             to: task.to,
-            count: PAGE.min((Effort::BUDGET / bindings.max(1)).max(1) as u32),
+            count: PAGE_SIZE.min((Effort::BUDGET / bindings.max(1)).max(1) as u32),
             filter: task.filter.clone(),
         };
         if let Some(page) = readings.read_page(local, Reader::Replay(task.number), &request, out) {
@@ -329,7 +335,7 @@ impl Replays {
 }
 
 /// Sorts the rows of a page into lanes: one per group, ordered by sequence number, and one per ungrouped job.
-fn lanes_of(rows: KeptRows) -> Vec<Vec<(JobId, Vec<u8>)>> {
+fn lanes_of(rows: RetainedRows) -> Vec<Vec<(JobId, Vec<u8>)>> {
     let (mut lanes, mut by_group) = (Vec::<Vec<_>>::new(), BTreeMap::new());
     for ((_, id), bytes) in rows {
         let ordering =

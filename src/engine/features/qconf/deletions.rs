@@ -17,9 +17,9 @@ use crate::engine::store::Store;
 use crate::types::{HybridClock, Millis, NodeId, NodeIndex, PolicyRow, UnixMillis};
 
 /// The minimum time between two failed proposals, and between two confirmations of one proposal.
-const RETRY: Millis = Millis(2000);
+const RETRY_DELAY: Millis = Millis(2000);
 /// How long dropped tombstones are ignored when they arrive from members that have not dropped theirs yet.
-const SETTLING: Millis = Millis(10_000);
+const IGNORE_DROPPED_FOR: Millis = Millis(10_000);
 /// The maximum number of open proposals. Each member may have made one.
 const MAX_PROPOSALS: usize = 64;
 
@@ -63,7 +63,7 @@ impl Deletions {
         if local.nodes.is_alone() {
             return local.store.queues.policies.drop_deletions(until);
         }
-        self.propose_at = local.store.now + RETRY;
+        self.propose_at = local.store.now + RETRY_DELAY;
         self.confirm(local, (until, local.store.queues.policies.digest_of_deletions(until)), out);
     }
 
@@ -93,7 +93,7 @@ impl Deletions {
         let is_agreed =
             local.nodes.members().iter().all(|node| confirmations.members.contains(&local.nodes.id(node)));
         if confirmations.own_again_at <= local.store.now {
-            confirmations.own_again_at = local.store.now + RETRY;
+            confirmations.own_again_at = local.store.now + RETRY_DELAY;
             send_confirmation(local, proposal, out);
         }
         if is_agreed {
@@ -101,7 +101,7 @@ impl Deletions {
             local.store.queues.policies.drop_deletions(until);
             self.proposals.retain(|(later, _), _| *later > until);
             self.propose_at = local.store.now;
-            self.dropped = (until, local.store.now + SETTLING);
+            self.dropped = (until, local.store.now + IGNORE_DROPPED_FOR);
             // A member that has dropped them earlier may have proposed the next ones already.
             let matches = |(until, digest): &Proposal| {
                 local.store.queues.policies.digest_of_deletions(*until) == *digest

@@ -253,7 +253,7 @@ pub(crate) fn stored_by<'a>(local: &Local, request: &Request<'a>) -> Option<Stor
                 && (local.store.queues.find(name).is_some() || !local.store.queues.matching(name).is_empty()))
     };
     let of_values = |name: &[u8], values: &[(PolicyField, Box<[u8]>)]| {
-        if resumes(values) && relieves(name, Some(PolicyField::Pause), policies.has_room_for_resuming()) {
+        if resumes(values) && relieves(name, Some(PolicyField::Pause), policies.has_capacity_for_resuming()) {
             0
         } else {
             growth(&local.store, name, values)
@@ -274,7 +274,7 @@ pub(crate) fn stored_by<'a>(local: &Local, request: &Request<'a>) -> Option<Stor
             if !relieves(
                 queue,
                 filter.is_none().then_some(PolicyField::PurgedUntil),
-                policies.has_room_for_purges(),
+                policies.has_capacity_for_purges(),
             ) =>
         {
             (*queue, row(queue, filter.as_deref().map_or(0, |filter| filter.text().len())))

@@ -20,9 +20,9 @@ pub(crate) fn change_policy(local: &mut Local, name: &[u8], values: Vec<FieldVal
         return;
     }
     let rows = local.policies.set_policy(&mut local.store, name, values);
-    let told = send_rows(local, &rows, out);
+    let notified = send_rows(local, &rows, out);
     if rows.iter().any(|row| *row.field == *PolicyField::Pause.name().as_bytes()) && !name.ends_with(b"*") {
-        legacy::tell_pause(local, local.nodes.members().without(told), name, out);
+        legacy::tell_pause(local, local.nodes.members().without(notified), name, out);
     }
     note_deletions(&mut local.store);
 }
@@ -43,11 +43,11 @@ pub(crate) fn change_users(local: &mut Local, change: UsersChange, out: &mut Eff
 
 /// Sends `rows` to the members that support them, and returns those members.
 fn send_rows(local: &mut Local, rows: &[PolicyRow], out: &mut Effects) -> NodeSet {
-    let able = local.nodes.those_with(Features::SKIPS);
+    let supporting = local.nodes.those_with(Features::SKIPS);
     for rows in rows.chunks(ROWS) {
-        local.nodes.send_all(able, &Message::Policies { rows: rows.to_vec() }, out);
+        local.nodes.send_all(supporting, &Message::Policies { rows: rows.to_vec() }, out);
     }
-    able
+    supporting
 }
 
 /// Triggers the collection of tombstones in this step, if there are many.

@@ -38,7 +38,7 @@ impl Transfers {
     ) {
         match self.0.get_mut(&local.nodes.id(node)) {
             Some(running) => running.again = Some(differs),
-            None => self.send_piece(local, node, Transfer { differs, ..Transfer::default() }, out),
+            None => self.send_batch(local, node, Transfer { differs, ..Transfer::default() }, out),
         }
     }
 
@@ -49,11 +49,11 @@ impl Transfers {
     pub(crate) fn continue_transfers(&mut self, local: &mut Local, out: &mut Effects) {
         let Some((id, transfer)) = self.0.pop_first() else { return };
         if let Some(node) = local.nodes.find_member(&id) {
-            self.send_piece(local, node, transfer, out);
+            self.send_batch(local, node, transfer, out);
         }
     }
 
-    fn send_piece(&mut self, local: &mut Local, node: NodeIndex, mut transfer: Transfer, out: &mut Effects) {
+    fn send_batch(&mut self, local: &mut Local, node: NodeIndex, mut transfer: Transfer, out: &mut Effects) {
         // Abandon the transfer if the link is gone. The next comparison of digests finds what is missing.
         if !local.nodes.linked().contains(node) {
             return;

@@ -34,11 +34,11 @@ use crate::types::value::Value as _;
 use crate::types::{Body, BodyArg, Derivation, EndReason, JobId, Millis, NodeIndex, Span32, UnixMillis};
 
 /// How many jobs that missed a binding are handed off in one batch of the scan.
-const MOST_AT_ONCE: usize = 200;
+const MAX_PER_CALL: usize = 200;
 /// The delay before the scan is repeated if it found jobs that it could not hand off yet.
-const LOOK_AGAIN: Millis = Millis(1000);
+const RESCAN_DELAY: Millis = Millis(1000);
 /// The delay before a parent requests its spilled body again, in case another fetch was running.
-const ASK_FOR_BODY_AGAIN: Millis = Millis(50);
+const BODY_RETRY_DELAY: Millis = Millis(50);
 
 /// How many bound queues of a large topic are looked up together.
 const PREFETCHED: usize = 32;
@@ -82,7 +82,7 @@ impl MissedBindings {
         }
         let slots = local.store.agenda.scan_slots.take();
         let found =
-            scan.next(&local.store.jobs, slots, MOST_AT_ONCE, |job| has_missed_binding(&local.store, job));
+            scan.next(&local.store.jobs, slots, MAX_PER_CALL, |job| has_missed_binding(&local.store, job));
         self.scan = scan;
         for id in found.into_iter().map(|index| local.store.jobs[index].id).collect::<Vec<_>>() {
             let Some(index) = local.store.jobs.find(&id) else { continue };
@@ -96,7 +96,7 @@ impl MissedBindings {
                 Phase::Replicating => false,
             };
             if !is_settled {
-                self.again_at = Some(local.store.now + LOOK_AGAIN);
+                self.again_at = Some(local.store.now + RESCAN_DELAY);
             }
         }
     }
@@ -106,7 +106,7 @@ impl MissedBindings {
 pub(crate) fn fan_out(local: &mut Local, replicator: &mut Replicator, index: JobIndex, out: &mut Effects) {
     let Some(unwanted) = targets::unwanted_by(&local.store, &local.store.jobs[index]) else {
         local.store.want_bodies_from(index);
-        return local.store.set_due(index, Due::In(ASK_FOR_BODY_AGAIN));
+        return local.store.set_due(index, Due::In(BODY_RETRY_DELAY));
     };
     // After a takeover, the former owner may have created the same jobs.
     let is_first = local.store.jobs[index].term() == 0;

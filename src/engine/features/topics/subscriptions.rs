@@ -21,24 +21,24 @@ use crate::types::{JobSearch, Millis, UnixMillis};
 
 /// The bounds on the interval between two checks of a queue, which is otherwise a quarter of its idle time. The upper
 /// bound keeps the queue's record alive, which is what notices workers.
-const LOOKS: (Millis, Millis) = (Millis(100), Millis(60_000));
+const CHECK_INTERVAL_BOUNDS: (Millis, Millis) = (Millis(100), Millis(60_000));
 
 /// The delay between a policy change and the update of the list of watched queues, so that many changes cost one
 /// update.
-const AFTER_CHANGE: Millis = Millis(100);
+const RELIST_DELAY: Millis = Millis(100);
 
 /// The bound queues that have an idle time.
 #[derive(Debug, Default)]
 pub(crate) struct Subscriptions {
     /// When each queue was last known to be in use.
     used_at: BTreeMap<Box<[u8]>, UnixMillis>,
-    looks: BTreeSet<(UnixMillis, Box<[u8]>)>,
+    checks: BTreeSet<(UnixMillis, Box<[u8]>)>,
     list_at: Option<UnixMillis>,
 }
 
 impl Subscriptions {
     pub(crate) fn next_deadline(&self) -> Option<UnixMillis> {
-        self.looks.first().map(|(at, _)| *at).into_iter().chain(self.list_at).min()
+        self.checks.first().map(|(at, _)| *at).into_iter().chain(self.list_at).min()
     }
 }
 
@@ -46,7 +46,7 @@ impl Subscriptions {
     /// Schedules an update of the watched queues, because the bindings or idle times may have changed.
     pub(crate) fn subscriptions_have_changed(&mut self, store: &mut Store) {
         if !self.used_at.is_empty() || store.queues.policies.bound_queues().next().is_some() {
-            let at = *self.list_at.get_or_insert(store.now + AFTER_CHANGE);
+            let at = *self.list_at.get_or_insert(store.now + RELIST_DELAY);
             store.agenda.work_by(at);
         }
     }
@@ -59,7 +59,7 @@ impl Subscriptions {
     }
 
     /// Checks the next queue that is due.
-    pub(crate) fn look_at_subscriptions(
+    pub(crate) fn check_subscriptions(
         &mut self,
         local: &mut Local,
         replicator: &mut Replicator,
@@ -69,30 +69,31 @@ impl Subscriptions {
         if self.list_at.take_if(|at| *at <= local.store.now).is_some() {
             self.list_subscriptions(&mut local.store);
         }
-        if self.looks.first().is_some_and(|(at, _)| *at <= local.store.now)
-            && let Some((_, name)) = self.looks.pop_first()
+        if self.checks.first().is_some_and(|(at, _)| *at <= local.store.now)
+            && let Some((_, name)) = self.checks.pop_first()
         {
-            self.look_at_subscription(local, replicator, bulk, name, out);
+            self.check_subscription(local, replicator, bulk, name, out);
         }
     }
 
     fn list_subscriptions(&mut self, store: &mut Store) {
-        let (policies, Subscriptions { used_at, looks, .. }) = (&store.queues.policies, self);
+        let (policies, Subscriptions { used_at, checks, .. }) = (&store.queues.policies, self);
         let names: BTreeSet<&[u8]> = policies.queues_deleted_if_idle().collect();
         used_at.retain(|name, _| names.contains(&**name));
         // Start over for a queue whose idle time became shorter, because the other nodes have reported its workers too
         // rarely for the new time.
-        looks.retain(|(at, name)| {
-            names.contains(&**name) && *at <= store.now + look_every(policies.told(name).idle_delete.millis())
+        checks.retain(|(at, name)| {
+            names.contains(&**name)
+                && *at <= store.now + check_interval(policies.told(name).idle_delete.millis())
         });
-        let watched: BTreeSet<Box<[u8]>> = looks.iter().map(|(_, name)| name.clone()).collect();
+        let watched: BTreeSet<Box<[u8]>> = checks.iter().map(|(_, name)| name.clone()).collect();
         for name in names.into_iter().filter(|name| !watched.contains(*name)) {
             used_at.insert(name.into(), store.now);
-            looks.insert((store.now, name.into()));
+            checks.insert((store.now, name.into()));
         }
     }
 
-    fn look_at_subscription(
+    fn check_subscription(
         &mut self,
         local: &mut Local,
         replicator: &mut Replicator,
@@ -106,20 +107,20 @@ impl Subscriptions {
         let queue = store.queues.open(id, store.now);
         queue.touch(store.now);
         let idle = queue.policy().idle_delete.millis();
-        let is_used = queue.take_sign_of_workers()
+        let is_used = queue.take_worker_activity()
             || store.queues.in_flight(id) > 0
-            || store.queues.is_wanted_by_pattern(id, store.now - look_every(idle), &store.jobs);
+            || store.queues.is_wanted_by_pattern(id, store.now - check_interval(idle), &store.jobs);
         if is_used {
             let message = Message::Match { queue: name.to_vec().into(), word: Matching::InUse };
             local.nodes.send_all(local.nodes.responsive(), &message, out);
         }
-        let hears_all =
+        let reaches_all =
             !local.nodes.misses_members() && local.nodes.responsive().contains_all(local.nodes.members());
         let used_at = self.used_at.entry(name.clone()).or_insert(store.now);
-        if is_used || !hears_all {
+        if is_used || !reaches_all {
             *used_at = store.now;
         }
-        let pause = look_every(idle);
+        let pause = check_interval(idle);
         // Another node reports its workers up to one interval late, and a network partition is detected only after a
         // node timeout.
         let unseen = if local.nodes.is_alone() {
@@ -132,7 +133,7 @@ impl Subscriptions {
         } else if *used_at + idle + unseen <= local.store.now && !bulk.is_busy() {
             self.remove_subscription(local, replicator, bulk, &name, out);
         } else {
-            self.looks.insert((local.store.now + pause, name));
+            self.checks.insert((local.store.now + pause, name));
         }
     }
 
@@ -160,6 +161,6 @@ impl Subscriptions {
     }
 }
 
-fn look_every(idle: Millis) -> Millis {
-    Millis(idle.0 / 4).clamp(LOOKS.0, LOOKS.1)
+fn check_interval(idle: Millis) -> Millis {
+    Millis(idle.0 / 4).clamp(CHECK_INTERVAL_BOUNDS.0, CHECK_INTERVAL_BOUNDS.1)
 }

@@ -12,7 +12,7 @@ use crate::types::Extras;
 
 /// The maximum number of interned lists, which bounds the time that the index takes to grow. Jobs with further lists
 /// keep their own copies.
-const MOST_LISTS: usize = if cfg!(test) { 4 } else { 4096 };
+const MAX_LISTS: usize = if cfg!(test) { 4 } else { 4096 };
 
 /// One more than the position of a list.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -57,7 +57,7 @@ impl CommonLists {
             self.rows[id.position()].jobs += 1;
             return Ok(id);
         }
-        if self.index.len() == MOST_LISTS {
+        if self.index.len() == MAX_LISTS {
             return Err(extras);
         }
         let id = self.free.pop().unwrap_or_else(|| {

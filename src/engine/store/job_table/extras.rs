@@ -124,7 +124,7 @@ impl ExtrasTable {
                 return self.reserve(index, 0);
             }
         }
-        self.sum_up();
+        self.update_total_bytes();
     }
 
     /// Sets one extra. Skips the index updates if the job has its own list and the tag is not indexed.
@@ -135,7 +135,7 @@ impl ExtrasTable {
         };
         self.own_bytes = self.own_bytes + block_bytes(extras.bytes().len()) - block_bytes(own.bytes().len());
         *own = extras;
-        self.sum_up();
+        self.update_total_bytes();
     }
 
     #[inline(never)]
@@ -194,14 +194,14 @@ impl ExtrasTable {
         };
         self.reserved += new.map_or(0, |bytes| bytes.get() as usize);
         self.reserved -= old.map_or(0, |bytes| bytes.get() as usize);
-        self.sum_up();
+        self.update_total_bytes();
     }
 
     pub(super) fn reserved_for(&self, index: JobIndex) -> usize {
         self.reservations.get(index).map_or(0, |bytes| bytes.get() as usize)
     }
 
-    fn sum_up(&mut self) {
+    fn update_total_bytes(&mut self) {
         let lists = self.own.bytes() + self.own_bytes + self.common.bytes() + self.lists.bytes();
         let indexes = self.keys.len() * table_entry_bytes::<Keyed>() + self.long_errors.index_bytes();
         self.bytes = lists + indexes + self.reserved_bytes();

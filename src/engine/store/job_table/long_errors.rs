@@ -12,7 +12,7 @@ use crate::types::{Extras, attempts, error_text};
 pub(in crate::engine::store) const ERROR_TAGS: [Tag; 2] = [LAST_ERROR, HISTORY];
 
 /// The maximum length of the line that a shortened error keeps, and the marker appended to that line.
-const LONGEST_SUMMARY: usize = 256;
+const MAX_SUMMARY_BYTES: usize = 256;
 const MARKER: &[u8] = b"\n[shortened at maxmemory]";
 
 #[derive(Debug, Default)]
@@ -67,7 +67,7 @@ pub(super) fn long_text_bytes(extras: &Extras<'_>) -> usize {
 
 fn is_long(tag: Tag, text: &[u8]) -> bool {
     match tag {
-        LAST_ERROR => text.len() > LONGEST_SUMMARY + MARKER.len(),
+        LAST_ERROR => text.len() > MAX_SUMMARY_BYTES + MARKER.len(),
         HISTORY => attempts::entries(text).nth(2).is_some(),
         _ => false,
     }
@@ -78,6 +78,6 @@ fn is_long(tag: Tag, text: &[u8]) -> bool {
 pub(in crate::engine::store) fn shortened(tag: Tag, text: &[u8]) -> Option<Vec<u8>> {
     is_long(tag, text).then(|| match tag {
         HISTORY => attempts::abridged(text),
-        _ => [error_text::start_of(error_text::summary(text), LONGEST_SUMMARY), MARKER].concat(),
+        _ => [error_text::start_of(error_text::summary(text), MAX_SUMMARY_BYTES), MARKER].concat(),
     })
 }

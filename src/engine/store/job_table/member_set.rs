@@ -9,7 +9,7 @@ use crate::engine::runtime::JobIndex;
 use crate::engine::store::heap::tree_entry_bytes;
 
 /// The maximum number of members in a ring buffer.
-const FEW: usize = if cfg!(test) { 4 } else { 512 };
+const MAX_RING_LEN: usize = if cfg!(test) { 4 } else { 512 };
 
 /// What each member counts against the memory limit.
 pub(crate) const MEMBER_BYTES: usize = tree_entry_bytes::<Position>();
@@ -41,7 +41,7 @@ impl MemberSet {
                 *self = MemberSet::Few([only.min(new), only.max(new)].into());
                 only < new
             }
-            MemberSet::Few(ring) if ring.len() == FEW => {
+            MemberSet::Few(ring) if ring.len() == MAX_RING_LEN => {
                 *self = MemberSet::Many(ring.iter().copied().collect());
                 self.insert(new)
             }
@@ -77,7 +77,7 @@ impl MemberSet {
             }
             MemberSet::Many(tree) => {
                 assert!(tree.remove(&old), "only members are removed");
-                if tree.len() <= FEW / 4 {
+                if tree.len() <= MAX_RING_LEN / 4 {
                     *self = MemberSet::Few(tree.iter().copied().collect());
                 }
             }

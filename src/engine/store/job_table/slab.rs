@@ -15,7 +15,7 @@ const MAX_PAGES: usize = (1 << (u32::BITS - PAGE_BITS)) - 1;
 
 /// The limit on unallocated pages before a newly allocated one. Jobs from an earlier run are usually loaded in slot
 /// order.
-const MOST_MISSING: usize = 64;
+const MAX_PAGE_GAP: usize = 64;
 
 type Slots = [Option<Job>; PAGE_SLOTS];
 
@@ -25,7 +25,7 @@ pub(super) struct Slab {
     /// Kept separate from `pages`, which every access to a job reads.
     usage: Vec<PageUse>,
     /// Allocated pages that have a free slot.
-    room: PageSet,
+    with_free_slot: PageSet,
     /// Pages that are not allocated.
     absent: PageSet,
     /// The one allocated page that is empty, if any.
@@ -45,7 +45,7 @@ impl Slab {
         Slab {
             pages: Vec::new(),
             usage: Vec::new(),
-            room: PageSet::default(),
+            with_free_slot: PageSet::default(),
             absent: PageSet::default(),
             spare: None,
             capacity: 0,
@@ -98,7 +98,7 @@ impl Slab {
 
     /// Reserves a free slot. [`Slab::fill`] must be called next.
     pub(super) fn take(&mut self) -> u32 {
-        let page = self.room.first().unwrap_or_else(|| self.add_page());
+        let page = self.with_free_slot.first().unwrap_or_else(|| self.add_page());
         (page << PAGE_BITS | self.usage[page].take()) as u32
     }
 
@@ -112,7 +112,7 @@ impl Slab {
         let (page, offset) = ((slot >> PAGE_BITS) as usize, slot as usize % PAGE_SLOTS);
         match self.usage.get(page) {
             Some(usage) => usage.is_free(offset),
-            None => page < MAX_PAGES && page - self.pages.len() < MOST_MISSING,
+            None => page < MAX_PAGES && page - self.pages.len() < MAX_PAGE_GAP,
         }
     }
 
@@ -133,7 +133,7 @@ impl Slab {
 
     fn put(&mut self, page: usize, slot: usize, job: Job) {
         if usize::from(self.usage[page].used) == PAGE_SLOTS {
-            self.room.remove(page);
+            self.with_free_slot.remove(page);
         }
         if self.spare == Some(page) {
             self.spare = None;
@@ -148,10 +148,10 @@ impl Slab {
         let slots = self.pages[page].as_mut().expect("the page of a job exists");
         let job = slots[offset].take().expect("the slot of a job is not empty");
         self.len -= 1;
-        self.usage[page].give_back(offset);
+        self.usage[page].free_slot(offset);
         match usize::from(self.usage[page].used) {
-            0 => self.page_ran_empty(page),
-            used if used == PAGE_SLOTS - 1 => self.room.insert(page),
+            0 => self.on_page_emptied(page),
+            used if used == PAGE_SLOTS - 1 => self.with_free_slot.insert(page),
             _ => {}
         }
         job
@@ -173,11 +173,11 @@ impl Slab {
         self.pages[page] = Some(slots.try_into().expect("as many as a page has"));
         self.capacity += PAGE_SLOTS;
         self.absent.remove(page);
-        self.room.insert(page);
+        self.with_free_slot.insert(page);
     }
 
     /// Keeps the page as the spare. Of two empty pages, frees the higher one, because the lower one is filled first.
-    fn page_ran_empty(&mut self, page: usize) {
+    fn on_page_emptied(&mut self, page: usize) {
         let Some(other) = self.spare else {
             self.spare = Some(page);
             return;
@@ -186,7 +186,7 @@ impl Slab {
         let page = page.max(other);
         self.pages[page] = None;
         self.capacity -= PAGE_SLOTS;
-        self.room.remove(page);
+        self.with_free_slot.remove(page);
         self.absent.insert(page);
         while let Some(None) = self.pages.last() {
             self.pages.pop();
@@ -201,7 +201,7 @@ impl Slab {
         pages * size_of::<Slots>()
             + self.pages.capacity() * size_of::<Option<Box<Slots>>>()
             + self.usage.capacity() * size_of::<PageUse>()
-            + self.room.heap_bytes()
+            + self.with_free_slot.heap_bytes()
             + self.absent.heap_bytes()
     }
 
@@ -216,7 +216,7 @@ impl Slab {
                 return Err(format!("page {page}: the notes about its {count} jobs are wrong"));
             }
             let (exists, has_room) = (slots.is_some(), slots.is_some() && count < PAGE_SLOTS);
-            if self.room.contains(page) != has_room || self.absent.contains(page) == exists {
+            if self.with_free_slot.contains(page) != has_room || self.absent.contains(page) == exists {
                 return Err(format!("page {page}: wrong in a set of pages; it has {count} jobs"));
             }
             if exists && (count == 0) != (self.spare == Some(page)) {
@@ -224,7 +224,8 @@ impl Slab {
             }
         }
         let beyond = self.pages.len();
-        if self.room.any_from(beyond) || self.absent.any_from(beyond) || self.spare >= Some(beyond) {
+        if self.with_free_slot.any_from(beyond) || self.absent.any_from(beyond) || self.spare >= Some(beyond)
+        {
             return Err(format!("a page from {beyond} on is remembered, but is not there"));
         }
         if len != self.len || self.capacity != self.pages.iter().flatten().count() * PAGE_SLOTS {
@@ -269,7 +270,7 @@ impl PageUse {
         self.used += 1;
     }
 
-    fn give_back(&mut self, slot: usize) {
+    fn free_slot(&mut self, slot: usize) {
         self.free[slot / 64] |= 1 << (slot % 64);
         self.words |= 1 << (slot / 64);
         self.used -= 1;
@@ -386,7 +387,7 @@ mod tests {
     #[test]
     fn a_slot_far_from_all_others_is_not_taken_and_a_taken_one_not_again() {
         let mut slab = Slab::new();
-        let far = (MOST_MISSING * PAGE_SLOTS) as u32;
+        let far = (MAX_PAGE_GAP * PAGE_SLOTS) as u32;
         assert!(slab.has_room_at(far - 1) && !slab.has_room_at(far) && !slab.has_room_at(u32::MAX));
         slab.insert_at(far - 1, sample(1, 1));
         slab.audit().unwrap();

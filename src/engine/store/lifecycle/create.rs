@@ -70,7 +70,7 @@ impl Store {
                 // The task packages display IDs in base64url. Tasks always have extras, so plain jobs are spared the
                 // cost of drawing again.
                 while !draft.extras.is_empty() && !id.is_url_safe() {
-                    id = self.jobs.name_slot(slot, &draw_id());
+                    id = self.jobs.id_for_slot(slot, &draw_id());
                 }
                 (Some(slot), id, NodeSet::EMPTY)
             }
@@ -95,14 +95,14 @@ impl Store {
             None => self.jobs.insert(job),
         };
         if !draft.extras.is_empty() {
-            self.give_first_extras(index, draft.extras);
+            self.init_extras(index, draft.extras);
         }
         self.account_for(index);
         index
     }
 
     #[inline(never)]
-    fn give_first_extras(&mut self, index: JobIndex, mut extras: Extras<'static>) {
+    fn init_extras(&mut self, index: JobIndex, mut extras: Extras<'static>) {
         let tags = TagSet::of(&extras);
         if tags.has_any(&[PREPARED, TARGETS]) {
             self.jobs.job_mut(index).phase = Phase::at_rest(&extras);
@@ -112,7 +112,7 @@ impl Store {
         }
         self.jobs.set_extras(index, extras);
         if tags.has_any(&[KEEP, WINDOW, REPEATABLE, TARGETS]) {
-            self.hold_group_places(index);
+            self.add_group_placeholders(index);
             self.reserve_memory_for(index);
         }
     }
@@ -162,12 +162,12 @@ impl Store {
             extras.remove(OWNERSHIP);
             extras.remove(BODY_OF);
             self.jobs.set_extras(index, extras);
-            self.hold_group_places(index);
+            self.add_group_placeholders(index);
             self.reserve_memory_for(index);
         }
         self.account_for(index);
         if !is_shared {
-            self.share_copied_body(index);
+            self.share_replica_body(index);
         }
         index
     }

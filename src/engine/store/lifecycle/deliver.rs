@@ -19,13 +19,13 @@ use crate::engine::store::queue::discipline::Taker;
 use crate::types::Millis;
 
 /// How long a lease lasts before it is announced to the other holders.
-const SILENT_LEASE: Millis = Millis(1000);
+const LEASE_ANNOUNCEMENT_DELAY: Millis = Millis(1000);
 /// The backoff for a job whose body could not be read.
-const UNREAD_PAUSE: Millis = Millis(1000);
+const READ_FAILURE_BACKOFF: Millis = Millis(1000);
 /// The maximum number of at-most-once jobs that one fetch suspends while the disk is failing.
-const MOST_SUSPENDED_AT_ONCE: usize = 1000;
+const MAX_SUSPENDED_PER_FETCH: usize = 1000;
 /// The maximum number of jobs that one fetch skips for any reason. It is more than a segment file holds.
-const MOST_SKIPPED_AT_ONCE: usize = 10_000;
+const MAX_SKIPPED_PER_FETCH: usize = 10_000;
 
 impl JobTable {
     /// Finds the job of a delivery, unless the job has ended or been requeued since.
@@ -79,11 +79,11 @@ impl Store {
     fn claim_with_checks(&mut self, name: QueueId, taker: Taker) -> Option<JobIndex> {
         self.update_policy_now(name);
         let mut suspended = 0;
-        for _ in 0..MOST_SKIPPED_AT_ONCE {
+        for _ in 0..MAX_SKIPPED_PER_FETCH {
             let job = self.claim_any(name, taker)?;
             if self.suspend_if_unrecordable(job) {
                 suspended += 1;
-                if suspended == MOST_SUSPENDED_AT_ONCE {
+                if suspended == MAX_SUSPENDED_PER_FETCH {
                     break;
                 }
             } else if !self.set_aside_if_expired(job) && !self.postpone_if_suspect(job) {
@@ -109,7 +109,7 @@ impl Store {
         let waits = self.spill.suspects.needs_probe(&self.jobs, index);
         if waits {
             self.set_state(index, Phase::Standby);
-            self.hold_back_unread(index);
+            self.back_off_unreadable(index);
         }
         waits
     }
@@ -165,7 +165,7 @@ impl Store {
         }
         self.next_step(index);
         self.jobs.job_mut(index).set_todo(Todo::Announce, true);
-        self.wake_by(index, self.now + SILENT_LEASE);
+        self.wake_by(index, self.now + LEASE_ANNOUNCEMENT_DELAY);
     }
 
     /// Extends the lease of a job whose reply is still waiting for the disk, so that the worker has the full retry time
@@ -194,12 +194,12 @@ impl Store {
     /// job would block all others.
     pub(crate) fn postpone_unread(&mut self, handed: &HandedJob) {
         if let Some(index) = self.undo_delivery(handed) {
-            self.hold_back_unread(index);
+            self.back_off_unreadable(index);
         }
     }
 
-    fn hold_back_unread(&mut self, index: JobIndex) {
-        self.set_due(index, Due::HeldBack(UNREAD_PAUSE));
+    fn back_off_unreadable(&mut self, index: JobIndex) {
+        self.set_due(index, Due::HeldBack(READ_FAILURE_BACKOFF));
         self.journal.mark_changed(index, Change::Standing);
         self.announce(index, Counts::NONE);
     }

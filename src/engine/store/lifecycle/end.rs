@@ -72,8 +72,8 @@ impl Store {
         }
         self.record_outcome(index, why);
         if why == EndReason::Expired {
-            let say_at = self.statistics.expiries.add(self.queues.name(self.jobs[index].queue), self.now);
-            self.agenda.work_by(say_at);
+            let log_at = self.statistics.expiries.add(self.queues.name(self.jobs[index].queue), self.now);
+            self.agenda.work_by(log_at);
         }
     }
 
@@ -81,8 +81,8 @@ impl Store {
     #[cold]
     pub(crate) fn count_unmatched(&mut self, index: JobIndex) {
         self.statistics.unmatched_jobs += 1;
-        let say_at = self.statistics.unmatched.add(self.queues.name(self.jobs[index].queue), self.now);
-        self.agenda.work_by(say_at);
+        let log_at = self.statistics.unmatched.add(self.queues.name(self.jobs[index].queue), self.now);
+        self.agenda.work_by(log_at);
     }
 
     /// Logs the jobs that ended without reaching a worker, if a log line is due.
@@ -175,7 +175,7 @@ impl Store {
     #[inline]
     pub(super) fn release_parked(&mut self, index: JobIndex) {
         if self.jobs[index].has_extras() && !self.jobs.groups().is_empty() {
-            self.release_group_places(index);
+            self.remove_group_placeholders(index);
         }
     }
 

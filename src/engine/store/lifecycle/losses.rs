@@ -8,9 +8,9 @@ use std::collections::BTreeMap;
 use crate::types::{Millis, UnixMillis};
 
 /// How long jobs are counted before the count is logged.
-const GATHERING: Millis = Millis(1000);
+const BATCH_WINDOW: Millis = Millis(1000);
 /// The minimum time between two reports of the same kind.
-const QUIET: Millis = Millis(60_000);
+const MIN_LOG_INTERVAL: Millis = Millis(60_000);
 /// How many queues are named at a time. The jobs of further queues are summed.
 const QUEUES_NAMED: usize = 16;
 
@@ -22,13 +22,13 @@ type ByQueue = BTreeMap<Box<[u8]>, u64>;
 pub(crate) struct Losses {
     by_queue: ByQueue,
     in_others: u64,
-    say_at: Option<UnixMillis>,
+    log_at: Option<UnixMillis>,
     quiet_until: UnixMillis,
 }
 
 impl Losses {
     pub(crate) fn next_deadline(&self) -> Option<UnixMillis> {
-        self.say_at
+        self.log_at
     }
 
     /// Counts a lost job, and returns the time at which it will be logged.
@@ -40,15 +40,15 @@ impl Losses {
         } else {
             self.in_others += 1;
         }
-        *self.say_at.get_or_insert((now + GATHERING).max(self.quiet_until))
+        *self.log_at.get_or_insert((now + BATCH_WINDOW).max(self.quiet_until))
     }
 
     /// Takes the counts if a report is due: the count for each named queue, and the sum for all others.
     fn take_due(&mut self, now: UnixMillis) -> Option<(ByQueue, u64)> {
-        if self.say_at.is_none_or(|at| at > now) {
+        if self.log_at.is_none_or(|at| at > now) {
             return None;
         }
-        (self.say_at, self.quiet_until) = (None, now + QUIET);
+        (self.log_at, self.quiet_until) = (None, now + MIN_LOG_INTERVAL);
         Some((std::mem::take(&mut self.by_queue), std::mem::take(&mut self.in_others)))
     }
 
@@ -89,10 +89,10 @@ mod tests {
             losses.add(if n % 4 == 0 { b"a" } else { b"b" }, start);
         }
         assert_eq!(losses.take_due(start + Millis(999)), None);
-        let said = losses.take_due(start + GATHERING).expect("a second is over");
-        assert_eq!(said, ([(b"a"[..].into(), 25), (b"b"[..].into(), 75)].into(), 0));
+        let logged = losses.take_due(start + BATCH_WINDOW).expect("a second is over");
+        assert_eq!(logged, ([(b"a"[..].into(), 25), (b"b"[..].into(), 75)].into(), 0));
         losses.add(b"a", start + Millis(2000));
-        let next = start + GATHERING + QUIET;
+        let next = start + BATCH_WINDOW + MIN_LOG_INTERVAL;
         assert_eq!(losses.next_deadline(), Some(next));
         assert_eq!(losses.take_due(next), Some(([(b"a"[..].into(), 1)].into(), 0)));
         assert_eq!(losses.next_deadline(), None, "there is nothing to say");

@@ -1,13 +1,13 @@
 //! The state transitions of a job on this node. Only this module changes a job's phase, its due time or its position in
 //! a queue.
 //!
-//! | verb | what it does | file |
+//! | Method | What it does | File |
 //! | --- | --- | --- |
-//! | `create` | makes a job from a draft, has it copied, and tells who waits for it | `create.rs` |
-//! | `set_due` | says when something must be done about a job, and why then | `due.rs` |
-//! | `queue`, `take_out_of_queue` | lets a job wait for a worker, or no longer | here |
-//! | `deliver`, `deliver_to_node` | hands the next jobs of a queue to a worker or to another node | `deliver.rs` |
-//! | `acknowledge`, `end` | ends a job, for a reason that is counted | `end.rs` |
+//! | `make` | creates a job from a draft | `create.rs` |
+//! | `set_due` | sets a job's due time and timer | `due.rs` |
+//! | `queue`, `take_out_of_queue` | adds a job to its queue, or removes it | `mod.rs` |
+//! | `deliver`, `take_for_node` | dequeues the next job for a worker or for another node | `deliver.rs` |
+//! | `acknowledge`, `end` | ends a job, and counts the reason | `end.rs` |
 //! | `follow`, `issue_term`, `assume_ownership` | changes the owner of a job | `ownership.rs` |
 //!
 //! The layers above handle client requests and peer messages, decide what happens to a job, and then call these
@@ -63,7 +63,7 @@ impl Store {
             self.agenda.ready.push(name);
         }
         if announced || cause == Cause::Nack {
-            self.was_queued_again(index, cause, counts);
+            self.on_requeued(index, cause, counts);
         } else if cause == Cause::Command {
             // The other holders expect the first queueing, so it is announced only if ENQUEUE brings it forward.
             self.announce(index, counts);
@@ -72,7 +72,7 @@ impl Store {
     }
 
     /// Counts that a job has returned to its queue, and notifies the other holders.
-    fn was_queued_again(&mut self, index: JobIndex, cause: Cause, counts: Counts) {
+    fn on_requeued(&mut self, index: JobIndex, cause: Cause, counts: Counts) {
         self.clear_progress(index);
         if !matches!(cause, Cause::Moved | Cause::First)
             && let Some(queue) = self.queues.queue_mut(self.jobs[index].queue)
@@ -100,7 +100,7 @@ impl Store {
 
     /// Backs a job off after a failed delivery, so that no node queues it for `pause`. Returns false if the job is
     /// already held back or cannot be queued.
-    pub(crate) fn hold_back(&mut self, index: JobIndex, cause: Cause, pause: Millis) -> bool {
+    pub(crate) fn back_off(&mut self, index: JobIndex, cause: Cause, pause: Millis) -> bool {
         let job = &self.jobs[index];
         if !may_be_queued(job) || job.phase.is_held() {
             return false;
@@ -160,8 +160,8 @@ impl Store {
     /// for the purge scan.
     #[cold]
     pub(crate) fn skip_purged(&mut self, name: QueueId) {
-        const MOST_AT_ONCE: usize = 64;
-        for _ in 0..MOST_AT_ONCE {
+        const MAX_PER_CALL: usize = 64;
+        for _ in 0..MAX_PER_CALL {
             let Some(job) = self.queues.queue(name).and_then(Queue::purged_next) else { return };
             self.take_out_of_queue(job);
             self.emit(Event::PurgedJobSkipped(self.jobs[job].id));
@@ -188,7 +188,7 @@ impl Store {
         self.jobs.in_phase[before as usize] -= 1;
         self.jobs.in_phase[phase as usize] += 1;
         match (before == Phase::Leased, phase == Phase::Leased) {
-            (false, true) => self.queues.flight_begins(name),
+            (false, true) => self.queues.begin_in_flight(name),
             (true, false) => self.end_flight(index, name),
             _ => {}
         }
@@ -241,7 +241,7 @@ impl Store {
     #[inline]
     fn end_flight(&mut self, index: JobIndex, name: QueueId) {
         self.statistics.timing.time_end_of_lease(&mut self.queues, index, name, self.now);
-        if self.queues.flight_ends(name) {
+        if self.queues.end_in_flight(name) {
             self.agenda.ready.push(name);
         }
     }

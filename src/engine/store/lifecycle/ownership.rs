@@ -499,7 +499,7 @@ impl Store {
 
     /// Marks a job as contested after a restart. The AOF has the last step of this node's term, but another holder may
     /// have begun a later term.
-    pub(in crate::engine::store) fn doubt_restored(&mut self, index: JobIndex, stage: Stage) {
+    pub(in crate::engine::store) fn contest_restored(&mut self, index: JobIndex, stage: Stage) {
         self.doubt_ownership(index, stage, self.jobs[index].requeue_at());
         let mut job = self.jobs.edit(index);
         job.set_version(job.term(), u16::MAX);

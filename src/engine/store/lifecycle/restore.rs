@@ -12,7 +12,12 @@ use crate::types::UnixMillis;
 
 impl Store {
     /// Applies a later record of an unfinished job's due time, counters and flags.
-    pub(crate) fn restore_place(&mut self, rows: &impl NodeRows, index: JobIndex, standing: &Standing) {
+    pub(crate) fn restore_due_and_flags(
+        &mut self,
+        rows: &impl NodeRows,
+        index: JobIndex,
+        standing: &Standing,
+    ) {
         let mut job = self.jobs.edit(index);
         job.set_requeue_at(standing.requeue_at);
         job.set_counters(standing.nacks, standing.additional_deliveries);

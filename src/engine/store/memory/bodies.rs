@@ -21,7 +21,7 @@ use crate::types::extras::{BodyReference, KEY};
 /// A body of at least this length is shared by the jobs derived from one source.
 pub(crate) const SHARED_FROM: usize = 64;
 /// How many recent replicas are remembered for deduplication. The replicas of one fan-out arrive close together.
-const RECENT_COPIES: usize = 4096;
+const MAX_RECENT_REPLICAS: usize = 4096;
 
 /// Returns the cost of a shared body: the `Arc` allocation, and the vector's buffer.
 fn shared_bytes(bytes: &[u8]) -> usize {
@@ -83,9 +83,9 @@ impl Store {
 
     /// Makes a replica received from a peer share its body with a recent replica that has an equal one.
     #[inline]
-    pub(crate) fn share_copied_body(&mut self, index: JobIndex) {
+    pub(crate) fn share_replica_body(&mut self, index: JobIndex) {
         if may_be_derived(&self.jobs[index]) {
-            if self.memory.seen_bodies.jobs.len() >= RECENT_COPIES {
+            if self.memory.seen_bodies.jobs.len() >= MAX_RECENT_REPLICAS {
                 self.memory.seen_bodies.clear();
             }
             self.share_equal_body(index);

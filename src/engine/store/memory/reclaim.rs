@@ -22,7 +22,7 @@ const GUARANTEED_FRACTION: u64 = 32;
 /// The minimum share of outcomes: enough for a few results of the maximum length.
 const GUARANTEED_OUTCOME_BYTES: u64 = 256 << 10;
 /// The maximum number of texts and outcomes that one call frees, so that it does not stall clients.
-const MOST_AT_ONCE: usize = 512;
+const MAX_PER_CALL: usize = 512;
 /// The shortest time between two warnings in the log.
 const WARNING_INTERVAL: Millis = Millis(600_000);
 
@@ -66,7 +66,7 @@ impl Store {
     /// again.
     pub(crate) fn make_room_for_successor(&mut self, growth: usize) -> bool {
         let fits = |store: &Store| store.check_node(Purpose::Jobs, Cost::payload(growth)).is_ok();
-        for _ in 0..MOST_AT_ONCE {
+        for _ in 0..MAX_PER_CALL {
             if fits(self) || !(self.memory.evicts && self.evict_oldest_successor_outcome()) {
                 break;
             }
@@ -103,7 +103,7 @@ impl Store {
 
     #[inline(never)]
     fn reclaim_some(&mut self, more: usize) {
-        for _ in 0..MOST_AT_ONCE {
+        for _ in 0..MAX_PER_CALL {
             match self.next_reclaim_step(more) {
                 Some(Step::ShortenError) => self.shorten_oldest_error(),
                 Some(Step::EvictOutcome) => self.evict_oldest_outcome(),

@@ -13,7 +13,7 @@ use crate::types::extras::{ENDED, ENDED_AT, KEPT, REPEATABLE, RESULT, WINDOW};
 use crate::types::{JobId, Millis, UnixMillis};
 
 /// Only a result longer than this is evicted separately. Replacing a shorter one by a marker would free almost nothing.
-const SHORT_RESULT: usize = 128;
+const MAX_SHORT_RESULT_LEN: usize = 128;
 
 /// How an outcome is treated when memory is short.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -33,12 +33,12 @@ pub(super) enum Class {
 pub(super) type Entry = (UnixMillis, Key);
 
 /// Identifies a list: the class, and the number of binary digits of the outcomes' lifetime.
-type ListName = (Class, u32);
+type ListKey = (Class, u32);
 
 #[derive(Debug, Default)]
 pub(super) struct Expiry {
     /// There are few lists, so empty ones are not removed.
-    lists: Vec<(ListName, BTreeSet<Entry>)>,
+    lists: Vec<(ListKey, BTreeSet<Entry>)>,
     /// The memory of the outcomes of each class.
     bytes: [usize; 4],
 }
@@ -46,7 +46,7 @@ pub(super) struct Expiry {
 impl Expiry {
     /// Adds an outcome to its list, and returns its due time.
     pub(super) fn insert(&mut self, id: &JobId, outcome: &Outcome, now: UnixMillis) -> UnixMillis {
-        let traits = Traits::of(outcome);
+        let traits = ExpiryInfo::of(outcome);
         let (name, due) =
             traits.while_protected().filter(|(_, due)| *due > now).unwrap_or(traits.unprotected());
         self.bytes[name.0 as usize] += outcome.memory_bytes();
@@ -58,7 +58,7 @@ impl Expiry {
     }
 
     pub(super) fn remove(&mut self, id: &JobId, outcome: &Outcome) {
-        let traits = Traits::of(outcome);
+        let traits = ExpiryInfo::of(outcome);
         for (name, due) in traits.while_protected().into_iter().chain([traits.unprotected()]) {
             if self.list_mut(name).is_some_and(|list| list.remove(&(due, key_of(id)))) {
                 self.bytes[name.0 as usize] -= outcome.memory_bytes();
@@ -68,7 +68,7 @@ impl Expiry {
         unreachable!("every outcome is in a list");
     }
 
-    fn list_mut(&mut self, name: ListName) -> Option<&mut BTreeSet<Entry>> {
+    fn list_mut(&mut self, name: ListKey) -> Option<&mut BTreeSet<Entry>> {
         self.lists.iter_mut().find(|(known, _)| *known == name).map(|(_, list)| list)
     }
 
@@ -105,7 +105,7 @@ impl Expiry {
 }
 
 /// The properties of an outcome that select its list.
-pub(super) struct Traits {
+pub(super) struct ExpiryInfo {
     until: UnixMillis,
     ended_at: UnixMillis,
     has_long_result: bool,
@@ -113,8 +113,8 @@ pub(super) struct Traits {
     protection: Option<(Class, UnixMillis)>,
 }
 
-impl Traits {
-    pub(super) fn of(Outcome { until, extras }: &Outcome) -> Traits {
+impl ExpiryInfo {
+    pub(super) fn of(Outcome { until, extras }: &Outcome) -> ExpiryInfo {
         let span = |value: &[u8]| value.try_into().ok().map(u64::from_le_bytes).map(Millis);
         let (mut ended_at, mut window, mut repeatable) = (UnixMillis(0), None, None);
         let (mut is_of_job, mut is_retained, mut has_long_result) = (false, false, false);
@@ -125,7 +125,7 @@ impl Traits {
                 WINDOW => window = span(value),
                 REPEATABLE => repeatable = span(value),
                 KEPT => is_retained = true,
-                RESULT => has_long_result = value.len() > SHORT_RESULT,
+                RESULT => has_long_result = value.len() > MAX_SHORT_RESULT_LEN,
                 _ => {}
             }
         }
@@ -135,7 +135,7 @@ impl Traits {
             Some(span) if has_own_key => Some((Class::Pinned, ended_at + span)),
             span => span.map(|span| (Class::Successor, ended_at + span)),
         };
-        Traits { until: *until, ended_at, has_long_result, protection }
+        ExpiryInfo { until: *until, ended_at, has_long_result, protection }
     }
 
     /// Whether the outcome must stay when its result is evicted.
@@ -148,12 +148,12 @@ impl Traits {
         self.until.since(self.ended_at)
     }
 
-    fn while_protected(&self) -> Option<(ListName, UnixMillis)> {
+    fn while_protected(&self) -> Option<(ListKey, UnixMillis)> {
         let (class, end) = self.protection.filter(|_| !self.has_long_result)?;
         Some(((class, 0), end.min(self.until)))
     }
 
-    fn unprotected(&self) -> (ListName, UnixMillis) {
+    fn unprotected(&self) -> (ListKey, UnixMillis) {
         let class = if self.has_long_result { Class::LongResult } else { Class::Plain };
         ((class, u64::BITS - self.lifetime().0.leading_zeros()), self.until)
     }

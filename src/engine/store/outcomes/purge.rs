@@ -18,7 +18,7 @@ use crate::types::extras::{ENDED_AT, ENDED_IN, KEPT, RESULT, SPILLED, SURVIVES_P
 use crate::types::{EndReason, Extras, JobId, KeptJob, Millis, UnixMillis};
 
 /// How many outcomes one batch of the scan visits.
-const AT_ONCE: usize = 1000;
+const BATCH_SIZE: usize = 1000;
 
 /// The state of the scan over the outcomes.
 #[derive(Debug, Default)]
@@ -70,7 +70,7 @@ impl Store {
     pub(crate) fn go_on_purging_outcomes(&mut self) {
         let Some(cursor) = self.outcomes.purging.cursor else { return };
         let mut policies: BTreeMap<&[u8], QueuePolicy> = BTreeMap::new();
-        let count = AT_ONCE + self.outcomes.purging.added;
+        let count = BATCH_SIZE + self.outcomes.purging.added;
         let ends = self.outcomes.expiry.next_entries(cursor, count);
         let mut purged = Vec::new();
         for (id, outcome) in self.outcomes.get_each(ends.iter().map(|(_, (_, id))| *id)) {

@@ -33,7 +33,7 @@ pub(crate) use walk::Cursor;
 /// The fields of a schedule: its definition, its state, and its last run. No field of a queue starts with `cron`.
 pub(crate) const SCHEDULE_FIELDS: [&[u8]; 3] = [b"cron", b"cron-state", b"cron-run"];
 /// How long a tombstone stays, unless all nodes agree to drop it earlier.
-const DELETIONS_KEPT: Millis = Millis(30 * 86_400_000);
+const TOMBSTONE_TTL: Millis = Millis(30 * 86_400_000);
 /// The number of partitions of the map. Nodes compare one digest per partition to find where their maps differ.
 pub(crate) const PARTS: usize = 32;
 const PAUSE: &[u8] = PolicyField::Pause.name().as_bytes();
@@ -83,13 +83,13 @@ impl PolicyMap {
             let word = row.value.as_deref().unwrap_or_default();
             let mut policy = Policy::DEFAULT;
             let known = policy.set(PolicyField::Pause, word).is_ok();
-            return known && self.set_pause_here(&row.queue, Some(policy.pause)) != Some(policy.pause);
+            return known && self.replace_local_pause(&row.queue, Some(policy.pause)) != Some(policy.pause);
         };
-        let is_relief = row.value.is_none()
+        let is_accepted_when_full = row.value.is_none()
             || is_of_purge(&row.field)
             || *row.field == *PAUSE
             || is_of_timed_pause(&row.field);
-        if (self.space.is_flooded() && !is_relief) || stamp.clock > HybridClock::LATEST {
+        if (self.space.is_overfull() && !is_accepted_when_full) || stamp.clock > HybridClock::LATEST {
             return false;
         }
         self.clock = self.clock.max(stamp.clock);
@@ -190,10 +190,10 @@ impl PolicyMap {
 
     /// Whether a schedule still exists, and its run at `time` has been neither started nor skipped.
     pub(crate) fn schedule_awaits(&self, name: &[u8], time: UnixMillis) -> bool {
-        let [says, _, run] = SCHEDULE_FIELDS.map(|field| self.schedule(name, field));
+        let [definition, _, run] = SCHEDULE_FIELDS.map(|field| self.schedule(name, field));
         let done_until =
             run.and_then(|(run, _)| std::str::from_utf8(run).ok()?.split(' ').next()?.parse().ok());
-        says.is_some() && done_until.map(UnixMillis) < Some(time)
+        definition.is_some() && done_until.map(UnixMillis) < Some(time)
     }
 
     /// Returns the stamp for a local change, which is later than every stamp that this node has seen.
@@ -205,10 +205,10 @@ impl PolicyMap {
 
     /// Applies PAUSE on this node only. Returns false if that changes nothing.
     pub(crate) fn pause_here(&mut self, name: &[u8], state: PauseState) -> bool {
-        let old = self.set_pause_here(name, None);
+        let old = self.replace_local_pause(name, None);
         let new = (self.untimed_pause(name) != state).then_some(state);
         if new.is_some() {
-            self.set_pause_here(name, new);
+            self.replace_local_pause(name, new);
         }
         if old != new {
             self.unsaved.iter_mut().for_each(|rows| rows.push(local_pause_row(name, new)));
@@ -222,7 +222,7 @@ impl PolicyMap {
     }
 
     /// Sets or clears the local pause of `name`, and returns the previous one.
-    fn set_pause_here(&mut self, name: &[u8], pause: Option<PauseState>) -> Option<PauseState> {
+    fn replace_local_pause(&mut self, name: &[u8], pause: Option<PauseState>) -> Option<PauseState> {
         let (text, is_prefix) = split(name);
         let entries = if is_prefix { &mut self.prefixes } else { &mut self.queues };
         if pause.is_none() && !entries.contains_key(text) {
@@ -270,9 +270,9 @@ impl PolicyMap {
         self.unsaved.as_ref().map_or(0, Vec::len)
     }
 
-    /// Drops the tombstones that are older than `DELETIONS_KEPT`.
+    /// Drops the tombstones that are older than `TOMBSTONE_TTL`.
     pub(crate) fn drop_old_deletions(&mut self, now: UnixMillis) {
-        self.drop_deletions(HybridClock((now - DELETIONS_KEPT).0 << 16));
+        self.drop_deletions(HybridClock((now - TOMBSTONE_TTL).0 << 16));
     }
 
     /// Drops the tombstones up to this time.

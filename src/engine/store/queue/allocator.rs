@@ -19,9 +19,9 @@ pub(crate) const AHEAD_MILLIS: u64 = 100;
 const AHEAD: u64 = AHEAD_MILLIS * NANOS_PER_MS;
 const NANOS_PER_MS: u64 = 1_000_000;
 /// The maximum number of permits that one request can ask for. A node asks again when it has received them.
-const MOST_WANTED: u32 = 10_000;
+const MAX_WANTED: u32 = 10_000;
 /// No node receives this many permits in one round. A larger number is an error, and could overflow the counters.
-const MOST_RECEIVED: u64 = u64::MAX / 2;
+const MAX_RECEIVED: u64 = u64::MAX / 2;
 
 /// A node's request for permits, which also reports its current usage.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -39,19 +39,19 @@ pub(crate) struct Ask {
 
 #[derive(Debug, Default)]
 struct Account {
-    said: Ask,
-    said_at: UnixMillis,
+    request: Ask,
+    request_at: UnixMillis,
     /// The permits granted to the node in this round.
     given: u64,
 }
 
 impl Account {
     fn under_way(&self) -> u32 {
-        u32::try_from(self.given - self.said.received).unwrap_or(u32::MAX)
+        u32::try_from(self.given - self.request.received).unwrap_or(u32::MAX)
     }
 
     fn is_open(&self) -> bool {
-        self.said.wanted > self.under_way()
+        self.request.wanted > self.under_way()
     }
 }
 
@@ -90,22 +90,22 @@ pub(crate) struct Allocator {
 
 impl Allocator {
     /// Records a node's request.
-    pub(crate) fn hear(&mut self, node: NodeId, said: Ask, now: UnixMillis) {
-        if said.received > MOST_RECEIVED {
+    pub(crate) fn hear(&mut self, node: NodeId, request: Ask, now: UnixMillis) {
+        if request.received > MAX_RECEIVED {
             return;
         }
-        let said = Ask { wanted: said.wanted.min(MOST_WANTED), ..said };
+        let request = Ask { wanted: request.wanted.min(MAX_WANTED), ..request };
         let account = self.accounts.entry(node).or_default();
-        if account.said.round != said.round || account.given < said.received {
-            account.given = said.received;
+        if account.request.round != request.round || account.given < request.received {
+            account.given = request.received;
         }
-        (account.said, account.said_at) = (said, now);
+        (account.request, account.request_at) = (request, now);
     }
 
     /// Returns the grant to `node` if the node has not confirmed receiving all of it.
     pub(crate) fn under_way_to(&self, node: NodeId) -> Option<Given> {
         let account = self.accounts.get(&node).filter(|account| account.under_way() > 0)?;
-        Some(Given { node, round: account.said.round, total: account.given })
+        Some(Given { node, round: account.request.round, total: account.given })
     }
 
     /// Returns all grants that their nodes have not fully confirmed.
@@ -139,7 +139,7 @@ impl Allocator {
     /// this one that it is the next coordinator.
     pub(crate) fn resign(&mut self, recently: UnixMillis) {
         let has_given = self.last.take().is_some();
-        self.accounts.retain(|_, account| !has_given && account.said_at > recently);
+        self.accounts.retain(|_, account| !has_given && account.request_at > recently);
     }
 
     pub(crate) fn has_accounts(&self) -> bool {
@@ -149,12 +149,12 @@ impl Allocator {
     /// Closes the accounts of the nodes for which `is_here` returns false. `is_here` also gets the time of the node's
     /// last message.
     pub(crate) fn keep_only(&mut self, is_here: impl Fn(&NodeId, UnixMillis) -> bool) {
-        self.accounts.retain(|node, account| is_here(node, account.said_at));
+        self.accounts.retain(|node, account| is_here(node, account.request_at));
     }
 
     /// Permits that count as jobs in flight.
     pub(crate) fn used(&self) -> u32 {
-        let used = |account: &Account| account.said.used.saturating_add(account.under_way());
+        let used = |account: &Account| account.request.used.saturating_add(account.under_way());
         self.accounts.values().map(used).fold(0, u32::saturating_add)
     }
 
@@ -163,14 +163,14 @@ impl Allocator {
         let (mut used, now) = (self.used(), now.0 * NANOS_PER_MS);
         let mut given: BTreeMap<NodeId, Given> = BTreeMap::new();
         while used < budget.in_flight && (budget.nanos_apart == 0 || self.next_due <= now + AHEAD) {
-            let Some(node) = self.next_in_turn() else { break };
+            let Some(node) = self.next_round_robin() else { break };
             if budget.nanos_apart > 0 {
                 self.next_due = self.next_due.max(now) + budget.nanos_apart;
             }
             let account = self.accounts.get_mut(&node).expect("it is its turn");
             account.given += 1;
             used += 1;
-            given.insert(node, Given { node, round: account.said.round, total: account.given });
+            given.insert(node, Given { node, round: account.request.round, total: account.given });
             (self.last, self.last_cost) = (Some(node), budget.nanos_apart);
         }
         given.into_values().collect()
@@ -192,7 +192,7 @@ impl Allocator {
         (self.next_due, self.refunded) = (0, 0);
     }
 
-    fn next_in_turn(&self) -> Option<NodeId> {
+    fn next_round_robin(&self) -> Option<NodeId> {
         let open = |node: &NodeId| self.accounts[node].is_open();
         let after = self.accounts.keys().filter(|node| Some(**node) > self.last).find(|node| open(node));
         after.or_else(|| self.accounts.keys().find(|node| open(node))).copied()

@@ -16,45 +16,45 @@ use crate::engine::api::reply::Moved;
 use crate::types::{ExpBackoff, Millis, NodeId, UnixMillis};
 
 /// A job that a local worker will take within this time is not transferred, because the transfer would take as long.
-const TURN: Millis = Millis(5);
+const LOCAL_DELIVERY_WINDOW: Millis = Millis(5);
 /// Clients that local jobs will serve within this time need no jobs from other nodes.
-const SUPPLY: Millis = Millis(2);
+const LOCAL_SUPPLY_WINDOW: Millis = Millis(2);
 /// Prefetching continues for this long after the last imported job.
-const IMPORTING: Millis = Millis(100);
+const PREFETCH_WINDOW: Millis = Millis(100);
 /// The upper bound on the measured fetch time, and on the time for which a worker is expected back.
-const LONGEST_FETCH: Millis = Millis(200);
+const MAX_FETCH_TIME: Millis = Millis(200);
 /// How many fetch times a worker may be away before its demand is withdrawn.
 const FETCHES_AWAY: u64 = 4;
 /// The bounds of the exponential backoff for repeating a message that had no effect.
-const FIRST_PAUSE: Millis = Millis(1000);
-const LONGEST_PAUSE: Millis = Millis(30_000);
+const MIN_REPEAT_DELAY: Millis = Millis(1000);
+const MAX_REPEAT_DELAY: Millis = Millis(30_000);
 
 /// Measures the rate of an event.
 #[derive(Clone, Copy, Debug)]
-struct Pace {
+struct RateMeter {
     since: UnixMillis,
     count: u32,
     per_sec: u32,
 }
 
-impl Pace {
+impl RateMeter {
     /// The minimum length of a measurement.
     const SPAN: Millis = Millis(20);
 
-    fn new(now: UnixMillis) -> Pace {
-        Pace { since: now, count: 0, per_sec: 0 }
+    fn new(now: UnixMillis) -> RateMeter {
+        RateMeter { since: now, count: 0, per_sec: 0 }
     }
 
     fn note(&mut self, now: UnixMillis) {
-        if now.since(self.since) >= Pace::SPAN {
-            *self = Pace { since: now, count: 0, per_sec: self.per_sec(now) };
+        if now.since(self.since) >= RateMeter::SPAN {
+            *self = RateMeter { since: now, count: 0, per_sec: self.per_sec(now) };
         }
         self.count += 1;
     }
 
     fn per_sec(&self, now: UnixMillis) -> u32 {
         match now.since(self.since) {
-            age if age < Pace::SPAN => self.per_sec,
+            age if age < RateMeter::SPAN => self.per_sec,
             age => (u64::from(self.count) * 1000 / age.0) as u32,
         }
     }
@@ -106,7 +106,7 @@ pub(crate) struct Demand {
     promised: u32,
     /// The deferred calls for those jobs.
     owed: VecDeque<Owed>,
-    told_at: UnixMillis,
+    sent_at: UnixMillis,
     /// The number of clients that are waiting or have just left and are expected back, and when the first of them left.
     expected: u32,
     left_at: Option<UnixMillis>,
@@ -115,8 +115,8 @@ pub(crate) struct Demand {
     /// The node to which the last message was sent.
     pub(crate) told: Option<NodeId>,
     /// The rates at which local workers take jobs, and at which jobs are added here.
-    taken: Pace,
-    added: Pace,
+    taken: RateMeter,
+    added: RateMeter,
     imported_at: UnixMillis,
     /// How long fetching jobs from other nodes takes, as measured over all queues.
     pub(crate) fetch_time: Millis,
@@ -135,13 +135,13 @@ impl Demand {
             offered: 0,
             promised: 0,
             owed: VecDeque::new(),
-            told_at: UnixMillis(0),
+            sent_at: UnixMillis(0),
             expected: 0,
             left_at: None,
             repeats: 0,
             told: None,
-            taken: Pace::new(now),
-            added: Pace::new(now),
+            taken: RateMeter::new(now),
+            added: RateMeter::new(now),
             imported_at: UnixMillis(0),
             fetch_time: Millis(0),
             moved: Moved::default(),
@@ -168,17 +168,17 @@ impl Demand {
         self.repeats = 0;
         self.moved.came += 1;
         self.imported_at = now;
-        was_asked_for.then(|| now.since(self.told_at.max(created)).clamp(Millis(1), LONGEST_FETCH))
+        was_asked_for.then(|| now.since(self.sent_at.max(created)).clamp(Millis(1), MAX_FETCH_TIME))
     }
 
     /// Returns how long a worker that got a job is expected back.
-    fn patience(&self) -> Millis {
-        Millis(FETCHES_AWAY * self.fetch_time.0).clamp(TURN, LONGEST_FETCH)
+    fn worker_grace_period(&self) -> Millis {
+        Millis(FETCHES_AWAY * self.fetch_time.0).clamp(LOCAL_DELIVERY_WINDOW, MAX_FETCH_TIME)
     }
 
     /// Notes how many clients wait.
     fn note_workers(&mut self, waiting: u32, now: UnixMillis) {
-        let is_over = self.left_at.is_some_and(|at| now.since(at) >= self.patience());
+        let is_over = self.left_at.is_some_and(|at| now.since(at) >= self.worker_grace_period());
         if waiting >= self.expected || is_over {
             (self.expected, self.left_at) = (waiting, None);
         } else if self.left_at.is_none() {
@@ -194,7 +194,7 @@ impl Demand {
         if jobs > 0 {
             self.repeats = 0;
         }
-        let staying = if is_poll { 0 } else { self.taken.within(TURN, now) };
+        let staying = if is_poll { 0 } else { self.taken.within(LOCAL_DELIVERY_WINDOW, now) };
         wanted.min(jobs.saturating_sub(staying))
     }
 
@@ -202,11 +202,11 @@ impl Demand {
     /// `jobs` is the number already queued.
     pub(crate) fn promise(&mut self, jobs: u32, now: UnixMillis) -> bool {
         let others_know = jobs > 0 || self.offered > 0 || self.asked > 0;
-        let is_for_others = !others_know && self.taken.within(TURN, now) == 0;
+        let is_for_others = !others_know && self.taken.within(LOCAL_DELIVERY_WINDOW, now) == 0;
         if is_for_others {
             self.promised += 1;
             self.offered += 1;
-            self.told_at = now;
+            self.sent_at = now;
         }
         is_for_others
     }
@@ -234,7 +234,7 @@ impl Demand {
 
     /// Returns how many jobs to request from other nodes for `workers` workers.
     fn wanted(&self, workers: u32, stand: Stand, now: UnixMillis) -> u32 {
-        let imports = now.since(self.imported_at) < IMPORTING;
+        let imports = now.since(self.imported_at) < PREFETCH_WINDOW;
         // Prefetch for two fetch times, because the next request is sent when half of the jobs are left.
         let ahead = if imports { self.taken.within(Millis(2 * (self.fetch_time.0 + 1)), now) } else { 0 };
         (workers + ahead).saturating_sub(stand.jobs)
@@ -242,7 +242,11 @@ impl Demand {
 
     /// How many jobs wait that no worker of this node takes soon.
     fn surplus(&self, stand: Stand, now: UnixMillis) -> u32 {
-        if stand.waiting > 0 { 0 } else { stand.jobs.saturating_sub(self.taken.within(TURN, now)) }
+        if stand.waiting > 0 {
+            0
+        } else {
+            stand.jobs.saturating_sub(self.taken.within(LOCAL_DELIVERY_WINDOW, now))
+        }
     }
 
     /// Re-evaluates supply and demand after a change. Returns the message to send, if any, and when to evaluate again.
@@ -252,9 +256,9 @@ impl Demand {
         let still_wanted = self.wanted(self.expected, stand, now);
         let say = if wanted > self.asked {
             let more = wanted - self.asked;
-            let is_served = stand.waiting > 0 && stand.waiting <= self.added.within(SUPPLY, now);
+            let is_served = stand.waiting > 0 && stand.waiting <= self.added.within(LOCAL_SUPPLY_WINDOW, now);
             if is_served {
-                return (None, Some(now + SUPPLY + Millis(1)));
+                return (None, Some(now + LOCAL_SUPPLY_WINDOW + Millis(1)));
             }
             // Prefetched jobs are requested in batches, not one by one.
             let seek = Say::Seek { jobs: more, in_all: self.asked == 0 };
@@ -275,7 +279,7 @@ impl Demand {
             None => {}
         }
         if matches!(say, Some(Say::Seek { .. } | Say::Offer(1..))) {
-            self.told_at = now;
+            self.sent_at = now;
         } else if say.is_some() && !self.is_known() {
             // The next worker or job does not inherit the backoff.
             self.repeats = 0;
@@ -285,20 +289,20 @@ impl Demand {
         } else {
             // Check again in case the expected worker does not come. A worker that waits behind a limit needs no timer,
             // because its departure is signalled.
-            (stand.jobs > 0 && stand.waiting == 0).then(|| now + TURN)
+            (stand.jobs > 0 && stand.waiting == 0).then(|| now + LOCAL_DELIVERY_WINDOW)
         };
         // A worker that has left may not come back either.
-        let over = self.left_at.map(|at| at + self.patience());
-        (say, next.map(|at| over.map_or(at, |over| over.min(at))))
+        let grace_end = self.left_at.map(|at| at + self.worker_grace_period());
+        (say, next.map(|at| grace_end.map_or(at, |grace_end| grace_end.min(at))))
     }
 
     fn next_repeat(&self) -> UnixMillis {
-        self.told_at + ExpBackoff::new(FIRST_PAUSE, LONGEST_PAUSE).delay(self.repeats)
+        self.sent_at + ExpBackoff::new(MIN_REPEAT_DELAY, MAX_REPEAT_DELAY).delay(self.repeats)
     }
 
     /// Whether the next repetition is further away than the first would be.
     pub(crate) fn repeats_late(&self, now: UnixMillis) -> bool {
-        self.is_known() && self.next_repeat().since(now) > FIRST_PAUSE
+        self.is_known() && self.next_repeat().since(now) > MIN_REPEAT_DELAY
     }
 
     /// Whether it is time to repeat a message that has had no effect.
@@ -339,21 +343,22 @@ mod tests {
     /// Otherwise a worker that waits on many queues would request and withdraw in each of them for every job.
     #[test]
     fn a_worker_that_has_left_is_expected_back_the_longer_the_slower_jobs_come() {
-        for (fetch_time, patience) in [(0, 5), (20, 80), (200, 200)] {
+        for (fetch_time, worker_grace_period) in [(0, 5), (20, 80), (200, 200)] {
             let mut demand = Demand::new(NOW);
             demand.fetch_time = Millis(fetch_time);
             assert_eq!(look(&mut demand, 0, 1, 0), Some(Say::Seek { jobs: 1, in_all: true }));
             assert_eq!(look(&mut demand, 0, 0, 100), None);
             assert_eq!(look(&mut demand, 0, 1, 101), None, "it is back, and what was said holds");
             assert_eq!(look(&mut demand, 0, 0, 200), None);
-            let (say, next) = demand.look(Stand { jobs: 0, waiting: 0 }, NOW + Millis(199 + patience));
-            assert_eq!((say, next), (None, Some(NOW + Millis(200 + patience))));
-            assert_eq!(look(&mut demand, 0, 0, 200 + patience), Some(Say::Withdraw(1)));
+            let (say, next) =
+                demand.look(Stand { jobs: 0, waiting: 0 }, NOW + Millis(199 + worker_grace_period));
+            assert_eq!((say, next), (None, Some(NOW + Millis(200 + worker_grace_period))));
+            assert_eq!(look(&mut demand, 0, 0, 200 + worker_grace_period), Some(Say::Withdraw(1)));
         }
     }
 
     #[test]
-    fn until_a_job_is_created_it_is_not_on_its_way() {
+    fn the_fetch_time_starts_no_earlier_than_the_job() {
         let mut demand = Demand::new(NOW);
         assert_eq!(demand.job_came(NOW, NOW), None, "nobody had asked");
         look(&mut demand, 0, 1, 0);

@@ -9,10 +9,10 @@ use std::collections::VecDeque;
 use crate::types::{Millis, NodeId, UnixMillis};
 
 /// How long an entry is valid. Nodes repeat their messages after half a minute at the latest.
-const LIFETIME: Millis = Millis(65_000);
+const ENTRY_TTL: Millis = Millis(65_000);
 
 /// How long a node whose offer is used up is still polled, before it has made a new offer.
-const RECENT: Millis = Millis(1000);
+const EXHAUSTED_POLL_WINDOW: Millis = Millis(1000);
 
 #[derive(Clone, Copy, Debug)]
 struct Entry {
@@ -64,7 +64,7 @@ impl Directory {
         can_give: impl Fn(&NodeId) -> bool,
     ) -> Option<NodeId> {
         let last = |directory: &Directory| {
-            directory.exhausted.filter(|(node, at)| can_give(node) && now.since(*at) < RECENT)
+            directory.exhausted.filter(|(node, at)| can_give(node) && now.since(*at) < EXHAUSTED_POLL_WINDOW)
         };
         self.take(1, now, &can_give).map(|(node, _)| node).or_else(|| Some(last(self)?.0))
     }
@@ -126,7 +126,7 @@ fn jobs_of(list: &VecDeque<Entry>, node: NodeId) -> u32 {
 }
 
 fn set(list: &mut VecDeque<Entry>, node: NodeId, jobs: u32, now: UnixMillis) {
-    let until = now + LIFETIME;
+    let until = now + ENTRY_TTL;
     match list.iter().position(|entry| entry.node == node) {
         Some(at) if jobs == 0 => drop(list.remove(at)),
         Some(at) => list[at] = Entry { node, jobs, until },
@@ -181,16 +181,16 @@ mod tests {
     }
 
     #[test]
-    fn nobody_meets_itself_and_old_words_count_no_more() {
+    fn a_node_is_not_paired_with_itself_and_entries_expire() {
         let mut directory = Directory::default();
         directory.offer(node(1), 1, NOW);
         directory.seek(node(1), 1, false, NOW);
         assert_eq!(directory.next_pair(NOW, |_| true), None);
-        directory.seek(node(2), 5, true, NOW + LIFETIME);
-        assert_eq!(directory.next_pair(NOW + LIFETIME, |_| true), None);
-        directory.offer(node(1), 3, NOW + LIFETIME);
-        directory.withdraw(node(2), 4, NOW + LIFETIME);
+        directory.seek(node(2), 5, true, NOW + ENTRY_TTL);
+        assert_eq!(directory.next_pair(NOW + ENTRY_TTL, |_| true), None);
+        directory.offer(node(1), 3, NOW + ENTRY_TTL);
+        directory.withdraw(node(2), 4, NOW + ENTRY_TTL);
         let pair = Pair { holder: node(1), seeker: node(2), jobs: 1 };
-        assert_eq!(directory.next_pair(NOW + LIFETIME, |_| true), Some(pair));
+        assert_eq!(directory.next_pair(NOW + ENTRY_TTL, |_| true), Some(pair));
     }
 }

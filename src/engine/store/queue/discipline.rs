@@ -39,7 +39,7 @@ const LANE_BYTES: usize = block_bytes(size_of::<Lane>()) + 32;
 /// The cost of a limiter, including the first node of its tree of accounts.
 const LIMITER_BYTES: usize = block_bytes(size_of::<Limiter>()) + 640;
 /// How many older jobs are examined to find out whether dropping them would make space for a new one.
-const MOST_EXAMINED: usize = 4096;
+const MAX_EXAMINED: usize = 4096;
 
 struct Lane {
     lanes: Lanes,
@@ -128,7 +128,7 @@ impl Discipline {
         if self.len > 0 {
             self.spare_bytes = plain.spare_bytes();
             self.lanes.insert(0, Box::new(Lane { lanes: plain, rank: (0, Reverse(0)) }));
-            self.rank_anew(jobs);
+            self.recompute_ranks(jobs);
             self.count_bytes(jobs);
             self.deadlines = self.index_deadlines(jobs);
         }
@@ -144,17 +144,17 @@ impl Discipline {
         if before == rules {
             return;
         }
-        if before.room != rules.room {
+        if before.capacity != rules.capacity {
             self.tolerated = (0, 0);
             self.arrivals.clear();
         }
         self.follow_limits();
         if !before.orders_like(rules) {
-            self.rank_anew(jobs);
+            self.recompute_ranks(jobs);
             self.groups.follow_rules(rules, jobs);
         }
         self.note_next(jobs);
-        if before.room.counts_bytes() != rules.room.counts_bytes() {
+        if before.capacity.counts_bytes() != rules.capacity.counts_bytes() {
             self.count_bytes(jobs);
         }
         if self.drops_by_deadline() != self.deadlines.is_some() {
@@ -163,7 +163,7 @@ impl Discipline {
     }
 
     fn drops_by_deadline(&self) -> bool {
-        self.rules.room.overflow == Overflow::DropExpiring
+        self.rules.capacity.overflow == Overflow::DropExpiring
     }
 
     fn index_deadlines(&self, jobs: &JobTable) -> Option<Box<Deadlines>> {
@@ -252,10 +252,10 @@ impl Discipline {
 
     /// Whether the queue would be over its capacity with `len` jobs and `bytes` bytes.
     fn is_excess(&self, len: u64, bytes: u64) -> bool {
-        let room = self.rules.room;
+        let capacity = self.rules.capacity;
         let over = |now: u64, tolerated: u64| if now > tolerated { now } else { 0 };
-        room.overflow != Overflow::Reject
-            && room.is_exceeded(over(len, self.tolerated.0), over(bytes, self.tolerated.1))
+        capacity.overflow != Overflow::Reject
+            && capacity.is_exceeded(over(len, self.tolerated.0), over(bytes, self.tolerated.1))
             && self.purging.as_ref().is_none_or(|purging| !purging.has_backlog)
     }
 
@@ -273,12 +273,12 @@ impl Discipline {
     /// Returns the next job to drop from a queue that is over its capacity, and the overflow policy.
     pub(super) fn excess(&self, jobs: &JobTable) -> Option<(JobIndex, Overflow)> {
         let job = self.has_excess().then(|| self.drop_order(jobs).next())??;
-        Some((job, self.rules.room.overflow))
+        Some((job, self.rules.capacity.overflow))
     }
 
     /// All jobs, in the order in which they are dropped.
     fn drop_order<'a>(&'a self, jobs: &'a JobTable) -> impl Iterator<Item = JobIndex> + 'a {
-        let is_newest_first = self.rules.room.overflow == Overflow::DropNewest;
+        let is_newest_first = self.rules.capacity.overflow == Overflow::DropNewest;
         let by_age = move |lanes: &'a Lanes| -> Box<dyn Iterator<Item = JobIndex> + 'a> {
             if is_newest_first { Box::new(lanes.iter_rev(jobs)) } else { Box::new(lanes.iter(jobs)) }
         };
@@ -301,19 +301,19 @@ impl Discipline {
 
     /// Returns the jobs to drop ahead of the normal drop order: those larger than `max-bytes`, and new jobs that would
     /// be dropped anyway after needlessly displacing others.
-    pub(super) fn take_misfits(&mut self, jobs: &JobTable) -> Vec<JobIndex> {
-        let (arrivals, room) = (std::mem::take(&mut self.arrivals), self.rules.room);
-        if !room.counts_bytes() {
+    pub(super) fn take_unfitting(&mut self, jobs: &JobTable) -> Vec<JobIndex> {
+        let (arrivals, capacity) = (std::mem::take(&mut self.arrivals), self.rules.capacity);
+        if !capacity.counts_bytes() {
             return Vec::new();
         }
         let size = |job: JobIndex| jobs[job].body().len() as u64;
-        let is_oversized = |job: JobIndex| room.is_exceeded(1, size(job));
+        let is_oversized = |job: JobIndex| capacity.is_exceeded(1, size(job));
         let mut misfits: Vec<JobIndex> = arrivals.iter().copied().filter(|job| is_oversized(*job)).collect();
         let mut len = (self.len - misfits.len()) as u64;
         let mut bytes = self.bytes - misfits.iter().map(|job| size(*job)).sum::<u64>();
         let others = self.drop_order(jobs).filter(|job| !(is_oversized(*job) && arrivals.contains(job)));
         let mut dropped = Vec::new();
-        for job in others.take(MOST_EXAMINED + arrivals.len()) {
+        for job in others.take(MAX_EXAMINED + arrivals.len()) {
             if !self.is_excess(len, bytes) {
                 break;
             }
@@ -340,7 +340,7 @@ impl Discipline {
         if let Some(deadlines) = &mut self.deadlines {
             deadlines.insert(jobs, job);
         }
-        if self.rules.room.counts_bytes() {
+        if self.rules.capacity.counts_bytes() {
             self.bytes += jobs[job].body().len() as u64;
             if self.has_excess() {
                 self.arrivals.insert(job);
@@ -408,7 +408,7 @@ impl Discipline {
         if let Some(deadlines) = &mut self.deadlines {
             deadlines.remove(jobs, job);
         }
-        if self.rules.room.counts_bytes() {
+        if self.rules.capacity.counts_bytes() {
             self.bytes -= jobs[job].body().len() as u64;
             self.arrivals.remove(&job);
         }
@@ -500,7 +500,7 @@ impl Discipline {
             + self.groups.heap_bytes()
     }
 
-    fn rank_anew(&mut self, jobs: &JobTable) {
+    fn recompute_ranks(&mut self, jobs: &JobTable) {
         self.ranks.clear();
         for (priority, lane) in &mut self.lanes {
             let first = lane.first(self.rules, jobs).expect("no lane is empty");
@@ -510,7 +510,7 @@ impl Discipline {
     }
 
     fn count_bytes(&mut self, jobs: &JobTable) {
-        self.bytes = if self.rules.room.counts_bytes() { self.bytes_of_all(jobs) } else { 0 };
+        self.bytes = if self.rules.capacity.counts_bytes() { self.bytes_of_all(jobs) } else { 0 };
     }
 
     fn bytes_of_all(&self, jobs: &JobTable) -> u64 {
@@ -533,7 +533,7 @@ impl Discipline {
                 return Err(format!("{} is among jobs of priority {priority}", jobs[job].id));
             }
         }
-        if self.rules.room.counts_bytes() && self.bytes != self.bytes_of_all(jobs) {
+        if self.rules.capacity.counts_bytes() && self.bytes != self.bytes_of_all(jobs) {
             return Err(format!("{} bytes are counted, not {}", self.bytes, self.bytes_of_all(jobs)));
         }
         if self.deadlines != self.index_deadlines(jobs) {
@@ -581,7 +581,7 @@ mod tests {
         /// Removes a waiting job.
         Remove(usize),
         /// Sets the seconds of aging, the order, and whether output is paused.
-        Tell(u64, QueueOrder, bool),
+        SetPolicy(u64, QueueOrder, bool),
     }
 
     fn op() -> impl Strategy<Value = Op> {
@@ -592,7 +592,7 @@ mod tests {
             3 => Just(Op::Take),
             2 => any::<usize>().prop_map(Op::Remove),
             1 => (prop_oneof![Just(0), 1..20u64], order, prop::bool::weighted(0.2))
-                .prop_map(|(aging, order, closed)| Op::Tell(aging, order, closed)),
+                .prop_map(|(aging, order, closed)| Op::SetPolicy(aging, order, closed)),
         ]
     }
 
@@ -653,7 +653,7 @@ mod tests {
                         queue.remove(&mut jobs, job);
                     }
                     Op::Remove(_) => {}
-                    Op::Tell(aging, order, closed) => {
+                    Op::SetPolicy(aging, order, closed) => {
                         policy.aging = Span32::new(Millis(aging * 1000));
                         policy.order = order;
                         policy.pause.output = closed;
@@ -673,7 +673,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn what_has_no_room_ends_the_least_urgent_first(
+        fn overflow_drops_the_least_urgent_jobs_first(
             pushes in prop::collection::vec((-1..2i64, 0..50u64, 0..9usize), 1..40),
             (max_length, max_bytes) in (0..9u32, prop_oneof![Just(0), 1..60u64]),
             overflow in prop::sample::select(vec![Overflow::Reject, Overflow::DropOldest, Overflow::DropNewest]),

@@ -189,7 +189,7 @@ impl Lanes {
         self.chunks[at].places[place] = HOLE;
         self.chunks[at].jobs -= 1;
         self.ring_len -= 1;
-        self.tidy_up(jobs, at);
+        self.restore_invariants(jobs, at);
     }
 
     /// All jobs, oldest first.
@@ -266,12 +266,12 @@ impl Lanes {
     }
 
     /// Restores the invariants on ends and holes after a job was removed from chunk `at`.
-    fn tidy_up(&mut self, jobs: &mut JobTable, at: usize) {
+    fn restore_invariants(&mut self, jobs: &mut JobTable, at: usize) {
         let is_last = at + 1 == self.chunks.len();
         if self.chunks[at].jobs == 0 && at > 0 && !is_last {
             self.chunks[at].places = Vec::new();
             self.empty_chunks += 1;
-            self.part_with_first_chunk(jobs);
+            self.move_first_chunk_to_tree(jobs);
             return;
         }
         let number = self.first_number;
@@ -282,7 +282,7 @@ impl Lanes {
             self.trim_back();
         }
         if self.first_number == number && at < self.chunks.len() {
-            self.fill_holes(jobs, at);
+            self.compact_chunk(jobs, at);
         }
     }
 
@@ -342,7 +342,7 @@ impl Lanes {
     }
 
     /// Compacts a chunk if it has too many holes.
-    fn fill_holes(&mut self, jobs: &mut JobTable, at: usize) {
+    fn compact_chunk(&mut self, jobs: &mut JobTable, at: usize) {
         let (number, is_last) = (self.first_number, at + 1 == self.chunks.len());
         let gone = if at == 0 { self.head as usize } else { 0 };
         let chunk = &mut self.chunks[at];
@@ -362,7 +362,7 @@ impl Lanes {
     }
 
     /// Moves the jobs of the first chunk to the tree if chunks without jobs pile up behind it.
-    fn part_with_first_chunk(&mut self, jobs: &mut JobTable) {
+    fn move_first_chunk_to_tree(&mut self, jobs: &mut JobTable) {
         if self.empty_chunks <= self.ring_len.saturating_mul(2).saturating_add(EMPTY_CHUNKS_ALLOWED) {
             return;
         }

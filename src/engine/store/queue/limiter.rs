@@ -46,10 +46,10 @@ impl Limits {
 #[derive(Debug, Default)]
 pub(crate) struct Limiter {
     permits: u32,
-    home: Option<NodeId>,
+    coordinator: Option<NodeId>,
     /// The last request sent to the coordinator, and when it was sent.
-    said: Ask,
-    said_at: UnixMillis,
+    last_request: Ask,
+    last_request_at: UnixMillis,
     /// How often that request was repeated.
     repeats: u8,
     /// How many more times the leases are reported even if nothing changes. Such reports are not acknowledged.
@@ -130,31 +130,32 @@ impl Limiter {
     /// already have `in_flight`.
     pub(crate) fn next_ask(
         &mut self,
-        home: NodeId,
+        coordinator: NodeId,
         usable: u32,
         in_flight: u32,
         now: UnixMillis,
     ) -> Option<Ask> {
-        let is_new = self.home != Some(home);
+        let is_new = self.coordinator != Some(coordinator);
         self.has_unused = self.permits > usable && !is_new && self.interval().0 > AHEAD_MILLIS;
         self.permits = self.permits.min(usable);
         let used = in_flight.saturating_add(self.permits);
         if is_new {
-            let round = now.0.max(self.said.round.saturating_add(1));
-            (self.home, self.received, self.said) = (Some(home), 0, Ask { round, ..Ask::default() });
+            let round = now.0.max(self.last_request.round.saturating_add(1));
+            (self.coordinator, self.received, self.last_request) =
+                (Some(coordinator), 0, Ask { round, ..Ask::default() });
             self.reports_left = if in_flight > 0 && self.limits_in_flight { REPORTS } else { 0 };
         }
         // If the limit is new, workers may have jobs that never had a permit.
         self.received = self.received.max(u64::from(used));
         let (received, wanted) = (self.received, usable - self.permits);
-        let ask = Ask { round: self.said.round, received, used, wanted };
-        let in_all = |ask: Ask| {
+        let ask = Ask { round: self.last_request.round, received, used, wanted };
+        let totals = |ask: Ask| {
             (ask.received.saturating_add(u64::from(ask.wanted)), ask.received - u64::from(ask.used))
         };
-        let is_unheard = self.repeat_at(wanted > 0).is_some_and(|at| at <= now);
+        let is_repeat_due = self.repeat_at(wanted > 0).is_some_and(|at| at <= now);
         // A coordinator that is new, or may have missed a message, needs a request even if nothing has changed.
-        let is_repeated = in_all(ask) == in_all(self.said) && !is_new;
-        if is_repeated && !is_unheard {
+        let is_repeated = totals(ask) == totals(self.last_request) && !is_new;
+        if is_repeated && !is_repeat_due {
             return None;
         }
         if is_repeated && self.reports_left > 0 {
@@ -162,34 +163,38 @@ impl Limiter {
         } else {
             self.repeats = if is_repeated { self.repeats.saturating_add(1) } else { 0 };
         }
-        (self.said, self.said_at) = (ask, now);
+        (self.last_request, self.last_request_at) = (ask, now);
         Some(ask)
     }
 
     /// When the last message is repeated. The coordinator remembers it, so repetitions only repair losses.
     pub(crate) fn repeat_at(&self, wants_permits: bool) -> Option<UnixMillis> {
         let request = wants_permits.then(|| REPEATS.delay(self.repeats.saturating_sub(PROMPT_REPEATS)));
-        (self.reports_left > 0).then_some(REPORT_AGAIN).or(request).map(|pause| self.said_at + pause)
+        (self.reports_left > 0)
+            .then_some(REPORT_INTERVAL)
+            .or(request)
+            .map(|pause| self.last_request_at + pause)
     }
 
     /// Restarts the repetitions, because the last message may have been lost or the coordinator may have closed this
     /// node's account.
     pub(crate) fn reset_backoff(&mut self) {
         self.repeats = 0;
-        self.reports_left = self.reports_left.max((self.limits_in_flight && self.said.used > 0).into());
+        self.reports_left =
+            self.reports_left.max((self.limits_in_flight && self.last_request.used > 0).into());
     }
 
     pub(crate) fn take(&mut self, given: Given) {
-        if given.round == self.said.round && given.total > self.received {
-            let news = u32::try_from(given.total - self.received).unwrap_or(u32::MAX);
-            self.permits = self.permits.saturating_add(news);
+        if given.round == self.last_request.round && given.total > self.received {
+            let new_permits = u32::try_from(given.total - self.received).unwrap_or(u32::MAX);
+            self.permits = self.permits.saturating_add(new_permits);
             self.received = given.total;
         }
     }
 
     /// Whether the queue can be removed without losing track of any permit or lease.
     pub(super) fn is_idle(&self) -> bool {
-        self.permits == 0 && self.said.used == 0 && self.allocator.used() == 0
+        self.permits == 0 && self.last_request.used == 0 && self.allocator.used() == 0
     }
 
     /// Returns the time until which the queue must be kept. Removing it earlier would reset a slow rate.
@@ -199,7 +204,7 @@ impl Limiter {
 
     /// Starts a new round with the next request, because the coordinator may have changed or lost its state.
     pub(crate) fn doubt_home(&mut self) {
-        self.home = None;
+        self.coordinator = None;
     }
 
     /// Whether the coordinator can be expected to answer a request at once.
@@ -221,7 +226,7 @@ impl Limiter {
 pub(crate) const REPORT_TIME: Millis = Millis(500);
 /// A new coordinator ignores reports until it knows the limit, so they are repeated this many times, at this interval.
 const REPORTS: u8 = 3;
-const REPORT_AGAIN: Millis = Millis(200);
+const REPORT_INTERVAL: Millis = Millis(200);
 /// How long a node waits before it repeats an unanswered request.
 pub(crate) const ASK_AGAIN: Millis = Millis(1000);
 /// The repetition delay starts to grow after this many repetitions.
@@ -233,7 +238,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_sides_of_a_cut_have_no_more_than_the_limits_together() {
+    fn the_sides_of_a_partition_together_stay_within_the_limits() {
         for all in 1..8 {
             for jobs in 1..50 {
                 let limits = Limits { rate: Some(Rate { jobs, per: 1 }), in_flight: Some(jobs) };

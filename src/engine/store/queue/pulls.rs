@@ -15,7 +15,7 @@ pub(crate) struct Pulls {
     /// `None` until a worker finds a backlog here, or passes over the empty queue.
     next_at: Option<UnixMillis>,
     /// How many pulls were made since a job last arrived.
-    in_vain: u8,
+    unanswered: u8,
     /// How many jobs workers have taken since the last pull, and when they took the last.
     taken: u32,
     taken_at: UnixMillis,
@@ -31,7 +31,7 @@ impl Pulls {
             return false;
         }
         // A pull brings a limited number of jobs, so fast workers pull early.
-        self.is_due(now) || self.in_vain == 0 && self.taken >= 2 * MAX_JOBS
+        self.is_due(now) || self.unanswered == 0 && self.taken >= 2 * MAX_JOBS
     }
 
     /// Returns whether it is time to pull, starting the timer if necessary. Call this while a worker of this queue is
@@ -43,13 +43,13 @@ impl Pulls {
 
     /// Records a pull. Returns how many jobs were taken since the previous one.
     pub(crate) fn begin(&mut self, now: UnixMillis) -> u32 {
-        self.next_at = Some(now + BACKOFF.delay(self.in_vain));
-        self.in_vain = self.in_vain.saturating_add(1);
+        self.next_at = Some(now + BACKOFF.delay(self.unanswered));
+        self.unanswered = self.unanswered.saturating_add(1);
         std::mem::take(&mut self.taken)
     }
 
     pub(crate) fn job_came(&mut self) {
-        self.in_vain = 0;
+        self.unanswered = 0;
     }
 
     /// Whether a worker of this node has taken a job lately.

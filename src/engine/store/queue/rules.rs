@@ -19,7 +19,7 @@ pub(super) struct Rules {
     /// How long a job must wait to gain one level of priority. Zero disables aging.
     aging: Millis,
     pub(super) pause: PauseState,
-    pub(super) room: Capacity,
+    pub(super) capacity: Capacity,
     pub(super) limits: Limits,
     /// How many jobs of a group workers may have at a time. Zero: any number.
     pub(super) group_in_flight: u16,
@@ -42,7 +42,7 @@ impl Rules {
             order: policy.order,
             aging: policy.aging.millis(),
             pause: policy.pause,
-            room: Capacity::of(policy),
+            capacity: Capacity::of(policy),
             limits: Limits::of(policy),
             group_in_flight: policy.group_in_flight,
             group_order: policy.group_order,
@@ -53,8 +53,8 @@ impl Rules {
 
     /// Whether both rules put jobs and groups in the same order.
     pub(super) fn orders_like(self, other: Rules) -> bool {
-        let Rules { pause, room, limits, watches_workers, .. } = self;
-        self == Rules { pause, room, limits, watches_workers, ..other }
+        let Rules { pause, capacity, limits, watches_workers, .. } = self;
+        self == Rules { pause, capacity, limits, watches_workers, ..other }
     }
 
     /// Returns the sort key of a job that is next in its group, or among the ungrouped jobs. `ticket` is the group's

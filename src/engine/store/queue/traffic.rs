@@ -7,7 +7,7 @@ use crate::bus::MAX_JOBS;
 use crate::types::{ExpBackoff, Millis, NodeIndex, NodeSet, UnixMillis};
 
 /// The minimum number of jobs to request, which is also used while the consumption rate is unknown.
-const FEWEST_WANTED: u64 = 5;
+const MIN_WANTED: u64 = 5;
 
 /// How long a node counts as a provider after its last job, in whole seconds.
 const PROVIDER_SECS: u64 = 5;
@@ -18,7 +18,7 @@ const BUCKET: Millis = Millis(1000);
 const RATE_WINDOW: Millis = Millis(5000);
 
 /// The minimum period over which an import rate is measured.
-const SHORTEST_MEASURE: Millis = Millis(50);
+const MIN_RATE_WINDOW: Millis = Millis(50);
 
 /// When one kind of request was last sent, and how often it was tried.
 #[derive(Clone, Copy, Debug, Default)]
@@ -85,7 +85,7 @@ impl Traffic {
         if now.since(self.current.since) > RATE_WINDOW {
             return 0;
         }
-        let span = now.since(self.previous.since).max(SHORTEST_MEASURE);
+        let span = now.since(self.previous.since).max(MIN_RATE_WINDOW);
         ((self.previous.count + self.current.count) * 1000).div_ceil(span.0)
     }
 
@@ -134,8 +134,7 @@ impl Traffic {
 
     /// Returns how many jobs to request from each provider while `waiting` clients wait.
     pub(crate) fn wanted(&self, providers: u32, waiting: u32, now: UnixMillis) -> u32 {
-        let by_rate =
-            if providers == 0 { FEWEST_WANTED } else { self.import_rate(now) / u64::from(providers) };
-        by_rate.max(u64::from(waiting)).clamp(FEWEST_WANTED, u64::from(MAX_JOBS)) as u32
+        let by_rate = if providers == 0 { MIN_WANTED } else { self.import_rate(now) / u64::from(providers) };
+        by_rate.max(u64::from(waiting)).clamp(MIN_WANTED, u64::from(MAX_JOBS)) as u32
     }
 }

@@ -11,20 +11,20 @@ use crate::engine::store::Store;
 use crate::types::{Ctime, JobId, SpilledBody};
 
 /// The maximum number of bodies in a segment, which bounds the time to build one.
-const MOST_BODIES: u64 = 8192;
+const MAX_BODIES: u64 = 8192;
 /// The maximum number of owners of a segment's bodies. It is higher because jobs can share a body.
-const MOST_OWNERS: usize = 4 * MOST_BODIES as usize;
+const MAX_OWNERS: usize = 4 * MAX_BODIES as usize;
 /// How many slots, and how many outcomes, one batch visits.
-const SLOTS_AT_ONCE: u64 = 4096;
-const OUTCOMES_AT_ONCE: usize = 1024;
+const BATCH_SLOTS: u64 = 4096;
+const BATCH_OUTCOMES: usize = 1024;
 /// New bodies are tracked per range of this many slots.
-const RANGE: u64 = 1024;
+const RANGE_SLOTS: u64 = 1024;
 /// If more outcomes than this are new, the next search visits all of them instead.
-const MOST_NEW_OUTCOMES: usize = 1 << 16;
+const MAX_NEW_OUTCOMES: usize = 1 << 16;
 
 /// Returns how much a body counts towards filling a segment.
 fn weight(len: usize, limits: &SpillLimits) -> u64 {
-    ((SpilledBody::CHECKSUMS + len) as u64).max(limits.segment_bytes / MOST_BODIES)
+    ((SpilledBody::CHECKSUMS + len) as u64).max(limits.segment_bytes / MAX_BODIES)
 }
 
 /// The slots and outcomes where bodies have entered memory since a search last visited them.
@@ -40,7 +40,7 @@ pub(super) struct Arrivals {
 impl Arrivals {
     /// Returns arrivals that cover every slot and every outcome.
     pub(super) fn everywhere(store: &Store) -> Arrivals {
-        let ranges = (0..(store.jobs.slot_count() as u64).div_ceil(RANGE)).collect();
+        let ranges = (0..(store.jobs.slot_count() as u64).div_ceil(RANGE_SLOTS)).collect();
         Arrivals { ranges, outcomes: None, weight: 0 }
     }
 
@@ -50,8 +50,8 @@ impl Arrivals {
         }
         self.weight += weight(source.len(), limits);
         match (owner, &mut self.outcomes) {
-            (Owner::Job(slot), _) => _ = self.ranges.insert(u64::from(slot) / RANGE),
-            (Owner::Outcome(id), Some(ids)) if ids.len() < MOST_NEW_OUTCOMES => ids.push(id),
+            (Owner::Job(slot), _) => _ = self.ranges.insert(u64::from(slot) / RANGE_SLOTS),
+            (Owner::Outcome(id), Some(ids)) if ids.len() < MAX_NEW_OUTCOMES => ids.push(id),
             (Owner::Outcome(_), outcomes) => *outcomes = None,
         }
     }
@@ -149,7 +149,7 @@ impl Collector {
     }
 
     /// Runs one batch of the search. Returns true if it is time to build a segment.
-    pub(super) fn go_on(&mut self, search: &mut Search<'_>) -> bool {
+    pub(super) fn search_batch(&mut self, search: &mut Search<'_>) -> bool {
         if let Some(cursor) = self.sharers_from {
             return self.take_sharers(cursor, search);
         }
@@ -170,7 +170,7 @@ impl Collector {
     /// jobs of one fan-out got the lowest free slots.
     fn take_sharers(&mut self, cursor: u64, search: &mut Search<'_>) -> bool {
         let before = self.found.len();
-        let next = search.store.jobs.scan(cursor, SLOTS_AT_ONCE as usize, |JobIndex(slot), job| {
+        let next = search.store.jobs.scan(cursor, BATCH_SLOTS as usize, |JobIndex(slot), job| {
             let is_found =
                 body_of_job(job).and_then(identity).is_some_and(|body| self.shared.contains(&body));
             if is_found && search.taken.insert(Owner::Job(slot)) {
@@ -179,28 +179,30 @@ impl Collector {
             true
         });
         self.sharers_from =
-            (next != 0 && (before + 1..MOST_OWNERS).contains(&self.found.len())).then_some(next);
+            (next != 0 && (before + 1..MAX_OWNERS).contains(&self.found.len())).then_some(next);
         self.sharers_from.is_none()
     }
 
     fn visit_jobs(&mut self, mut cursor: u64, search: &mut Search<'_>) -> Stage {
         let jobs = &search.store.jobs;
-        for _ in 0..SLOTS_AT_ONCE / RANGE {
-            if let Some(arrivals) = search.arrivals.as_mut().filter(|_| cursor.is_multiple_of(RANGE)) {
-                let Some(range) = arrivals.ranges.range(cursor / RANGE..).next().copied() else {
+        for _ in 0..BATCH_SLOTS / RANGE_SLOTS {
+            if let Some(arrivals) = search.arrivals.as_mut().filter(|_| cursor.is_multiple_of(RANGE_SLOTS)) {
+                let Some(range) = arrivals.ranges.range(cursor / RANGE_SLOTS..).next().copied() else {
                     return first_stage_of_outcomes(search);
                 };
                 arrivals.ranges.remove(&range);
-                cursor = range * RANGE;
+                cursor = range * RANGE_SLOTS;
             }
-            let mut has_room = true;
-            cursor = jobs.scan(cursor, (RANGE - cursor % RANGE) as usize, |JobIndex(slot), job| {
-                has_room = self.offer(Owner::Job(slot), (job.queue.0, job.ctime), body_of_job(job), search);
-                has_room
-            });
+            let mut has_space = true;
+            cursor =
+                jobs.scan(cursor, (RANGE_SLOTS - cursor % RANGE_SLOTS) as usize, |JobIndex(slot), job| {
+                    has_space =
+                        self.offer(Owner::Job(slot), (job.queue.0, job.ctime), body_of_job(job), search);
+                    has_space
+                });
             if cursor == 0 {
                 return first_stage_of_outcomes(search);
-            } else if !has_room {
+            } else if !has_space {
                 break;
             }
         }
@@ -208,19 +210,19 @@ impl Collector {
     }
 
     fn visit_outcomes(&mut self, from: u64, search: &mut Search<'_>) -> Stage {
-        let mut has_room = true;
+        let mut has_space = true;
         for (seen, (place, id, outcome)) in search.store.outcomes.from(from).enumerate() {
-            if (seen >= OUTCOMES_AT_ONCE || !has_room) && place > from {
+            if (seen >= BATCH_OUTCOMES || !has_space) && place > from {
                 return Stage::AllOutcomes(place);
             }
             let order = (u32::MAX, Ctime::at(outcome.until));
-            has_room = self.offer(Owner::Outcome(id), order, body_of_outcome(&outcome.extras), search);
+            has_space = self.offer(Owner::Outcome(id), order, body_of_outcome(&outcome.extras), search);
         }
         Stage::Idle
     }
 
     fn visit_listed(&mut self, mut ids: Vec<JobId>, search: &mut Search<'_>) -> Stage {
-        for _ in 0..OUTCOMES_AT_ONCE {
+        for _ in 0..BATCH_OUTCOMES {
             let Some(id) = ids.pop() else { return Stage::Idle };
             let Some(outcome) = search.store.outcomes.get(&id) else { continue };
             let order = (u32::MAX, Ctime::at(outcome.until));

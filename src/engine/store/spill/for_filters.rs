@@ -24,13 +24,13 @@ pub(crate) const PARSED_AT_ONCE: usize = 256 << 10;
 /// The overhead that is counted for each body.
 const BODY_OVERHEAD: usize = 256;
 /// The size of one fetch, unless `maxmemory` is small.
-const FETCHED_AT_ONCE: usize = 1 << 20;
+const MAX_FETCH_BYTES: usize = 1 << 20;
 /// How many fetches the cache holds, so that scans which run together do not evict each other's bodies.
 const FETCHES_CACHED: usize = 4;
 /// The maximum number of jobs requested for the next fetch. A caller whose request does not fit asks again later.
-const MOST_WANTED: usize = 4096;
+const MAX_WANTED: usize = 4096;
 /// How long the cache is kept after its last fetch, and how long an unfinished fetch blocks the next one.
-const LIFETIME: Millis = Millis(60_000);
+const CACHE_TTL: Millis = Millis(60_000);
 
 #[derive(Debug, Default)]
 pub(crate) struct FilterBodies {
@@ -60,9 +60,9 @@ impl FilterBodies {
         self.evict(0, self.last_fetched);
     }
 
-    fn evict(&mut self, most_bytes: usize, least_bodies: usize) {
-        while self.bytes > most_bytes
-            && self.order.len() > least_bodies
+    fn evict(&mut self, max_bytes: usize, min_bodies: usize) {
+        while self.bytes > max_bytes
+            && self.order.len() > min_bodies
             && let Some(old) = self.order.pop_front().and_then(|job| self.cached.remove(&job))
         {
             self.bytes -= cost(old.wanted());
@@ -124,7 +124,7 @@ fn cost(len: usize) -> usize {
 
 impl Memory {
     fn fetch_size_for_filters(&self) -> usize {
-        (self.transfer_window() as usize / FETCHES_CACHED).clamp(1, FETCHED_AT_ONCE)
+        (self.transfer_window() as usize / FETCHES_CACHED).clamp(1, MAX_FETCH_BYTES)
     }
 }
 
@@ -152,7 +152,7 @@ impl Store {
                 missing.push(index);
             }
             bytes += cost(job.body().len());
-            end.is_none() || bytes < FETCHED_AT_ONCE
+            end.is_none() || bytes < MAX_FETCH_BYTES
         });
         self.want_bodies(missing);
         end
@@ -161,7 +161,7 @@ impl Store {
     /// Requests the body of a job that is about to enter a topic, and those of the next jobs of its queue.
     pub(crate) fn want_bodies_from(&mut self, job: JobIndex) {
         let queue = self.queues.queue(self.jobs[job].queue);
-        let next = queue.into_iter().flat_map(|queue| queue.iter(&self.jobs)).take(MOST_WANTED / 4);
+        let next = queue.into_iter().flat_map(|queue| queue.iter(&self.jobs)).take(MAX_WANTED / 4);
         let wanted = [job].into_iter().chain(next).collect();
         self.want_bodies(wanted);
     }
@@ -169,7 +169,7 @@ impl Store {
     fn want_bodies(&mut self, jobs: Vec<JobIndex>) {
         let bodies = &mut self.spill.for_filters;
         if !bodies.is_fetching && !jobs.is_empty() {
-            let room = MOST_WANTED - bodies.wanted.len();
+            let room = MAX_WANTED - bodies.wanted.len();
             bodies.wanted.extend(jobs.into_iter().take(room).map(|job| self.jobs[job].id));
             self.agenda.work_by(self.now);
         }
@@ -193,7 +193,7 @@ impl Store {
             }
         }
         if !reads.is_empty() {
-            (bodies.is_fetching, bodies.expires_at) = (true, Some(self.now + LIFETIME));
+            (bodies.is_fetching, bodies.expires_at) = (true, Some(self.now + CACHE_TTL));
             out.fetch(Fetch { bodies: reads.into_values().collect(), purpose: Purpose::Filters });
         }
     }
@@ -209,11 +209,11 @@ impl Store {
                 self.set_due(index, Due::In(Millis(0)));
             }
         }
-        let most_bytes = FETCHES_CACHED * self.memory.fetch_size_for_filters();
+        let max_bytes = FETCHES_CACHED * self.memory.fetch_size_for_filters();
         let bodies = &mut self.spill.for_filters;
         bodies.last_fetched = reads.len();
-        (bodies.is_fetching, bodies.expires_at) = (false, Some(self.now + LIFETIME));
-        self.agenda.work_by(self.now + LIFETIME);
+        (bodies.is_fetching, bodies.expires_at) = (false, Some(self.now + CACHE_TTL));
+        self.agenda.work_by(self.now + CACHE_TTL);
         for read in reads.into_iter().filter(PendingBody::is_complete) {
             bodies.bytes += cost(read.wanted());
             let job = read.job();
@@ -223,6 +223,6 @@ impl Store {
             }
         }
         // A large body fills a whole fetch, so keep a minimum number of bodies regardless of their size.
-        bodies.evict(most_bytes, bodies.last_fetched.max(FETCHES_CACHED - 1));
+        bodies.evict(max_bytes, bodies.last_fetched.max(FETCHES_CACHED - 1));
     }
 }

@@ -25,18 +25,18 @@ use segments::Segments;
 use suspects::Suspects;
 
 /// How many segments are written at a time.
-const MOST_UNDER_WAY: usize = 2;
+const MAX_PENDING_SEGMENTS: usize = 2;
 /// How many owners get their references in one batch.
-const ASSIGNED_AT_ONCE: usize = 1024;
+const ASSIGNMENT_BATCH: usize = 1024;
 /// The delay before retrying after a segment could not be written.
-const RETRY_PAUSE: Millis = Millis(1000);
+const RETRY_DELAY: Millis = Millis(1000);
 /// The minimum time between two compactions, each of which visits all jobs.
-const COMPACTION_PAUSE: Millis = Millis(5000);
-const COMPACTION_PAUSE_ON_LOW_DISK: Millis = Millis(250);
+const COMPACTION_INTERVAL: Millis = Millis(5000);
+const COMPACTION_INTERVAL_ON_LOW_DISK: Millis = Millis(250);
 
 /// A segment that is being written, or whose bodies are being assigned.
 #[derive(Debug)]
-struct UnderWay {
+struct PendingSegment {
     segment: Arc<NewSegment>,
     /// The owners that have no reference yet, in reverse order, with the index of each one's body.
     owners: Vec<(Owner, usize)>,
@@ -60,7 +60,7 @@ pub(crate) struct Spiller {
     spilling: Collector,
     compacting: Collector,
     taken: BTreeSet<Owner>,
-    under_way: Vec<UnderWay>,
+    pending: Vec<PendingSegment>,
     /// When to retry. Set after a failure, until the next success.
     retry_at: Option<UnixMillis>,
     /// Whether the last segment was abandoned because it would have exceeded the total size limit for segments.
@@ -129,7 +129,7 @@ impl Spiller {
         let (Some(limits), None) = (&store.spill.limits, self.retry_at) else { return false };
         if store.used_memory() > limits.wait_above {
             return self.wants_to_spill(store, limits)
-                || self.under_way.iter().any(|new| !new.segment.is_compaction());
+                || self.pending.iter().any(|new| !new.segment.is_compaction());
         }
         store.spill.arrivals.as_ref().is_some_and(|arrivals| arrivals.weight >= 2 * limits.trigger_bytes)
             && store.used_memory() > limits.throttle_above
@@ -147,34 +147,34 @@ impl Spiller {
     /// Returns when compaction next runs. It is due when over half of the bytes in the referenced segments are dead.
     fn next_compaction(&self, store: &Store, limits: &SpillLimits) -> Option<UnixMillis> {
         let totals = store.memory.segments.totals();
-        if self.under_way.iter().any(|new| new.segment.is_compaction()) {
+        if self.pending.iter().any(|new| new.segment.is_compaction()) {
             None
         } else if self.compacting.is_searching() {
             Some(UnixMillis(0))
         } else {
             let pause =
-                if store.disk.budget.is_low { COMPACTION_PAUSE_ON_LOW_DISK } else { COMPACTION_PAUSE };
+                if store.disk.budget.is_low { COMPACTION_INTERVAL_ON_LOW_DISK } else { COMPACTION_INTERVAL };
             (totals.dead > totals.live.max(limits.trigger_bytes)).then_some(self.last_compaction + pause)
         }
     }
 
     /// When [`Spiller::spill_some`] has something to do.
     pub(crate) fn next_work(&self, store: &Store) -> Option<UnixMillis> {
-        if self.under_way.iter().any(|new| new.unmoved.is_some()) || store.spill.suspects.has_probes() {
+        if self.pending.iter().any(|new| new.unmoved.is_some()) || store.spill.suspects.has_probes() {
             return Some(UnixMillis(0));
         }
-        let limits = store.spill.limits.as_ref().filter(|_| self.under_way.len() < MOST_UNDER_WAY)?;
+        let limits = store.spill.limits.as_ref().filter(|_| self.pending.len() < MAX_PENDING_SEGMENTS)?;
         let spilling = self.wants_to_spill(store, limits).then(|| self.retry_at.unwrap_or_default());
         spilling.into_iter().chain(self.next_compaction(store, limits)).min()
     }
 
     /// Runs one bounded batch of the work that is due.
     pub(crate) fn spill_some(&mut self, store: &mut Store) -> Spilled {
-        if let Some(at) = self.under_way.iter().position(|new| new.unmoved.is_some()) {
+        if let Some(at) = self.pending.iter().position(|new| new.unmoved.is_some()) {
             return Spilled { corrupt: self.assign_bodies(store, at), to_write: None };
         }
         let now = store.now;
-        let to_write = match store.spill.limits.filter(|_| self.under_way.len() < MOST_UNDER_WAY) {
+        let to_write = match store.spill.limits.filter(|_| self.pending.len() < MAX_PENDING_SEGMENTS) {
             Some(limits)
                 if self.wants_to_spill(store, &limits) && self.retry_at.is_none_or(|at| at <= now) =>
             {
@@ -191,7 +191,7 @@ impl Spiller {
     /// Returns the next segment to write if memory is low while the AOF is loading. Nothing is compacted, because more
     /// references may follow.
     pub(crate) fn spill_while_loading(&mut self, store: &mut Store) -> Option<Arc<NewSegment>> {
-        while let Some(at) = self.under_way.iter().position(|new| new.unmoved.is_some()) {
+        while let Some(at) = self.pending.iter().position(|new| new.unmoved.is_some()) {
             self.assign_bodies(store, at);
         }
         let limits = store.spill.limits?;
@@ -221,7 +221,7 @@ impl Spiller {
             (&mut self.spilling, Some(arrivals))
         };
         let mut search = Search { store, limits, taken: &mut self.taken, arrivals };
-        let is_ready = collector.go_on(&mut search);
+        let is_ready = collector.search_batch(&mut search);
         let number = store.memory.segments.next_number().filter(|_| is_ready);
         let built = number.and_then(|number| collector.build(number, &mut search));
         store.spill.arrivals = noted;
@@ -230,7 +230,7 @@ impl Spiller {
         store.memory.segments.set_new(segment.number(), true);
         store.memory.segments.set_size(segment.number(), Some(segment.size()));
         owners.reverse();
-        self.under_way.push(UnderWay { segment: Arc::clone(&segment), owners, unmoved: None });
+        self.pending.push(PendingSegment { segment: Arc::clone(&segment), owners, unmoved: None });
         if !compacts && store.memory.segments.totals().size > limits.max_bytes {
             // The segment's last body is too long for the remaining space.
             self.segment_was_written(store, store.now, segment.number(), None);
@@ -248,18 +248,18 @@ impl Spiller {
         number: u32,
         result: Option<Unmoved>,
     ) {
-        let under_way = &mut self.under_way;
-        let Some(at) = under_way.iter().position(|new| new.segment.number() == number) else { return };
-        let is_compaction = under_way[at].segment.is_compaction();
+        let pending = &mut self.pending;
+        let Some(at) = pending.iter().position(|new| new.segment.number() == number) else { return };
+        let is_compaction = pending[at].segment.is_compaction();
         if !is_compaction {
             self.has_hit_limit = false;
-            self.retry_at = result.is_none().then(|| store.now.max(now) + RETRY_PAUSE);
+            self.retry_at = result.is_none().then(|| store.now.max(now) + RETRY_DELAY);
         }
         if let Some(unmoved) = result {
-            under_way[at].unmoved = Some(unmoved.into_iter().collect());
+            pending[at].unmoved = Some(unmoved.into_iter().collect());
             return;
         }
-        for (owner, _) in under_way.remove(at).owners {
+        for (owner, _) in pending.remove(at).owners {
             self.taken.remove(&owner);
             store.note_arrival(owner);
         }
@@ -269,9 +269,9 @@ impl Spiller {
 
     /// Gives one batch of owners their references into a durable segment. Returns the bodies found to be corrupt.
     fn assign_bodies(&mut self, store: &mut Store, at: usize) -> Vec<(JobId, SpilledBody)> {
-        let (mut new, mut corrupt) = (self.under_way.remove(at), Vec::new());
+        let (mut new, mut corrupt) = (self.pending.remove(at), Vec::new());
         let unmoved = new.unmoved.as_ref().expect("the segment is durable");
-        for (owner, index) in std::iter::from_fn(|| new.owners.pop()).take(ASSIGNED_AT_ONCE) {
+        for (owner, index) in std::iter::from_fn(|| new.owners.pop()).take(ASSIGNMENT_BATCH) {
             self.taken.remove(&owner);
             let Some(source) = owner.body(store) else { continue };
             let Some(place) = new.segment.place_of(index, source) else {
@@ -294,7 +294,7 @@ impl Spiller {
         if new.owners.is_empty() {
             store.memory.segments.set_new(new.segment.number(), false);
         } else {
-            self.under_way.insert(at, new);
+            self.pending.insert(at, new);
         }
         corrupt
     }

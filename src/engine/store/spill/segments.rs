@@ -182,7 +182,7 @@ impl Segments {
 
     /// Selects segments for compaction: those that are less than half live, emptiest first, as long as their live bytes
     /// fit into `budget`. The first is always taken.
-    pub(super) fn sparse(&self, room: u64) -> BTreeSet<u32> {
+    pub(super) fn sparse(&self, budget: u64) -> BTreeSet<u32> {
         let rows = self.rows.iter().map(|(number, segment)| (segment.live_and_dead(), *number));
         let mut sparse: Vec<_> = rows.filter(|((live, dead), _)| dead > live).collect();
         sparse.sort_unstable();
@@ -190,22 +190,22 @@ impl Segments {
         let fits = |((live, _), _): &((u64, u64), u32)| {
             let is_first = taken == 0;
             taken += live;
-            is_first || taken <= room
+            is_first || taken <= budget
         };
         sparse.into_iter().take_while(fits).map(|(_, number)| number).collect()
     }
 
     /// Checks the reference counts. `all` must yield all references.
     pub(crate) fn audit(&self, all: impl Iterator<Item = SpilledBody>) -> Result<(), String> {
-        let mut again = Segments::default();
+        let mut recount = Segments::default();
         for (number, segment) in &self.rows {
-            again.change(*number, |row| *row = Segment { references: 0, referenced_bytes: 0, ..*segment });
+            recount.change(*number, |row| *row = Segment { references: 0, referenced_bytes: 0, ..*segment });
         }
-        all.for_each(|at| again.retain(at));
-        if (&again.rows, &again.unused, again.totals) != (&self.rows, &self.unused, self.totals) {
+        all.for_each(|at| recount.retain(at));
+        if (&recount.rows, &recount.unused, recount.totals) != (&self.rows, &self.unused, self.totals) {
             return Err(format!(
                 "segments: {:?} are referred to, {:?} are counted",
-                again.totals, self.totals
+                recount.totals, self.totals
             ));
         }
         Ok(())

@@ -14,7 +14,7 @@ const RESERVED_BYTES: usize = MAX_BYTES / 4;
 /// The higher limit for pauses and for replacements of existing values, which are accepted even in a full map.
 const MAX_BYTES_IF_URGENT: usize = MAX_BYTES + RESERVED_BYTES;
 /// When tombstones exceed this size, the nodes agree to drop the older ones.
-const COLLECTED_FROM: usize = 1 << 20;
+const TOMBSTONE_GC_THRESHOLD: usize = 1 << 20;
 /// When tombstones exceed this size, no value is added. It means that an unreachable node is blocking their collection.
 const MAX_DELETED_BYTES: usize = 4 << 20;
 /// The overhead that is counted for each row, in addition to its text.
@@ -73,12 +73,12 @@ impl Space {
 
     /// Estimates how many of the `tombstones` are in excess of the collection threshold.
     pub(super) fn excess_of(&self, tombstones: usize) -> usize {
-        self.deletions.saturating_sub(COLLECTED_FROM) / (self.deletions / tombstones.max(1)).max(1)
+        self.deletions.saturating_sub(TOMBSTONE_GC_THRESHOLD) / (self.deletions / tombstones.max(1)).max(1)
     }
 
     /// Whether the map is so far over its limit that values from other nodes are ignored. Nodes that add values
     /// concurrently can exceed the limit together.
-    pub(super) fn is_flooded(&self) -> bool {
+    pub(super) fn is_overfull(&self) -> bool {
         self.values > 2 * MAX_BYTES
     }
 }
@@ -138,17 +138,17 @@ impl PolicyMap {
     }
 
     /// Whether a user who is restricted to some queues may exceed their share in order to purge an existing queue.
-    pub(crate) fn has_room_for_purges(&self) -> bool {
+    pub(crate) fn has_capacity_for_purges(&self) -> bool {
         self.space.purges <= MAX_BYTES
     }
 
     /// Whether such a user may exceed their share in order to resume a queue that a pattern has paused.
-    pub(crate) fn has_room_for_resuming(&self) -> bool {
+    pub(crate) fn has_capacity_for_resuming(&self) -> bool {
         self.space.values <= MAX_BYTES - RESERVED_BYTES / 2 && self.space.deletions <= MAX_DELETED_BYTES
     }
 
     pub(crate) fn has_many_deletions(&self) -> bool {
-        self.space.deletions > COLLECTED_FROM
+        self.space.deletions > TOMBSTONE_GC_THRESHOLD
     }
 
     /// Whether a user who is restricted to some queues may store `more` bytes. `is_own` selects the names that the user
@@ -161,7 +161,7 @@ impl PolicyMap {
             return false;
         };
         // Tombstones count only while they cannot be dropped.
-        let counts_deletions = self.space.deletions > 2 * COLLECTED_FROM;
+        let counts_deletions = self.space.deletions > 2 * TOMBSTONE_GC_THRESHOLD;
         let fits =
             |used: Space| used.live() + if counts_deletions { used.deletions } else { 0 } + more <= free;
         if fits(self.space) {

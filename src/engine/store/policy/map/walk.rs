@@ -7,7 +7,7 @@ use super::{Name, PolicyMap, rows_of_entry};
 use crate::types::policy::RowRef;
 
 /// The number of replicated rows in a batch.
-const PIECE: usize = 1000;
+const BATCH_ROWS: usize = 1000;
 
 /// The position of an iteration between batches.
 #[derive(Debug, Default)]
@@ -31,7 +31,7 @@ impl PolicyMap {
                     let field = row.field;
                     visited += usize::from(row.stamp.is_some());
                     visit(row);
-                    if visited == PIECE {
+                    if visited == BATCH_ROWS {
                         cursor.after = Some((key.clone(), field.into()));
                         return true;
                     }
@@ -50,7 +50,7 @@ mod tests {
     use crate::types::{HybridClock, NodeId, PolicyRow, Stamp};
 
     #[test]
-    fn pieces_are_small_and_have_every_row_once() {
+    fn batches_are_small_and_have_every_row_once() {
         let stamp = Some(Stamp { clock: HybridClock(1), node: NodeId::from_bytes([1; 20]) });
         let row = |name: &str, field: String| PolicyRow {
             queue: name.as_bytes().into(),
@@ -58,16 +58,16 @@ mod tests {
             value: Some(Box::default()),
             stamp,
         };
-        let bindings = |name| (0..2 * PIECE).map(move |n| row(name, format!("bind/{n}")));
+        let bindings = |name| (0..2 * BATCH_ROWS).map(move |n| row(name, format!("bind/{n}")));
         let rows: Vec<_> =
             ["a", "b", "c*"].into_iter().flat_map(bindings).chain([row("a", "cron".into())]).collect();
         let mut map = PolicyMap::new(&rows);
         map.pause_here(b"a", PauseState { input: true, output: false });
-        let (mut cursor, mut seen, mut pieces) = (Cursor::default(), Vec::new(), 1);
+        let (mut cursor, mut seen, mut batches) = (Cursor::default(), Vec::new(), 1);
         while map.visit_piece(&mut cursor, &mut |row| seen.push(row.into_row())) {
-            pieces += 1;
+            batches += 1;
         }
-        assert_eq!((pieces, seen.len()), (7, rows.len() + 1));
+        assert_eq!((batches, seen.len()), (7, rows.len() + 1));
         assert!(map.rows().map(RowRef::into_row).eq(seen));
     }
 }
