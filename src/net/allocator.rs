@@ -12,35 +12,35 @@
 use std::time::{Duration, Instant};
 
 /// How much must become free before it is returned. That takes about 0.7 ms when jobs leave in order.
-const PIECE: u64 = 16 << 20;
+const TRIM_THRESHOLD: u64 = 16 << 20;
 /// Jobs that leave in random order fragment the heap. If a trim takes longer than this, the next one waits until few
 /// jobs are left.
-const LONG: Duration = Duration::from_millis(5);
+const SLOW_TRIM: Duration = Duration::from_millis(5);
 const FEW_JOBS: usize = 10_000;
 /// More than this is returned block by block.
-const MUCH: u64 = 2 * PIECE;
+const INCREMENTAL_THRESHOLD: u64 = 2 * TRIM_THRESHOLD;
 /// Most gaps between a few remaining jobs can hold a block of this size.
-const BLOCK: usize = 32 << 10;
+const BLOCK_BYTES: usize = 32 << 10;
 /// The time spent on blocks per iteration of the loop, and the pause between two slices.
 const SLICE: Duration = Duration::from_micros(500);
 const PAUSE: Duration = Duration::from_millis(1);
 /// How many blocks are processed between two checks of the clock.
-const BLOCKS: usize = 16;
+const BLOCKS_PER_CLOCK_CHECK: usize = 16;
 
 /// Decides when to return freed memory to the system.
 #[derive(Debug, Default)]
 pub(crate) struct Slack {
     /// The peak usage since memory was last returned.
     peak: u64,
-    is_full_of_gaps: bool,
+    is_fragmented: bool,
     /// Whether jobs remained when memory was last given back. A few scattered jobs can pin many pages.
     had_jobs: bool,
-    emptying: Option<Emptying>,
+    release: Option<IncrementalRelease>,
 }
 
 /// An incremental release of free memory, block by block.
 #[derive(Debug)]
-struct Emptying {
+struct IncrementalRelease {
     /// How many blocks remain to be allocated.
     to_take: usize,
     /// The allocated blocks, whose pages were released.
@@ -52,11 +52,11 @@ impl Slack {
     #[inline]
     pub(crate) fn used(&mut self, bytes: u64, jobs: usize) {
         self.peak = self.peak.max(bytes);
-        if self.emptying.is_some()
+        if self.release.is_some()
             || self.had_jobs && jobs == 0
-            || self.peak - bytes >= PIECE && (jobs <= FEW_JOBS || !self.is_full_of_gaps)
+            || self.peak - bytes >= TRIM_THRESHOLD && (jobs <= FEW_JOBS || !self.is_fragmented)
         {
-            self.give_back(bytes, jobs);
+            self.trim(bytes, jobs);
         }
     }
 
@@ -64,51 +64,51 @@ impl Slack {
     /// bodies.
     pub(crate) fn give_back_gaps(&mut self, resident: u64, used: u64) {
         let free = resident.saturating_sub(used);
-        if free > MUCH && self.emptying.is_none() {
-            self.emptying = Some(Emptying::new(free));
+        if free > INCREMENTAL_THRESHOLD && self.release.is_none() {
+            self.release = Some(IncrementalRelease::new(free));
         }
     }
 
     /// Returns how long the loop may sleep before the next slice of an incremental release.
     pub(crate) fn pause(&self) -> Option<Duration> {
-        self.emptying.is_some().then_some(PAUSE)
+        self.release.is_some().then_some(PAUSE)
     }
 
     #[cold]
-    fn give_back(&mut self, bytes: u64, jobs: usize) {
+    fn trim(&mut self, bytes: u64, jobs: usize) {
         let begin = Instant::now();
-        if let Some(emptying) = &mut self.emptying {
-            if !emptying.go_on(begin) {
+        if let Some(release) = &mut self.release {
+            if !release.run_slice(begin) {
                 return;
             }
-            self.emptying = None;
-        } else if self.peak - bytes > MUCH {
-            self.emptying = Some(Emptying::new(self.peak - bytes));
+            self.release = None;
+        } else if self.peak - bytes > INCREMENTAL_THRESHOLD {
+            self.release = Some(IncrementalRelease::new(self.peak - bytes));
             self.peak = bytes;
             return;
         } else {
             self.peak = bytes;
         }
         // Pages that were already released cost almost nothing here.
-        system::give_back_all();
+        system::trim_heap();
         self.had_jobs = jobs > 0;
-        self.is_full_of_gaps = begin.elapsed() > LONG && jobs > FEW_JOBS;
+        self.is_fragmented = begin.elapsed() > SLOW_TRIM && jobs > FEW_JOBS;
     }
 }
 
-impl Emptying {
-    fn new(bytes: u64) -> Emptying {
-        Emptying { to_take: (bytes / BLOCK as u64) as usize, blocks: Vec::new() }
+impl IncrementalRelease {
+    fn new(bytes: u64) -> IncrementalRelease {
+        IncrementalRelease { to_take: (bytes / BLOCK_BYTES as u64) as usize, blocks: Vec::new() }
     }
 
     /// Allocates, releases and frees blocks for one time slice. Returns true when finished.
-    fn go_on(&mut self, begin: Instant) -> bool {
+    fn run_slice(&mut self, begin: Instant) -> bool {
         while begin.elapsed() < SLICE {
-            for _ in 0..BLOCKS {
+            for _ in 0..BLOCKS_PER_CLOCK_CHECK {
                 if self.to_take > 0 {
                     self.to_take -= 1;
-                    let mut block = Vec::with_capacity(BLOCK);
-                    system::give_back_pages_of(&mut block);
+                    let mut block = Vec::with_capacity(BLOCK_BYTES);
+                    system::release_pages_of(&mut block);
                     self.blocks.push(block);
                 } else if self.blocks.pop().is_none() {
                     return true;
@@ -135,7 +135,7 @@ mod system {
 
     const MADV_DONTNEED: c_int = 4;
 
-    pub(super) fn give_back_all() {
+    pub(super) fn trim_heap() {
         malloc_trim(0);
     }
 
@@ -144,7 +144,7 @@ mod system {
         unsafe_code,
         reason = "the pages are within the block, which is empty: nobody reads what they held"
     )]
-    pub(super) fn give_back_pages_of(block: &mut Vec<u8>) {
+    pub(super) fn release_pages_of(block: &mut Vec<u8>) {
         let page = getpagesize().unsigned_abs() as usize;
         let space = block.spare_capacity_mut();
         let skipped = space.as_ptr().align_offset(page);
@@ -158,9 +158,9 @@ mod system {
 
 #[cfg(not(all(target_os = "linux", target_env = "gnu")))]
 mod system {
-    pub(super) fn give_back_all() {}
+    pub(super) fn trim_heap() {}
 
-    pub(super) fn give_back_pages_of(_block: &mut Vec<u8>) {}
+    pub(super) fn release_pages_of(_block: &mut Vec<u8>) {}
 }
 
 #[cfg(test)]
@@ -170,7 +170,7 @@ mod tests {
     #[test]
     fn memory_is_given_back_once_more_when_the_last_job_of_a_backlog_is_gone() {
         let mut slack = Slack::default();
-        for (bytes, jobs) in [(PIECE + 1000, 100_000), (1000, 10), (500, 5)] {
+        for (bytes, jobs) in [(TRIM_THRESHOLD + 1000, 100_000), (1000, 10), (500, 5)] {
             slack.used(bytes, jobs);
         }
         assert_eq!(slack.peak, 1000);

@@ -29,16 +29,16 @@ fn replace_with(
     owner: Owner,
 ) -> io::Result<File> {
     let path = fs::canonicalize(path).unwrap_or_else(|_| path.to_owned());
-    let beside = beside(&path);
-    let file = replace_by(&beside, &path, write, owner);
+    let temporary = temp_path(&path);
+    let file = replace_by(&temporary, &path, write, owner);
     if file.is_err() {
-        let _ = fs::remove_file(&beside);
+        let _ = fs::remove_file(&temporary);
     }
     file
 }
 
 fn replace_by(
-    beside: &Path,
+    temp_path: &Path,
     path: &Path,
     write: impl FnOnce(&mut File) -> io::Result<()>,
     owner: Owner,
@@ -47,7 +47,7 @@ fn replace_by(
     // The file may hold a password, so it is private until it gets the permissions of the old file.
     let mode = if old.is_some() { 0o600 } else { 0o666 };
     let mut file =
-        File::options().read(true).write(true).create(true).truncate(true).mode(mode).open(beside)?;
+        File::options().read(true).write(true).create(true).truncate(true).mode(mode).open(temp_path)?;
     if let Some(old) = old {
         let new = file.metadata()?;
         if (old.uid(), old.gid()) != (new.uid(), new.gid()) {
@@ -59,7 +59,7 @@ fn replace_by(
     write(&mut file)?;
     file.sync_all()?;
     file.try_lock()?;
-    fs::rename(beside, path)?;
+    fs::rename(temp_path, path)?;
     sync_directory(path)?;
     Ok(file)
 }
@@ -105,7 +105,7 @@ fn write_in_place(path: &Path, bytes: &[u8]) -> io::Result<()> {
     })
 }
 
-fn beside(path: &Path) -> PathBuf {
+fn temp_path(path: &Path) -> PathBuf {
     let mut name = OsString::from(path.file_name().unwrap_or_default());
     name.push(".new");
     path.with_file_name(name)

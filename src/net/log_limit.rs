@@ -35,21 +35,21 @@ const PERIOD: Millis = Millis(10_000);
 /// For each kind of line, when it was last logged and how often it was suppressed since.
 #[derive(Debug, Default)]
 pub(crate) struct LogLimit {
-    said: [Option<UnixMillis>; KINDS],
-    unsaid: [u64; KINDS],
+    logged_at: [Option<UnixMillis>; KINDS],
+    suppressed: [u64; KINDS],
 }
 
 impl LogLimit {
     /// Returns `None` if the line must be suppressed. Otherwise returns how often it was suppressed since it was last
     /// logged.
-    pub(crate) fn due(&mut self, what: Said, now: UnixMillis) -> Option<u64> {
-        let what = what as usize;
-        if self.said[what].is_some_and(|then| now.since(then) < PERIOD) {
-            self.unsaid[what] += 1;
+    pub(crate) fn due(&mut self, kind: Said, now: UnixMillis) -> Option<u64> {
+        let kind = kind as usize;
+        if self.logged_at[kind].is_some_and(|then| now.since(then) < PERIOD) {
+            self.suppressed[kind] += 1;
             return None;
         }
-        self.said[what] = Some(now);
-        Some(std::mem::take(&mut self.unsaid[what]))
+        self.logged_at[kind] = Some(now);
+        Some(std::mem::take(&mut self.suppressed[kind]))
     }
 }
 

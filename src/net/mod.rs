@@ -204,7 +204,7 @@ fn assemble(
     let random = SysRng.try_fill_bytes(&mut seed).and_then(|()| SysRng.try_fill_bytes(&mut identity));
     setup("the system gives no random bytes", random.map_err(io::Error::other))?;
 
-    check_places(&config)?;
+    check_listen_config(&config)?;
     // Lock the node table before opening the Unix socket, so that the socket of another running server is not replaced.
     let nodes_path = config.path_of(config.cluster_config_file.path());
     let (mut nodes_file, nodes) = NodesFile::open(&nodes_path).map_err(ServeError::Nodes)?;
@@ -248,7 +248,7 @@ fn assemble(
 }
 
 /// Rejects a configuration that leaves no address for clients, or none for the other nodes of a cluster.
-fn check_places(config: &Configuration) -> Result<(), ServeError> {
+fn check_listen_config(config: &Configuration) -> Result<(), ServeError> {
     if config.client_port() != 0 {
         return Ok(());
     }

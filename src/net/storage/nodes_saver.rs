@@ -22,7 +22,7 @@ use crate::net::process::os_text;
 use crate::types::{Millis, PolicyRow, UnixMillis};
 
 /// How long after a failure the file is written again.
-const RETRY: Millis = Millis(1000);
+const RETRY_DELAY: Millis = Millis(1000);
 /// After this time, the replies and messages that wait for an update treat it as failed.
 const TIMEOUT: Millis = Millis(4000);
 const TIMED_OUT: &str = "the disk does not answer";
@@ -30,7 +30,7 @@ const TIMED_OUT: &str = "the disk does not answer";
 const MIN_CHANGES: u64 = 256 << 10;
 /// A file of this size or more is not rewritten in one step. It has about a thousand rows, which is what one iteration
 /// may format.
-const LARGE: u64 = MIN_CHANGES / 2;
+const LARGE_FILE_BYTES: u64 = MIN_CHANGES / 2;
 
 #[derive(Debug)]
 pub(super) struct NodesSaver {
@@ -85,7 +85,7 @@ impl NodesSaver {
             submitted: 0,
             finished: 0,
             settled: 0,
-            failure: is_unwritten.then(|| ("the disk is full".to_owned(), now + RETRY)),
+            failure: is_unwritten.then(|| ("the disk is full".to_owned(), now + RETRY_DELAY)),
             watchdog: Watchdog::default(),
             replacements: 0,
             compaction: None,
@@ -113,9 +113,9 @@ impl NodesSaver {
 
     fn note(&mut self, changes: &NodesConf, engine: &Engine) {
         self.changed += 1;
-        let most_changes = self.sizes.table.max(MIN_CHANGES);
+        let max_changes = self.sizes.table.max(MIN_CHANGES);
         self.needs_whole |= self.replacements != engine.stored().replacements()
-            || !changes.nodes.is_empty() && self.sizes.file < LARGE
+            || !changes.nodes.is_empty() && self.sizes.file < LARGE_FILE_BYTES
             // Changes must not pile up in memory behind a disk that hangs.
             || self.watchdog.is_overdue();
         if self.needs_whole {
@@ -130,7 +130,7 @@ impl NodesSaver {
         }
         match &mut self.compaction {
             Some(compaction) => compaction.changes += text.len() as u64,
-            None if self.sizes.file - self.sizes.table > most_changes && !self.is_replacing_table => {
+            None if self.sizes.file - self.sizes.table > max_changes && !self.is_replacing_table => {
                 self.compaction = Some(Compaction::default())
             }
             None => {}
@@ -176,8 +176,8 @@ impl NodesSaver {
     }
 
     /// Takes the thread's report if it arrives within `timeout`. Returns the result for the waiting replies.
-    fn collect(&mut self, patience: Duration, now: UnixMillis) -> Option<Result<(), String>> {
-        let report = self.worker.report(patience)?;
+    fn collect(&mut self, timeout: Duration, now: UnixMillis) -> Option<Result<(), String>> {
+        let report = self.worker.report(timeout)?;
         (self.finished, self.is_replacing_table) = (self.submitted, false);
         match report {
             Ok(sizes) => {
@@ -194,7 +194,7 @@ impl NodesSaver {
                     self.changed += 1;
                     return None;
                 }
-                if self.failure.replace((os_text(&error), now + RETRY)).is_none() {
+                if self.failure.replace((os_text(&error), now + RETRY_DELAY)).is_none() {
                     tracing::error!(%error, "cannot save the node table");
                 }
                 (self.settled, self.submitted, self.finished) = (self.changed, self.changed, self.changed);
@@ -203,8 +203,8 @@ impl NodesSaver {
         }
     }
 
-    fn go_on(&mut self, engine: &Engine, patience: Duration, now: UnixMillis) -> Option<Result<(), String>> {
-        let result = self.collect(patience, now);
+    fn advance(&mut self, engine: &Engine, timeout: Duration, now: UnixMillis) -> Option<Result<(), String>> {
+        let result = self.collect(timeout, now);
         self.submit(engine, now);
         self.watchdog.check(self.submitted, self.finished, TIMEOUT, now);
         if result.is_none() && self.watchdog.is_overdue() && self.settled < self.changed {
@@ -238,7 +238,7 @@ impl Storage {
     pub(in crate::net) fn save_nodes(
         &mut self,
         engine: &Engine,
-        patience: Duration,
+        timeout: Duration,
         now: UnixMillis,
     ) -> Option<Result<(), String>> {
         let nodes = &mut self.nodes;
@@ -246,7 +246,7 @@ impl Storage {
             return None;
         }
         let settled = nodes.settled;
-        let result = nodes.go_on(engine, patience, now);
+        let result = nodes.advance(engine, timeout, now);
         if let Some(Err(_)) = result {
             self.aof.drop_messages_for_table(settled);
         }

@@ -10,10 +10,10 @@ use crate::engine::{DiskBudget, Footprint};
 /// The safety margin is one part in `MARGIN_SHARE` of the file system, within these bounds. It covers what is logged
 /// between two measurements.
 const MARGIN_SHARE: u64 = 32;
-const LEAST_MARGIN: u64 = 64 << 10;
-const MOST_MARGIN: u64 = 64 << 20;
+const MIN_MARGIN: u64 = 64 << 10;
+const MAX_MARGIN: u64 = 64 << 20;
 /// The maximum size of the ballast: space that is preallocated in case another program fills the disk.
-const MOST_BALLAST: u64 = 4 << 20;
+const MAX_BALLAST: u64 = 4 << 20;
 
 /// How much of the disk is left.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -40,27 +40,27 @@ pub(super) struct Usage {
 
 impl Usage {
     pub(super) fn margin(&self) -> u64 {
-        (self.disk.total / MARGIN_SHARE).clamp(LEAST_MARGIN, MOST_MARGIN)
+        (self.disk.total / MARGIN_SHARE).clamp(MIN_MARGIN, MAX_MARGIN)
     }
 
     pub(super) fn ballast(&self) -> u64 {
-        self.margin().min(MOST_BALLAST)
+        self.margin().min(MAX_BALLAST)
     }
 
     /// Returns the part of the reserve that the log may use. The eighth of the base covers errors in its estimate.
-    fn log_room(&self) -> u64 {
+    fn log_allowance(&self) -> u64 {
         self.jobs.to_drain.saturating_add(self.jobs.base / 8 + self.margin())
     }
 
     pub(super) fn reserve(&self) -> u64 {
         // The second base covers the growth of the jobs. See `budget`.
-        self.log_room().saturating_add(2 * self.jobs.base + self.compaction)
+        self.log_allowance().saturating_add(2 * self.jobs.base + self.compaction)
     }
 
     /// Returns what workers may log apart from the ends of jobs. It leaves space for those ends, for a base, and for
     /// half of the margin.
     pub(super) fn budget(&self, level: Level) -> DiskBudget {
-        let needed = self.log_room().saturating_add(self.jobs.base) - self.margin() / 2;
+        let needed = self.log_allowance().saturating_add(self.jobs.base) - self.margin() / 2;
         DiskBudget {
             is_low: level == Level::Low,
             left: self.disk.free.saturating_sub(needed),
@@ -83,14 +83,14 @@ impl Usage {
         let dead = self.files.saturating_sub(self.jobs.base);
         match level {
             Level::Ample => false,
-            Level::Tight => dead >= self.log_room().max(self.jobs.base / 2),
+            Level::Tight => dead >= self.log_allowance().max(self.jobs.base / 2),
             Level::Low => dead >= self.jobs.base / 16 + self.margin() / 4,
         }
     }
 
     /// Whether a base would fit if `more` further bytes were free.
     pub(super) fn fits_base(&self, more: u64) -> bool {
-        self.disk.free.saturating_add(more) > self.jobs.base + LEAST_MARGIN / 4
+        self.disk.free.saturating_add(more) > self.jobs.base + MIN_MARGIN / 4
     }
 
     /// Returns how much a compaction may write without using the space needed for a base.

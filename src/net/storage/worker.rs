@@ -47,11 +47,11 @@ impl<Task: Send + 'static, Report: Send + 'static> Worker<Task, Report> {
 
     /// Returns the report of the running task, if it finishes within `timeout`.
     #[inline]
-    pub(super) fn report(&mut self, patience: Duration) -> Option<Report> {
+    pub(super) fn report(&mut self, timeout: Duration) -> Option<Report> {
         let report = match self.is_busy {
             false => None,
-            true if patience.is_zero() => self.reports.try_recv().ok(),
-            true => self.reports.recv_timeout(patience).ok(),
+            true if timeout.is_zero() => self.reports.try_recv().ok(),
+            true => self.reports.recv_timeout(timeout).ok(),
         };
         self.is_busy &= report.is_none();
         report

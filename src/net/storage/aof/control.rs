@@ -14,12 +14,12 @@ use crate::net::storage::Storage;
 use crate::types::UnixMillis;
 
 /// How many job slots are visited between two writes of a synchronous rewrite.
-const SLOTS: usize = 4096;
+const BATCH_SLOTS: usize = 4096;
 
 /// How far the wall clock may drift from the clock used in records before the AOF is rewritten. The engine's time is
 /// slewed towards the wall clock by half a millisecond per second, so a large clock change costs a rewrite every five
 /// and a half hours.
-const WALL_CLOCK_SLACK: u64 = 10_000;
+const MAX_CLOCK_DRIFT_MILLIS: u64 = 10_000;
 
 /// Why the AOF is turned on.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -32,19 +32,19 @@ pub(in crate::net) enum Purpose {
 
 impl Storage {
     /// Returns the directory and the names of the AOF's files.
-    pub(super) fn aof_place(
+    pub(super) fn aof_location(
         &self,
         engine: &Engine,
         config: &Configuration,
     ) -> Result<(OsFiles, Names), AofError> {
-        self.spill.fixed_place(engine).map_or_else(|| place(config), Ok)
+        self.spill.fixed_location(engine).map_or_else(|| place(config), Ok)
     }
 
     /// Checks whether CONFIG SET dir is allowed. Files are not moved, so it is refused while jobs refer to segment
     /// files in another directory.
     pub(in crate::net) fn check_new_dir(&self, engine: &Engine, dir: &Path) -> Result<(), String> {
         let is_other = |files: &OsFiles| dir.canonicalize().is_ok_and(|dir| dir != files.dir());
-        if let Some((files, _)) = self.spill.fixed_place(engine).filter(|(files, _)| is_other(files)) {
+        if let Some((files, _)) = self.spill.fixed_location(engine).filter(|(files, _)| is_other(files)) {
             return Err(format!(
                 "jobs have spilled to {}; stop the node and move its files instead",
                 files.dir().display()
@@ -86,12 +86,12 @@ impl Storage {
         }
         let (now, waker) = (reactor.now(), reactor.waker());
         {
-            let (files, names) = self.aof_place(engine, config)?;
+            let (files, names) = self.aof_location(engine, config)?;
             let _lock = lock(&files, &names)?;
             self.set_unknown_files_aside(engine, config, now)?;
         }
-        self.spill.open(self.aof_place(engine, config)?, engine, waker)?;
-        let mut file = OpenFile::turn_on(config, self.aof_place(engine, config)?, engine, now, waker)?;
+        self.spill.open(self.aof_location(engine, config)?, engine, waker)?;
+        let mut file = OpenFile::turn_on(config, self.aof_location(engine, config)?, engine, now, waker)?;
         file.once = purpose == Purpose::Once;
         self.aof.file = Some(Box::new(file));
         Ok(Some(if purpose == Purpose::Once { Persistence::Once } else { Persistence::On }))
@@ -116,7 +116,7 @@ impl Storage {
         config: &Configuration,
         now: UnixMillis,
     ) -> Result<(), AofError> {
-        let (mut files, names) = self.aof_place(engine, config)?;
+        let (mut files, names) = self.aof_location(engine, config)?;
         let _lock = lock(&files, &names)?;
         self.set_unknown_files_aside(engine, config, now)?;
         let listed = files.list().map_err(AofError::Io)?;
@@ -142,7 +142,7 @@ impl Storage {
         config: &Configuration,
         now: UnixMillis,
     ) -> Result<(), AofError> {
-        self.aof.load = Load::open(config, self.spill.fixed_place(engine), now)?
+        self.aof.load = Load::open(config, self.spill.fixed_location(engine), now)?
             .map(Load::without_spilling)
             .map(Box::new);
         Ok(())
@@ -158,7 +158,7 @@ impl Storage {
     /// keep them too long.
     pub(in crate::net) fn follow_wall_clock(&mut self, ahead: i64) -> bool {
         let moved = ahead.abs_diff(self.aof.wall_ahead);
-        if moved < WALL_CLOCK_SLACK || self.aof.load.is_some() {
+        if moved < MAX_CLOCK_DRIFT_MILLIS || self.aof.load.is_some() {
             return false;
         }
         self.aof.wall_ahead = ahead;
@@ -194,7 +194,7 @@ fn write_all_files(
     let (mut walk, mut frames, mut bytes) =
         (Walk::Start, BaseFrames::new(base.salt).sharing_bodies(shares_bodies), Vec::new());
     while walk != Walk::Done {
-        walk = engine.walk_entries(walk, SLOTS, |entry| frames.add_entry(entry, &mut bytes));
+        walk = engine.walk_entries(walk, BATCH_SLOTS, |entry| frames.add_entry(entry, &mut bytes));
         rewriter.write(&bytes)?;
         bytes.clear();
     }

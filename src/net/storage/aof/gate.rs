@@ -1,6 +1,7 @@
-//! Appends the records of each step, and holds messages to other nodes until `hold.rs` allows them.
+//! Appends each engine step's records to the AOF, and holds messages to other nodes until `hold.rs` allows them.
 //!
-//! A message that waits for a sync or for the node table does not hold up those that only wait for the policy.
+//! Held messages are in separate queues, so that one that waits for a sync or for the node table does not block those
+//! that wait only for what `appendfsync` requires.
 
 use super::{Aof, OpenFile};
 use crate::aof::SyncPolicy;
@@ -12,6 +13,17 @@ use crate::net::storage::Storage;
 use crate::net::storage::hold::{Hold, Progress};
 use std::collections::VecDeque;
 
+/// What a held message waits for. Indexes `Aof::held_messages`.
+#[derive(Clone, Copy)]
+enum HeldFor {
+    /// As much durability as `appendfsync` requires.
+    Policy,
+    /// A sync to disk, whatever `appendfsync` says.
+    Sync,
+    /// A save of the node table.
+    NodeTable,
+}
+
 /// A message to another node that waits for a record.
 #[derive(Debug)]
 pub(crate) struct HeldMessage {
@@ -21,31 +33,39 @@ pub(crate) struct HeldMessage {
 }
 
 impl Aof {
-    /// Keeps a message until the record at this position is where the operator wants it. Gossip and questions pass
-    /// it by: a slow disk delays confirmations to other nodes, and makes nobody look dead.
+    /// Holds a message until `hold` allows it. Gossip and requests are not held, so a slow disk delays confirmations to
+    /// other nodes but does not make this node look dead.
     pub(in crate::net::storage) fn hold_back(&mut self, hold: Hold, to: SendTo, message: &Message<'_>) {
         let held = HeldMessage { hold, to, message: message.to_static() };
-        self.held_messages[if hold.table() > 0 { 2 } else { usize::from(hold.needs_sync()) }].push_back(held);
+        let held_for = if hold.table() > 0 {
+            HeldFor::NodeTable
+        } else if hold.needs_sync() {
+            HeldFor::Sync
+        } else {
+            HeldFor::Policy
+        };
+        self.held_messages[held_for as usize].push_back(held);
     }
 
-    /// The changes to the node table after this one could not be saved, so no node is told that they are.
+    /// Drops the messages that wait for node table changes after `saved`. Those changes could not be saved, so no node
+    /// may be told that they were.
     pub(in crate::net::storage) fn drop_messages_for_table(&mut self, saved: u64) {
-        self.held_messages[2].retain(|held| held.hold.table() <= saved);
+        self.held_messages[HeldFor::NodeTable as usize].retain(|held| held.hold.table() <= saved);
     }
 
-    /// The disk has begun to fail. Jobs on their way to other nodes go on, as later ones will: if their records are lost, they are
-    /// only delivered again.
+    /// Releases the transfers of at-least-once jobs when the disk starts failing, since later transfers will not wait
+    /// either. If their records are lost, the jobs are only delivered again.
     pub(super) fn release_transfers(&mut self) {
         let is_transfer = |held: &HeldMessage| matches!(&held.message, Message::YourJobs { jobs } if jobs.iter().all(|job| job.id.is_at_least_once()));
         let (transfers, others): (VecDeque<_>, VecDeque<_>) =
-            self.held_messages[0].drain(..).partition(is_transfer);
+            self.held_messages[HeldFor::Policy as usize].drain(..).partition(is_transfer);
         let released = transfers.into_iter().map(|held| HeldMessage { hold: held.hold.of_ends(), ..held });
-        self.held_messages[0] = released.chain(others).collect();
+        self.held_messages[HeldFor::Policy as usize] = released.chain(others).collect();
     }
 }
 
 impl OpenFile {
-    /// Hands over the records framed since the last call.
+    /// Passes the records encoded since the last call to the writer thread.
     fn submit(&mut self) {
         if self.journal.seq() > self.submitted {
             self.submitted = self.journal.seq();
@@ -57,7 +77,8 @@ impl OpenFile {
         }
     }
 
-    /// Writes and syncs everything and ends; whether all of it is on the disk. Waits for the disk.
+    /// Writes and syncs all submitted records and stops the threads, blocking on the disk. Returns whether all records
+    /// are durable.
     pub(super) fn stop(self) -> bool {
         let last = self.submitted;
         let status = self.disk.stop();
@@ -118,14 +139,15 @@ impl Storage {
         self.aof.held_messages.iter().any(|held| !held.is_empty())
     }
 
-    /// Asks the writer to wake the loop when it has got further. Call it before checking holds, or a wake-up could be missed.
+    /// Asks the writer to wake the event loop when it makes progress. Call this before checking holds, or a wake-up
+    /// could be missed.
     pub(in crate::net) fn await_progress(&self) {
         if let Some(file) = &self.aof.file {
             file.disk.await_progress();
         }
     }
 
-    /// Sends the messages whose records are safe; in order, since positions only grow.
+    /// Sends the held messages whose records are safe. Positions only grow, so each queue is released in order.
     pub(in crate::net) fn release_messages(&mut self, peers: &mut Peers, engine: &Engine, by: Carrier<'_>) {
         let header = engine.header();
         let progress = self.aof.file.as_deref().map(OpenFile::progress);

@@ -21,10 +21,10 @@ use crate::types::{UnixMillis, counted, size_text};
 /// The length of one slice, and so the longest that a client waits for its refusal.
 const SLICE: Duration = Duration::from_millis(20);
 /// How many bytes are read between two checks of the clock and the memory.
-const STEP: usize = 256 << 10;
+const STEP_BYTES: usize = 256 << 10;
 
 /// The interval between progress lines in the log.
-const PROGRESS: Duration = Duration::from_secs(5);
+const PROGRESS_INTERVAL: Duration = Duration::from_secs(5);
 
 /// A file that is being loaded.
 pub(crate) struct Load {
@@ -40,7 +40,7 @@ pub(crate) struct Load {
     started: UnixMillis,
     begin: Instant,
     /// When progress was last logged.
-    told: Instant,
+    logged_at: Instant,
 }
 
 impl Load {
@@ -78,7 +78,7 @@ impl Load {
             lock,
             started: now,
             begin,
-            told: begin,
+            logged_at: begin,
         }))
     }
 
@@ -97,7 +97,7 @@ impl Load {
     fn slice(&mut self, engine: &mut Engine) -> Result<Step, LoadError> {
         let begin = Instant::now();
         while begin.elapsed() < SLICE {
-            let step = self.loader.step_entries(STEP, &mut |entry| engine.restore_entry(entry))?;
+            let step = self.loader.step_entries(STEP_BYTES, &mut |entry| engine.restore_entry(entry))?;
             if let Some(spill) = &mut self.spill {
                 spill.make_room(engine, self.started);
             }
@@ -105,15 +105,15 @@ impl Load {
                 return Ok(Step::Done);
             }
         }
-        self.tell_progress();
+        self.log_progress();
         Ok(Step::More)
     }
 
-    fn tell_progress(&mut self) {
-        if self.told.elapsed() < PROGRESS {
+    fn log_progress(&mut self) {
+        if self.logged_at.elapsed() < PROGRESS_INTERVAL {
             return;
         }
-        self.told = Instant::now();
+        self.logged_at = Instant::now();
         let summary = self.loader.summary();
         let (read, all) = (size_text(summary.bytes_read), size_text(summary.bytes));
         tracing::info!("loading the append-only file: {read} of {all}; clients must wait");
@@ -131,7 +131,7 @@ impl Load {
     }
 
     /// Logs the damage found while loading. Damaged regions are errors, because jobs may be missing.
-    fn complain(&self) {
+    fn log_damage(&self) {
         let summary = self.loader.summary();
         for damage in &summary.damages {
             tracing::error!("the append-only file is damaged, and this was skipped: {damage}");
@@ -183,7 +183,7 @@ impl Storage {
         reactor: &mut Reactor,
     ) -> Result<bool, AofError> {
         let load = self.aof.load.take().expect("the last slice was just loaded");
-        load.complain();
+        load.log_damage();
         load.check_segments(engine)?;
         let requeueing = if config.aof_enqueue_jobs_once { Requeueing::All } else { Requeueing::Own };
         reactor.tick();
@@ -196,14 +196,14 @@ impl Storage {
         );
         let incomplete = load.is_incomplete();
         if config.appendonly {
-            self.go_on_writing(*load, engine, config, reactor)?;
+            self.continue_writing(*load, engine, config, reactor)?;
         } else {
             self.note_known_files(engine, config);
         }
         Ok(incomplete)
     }
 
-    fn go_on_writing(
+    fn continue_writing(
         &mut self,
         load: Load,
         engine: &mut Engine,

@@ -1,7 +1,8 @@
-//! The append-only file as the loop sees it: records to append, replies that wait for them, and its state.
+//! The event loop's interface to the append-only file (AOF): appending records, holding replies until the records are
+//! durable, and reporting the file's state.
 //!
-//! Nothing here waits for the disk but turning the file on and off (BGREWRITEAOF without a file does both), DEBUG LOADAOF,
-//! and the end of the server.
+//! The loop blocks on the disk only to turn the AOF on or off (BGREWRITEAOF does both while it is off), for DEBUG
+//! LOADAOF, and at shutdown.
 
 mod control;
 mod gate;
@@ -46,63 +47,63 @@ pub(in crate::net) use health::Stall;
 pub(crate) use load::Load;
 pub(in crate::net) use references::References;
 
-/// The file, or its absence.
+/// The state of the AOF, which may be off.
 #[derive(Default)]
 pub(crate) struct Aof {
     pub(super) file: Option<Box<OpenFile>>,
-    /// What is being loaded.
+    /// The load in progress, if any.
     pub(super) load: Option<Box<Load>>,
-    /// Messages to other nodes that wait for it: as safe as `appendfsync` says, on the disk, and with the node table.
+    /// Messages to other nodes that wait for the disk, indexed by `gate::HeldFor`.
     held_messages: [VecDeque<HeldMessage>; 3],
-    /// How many milliseconds the wall clock was ahead of the engine's time when the engine was told.
+    /// How many milliseconds the wall clock was ahead of the engine's time when the engine was last updated.
     wall_ahead: i64,
-    /// Files that this process has loaded or written, as it has left them.
+    /// The files that this process has loaded or written, in the state in which it left them.
     known: unloaded::Records,
 }
 
-/// A file that is written.
+/// An AOF that is open for writing.
 pub(in crate::net) struct OpenFile {
     disk: Disk<OsFiles>,
     journal: Journal,
     policy: SyncPolicy,
-    /// The last position that was handed over.
+    /// The last position that was passed to the writer thread.
     submitted: Seq,
-    /// Somebody waits until this much is on the disk, whatever the policy.
+    /// The position up to which a sync is needed, whatever the policy.
     sync_wanted: Seq,
-    /// A sync up to here was asked for so that segments can be deleted.
+    /// The position up to which a sync was requested so that segments can be deleted.
     sync_asked: Seq,
-    /// The records of the log may refer to segments, and no rewrite is about to change that.
+    /// Whether the log's format allows references to segments, and no rewrite is about to change that.
     allows_references: bool,
-    /// Loading has skipped records, so the files may refer to segments that the engine takes for unused.
+    /// Whether loading has skipped records, so that the files may refer to segments that the engine considers unused.
     keeps_segments: bool,
-    /// Whether it cannot be written at the moment, and why.
+    /// Why the file cannot currently be written, if it cannot.
     failure: Option<Failure>,
     health: health::WriterHealth,
     rewrites: Rewrites,
-    /// It was turned on, and the base of the jobs of that moment is not finished yet.
+    /// Whether the AOF was just turned on, and the base with the jobs that existed then is not finished yet.
     awaits_base: bool,
-    /// It is written once, by BGREWRITEAOF, and turned off again.
+    /// Whether BGREWRITEAOF turned the AOF on for a single rewrite, after which it is turned off again.
     once: bool,
-    /// Bytes of the files besides the log at hand.
+    /// The size of all files except the current log.
     earlier_bytes: u64,
-    /// What was wrong with them when they were loaded.
+    /// The number of damaged regions found when loading, and the bytes cut from truncated files.
     load_damages: u64,
     load_cut_bytes: u64,
     space: Space,
 }
 
-/// Why the file cannot be used.
+/// Why the append-only file cannot be used.
 #[derive(Debug)]
 pub enum AofError {
-    /// Another process uses it, or its directory cannot be written.
+    /// Another process uses the file, or its directory cannot be written.
     Lock(LockError),
-    /// It cannot be read or made.
+    /// The file cannot be read or created.
     Load(LoadError),
-    /// The system refuses something else.
+    /// Another system call has failed.
     Io(io::Error),
-    /// There is none, and it was to be loaded.
+    /// The file was to be loaded, but does not exist.
     Nothing {
-        /// What was looked for.
+        /// The name of the missing file.
         name: String,
     },
 }
@@ -122,7 +123,7 @@ impl fmt::Display for AofError {
 
 impl std::error::Error for AofError {}
 
-/// Names and directory of the files that a configuration asks for.
+/// Returns the directory and the file names that the configuration specifies.
 pub(in crate::net) fn place(config: &Configuration) -> Result<(OsFiles, Names), AofError> {
     let name = config.appendfilename.path().to_string_lossy().into_owned();
     let dir = config.path_of(Path::new("."));
@@ -133,14 +134,14 @@ pub(in crate::net) fn lock(files: &OsFiles, names: &Names) -> Result<Lock, AofEr
     Lock::take(&files.path(&names.lock())).map_err(AofError::Lock)
 }
 
-/// What a new file says of itself.
+/// Returns the header fields for a new file, with a random salt.
 pub(in crate::net) fn origin(node: NodeId, created: UnixMillis) -> Result<Origin, AofError> {
     let mut salt = [0; 8];
     SysRng.try_fill_bytes(&mut salt).map_err(|error| AofError::Io(io::Error::other(error)))?;
     Ok(Origin { created, node, salt: u64::from_le_bytes(salt) })
 }
 
-/// How threads wake the loop.
+/// Returns the callback with which background threads wake the event loop.
 pub(in crate::net) fn wake(waker: &Arc<Waker>) -> Wake {
     let waker = Arc::clone(waker);
     Box::new(move || {
@@ -159,7 +160,7 @@ pub(in crate::net) fn policy(fsync: Fsync) -> SyncPolicy {
 }
 
 impl OpenFile {
-    /// Starts to write on where loading has ended.
+    /// Starts the background threads, and continues writing where loading has ended.
     pub(in crate::net) fn start(
         ready: Ready<OsFiles>,
         files: OsFiles,
@@ -199,7 +200,8 @@ impl OpenFile {
         })
     }
 
-    /// Makes a file beside existing ones, and asks for a rewrite, since none of the files has the jobs of this process.
+    /// Creates a log beside any existing files, and requests a rewrite, because none of the files has the jobs of this
+    /// process.
     pub(in crate::net) fn turn_on(
         config: &Configuration,
         (mut files, names): (OsFiles, Names),
@@ -225,7 +227,7 @@ impl OpenFile {
         Ok(file)
     }
 
-    /// Changes when it is synced.
+    /// Changes the sync policy.
     fn set_policy(&mut self, policy: SyncPolicy) {
         if self.policy != policy {
             self.policy = policy;
@@ -233,13 +235,13 @@ impl OpenFile {
         }
     }
 
-    /// How long all files are with what is framed so far. The writer may not have come to the log that was begun last, so it
-    /// is not asked.
+    /// Returns the total size of the files, including records that are not written yet. The writer thread is not asked,
+    /// because it may not have reached the newest log.
     fn size(&self) -> u64 {
         self.earlier_bytes + self.journal.log_size()
     }
 
-    /// What INFO tells.
+    /// Returns the statistics for INFO.
     fn facts(&self, now: UnixMillis) -> AofFacts {
         let status = self.disk.status();
         AofFacts {
@@ -262,7 +264,7 @@ impl OpenFile {
 }
 
 impl Aof {
-    /// Nothing is written before what there is, if any, is loaded.
+    /// Creates the initial state. Nothing is written until `load`, if any, has finished.
     pub(in crate::net) fn loading(load: Option<Load>) -> Aof {
         Aof { load: load.map(Box::new), ..Aof::default() }
     }
@@ -274,7 +276,7 @@ impl Storage {
         self.aof.load.is_some()
     }
 
-    /// How far loading has got.
+    /// Returns the loading progress, while the AOF is loading.
     pub(in crate::net) fn loading(&self) -> Option<Loading> {
         self.aof.load.as_ref().map(|load| load.facts())
     }
@@ -284,7 +286,7 @@ impl Storage {
         self.aof.file.is_some()
     }
 
-    /// What INFO tells.
+    /// Returns the AOF's statistics for INFO.
     pub(in crate::net) fn aof_facts(&self, now: UnixMillis) -> AofFacts {
         self.aof.file.as_ref().map_or_else(AofFacts::default, |file| file.facts(now))
     }
@@ -295,7 +297,8 @@ impl Storage {
         Some(&self.aof.file.as_ref()?.failure.as_ref()?.reason)
     }
 
-    /// Why a command gets `MISCONF`, if it does. Workers must be able to connect to a disk that is only low, so PING passes then.
+    /// Returns the reason for refusing a command with `MISCONF`, if any. When the disk is only low on space, PING
+    /// passes, because workers must still be able to connect.
     #[inline]
     pub(in crate::net) fn refusal_of(&self, spec: &CommandSpec) -> Option<&str> {
         if !spec.needs_working_aof() {
@@ -309,7 +312,7 @@ impl Storage {
         self.aof.file.as_ref().is_some_and(|file| file.rewrites.has_failed())
     }
 
-    /// When a rewrite is to be considered again.
+    /// Returns when a rewrite is next considered.
     pub(in crate::net) fn next_rewrite(&self) -> Option<UnixMillis> {
         self.aof.file.as_ref().and_then(|file| file.rewrites.next_try(file.size()))
     }

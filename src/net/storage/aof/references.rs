@@ -61,7 +61,7 @@ impl Storage {
                 References::Soon
             }
             Some(file) if !file.once => {
-                let has_failed = file.rewrites.is_pausing_after_failure(now);
+                let has_failed = file.rewrites.is_backing_off(now);
                 file.rewrites.ask();
                 if has_failed { References::Impossible } else { References::Soon }
             }

@@ -20,24 +20,24 @@ use crate::types::{Millis, UnixMillis, size_text};
 /// How long one slice may take.
 const SLICE: Duration = Duration::from_micros(800);
 /// The loop spends this many times the length of a slice on other work before the next slice.
-const SHARE: u32 = 3;
+const OTHER_WORK_FACTOR: u32 = 3;
 /// How many job slots are visited between two checks of the clock.
-const SLOTS: usize = 64;
+const BATCH_SLOTS: usize = 64;
 /// Frames are passed to the helper thread in chunks of this size.
-const PIECE: usize = 256 << 10;
+const CHUNK_BYTES: usize = 256 << 10;
 /// The walk pauses while the helper thread has more than this many bytes left to write.
 const MAX_BACKLOG: usize = 8 << 20;
 /// The delay before retrying while the switch to the previous rewrite's log is still pending.
-const SWITCH_PAUSE: Millis = Millis(50);
+const SWITCH_RETRY_DELAY: Millis = Millis(50);
 /// The bounds of the exponential backoff after a failed rewrite.
-const FIRST_PAUSE: Millis = Millis(1000);
-const LONGEST_PAUSE: Millis = Millis(60_000);
+const MIN_RETRY_DELAY: Millis = Millis(1000);
+const MAX_RETRY_DELAY: Millis = Millis(60_000);
 
 /// The AOF is rewritten when its size reaches this percentage of its live records, or when it exceeds them by
 /// `auto-aof-rewrite-percentage` if that is more.
 const DEAD_PERCENTAGE: u64 = 300;
 /// How often an idle node checks whether a large AOF has become mostly dead.
-const IDLE_CHECK: Millis = Millis(1000);
+const IDLE_CHECK_INTERVAL: Millis = Millis(1000);
 
 /// The schedule and history of rewrites.
 #[derive(Debug)]
@@ -49,7 +49,7 @@ pub(super) struct Rewrites {
     last_took: Option<u64>,
     last_failed: bool,
     not_before: UnixMillis,
-    pause: Millis,
+    retry_delay: Millis,
     /// The size of the last base that this process wrote, and the accounted bytes of the jobs in it.
     calibration: (u64, u64),
     /// Files up to this size are not rewritten automatically.
@@ -91,7 +91,7 @@ impl Rewrites {
             last_took: None,
             last_failed: false,
             not_before: UnixMillis(0),
-            pause: FIRST_PAUSE,
+            retry_delay: MIN_RETRY_DELAY,
             calibration: (1, 1),
             min_size: 0,
             checked_at: UnixMillis(0),
@@ -104,7 +104,7 @@ impl Rewrites {
     }
 
     /// Ends the backoff after a failure, so that the next rewrite can start at once.
-    pub(super) fn end_pause(&mut self) {
+    pub(super) fn end_backoff(&mut self) {
         self.not_before = UnixMillis(0);
     }
 
@@ -122,11 +122,11 @@ impl Rewrites {
         match self.running {
             Some(_) => None,
             None if self.asked => Some(self.not_before),
-            None => (size > self.min_size).then(|| self.checked_at + IDLE_CHECK),
+            None => (size > self.min_size).then(|| self.checked_at + IDLE_CHECK_INTERVAL),
         }
     }
 
-    pub(super) fn is_pausing_after_failure(&self, now: UnixMillis) -> bool {
+    pub(super) fn is_backing_off(&self, now: UnixMillis) -> bool {
         self.last_failed && self.running.is_none() && now < self.not_before
     }
 
@@ -170,8 +170,8 @@ impl Rewrites {
     fn failed(&mut self, now: UnixMillis) {
         self.running = None;
         self.last_failed = true;
-        self.not_before = now + self.pause;
-        self.pause = Millis((self.pause.0 * 2).min(LONGEST_PAUSE.0));
+        self.not_before = now + self.retry_delay;
+        self.retry_delay = Millis((self.retry_delay.0 * 2).min(MAX_RETRY_DELAY.0));
     }
 }
 
@@ -234,7 +234,7 @@ impl OpenFile {
         // only a new base completes the switch.
         let reuses_log = self.disk.is_switching();
         if reuses_log && self.failure.is_none() {
-            rewrites.not_before = now + SWITCH_PAUSE;
+            rewrites.not_before = now + SWITCH_RETRY_DELAY;
             return;
         }
         let (Ok(log), Ok(base)) = (origin(node, now), origin(node, now)) else {
@@ -295,7 +295,7 @@ impl OpenFile {
     /// The walk misses a job that was replaced meanwhile, and may miss its successor. Only the log has the successor,
     /// so the log must be durable before the base replaces the old files. If the log is failing, the base replaces it
     /// without waiting.
-    fn finish_base_behind_log(&mut self) {
+    fn finish_base_once_log_is_durable(&mut self) {
         let Some(running) = &mut self.rewrites.running else { return };
         let Some(end) = running.awaits_log else { return };
         self.disk.await_progress();
@@ -319,7 +319,7 @@ impl OpenFile {
         rewrites.calibration = (size, live.max(running.live_before));
         rewrites.last_took = Some(took.0 / 1000);
         rewrites.last_failed = false;
-        rewrites.pause = FIRST_PAUSE;
+        rewrites.retry_delay = MIN_RETRY_DELAY;
         tracing::info!(
             "append-only file rewritten: {} to {} in {:.1} s",
             size_text(running.size_before),
@@ -388,7 +388,7 @@ impl Storage {
             return Err(b"ERR Background append only file rewriting already in progress");
         }
         file.rewrites.ask();
-        file.rewrites.end_pause();
+        file.rewrites.end_backoff();
         self.consider_rewrite(engine, config, now);
         Ok(())
     }
@@ -396,7 +396,7 @@ impl Storage {
     /// Runs one time slice of the walk, if one is due.
     pub(in crate::net) fn continue_rewrite(&mut self, engine: &Engine) {
         let Some(file) = &mut self.aof.file else { return };
-        file.finish_base_behind_log();
+        file.finish_base_once_log_is_durable();
         let Some(running) = &mut file.rewrites.running else { return };
         let begin = Instant::now();
         if running.walk.is_none() || begin < running.next_slice || file.disk.base_backlog() > MAX_BACKLOG {
@@ -405,19 +405,19 @@ impl Storage {
         let (mut walk, mut frames) = running.walk.take().expect("it was just there");
         while walk != Walk::Done && begin.elapsed() < SLICE {
             let bytes = &mut running.bytes;
-            walk = engine.walk_entries(walk, SLOTS, |entry| frames.add_entry(entry, bytes));
-            if bytes.len() >= PIECE {
+            walk = engine.walk_entries(walk, BATCH_SLOTS, |entry| frames.add_entry(entry, bytes));
+            if bytes.len() >= CHUNK_BYTES {
                 running.handed_over += bytes.len() as u64;
                 file.disk.write_base(std::mem::take(bytes));
             }
         }
-        running.next_slice = begin + begin.elapsed() * (SHARE + 1);
+        running.next_slice = begin + begin.elapsed() * (OTHER_WORK_FACTOR + 1);
         if walk == Walk::Done {
             frames.end(&mut running.bytes);
             running.handed_over += running.bytes.len() as u64;
             file.disk.write_base(std::mem::take(&mut running.bytes));
             running.awaits_log = Some(file.journal.seq());
-            file.finish_base_behind_log();
+            file.finish_base_once_log_is_durable();
         } else {
             running.walk = Some((walk, frames));
         }

@@ -199,7 +199,7 @@ impl OpenFile {
                 && (is_useful || self.keeps_segments)
                 && usage.fits_base(0)
             {
-                self.ask_for_space(usage);
+                self.request_rewrite_for_space(usage);
             }
         }
     }
@@ -219,12 +219,12 @@ impl OpenFile {
 
     /// Requests a rewrite to free space. Ends the backoff after a failed rewrite early if success has become much more
     /// likely.
-    fn ask_for_space(&mut self, usage: Usage) {
+    fn request_rewrite_for_space(&mut self, usage: Usage) {
         let is_better =
             |last: Usage| usage.jobs.base < last.jobs.base / 2 || usage.disk.free / 2 > last.disk.free;
         if self.space.asked_at.is_none_or(is_better) {
             self.space.asked_at = Some(usage);
-            self.rewrites.end_pause();
+            self.rewrites.end_backoff();
         }
         self.rewrites.ask();
     }

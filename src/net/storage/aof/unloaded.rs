@@ -15,7 +15,7 @@ use crate::types::UnixMillis;
 pub(super) type Records = Vec<(PathBuf, u64)>;
 
 /// Lists the files with records that a directory has under the configured name.
-fn records(files: &mut OsFiles, names: &Names) -> Result<Records, AofError> {
+fn files_with_records(files: &mut OsFiles, names: &Names) -> Result<Records, AofError> {
     let mut found = Vec::new();
     let all = names.all(&files.list().map_err(AofError::Io)?);
     for name in all.into_iter().filter(|name| names.segment_number(name).is_none()) {
@@ -33,7 +33,8 @@ fn records(files: &mut OsFiles, names: &Names) -> Result<Records, AofError> {
 /// reported when the AOF is turned on.
 pub(super) fn warn_of_unloaded(config: &Configuration) {
     let Ok((mut files, names)) = place(config) else { return };
-    let bytes: u64 = records(&mut files, &names).unwrap_or_default().iter().map(|(_, size)| size).sum();
+    let bytes: u64 =
+        files_with_records(&mut files, &names).unwrap_or_default().iter().map(|(_, size)| size).sum();
     if bytes > 0 && !config.appendonly {
         tracing::warn!(
             "the append-only file {} of an earlier run has {bytes} bytes, and its jobs are NOT loaded, since appendonly is \
@@ -54,7 +55,9 @@ pub(super) fn warn_of_unloaded(config: &Configuration) {
 impl Storage {
     /// Records the current state of the files, whose entire contents this process knows.
     pub(super) fn note_known_files(&mut self, engine: &Engine, config: &Configuration) {
-        let found = self.aof_place(engine, config).and_then(|(mut files, names)| records(&mut files, &names));
+        let found = self
+            .aof_location(engine, config)
+            .and_then(|(mut files, names)| files_with_records(&mut files, &names));
         self.aof.known = found.unwrap_or_default();
     }
 
@@ -66,8 +69,8 @@ impl Storage {
         config: &Configuration,
         now: UnixMillis,
     ) -> Result<(), AofError> {
-        let (mut files, names) = self.aof_place(engine, config)?;
-        let found = records(&mut files, &names)?;
+        let (mut files, names) = self.aof_location(engine, config)?;
+        let found = files_with_records(&mut files, &names)?;
         if found.is_empty() || found == self.aof.known {
             return Ok(());
         }

@@ -15,7 +15,7 @@ use crate::net::storage::hold::Hold;
 use crate::types::{Millis, PendingBody, UnixMillis};
 
 /// How long a message may wait. It is well below the lifetime of the tombstones of ended jobs.
-const PATIENCE: Millis = Millis(10_000);
+const READ_TIMEOUT: Millis = Millis(10_000);
 
 #[derive(Debug)]
 struct Waiting {
@@ -31,7 +31,7 @@ pub(crate) struct WaitingMessages(BTreeMap<LinkId, VecDeque<Waiting>>);
 
 impl WaitingMessages {
     #[inline(never)]
-    fn take_if_behind(
+    fn defer_if_blocked(
         &mut self,
         to: SendTo,
         outgoing: &Outgoing,
@@ -53,7 +53,7 @@ impl WaitingMessages {
     }
 
     pub(super) fn next_deadline(&self) -> Option<UnixMillis> {
-        self.0.values().filter_map(|queue| Some(queue.front()?.since + PATIENCE)).min()
+        self.0.values().filter_map(|queue| Some(queue.front()?.since + READ_TIMEOUT)).min()
     }
 }
 
@@ -78,7 +78,7 @@ impl Storage {
     ) -> bool {
         let messages = &mut self.spill.messages;
         (effects.needs_reads() || !messages.0.is_empty())
-            && messages.take_if_behind(to, message, effects, hold, now)
+            && messages.defer_if_blocked(to, message, effects, hold, now)
     }
 
     /// Sends the messages whose bodies were read. Closes and returns the links whose bodies failed or timed out.
@@ -104,7 +104,7 @@ impl Storage {
                 }
             }
             let Some(first) = queue.front() else { return false };
-            let is_broken = first.since + PATIENCE <= by.now()
+            let is_broken = first.since + READ_TIMEOUT <= by.now()
                 || first.bodies.iter().any(|body| body.failure().is_some());
             if is_broken {
                 peers.close_link(*link, by);

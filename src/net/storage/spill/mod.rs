@@ -48,7 +48,7 @@ pub(crate) struct Spill {
 impl Spill {
     /// Returns the location of the segments, if there are any. They cannot move, so the AOF stays with them when `dir`
     /// changes.
-    pub(super) fn fixed_place(&self, engine: &Engine) -> Option<(OsFiles, Names)> {
+    pub(super) fn fixed_location(&self, engine: &Engine) -> Option<(OsFiles, Names)> {
         self.place.clone().filter(|_| engine.segments().exist())
     }
 
@@ -156,11 +156,11 @@ impl Storage {
 
     pub(in crate::net) fn spill_state(&self, engine: &Engine, config: &Configuration) -> SpillState {
         let is_on = config.appendonly && config.spill_max_bytes.0 > 0 && config.maxmemory.0 > 0;
-        match self.spill.writes.trouble {
+        match self.spill.writes.failure {
             _ if !is_on => SpillState::Off,
             _ if engine.segments().is_full() => SpillState::Full,
-            Some(trouble) if engine.segments().next_work().is_some() || self.spill.writes.is_writing() => {
-                trouble
+            Some(failure) if engine.segments().next_work().is_some() || self.spill.writes.is_writing() => {
+                failure
             }
             _ => SpillState::Ok,
         }

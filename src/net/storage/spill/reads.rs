@@ -13,7 +13,7 @@ use crate::types::{PendingBody, ReadFailure, SpillFacts, UnixMillis};
 /// Replica repair pauses while the threads have more than this many bytes to read.
 const BEHIND_BYTES: usize = 2 << 20;
 /// Fetches beyond this number are dropped, as if the request had been lost.
-const MOST_FETCHES: usize = 4096;
+const MAX_FETCHES: usize = 4096;
 
 #[derive(Debug, Default)]
 pub(crate) struct Reads {
@@ -54,7 +54,7 @@ impl Storage {
             &mut self.spill.reads,
         );
         let mut fetches = effects.take_fetches();
-        fetches.truncate(MOST_FETCHES - reads.fetches.len());
+        fetches.truncate(MAX_FETCHES - reads.fetches.len());
         let mut begin = |bodies: &[PendingBody], is_urgent: bool| {
             let mut waiting = Vec::new();
             for body in bodies.iter().filter(|body| !body.is_complete()) {

@@ -7,14 +7,14 @@ use crate::net::storage::Storage;
 use crate::types::{Millis, UnixMillis};
 
 /// The delay before retrying when segments could not be freed, for example during a backup.
-const RETRY_PAUSE: Millis = Millis(1000);
+const RETRY_DELAY: Millis = Millis(1000);
 
 #[derive(Debug, Default)]
 pub(super) struct Reclaim {
     /// Segments that were unused when the log had this length.
     unused: Option<(Vec<u32>, Seq)>,
     /// How many segments the thread is freeing.
-    ordered: usize,
+    in_progress: usize,
     retry_at: Option<UnixMillis>,
 }
 
@@ -33,7 +33,10 @@ impl Storage {
     pub(in crate::net) fn reclaim_segments(&mut self, engine: &Engine, now: UnixMillis) {
         let reclaim = &mut self.spill.reclaim;
         reclaim.retry_at.take_if(|at| *at <= now);
-        if reclaim.ordered > 0 || reclaim.retry_at.is_some() || engine.segments().unused().next().is_none() {
+        if reclaim.in_progress > 0
+            || reclaim.retry_at.is_some()
+            || engine.segments().unused().next().is_none()
+        {
             return;
         }
         let Some(file) =
@@ -57,7 +60,7 @@ impl Storage {
         if let (Order::Delete(numbers) | Order::Empty(numbers), Some(disk)) = (&order, &self.spill.disk)
             && !numbers.is_empty()
         {
-            reclaim.ordered = numbers.len();
+            reclaim.in_progress = numbers.len();
             disk.order(order);
         }
     }
@@ -69,8 +72,8 @@ impl Storage {
         now: UnixMillis,
     ) {
         sizes.iter().for_each(|(number, size)| engine.segments_mut().set_size(*number, *size));
-        if sizes.len() < std::mem::take(&mut self.spill.reclaim.ordered) {
-            self.spill.reclaim.retry_at = Some(now + RETRY_PAUSE);
+        if sizes.len() < std::mem::take(&mut self.spill.reclaim.in_progress) {
+            self.spill.reclaim.retry_at = Some(now + RETRY_DELAY);
         }
     }
 }

@@ -17,27 +17,27 @@ pub(in crate::net) struct Writes {
     /// Segments that the engine has just built.
     built: Vec<Arc<NewSegment>>,
     /// How many segments the thread has not reported yet.
-    ordered: usize,
+    in_progress: usize,
     /// Durable segments that wait for a log in which records may refer to them.
     durable: Vec<(u32, Unmoved)>,
     /// Why the last segment was not written.
-    pub(super) trouble: Option<SpillState>,
+    pub(super) failure: Option<SpillState>,
     pub(super) throttles: bool,
     pub(super) written_bytes: u64,
 }
 
 impl Writes {
     pub(super) fn is_writing(&self) -> bool {
-        self.ordered > 0
+        self.in_progress > 0
     }
 
     /// Records that a segment is durable. Returns the total bytes written since the start.
     pub(super) fn written(&mut self, number: u32, size: u64, unmoved: Unmoved) -> u64 {
-        if self.written_bytes == 0 || self.trouble.is_some() {
+        if self.written_bytes == 0 || self.failure.is_some() {
             tracing::info!("memory is short, so bodies spill to disk");
         }
-        self.ordered -= 1;
-        self.trouble = None;
+        self.in_progress -= 1;
+        self.failure = None;
         self.written_bytes += size;
         self.durable.push((number, unmoved));
         self.written_bytes
@@ -65,7 +65,7 @@ impl Storage {
             // part of the reserve.
             let reserve =
                 if segment.is_compaction() { 0 } else { self.disk_reserve().saturating_sub(segment.size()) };
-            self.spill.writes.ordered += 1;
+            self.spill.writes.in_progress += 1;
             match self.spill.start_disk(reactor.waker()) {
                 Ok(disk) => disk.order(Order::Write { segment, reserve }),
                 Err(error) => {
@@ -85,8 +85,8 @@ impl Storage {
 
     pub(super) fn segment_failed(&mut self, why: NotWritten, now: UnixMillis) {
         let writes = &mut self.spill.writes;
-        writes.ordered -= 1;
-        writes.trouble =
+        writes.in_progress -= 1;
+        writes.failure =
             Some(if let NotWritten::NoRoom { .. } = why { SpillState::DiskFull } else { SpillState::Error });
         match why {
             _ if self.spill.log.due(Said::SegmentNotWritten, now).is_none() => {}
@@ -117,7 +117,7 @@ impl Storage {
 
     /// Marks a durable segment for deletion, because no record may refer to it.
     pub(in crate::net) fn discard_segment(&mut self, number: u32, engine: &mut Engine) {
-        self.spill.writes.trouble = Some(SpillState::Error);
+        self.spill.writes.failure = Some(SpillState::Error);
         // Its size does not matter.
         engine.segments_mut().set_size(number, Some(0));
     }
