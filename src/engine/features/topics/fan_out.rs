@@ -194,6 +194,8 @@ pub(crate) fn replicate_fan_out(
 
 /// Creates a job for each bound queue, unless that job exists or has existed. `sender` is the node that created them
 /// first, `age` ago. The caller queues them or makes them replicas.
+///
+/// Only the owner creates the job for a queue with `retry 0`, and only if no earlier owner can have done so.
 fn make_bound_jobs(
     local: &mut Local,
     replicator: &Replicator,
@@ -221,7 +223,6 @@ fn make_bound_jobs(
     let (confirmed, left) = (job.replicas().confirmed(), job.expires_at().since(local.store.now));
     let span = |text: &[u8]| Span32::parse(&[text]).ok();
     let (mut jobs, mut last_retry) = (Vec::new(), (&b""[..], None));
-    // Only the owner creates the job for a queue with `retry 0`, and only if no earlier owner can have done so.
     let (once, is_first) =
         (Span32::ZERO.show(), job.is_owned() && sender.is_none() && !job.may_have_fanned_out());
     let with_id = |(queue, retry)| match parent.derive(Derivation::Topic, queue) {
