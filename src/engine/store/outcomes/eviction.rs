@@ -3,8 +3,8 @@
 //! An evicted result leaves a marker in its outcome, so that a client learns why the result is missing. When outcomes
 //! without long results take the larger share of the memory, the oldest of them are evicted entirely.
 
-use super::expiry::{Class, ExpiryInfo};
-use super::{Outcome, Outcomes, SHORT_KEEP};
+use super::expiry::Class;
+use super::{Outcome, Outcomes};
 use crate::engine::store::Store;
 use crate::types::extras::{ENDED_AT, RESULT, RESULT_DROPPED};
 use crate::types::{Extras, JobId};
@@ -32,11 +32,7 @@ impl Store {
         };
         let id = self.outcomes.oldest_of(class).expect("a class with bytes has an outcome");
         let outcome = self.remove_outcome(&id).expect("every entry has its outcome");
-        let traits = ExpiryInfo::of(&outcome);
-        // Without KEEP, an outcome exists only for its result. KEEP is inferred from the lifetime with a margin,
-        // because a peer's clock may have set the end time.
-        let has_keep = traits.lifetime().0 > 2 * SHORT_KEEP.0;
-        if class == Class::Plain || !(has_keep || traits.is_protected(self.now)) {
+        if class == Class::Plain {
             return self.finish_eviction(id, &outcome);
         }
         let Outcome { until, mut extras } = outcome;

@@ -105,7 +105,7 @@ impl Expiry {
 }
 
 /// The properties of an outcome that select its list.
-pub(super) struct ExpiryInfo {
+struct ExpiryInfo {
     until: UnixMillis,
     ended_at: UnixMillis,
     has_long_result: bool,
@@ -114,7 +114,7 @@ pub(super) struct ExpiryInfo {
 }
 
 impl ExpiryInfo {
-    pub(super) fn of(Outcome { until, extras }: &Outcome) -> ExpiryInfo {
+    fn of(Outcome { until, extras }: &Outcome) -> ExpiryInfo {
         let span = |value: &[u8]| value.try_into().ok().map(u64::from_le_bytes).map(Millis);
         let (mut ended_at, mut window, mut repeatable) = (UnixMillis(0), None, None);
         let (mut is_of_job, mut is_retained, mut has_long_result) = (false, false, false);
@@ -138,16 +138,6 @@ impl ExpiryInfo {
         ExpiryInfo { until: *until, ended_at, has_long_result, protection }
     }
 
-    /// Whether the outcome must stay when its result is evicted.
-    pub(super) fn is_protected(&self, now: UnixMillis) -> bool {
-        self.protection.is_some_and(|(_, end)| end > now)
-    }
-
-    /// For how long the outcome is kept.
-    pub(super) fn lifetime(&self) -> Millis {
-        self.until.since(self.ended_at)
-    }
-
     fn while_protected(&self) -> Option<(ListKey, UnixMillis)> {
         let (class, end) = self.protection.filter(|_| !self.has_long_result)?;
         Some(((class, 0), end.min(self.until)))
@@ -155,6 +145,6 @@ impl ExpiryInfo {
 
     fn unprotected(&self) -> (ListKey, UnixMillis) {
         let class = if self.has_long_result { Class::LongResult } else { Class::Plain };
-        ((class, u64::BITS - self.lifetime().0.leading_zeros()), self.until)
+        ((class, u64::BITS - self.until.since(self.ended_at).0.leading_zeros()), self.until)
     }
 }
