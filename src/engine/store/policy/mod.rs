@@ -52,6 +52,7 @@ impl Store {
     /// Loads the policies that the previous run stored.
     pub(crate) fn load_policies(&mut self, policies: &[PolicyRow]) {
         self.queues.policies = PolicyMap::new(policies);
+        self.queues.policies.keep_tombstones_of_running_pauses(self.now);
         policies.iter().for_each(|row| self.follow_tenant(&row.queue));
         self.creation.date_jobs_after(self.queues.policies.last_purge_within(b""), self.now);
         for name in self.queues.policies.paused_queues() {

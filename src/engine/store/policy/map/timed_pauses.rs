@@ -67,6 +67,11 @@ impl PolicyMap {
             .collect()
     }
 
+    /// Has the pauses that are still running leave tombstones. After a restart it is not known what they have replaced.
+    pub(crate) fn keep_tombstones_of_running_pauses(&mut self, now: UnixMillis) {
+        self.pause_ends.iter_mut().for_each(|((end, ..), needs_tombstone)| *needs_tombstone |= *end > now);
+    }
+
     pub(crate) fn next_pause_end(&self) -> Option<UnixMillis> {
         self.pause_ends.keys().next().map(|(end, ..)| *end)
     }
