@@ -35,7 +35,7 @@ fn add_many_adds_all_jobs_or_none() -> Result<(), Error> {
 fn the_longest_duration_means_no_limit() -> Result<(), Error> {
     let server = Server::start(&[]);
     let mut client = Pool::new(&config(&[&server]).reply_timeout(Duration::MAX), 1).get(Duration::MAX)?;
-    let id = client.add("q", "x", &AddOptions::new().keep(Duration::MAX))?;
+    let id = client.add_job_with("q", "x", &AddOptions::new().keep(Duration::MAX))?;
     assert_eq!(client.get_jobs(&["q"], GetOptions::new().timeout(Duration::MAX))?.len(), 1);
     client.ack(&[id])?;
     assert_eq!(client.wait(&[id], Duration::MAX)?.len(), 1);
