@@ -74,6 +74,7 @@ pub mod internals {
     pub use crate::bus::internal::*;
     pub use crate::command::internal::*;
     pub use crate::engine::internal::*;
+    pub use crate::net::internal::*;
 }
 
 /// Includes the user documentation, so that its Rust examples are compiled as doctests.

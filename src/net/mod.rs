@@ -53,6 +53,11 @@ use telemetry::{LogFile, Telemetry, notify};
 pub use socket::listener::{ListenError, Place};
 pub use storage::{AofError, NodesFileError};
 
+/// The rules of the server that the simulator shares.
+pub(crate) mod internal {
+    pub use super::storage::{Hold as OutputHold, Progress as AofProgress};
+}
+
 /// Why the server could not start, or had to end.
 #[derive(Debug)]
 pub enum ServeError {

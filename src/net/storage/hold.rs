@@ -2,13 +2,16 @@
 //!
 //! It compares positions in the append-only file (AOF), and does no I/O. `appendfsync always` waits for the disk. The other
 //! policies wait for the kernel, so that what was confirmed survives the end of the process. SYNC always waits for the disk.
+//!
+//! The simulator uses this file too, so that it tests the rule that ships.
 
 use crate::aof::{Seq, SyncPolicy};
+use crate::bus::internal::Message;
 use crate::engine;
 
 /// Positions in the append-only file, and in the changes to the node table, that must be reached before output goes.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Hold {
+pub struct Hold {
     /// As safe as `appendfsync` says.
     written: Seq,
     /// The same, unless the disk fails. The records end jobs, so their loss only leads to another delivery.
@@ -21,7 +24,7 @@ pub(crate) struct Hold {
 
 impl Hold {
     /// Nothing to wait for.
-    pub(crate) const NONE: Hold = Hold { written: Seq(0), ended: Seq(0), durable: Seq(0), table: 0 };
+    pub const NONE: Hold = Hold { written: Seq(0), ended: Seq(0), durable: Seq(0), table: 0 };
 
     /// What waits for this change to the node table.
     pub(super) fn of_table(change: u64) -> Hold {
@@ -33,13 +36,14 @@ impl Hold {
         self.table
     }
 
-    pub(in crate::net) fn is_none(self) -> bool {
+    /// Whether it waits for nothing.
+    pub fn is_none(self) -> bool {
         self == Hold::NONE
     }
 
     /// What waits for both.
     #[inline]
-    pub(in crate::net) fn and(self, other: Hold) -> Hold {
+    pub fn and(self, other: Hold) -> Hold {
         Hold {
             written: self.written.max(other.written),
             ended: self.ended.max(other.ended),
@@ -50,7 +54,7 @@ impl Hold {
 
     /// What the output of a step waits for, if its records end at `position`.
     #[inline]
-    pub(super) fn of_step(wanted: engine::Hold, position: Seq, policy: SyncPolicy, is_failing: bool) -> Hold {
+    pub fn of_step(wanted: engine::Hold, position: Seq, policy: SyncPolicy, is_failing: bool) -> Hold {
         match wanted {
             engine::Hold::No => Hold::NONE,
             // While the disk fails, no job is added, and other changes may be lost: a lost acknowledgement only leads to
@@ -63,28 +67,38 @@ impl Hold {
 
     /// The same hold for a step that only ends jobs.
     #[inline]
-    pub(super) fn of_ends(self) -> Hold {
+    pub fn of_ends(self) -> Hold {
         Hold { written: Seq(0), ended: self.written.max(self.ended), ..self }
     }
 
+    /// Whether a held message is released when the disk begins to fail. That holds for transfers of at-least-once jobs: if their
+    /// records are lost, the jobs are only delivered again.
+    pub fn is_lifted_by_failure(message: &Message<'_>) -> bool {
+        matches!(message, Message::YourJobs { jobs } if jobs.iter().all(|job| job.id.is_at_least_once()))
+    }
+
     /// Whether it waits for a sync, whatever the policy.
-    pub(super) fn needs_sync(self) -> bool {
+    pub fn needs_sync(self) -> bool {
         self.durable > Seq(0)
     }
 }
 
 /// How far the writer of the AOF has got.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Progress {
-    pub(super) policy: SyncPolicy,
-    pub(super) written: Seq,
-    pub(super) durable: Seq,
-    pub(super) is_failing: bool,
+pub struct Progress {
+    /// The setting `appendfsync`.
+    pub policy: SyncPolicy,
+    /// The position up to which the kernel has the records.
+    pub written: Seq,
+    /// The position up to which the disk has them.
+    pub durable: Seq,
+    /// Whether a write has failed or is overdue.
+    pub is_failing: bool,
 }
 
 impl Progress {
     /// How far the log is as safe as `appendfsync` says.
-    pub(super) fn safe(self) -> Seq {
+    pub fn safe(self) -> Seq {
         match self.policy {
             SyncPolicy::Always => self.durable,
             SyncPolicy::EverySecond | SyncPolicy::No => self.written,
@@ -92,7 +106,7 @@ impl Progress {
     }
 
     /// Whether the AOF lets output with this hold be sent.
-    pub(super) fn allows(self, hold: Hold) -> bool {
+    pub fn allows(self, hold: Hold) -> bool {
         let safe = self.safe();
         let may_lose_ends = self.is_failing && self.policy != SyncPolicy::Always;
         hold.written <= safe && (hold.ended <= safe || may_lose_ends) && hold.durable <= self.durable

@@ -28,7 +28,7 @@ use spill::Spill;
 
 pub use aof::AofError;
 pub(in crate::net) use aof::{Purpose, Stall};
-pub(in crate::net) use hold::Hold;
+pub use hold::{Hold, Progress};
 pub use nodes_file::NodesFileError;
 pub(in crate::net) use nodes_file::{NodesFile, take_cluster_name};
 

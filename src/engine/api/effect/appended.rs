@@ -162,7 +162,7 @@ impl Effects {
 
     /// Whether the step has ended jobs, and has logged nothing whose loss would be worse than their redelivery.
     #[inline]
-    pub(crate) fn only_ends_jobs(&self) -> bool {
+    pub fn only_ends_jobs(&self) -> bool {
         self.appended.loss_impact == LossImpact::Redelivery
     }
 }

@@ -56,7 +56,7 @@ impl Aof {
     /// Releases the transfers of at-least-once jobs when the disk starts failing, since later transfers will not wait
     /// either. If their records are lost, the jobs are only delivered again.
     pub(super) fn release_transfers(&mut self) {
-        let is_transfer = |held: &HeldMessage| matches!(&held.message, Message::YourJobs { jobs } if jobs.iter().all(|job| job.id.is_at_least_once()));
+        let is_transfer = |held: &HeldMessage| Hold::is_lifted_by_failure(&held.message);
         let (transfers, others): (VecDeque<_>, VecDeque<_>) =
             self.held_messages[HeldFor::Policy as usize].drain(..).partition(is_transfer);
         let released = transfers.into_iter().map(|held| HeldMessage { hold: held.hold.of_ends(), ..held });

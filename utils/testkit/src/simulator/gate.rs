@@ -2,11 +2,11 @@
 //! leaves behind.
 
 use disque::aof::SyncPolicy;
-use disque::internals::{Control, Input};
+use disque::internals::{Control, Input, OutputHold};
 use disque::types::Millis;
 
 use super::ledger::Id;
-use super::log::{HeldMessage, Told, Wait};
+use super::log::{HeldMessage, Told};
 use super::node::Node;
 use super::plan::{MS, SECOND};
 use super::views::{IdSet, Known, Seen};
@@ -151,7 +151,7 @@ impl World {
     }
 
     /// A client's output waits for a record, and what is to follow it too. True if it was taken.
-    pub fn hold_reply(&mut self, node: usize, conn: u64, hold: Option<Wait>, bytes: &[u8]) -> bool {
+    pub fn hold_reply(&mut self, node: usize, conn: u64, hold: Option<OutputHold>, bytes: &[u8]) -> bool {
         let now = self.now;
         let Some(Purpose::Client { server, .. }) = self.conns.get_mut(&conn).map(|state| &mut state.purpose)
         else {
@@ -191,9 +191,9 @@ impl World {
             else {
                 continue;
             };
-            let Some(wait) = server.hold else { continue };
+            let Some(hold) = server.hold else { continue };
             let log = self.nodes[node].log.as_mut().expect("it was just there");
-            if !log.lets_go(wait) {
+            if !log.allows(hold) {
                 log.held_conns.push(conn);
                 continue;
             }

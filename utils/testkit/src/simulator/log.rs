@@ -8,8 +8,8 @@ use disque::aof::{
     BaseFrames, Failure, Finished, HEADER_LEN, Health, Journal, LoadError, Loader, LogFile, Names, Origin,
     Overlap, Progress, Ready, Rewriter, Seq, Step, Summary, SyncPolicy, SyncTask, Writer,
 };
-use disque::engine::{Hold, SendTo, Walk};
-use disque::internals::{Effects, Engine, Message};
+use disque::engine::{SendTo, Walk};
+use disque::internals::{AofProgress, Effects, Engine, Message, OutputHold};
 use disque::types::{Millis, NodeId, UnixMillis};
 
 use super::chance::Chance;
@@ -25,29 +25,10 @@ const SLOTS: usize = 200;
 const FIRST_PAUSE: u64 = 1_000_000;
 const LONGEST_PAUSE: u64 = 60_000_000;
 
-/// What a reply or message waits for: positions in the file that must be where the policy wants them, and on the disk in
-/// any case; 0 for none.
-#[derive(Clone, Copy, Debug, Default)]
-pub struct Wait {
-    written: Seq,
-    durable: Seq,
-}
-
-impl Wait {
-    pub fn and(self, other: Wait) -> Wait {
-        Wait { written: self.written.max(other.written), durable: self.durable.max(other.durable) }
-    }
-
-    /// Which of the queues a message waits in: SYNC makes nobody wait who did not ask for it.
-    fn queue(self) -> usize {
-        usize::from(self.durable > Seq(0))
-    }
-}
-
 /// A message to another node that waits for a record.
 #[derive(Debug)]
 pub struct HeldMessage {
-    pub wait: Wait,
+    pub hold: OutputHold,
     pub to: SendTo,
     pub message: Message<'static>,
     pub only_here: Vec<Id>,
@@ -149,6 +130,11 @@ pub fn load(
     Ok((ready, summary))
 }
 
+/// The queue in which a message waits. Those that need a sync have their own, so that SYNC delays no other message.
+fn queue_for(hold: OutputHold) -> usize {
+    usize::from(hold.needs_sync())
+}
+
 fn origin(node: NodeId, created: UnixMillis, salt: u64) -> Origin {
     Origin { created, node, salt }
 }
@@ -193,24 +179,20 @@ impl Log {
         }
     }
 
-    /// Appends what a step tells; the position that its replies must wait for, if they must.
-    pub fn append(&mut self, effects: &Effects) -> Option<Wait> {
+    /// Appends the records of a step. Returns what its replies and confirmations must wait for, if anything.
+    pub fn append(&mut self, effects: &Effects) -> Option<OutputHold> {
         for (kind, payload) in effects.appended() {
             self.journal.append(kind, payload);
         }
-        let may_forget = self.failure.is_some() && self.policy != SyncPolicy::Always;
-        let written = self.journal.seq();
-        let wait = match effects.hold() {
-            Hold::No => return None,
-            Hold::Policy if may_forget => return None,
-            Hold::Policy => Wait { written, ..Wait::default() },
-            Hold::Disk => {
-                self.sync_wanted = written;
-                Wait { written, durable: written }
-            }
-        };
-        // What waits behind others goes when they do.
-        (!self.held[wait.queue()].is_empty() || !self.lets_go(wait)).then_some(wait)
+        let position = self.journal.seq();
+        let hold = OutputHold::of_step(effects.hold(), position, self.policy, self.failure.is_some());
+        if hold.needs_sync() {
+            self.sync_wanted = position;
+        }
+        let hold = if effects.only_ends_jobs() { hold.of_ends() } else { hold };
+        // A message must not overtake those that are held already.
+        let must_wait = !self.held[queue_for(hold)].is_empty() || !self.allows(hold);
+        (must_wait && !hold.is_none()).then_some(hold)
     }
 
     /// The loop hands over what was framed in its turn.
@@ -226,13 +208,21 @@ impl Log {
 
     /// A message waits until a record is where it is to be.
     pub fn hold(&mut self, held: HeldMessage) {
-        self.held[held.wait.queue()].push_back(held);
+        self.held[queue_for(held.hold)].push_back(held);
+    }
+
+    /// Lets the held transfers of jobs go first, as the server does when its disk begins to fail.
+    fn release_transfers(&mut self) {
+        let (transfers, others): (Vec<_>, Vec<_>) =
+            self.held[0].drain(..).partition(|held| OutputHold::is_lifted_by_failure(&held.message));
+        let released = transfers.into_iter().map(|held| HeldMessage { hold: held.hold.of_ends(), ..held });
+        self.held[0] = released.chain(others).collect();
     }
 
     /// The next message that waited long enough.
     pub fn released(&mut self) -> Option<HeldMessage> {
         let goes =
-            |log: &Log, queue: usize| log.held[queue].front().is_some_and(|held| log.lets_go(held.wait));
+            |log: &Log, queue: usize| log.held[queue].front().is_some_and(|held| log.allows(held.hold));
         let queue = (0..self.held.len()).find(|queue| goes(self, *queue))?;
         self.held[queue].pop_front()
     }
@@ -250,7 +240,7 @@ impl Log {
     }
 
     fn is_safe(&self, written: Seq) -> bool {
-        self.lets_go(Wait { written, ..Wait::default() })
+        written <= self.aof_progress().safe()
     }
 
     /// All messages that still wait.
@@ -348,6 +338,9 @@ impl Log {
         let failure = health.failure().cloned();
         let changed = self.failure.is_some() != failure.is_some();
         self.failure = failure;
+        if changed && self.failure.is_some() {
+            self.release_transfers();
+        }
         changed
     }
 
@@ -355,13 +348,14 @@ impl Log {
         matches!(self.seen_health, Health::Lost(_))
     }
 
-    /// Whether what waits so may go.
-    pub fn lets_go(&self, wait: Wait) -> bool {
-        let open = match self.policy {
-            SyncPolicy::Always => self.progress.durable,
-            SyncPolicy::EverySecond | SyncPolicy::No => self.progress.written,
-        };
-        wait.written <= open && wait.durable <= self.progress.durable
+    /// Whether output with this hold may be sent.
+    pub fn allows(&self, hold: OutputHold) -> bool {
+        self.aof_progress().allows(hold)
+    }
+
+    fn aof_progress(&self) -> AofProgress {
+        let Progress { written, durable, .. } = self.progress;
+        AofProgress { policy: self.policy, written, durable, is_failing: self.failure.is_some() }
     }
 
     /// The position behind all records so far.

@@ -8,15 +8,15 @@ use disque::command;
 use disque::command::reply::{self, ReplyContext};
 use disque::engine::{ClientId, HandedJob, LinkId, SendTo, Via};
 use disque::internals::{
-    self, CommandError, CommandTable, Control, Effect, Effects, Engine, Input, Message, Outgoing, Reply,
-    Runs, encode_reply,
+    self, CommandError, CommandTable, Control, Effect, Effects, Engine, Input, Message, Outgoing, OutputHold,
+    Reply, Runs, encode_reply,
 };
 use disque::resp::{Next, Output, Protocol, RequestReader, write};
 use disque::types::{Args, JobId, UnixMillis};
 
 use super::coverage::message_bit;
 use super::ledger::Id;
-use super::log::{HeldMessage, Wait};
+use super::log::HeldMessage;
 use super::wire::{Piece, Purpose};
 use super::world::{AUDIT_EVERY, Event, Part, World};
 
@@ -36,7 +36,7 @@ pub struct LocalReply {
     pub client: ClientId,
     pub bytes: Vec<u8>,
     /// The position in the AOF that the reply waits for.
-    pub hold: Option<Wait>,
+    pub hold: Option<OutputHold>,
     /// When its bodies are read; `None` if one cannot be, and the connection is closed instead.
     pub ready_at: Option<u64>,
 }
@@ -142,7 +142,7 @@ impl World {
         node: usize,
         to: SendTo,
         outgoing: &Outgoing,
-        (hold, effects): (Option<Wait>, &Effects),
+        (hold, effects): (Option<OutputHold>, &Effects),
     ) {
         let message = effects.message(outgoing);
         let only_here = only_in(&message);
@@ -159,9 +159,9 @@ impl World {
             handed_over(&message).iter().for_each(|job| self.ledger.moved(job));
         }
         match hold.filter(|_| outgoing.is_promise()) {
-            Some(wait) => {
+            Some(hold) => {
                 let message = message.to_static();
-                self.hold_message(node, HeldMessage { wait, to, message, only_here });
+                self.hold_message(node, HeldMessage { hold, to, message, only_here });
             }
             None => self.send_message(node, to, &message, only_here),
         }
@@ -257,7 +257,7 @@ impl World {
         node: usize,
         client: ClientId,
         reply: &Reply,
-        (unsaved, hold): (bool, Option<Wait>),
+        (unsaved, hold): (bool, Option<OutputHold>),
         effects: &Effects,
     ) {
         let local_ip = Some(self.plan.addresses.known(node));

@@ -11,11 +11,10 @@ use std::collections::VecDeque;
 
 use disque::bus::{FrameReader, FrameWriter};
 use disque::engine::{ClientId, LinkId, PeerLinkId};
-use disque::internals::TransitClock;
+use disque::internals::{OutputHold, TransitClock};
 use disque::resp::RequestReader;
 
 use super::ledger::Id;
-use super::log::Wait;
 
 /// A piece of a stream on its way.
 #[derive(Debug)]
@@ -67,7 +66,7 @@ pub struct Serving {
     pub blocked: bool,
     /// Output that waits for the disk, for what, and since when.
     pub held: Vec<u8>,
-    pub hold: Option<Wait>,
+    pub hold: Option<OutputHold>,
     pub held_since: u64,
 }
 

@@ -4,11 +4,10 @@ use std::collections::BTreeMap;
 
 use disque::command;
 use disque::engine::ClientId;
-use disque::internals::{self, Engine, Runs};
+use disque::internals::{self, Engine, OutputHold, Runs};
 use disque::resp::RequestReader;
 
 use super::super::addresses::Addresses;
-use super::super::log::Wait;
 use super::super::plan::Plan;
 use super::super::process::{COMMANDS, FIRST_LOCAL_CLIENT, LocalReply};
 use super::super::resp;
@@ -26,7 +25,7 @@ type Fingerprint = ([u64; 4], u64);
 struct Open {
     /// Which process of the node got it.
     life: u32,
-    hold: Option<Wait>,
+    hold: Option<OutputHold>,
     /// When its bodies are read; `None` if its connection is closed for a failed read.
     ready_at: Option<u64>,
 }
@@ -136,7 +135,7 @@ impl Cluster {
             let call = &mut self.calls[*index];
             let state = &self.world.nodes[call.node];
             let lives = state.runs() && state.life == open.life && open.ready_at.is_some();
-            let is_released = |wait| lives && state.log.as_ref().is_some_and(|log| log.lets_go(wait));
+            let is_released = |hold| lives && state.log.as_ref().is_some_and(|log| log.allows(hold));
             call.answered =
                 call.result.is_some() && open.hold.is_none_or(is_released) && open.ready_at <= Some(now);
             if call.answered || !lives {
