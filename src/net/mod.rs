@@ -55,7 +55,7 @@ pub use storage::{AofError, NodesFileError};
 
 /// The rules of the server that the simulator shares.
 pub(crate) mod internal {
-    pub use super::storage::{Hold as OutputHold, Progress as AofProgress};
+    pub use super::storage::{Hold as OutputHold, Progress as AofProgress, WRITE_TIMEOUT, Watchdog};
 }
 
 /// Why the server could not start, or had to end.

@@ -26,11 +26,12 @@ use crate::types::UnixMillis;
 use aof::{Aof, Load};
 use spill::Spill;
 
-pub use aof::AofError;
+pub use aof::{AofError, WRITE_TIMEOUT};
 pub(in crate::net) use aof::{Purpose, Stall};
 pub use hold::{Hold, Progress};
 pub use nodes_file::NodesFileError;
 pub(in crate::net) use nodes_file::{NodesFile, take_cluster_name};
+pub use watchdog::Watchdog;
 
 /// The owner of the AOF, the segments and the node table.
 pub(in crate::net) struct Storage {

@@ -8,7 +8,7 @@ const PERIOD: Millis = Millis(250);
 
 /// Times the oldest unfinished part of a sequence of work.
 #[derive(Clone, Copy, Debug, Default)]
-pub(super) struct Watchdog(Option<Watch>);
+pub struct Watchdog(Option<Watch>);
 
 #[derive(Clone, Copy, Debug)]
 struct Watch {
@@ -22,7 +22,7 @@ impl Watchdog {
     /// Updates the timer, given that work was submitted up to `submitted` and is finished up to `done`. New work must
     /// finish within `allowance`.
     #[inline]
-    pub(super) fn check(&mut self, submitted: u64, done: u64, allowance: Millis, now: UnixMillis) {
+    pub fn check(&mut self, submitted: u64, done: u64, allowance: Millis, now: UnixMillis) {
         self.0 = match self.0 {
             Some(Watch { goal, time_left, checked_at }) if done < goal => {
                 let elapsed = now.since(checked_at).0.min(2 * PERIOD.0);
@@ -34,12 +34,14 @@ impl Watchdog {
         };
     }
 
+    /// Whether the oldest unfinished work has used up its allowance.
     #[inline]
-    pub(super) fn is_overdue(self) -> bool {
+    pub fn is_overdue(self) -> bool {
         self.0.is_some_and(|watch| watch.time_left == Millis(0))
     }
 
-    pub(super) fn next_check(self) -> Option<UnixMillis> {
+    /// When to call `check` again, if any work is unfinished.
+    pub fn next_check(self) -> Option<UnixMillis> {
         self.0.map(|watch| watch.checked_at + PERIOD)
     }
 }

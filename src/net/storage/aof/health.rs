@@ -8,7 +8,7 @@ use crate::types::{Millis, UnixMillis};
 
 /// How long records may take to become as durable as `appendfsync` requires. A large backlog gets extra time, computed
 /// at the slowest acceptable rate.
-const WRITE_TIMEOUT: Millis = Millis(3000);
+pub const WRITE_TIMEOUT: Millis = Millis(3000);
 const SLOWEST_BYTES_PER_MILLI: u64 = 20_000;
 /// A sync under `appendfsync everysec` is reported as stalled after this time. Jobs are still accepted, because no
 /// reply waits for it.

@@ -44,6 +44,7 @@ use space::Space;
 
 pub(in crate::net) use control::Purpose;
 pub(in crate::net) use health::Stall;
+pub use health::WRITE_TIMEOUT;
 pub(crate) use load::Load;
 pub(in crate::net) use references::References;
 

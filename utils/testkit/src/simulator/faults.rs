@@ -275,6 +275,10 @@ impl World {
         if self.nodes[node].runs() {
             return;
         }
+        if self.nodes[node].disk.hangs > 0 {
+            self.nodes[node].disk.is_start_stuck = true;
+            return;
+        }
         let now = self.now;
         self.trace.note(now, || format!("n{node} starts"));
         match self.nodes[node].start(now) {

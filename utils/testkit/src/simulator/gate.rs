@@ -2,6 +2,7 @@
 //! leaves behind.
 
 use disque::aof::SyncPolicy;
+use disque::bus::NodesConf;
 use disque::internals::{Control, Input, OutputHold};
 use disque::types::Millis;
 
@@ -32,6 +33,10 @@ impl World {
         }
         if state.is_busy() {
             state.held.push_back(Event::Disk { node, life, part });
+            return;
+        }
+        if state.disk.hangs > 0 && matches!(part, Part::Writer | Part::Timer | Part::Helper) {
+            state.disk.stuck.push(Event::Disk { node, life, part });
             return;
         }
         let Node { log: Some(log), disk, engine: Some(engine), clock, .. } = state else { return };
@@ -71,6 +76,7 @@ impl World {
         else {
             return;
         };
+        log.watch_writes(disk.hangs > 0, clock.tick(now));
         let changed = log.update();
         if log.is_lost() {
             self.coverage.mark("the file was not believed any more");
@@ -107,7 +113,7 @@ impl World {
     /// The end of a turn: what was framed is handed over, and whoever has work gets to it.
     pub fn submit(&mut self, node: usize) {
         let now = self.now;
-        let Node { log: Some(log), clock, life, .. } = &mut self.nodes[node] else { return };
+        let Node { log: Some(log), clock, life, disk, .. } = &mut self.nodes[node] else { return };
         log.submit();
         let (life, writes) = (*life, !log.writer_busy && log.writer_has_work());
         let helps = !log.helper_busy && log.helper_has_work();
@@ -117,19 +123,45 @@ impl World {
         let timer = (!log.writer_busy).then(|| log.next_time()).flatten();
         let timer = timer.map(|at| now + (at.0 * MS).saturating_sub(mono) + MS);
         let rewrite = log.next_rewrite().map(|at| at.max(now + 10 * MS));
+        let check = (disk.hangs > 0).then(|| log.watch_writes(true, clock.tick(now))).flatten();
+        let look = rewrite.into_iter().chain(check.map(|at| clock.when(now, at))).min();
         if writes {
             self.disk_in_time(node, Part::Writer);
         }
         if helps {
             self.disk_in_time(node, Part::Helper);
         }
-        for (at, part) in [(timer, Part::Timer), (rewrite, Part::Look)] {
+        for (at, part) in [(timer, Part::Timer), (look, Part::Look)] {
             let known = &mut self.nodes[node].disk_timers[usize::from(part == Part::Look)];
             // One that is under way suffices, if it is not too late.
             if let Some(at) = at.filter(|at| *known <= now || *known > *at) {
                 *known = at;
                 self.at(at, Event::Disk { node, life, part });
             }
+        }
+    }
+
+    /// Makes the writes of a node's disk hang, until `end_disk_hang`. Its connections stay open, and it answers pings.
+    pub fn begin_disk_hang(&mut self, node: usize) {
+        self.nodes[node].disk.hangs += 1;
+        self.submit(node);
+    }
+
+    pub fn end_disk_hang(&mut self, node: usize) {
+        let state = &mut self.nodes[node];
+        state.disk.hangs -= 1;
+        if state.disk.hangs > 0 {
+            return;
+        }
+        if state.disk.unsaved && state.runs() {
+            state.save_nodes(&NodesConf::default());
+        }
+        let must_start = std::mem::take(&mut state.disk.is_start_stuck) && state.exists;
+        for event in std::mem::take(&mut state.disk.stuck) {
+            self.at(self.now, event);
+        }
+        if must_start {
+            self.start_node(node);
         }
     }
 

@@ -9,7 +9,7 @@ use disque::aof::{
     Overlap, Progress, Ready, Rewriter, Seq, Step, Summary, SyncPolicy, SyncTask, Writer,
 };
 use disque::engine::{SendTo, Walk};
-use disque::internals::{AofProgress, Effects, Engine, Message, OutputHold};
+use disque::internals::{AofProgress, Effects, Engine, Message, OutputHold, WRITE_TIMEOUT, Watchdog};
 use disque::types::{Millis, NodeId, UnixMillis};
 
 use super::chance::Chance;
@@ -99,6 +99,9 @@ pub struct Log {
     /// What the writer has published.
     progress: Progress,
     seen_health: Health,
+    /// Times the writes while the disk hangs.
+    watchdog: Watchdog,
+    /// The error of the writer, or a write that is overdue.
     pub failure: Option<Failure>,
     held: [VecDeque<HeldMessage>; 2],
     /// Connections of clients whose output waits.
@@ -164,6 +167,7 @@ impl Log {
             helper_failed: false,
             progress: Progress::default(),
             seen_health: Health::Good,
+            watchdog: Watchdog::default(),
             failure: None,
             held: Default::default(),
             held_conns: Vec::new(),
@@ -326,16 +330,30 @@ impl Log {
         }
     }
 
-    /// The loop looks at what has become of the writing. True if the file can be written now and could not, or the
-    /// other way.
-    pub fn update(&mut self) -> bool {
-        let health = self.progress.health.clone();
-        if health == self.seen_health {
-            return false;
+    /// Checks the writes of a disk that hangs, or has hung, as `src/net/storage/aof/health.rs` does. Returns when to check again.
+    pub fn watch_writes(&mut self, is_hung: bool, now: UnixMillis) -> Option<UnixMillis> {
+        if is_hung || self.watchdog.is_overdue() {
+            self.watchdog.check(self.journal.seq().0, self.aof_progress().safe().0, WRITE_TIMEOUT, now);
+        } else {
+            self.watchdog = Watchdog::default();
         }
-        self.seen_health = health.clone();
-        self.asked |= health.needs_rewrite(self.rewrite.is_some());
-        let failure = health.failure().cloned();
+        self.watchdog.next_check()
+    }
+
+    /// Whether a write counts as failed because it takes too long.
+    pub fn is_overdue(&self) -> bool {
+        self.watchdog.is_overdue() && self.seen_health.failure().is_none()
+    }
+
+    /// Takes over the state of the writer. True if the file became writable, or ceased to be.
+    pub fn update(&mut self) -> bool {
+        if self.progress.health != self.seen_health {
+            self.seen_health = self.progress.health.clone();
+            self.asked |= self.seen_health.needs_rewrite(self.rewrite.is_some());
+        }
+        let timed_out =
+            || Failure { call: "write", reason: "the disk does not answer".to_owned(), code: None };
+        let failure = self.seen_health.failure().cloned().or_else(|| self.is_overdue().then(timed_out));
         let changed = self.failure.is_some() != failure.is_some();
         self.failure = failure;
         if changed && self.failure.is_some() {

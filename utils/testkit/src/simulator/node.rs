@@ -41,6 +41,12 @@ pub struct Disk {
     pub damaged: bool,
     /// Until then most reads of spilled bodies fail.
     pub unreadable_until: u64,
+    /// How many faults make its writes hang.
+    pub hangs: u32,
+    /// The work of the disk threads that waits for the end of the hang.
+    pub stuck: Vec<Event>,
+    /// A process was started during the hang, and waits to read the disk.
+    pub is_start_stuck: bool,
 }
 
 impl Disk {
@@ -183,7 +189,7 @@ impl Node {
         let (engine, disk) = (self.engine.as_ref().expect("a node that saves runs"), &mut self.disk);
         let replacements = engine.stored().replacements();
         let may_append = !disk.unsaved && disk.replacements == replacements && changes.nodes.is_empty();
-        disk.unsaved = disk.full > 0;
+        disk.unsaved = disk.full + disk.hangs > 0;
         match &mut disk.nodes_conf {
             _ if disk.unsaved => return false,
             Some(text) if may_append => text.extend(change_lines(&changes.policies).bytes()),

@@ -39,6 +39,8 @@ pub struct LocalReply {
     pub hold: Option<OutputHold>,
     /// When its bodies are read; `None` if one cannot be, and the connection is closed instead.
     pub ready_at: Option<u64>,
+    /// The jobs that it delivers.
+    pub jobs: Vec<HandedJob>,
 }
 
 /// Clients from this number on have no simulated connection.
@@ -277,7 +279,8 @@ impl World {
         } {
             // The jobs of QPEEK are not in flight, so the engine ignores them.
             self.nodes[node].segments.unsent.extend(rows.iter().map(HandedJob::of));
-            return self.local_replies.push(LocalReply { client, bytes: Vec::new(), hold, ready_at: None });
+            let (bytes, jobs) = Default::default();
+            return self.local_replies.push(LocalReply { client, bytes, hold, ready_at: None, jobs });
         }
         if client == OPERATOR {
             let mut bytes = Vec::new();
@@ -292,7 +295,14 @@ impl World {
             if ready_at > 0 {
                 self.at(ready_at, Event::Disk { node, life, part: Part::Look });
             }
-            return self.local_replies.push(LocalReply { client, bytes, hold, ready_at: Some(ready_at) });
+            let jobs = rows.iter().map(HandedJob::of).collect();
+            return self.local_replies.push(LocalReply {
+                client,
+                bytes,
+                hold,
+                ready_at: Some(ready_at),
+                jobs,
+            });
         }
         let Some(conn) = self.nodes[node].clients.get(&client).copied() else {
             let mut bytes = Vec::new();

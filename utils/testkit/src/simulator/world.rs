@@ -65,7 +65,7 @@ pub enum Part {
     Helper,
     /// The loop goes on with a rewrite.
     Walk,
-    /// The loop looks whether a rewrite can begin.
+    /// The loop checks whether a rewrite can begin, and whether a write is overdue.
     Look,
     /// The threads for segments go on.
     Segments,

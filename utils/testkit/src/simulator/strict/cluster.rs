@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 
 use disque::command;
-use disque::engine::ClientId;
-use disque::internals::{self, Engine, OutputHold, Runs};
+use disque::engine::{ClientId, HandedJob};
+use disque::internals::{self, Engine, Input, OutputHold, Runs};
 use disque::resp::RequestReader;
 
 use super::super::addresses::Addresses;
@@ -16,7 +16,7 @@ use super::super::world::{Part, World};
 use super::MS;
 use super::census::Census;
 use super::history::{Call, Reply, text};
-use super::scenario::Scenario;
+use super::scenario::{Nodes, Scenario};
 
 /// What changes whenever a node's set of jobs does.
 type Fingerprint = ([u64; 4], u64);
@@ -28,6 +28,8 @@ struct Open {
     hold: Option<OutputHold>,
     /// When its bodies are read; `None` if its connection is closed for a failed read.
     ready_at: Option<u64>,
+    /// The jobs that the reply delivers.
+    jobs: Vec<HandedJob>,
 }
 
 pub struct Cluster {
@@ -35,6 +37,8 @@ pub struct Cluster {
     pub census: Census,
     pub calls: Vec<Call>,
     open: BTreeMap<usize, Open>,
+    /// The nodes whose writes were overdue at the last look.
+    overdue: Nodes,
     /// The calls that have finished since the driver last looked.
     pub finished: Vec<usize>,
     /// For each node: process, steps and fingerprint at the last look.
@@ -71,6 +75,7 @@ impl Cluster {
             census: Census::default(),
             calls: Vec::new(),
             open: BTreeMap::new(),
+            overdue: 0,
             finished: Vec::new(),
             looked: vec![Default::default(); hosts],
         }
@@ -96,7 +101,8 @@ impl Cluster {
         let (index, now) = (self.calls.len(), self.now());
         let args: Vec<&[u8]> = words.iter().map(String::as_bytes).collect();
         let mut result = parse_error(&args).map(|error| (now, Reply::Invalid(error)));
-        self.open.insert(index, Open { life: self.world.nodes[node].life, hold: None, ready_at: Some(0) });
+        let life = self.world.nodes[node].life;
+        self.open.insert(index, Open { life, hold: None, ready_at: Some(0), jobs: Vec::new() });
         if result.is_none() {
             // A refusal of the shell arrives where the operator's replies do.
             self.world.operator_reply = None;
@@ -112,6 +118,7 @@ impl Cluster {
     /// Updates the census, and hands over the replies that wait for nothing more. Runs after every event.
     pub fn observe(&mut self) {
         let now = self.now();
+        (0..self.world.nodes.len()).for_each(|node| self.fail_held_replies(node));
         for (node, state) in self.world.nodes.iter().enumerate() {
             let looked = &mut self.looked[node];
             let Some(engine) = &state.engine else { continue };
@@ -124,12 +131,12 @@ impl Cluster {
             }
             *looked = (state.life, state.steps, fingerprint);
         }
-        for LocalReply { client, bytes, hold, ready_at } in self.world.local_replies.drain(..) {
+        for LocalReply { client, bytes, hold, ready_at, jobs } in self.world.local_replies.drain(..) {
             let index = (client.0 - FIRST_LOCAL_CLIENT) as usize;
             let call = &mut self.calls[index];
             assert!(call.result.is_none(), "two replies to {}", call.words.join(" "));
             call.result = ready_at.map(|_| (now, decode(&bytes)));
-            self.open.entry(index).and_modify(|open| (open.hold, open.ready_at) = (hold, ready_at));
+            self.open.entry(index).and_modify(|open| *open = Open { life: open.life, hold, ready_at, jobs });
         }
         self.open.retain(|index, open| {
             let call = &mut self.calls[*index];
@@ -144,6 +151,26 @@ impl Cluster {
             }
             lives && !call.answered
         });
+    }
+
+    /// Closes the connections whose replies wait for a write that has just become overdue, as the server does. Their clients
+    /// cannot tell whether their commands have taken effect, and the jobs in the replies return to their queues.
+    fn fail_held_replies(&mut self, node: usize) {
+        let state = &self.world.nodes[node];
+        let was_overdue = self.overdue & 1 << node != 0;
+        let log = state.log.as_ref().filter(|log| log.is_overdue() && log.failure.is_some());
+        self.overdue = self.overdue & !(1 << node) | Nodes::from(log.is_some()) << node;
+        let Some(log) = log.filter(|_| !was_overdue) else { return };
+        let mut jobs = Vec::new();
+        for (index, open) in &mut self.open {
+            if self.calls[*index].node == node && open.hold.is_some_and(|hold| !log.allows(hold)) {
+                open.ready_at = None;
+                jobs.append(&mut open.jobs);
+            }
+        }
+        if !jobs.is_empty() {
+            self.world.step(node, Input::NotReached { jobs: &jobs });
+        }
     }
 
     /// Makes the next look at each node a full one, in case two changes have cancelled out in its fingerprint.

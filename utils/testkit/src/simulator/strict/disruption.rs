@@ -63,7 +63,11 @@ kinds! {
     PacketLoss = "packet-loss",
     /// SIGSTOP.
     Stall = "stall",
+    /// The node's messages, timers and disk are late by 300 to 1,500 ms, and its links stay open.
+    Slow = "slow",
     DiskFull = "disk-full",
+    /// Writes do not complete. After three seconds they count as failed.
+    DiskHang = "disk-hang",
     /// 80 % of `maxmemory` are in use.
     MemoryHigh = "memory-high",
     /// 97 % are.
@@ -87,6 +91,11 @@ impl Kind {
         matches!(self, Crash | CrashMidStep | PowerLoss | Blackout | DiskLoss | NodeLoss)
     }
 
+    /// Whether the node cannot write its AOF and its node table.
+    pub fn stops_writes(self) -> bool {
+        matches!(self, Kind::DiskFull | Kind::DiskHang)
+    }
+
     pub fn drains(self) -> bool {
         matches!(self, Kind::Drain | Kind::Leave | Kind::Remove)
     }
@@ -105,9 +114,12 @@ impl Kind {
     pub fn applies_to(self, aof: Option<SyncPolicy>) -> bool {
         match self {
             Kind::Blackout => aof == Some(SyncPolicy::Always),
-            Kind::Restart | Kind::Rewrite | Kind::DiskLoss | Kind::DiskFull | Kind::ReadErrors => {
-                aof.is_some()
-            }
+            Kind::Restart
+            | Kind::Rewrite
+            | Kind::DiskLoss
+            | Kind::DiskFull
+            | Kind::DiskHang
+            | Kind::ReadErrors => aof.is_some(),
             _ => true,
         }
     }
@@ -134,7 +146,9 @@ impl Disruption {
                 outage.saturating_add(3 * SECOND)
             }
             Kind::PacketLoss => 7 * SECOND,
-            Kind::DiskFull => outage.saturating_add(2 * SECOND),
+            // A message that was sent at the end is still late, and so is the timer that it meets.
+            Kind::Slow => 4 * SECOND,
+            Kind::DiskFull | Kind::DiskHang => outage.saturating_add(2 * SECOND),
             _ => 2 * SECOND,
         };
         self.until.saturating_add(recovery)
@@ -217,7 +231,7 @@ impl Timeline {
             faults
                 .map(|fault| match fault.kind {
                     Kind::Partition => self.fewest_staying(drain.from, drain.from) / 2,
-                    Kind::OneWay | Kind::Latency | Kind::Stall | Kind::PacketLoss => 1,
+                    Kind::OneWay | Kind::Latency | Kind::Stall | Kind::Slow | Kind::PacketLoss => 1,
                     _ => 0,
                 })
                 .sum::<u32>()
@@ -233,7 +247,7 @@ impl Timeline {
         };
         self.data_losses(nodes, from, to) > 0
             || had(&|kind| kind == Kind::MemoryFull)
-            || (had(&|kind| kind == Kind::DiskFull) && had(&Kind::is_exclusive))
+            || (had(&Kind::stops_writes) && had(&Kind::is_exclusive))
     }
 
     /// The end of the first quiet period of this length from `at` on.

@@ -173,6 +173,7 @@ impl Operator {
             }
             Kind::MemoryHigh => nodes_in(nodes).for_each(|node| use_memory(cluster, node, 80)),
             Kind::MemoryFull => use_memory(cluster, node, 97),
+            Kind::DiskHang => cluster.world.begin_disk_hang(node),
             Kind::ReadErrors => cluster.world.nodes[node].disk.unreadable_until = now + order.lasts,
             _ => faults_of(&order).iter().for_each(|fault| cluster.world.apply(0, fault)),
         }
@@ -230,7 +231,7 @@ impl Operator {
                     return false;
                 }
                 // A full disk may have kept the end of an earlier drain out of nodes.conf.
-                let had_full_disk = self.timeline.entries.iter().any(|entry| entry.kind == Kind::DiskFull);
+                let had_full_disk = self.timeline.entries.iter().any(|entry| entry.kind.stops_writes());
                 if matches!(kind, Kind::Drain | Kind::Leave) || kind.is_crash() && had_full_disk {
                     cluster.world.ask(node, &[b"CLUSTER", b"LEAVING", b"no"]);
                 }
@@ -254,6 +255,7 @@ impl Operator {
             Kind::MemoryHigh | Kind::MemoryFull => {
                 nodes_in(others | 1 << node).for_each(|node| use_memory(cluster, node, 0));
             }
+            Kind::DiskHang => cluster.world.end_disk_hang(node),
             _ => faults_of(&running.order).iter().for_each(|fault| cluster.world.end_fault(fault)),
         }
         true
@@ -310,6 +312,9 @@ fn faults_of(order: &Order) -> Vec<Fault> {
         Kind::Latency => links(WorldFault::Delay, 700 * MS),
         Kind::PacketLoss => vec![fault(WorldFault::Loss, node, node, 50)],
         Kind::Stall => one(WorldFault::Pause),
+        Kind::Slow => {
+            vec![fault(WorldFault::Slow, node, node, [300, 700, 1500][(lasts / MS % 3) as usize] * MS)]
+        }
         Kind::DiskFull => one(WorldFault::DiskFull),
         _ => Vec::new(),
     }

@@ -72,7 +72,7 @@ impl<'a> Model<'a> {
                 .any(|field| policy(field).may_be_on()),
             "MAXLEN" => family.has("MAXLEN"),
             "OOM" => had(&[Kind::MemoryFull]),
-            "MISCONF" => had(&[Kind::DiskFull]),
+            "MISCONF" => had(&[Kind::DiskFull, Kind::DiskHang]),
             // The shortest timeout is less than a few round trips and fsyncs.
             "NOREPL" => {
                 // "Requests for one key take turns, which counts towards their timeout."

@@ -71,8 +71,10 @@ impl<'a> Model<'a> {
         // and the sides of a partition their status checks.
         let in_transit = u64::from(job.holders(at).count_ones()) * LONGEST_LATENCY;
         // A link that has been slow since its node started knows no lower latency.
-        let mut slow =
-            self.timeline.during(job.born(), job.born()).filter(|fault| fault.kind == Kind::Latency);
+        let mut slow = self
+            .timeline
+            .during(job.born(), job.born())
+            .filter(|fault| matches!(fault.kind, Kind::Latency | Kind::Slow));
         let was_always_slow = slow.any(|slow| {
             let starts = |entry: &Disruption| {
                 entry.kind.is_routine() && entry.kind != Kind::Rewrite || entry.kind.is_crash()

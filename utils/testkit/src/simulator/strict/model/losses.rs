@@ -30,7 +30,7 @@ impl<'a> Model<'a> {
             parent.gone() >= gone
                 && self.is_distributed(parent)
                 && self.is_replaced(parent, gone)
-                && self.timeline.during(job.born(), job.born()).any(|fault| fault.kind == Kind::DiskFull)
+                && self.timeline.during(job.born(), job.born()).any(|fault| fault.kind.stops_writes())
                 && self.timeline.may_forget(job.holders(gone), job.born(), gone)
         };
         if job.origins.iter().any(|entry| entry.fanned_out) && self.members(job.family).any(is_undone) {

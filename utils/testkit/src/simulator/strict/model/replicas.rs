@@ -214,7 +214,7 @@ impl<'a> Model<'a> {
                 job.origins.iter().any(is_made) && full.overlaps(job.born(), job.born())
             };
             let stops = |entry: &Disruption| entry.kind.is_exclusive() && entry.affects(1 << full.node);
-            full.kind == Kind::DiskFull
+            full.kind.stops_writes()
                 && self.members(index).any(|job| is_unwritten(job) && job.holders(to) & 1 << full.node != 0)
                 && self.timeline.during(full.from, full.recovered().min(to)).any(stops)
         };
