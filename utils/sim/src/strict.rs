@@ -17,6 +17,7 @@ usage: disque-sim --strict [OPTIONS] FROM..TO        run these seeds, and sum up
        disque-sim --strict --features                list the names for --only, --with and --without
 
   --routine          routine operations only, no faults
+  --aimed            few features, and requests at the edges of faults; by default only for odd seeds
   --spill            every body moves to a segment; reads are slow, and can fail
   --only A,B         exactly these features, operations and faults in every run
   --with A,B         these in every run, beside the random ones
@@ -86,6 +87,7 @@ fn parse(mut args: impl Iterator<Item = String>) -> Result<(Task, Options), Stri
         match arg.as_str() {
             "--strict" => {}
             "--spill" => options.selection.spill = true,
+            "--aimed" => options.selection.aimed = true,
             "--routine" => options.selection.routine = true,
             "--only" => options.selection.only = Some(feature_list(&value()?)?),
             "--with" => options.selection.with.extend(feature_list(&value()?)?),

@@ -21,6 +21,8 @@ const MOST_HOSTS: usize = 7;
 pub struct Selection {
     /// No faults, only routine operations.
     pub routine: bool,
+    /// Every run is aimed, not only those with odd seeds.
+    pub aimed: bool,
     /// Every node has an AOF, and moves every body to a segment.
     pub spill: bool,
     /// If given, every run has exactly these features, operations and faults.
@@ -29,6 +31,14 @@ pub struct Selection {
     pub with: Vec<String>,
     pub without: Vec<String>,
     pub most_nodes: Option<usize>,
+}
+
+impl Selection {
+    /// Whether the run has few features and faults, and sends most of its requests at the edges of the faults. Races between a
+    /// request and a fault are more likely then.
+    pub fn is_aimed(&self, seed: u64) -> bool {
+        self.aimed || seed % 2 == 1
+    }
 }
 
 /// The names that a [`Selection`] takes.
@@ -65,12 +75,13 @@ pub fn generate(seed: u64, selection: &Selection) -> Scenario {
         skew: chance.pick(&[0, 0, 10_000]),
         steps: Vec::new(),
     };
-    let enabled = draw_features(&mut chance, selection, scenario.aof);
+    let enabled = draw_features(&mut chance, selection, &scenario);
     let mut generator = Generator {
         duration: chance.between(8000, 30_000),
         option_rate: chance.pick(&[250, 500, 800]),
         queues: QUEUES[..chance.between(2, 3) as usize].to_vec(),
         has_defaults: scenario.node_timeout_ms == 15_000 && chance.permille(500),
+        is_aimed: selection.is_aimed(seed),
         hosts: scenario.nodes,
         queue: "",
         other: "",
@@ -85,14 +96,12 @@ pub fn generate(seed: u64, selection: &Selection) -> Scenario {
     generator.scenario
 }
 
-fn draw_features(
-    chance: &mut Chance,
-    selection: &Selection,
-    aof: Option<SyncPolicy>,
-) -> BTreeSet<&'static str> {
+fn draw_features(chance: &mut Chance, selection: &Selection, scenario: &Scenario) -> BTreeSet<&'static str> {
+    let aof = scenario.aof;
     let kind_of = |feature: &str| Kind::ALL.iter().copied().find(|kind| kind.name() == feature);
     let named = |list: &[String], feature: &str| list.iter().any(|name| name == feature);
-    let share = chance.pick(&[80, 150, 300, 600]);
+    let share =
+        chance.pick(if selection.is_aimed(scenario.seed) { &[20, 40, 80] } else { &[80, 150, 300, 600] });
     let routine_share = chance.pick(&[0, 300, 600]) + if selection.routine { 200 } else { 0 };
     let fault_share = chance.pick(&[0, 100, 200, 400]);
     let mut enabled = BTreeSet::from([""]);
@@ -115,14 +124,21 @@ fn draw_features(
             enabled.insert(needed);
         }
     }
-    enabled.retain(|feature| {
+    let is_possible = |feature: &&str| {
         let fits = kind_of(feature)
             .is_none_or(|kind| kind.applies_to(aof) && (kind.is_routine() || !selection.routine));
         fits && is_implemented(feature)
             && !named(&selection.without, feature)
             && (*feature != Kind::ReadErrors.name() || selection.spill)
+            && (*feature != Kind::NodeLoss.name() || scenario.nodes > 3)
             && (*feature != "SYNC" || aof.is_some())
-    });
+    };
+    enabled.retain(is_possible);
+    let faults = Kind::ALL.iter().filter(|kind| !kind.is_routine()).map(|kind| kind.name());
+    let faults: Vec<&str> = faults.filter(is_possible).collect();
+    if selection.only.is_none() && !faults.is_empty() && !faults.iter().any(|fault| enabled.contains(fault)) {
+        enabled.insert(chance.pick(&faults));
+    }
     if Kind::ALL.iter().any(|kind| kind.loses_data(aof) && enabled.contains(kind.name())) {
         enabled.retain(|feature| !SINGLE_COPY.contains(feature));
     }
@@ -140,6 +156,7 @@ struct Generator {
     queues: Vec<&'static str>,
     /// The node timeout is the default, and no producer gives a RETRY.
     has_defaults: bool,
+    is_aimed: bool,
     hosts: usize,
     /// What `<queue>` and `<other>` stand for in the step at hand.
     queue: &'static str,
@@ -147,18 +164,33 @@ struct Generator {
 }
 
 impl Generator {
-    /// A quarter of all steps fall into an operation or a fault, or come just before it.
+    /// Draws the time of a step. A quarter of all steps fall into an operation or a fault, or come just before it. In an aimed
+    /// run, half of them come at one of its edges.
     fn time(&mut self) -> u64 {
         let spans = self.scenario.steps.iter().filter_map(|step| match step.action {
             Action::Disrupt { lasts_ms, .. } => Some((step.at_ms, lasts_ms)),
             Action::Client(_) => None,
         });
         let spans: Vec<(u64, u64)> = spans.collect();
-        if spans.is_empty() || self.chance.permille(750) {
+        let is_at_edge = self.is_aimed && self.chance.permille(500);
+        if spans.is_empty() || !is_at_edge && self.chance.permille(750) {
             return LOAD_AT + self.chance.below(self.duration);
         }
         let (start, lasts) = self.chance.pick(&spans);
-        (start - 500 + self.chance.below(lasts.min(3000) + 1000)).max(LOAD_AT)
+        let at = if is_at_edge {
+            self.time_at_edge(start, lasts)
+        } else {
+            start - 500 + self.chance.below(lasts.min(3000) + 1000)
+        };
+        at.max(LOAD_AT)
+    }
+
+    /// Draws a time within a few round trips of the start or the end of a disruption, or of a timeout that fires during it.
+    fn time_at_edge(&mut self, start: u64, lasts: u64) -> u64 {
+        let timeout = self.chance.pick(&[500, 1000, 2000, 3000, self.scenario.node_timeout_ms]);
+        let edge = start + self.chance.pick(&[0, 0, lasts, timeout.min(lasts)]);
+        let distance = self.chance.spread(1, 30 + 4 * self.scenario.latency / 1000) - 1;
+        if self.chance.permille(600) { edge - distance } else { edge + distance }
     }
 
     fn node(&mut self) -> usize {
@@ -175,9 +207,11 @@ impl Generator {
         if kinds.is_empty() {
             return;
         }
+        let faults: Vec<Kind> = kinds.iter().copied().filter(|kind| !kind.is_routine()).collect();
         let (mut at, mut node) = (self.time(), self.node());
-        for _ in 0..self.chance.between(1, 6) {
-            let kind = self.chance.pick(&kinds);
+        for number in 0..self.chance.between(1, if self.is_aimed { 3 } else { 6 }) {
+            // A run that may have faults has at least one.
+            let kind = self.chance.pick(if number == 0 && !faults.is_empty() { &faults } else { &kinds });
             // Faults that overlap at one node are the hard cases.
             (at, node) = if self.chance.permille(300) {
                 let is_elsewhere = kind.is_crash() && self.chance.permille(500);
@@ -186,16 +220,7 @@ impl Generator {
                 (self.time(), self.node())
             };
             let lasts_ms = self.chance.spread(100, if kind.is_routine() { 4000 } else { 12_000 });
-            let others = match kind {
-                Kind::OneWay | Kind::LinkReset | Kind::Latency => {
-                    self.chance.between(1, (1 << self.hosts) - 1)
-                }
-                Kind::Partition | Kind::MemoryHigh if self.chance.permille(500) => {
-                    self.chance.below(1 << self.hosts)
-                }
-                _ => 0,
-            } as Nodes;
-            let action = Action::Disrupt { kind, lasts_ms, others: others & !(1 << node) };
+            let action = Action::Disrupt { kind, lasts_ms, others: self.other_nodes(kind, node) };
             match kind {
                 Kind::Join if self.hosts < MOST_HOSTS => self.join(at, action),
                 Kind::Join => {}
@@ -204,6 +229,25 @@ impl Generator {
                 }
                 _ => self.push(at, node, action),
             }
+        }
+    }
+
+    /// Draws the further nodes that a disruption of `node` names. A fault of the network always cuts or slows some link.
+    fn other_nodes(&mut self, kind: Kind, node: usize) -> Nodes {
+        let candidates: Nodes = ((1 << self.hosts) - 1) & !(1 << node);
+        let some = self.chance.below(1 << self.hosts) as Nodes & candidates;
+        let neighbour = 1 << ((node + 1) % self.hosts);
+        match kind {
+            Kind::OneWay | Kind::LinkReset | Kind::Latency => {
+                if some == 0 {
+                    neighbour
+                } else {
+                    some
+                }
+            }
+            Kind::Partition if some == candidates => 0,
+            Kind::Partition | Kind::MemoryHigh if self.chance.permille(500) => some,
+            _ => 0,
         }
     }
 
