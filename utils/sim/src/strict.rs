@@ -7,10 +7,10 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Instant;
 
 use crate::simulator::strict::report::{Totals, abbreviate, explain, transcript};
-use crate::simulator::strict::{Outcome, Scenario, Selection, generate, generator, run, shrink};
+use crate::simulator::strict::{Outcome, Scenario, Selection, Violation, generate, generator, run, shrink};
 
 const USAGE: &str = "\
-usage: disque-sim --strict [OPTIONS] FROM..TO        run these seeds, and sum up by kind of violation
+usage: disque-sim --strict [OPTIONS] FROM..TO        run these seeds, and count the failures by tier and kind
        disque-sim --strict [OPTIONS] --replay SEED   print the scenario, and the job's history for each kind of violation
        disque-sim --strict [OPTIONS] --shrink SEED   the same for the smallest scenario that still fails
        disque-sim --strict --script FILE             the same for a scenario in a file
@@ -23,11 +23,13 @@ usage: disque-sim --strict [OPTIONS] FROM..TO        run these seeds, and sum up
   --with A,B         these in every run, beside the random ones
   --without A,B      never these
   --nodes N          at most N nodes at the start
-  --kind KIND        report only this kind of violation, and list its cases in a range
+  --kind KIND        report only this kind of violation
   --calls            print every request and reply
   --trace MILLIS     print every message between nodes from this time on
   --rounds N         stop after N failing seeds, and print how many seeds each took (for planted-bugs)
-  --threads N        instead of one per core";
+  --threads N        instead of one per core
+
+The exit status is 0 if nothing fails, and 1 otherwise. For a range of seeds it is 3 if all failures are of tier 2.";
 
 enum Task {
     Range(Range<u64>),
@@ -48,35 +50,36 @@ struct Options {
 }
 
 pub fn main(args: impl Iterator<Item = String>) -> ExitCode {
-    let passed = parse(args).and_then(|(task, options)| match task {
-        Task::Range(seeds) => Ok(match options.rounds {
-            Some(rounds) => crate::rounds(seeds, rounds, |seed| {
-                options
-                    .run(&generate(seed, &options.selection), None)
-                    .violations
-                    .first()
-                    .map(|found| found.kind)
-            }),
+    parse(args).and_then(|(task, options)| perform(task, options)).unwrap_or_else(|error| {
+        eprintln!("{error}\n\n{USAGE}");
+        ExitCode::from(2)
+    })
+}
+
+fn perform(task: Task, options: Options) -> Result<ExitCode, String> {
+    let scenario = |seed| generate(seed, &options.selection);
+    Ok(match task {
+        Task::Range(seeds) => match options.rounds {
+            Some(rounds) => status(crate::rounds(seeds, rounds, |seed| {
+                options.run(&scenario(seed), None).violations.first().map(|found| found.kind)
+            })),
             None => range(seeds, &options),
-        }),
-        Task::Replay(seed) => Ok(show(&generate(seed, &options.selection), &options)),
-        Task::Shrink(seed) => Ok(show_shrunk(generate(seed, &options.selection), options)),
+        },
+        Task::Replay(seed) => status(show(&scenario(seed), &options)),
+        Task::Shrink(seed) => status(show_shrunk(scenario(seed), options)),
         Task::Script(path) => {
             let text = std::fs::read_to_string(&path).map_err(|error| format!("{path}: {error}"))?;
-            Ok(show(&Scenario::parse(&text).map_err(|error| format!("{path}: {error}"))?, &options))
+            status(show(&Scenario::parse(&text).map_err(|error| format!("{path}: {error}"))?, &options))
         }
         Task::Features => {
             println!("{}", Vec::from_iter(generator::features()).join(" "));
-            Ok(true)
+            ExitCode::SUCCESS
         }
-    });
-    match passed {
-        Ok(passed) => ExitCode::from(u8::from(!passed)),
-        Err(error) => {
-            eprintln!("{error}\n\n{USAGE}");
-            ExitCode::from(2)
-        }
-    }
+    })
+}
+
+fn status(has_passed: bool) -> ExitCode {
+    ExitCode::from(u8::from(!has_passed))
 }
 
 fn parse(mut args: impl Iterator<Item = String>) -> Result<(Task, Options), String> {
@@ -152,17 +155,17 @@ fn show_shrunk(scenario: Scenario, options: Options) -> bool {
     show(&shrink::shrink(scenario, kind), &Options { kind: Some(kind.to_owned()), ..options })
 }
 
-fn range(seeds: Range<u64>, options: &Options) -> bool {
+fn range(seeds: Range<u64>, options: &Options) -> ExitCode {
     let (started, next, totals) =
         (Instant::now(), AtomicU64::new(seeds.start), Mutex::new(Totals::default()));
     let work = || {
         while let Some(seed) = Some(next.fetch_add(1, Ordering::Relaxed)).filter(|seed| *seed < seeds.end) {
             let outcome = options.run(&generate(seed, &options.selection), None);
-            if let Some(violation) = outcome.violations.first().filter(|_| options.kind.is_some()) {
-                println!("seed {seed}: {}", abbreviate(&outcome.history, violation.text.clone()));
+            if let Some(Violation { kind, text, .. }) = outcome.violations.first() {
+                println!("seed {seed}: {kind}: {}", abbreviate(&outcome.history, text.clone()));
             }
             let mut totals = totals.lock().expect("no thread panicked");
-            totals.add(seed, &outcome);
+            totals.add(seed, options.selection.is_aimed(seed), &outcome);
             if totals.runs.is_multiple_of(1000) {
                 eprintln!("{} runs, {} with violations", totals.runs, totals.failed.len());
             }
@@ -173,5 +176,9 @@ fn range(seeds: Range<u64>, options: &Options) -> bool {
     let totals = totals.into_inner().expect("no thread panicked");
     print!("{}", totals.summary());
     println!("seeds {seeds:?} at commit {}, {:.0} s", crate::commit(), started.elapsed().as_secs_f64());
-    totals.failed.is_empty()
+    if totals.failures_of_tier(1) == 0 && !totals.failed.is_empty() {
+        ExitCode::from(3)
+    } else {
+        status(totals.failed.is_empty())
+    }
 }

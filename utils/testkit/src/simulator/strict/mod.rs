@@ -9,6 +9,7 @@
 //! | `history.rs`, `census.rs`, `disruption.rs` | record what happens |
 //! | `model/` | check the record |
 //! | `shrink.rs`, `report.rs` | explain a violation |
+//! | `tier.rs` | classify it |
 
 pub mod catalog;
 mod census;
@@ -22,6 +23,7 @@ mod operator;
 pub mod report;
 pub mod scenario;
 pub mod shrink;
+pub mod tier;
 
 use std::collections::BTreeMap;
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -48,6 +50,13 @@ pub struct Outcome {
     pub violations: Vec<Violation>,
     /// How many jobs ended in each way.
     pub ends: BTreeMap<&'static str, u64>,
+}
+
+impl Outcome {
+    /// The tier of the most serious violation, if there is any.
+    pub fn tier(&self) -> Option<u8> {
+        self.violations.iter().map(|violation| tier::Symptom::of(violation.kind).tier()).min()
+    }
 }
 
 /// Plays a scenario and checks its history. With `trace_from`, prints all messages between nodes from that time on.

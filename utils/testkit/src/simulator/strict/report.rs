@@ -5,6 +5,7 @@ use std::fmt::Write as _;
 
 use super::history::{Call, History, Job, ms};
 use super::scenario::show_nodes;
+use super::tier::Symptom;
 use super::{Outcome, SECOND, Violation};
 
 /// A violation with all that concerns its job: requests, copies, configuration, operations and faults.
@@ -87,9 +88,12 @@ pub fn abbreviate(history: &History, mut text: String) -> String {
 #[derive(Debug, Default)]
 pub struct Totals {
     pub runs: u64,
-    pub failed: Vec<u64>,
+    pub aimed_runs: u64,
+    pub runs_with_faults: u64,
+    /// For each run that failed: the tier of its most serious violation, and whether it was aimed.
+    pub failed: Vec<(u8, bool)>,
     /// The seeds that broke each rule.
-    pub by_kind: BTreeMap<&'static str, Vec<u64>>,
+    pub by_kind: BTreeMap<(Symptom, &'static str), Vec<u64>>,
     pub ends: BTreeMap<&'static str, u64>,
     pub disruptions: BTreeMap<&'static str, u64>,
     pub requests: u64,
@@ -98,14 +102,17 @@ pub struct Totals {
 }
 
 impl Totals {
-    pub fn add(&mut self, seed: u64, outcome: &Outcome) {
+    pub fn add(&mut self, seed: u64, is_aimed: bool, outcome: &Outcome) {
+        let has_fault = outcome.history.timeline.entries.iter().any(|entry| !entry.kind.is_routine());
         self.runs += 1;
+        self.aimed_runs += u64::from(is_aimed);
+        self.runs_with_faults += u64::from(has_fault);
         self.requests += outcome.history.calls.len() as u64;
         self.jobs += outcome.history.jobs.len() as u64;
         self.simulated += outcome.history.end;
-        self.failed.extend(outcome.violations.first().map(|_| seed));
+        self.failed.extend(outcome.tier().map(|tier| (tier, is_aimed)));
         for violation in &outcome.violations {
-            let seeds = self.by_kind.entry(violation.kind).or_default();
+            let seeds = self.by_kind.entry((Symptom::of(violation.kind), violation.kind)).or_default();
             if seeds.last() != Some(&seed) {
                 seeds.push(seed);
             }
@@ -116,16 +123,29 @@ impl Totals {
         }
     }
 
+    /// How many runs failed with a violation of this tier, and none of a more serious one.
+    pub fn failures_of_tier(&self, tier: u8) -> usize {
+        self.failed.iter().filter(|(own, _)| *own == tier).count()
+    }
+
     pub fn summary(&self) -> String {
-        let Totals { runs, requests, jobs, ends, disruptions, .. } = self;
-        let (hours, failed) = (self.simulated as f64 / SECOND as f64 / 3600.0, self.failed.len());
-        let mut text = format!("{runs} runs, {hours:.1} cluster-hours, {requests} requests, {jobs} jobs\n");
+        let Totals { runs, aimed_runs, runs_with_faults, requests, jobs, ends, disruptions, .. } = self;
+        let hours = self.simulated as f64 / SECOND as f64 / 3600.0;
+        let mut text = format!("{runs} runs ({aimed_runs} aimed, {runs_with_faults} with faults), ");
+        let _ = writeln!(text, "{hours:.1} cluster-hours, {requests} requests, {jobs} jobs");
         let _ = writeln!(text, "operations and faults: {disruptions:?}\nends of jobs: {ends:?}");
-        let _ = writeln!(text, "{failed} runs with violations");
-        for (kind, seeds) in &self.by_kind {
-            let mut seeds = seeds.clone();
-            seeds.sort_unstable();
-            let _ = writeln!(text, "{:>6}  {kind:<34} seeds {:?}", seeds.len(), &seeds[..seeds.len().min(8)]);
+        for tier in [1, 2] {
+            let aimed = self.failed.iter().filter(|failure| **failure == (tier, true)).count();
+            let _ =
+                writeln!(text, "tier {tier}: {} failed runs ({aimed} aimed)", self.failures_of_tier(tier));
+            for ((symptom, kind), seeds) in
+                self.by_kind.iter().filter(|((symptom, _), _)| symptom.tier() == tier)
+            {
+                let mut seeds = seeds.clone();
+                seeds.sort_unstable();
+                let _ =
+                    writeln!(text, "{:>6}  {:<20} {kind:<29} seeds {seeds:?}", seeds.len(), symptom.name());
+            }
         }
         text
     }
