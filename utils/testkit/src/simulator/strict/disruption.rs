@@ -261,6 +261,19 @@ impl Timeline {
         at.saturating_add(length)
     }
 
+    /// The periods between these times in which the cluster had recovered from all earlier disruptions.
+    pub fn quiet_periods(&self, mut from: u64, to: u64) -> Vec<(u64, u64)> {
+        let mut periods = Vec::new();
+        while from < to {
+            from = self.quiet_for(0, from);
+            let end =
+                self.entries.iter().map(|entry| entry.from).filter(|start| *start > from).fold(to, u64::min);
+            periods.extend((from < end).then_some((from, end)));
+            from = from.max(end);
+        }
+        periods
+    }
+
     /// When all nodes know what one of them knew at `at`.
     pub fn settled(&self, at: u64) -> u64 {
         self.quiet_for(PROPAGATION, at)

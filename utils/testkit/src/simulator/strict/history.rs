@@ -231,6 +231,12 @@ pub fn duration(text: &str) -> u64 {
     number.parse().unwrap_or(1) * unit
 }
 
+/// The time between two deliveries at a rate such as `20/s`. `None` for `0`, which is no limit.
+pub fn rate_interval(rate: &str) -> Option<u64> {
+    let (count, unit) = rate.split_once('/')?;
+    Some(duration(unit) / count.parse::<u64>().unwrap_or(1))
+}
+
 /// The simulated time of so many milliseconds since 1970.
 pub fn from_unix_ms(ms: u64) -> u64 {
     ms.saturating_mul(MS).saturating_sub(WALL_AT_START)

@@ -4,7 +4,7 @@ use disque::aof::SyncPolicy;
 
 use super::super::SECOND;
 use super::super::disruption::{ALL_NODES, PROPAGATION};
-use super::super::history::{Reply, duration, ms};
+use super::super::history::{Reply, duration, ms, rate_interval};
 use super::families::Source;
 use super::{Delivery, Model, SKEW, Tracked};
 
@@ -133,8 +133,7 @@ impl<'a> Model<'a> {
     fn check_rate(&self, job: &Tracked<'a>, delivery: &Delivery<'a>) {
         let at = delivery.at;
         let Some(rate) = self.policies.values(&job.queue, "rate", at, at).certain() else { return };
-        let Some((count, unit)) = rate.split_once('/') else { return };
-        let interval = duration(unit) / count.parse::<u64>().unwrap_or(1);
+        let Some(interval) = rate_interval(rate) else { return };
         let deliveries =
             self.jobs.iter().filter(|other| other.queue == job.queue).flat_map(|other| &other.deliveries);
         let mut times: Vec<u64> = deliveries.map(|other| other.at).filter(|other| *other <= at).collect();

@@ -1,7 +1,7 @@
 //! Progress: a worker that asks, and a job that it may take, do not coexist for long (docs/guarantees.md, "Progress").
 
 use super::super::disruption::{Disruption, Kind};
-use super::super::history::{Call, Sample, ms};
+use super::super::history::{Call, Sample, ms, rate_interval};
 use super::super::scenario::Nodes;
 use super::super::{MS, SECOND};
 use super::{Model, Tracked, names};
@@ -13,17 +13,50 @@ const BUSY_BOUND: u64 = 6 * SECOND;
 /// A worker is busy while no more time lies between its fetches.
 const BUSY_GAP: u64 = 400 * MS;
 
+/// A time during which some GETJOB was always waiting at one node.
+#[derive(Clone, Copy, Debug)]
+struct IdleWorker {
+    node: usize,
+    from: u64,
+    to: u64,
+}
+
+/// Joins the fetches that overlap at one node, so that workers with short timeouts count too.
+fn idle_workers(fetches: &[&Call]) -> Vec<IdleWorker> {
+    let mut workers: Vec<IdleWorker> = Vec::new();
+    for call in fetches {
+        let (node, from, to) = (call.node, call.sent, call.result.as_ref().map_or(call.sent, |(at, _)| *at));
+        // A worker that got a job was not idle before another one came.
+        let got_nothing = call.reply().is_some_and(|reply| reply.items().is_empty());
+        match workers
+            .iter_mut()
+            .rfind(|worker| worker.node == node && (worker.from..worker.to).contains(&from))
+        {
+            Some(worker) if got_nothing => worker.to = worker.to.max(to),
+            _ => workers.push(IdleWorker { node, from, to }),
+        }
+    }
+    workers.retain(|worker| worker.to > worker.from + IDLE_BOUND);
+    workers
+}
+
 impl<'a> Model<'a> {
     pub(super) fn check_progress(&self) {
         let fetches: Vec<&Call> = self.effective("GETJOB").filter(|call| call.succeeded()).collect();
-        for job in self.jobs.iter().filter(|job| !job.has_twin && job.group.is_none()) {
+        for job in self.jobs.iter().filter(|job| !job.has_twin) {
             let wants = |call: &&Call| {
                 call.option("PATTERN").map_or(call.has(&job.queue), |pattern| names(pattern, &job.queue))
             };
             let fetches: Vec<&Call> = fetches.iter().copied().filter(wants).collect();
+            let workers = idle_workers(&fetches);
             for waits in self.waiting_times(job) {
-                fetches.iter().for_each(|call| self.check_idle_worker(job, waits, call));
-                self.check_busy_workers(job, waits, &fetches);
+                for worker in &workers {
+                    self.check_idle_worker(job, waits, worker);
+                    self.check_failover(job, waits, worker);
+                }
+                if job.group.is_none() {
+                    self.check_busy_workers(job, waits, &fetches);
+                }
             }
         }
     }
@@ -57,16 +90,47 @@ impl<'a> Model<'a> {
         times
     }
 
-    /// Whether nothing but routing can keep the job from a worker.
+    /// Whether the job, which began to wait at `since`, was still to be delivered at `to`.
+    fn is_pending(&self, job: &Tracked<'a>, since: u64, to: u64) -> bool {
+        let policy = self.policies.values(&job.queue, "pause", since, to);
+        // A job that changes its owner while its queue takes no input is suspended.
+        let may_be_suspended =
+            policy.may_be(&["in", "all"]) && job.between(since, to - 1).any(|sample| sample.queued == 0);
+        !may_be_suspended
+            && self.end_of(job, to).is_none()
+            && self.members(job.family).all(|next| {
+                // Its successor replaces it. The jobs of other bound queues do not.
+                next.index == job.index
+                    || !(job.born() + 1..=to).contains(&next.born())
+                    || next.origins.iter().all(|entry| entry.source != Some(job.index))
+            })
+    }
+
+    /// Whether no pause, limit or group can have kept the job from a worker that waited all this time.
     fn is_available(&self, job: &Tracked<'a>, from: u64, to: u64) -> bool {
         let policy = |field| self.policies.values(&job.queue, field, from, to);
-        !policy("rate").may_be_on()
-            && !policy("in-flight").may_be_on()
-            && !policy("pause").may_be(&["in", "out", "all"])
-            && self.end_of(job, to).is_none()
-            && self
-                .members(job.family)
-                .all(|next| next.index == job.index || !(job.born() + 1..=to).contains(&next.born()))
+        if policy("pause").may_be(&["out", "all"]) {
+            return false;
+        }
+        if !policy("rate").may_be_on() && !policy("in-flight").may_be_on() && job.group.is_none() {
+            return true;
+        }
+        // A limit or a group explains the wait if another job of the queue had its turn, or is in the way.
+        let others = || {
+            self.jobs
+                .iter()
+                .filter(|other| other.queue == job.queue && other.gone() >= from && other.born() <= to)
+        };
+        let is_waiting = |other: &&Tracked<'a>| other.between(from, to - 1).all(|sample| sample.queued != 0);
+        let has_turn =
+            |other: &Tracked<'a>| other.deliveries.iter().any(|delivery| (from..to).contains(&delivery.at));
+        let may_be_in_flight = others().filter(|other| !is_waiting(other)).count();
+        let slowest_rate = policy("rate").set().filter_map(rate_interval).max().unwrap_or(0);
+        !others().any(has_turn)
+            && to > from + IDLE_BOUND + slowest_rate
+            && policy("in-flight").lowest().is_none_or(|limit| may_be_in_flight < limit)
+            && (job.group.is_none()
+                || others().filter(|other| other.group == job.group).all(|other| is_waiting(&other)))
     }
 
     /// How much longer a disruption lets a job wait that these nodes hold. `None` if it may last as long as the disruption.
@@ -83,36 +147,52 @@ impl<'a> Model<'a> {
         }
     }
 
-    fn check_idle_worker(&self, job: &Tracked<'a>, waits: (u64, u64), call: &Call) {
-        let answered = call.result.as_ref().map_or(call.sent, |(at, _)| *at);
-        let (from, to) = (waits.0.max(call.sent), waits.1.min(answered));
-        if to <= from + IDLE_BOUND {
+    /// Once the cluster has healed, an idle worker gets a waiting job promptly, whatever faults came before.
+    fn check_idle_worker(&self, job: &Tracked<'a>, waits: (u64, u64), worker: &IdleWorker) {
+        for (from, to) in self.timeline.quiet_periods(waits.0.max(worker.from), waits.1.min(worker.to)) {
+            // "The job has one copy, so any fault can lose it", also while its replica is on the way to another node.
+            let may_be_lost =
+                job.retry == 0 && job.at(from).queued == 0 && !self.timeline.is_quiet(waits.0, from);
+            if to > from + IDLE_BOUND
+                && !may_be_lost
+                && self.is_pending(job, waits.0, to)
+                && self.is_available(job, from, to)
+            {
+                self.report_idle_worker(job, worker, from, to);
+            }
+        }
+    }
+
+    /// While one other node is disrupted, its jobs reach an idle worker within the time of a takeover.
+    fn check_failover(&self, job: &Tracked<'a>, waits: (u64, u64), worker: &IdleWorker) {
+        let (from, to) = (waits.0.max(worker.from), waits.1.min(worker.to));
+        if to <= from + IDLE_BOUND || job.retry == 0 || job.group.is_some() {
             return;
         }
-        // The guarantee is for one disruption at a time, of a node other than the worker's.
-        let bound = match self
-            .timeline
-            .during(job.born(), to)
-            .filter(|entry| entry.overlaps(waits.0, to))
-            .collect::<Vec<_>>()[..]
+        let [entry] = self.timeline.during(waits.0, to).collect::<Vec<_>>()[..] else { return };
+        let Some(failover) = self.failover_time(entry, job.at(entry.from.max(waits.0)).held) else { return };
+        let bound = IDLE_BOUND + (entry.from + failover).saturating_sub(from).min(failover);
+        if to > from + bound
+            && !entry.affects(1 << worker.node)
+            && self.is_unlimited(job, waits.0, to)
+            && self.is_pending(job, waits.0, to)
         {
-            [] => Some(IDLE_BOUND),
-            [entry] if !entry.affects(1 << call.node) && job.retry > 0 => {
-                let failover = self.failover_time(entry, job.at(entry.from.max(waits.0)).held);
-                failover.map(|time| IDLE_BOUND + (entry.from + time).saturating_sub(from).min(time))
-            }
-            _ => None,
-        };
-        if bound.is_some_and(|bound| to > from + bound) && self.is_available(job, waits.0, to) {
-            let text = format!(
-                "{} waited in {} from {} on, and so did a worker at n{}",
-                job.id,
-                job.queue,
-                ms(from),
-                call.node
-            );
-            self.report("worker-stays-idle", to, &job.body, text);
+            self.report_idle_worker(job, worker, from, to);
         }
+    }
+
+    /// Whether the job's queue has neither a limit nor a pause.
+    fn is_unlimited(&self, job: &Tracked<'a>, from: u64, to: u64) -> bool {
+        let policy = |field| self.policies.values(&job.queue, field, from, to);
+        !policy("rate").may_be_on()
+            && !policy("in-flight").may_be_on()
+            && !policy("pause").may_be(&["in", "out", "all"])
+    }
+
+    fn report_idle_worker(&self, job: &Tracked<'a>, worker: &IdleWorker, from: u64, to: u64) {
+        let (id, queue, node) = (&job.id, &job.queue, worker.node);
+        let text = format!("{id} waited in {queue} from {} on, and so did a worker at n{node}", ms(from));
+        self.report("worker-stays-idle", to, &job.body, text);
     }
 
     /// Workers for which the job's queue comes first keep fetching, and get only jobs that should come after it.
@@ -141,7 +221,8 @@ impl<'a> Model<'a> {
             if last > since + BUSY_BOUND
                 && self.timeline.is_quiet(from, last)
                 && !policy("order").may_be(&["lifo"])
-                && self.is_available(job, from, last)
+                && self.is_unlimited(job, from, last)
+                && self.is_pending(job, from, last)
             {
                 let text =
                     format!("workers have passed over {} in {} since {}", job.id, job.queue, ms(since));
