@@ -50,7 +50,7 @@ impl<'a> Model<'a> {
     }
 
     /// The nodes whose faults can affect the job: those that have held it, or were sent a command about it.
-    fn involved(&self, job: &Tracked<'a>, until: u64) -> Nodes {
+    pub(super) fn involved(&self, job: &Tracked<'a>, until: u64) -> Nodes {
         job.calls
             .iter()
             .filter(|call| call.sent <= until)

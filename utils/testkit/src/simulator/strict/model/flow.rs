@@ -4,12 +4,12 @@ use disque::aof::SyncPolicy;
 
 use super::super::SECOND;
 use super::super::disruption::{ALL_NODES, PROPAGATION};
-use super::super::history::{Reply, duration, ms, rate_interval};
+use super::super::history::{Call, Reply, duration, ms, rate_interval};
 use super::families::Source;
 use super::{Delivery, Model, SKEW, Tracked};
 
 /// A job that falls due is queued within this time.
-const PROMPTLY: u64 = 3 * SECOND;
+pub(super) const PROMPTLY: u64 = 3 * SECOND;
 
 impl<'a> Model<'a> {
     pub(super) fn check_flow(&self) {
@@ -23,7 +23,7 @@ impl<'a> Model<'a> {
                 self.check_in_flight(job, delivery);
             }
             self.check_falls_due(job);
-            self.check_retries(job);
+            self.check_enqueue_in(job);
         }
     }
 
@@ -189,30 +189,38 @@ impl<'a> Model<'a> {
         }
     }
 
-    /// In a healthy cluster, the job is queued soon after `due`, or after its queue takes jobs again.
-    fn expect_queued(&self, kind: &'static str, job: &Tracked<'a>, since: u64, mut due: u64) {
-        while due < self.history.end
-            && self.policies.values(&job.queue, "pause", due, due + PROMPTLY).may_be(&["in", "all"])
-        {
-            due += SECOND;
+    /// By when a job that is due must be queued: soon after the cluster has healed and its queue takes jobs.
+    pub(super) fn queueing_deadline(&self, job: &Tracked<'a>, mut due: u64) -> u64 {
+        loop {
+            let deadline = self.timeline.quiet_for(PROMPTLY, due);
+            let may_be_paused = || {
+                self.policies
+                    .values(&job.queue, "pause", deadline - PROMPTLY, deadline)
+                    .may_be(&["in", "all"])
+            };
+            if deadline >= self.history.end || !may_be_paused() {
+                return deadline;
+            }
+            due = deadline - PROMPTLY + SECOND;
         }
-        let deadline = due + PROMPTLY;
+    }
+
+    /// Whether nothing has ended or replaced the job by its deadline.
+    pub(super) fn must_be_queued(&self, job: &Tracked<'a>, deadline: u64) -> bool {
+        deadline < self.history.end && job.gone() > deadline + SECOND && self.end_of(job, deadline).is_none()
+    }
+
+    /// The job is queued between `since` and its deadline, unless a command postpones it.
+    fn expect_queued(&self, kind: &'static str, job: &Tracked<'a>, since: u64, due: u64) {
+        let deadline = self.queueing_deadline(job, due);
         let was_queued = job.between(since, deadline).any(|sample| sample.queued != 0)
             || job.deliveries.iter().any(|delivery| (since..=deadline).contains(&delivery.at));
-        let is_excluded = || {
-            job.gone() <= deadline + SECOND
-                || self.end_of(job, deadline).is_some()
-                || self.dead_letter_cause(job, deadline).is_some()
-                || !self.moves(job, deadline).is_empty()
-                || job
-                    .effective(&["WORKING", "DEQUEUE", "NACK"])
-                    .any(|call| call.sent > since && call.sent <= deadline)
-        };
-        if !was_queued
-            && deadline < self.history.end
-            && self.timeline.is_quiet(job.admitted(), deadline)
-            && !is_excluded()
-        {
+        let is_postponed = job
+            .effective(&["WORKING", "DEQUEUE", "NACK"])
+            .any(|call| call.sent > since && call.sent <= deadline);
+        // "The job has one copy, so any fault can lose it."
+        let may_be_lost = job.retry == 0 && !self.timeline.is_quiet(job.admitted(), deadline);
+        if !was_queued && !is_postponed && !may_be_lost && self.must_be_queued(job, deadline) {
             self.report(
                 kind,
                 deadline,
@@ -230,7 +238,10 @@ impl<'a> Model<'a> {
         {
             return;
         }
-        let commit = job.effective(&["ENQUEUE"]).find(|call| call.succeeded()).map(|call| call.finished);
+        // "If the commit is lost, the status check asks again."
+        let is_kept =
+            |call: &&Call| call.succeeded() && self.timeline.is_quiet(job.admitted(), self.settled(call));
+        let commit = job.effective(&["ENQUEUE"]).find(is_kept).map(|call| call.finished);
         let ready = if family.has("PREPARED") { commit } else { Some(0) };
         if let Some(ready) = ready {
             self.expect_queued(
@@ -242,13 +253,10 @@ impl<'a> Model<'a> {
         }
     }
 
-    /// A job comes back when the delay of its NACK is over, or when ENQUEUE IN finds it.
-    fn check_retries(&self, job: &Tracked<'a>) {
-        for nack in
-            job.effective(&["NACK"]).filter(|call| call.reply() == Some(&Reply::Int(1)) && job.retry > 0)
-        {
-            let Some(due) = nack.option("DELAY").map(|delay| nack.sent + duration(delay)) else { continue };
-            self.expect_queued("due-job-not-queued", job, nack.sent, due);
+    /// A job that waits for the delay of its NACK comes back when ENQUEUE IN finds it.
+    fn check_enqueue_in(&self, job: &Tracked<'a>) {
+        let is_delayed = |call: &&Call| call.reply() == Some(&Reply::Int(1)) && call.has("DELAY");
+        for nack in job.effective(&["NACK"]).filter(is_delayed).filter(|_| job.retry > 0) {
             for call in self
                 .effective("ENQUEUE")
                 .filter(|call| call.option("STATE") == Some("retrying") && call.succeeded())
@@ -266,6 +274,7 @@ impl<'a> Model<'a> {
                     && job.dead_from.is_none()
                     && call.sent > nack.sent + PROPAGATION
                     && self.selects(call, job)
+                    && self.timeline.is_quiet(job.admitted(), call.finished + PROMPTLY)
                 {
                     self.expect_queued("enqueue-in-misses-job", job, nack.sent, call.finished);
                 }

@@ -19,6 +19,7 @@ mod origins;
 mod policy;
 mod progress;
 mod replicas;
+mod returns;
 mod tasks;
 mod timed_pauses;
 
@@ -110,6 +111,7 @@ pub fn check(history: &History) -> (Vec<Violation>, BTreeMap<&'static str, u64>)
     model.check_deliveries();
     model.check_replicas();
     model.check_flow();
+    model.check_returns();
     model.check_barriers();
     model.check_failure_lists();
     model.check_progress();

@@ -40,6 +40,20 @@ fn idle_workers(fetches: &[&Call]) -> Vec<IdleWorker> {
     workers
 }
 
+/// From when to when the census shows the job in some node's queue, without a delivery in between.
+fn queued_times(job: &Tracked<'_>, end: u64) -> Vec<(u64, u64)> {
+    let mut times: Vec<(u64, u64)> = Vec::new();
+    for (index, &Sample { at: from, queued, .. }) in job.samples.iter().enumerate() {
+        if queued != 0 && times.last().is_none_or(|(_, to)| from >= *to) {
+            let unqueued =
+                job.samples[index..].iter().filter(|sample| sample.queued == 0).map(|sample| sample.at);
+            let delivered = job.deliveries.iter().map(|delivery| delivery.at).filter(|at| *at > from);
+            times.push((from, unqueued.chain(delivered).fold(end, u64::min)));
+        }
+    }
+    times
+}
+
 impl<'a> Model<'a> {
     pub(super) fn check_progress(&self) {
         let fetches: Vec<&Call> = self.effective("GETJOB").filter(|call| call.succeeded()).collect();
@@ -49,9 +63,12 @@ impl<'a> Model<'a> {
             };
             let fetches: Vec<&Call> = fetches.iter().copied().filter(wants).collect();
             let workers = idle_workers(&fetches);
+            for waits in queued_times(job, self.history.end) {
+                workers.iter().for_each(|worker| self.check_idle_worker(job, waits, worker));
+            }
             for waits in self.waiting_times(job) {
                 for worker in &workers {
-                    self.check_idle_worker(job, waits, worker);
+                    self.check_forgotten_job(job, waits, worker);
                     self.check_failover(job, waits, worker);
                 }
                 if job.group.is_none() {
@@ -72,6 +89,10 @@ impl<'a> Model<'a> {
             };
             frozen.filter(has_missed).fold(self.timeline.stopped(at), |nodes, entry| nodes | 1 << entry.node)
         };
+        // A command runs at the owner, so it cannot take the job out of its queue after it has been answered.
+        let has_run = |call: &Call, by: u64| {
+            call.result.as_ref().is_some_and(|(at, _)| *at <= by) && self.timeline.is_quiet(call.sent, by)
+        };
         let is_queued = |sample: &&Sample| sample.queued & !outdated(sample.at) != 0;
         for from in job.samples.iter().filter(is_queued).map(|sample| sample.at) {
             if times.last().is_some_and(|(_, to)| from <= *to) {
@@ -80,7 +101,7 @@ impl<'a> Model<'a> {
             let delivered = job.deliveries.iter().map(|delivery| delivery.at).filter(|at| *at >= from);
             let commands = job
                 .effective(&["WORKING", "NACK", "DEQUEUE", "DELJOB"])
-                .filter(|call| self.settled(call) >= from);
+                .filter(|call| self.settled(call) >= from && !has_run(call, from));
             let ends = [job.gone(), job.expires, self.history.end];
             times.push((
                 from,
@@ -125,9 +146,13 @@ impl<'a> Model<'a> {
         let has_turn =
             |other: &Tracked<'a>| other.deliveries.iter().any(|delivery| (from..to).contains(&delivery.at));
         let may_be_in_flight = others().filter(|other| !is_waiting(other)).count();
-        let slowest_rate = policy("rate").set().filter_map(rate_interval).max().unwrap_or(0);
+        let interval = policy("rate").set().filter_map(rate_interval).max().unwrap_or(0);
+        // Limits "are split between the sides", so a permit from the time of a disruption can use up more of the rate.
+        let split =
+            interval * self.timeline.staying.iter().map(|(_, nodes)| u64::from(*nodes)).max().unwrap_or(1);
+        let pause = if self.timeline.is_quiet(from.saturating_sub(split), from) { interval } else { split };
         !others().any(has_turn)
-            && to > from + IDLE_BOUND + slowest_rate
+            && to > from + IDLE_BOUND + pause
             && policy("in-flight").lowest().is_none_or(|limit| may_be_in_flight < limit)
             && (job.group.is_none()
                 || others().filter(|other| other.group == job.group).all(|other| is_waiting(&other)))
@@ -147,19 +172,27 @@ impl<'a> Model<'a> {
         }
     }
 
-    /// Once the cluster has healed, an idle worker gets a waiting job promptly, whatever faults came before.
+    /// Once the cluster has healed, an idle worker gets a queued job promptly, whatever faults came before.
     fn check_idle_worker(&self, job: &Tracked<'a>, waits: (u64, u64), worker: &IdleWorker) {
         for (from, to) in self.timeline.quiet_periods(waits.0.max(worker.from), waits.1.min(worker.to)) {
-            // "The job has one copy, so any fault can lose it", also while its replica is on the way to another node.
-            let may_be_lost =
-                job.retry == 0 && job.at(from).queued == 0 && !self.timeline.is_quiet(waits.0, from);
-            if to > from + IDLE_BOUND
-                && !may_be_lost
-                && self.is_pending(job, waits.0, to)
-                && self.is_available(job, from, to)
-            {
+            if to > from + IDLE_BOUND && self.is_available(job, from, to) {
                 self.report_idle_worker(job, worker, from, to);
             }
+        }
+    }
+
+    /// The same for a job that has left its queue without a delivery or a command, as in a transfer or a crash.
+    fn check_forgotten_job(&self, job: &Tracked<'a>, waits: (u64, u64), worker: &IdleWorker) {
+        // "The job has one copy, so any fault can lose it", also while its replica is on the way to another node.
+        let may_be_lost = job.retry == 0 && !self.timeline.is_quiet(waits.0, waits.1);
+        if may_be_lost || waits.1.min(worker.to) <= waits.0.max(worker.from) + IDLE_BOUND {
+            return;
+        }
+        // "An owner whose worker has the job keeps it" against a node that has queued it during that lease.
+        let earlier = (0..job.deliveries.len()).filter(|number| job.deliveries[*number].at < waits.0);
+        let since = earlier.map(|number| self.latest_return(job, number)).fold(waits.0, u64::max);
+        if self.is_pending(job, waits.0, waits.1.min(worker.to)) {
+            self.check_idle_worker(job, (since, waits.1), worker);
         }
     }
 
