@@ -279,6 +279,19 @@ impl Timeline {
         self.quiet_for(PROPAGATION, at)
     }
 
+    /// When these nodes know what one of them knew at `at`. Disruptions of other nodes do not delay that.
+    pub fn settled_among(&self, nodes: Nodes, mut at: u64) -> u64 {
+        loop {
+            let in_the_way =
+                self.during(at, at.saturating_add(PROPAGATION)).filter(|entry| entry.affects(nodes));
+            match in_the_way.map(Disruption::recovered).max() {
+                None => return at.saturating_add(PROPAGATION),
+                Some(u64::MAX) => return u64::MAX,
+                Some(end) => at = end + 1,
+            }
+        }
+    }
+
     /// The last time up to `at` at which all replicas had to be there.
     pub fn last_repaired(&self, at: u64) -> u64 {
         self.last_quiet(self.repair_time, at)

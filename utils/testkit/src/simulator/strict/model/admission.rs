@@ -26,7 +26,7 @@ impl<'a> Model<'a> {
             let is_new = self.is_confirmed(index);
             if is_new
                 && self
-                    .policies
+                    .policies_at_admission(family)
                     .values(family.queue, "pause", family.sent, family.finished)
                     .must_be(&["in", "all"])
             {

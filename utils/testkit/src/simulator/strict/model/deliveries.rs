@@ -150,7 +150,7 @@ impl<'a> Model<'a> {
 
     fn check_queue(&self, job: &Tracked<'a>, delivery: &Delivery<'a>) {
         let (call, at, queue) = (delivery.call, delivery.at, job.queue.as_str());
-        if self.policies.values(queue, "pause", at, at).must_be(&["out", "all"]) {
+        if self.policies.at(call.node).values(queue, "pause", at, at).must_be(&["out", "all"]) {
             self.blame("delivered-while-paused", job, delivery, "while the queue was paused");
         }
         let is_named = call.option("PATTERN").map_or(call.has(queue), |pattern| names(pattern, queue));
@@ -178,7 +178,7 @@ impl<'a> Model<'a> {
         let at = delivery.at;
         let involved = self.involved(job, at);
         for call in job.effective(&["ACKJOB", "FASTACK", "CANCEL"]).filter(|call| call.succeeded()) {
-            let settled = self.settled(call);
+            let settled = self.timeline.settled_among(involved, call.finished);
             let has_fault =
                 self.timeline.has_fault(involved, call.sent, (call.finished + PROPAGATION).min(at));
             let binds_from = if has_fault { settled } else { call.finished + PROPAGATION };

@@ -210,6 +210,14 @@ impl<'a> Model<'a> {
         &self.families[job.family]
     }
 
+    /// The policies of the node that has admitted a family's first job, if it is known which node that was.
+    fn policies_at_admission(&self, family: &Family<'a>) -> Policies<'a> {
+        match family.source {
+            Source::Single | Source::Batch(_) => self.policies.at(family.call().node),
+            Source::Chain | Source::Schedule => self.policies.clone(),
+        }
+    }
+
     fn members(&self, family: usize) -> impl Iterator<Item = &Tracked<'a>> {
         self.families[family].jobs.iter().map(|index| &self.jobs[*index])
     }

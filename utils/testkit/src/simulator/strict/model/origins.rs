@@ -193,8 +193,12 @@ impl<'a> Model<'a> {
     fn add_fan_out(&self, family: usize, entries: &mut Vec<Entry>, first: usize) {
         for index in first..entries.len() {
             let entry = entries[index].clone();
+            let policies = match entry.origin {
+                Origin::Producer => self.policies_at_admission(&self.families[family]),
+                _ => self.policies.clone(),
+            };
             let routes =
-                self.policies.routes(&entry.queue, &self.families[family].attributes, entry.from, entry.to);
+                policies.routes(&entry.queue, &self.families[family].attributes, entry.from, entry.to);
             // A delayed job fans out when it is due.
             let parents = self.members(family).filter(|job| job.queue == entry.queue && !job.was_queued());
             let to = parents.map(|job| job.gone()).fold(entry.to, u64::max);
@@ -224,8 +228,14 @@ impl<'a> Model<'a> {
     /// A job that its node accepted without knowing of a binding is handed off to its own queue, where its successor fans out.
     pub(super) fn has_entered_topic_again(&self, job: &Tracked<'a>, by: u64) -> bool {
         // "`QPURGE`, `QBIND` and `AT` are as exact as the nodes' clocks agree."
-        let routes =
-            self.policies.routes(&job.queue, &job.attributes, self.family(job).sent, job.born() + SKEW);
+        let family = self.family(job);
+        // A binding that the producer's node knew to be removed was not missed.
+        let policies = if family.id == Some(&job.id) {
+            self.policies_at_admission(family)
+        } else {
+            self.policies.clone()
+        };
+        let routes = policies.routes(&job.queue, &job.attributes, family.sent, job.born() + SKEW);
         let is_successor = |next: &Tracked<'_>| {
             let is_later = next.index > job.index && next.born() <= by.min(job.gone()).saturating_add(SECOND);
             // The successor fans out in the step that creates it, so its own node never shows it.

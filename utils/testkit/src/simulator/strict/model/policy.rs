@@ -1,7 +1,9 @@
 //! Which policy values and bindings a queue may have had at any node during some time. A value is certain if there is only one.
 
 use std::collections::BTreeSet;
+use std::rc::Rc;
 
+use super::super::disruption::Timeline;
 use super::super::history::{Call, History, duration};
 use super::matches;
 use super::timed_pauses::{TimedPauses, is_timed};
@@ -20,10 +22,13 @@ struct Change<'a> {
     is_certain: bool,
 }
 
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub struct Policies<'a> {
-    changes: Vec<Change<'a>>,
-    timed_pauses: TimedPauses<'a>,
+    changes: Rc<[Change<'a>]>,
+    timed_pauses: Rc<TimedPauses<'a>>,
+    timeline: &'a Timeline,
+    /// The node whose view this is. `None`: the values that any node may have.
+    node: Option<usize>,
 }
 
 /// Possible values of a field. `None` is the default.
@@ -111,7 +116,19 @@ impl<'a> Policies<'a> {
                 _ => {}
             }
         }
-        Policies { changes, timed_pauses: TimedPauses::of(history) }
+        let timed_pauses = Rc::new(TimedPauses::of(history));
+        Policies { changes: changes.into(), timed_pauses, timeline: &history.timeline, node: None }
+    }
+
+    /// The policies as one node may know them. It learns of a change unless a disruption affects it or the node of the change.
+    pub fn at(&self, node: usize) -> Policies<'a> {
+        Policies { node: Some(node), ..self.clone() }
+    }
+
+    /// When this node, or else every node, knows of a change.
+    fn known_from(&self, change: &Change<'_>, node: Option<usize>) -> u64 {
+        let Call { node: origin, sent, .. } = *change.call;
+        node.map_or(change.settled, |node| self.timeline.settled_among(1 << node | 1 << origin, sent))
     }
 
     /// The values set under exactly this name.
@@ -122,7 +139,9 @@ impl<'a> Policies<'a> {
         let changes: Vec<&Change<'a>> = self.changes.iter().filter(concerns).collect();
         let in_force = || {
             changes.iter().filter(|change| {
-                change.is_certain && change.settled <= from && !(is_exempt && change.field == "*")
+                change.is_certain
+                    && self.known_from(change, self.node) <= from
+                    && !(is_exempt && change.field == "*")
             })
         };
         let mut values = if in_force().next().is_none() { vec![None] } else { Vec::new() };
@@ -130,7 +149,7 @@ impl<'a> Policies<'a> {
             // Without `bcast`, "the state applies to this node until that field is next set".
             let is_local = change.call.name() == "PAUSE" && !change.call.has("bcast");
             let replaces = |later: &&&Change<'_>| {
-                (change.settled <= later.call.sent
+                (self.known_from(change, Some(later.call.node).filter(|_| !is_local)) <= later.call.sent
                     || (later.call.node == change.call.node && later.call.sent > change.call.sent))
                     && !(is_local && later.call.word(1) == "DEL")
             };
