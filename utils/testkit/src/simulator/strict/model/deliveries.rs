@@ -5,7 +5,7 @@ use disque::aof::SyncPolicy;
 use super::super::SECOND;
 use super::super::disruption::{ALL_NODES, Disruption, Kind, PROPAGATION};
 use super::super::history::{Call, Reply, duration, ms};
-use super::super::scenario::Nodes;
+use super::super::scenario::{Nodes, nodes_in};
 use super::families::Source;
 use super::origins::Origin;
 use super::{Delivery, Model, SKEW, Tracked, matches, names, passes};
@@ -192,10 +192,7 @@ impl<'a> Model<'a> {
                 if job.retry == 0 && job.holders(at).count_ones() > 1 { job.born() } else { call.sent };
             let is_revived = self.history.aof.is_some() && self.lost_power(involved, since, synced)
                 || self.is_made_again(job, at);
-            if at > binds_from
-                && !may_be_unheard
-                && !is_revived
-                && !self.timeline.may_forget(involved, call.sent, settled)
+            if at > binds_from && !may_be_unheard && !is_revived && !self.may_be_forgotten(job, call, settled)
             {
                 self.blame(
                     "delivered-after-end",
@@ -219,6 +216,17 @@ impl<'a> Model<'a> {
                 );
             }
         }
+    }
+
+    /// An end is final "unless every node that knew of it lost it". Those are the node of the command, and the holders that it
+    /// could reach.
+    fn may_be_forgotten(&self, job: &Tracked<'a>, end: &Call, settled: u64) -> bool {
+        let has_heard = |node: &usize| {
+            let link = 1 << node | 1 << end.node;
+            self.timeline.during(end.sent, end.finished + PROPAGATION).all(|entry| !entry.affects(link))
+        };
+        let mut informed = nodes_in(job.at(end.sent).held).filter(has_heard).chain([end.node]);
+        informed.all(|node| self.timeline.may_forget(1 << node, end.sent, settled))
     }
 
     /// "A power loss revives a holder's unsynced AOF", and with it a source whose dead letter has ended and is forgotten.
