@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use super::super::SECOND;
-use super::super::disruption::{ALL_NODES, Kind};
+use super::super::disruption::{ALL_NODES, Kind, PROPAGATION};
 use super::super::history::{Call, duration, from_unix_ms, ms};
 use super::families::{Family, Source};
 use super::origins::{Entry, Origin};
@@ -11,6 +11,8 @@ use super::{Model, SKEW, Tracked, matches, passes};
 
 /// "With `ASYNC`, it keeps the job if nobody confirms within a second."
 const PLACING: u64 = SECOND;
+/// Within this time a healthy cluster removes all replicas of a job that one node has dropped.
+const DROP_TAKES: u64 = 2 * SECOND;
 
 impl<'a> Model<'a> {
     pub(super) fn check_ends(&self) -> BTreeMap<&'static str, u64> {
@@ -208,15 +210,16 @@ impl<'a> Model<'a> {
             let routes = self.policies.routes(queue, &self.families[family].attributes, from, to);
             routes.may_be_topic && routes.must.iter().all(|queue| is_in(queue))
         };
+        let overflows =
+            |actions| self.may_overflow(queue, from, to, actions) && self.may_be_full(queue, from, to);
         let limits_apply = !queue.ends_with(".dead") || self.has_own_limit(queue, from, to);
         // A dead letter does not die again, so `overflow dead` drops it.
         let is_letter = source.is_some_and(|source| source.dead_from.is_some());
         is_in(queue)
             || (is_letter && self.drops_letters(queue, from, to))
+            || (limits_apply && overflows(&["drop-oldest", "drop-newest", "drop-expiring"]))
             || (limits_apply
-                && self.may_overflow(queue, from, to, &["drop-oldest", "drop-newest", "drop-expiring"]))
-            || (limits_apply
-                && self.may_overflow(queue, from, to, &["dead"])
+                && overflows(&["dead"])
                 && self
                     .dead_queues(queue, from, to)
                     .iter()
@@ -305,21 +308,51 @@ impl<'a> Model<'a> {
         {
             return false;
         }
-        let policy = |field| self.policies.values(queue, field, born, at).lowest();
-        let present = || {
-            self.jobs
-                .iter()
-                .filter(|other| other.queue == queue && other.born() <= at && other.gone() >= born)
-        };
-        let (jobs, bytes) = (present().count(), present().map(|other| other.body.len()).sum::<usize>());
-        // A job that found no room is not seen.
-        let longest = self.families.iter().map(|family| family.body.len()).max().unwrap_or(0);
-        let is_full = policy("max-length").is_some_and(|most| jobs >= most)
-            || policy("max-bytes").is_some_and(|most| bytes + longest > most);
+        // In a healthy cluster all replicas go soon after the drop, so the queue must have been full just before.
+        let since = self.timeline.last_quiet(DROP_TAKES, at).saturating_sub(DROP_TAKES).max(born);
+        let is_full = self.may_be_full(queue, since, at);
         let found_no_room = self.last_nack(job).is_some_and(|nack| {
             job.at(nack.sent).held & (1 << nack.node) == 0 && at <= nack.finished.saturating_add(SKEW)
         });
         is_full && !found_no_room
+    }
+
+    /// Whether the queue had enough jobs between these times to reach one of its limits.
+    fn may_be_full(&self, queue: &str, from: u64, to: u64) -> bool {
+        let policy = |field| self.policies.values(queue, field, from, to).lowest();
+        // The census shows a job only once it has a replica, but it takes up room from its admission on.
+        let present = || {
+            self.jobs.iter().filter(|other| {
+                other.queue == queue
+                    && other.created.min(other.born()) <= to.saturating_add(SKEW)
+                    && other.gone() >= from
+            })
+        };
+        let (jobs, bytes) = (present().count(), present().map(|other| other.body.len()).sum::<usize>());
+        // A job that found no room is not seen.
+        let longest = self.families.iter().map(|family| family.body.len()).max().unwrap_or(0);
+        policy("max-length").is_some_and(|most| jobs >= most)
+            || policy("max-bytes").is_some_and(|most| bytes + longest > most)
+    }
+
+    /// Whether `idle-delete` may have removed the queue with its jobs between these times: no worker had asked for it for its
+    /// idle time.
+    fn may_be_deleted_as_idle(&self, queue: &str, from: u64, to: u64) -> bool {
+        if !self.policies.may_be_idle(queue, to) {
+            return false;
+        }
+        let idle = self.policies.shortest_idle_time(queue, to).unwrap_or(0);
+        let asks = |call: &&Call| {
+            call.has(queue) && call.succeeded() && self.timeline.is_quiet(call.sent, call.finished + idle)
+        };
+        // The removal reaches the other nodes, and their jobs, within this time.
+        let mut earliest = self.timeline.last_quiet(DROP_TAKES, from).saturating_sub(DROP_TAKES);
+        for call in self.effective("GETJOB").filter(asks) {
+            if call.sent + PROPAGATION <= earliest {
+                earliest = earliest.max(call.finished + idle);
+            }
+        }
+        earliest <= to
     }
 
     pub(super) fn is_purged(&self, queue: &str, family: usize, created: u64, at: u64) -> bool {
@@ -333,7 +366,7 @@ impl<'a> Model<'a> {
         let until = self.policies.values(queue, "purged-until", 0, at);
         let by_policy =
             until.set().filter_map(|ms| ms.parse().ok()).any(|ms| created <= from_unix_ms(ms) + SKEW);
-        by_command || by_policy || self.policies.may_be_idle(queue, at)
+        by_command || by_policy || self.may_be_deleted_as_idle(queue, created, at)
     }
 
     pub(super) fn is_cancelled_in_bulk(&self, job: &Tracked<'a>, at: u64) -> bool {

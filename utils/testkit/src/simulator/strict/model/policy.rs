@@ -202,9 +202,13 @@ impl<'a> Policies<'a> {
     /// Whether the queue may have been removed for lack of workers by then, with its bindings and jobs.
     pub fn may_be_idle(&self, queue: &str, by: u64) -> bool {
         let bound = self.changes.iter().find(|change| change.field.strip_prefix("bind/") == Some(queue));
-        let idle =
-            self.values(queue, "idle-delete", 0, by).set().map(duration).filter(|idle| *idle > 0).min();
-        bound.zip(idle).is_some_and(|(bound, idle)| bound.call.sent <= by && idle <= by)
+        bound.is_some_and(|bound| bound.call.sent <= by)
+            && self.shortest_idle_time(queue, by).is_some_and(|idle| idle <= by)
+    }
+
+    /// The lowest `idle-delete` that the queue may have had by then.
+    pub fn shortest_idle_time(&self, queue: &str, by: u64) -> Option<u64> {
+        self.values(queue, "idle-delete", 0, by).set().map(duration).filter(|idle| *idle > 0).min()
     }
 
     /// Every binding whose name stands for the topic applies.
