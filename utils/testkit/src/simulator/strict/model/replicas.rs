@@ -1,6 +1,8 @@
 //! A confirmed job has the replicas that its producer was promised. Only a loss of data, or a drain that leaves too few nodes,
 //! lowers their number, and repair restores it. During a hand-off a node counts if it has the source or the replacement.
 
+use std::collections::BTreeSet;
+
 use super::super::SECOND;
 use super::super::disruption::{Disruption, Kind};
 use super::super::scenario::{Nodes, show_nodes};
@@ -46,7 +48,10 @@ impl<'a> Model<'a> {
             times.extend(repairs.chain([family.finished + self.timeline.repair_time + 1]));
             times.retain(|at| *at > family.finished && *at < self.history.end);
             times.sort_unstable();
-            times.into_iter().any(|at| self.check_count(index, promise, at));
+            let lineages: Vec<_> = self.members(index).map(|job| (job, self.lineage(job))).collect();
+            times
+                .into_iter()
+                .any(|at| lineages.iter().any(|(job, lineage)| self.check_count(job, lineage, promise, at)));
         }
     }
 
@@ -221,17 +226,51 @@ impl<'a> Model<'a> {
         self.timeline.during(from, to).filter(is_lost).count() as u32
     }
 
-    /// True if it has reported a violation.
-    fn check_count(&self, index: usize, promise: Promise, at: u64) -> bool {
-        let family = &self.families[index];
+    /// The job with its possible ancestors and descendants. Their replicas stand in for its own during a hand-off or a fan-out.
+    /// Those of its siblings in other bound queues do not.
+    fn lineage(&self, job: &Tracked<'a>) -> Vec<&Tracked<'a>> {
+        let is_related = |other: &&Tracked<'a>| {
+            self.ancestors(job).contains(&other.index) || self.ancestors(other).contains(&job.index)
+        };
+        self.members(job.family).filter(is_related).collect()
+    }
+
+    /// The job, and those that it may follow from.
+    fn ancestors(&self, job: &Tracked<'a>) -> BTreeSet<usize> {
+        let (mut found, mut open) = (BTreeSet::new(), vec![job.index]);
+        while let Some(index) = open.pop() {
+            if found.insert(index) {
+                let origins = &self.jobs[index].origins;
+                open.extend(origins.iter().filter_map(|entry| entry.source));
+                // The job of a topic is never queued.
+                let is_parent = |other: &&Tracked<'a>| {
+                    other.index < index && !other.was_queued() && origins.iter().any(|entry| entry.fanned_out)
+                };
+                open.extend(self.members(job.family).filter(is_parent).map(|parent| parent.index));
+            }
+        }
+        found
+    }
+
+    /// "A dead letter created while holders are down lacks replicas until they return."
+    fn may_begin_with_fewer(&self, job: &Tracked<'a>, at: u64) -> bool {
+        let is_bound_letter =
+            job.origins.iter().all(|entry| entry.fanned_out && entry.origin == Origin::DeadLetter);
+        (job.attribute("prepared-job").is_some() || is_bound_letter || self.has_lost_its_source(job, at))
+            && !self.timeline.is_quiet(job.born(), job.born())
+    }
+
+    /// Checks how many nodes have the job, or another one of its lineage. True if it has reported a violation.
+    fn check_count(&self, job: &Tracked<'a>, lineage: &[&Tracked<'a>], promise: Promise, at: u64) -> bool {
+        let (index, family) = (job.family, self.family(job));
         // Copies that are on their way count.
-        let holders = self.holders_of_family(index, at, at + SECOND);
-        if holders.count_ones() >= promise.wanted || !self.members(index).any(|job| self.survives(job, at)) {
+        let samples = lineage.iter().flat_map(|job| job.between(at, at + SECOND));
+        let holders = samples.fold(0, |nodes, sample| nodes | sample.held);
+        if holders.count_ones() >= promise.wanted || !self.survives(job, at) {
             return false;
         }
         // `check_repair` looks at such a job once repair has had its time.
-        let is_new = |job: &Tracked<'a>| at < job.born() + SECOND && self.has_lost_its_source(job, at);
-        if self.members(index).filter(|job| self.survives(job, at)).all(is_new) {
+        if at < job.born() + SECOND && self.has_lost_its_source(job, at) {
             return false;
         }
         let repaired = self.timeline.last_repaired(at);
@@ -254,21 +293,7 @@ impl<'a> Model<'a> {
             }
             // A status check that is created during a fault gets the replicas that can be made, as a dead letter does. The
             // jobs into which such a letter fans out have no more.
-            false
-                if self.members(index).filter(|job| self.survives(job, at)).all(|job| {
-                    let is_bound_letter = job
-                        .origins
-                        .iter()
-                        .all(|entry| entry.fanned_out && entry.origin == Origin::DeadLetter);
-                    // "A dead letter created while holders are down lacks replicas until they return."
-                    (job.attribute("prepared-job").is_some()
-                        || is_bound_letter
-                        || self.has_lost_its_source(job, at))
-                        && !self.timeline.is_quiet(job.born(), job.born())
-                }) =>
-            {
-                return false;
-            }
+            false if self.may_begin_with_fewer(job, at) => return false,
             false => {
                 let takers = staying.saturating_sub(self.timeline.failed_during_drains(since, at));
                 ("replicas-lowered", promise.confirmed.min(takers).saturating_sub(lost))
@@ -280,7 +305,7 @@ impl<'a> Model<'a> {
                 kind,
                 at,
                 family.body,
-                format!("[{}] have a copy; {needed} nodes must", show_nodes(holders)),
+                format!("[{}] have a copy of {}; {needed} nodes must", show_nodes(holders), job.id),
             );
         }
         is_short
