@@ -6,6 +6,7 @@ use std::sync::Mutex;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Instant;
 
+use crate::simulator::strict::planted::{Defect, Scores};
 use crate::simulator::strict::report::{Totals, abbreviate, explain, transcript};
 use crate::simulator::strict::{Outcome, Scenario, Selection, Violation, generate, generator, run, shrink};
 
@@ -24,6 +25,7 @@ usage: disque-sim --strict [OPTIONS] FROM..TO        run these seeds, and count 
   --without A,B      never these
   --nodes N          at most N nodes at the start
   --kind KIND        report only this kind of violation
+  --planted          with a range: plant defects into the histories, and print how many the model catches
   --calls            print every request and reply
   --trace MILLIS     print every message between nodes from this time on
   --rounds N         stop after N failing seeds, and print how many seeds each took (for planted-bugs)
@@ -44,6 +46,7 @@ struct Options {
     selection: Selection,
     kind: Option<String>,
     calls: bool,
+    planted: bool,
     trace: Option<u64>,
     threads: Option<usize>,
     rounds: Option<u64>,
@@ -98,6 +101,7 @@ fn parse(mut args: impl Iterator<Item = String>) -> Result<(Task, Options), Stri
             "--nodes" => options.selection.most_nodes = Some(number(&value()?)? as usize),
             "--kind" => options.kind = Some(value()?),
             "--rounds" => options.rounds = Some(number(&value()?)?),
+            "--planted" => options.planted = true,
             "--calls" => options.calls = true,
             "--trace" => options.trace = Some(number(&value()?)?.saturating_mul(1000)),
             "--threads" => options.threads = Some(number(&value()?)?.max(1) as usize),
@@ -158,11 +162,15 @@ fn show_shrunk(scenario: Scenario, options: Options) -> bool {
 fn range(seeds: Range<u64>, options: &Options) -> ExitCode {
     let (started, next, totals) =
         (Instant::now(), AtomicU64::new(seeds.start), Mutex::new(Totals::default()));
+    let scores = Mutex::new(Scores::default());
     let work = || {
         while let Some(seed) = Some(next.fetch_add(1, Ordering::Relaxed)).filter(|seed| *seed < seeds.end) {
             let outcome = options.run(&generate(seed, &options.selection), None);
             if let Some(Violation { kind, text, .. }) = outcome.violations.first() {
                 println!("seed {seed}: {kind}: {}", abbreviate(&outcome.history, text.clone()));
+            }
+            if options.planted && outcome.violations.is_empty() {
+                scores.lock().expect("no thread panicked").add(&outcome.history, seed, &Defect::ALL, 1);
             }
             let mut totals = totals.lock().expect("no thread panicked");
             totals.add(seed, options.selection.is_aimed(seed), &outcome);
@@ -174,7 +182,7 @@ fn range(seeds: Range<u64>, options: &Options) -> ExitCode {
     let threads = options.threads.unwrap_or(std::thread::available_parallelism().map_or(1, usize::from));
     std::thread::scope(|scope| (0..threads).for_each(|_| drop(scope.spawn(work))));
     let totals = totals.into_inner().expect("no thread panicked");
-    print!("{}", totals.summary());
+    print!("{}{}", totals.summary(), scores.into_inner().expect("no thread panicked").summary());
     println!("seeds {seeds:?} at commit {}, {:.0} s", crate::commit(), started.elapsed().as_secs_f64());
     if totals.failures_of_tier(1) == 0 && !totals.failed.is_empty() {
         ExitCode::from(3)

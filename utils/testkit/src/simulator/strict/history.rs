@@ -10,7 +10,7 @@ use super::disruption::Timeline;
 use super::scenario::Nodes;
 use super::{MS, SECOND, Violation};
 
-#[derive(Debug, Default)]
+#[derive(Clone, Debug, Default)]
 pub struct History {
     pub calls: Vec<Call>,
     pub jobs: Vec<Job>,

@@ -10,6 +10,7 @@
 //! | `model/` | check the record |
 //! | `shrink.rs`, `report.rs` | explain a violation |
 //! | `tier.rs` | classify it |
+//! | `planted.rs` | test the model with falsified records |
 
 pub mod catalog;
 mod census;
@@ -20,6 +21,7 @@ pub mod generator;
 pub mod history;
 pub mod model;
 mod operator;
+pub mod planted;
 pub mod report;
 pub mod scenario;
 pub mod shrink;

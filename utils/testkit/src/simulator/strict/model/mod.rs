@@ -234,7 +234,7 @@ impl<'a> Model<'a> {
 }
 
 /// Whether a queue's name, or a prefix with `*`, stands for the queue.
-fn matches(name: &str, queue: &str) -> bool {
+pub(super) fn matches(name: &str, queue: &str) -> bool {
     name.strip_suffix('*').map_or(name == queue, |prefix| queue.starts_with(prefix))
 }
 
