@@ -9,7 +9,7 @@ use crate::engine::runtime::Event;
 use crate::engine::store::Store;
 use crate::engine::store::policy::map::SCHEDULE_FIELDS;
 use crate::types::policy::RowRef;
-use crate::types::{Millis, PolicyRow, UnixMillis};
+use crate::types::{Millis, NodeSet, PolicyRow, UnixMillis};
 
 /// The minimum interval between saves of changes that no client waits for. After a crash of all nodes, a node
 /// that is partitioned from the others lacks the changes of this interval.
@@ -37,6 +37,8 @@ pub(crate) struct Policies {
     pub(super) keeps_pauses: bool,
     /// How often the stored rows had to be replaced, because no list of changes described the difference.
     pub(crate) replacements: u64,
+    /// The members that have reported the same policies as this node's since those last changed.
+    pub(crate) agreeing: NodeSet,
 }
 
 impl Policies {
@@ -50,6 +52,7 @@ impl Policies {
 
     /// Schedules a save and applies the new policy, after the values for `name` have changed in the map.
     pub(crate) fn changed(&mut self, store: &mut Store, name: &[u8]) {
+        self.agreeing = NodeSet::EMPTY;
         self.store_soon(store);
         store.policy_changed(name);
     }

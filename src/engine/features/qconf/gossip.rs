@@ -48,7 +48,9 @@ pub(crate) fn policy_digests(
 ) {
     let ours = own_digests(local);
     if let [all] = theirs {
-        if *all != sum(&ours) {
+        if *all == sum(&ours) {
+            local.policies.agreeing.insert(sender);
+        } else {
             ask_for_policies(local, sender, out);
         }
         return;

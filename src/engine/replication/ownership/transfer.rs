@@ -10,6 +10,7 @@ use super::super::{Replicator, copy, legacy, placement};
 use super::bids::WARNING_TIME;
 use super::report;
 use crate::bus::Features;
+use crate::bus::internal::Message;
 use crate::engine::api::{Effects, Outgoing, Replication};
 use crate::engine::local::Local;
 use crate::engine::replication::images::{image_of, ownership_of};
@@ -25,6 +26,9 @@ const STUB_REPEATS: ExpBackoff = ExpBackoff::new(Millis(200), Millis(1600));
 
 /// Sends jobs that have just left their queue to the queue of another node, in this order. Returns the number of messages.
 pub(crate) fn send_to_queue(local: &mut Local, jobs: &[JobIndex], to: NodeIndex, out: &mut Effects) -> u64 {
+    if let Some(first) = jobs.first() {
+        send_removed_bindings(local, *first, to, out);
+    }
     let is_current = local.nodes.current().contains(to);
     let reserves = local.nodes.those_with(Features::EXTENSIONS).contains(to);
     let (once, others): (Vec<JobIndex>, _) =
@@ -60,6 +64,24 @@ pub(crate) fn send_to_queue(local: &mut Local, jobs: &[JobIndex], to: NodeIndex,
         local.nodes.send(to, Outgoing::YourJobs { images: out.images_since(mark) }, out);
     }
     u64::from(records > 0) + u64::from(images > 0)
+}
+
+/// Tells a node which bindings of a job's queue were removed, ahead of the job. A node that has missed the QUNBIND would
+/// otherwise conclude that the job has missed the binding, and fan it out.
+fn send_removed_bindings(local: &mut Local, index: JobIndex, to: NodeIndex, out: &mut Effects) {
+    const ROWS_PER_MESSAGE: usize = 200;
+    let queues = &local.store.queues;
+    if queues.policies.is_empty()
+        || local.policies.agreeing.contains(to)
+        || !local.nodes.those_with(Features::SKIPS).contains(to)
+        || local.store.policy_of(index).is_topic()
+    {
+        return;
+    }
+    let rows = queues.policies.removed_bindings(queues.name(local.store.jobs[index].queue));
+    for rows in rows.chunks(ROWS_PER_MESSAGE) {
+        local.nodes.send_all(NodeSet::only(to), &Message::Policies { rows: rows.to_vec() }, out);
+    }
 }
 
 /// A node has no replica of a job that it owns by this node's record. If that is its answer to a transfer, it is sent the job.
@@ -114,6 +136,7 @@ pub(in crate::engine::replication) fn hand_over(
     if is_at_most_once && (local.store.disk.fails || is_about_to_die(&local.store, index)) {
         return false;
     }
+    send_removed_bindings(local, index, to, out);
     let is_current = local.nodes.current().contains(to);
     // A node without a link, or on a new one, is neither.
     if !(is_current || local.nodes.legacy().contains(to) && legacy::hand_over(local, index, to, &record, out))

@@ -260,6 +260,13 @@ impl PolicyMap {
         registers.map(|(field, register)| row_of(name, field, register)).collect()
     }
 
+    /// The tombstones of the bindings that a queue has had, by its name or by a pattern.
+    pub(crate) fn removed_bindings(&self, queue: &[u8]) -> Vec<PolicyRow> {
+        let patterns = self.prefix_lengths.range(..=queue.len()).map(|len| [&queue[..*len], b"*"].concat());
+        let rows = patterns.chain([queue.to_vec()]).flat_map(|name| self.rows_of(&name));
+        rows.filter(|row| row.value.is_none() && row.field.starts_with(BIND)).collect()
+    }
+
     /// Takes the rows that have changed since the last call, in order. Returns `None` if the whole map must be stored.
     pub(crate) fn take_unsaved(&mut self) -> Option<Vec<PolicyRow>> {
         self.unsaved.replace(Vec::new())
