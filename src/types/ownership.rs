@@ -19,6 +19,8 @@ impl Version {
     /// The placeholder for an owner whose ID the sender does not know.
     pub const UNKNOWN_OWNER: NodeId = NodeId::from_bytes([0; 20]);
     pub(crate) const LEN: usize = 26;
+    /// The step of a record that its owner has restored from the AOF, which does not store the last step.
+    pub(crate) const RESTORED_STEP: u16 = u16::MAX;
 
     /// Whether the record was inferred by its holder, for example from who sent the replica, instead of
     /// issued by an owner.

@@ -8,6 +8,7 @@ pub(super) mod bids;
 mod model;
 mod recheck;
 pub(super) mod resign;
+mod restored;
 pub(crate) mod rules;
 pub(super) mod takeover;
 pub(crate) mod transfer;
@@ -210,6 +211,11 @@ impl Replicator {
         if record.stage == Stage::Prepared && job.stage() != Stage::Prepared && !job.is_owned() {
             return self.merge_uncommitted(local, sender, index, told);
         }
+        let may_be_restored = [job.step(), record.version.step].contains(&Version::RESTORED_STEP);
+        if may_be_restored && let Some(merged) = self.merge_restored(local, sender, index, told) {
+            return merged;
+        }
+        let job = &local.store.jobs[index];
         let merged = rules::merge(
             me,
             role(job, record, local.store.now),

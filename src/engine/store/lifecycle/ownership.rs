@@ -502,7 +502,7 @@ impl Store {
     pub(in crate::engine::store) fn contest_restored(&mut self, index: JobIndex, stage: Stage) {
         self.doubt_ownership(index, stage, self.jobs[index].requeue_at());
         let mut job = self.jobs.edit(index);
-        job.set_version(job.term(), u16::MAX);
+        job.set_version(job.term(), Version::RESTORED_STEP);
     }
 }
 

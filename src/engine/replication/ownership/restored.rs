@@ -1,0 +1,57 @@
+//! Corrects the record that an owner has restored from its AOF, if the other holders know more.
+//!
+//! The AOF does not store the steps of a term, so a restored record outranks all others of its term. But a power loss can take the
+//! end of the file. The record may then describe a lease or a backoff that ended long ago, and the job would wait for it again.
+
+use super::super::Replicator;
+use super::rules::Merge;
+use super::{follow, report_back};
+use crate::bus::internal::JobReport;
+use crate::engine::local::Local;
+use crate::engine::replication::images::{ownership_of, report_of};
+use crate::engine::runtime::JobIndex;
+use crate::types::NodeIndex;
+use crate::types::ownership::{Ownership, Stage, Version};
+
+/// Whether `restored` describes a lease or a backoff, and `other` has counted a later attempt in the same term.
+fn is_outdated(restored: &Ownership, other: &Ownership) -> bool {
+    let counters = |record: &Ownership| (record.nacks, record.additional_deliveries);
+    restored.version == Version { step: Version::RESTORED_STEP, ..other.version }
+        && matches!(restored.stage, Stage::Leased | Stage::BackingOff)
+        && other.stage != Stage::Prepared
+        && other.nacks >= restored.nacks
+        && other.additional_deliveries >= restored.additional_deliveries
+        && counters(other) != counters(restored)
+}
+
+impl Replicator {
+    /// Merges a report if it, or this node's own record, is an outdated restored one. The result has the restored version, and
+    /// the stage and counters of the other record. Returns `None` if neither is outdated.
+    #[cold]
+    pub(super) fn merge_restored(
+        &mut self,
+        local: &mut Local,
+        sender: NodeIndex,
+        index: JobIndex,
+        told: &JobReport,
+    ) -> Option<Merge> {
+        let (job, own) = (&local.store.jobs[index], ownership_of(local, index));
+        if job.is_owned() || job.is_at_most_once() {
+            None
+        } else if is_outdated(&told.record, &own) {
+            let record = Ownership { version: told.record.version, ..own };
+            let corrected = JobReport { record, extras: report_of(local, index).extras, ..told.clone() };
+            let merged = self.merge_report(local, sender, index, &corrected);
+            report_back(local, sender, index);
+            Some(merged)
+        } else if is_outdated(&own, &told.record) {
+            let corrected =
+                JobReport { record: Ownership { version: own.version, ..told.record }, ..told.clone() };
+            follow(local, index, &corrected);
+            self.record_changed(local, sender, index);
+            Some(self.merge_report(local, sender, index, told))
+        } else {
+            None
+        }
+    }
+}
