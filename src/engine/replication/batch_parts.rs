@@ -2,8 +2,8 @@
 //!
 //! Each replica then names its batch. A holder collects the parts, and keeps and confirms all of them or none.
 //!
-//! A refused batch is withdrawn in one message, and leaves no tombstones. A holder that has not begun to deliver it drops
-//! all of it; one that has, or never hears of the withdrawal, delivers all of it.
+//! A refused batch is withdrawn in one message, and leaves no tombstones. A holder that has not begun to deliver or repair it
+//! drops all of it; one that has, or never hears of the withdrawal, delivers all of it.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -187,6 +187,8 @@ impl Replicator {
                 !job.is_owned()
                     && job.phase != Phase::Ended
                     && job.term() == 0
+                    // Repair copies jobs one by one, to nodes that will not hear of the withdrawal.
+                    && !job.is_under_repair()
                     && !job.flags.contains(JobFlags::DELIVERED)
                     && (job.phase == Phase::Prepared || (job.nacks(), job.additional_deliveries()) == (0, 0))
             })

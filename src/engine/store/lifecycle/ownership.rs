@@ -169,6 +169,11 @@ impl Job {
         was_set
     }
 
+    /// Whether this node has sent replicas of an active job in order to repair it, or is about to.
+    pub(crate) fn is_under_repair(&self) -> bool {
+        self.flags.tries() > 0 || self.ownership.0 & Todo::Repair as u8 != 0
+    }
+
     /// All nodes whose rows the job refers to.
     pub(crate) fn named_nodes(&self) -> NodeSet {
         self.replicas().named().union(self.owner().map_or(NodeSet::EMPTY, NodeSet::only))
