@@ -106,12 +106,25 @@ impl<'a> Model<'a> {
                 .unwrap_or(1)
         };
         // By default two copies are enough while nodes are away or refuse them.
-        let is_quiet = self.timeline.is_quiet(family.sent, family.finished);
+        let is_quiet =
+            self.timeline.is_quiet(family.sent, family.finished) && !self.may_avoid_a_node(family.sent);
         let default =
             if is_quiet && !self.may_refuse_copies(index, family.sent, family.finished) { 3 } else { 2 };
         // A repeated key returns the job, however many copies it has by then.
         let is_unconfirmed = family.has("ASYNC") || family.calls.len() > 1;
         Promise { confirmed: if is_unconfirmed { 1 } else { lowest(default) }, wanted: lowest(3) }
+    }
+
+    /// bus.md: a node that was slow to confirm a replica "gets only the replicas that a job cannot do without", for "4 s,
+    /// doubling up to 32 s if it happens again". The doubled times have passed in full since the first fault.
+    fn may_avoid_a_node(&self, at: u64) -> bool {
+        let faults =
+            || self.timeline.entries.iter().filter(|entry| !entry.kind.is_routine() && entry.from <= at);
+        let first = faults().map(|fault| fault.from).min().unwrap_or(at);
+        faults().any(|fault| {
+            let last_timeout = fault.recovered().min(at);
+            at <= last_timeout + (last_timeout - first + 4 * SECOND).min(32 * SECOND)
+        })
     }
 
     fn may_refuse_copies(&self, index: usize, from: u64, to: u64) -> bool {
