@@ -10,42 +10,98 @@ use disque::engine::PolicyField;
 use disque::internals::COMMANDS;
 
 use crate::budget::tries;
-use crate::simulator::strict::history::{History, Reply, Sample};
+use crate::simulator::strict::history::{Call, History, Reply, Sample};
+use crate::simulator::strict::planted::{Defect, Score, Scores};
 use crate::simulator::strict::report::{explain, transcript};
 use crate::simulator::strict::scenario::Action;
-use crate::simulator::strict::{Scenario, Selection, generate, model, run, shrink};
+use crate::simulator::strict::{Outcome, Scenario, Selection, generate, model, run, shrink};
 
 /// How many seeds run with faults, and with routine operations only.
 const SEEDS: u32 = 100;
 const ROUTINE_SEEDS: u32 = 50;
 const SPILL_SEEDS: u32 = 25;
 
-fn assert_no_violation(scenario: &Scenario, command: &str) -> usize {
-    let outcome = run(scenario, None);
-    if let Some(violation) = outcome.violations.first() {
-        panic!("{}\nrun: disque-sim --strict {command}", explain(&outcome.history, violation));
+/// Runs a scenario. If it breaks a rule, the error explains the first violation, and how to repeat the run.
+fn check(scenario: &Scenario, arguments: &str) -> Result<History, String> {
+    let Outcome { history, violations, .. } = run(scenario, None);
+    match violations.first() {
+        Some(violation) => {
+            Err(format!("{}\nrun: disque-sim --strict {arguments}", explain(&history, violation)))
+        }
+        None => Ok(history),
     }
-    outcome.ends.values().sum::<u64>() as usize
 }
 
-fn assert_seeds_pass(seeds: u32, selection: &Selection, flags: &str) {
-    let seeds = 0..u64::from(tries(seeds));
-    let check = |seed| assert_no_violation(&generate(seed, selection), &format!("{flags}--shrink {seed}"));
-    let jobs: usize = seeds.clone().map(check).sum();
-    assert!(jobs > 10 * seeds.count(), "only {jobs} jobs");
+/// Runs the seeds, and returns their histories.
+fn assert_seeds_pass(seeds: u32, selection: &Selection, flags: &str) -> Vec<History> {
+    let check_seed = |seed| check(&generate(seed, selection), &format!("{flags}--shrink {seed}"));
+    let histories: Vec<History> = (0..u64::from(tries(seeds)))
+        .map(|seed| check_seed(seed).unwrap_or_else(|why| panic!("{why}")))
+        .collect();
+    let jobs: usize = histories.iter().map(|history| history.jobs.len()).sum();
+    assert!(jobs > 10 * histories.len(), "only {jobs} jobs");
+    histories
 }
 
 fn scripts() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/sim/scripts")
 }
 
-fn read_script(path: &Path) -> Scenario {
-    Scenario::parse(&fs::read_to_string(path).expect("it is readable")).expect("the script parses")
+fn check_script(path: &Path) -> Result<(), String> {
+    let text = fs::read_to_string(path).map_err(|why| why.to_string())?;
+    if !text.starts_with("# ") {
+        return Err("it must begin with a comment that says which rule it checks".to_owned());
+    }
+    let history = check(&Scenario::parse(&text)?, &format!("--script {}", path.display()))?;
+    if history.jobs.is_empty() { Err("it adds no job".to_owned()) } else { Ok(()) }
+}
+
+/// The histories also test the model, which would pass every seed if it accepted everything.
+#[test]
+fn guarantees_hold_under_bounded_faults_and_the_model_catches_planted_defects() {
+    let mut scores = Scores::default();
+    for (seed, history) in (0..).zip(assert_seeds_pass(SEEDS, &Selection::default(), "")) {
+        assert!(
+            history.timeline.entries.iter().any(|entry| !entry.kind.is_routine()),
+            "seed {seed} has no fault"
+        );
+        scores.add(&history, seed, &Defect::ALL, 3);
+    }
+    for defect in Defect::ALL {
+        // The manual allows many second deliveries and missing replicas during a fault. The samples are small, so these shares
+        // are well below the measured ones in docs/internals/testing.md.
+        let percent = match defect {
+            Defect::IdleWorker => 90,
+            Defect::DeliveryAfterAck => 75,
+            Defect::Loss | Defect::LateReturn => 50,
+            Defect::SecondDelivery | Defect::OneReplica => 25,
+        };
+        let Score { planted, caught } = scores.0[&defect];
+        assert!(
+            planted >= 5 && caught * 100 >= planted * percent,
+            "{defect:?} needs {percent}%:\n{}",
+            scores.summary()
+        );
+    }
 }
 
 #[test]
-fn guarantees_hold_under_bounded_faults() {
-    assert_seeds_pass(SEEDS, &Selection::default(), "");
+fn the_model_catches_every_job_that_returns_a_minute_late_after_a_lease_or_a_nack() {
+    let script = "
+        cluster nodes=3 aof=always
+        3000 n0 ADDJOB times-out $body 1000 RETRY 10s
+        3000 n0 ADDJOB given-back $body 1000
+        3000 n0 ADDJOB outlives-its-node $body 1000 RETRY 10s
+        4000 n1 GETJOB FROM times-out
+        4000 n1 GETJOB FROM given-back ; +100 NACK $job
+        4000 n2 GETJOB FROM outlives-its-node
+        8000 n2 !crash 9000
+    ";
+    let history = check(&Scenario::parse(script).expect("the script parses"), "").expect("no rule is broken");
+    let mut scores = Scores::default();
+    scores.add(&history, 0, &[Defect::LateReturn], 3);
+    let Score { planted, caught } = scores.0[&Defect::LateReturn];
+    assert_eq!((planted, caught), (3, 3));
 }
 
 #[test]
@@ -58,22 +114,40 @@ fn guarantees_hold_with_every_body_spilled() {
     assert_seeds_pass(SPILL_SEEDS, &Selection { spill: true, ..Selection::default() }, "--spill ");
 }
 
-/// Each script is the minimal case of a defect that was fixed.
+/// Each script is the minimal case of a defect that was fixed, in the engine or in the model. All of them run, whichever fail.
 #[test]
 fn the_regression_scripts_show_no_violation() {
     let paths =
         fs::read_dir(scripts()).expect("it exists").map(|entry| entry.expect("it is readable").path());
-    let fails = |path: &PathBuf| {
-        let check = || {
-            assert!(
-                assert_no_violation(&read_script(path), &format!("--script {}", path.display())) > 0,
-                "it adds no job"
-            )
-        };
-        std::panic::catch_unwind(check).is_err()
+    let failure = |path: PathBuf| {
+        let result =
+            std::panic::catch_unwind(|| check_script(&path)).unwrap_or(Err("the model panics".to_owned()));
+        result.err().map(|why| format!("{}: {why}", path.display()))
     };
-    let failed: Vec<PathBuf> = paths.filter(fails).collect();
-    assert!(failed.is_empty(), "failed scripts, in the order of the messages above: {failed:#?}");
+    let failures: Vec<String> = paths.filter_map(failure).collect();
+    assert!(failures.is_empty(), "{} scripts fail:\n\n{}", failures.len(), failures.join("\n\n"));
+}
+
+/// n1's disk hangs for twelve seconds. The times are simulated ones.
+#[test]
+fn a_hung_disk_fails_its_requests_after_three_seconds_and_slows_other_nodes_once() {
+    let script = "
+        cluster nodes=3 aof=always
+        4000 n1 !disk-hang 12000
+        4100 n1 ADDJOB q $body 1000
+        4200 n0 ADDJOB q $body 5000
+        6000 n0 ADDJOB q $body 5000
+        8000 n1 ADDJOB q $body 1000
+        20000 n1 ADDJOB q $body 1000
+    ";
+    let history = check(&Scenario::parse(script).expect("the script parses"), "").expect("no rule is broken");
+    let [held, first, second, refused, later] = &history.calls[..5] else { unreachable!() };
+    let millis = |call: &Call| (call.finished - call.sent) / 1000;
+    assert!(!held.answered && (3000..3600).contains(&millis(held)), "{held:?}");
+    assert!(first.succeeded() && millis(first) >= 1000, "{first:?}");
+    assert!(second.succeeded() && millis(second) < 100, "{second:?}");
+    assert!(refused.error().is_some_and(|error| error.starts_with("MISCONF")), "{refused:?}");
+    assert!(later.succeeded(), "{later:?}");
 }
 
 #[test]
