@@ -1,4 +1,4 @@
-//! How much the tests try that could go on for ever: seeds, random histories, mutations, places to be killed at.
+//! How many seeds, random histories, mutations and crash points the open-ended tests try.
 //!
 //! People wait for `cargo test`, so it tries a tenth. `DISQUE_TESTS=full cargo test`, as in `.ci/release`, tries everything.
 

@@ -1,4 +1,4 @@
-//! Chance for seeded tests: integers only, so that every build and every machine draws the same.
+//! Random numbers for seeded tests. Only integers are used, so that every build and every machine draws the same ones.
 
 /// A stream of random numbers (SplitMix64). Streams for different purposes are split off, so that one more draw
 /// for one purpose does not change all others.
@@ -10,7 +10,7 @@ impl Chance {
         Chance(seed)
     }
 
-    /// A stream of its own for the purpose with this number.
+    /// Derives an independent stream for the purpose with this number.
     pub fn split(&self, purpose: u64) -> Chance {
         let mut seed = Chance(self.0 ^ purpose.wrapping_mul(0xd6e8_feb8_6659_fd93));
         Chance(seed.next())
@@ -31,14 +31,14 @@ impl Chance {
         min + self.below(max - min + 1)
     }
 
-    /// Spread over the orders of magnitude between two positive numbers: small ones as often as large ones.
+    /// Draws between two positive numbers, roughly log-uniformly: each order of magnitude is equally likely.
     pub fn spread(&mut self, min: u64, max: u64) -> u64 {
         let (low, high) = (min.max(1).ilog2(), max.max(1).ilog2());
         let magnitude = 1 << self.between(u64::from(low), u64::from(high));
         (magnitude + self.below(magnitude)).clamp(min, max)
     }
 
-    /// True in so many of a thousand cases.
+    /// Returns true with a probability of `n` in 1,000.
     pub fn permille(&mut self, n: u64) -> bool {
         self.below(1000) < n
     }

@@ -1,8 +1,9 @@
-//! Mistakes of old, kept as changes to the source: each is planted into a copy of it, and the simulation must find it.
+//! Applies mutants: bugs that are kept as changes to the source. Each is applied to a copy of the source, and the simulation
+//! must find it.
 //!
-//! A file tells the story, then for each change the path behind `@@`, and between `<<<<`, `====` and `>>>>` what stands
-//! there now, exactly once, and what shall stand there instead. Positions are not named, so that the files survive
-//! most changes around them; a test sees to it that all of them still fit.
+//! A mutant's file describes the bug, and then lists its changes. Each has a path after `@@`, the present text between `<<<<`
+//! and `====`, and its replacement up to `>>>>`. The present text must occur exactly once. No line numbers are used, so a
+//! mutant survives most nearby edits. A test checks that all mutants still apply.
 
 use std::collections::BTreeMap;
 use std::fs;

@@ -1,4 +1,4 @@
-//! How faults begin and end.
+//! Injects faults, and ends them.
 
 use std::net::SocketAddr;
 
@@ -32,7 +32,7 @@ impl World {
                 self.trace.note(self.now, || format!("FAULT ends {fault:?}"));
                 self.end_fault(&fault);
                 if matches!(fault.kind, Kind::NewId | Kind::Forget) {
-                    // Others may not know it yet: the operator looks after that.
+                    // Some nodes may not have met this one yet. The operator introduces them later.
                     self.unmet.push((fault.kind, Scope::of(&fault)));
                 } else {
                     self.ledger.history.end(fault.kind, Scope::of(&fault), self.now);
@@ -105,7 +105,7 @@ impl World {
             Kind::ClockJump => {
                 let far = amount as i64;
                 self.nodes[a].clock.jump(if b.is_multiple_of(2) { far } else { -far });
-                // What is on a disk tells wall times.
+                // The AOF stores wall times, so the checker must allow for this jump.
                 self.ledger.clocks_set_by += amount;
                 self.follow_wall_clock(a);
             }
@@ -118,7 +118,7 @@ impl World {
                 self.meet(b, a);
             }
             Kind::Merge => {
-                // Until all know each other the clusters are two.
+                // The fault lasts until all nodes of both clusters have met.
                 self.unmet.push((Kind::Merge, Scope::EVERYWHERE));
                 self.meet(b, a);
             }
@@ -264,7 +264,7 @@ impl World {
         }
     }
 
-    /// A pair that flaps is cut by this fault or not, however often it is asked for.
+    /// Sets whether a flapping link is cut. Unlike `cut`, this is idempotent.
     fn cut_exactly(&mut self, fault: &Fault, on: bool) {
         for (from, to) in self.cut_ways(fault) {
             self.net.set_flap(from, to, on);
@@ -306,7 +306,8 @@ impl World {
         self.wake_in_time(node);
     }
 
-    /// The file cannot be read: the machine stopped once more, the disk fails, or an operator must help.
+    /// Handles an AOF that cannot be loaded: the machine has lost power again, the disk fails, or the operator must delete the
+    /// damaged files.
     fn cannot_load(&mut self, node: usize, why: String) {
         let now = self.now;
         self.trace.note(now, || format!("n{node} cannot load: {why}"));
@@ -325,7 +326,7 @@ impl World {
         }
     }
 
-    /// The shell tells the engine how far the wall clock is from its time, and has the file written anew.
+    /// Tells the engine the new offset of the wall clock and requests a rewrite, as the server does.
     fn follow_wall_clock(&mut self, node: usize) {
         let ahead = self.nodes[node].clock.wall_ahead(self.now);
         if let Some(log) = &mut self.nodes[node].log {
@@ -343,7 +344,7 @@ impl World {
         };
         *count = if on { *count + 1 } else { count.saturating_sub(1) };
         disk.set_faults();
-        // The server tries it again until it can.
+        // The server retries saving the node table until it succeeds.
         if disk.unsaved && disk.full == 0 && self.nodes[fault.a].engine.is_some() {
             self.nodes[fault.a].save_nodes(&disque::bus::NodesConf::default());
         }
@@ -354,7 +355,7 @@ impl World {
         }
     }
 
-    /// The append-only file is not there any more.
+    /// Deletes a node's AOF.
     fn lose_files(&mut self, node: usize) {
         let state = &mut self.nodes[node];
         state.disk.files = sim_disk::SimDisk::new();
@@ -385,7 +386,7 @@ impl World {
         }
     }
 
-    /// The power fails while no process runs.
+    /// Cuts the power of a machine on which no process runs.
     fn power_fails_at_rest(&mut self, node: usize) {
         let state = &mut self.nodes[node];
         let synced = !state.disk.suspect;
@@ -396,7 +397,7 @@ impl World {
         self.cut_power_of_disk(node);
     }
 
-    /// The process ends, with all it remembers. Connections are closed, or reset at once.
+    /// Ends a process. Its connections are closed if `gently` is set, and reset otherwise.
     pub fn end_process(&mut self, node: usize, gently: bool) {
         if !self.nodes[node].runs() {
             return;
@@ -413,7 +414,7 @@ impl World {
         }
     }
 
-    /// The machine ends; nobody is told.
+    /// Cuts a machine's power. Its peers are not notified.
     fn lose_power(&mut self, node: usize) {
         self.net.powered[node] = false;
         if self.nodes[node].runs() {
@@ -423,14 +424,14 @@ impl World {
         }
     }
 
-    /// The machine stops at a call of the disk, until its power is restored.
+    /// Cuts a machine's power during a disk call.
     pub fn machine_stops(&mut self, node: usize) {
         self.lose_power(node);
     }
 
     pub fn restore_power(&mut self, node: usize) {
         self.net.powered[node] = true;
-        // Peers hear that their connections are unknown here when they next say something.
+        // Peers learn that their old connections are gone when they next send something.
         let mut stale: Vec<(u64, usize)> = Vec::new();
         for (conn, state) in &self.conns {
             for end in 0..2 {
@@ -450,7 +451,7 @@ impl World {
         self.heal();
     }
 
-    /// Takes the process away; gives the connections that it had, and which end of each was here.
+    /// Removes a process. Returns its connections, each with the end that belonged to it.
     fn take_down(&mut self, node: usize, how: End) -> Vec<(u64, usize)> {
         let now = self.now;
         self.trace.note(now, || format!("n{node} ends"));
@@ -480,7 +481,7 @@ impl World {
         ends
     }
 
-    /// Everything that a node knows of jobs.
+    /// Lists all jobs of a node, as JSCAN does.
     pub fn jobs_at(&mut self, node: usize) -> Vec<JobDetails> {
         let state = &mut self.nodes[node];
         let Some(engine) = &mut state.engine else { return Vec::new() };
@@ -533,7 +534,7 @@ impl World {
         drop(self.ask(from, &[b"CLUSTER", b"MEET", ip.as_bytes(), b"7711"]));
     }
 
-    /// What was forgotten on purpose must be met on purpose.
+    /// Introduces a node and all others to each other. After FORGET, gossip alone does not do that.
     fn meet_all(&mut self, node: usize) {
         for other in 0..self.nodes.len() {
             if other != node && self.nodes[other].exists {
@@ -543,7 +544,7 @@ impl World {
         }
     }
 
-    /// The clusters are made at the beginning: by the operator, or by `cluster-seeds`.
+    /// Forms the initial clusters, by CLUSTER MEET or by `cluster-seeds`.
     pub fn found_clusters(&mut self) {
         let second = self.plan.second_cluster;
         let first = self.plan.nodes - second;
@@ -555,7 +556,7 @@ impl World {
         for (founder, end) in [(0, first), (first, self.plan.nodes)] {
             let seed = |node| SocketAddr::new(addresses.known(node), 7711);
             if addresses != Addresses::One {
-                // Nobody can be found by where his connections seem to come from, so all are named to all.
+                // The source address of a connection does not lead back to its node, so each node gets all others as seeds.
                 for member in founder..end {
                     let seeds = (founder..end).map(seed).collect();
                     self.step(member, Input::Control(Control::Seeds(seeds)));
@@ -659,7 +660,7 @@ impl World {
             }
         }
         let told = self.ask(fault.a, &args).is_some();
-        // What others broadcast may still be on its way.
+        // A broadcast from another node may still be in transit.
         if told && !self.broadcast_pauses.contains(&queue) {
             let now = self.now;
             self.ledger.pause(fault.a, queue, output.then_some(now), input.then_some(now));

@@ -1,5 +1,5 @@
-//! How the world moves the append-only files: when disks answer, what waits for them, and what a process that ends
-//! leaves behind.
+//! Schedules the work on each node's AOF, holds back the output that waits for it, and works out what survives when a process
+//! ends.
 
 use disque::aof::SyncPolicy;
 use disque::bus::NodesConf;
@@ -17,14 +17,14 @@ use super::world::{Event, Part, World};
 /// How a process ends.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum End {
-    /// What the system has, it keeps.
+    /// Only the process ends. The kernel keeps what was written.
     Process,
-    /// What is not on the disk is gone.
+    /// The power fails. What was not synced may be lost.
     Power,
 }
 
 impl World {
-    /// What the append-only file of a node does next.
+    /// Runs one part of a node's work on its AOF.
     pub fn disk_event(&mut self, node: usize, life: u32, part: Part) {
         let now = self.now;
         let state = &mut self.nodes[node];
@@ -68,7 +68,7 @@ impl World {
         self.loop_hears(node, told);
     }
 
-    /// The disk has something to say to the loop: it got further, or fails, or a rewrite goes on.
+    /// Does what the event loop does when the writer has progressed or failed, or a rewrite has progressed.
     fn loop_hears(&mut self, node: usize, told: Option<Told>) {
         let now = self.now;
         let min_size = self.plan.rewrite_min;
@@ -110,7 +110,7 @@ impl World {
         self.plan_segment_work(node);
     }
 
-    /// The end of a turn: what was framed is handed over, and whoever has work gets to it.
+    /// Ends an iteration of the event loop: submits its records, and schedules each disk thread that has work.
     pub fn submit(&mut self, node: usize) {
         let now = self.now;
         let Node { log: Some(log), clock, life, disk, .. } = &mut self.nodes[node] else { return };
@@ -133,7 +133,7 @@ impl World {
         }
         for (at, part) in [(timer, Part::Timer), (look, Part::Look)] {
             let known = &mut self.nodes[node].disk_timers[usize::from(part == Part::Look)];
-            // One that is under way suffices, if it is not too late.
+            // An event that is already scheduled is enough, unless it would fire too late.
             if let Some(at) = at.filter(|at| *known <= now || *known > *at) {
                 *known = at;
                 self.at(at, Event::Disk { node, life, part });
@@ -165,7 +165,7 @@ impl World {
         }
     }
 
-    /// A disk answers after a while.
+    /// Schedules a disk event after the disk's latency.
     fn disk_in_time(&mut self, node: usize, part: Part) {
         let (min, max) = self.plan.disk_latency;
         let mut wait = self.disk_chance.spread(min, max) + self.net.slow[node];
@@ -176,13 +176,13 @@ impl World {
         self.at(self.now + wait, Event::Disk { node, life, part });
     }
 
-    /// A message to another node waits for a record.
+    /// Holds back a message to another node until its record is written.
     pub fn hold_message(&mut self, node: usize, held: HeldMessage) {
         self.coverage.mark("a message waited for the disk");
         self.nodes[node].log.as_mut().expect("what waits waits for a file").hold(held);
     }
 
-    /// A client's output waits for a record, and what is to follow it too. True if it was taken.
+    /// Holds back a reply if it, or an earlier reply on its connection, waits for the AOF. Returns true if it is held.
     pub fn hold_reply(&mut self, node: usize, conn: u64, hold: Option<OutputHold>, bytes: &[u8]) -> bool {
         let now = self.now;
         let Some(Purpose::Client { server, .. }) = self.conns.get_mut(&conn).map(|state| &mut state.purpose)
@@ -206,7 +206,7 @@ impl World {
         true
     }
 
-    /// Sends what waited long enough.
+    /// Sends the held messages and replies whose records are now safe.
     fn release_held(&mut self, node: usize) {
         while let Some(log) = &mut self.nodes[node].log
             && let Some(HeldMessage { to, message, only_here, .. }) = log.released()
@@ -235,7 +235,7 @@ impl World {
         }
     }
 
-    /// A connection is gone, with what was to be said on it.
+    /// Discards the held output of a closed connection.
     pub fn drop_held(&mut self, conn: u64) {
         let Some(Purpose::Client { server, .. }) = self.conns.get_mut(&conn).map(|state| &mut state.purpose)
         else {
@@ -246,7 +246,7 @@ impl World {
         self.excuse_ids_in(&bytes);
     }
 
-    /// A process ends: what it knew is gone, or waits on its disk.
+    /// Records which jobs a process had when it ends, and whether its AOF must still have them.
     pub fn memory_ends(&mut self, node: usize, how: End) {
         let mut known = self.known_at(node);
         let state = &mut self.nodes[node];
@@ -279,20 +279,20 @@ impl World {
         self.nodes[node].disk.set_faults();
     }
 
-    /// An operator empties the node.
+    /// Tells the checker that DEBUG FLUSHALL removes all jobs of a node.
     pub fn memory_is_flushed(&mut self, node: usize) {
         if self.nodes[node].runs() {
             let known = self.known_at(node);
             self.memory_is_lost(node, &known.active, &known.acked, true);
-            // The others may know of them in memory only: this node's disk was the one that the worker relied on.
+            // The other nodes may know of these acknowledgements in memory only. The worker relied on this node's disk.
             known.acked.iter().for_each(|id| self.ledger.ack_disk_lost(id));
             self.nodes[node].seen = Seen::default();
             self.ledger.unpause_all(Some(node));
         }
     }
 
-    /// Jobs whose lives end too soon at this node, since its clock was set while the process did not run. It is as if they
-    /// were lost, although it may be a while until then.
+    /// The jobs that will expire early at this node, because its wall clock was set while the process did not run. They count
+    /// as lost.
     fn jobs_that_end_early(&mut self, node: usize) -> IdSet {
         let now = self.now;
         let state = &mut self.nodes[node];
@@ -309,8 +309,8 @@ impl World {
         (0..self.nodes.len()).filter(|other| *other != node).map(|other| self.known_at(other)).collect()
     }
 
-    /// Tells the ledger of which jobs this was the last node to hold them, or to know that they are done. `disk`: even
-    /// what was on its disk may be lost.
+    /// Tells the checker that a node has lost these replicas and acknowledgements, and for which of them it was the last node.
+    /// `disk`: synced records may be lost too.
     pub fn memory_is_lost(&mut self, node: usize, active: &IdSet, acked: &IdSet, disk: bool) {
         let others = self.known_elsewhere(node);
         for id in active {
@@ -324,10 +324,10 @@ impl World {
         }
     }
 
-    /// A node has read its file: what it knew before and does not know now is lost.
+    /// Compares the jobs that a node has loaded with those that it had before, and reports the missing ones to the checker.
     pub fn compare_with_the_past(&mut self, node: usize) {
         let Some(mut before) = self.nodes[node].remembers.take() else { return };
-        // The clock may have been set while the machine was off, and what is on the disk tells wall times.
+        // The AOF stores wall times, and the clock may have been set while the machine was off.
         let was_set = self.nodes[node].clock.was_set();
         before.keeps &= !was_set;
         before.keeps_synced &= !was_set;
@@ -376,7 +376,7 @@ impl World {
         let forgotten: IdSet = before.acked.difference(&after.acked).copied().collect();
         self.memory_is_lost(node, &missing, &forgotten, !before.keeps_synced);
         forgotten.iter().for_each(|id| self.ledger.ack_disk_lost(id));
-        // The disk may have kept the copy of an at-most-once job, and lost the word that set it free.
+        // The disk may have kept the replica of an at-most-once job, but lost the record that made this node its owner.
         let parked = self.nodes[node].engine.iter().flat_map(super::views::parked);
         parked.for_each(|id| self.ledger.excuse(&id));
         for id in &after.active {
@@ -389,8 +389,8 @@ impl World {
 }
 
 impl World {
-    /// Where all nodes confirm nothing before it is on their disks, a restart does not take the last knowledge that a job
-    /// is done from a cluster in which somebody would deliver it again.
+    /// Checks that, with `appendfsync always` on all nodes, a restart does not lose the last record of an acknowledgement while
+    /// another node still has the job.
     fn judge_acks_after(&mut self, node: usize, before: &Known, after: &Known, others: &[Known]) {
         if !self.plan.logs.iter().all(|policy| *policy == Some(SyncPolicy::Always)) {
             return;

@@ -1,6 +1,6 @@
-//! The append-only file of a node: the halves that ship, without their threads. What the loop, the writer's thread
-//! and the helper's thread do with them in `src/net/storage/aof` and `src/disk` is done here in the same order, each at its
-//! own time, which `gate.rs` tells.
+//! A node's append-only file (AOF), with the server's own journal, writer and rewriter, but without threads. This file repeats
+//! what the event loop, the writer thread and the helper thread do in `src/net/storage/aof` and `src/disk`. `gate.rs` schedules
+//! when each of them runs.
 
 use std::collections::VecDeque;
 
@@ -21,7 +21,7 @@ pub const NAME: &str = "disque.aof";
 const READ: usize = 1 << 16;
 /// Job slots that a rewrite visits at once.
 const SLOTS: usize = 200;
-/// Pause after a rewrite that failed, and the longest, in microseconds of the world.
+/// The first and the longest backoff after a failed rewrite, in simulated microseconds.
 const FIRST_PAUSE: u64 = 1_000_000;
 const LONGEST_PAUSE: u64 = 60_000_000;
 
@@ -34,7 +34,7 @@ pub struct HeldMessage {
     pub only_here: Vec<Id>,
 }
 
-/// What the loop has handed to the writer, and the helper told it, since it last looked.
+/// What the event loop and the helper thread have sent to the writer since it last ran.
 #[derive(Debug, Default)]
 struct Inbox {
     bytes: Vec<u8>,
@@ -63,7 +63,7 @@ enum Errand {
     Finish,
 }
 
-/// What the helper tells the loop of a rewrite.
+/// The progress of a rewrite, which the helper thread reports to the event loop.
 #[derive(Debug)]
 pub enum Told {
     Begun(LogFile<usize>),
@@ -71,7 +71,7 @@ pub enum Told {
     Failed,
 }
 
-/// A rewrite under way; without a walk before its log is there, and when everything was visited.
+/// A running rewrite. `walk` is `None` until its log exists, and again once all jobs are visited.
 #[derive(Debug)]
 struct Rewrite {
     number: u64,
@@ -80,17 +80,17 @@ struct Rewrite {
     walk: Option<(Walk, BaseFrames)>,
 }
 
-/// A file that is written.
+/// An AOF that is open for writing.
 #[derive(Debug)]
 pub struct Log {
     pub policy: SyncPolicy,
     journal: Journal,
-    /// SYNC was asked for up to here in this turn.
+    /// The position up to which SYNC was requested in this iteration of the event loop.
     sync_wanted: Seq,
     writer: Writer<SimDisk>,
     rewriter: Rewriter<SimDisk>,
     inbox: Inbox,
-    /// The sync that the writer's thread waits for itself.
+    /// The sync that the writer thread performs itself.
     syncing: Option<SyncTask<usize>>,
     pub writer_busy: bool,
     errands: VecDeque<Errand>,
@@ -106,7 +106,7 @@ pub struct Log {
     held: [VecDeque<HeldMessage>; 2],
     /// Connections of clients whose output waits.
     pub held_conns: Vec<u64>,
-    /// Jobs that others handed over, and positions in the records that say so.
+    /// The jobs that other nodes have transferred here, each with the position of its record.
     arrivals: Vec<(Id, Seq)>,
     rewrite: Option<Rewrite>,
     asked: bool,
@@ -118,7 +118,7 @@ pub struct Log {
     salts: Chance,
 }
 
-/// Gives an engine what a disk has, and makes the disk ready for writing.
+/// Loads the AOF on a disk into an engine, and prepares it for writing.
 pub fn load(
     disk: &SimDisk,
     engine: &mut Engine,
@@ -199,7 +199,7 @@ impl Log {
         (must_wait && !hold.is_none()).then_some(hold)
     }
 
-    /// The loop hands over what was framed in its turn.
+    /// Passes the records of this iteration to the writer.
     pub fn submit(&mut self) {
         let inbox = &mut self.inbox;
         let into = if inbox.switch.is_some() { &mut inbox.behind } else { &mut inbox.bytes };
@@ -210,7 +210,7 @@ impl Log {
         }
     }
 
-    /// A message waits until a record is where it is to be.
+    /// Keeps a message until its hold allows it.
     pub fn hold(&mut self, held: HeldMessage) {
         self.held[queue_for(held.hold)].push_back(held);
     }
@@ -223,7 +223,7 @@ impl Log {
         self.held[0] = released.chain(others).collect();
     }
 
-    /// The next message that waited long enough.
+    /// Removes and returns the next held message that may be sent.
     pub fn released(&mut self) -> Option<HeldMessage> {
         let goes =
             |log: &Log, queue: usize| log.held[queue].front().is_some_and(|held| log.allows(held.hold));
@@ -231,14 +231,14 @@ impl Log {
         self.held[queue].pop_front()
     }
 
-    /// In the next step another node hands over this job.
+    /// Notes that the next step receives this job from another node.
     pub fn arrives(&mut self, job: Id) {
         let arrivals = std::mem::take(&mut self.arrivals);
         self.arrivals = arrivals.into_iter().filter(|(_, seq)| !self.is_safe(*seq)).collect();
         self.arrivals.push((job, Seq(self.journal.seq().0 + 1)));
     }
 
-    /// Jobs that were handed over, and are not yet where the operator wants them.
+    /// The transferred jobs whose records are not yet as safe as `appendfsync` says.
     pub fn arriving(&self) -> impl Iterator<Item = Id> {
         self.arrivals.iter().filter(|(_, seq)| !self.is_safe(*seq)).map(|(job, _)| *job)
     }
@@ -260,12 +260,12 @@ impl Log {
         !self.errands.is_empty()
     }
 
-    /// When the writer acts although it is handed nothing.
+    /// When the writer's timer fires.
     pub fn next_time(&self) -> Option<Millis> {
         self.writer.next_time()
     }
 
-    /// The writer's thread goes on, after its call of the disk; true if it makes another one.
+    /// Continues the writer thread after a disk call. Returns true if it makes another call.
     pub fn write_on(&mut self, now: Millis) -> bool {
         match self.syncing.take() {
             Some(task) => self.writer.perform(&task),
@@ -298,7 +298,7 @@ impl Log {
         self.writer.want_sync(taken.want_sync);
     }
 
-    /// The helper's thread does its next errand.
+    /// Runs the helper thread's next background task.
     pub fn run_errand(&mut self, layer: &mut SimDisk) -> Option<Told> {
         match self.errands.pop_front()? {
             Errand::Sync(task) => {
@@ -399,7 +399,7 @@ impl Log {
         self.rewrite.is_some()
     }
 
-    /// When a rewrite that is wanted, and cannot begin yet, is to be tried again.
+    /// When to retry a requested rewrite that could not begin yet.
     pub fn next_rewrite(&self) -> Option<u64> {
         (self.asked && self.rewrite.is_none()).then_some(self.not_before)
     }
@@ -429,7 +429,7 @@ impl Log {
         });
     }
 
-    /// What the helper told; true if the walk begins.
+    /// Handles the progress of a rewrite. Returns true if the walk over all jobs begins.
     pub fn hear(&mut self, told: &Told, now: u64) -> bool {
         match told {
             Told::Begun(log) => {
@@ -468,7 +468,7 @@ impl Log {
         self.earlier_bytes += old_size;
     }
 
-    /// The loop goes on with the walk of a rewrite; true if there is more of it.
+    /// Writes the next batch of jobs for a rewrite. Returns true if more remain.
     pub fn walk(&mut self, engine: &Engine) -> bool {
         let Some((walk, mut frames)) = self.rewrite.as_mut().and_then(|rewrite| rewrite.walk.take()) else {
             return false;

@@ -1,11 +1,11 @@
-//! A cluster of real engines in one thread, on a clock that only moves when nothing is left to do, under faults, with
-//! a ledger that knows what was promised.
+//! Simulates a cluster of real engines in one thread, under faults, and checks the guarantees. Simulated time advances only
+//! when no event is due.
 //!
-//! Everything follows from one seed: `plan` draws how large the cluster is, who uses it and what goes wrong; `world`
-//! lets it happen. Requests and messages pass as bytes through the codecs of the server. Nothing reads a clock,
-//! draws foreign chance or depends on the order of a hash map, so that the same seed does the same in every build.
+//! One seed determines the run. `plan` draws the cluster's size, its clients and its faults, and `world` runs them. Requests
+//! and messages pass as bytes through the server's codecs. Nothing reads a real clock, uses system randomness or depends on the
+//! order of a hash map, so a seed takes the same course in every build.
 //!
-//! | file | duty |
+//! | File | Contents |
 //! | --- | --- |
 //! | `../chance.rs` | random numbers |
 //! | `clock.rs` | the clocks of a node |
@@ -16,14 +16,14 @@
 //! | `log.rs`, `gate.rs` | the append-only file of a node, and what waits for it |
 //! | `spill.rs` | its segments, in the strict mode |
 //! | `client.rs`, `people.rs`, `resp.rs` | producers and workers |
-//! | `faults.rs` | what goes wrong |
-//! | `calm.rs`, `quiet.rs` | the end: everything must come to rest, and say little then |
-//! | `ledger.rs`, `history.rs` | what was promised, and what excuses a breach |
+//! | `faults.rs` | fault injection |
+//! | `calm.rs`, `quiet.rs` | the recovery phase: the cluster must become idle, and then send few messages |
+//! | `ledger.rs`, `history.rs` | the invariant checker, and the faults that exempt a job from a check |
 //! | `names.rs` | one job for each key, and for each time of a schedule |
 //! | `rate.rs` | no more deliveries than a limit allows |
-//! | `plays/` | groups, topics, batches, prepared jobs, purges and replays, each with its judge |
+//! | `plays/` | groups, topics, batches, prepared jobs, purges and replays, each with its checker |
 //! | `views.rs` | what nodes know of jobs, compared with what they knew and with each other |
-//! | `coverage.rs`, `trace.rs`, `report.rs` | what was reached, what happened, what it sums up to |
+//! | `coverage.rs`, `trace.rs`, `report.rs` | coverage, event traces and statistics |
 //! | `shrink.rs` | the smallest schedule that still fails |
 //! | `strict/` | the strict mode: bounded faults, all features together, and a reference model |
 #![allow(

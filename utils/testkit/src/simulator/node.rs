@@ -18,26 +18,25 @@ use super::spill::{self, Segments};
 use super::views::{Known, Seen};
 use super::world::Event;
 
-/// What is on the disk. `nodes.conf` is replaced by write, sync, rename, sync of the directory, so that after any
-/// crash one of the two versions is there whole; a full disk keeps the old one. Changed policies are appended to it.
-/// The append-only file is written call by call.
+/// A node's disk. The server replaces `nodes.conf` atomically, so after any crash one of the two versions is complete, and a
+/// full disk keeps the old one. Changed policies are appended to it. The AOF is simulated call by call, in `files`.
 #[derive(Debug, Default)]
 pub struct Disk {
     pub nodes_conf: Option<Vec<u8>>,
-    /// The node table has changed since, while there was no room for it.
+    /// The node table has changes that could not be saved.
     pub unsaved: bool,
     /// What `Stored::replacements` said when the table was written.
     replacements: u64,
-    /// How many faults fill it, and let syncs and everything else fail.
+    /// How many active faults fill the disk. The next two fields count those that fail syncs, and all calls.
     pub full: u32,
     pub sync_fails: u32,
     pub broken: u32,
     pub files: SimDisk,
-    /// A sync has failed since the last base was finished: the system shows what the disk may not have.
+    /// A sync has failed since the last rewrite finished, so the kernel may show data that is not on the disk.
     pub suspect: bool,
-    /// The process has read what the disk may not have.
+    /// The running process has loaded such data.
     pub untrusted: bool,
-    /// Somebody or something has changed what is on it.
+    /// A fault has corrupted the files.
     pub damaged: bool,
     /// Until then most reads of spilled bodies fail.
     pub unreadable_until: u64,
@@ -50,7 +49,7 @@ pub struct Disk {
 }
 
 impl Disk {
-    /// Lets calls fail as the faults of the moment demand.
+    /// Makes the disk's calls fail according to the active faults.
     pub fn set_faults(&mut self) {
         self.files.set_full(self.full > 0);
         self.files.set_sync_error((self.sync_fails > 0).then_some(EIO));
@@ -75,7 +74,7 @@ pub struct Node {
     pub index: usize,
     /// `None`: the process does not run.
     pub engine: Option<Engine>,
-    /// Counts the processes.
+    /// How often a process was started. Events of an earlier process are ignored.
     pub life: u32,
     pub clock: NodeClock,
     pub settings: EngineSettings,
@@ -85,14 +84,14 @@ pub struct Node {
     pub log: Option<Log>,
     pub segments: Segments,
     pub spills: bool,
-    /// What it knew when its process ended, if it will read it again.
+    /// The jobs that the node had when its process ended, for comparison after the restart.
     pub remembers: Option<Known>,
-    /// World time of the timers of the file that are under way.
+    /// When the pending `Part::Timer` and `Part::Look` events fire.
     pub disk_timers: [u64; 2],
-    /// How many faults make the process stand still.
+    /// How many active faults freeze the process.
     pub paused: u32,
     pub paused_at: u64,
-    /// What happened to it meanwhile.
+    /// The events that wait until the frozen process resumes.
     pub held: VecDeque<Event>,
     pub links: HashMap<LinkId, u64, FixedState>,
     pub peers: HashMap<PeerLinkId, u64, FixedState>,
@@ -100,7 +99,7 @@ pub struct Node {
     /// All connections with an end here.
     pub conns: BTreeSet<u64>,
     pub wake_at: u64,
-    /// World time and number of the last wake-ups, to find an engine that never gets done.
+    /// The time of the last wake-up, and how many there were at that time. This detects a busy loop.
     pub woken_at: u64,
     pub woken: u32,
     pub steps: u64,
@@ -111,11 +110,11 @@ pub struct Node {
     pub dies_after: Option<u32>,
     pub next_id: u64,
     pub effects: Effects,
-    /// Whether somebody started it yet: joiners come later.
+    /// Whether the node has been started. Nodes that join are started later.
     pub exists: bool,
     /// Identities that it had before.
     pub former: Vec<NodeId>,
-    /// Damaged places and cut ends that the last start found.
+    /// How many corrupt records and truncated tails the last start found.
     pub loaded: (u64, u64),
     chance: Chance,
 }
@@ -199,7 +198,7 @@ impl Node {
         true
     }
 
-    /// Gives the engine what the file has.
+    /// Loads the AOF into the engine, and opens it for writing.
     fn open_log(&mut self, engine: &mut Engine, policy: SyncPolicy, now: u64) -> Result<(), NoStart> {
         let axis = self.clock.tick(now);
         let salt = self.chance.next();

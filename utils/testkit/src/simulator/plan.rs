@@ -1,8 +1,7 @@
-//! What a seed draws before anything happens: how large the cluster is, who uses it and how, what goes wrong
-//! and when. Whole kinds of faults are switched off in most seeds (swarm testing): bugs that a storm of everything
-//! hides come out when one kind has the stage to itself.
+//! The plan that a seed draws before the run: the cluster's size, its clients, and its faults with their times. Most seeds
+//! switch whole kinds of faults off (swarm testing), because a mix of all faults hides the bugs that need many of one kind.
 //!
-//! The faults stand in a list, so that a failing one can be shortened while everything else stays as it is.
+//! The faults are a list, so that the shrinker can remove some while everything else stays the same.
 
 use disque::aof::SyncPolicy;
 
@@ -15,7 +14,7 @@ pub const SECOND: u64 = 1_000 * MS;
 pub const OLDEST_BYTES: u64 = 30 * SECOND;
 pub const MINUTE: u64 = 60 * SECOND;
 
-/// What can go wrong.
+/// The kinds of faults.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 #[repr(u8)]
 pub enum Kind {
@@ -27,29 +26,29 @@ pub enum Kind {
     Loss,
     /// Nothing arrives in one direction.
     OneWayCut,
-    /// Two nodes do not hear each other.
+    /// The link between two nodes is cut in both directions.
     PairCut,
-    /// The cluster falls into halves.
+    /// A partition splits the cluster into two sides.
     Halves,
-    /// It falls into halves that share one node.
+    /// The same, but one node still reaches both sides.
     Bridge,
-    /// Two nodes lose and find each other again and again.
+    /// The link between two nodes is cut and restored repeatedly.
     Flapping,
     /// A process ends, and its memory with it; its connections are reset.
     Crash,
-    /// A machine loses power: nobody is told.
+    /// A machine loses power. Its peers are not notified.
     PowerLoss,
     /// A process ends between two effects of one step.
     CrashMidStep,
     /// A process ends, and again while it recovers.
     CrashAgain,
-    /// A process stands still.
+    /// A process is frozen, as by SIGSTOP.
     Pause,
     /// A machine is suspended: the process and its monotonic clock stand still.
     Freeze,
     /// Everything at a node takes longer.
     Slow,
-    /// Somebody sets a wall clock.
+    /// A wall clock jumps.
     ClockJump,
     /// A clock runs too fast or too slow.
     Drift,
@@ -61,7 +60,7 @@ pub enum Kind {
     Forget,
     /// A node comes back without its node table, under a new identity.
     NewId,
-    /// Two clusters of their own are made one by a MEET.
+    /// CLUSTER MEET joins two separate clusters.
     Merge,
     /// A node uses more than 75 % of its memory.
     MemoryHigh,
@@ -69,13 +68,13 @@ pub enum Kind {
     MemoryCritical,
     /// The node table cannot be saved, nor anything appended.
     DiskFull,
-    /// Syncs fail, and what was to be synced is forgotten.
+    /// Syncs fail, and the kernel discards the data that was to be synced.
     SyncFails,
-    /// Everything that is asked of the disk fails.
+    /// All disk calls fail.
     DiskBroken,
-    /// A process ends, and its file is not there any more.
+    /// A process ends, and its AOF is deleted.
     DiskLost,
-    /// A process ends, and some bits of its file are turned over.
+    /// A process ends, and some bits of its AOF are flipped.
     BitFlip,
     /// The power fails at some call of the disk, often in the middle of a rewrite.
     DiskStop,
@@ -83,7 +82,7 @@ pub enum Kind {
     ClientsCut,
     /// An operator pauses a queue, and opens it again.
     QueuePause,
-    /// An operator empties a node.
+    /// An operator removes all jobs of a node.
     Flush,
 }
 

@@ -1,5 +1,5 @@
-//! What a server process does with its engine: hands it what happens, performs what it wants, exactly as the shell
-//! in `src/net` owes it. Requests and messages pass as bytes through the codecs.
+//! Drives a node's engine as `src/net` does: passes it inputs, and performs its effects. Requests and messages pass as bytes
+//! through the codecs.
 
 use std::net::SocketAddr;
 
@@ -46,13 +46,13 @@ pub struct LocalReply {
 /// Clients from this number on have no simulated connection.
 pub const FIRST_LOCAL_CLIENT: u64 = 1 << 62;
 
-/// An engine that wants to be woken so often at one instant will never get done.
+/// So many wake-ups at one instant count as a busy loop.
 const WAKES_AT_ONCE: u32 = 3000;
 
 pub static COMMANDS: CommandTable = CommandTable::new();
 
 impl World {
-    /// Hands the engine of a node one thing that happened, and performs what it wants.
+    /// Passes one input to a node's engine, and performs its effects.
     pub fn step(&mut self, node: usize, input: Input<'_>) {
         let state = &mut self.nodes[node];
         let Some(engine) = &mut state.engine else { return };
@@ -62,7 +62,7 @@ impl World {
         self.after_step(node);
     }
 
-    /// What the server does last at SHUTDOWN.
+    /// Runs the engine's last step before SHUTDOWN.
     pub fn prepare_to_stop(&mut self, node: usize) {
         self.step(node, Input::Control(Control::Shutdown));
     }
@@ -130,7 +130,7 @@ impl World {
         self.open_link(node, link, listener);
     }
 
-    /// The process ends before it has done all that a step asked for.
+    /// Exempts the jobs that are lost because the process ends before it has performed all effects of a step.
     fn lose_effects(&mut self, effects: &Effects, done: usize) {
         for effect in effects.iter().skip(done) {
             if let Effect::Send { message, .. } = effect {
@@ -169,7 +169,7 @@ impl World {
         }
     }
 
-    /// Says something to another node, if there is a link.
+    /// Sends a message to another node, if the link is up.
     pub fn send_message(&mut self, node: usize, to: SendTo, message: &Message<'_>, only_here: Vec<Id>) {
         let (conn, way) = match to {
             SendTo::Own(link) => (self.nodes[node].links.get(&link).copied(), 0),
@@ -199,7 +199,7 @@ impl World {
             unreachable!("links are between nodes")
         };
         if !writers[way].push_message(&header, message, now) {
-            // The peer's dialect has no such message.
+            // The peer's protocol version has no such message.
             return;
         }
         let at = self.written(conn, way);
@@ -208,7 +208,7 @@ impl World {
         written.only_here.extend(only_here);
     }
 
-    /// What the peer of a link understands; a node that speaks only RC1's protocol does not see it.
+    /// Sets which features the peer of a link supports. A node that speaks only RC1's protocol ignores them.
     fn set_features(&mut self, conn: Option<u64>, way: usize, features: Option<Features>) {
         if let Some(Purpose::Bus { writers, .. }) =
             conn.and_then(|conn| self.conns.get_mut(&conn)).map(|state| &mut state.purpose)
@@ -217,7 +217,7 @@ impl World {
         }
     }
 
-    /// What a node says about itself in each frame. One that speaks only RC1's protocol announces nothing.
+    /// The header of a node's frames. A node that speaks only RC1's protocol announces no features.
     fn header(&self, node: usize) -> Header {
         let mut header = self.nodes[node].engine.as_ref().expect("a node that sends runs").header();
         if self.is_rc1(node) {
@@ -325,7 +325,7 @@ impl World {
         }
     }
 
-    /// A client's bytes have come.
+    /// Handles bytes from a client.
     pub fn request_bytes(&mut self, conn: u64, bytes: &[u8]) {
         let Some(state) = self.conns.get_mut(&conn) else { return };
         let Purpose::Client { server, .. } = &mut state.purpose else {
@@ -409,7 +409,8 @@ impl World {
         }
     }
 
-    /// An operator beside the machine asks something; `None` if the process does not run or does not answer at once.
+    /// Sends a request of the operator, who needs no connection. Returns `None` if the process is down or does not answer at
+    /// once.
     pub fn ask(&mut self, node: usize, args: &[&[u8]]) -> Option<Vec<u8>> {
         if !self.nodes[node].runs() {
             return None;
@@ -419,7 +420,7 @@ impl World {
         self.operator_reply.take()
     }
 
-    /// A client beside the machine, which has no connection, sends a request.
+    /// Sends a request of a local client, which needs no connection.
     pub fn request_as(&mut self, client: ClientId, node: usize, args: &[&[u8]]) {
         let bytes = super::resp::request(args);
         let mut reader = RequestReader::new();
@@ -428,7 +429,7 @@ impl World {
         self.execute(node, client, None, reader.args(&bytes));
     }
 
-    /// Bytes of another node have come.
+    /// Handles bytes from another node.
     pub fn bus_bytes(&mut self, conn: u64, end: usize, bytes: &[u8]) {
         let Some(state) = self.conns.get_mut(&conn) else { return };
         let (node, sender) = (state.hosts[end], state.hosts[1 - end]);
@@ -476,7 +477,7 @@ impl World {
                 return self.violate("garbled", format!("node {node} got from node {sender}: {error}"));
             }
         };
-        // What RC1 does not read it does not know.
+        // RC1 ignores the features in a header.
         if self.is_rc1(node) {
             header.features = None;
         }
@@ -492,7 +493,7 @@ impl World {
                     return self.violate("garbled", format!("node {node} got from node {sender}: {error}"));
                 }
             };
-            // The ledger must see what each GOTJOB does, so it is a batch of its own.
+            // The checker must see the effect of each GOTJOB, so each is delivered in a batch of its own.
             let confirmed = match &message {
                 Message::Notice { job, notice: Notice::GotJob } => Some(*job),
                 _ => None,
@@ -534,7 +535,7 @@ impl World {
         }
     }
 
-    /// A node that has forgotten the sender does not read its messages.
+    /// Exempts these jobs if the receiver has forgotten the sender, and therefore ignores its message.
     fn excuse_if_unread(&mut self, node: usize, header: &Header, at_stake: &[Id]) {
         let knows_sender =
             |engine: &Engine| engine.known_nodes().nodes.iter().any(|line| line.id == header.sender);
@@ -543,7 +544,7 @@ impl World {
         }
     }
 
-    /// The engine of a node is called when it asked for it.
+    /// Runs the timers of a node's engine that are due.
     pub fn wake(&mut self, node: usize, life: u32) {
         let now = self.now;
         let state = &mut self.nodes[node];
@@ -572,7 +573,7 @@ impl World {
         }
     }
 
-    /// Sees to it that the node is woken when its engine wants to be.
+    /// Schedules a wake-up for the engine's next deadline.
     pub fn wake_in_time(&mut self, node: usize) {
         let now = self.now;
         let slow = self.net.slow[node];
@@ -604,7 +605,7 @@ impl World {
     }
 }
 
-/// Under this number an operator beside the machine speaks to the engine.
+/// The client ID of the operator.
 pub const OPERATOR: ClientId = ClientId(u64::MAX);
 
 fn drain(output: &mut Output, bytes: &mut Vec<u8>) {
@@ -638,7 +639,7 @@ fn describe(message: &Message<'_>) -> String {
     }
 }
 
-/// The jobs of which the receiver is sent a copy.
+/// The jobs of which a message carries a replica.
 fn copies_in(message: &Message<'_>) -> Vec<Id> {
     match message {
         Message::ReplJob { job, .. } | Message::SyncJob { job } => vec![job.id.text()],
@@ -649,7 +650,7 @@ fn copies_in(message: &Message<'_>) -> Vec<Id> {
     }
 }
 
-/// The jobs that become the receiver's.
+/// The jobs that a message transfers to its receiver.
 fn handed_over(message: &Message<'_>) -> Vec<Id> {
     match message {
         Message::YourJobs { jobs } => jobs.iter().map(|job| job.id.text()).collect(),

@@ -1,4 +1,4 @@
-//! Spilled bodies: what `src/net/storage/spill` does with the engine, with every body moved to a segment as soon as possible.
+//! Drives the spilling of bodies as `src/net/storage/spill` does, but moves every body to a segment as soon as possible.
 //!
 //! A read has its result at once, and delays its reply or link like a slow one.
 
@@ -16,7 +16,7 @@ use super::plan::MS;
 use super::sim_disk::SimDisk;
 use super::world::{Event, Part, World};
 
-/// What a process has to do with its segments.
+/// A process's pending work on its segments.
 #[derive(Debug, Default)]
 pub struct Segments {
     pub to_write: VecDeque<Arc<NewSegment>>,
@@ -26,7 +26,8 @@ pub struct Segments {
     /// Loading has skipped references, and no rewrite has finished since.
     pub are_kept: bool,
     wake_at: u64,
-    /// What the step at hand has found unreadable, and whom that cuts off.
+    /// The bodies that the current step could not read. The next two fields name the links and deliveries that fail as a
+    /// result.
     pub failed: Vec<PendingBody>,
     pub broken_links: Vec<LinkId>,
     pub unsent: Vec<HandedJob>,
@@ -41,7 +42,7 @@ pub fn register(disk: &SimDisk, engine: &mut Engine) -> Result<(), String> {
     Ok(())
 }
 
-/// A body as an observer sees it, whom no fault hinders.
+/// Reads a spilled body for the census, regardless of disk faults.
 pub fn peek(disk: &SimDisk, at: SpilledBody) -> Vec<u8> {
     let file = disk.get(&Names::new(NAME).segment(at.segment)).expect("a segment that is referred to exists");
     file[at.offset as usize + 8..][..at.len as usize].to_vec()

@@ -1,11 +1,11 @@
-//! Connections as TCP gives them: bytes in order, late, or not at all; never garbled, never twice.
+//! Simulated TCP connections. Bytes arrive in order, late or not at all, but never corrupted or twice.
 //!
-//! The model. What one step of a node writes to one connection travels as one piece, sometimes as two that are cut
-//! anywhere. A piece arrives after the latency of the pair of hosts, never before the one in front of it. While a
-//! direction is cut, pieces wait and are repeated by the kernel at growing intervals, so that they arrive some time
-//! after the cut is healed. A reset destroys what has not arrived, perhaps in the middle of a frame; a close
-//! lets what was written arrive first, so that bytes of an old connection may come after those of its successor. A
-//! machine without power answers nothing; when it is back, it resets connections that it does not know.
+//! What one step of a node writes to one connection travels as one segment (`Piece`), or sometimes as two that are split at a
+//! random byte. A segment arrives after the latency between its hosts, and never before the previous one. During a partition,
+//! segments are retransmitted at growing intervals, so they arrive some time after it has healed. A reset destroys what has not
+//! arrived, possibly in the middle of a frame. A close delivers what was written, so the bytes of an old connection may arrive
+//! after those of a new one. A machine without power answers nothing. When it is back, it resets the connections that it does
+//! not know.
 
 use std::collections::VecDeque;
 
@@ -16,23 +16,23 @@ use disque::resp::RequestReader;
 
 use super::ledger::Id;
 
-/// A piece of a stream on its way.
+/// A segment of a stream that is in transit.
 #[derive(Debug)]
 pub struct Piece {
     pub at: u64,
-    /// When the node decided to say it; 0: when it is sent.
+    /// When the node produced these bytes. 0 stands for the time at which they are sent.
     pub sent: u64,
     pub bytes: Vec<u8>,
     /// The end of the stream.
     pub fin: bool,
     /// Types of the messages in it, as bits, for coverage.
     pub kinds: u32,
-    /// At-most-once jobs that are nowhere else.
+    /// The at-most-once jobs that are lost if this segment is.
     pub only_here: Vec<Id>,
 }
 
 impl Piece {
-    /// Bytes, and nothing to be said of them.
+    /// A segment without further metadata.
     pub fn of(bytes: Vec<u8>) -> Piece {
         Piece { at: 0, sent: 0, bytes, fin: false, kinds: 0, only_here: Vec::new() }
     }
@@ -42,18 +42,18 @@ impl Piece {
 #[derive(Debug, Default)]
 pub struct Pipe {
     pub pieces: VecDeque<Piece>,
-    /// No piece arrives before the one in front of it.
+    /// The arrival time of the last segment. No later one may arrive before it.
     pub last_at: u64,
-    /// Since when the front piece waits for a cut to heal.
+    /// Since when the first segment has been waiting for a partition to heal.
     pub stalled_since: Option<u64>,
 }
 
 /// What a connection is for.
 #[derive(Debug)]
 pub enum Purpose {
-    /// From one node's engine to another's.
+    /// A link of the cluster bus.
     Bus { link: LinkId, peer: PeerLinkId, readers: [FrameReader; 2], writers: Box<[FrameWriter; 2]> },
-    /// A client's; the acceptor reads requests.
+    /// A client connection. The accepting end reads requests.
     Client { client: usize, id: ClientId, server: Box<Serving> },
 }
 
@@ -62,9 +62,9 @@ pub enum Purpose {
 pub struct Serving {
     pub reader: RequestReader,
     pub input: Vec<u8>,
-    /// The engine has a request of it.
+    /// The engine has not yet answered the last request of this connection.
     pub blocked: bool,
-    /// Output that waits for the disk, for what, and since when.
+    /// The output that waits for the AOF. The next two fields say for which position, and since when.
     pub held: Vec<u8>,
     pub hold: Option<OutputHold>,
     pub held_since: u64,
@@ -78,7 +78,7 @@ pub struct Conn {
     /// Whether each end still has it open.
     pub open: [bool; 2],
     pub up: bool,
-    /// It broke: its ends may not have heard yet, and what they say from then on goes nowhere.
+    /// The connection was reset. Its ends may not know that yet, and what they write is discarded.
     pub broken: bool,
     /// How often connecting was tried.
     pub tries: u32,
@@ -97,7 +97,7 @@ impl Conn {
         Conn { purpose, hosts, open, up: false, broken: false, tries: 0, is_refused: false, clocks, pipes }
     }
 
-    /// Whether nodes speak on it.
+    /// Whether it is a link between two nodes.
     pub fn is_bus(&self) -> bool {
         matches!(self.purpose, Purpose::Bus { .. })
     }
@@ -119,11 +119,11 @@ pub struct Net {
     /// Directions that flap, and are cut at the moment.
     flaps: Vec<Vec<bool>>,
     pub latency: Vec<Vec<u64>>,
-    /// What faults add to it.
+    /// The latency that faults add in each direction.
     pub delay: Vec<Vec<u64>>,
     pub slow: Vec<u64>,
     pub loss_permille: u64,
-    /// Machines without power hear and say nothing.
+    /// Which machines have power. The others neither send nor receive.
     pub powered: Vec<bool>,
 }
 

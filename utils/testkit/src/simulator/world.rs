@@ -1,4 +1,4 @@
-//! The world: one thread, one clock, one queue of what is to come, ordered by time and then by number.
+//! The simulation's state and its event queue. Events run in order of time, and then in the order in which they were scheduled.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet, BinaryHeap};
@@ -22,28 +22,28 @@ use super::trace::{Talk, Trace};
 use super::wire::{Conn, Net};
 use super::{names, plays};
 
-/// Something to come.
+/// A scheduled event.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Event {
-    /// A node's engine wanted to be called.
+    /// A deadline of a node's engine is due.
     Wake { node: usize, life: u32 },
-    /// The front piece of a pipe arrives; the number is the direction.
+    /// The first segment of a pipe arrives. `way` is the direction.
     Arrive { conn: u64, way: usize },
-    /// Somebody's attempt to connect reaches the other side, or is repeated.
+    /// A connection attempt reaches the other machine, or is retried.
     Connect { conn: u64 },
-    /// The opener of a connection hears that it is up.
+    /// The side that opened a connection learns that it is established.
     Up { conn: u64 },
-    /// An end hears that its connection is gone.
+    /// One end learns that its connection is closed.
     Gone { conn: u64, end: usize },
     /// A client's timer.
     Client { client: usize, turn: u32 },
-    /// A fault of the schedule begins, ends, or has its next turn.
+    /// A scheduled fault begins, ends, or takes its next step.
     Fault { index: usize, phase: Phase },
-    /// The faults are over.
+    /// The fault phase ends, and the recovery phase begins.
     Calm,
-    /// The append-only file of a node has something to do.
+    /// One of a node's disk threads, or its event loop, continues its work on the AOF.
     Disk { node: usize, life: u32, part: Part },
-    /// The operator looks after the cluster, and whether everything is at rest.
+    /// The operator repairs the membership, and checks whether the cluster is idle.
     Operate,
 }
 
@@ -54,20 +54,20 @@ pub enum Phase {
     End,
 }
 
-/// Who has something to do with an append-only file.
+/// The part of the server that a disk event runs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Part {
-    /// The writer's thread goes on.
+    /// The writer thread returns from a disk call.
     Writer,
-    /// It is woken by its clock.
+    /// The writer thread's timer fires.
     Timer,
-    /// The helper's thread does an errand.
+    /// The helper thread runs a background task.
     Helper,
-    /// The loop goes on with a rewrite.
+    /// The event loop continues a rewrite.
     Walk,
     /// The loop checks whether a rewrite can begin, and whether a write is overdue.
     Look,
-    /// The threads for segments go on.
+    /// The threads that write and read segments continue.
     Segments,
 }
 
@@ -82,11 +82,11 @@ pub struct World {
     pub conns: HashMap<u64, Conn, FixedState>,
     pub next_conn: u64,
     pub net: Net,
-    /// Pipes whose front piece waits for a cut to heal.
+    /// Pipes whose first segment waits for a partition to heal.
     pub stalled: BTreeSet<(u64, usize)>,
     /// Client connections whose next request can be run.
     pub resume: Vec<u64>,
-    /// What the nodes wrote in the step at hand, by connection and direction.
+    /// The output of the current step, by connection and direction.
     pub out: Vec<super::process::Written>,
     /// Buffers to use again.
     pub spare: Vec<Vec<u8>>,
@@ -99,30 +99,30 @@ pub struct World {
     pub calm: bool,
     pub calm_since: u64,
     pub meeting: Meeting,
-    /// Whether the clusters of the beginning were seen to be whole.
+    /// Whether the nodes of each initial cluster have all met.
     pub founded: bool,
     /// Faults that have ended and after which not all nodes have met yet.
     pub unmet: Vec<(Kind, Scope)>,
     /// Whether the holders of jobs were counted.
     pub counted: bool,
-    /// What had been said when everything was at rest.
+    /// The message counts at the time when the cluster became idle.
     pub rests_since: Option<Said>,
     pub rest_at: Option<u64>,
     /// Queues for which a PAUSE was broadcast.
     pub broadcast_pauses: BTreeSet<u8>,
-    /// How often an operator told queues what to do.
+    /// How often the operator has changed a queue policy.
     pub policy_changes: u64,
     pub messages: u64,
     pub requests: u64,
     pub bodies_read: u64,
     pub faults_done: u64,
-    /// What the last request of an operator was answered.
+    /// The reply to the operator's last request.
     pub operator_reply: Option<Vec<u8>>,
     /// Replies to clients that run on the node's machine. The strict mode collects them.
     pub local_replies: Vec<super::process::LocalReply>,
 }
 
-/// Deterministic work between two audits of a node: so many steps, and more when it has many jobs.
+/// The number of steps between two audits of a node. A node with many jobs is audited less often.
 pub const AUDIT_EVERY: u64 = 500;
 
 impl World {
@@ -132,7 +132,8 @@ impl World {
         world
     }
 
-    /// Running nodes that have not met, without clients or faults, and the generator that placed their clocks.
+    /// Starts nodes that have not met, without clients or faults. Also returns the random number generator that set their
+    /// clocks.
     pub fn with_nodes(plan: Plan, talk: Talk, from: u64) -> (World, Chance) {
         let seed = Chance::new(plan.seed);
         let hosts = plan.nodes + plan.joiners;
@@ -246,13 +247,13 @@ impl World {
         self.at(self.now + start, Event::Client { client, turn: 0 });
     }
 
-    /// Puts something to come into the queue.
+    /// Schedules an event.
     pub fn at(&mut self, time: u64, event: Event) {
         self.sequence += 1;
         self.events.push(Reverse((time.max(self.now), self.sequence, event)));
     }
 
-    /// Runs until everything is at rest, something is wrong, or the time for the calm is over.
+    /// Runs until the cluster is idle, an invariant is broken, or the recovery phase has timed out.
     pub fn run(&mut self) {
         while self.run_next(u64::MAX) {
             if self.rest_at.is_some() || !self.ledger.violations.is_empty() {
@@ -295,8 +296,8 @@ impl World {
         self.ledger.violate(now, kind, text);
     }
 
-    /// How long the calm may take: everything that was delayed or leased comes back, and a round of the collection
-    /// of acknowledgements with its longest pause passes twice.
+    /// The time limit of the recovery phase. It allows for all delayed and leased jobs to return, and for two rounds of
+    /// repeated acknowledgements at their longest backoff.
     pub fn calm_limit(&self) -> u64 {
         let retry = self.plan.wishes.retry_ms.1 * MS;
         let slow = self.ledger.jobs.iter().any(|job| job.wish.retry.is_none());
