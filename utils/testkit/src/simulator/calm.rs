@@ -100,7 +100,7 @@ impl World {
             let was_meeting = self.meeting != Meeting::Over;
             self.watch_meeting(is_whole);
             let winds_up = is_whole && self.wind_up_play();
-            let over = self.now > self.calm_since + self.calm_limit();
+            let over = self.now > self.calm_since + self.recovery_time_limit();
             let rests = agreed && !winds_up && !was_meeting && self.is_at_rest();
             if self.has_rested(rests) || over {
                 return self.judge(agreed);

@@ -12,7 +12,7 @@ use super::addresses::Addresses;
 use super::gate::End;
 use super::history::Scope;
 use super::ledger;
-use super::node::NoStart;
+use super::node::StartError;
 use super::plan::{Fault, Kind, MS, SECOND};
 use super::process::OPERATOR;
 use super::sim_disk;
@@ -124,7 +124,7 @@ impl World {
             }
             Kind::Leave => drop(self.ask(a, &[b"CLUSTER", b"LEAVING", b"yes"])),
             Kind::Forget => self.forget_node(a, amount),
-            Kind::MemoryHigh | Kind::MemoryCritical => self.squeeze(fault),
+            Kind::MemoryHigh | Kind::MemoryCritical => self.lower_maxmemory(fault),
             Kind::DiskFull | Kind::SyncFails | Kind::DiskBroken => self.disk_fails(fault, true),
             Kind::DiskLost => {
                 self.end_process(a, amount.is_multiple_of(2));
@@ -283,8 +283,8 @@ impl World {
         self.trace.note(now, || format!("n{node} starts"));
         match self.nodes[node].start(now) {
             Ok(()) => self.has_started(node),
-            Err(NoStart::Log(why)) => self.cannot_load(node, why),
-            Err(NoStart::Conf(why)) => self.violate("does not start", why),
+            Err(StartError::Log(why)) => self.cannot_load(node, why),
+            Err(StartError::Conf(why)) => self.violate("does not start", why),
         }
     }
 
@@ -297,13 +297,13 @@ impl World {
             if tails > 0 {
                 self.coverage.mark("an end was cut off");
             }
-            self.compare_with_the_past(node);
+            self.check_restored_jobs(node);
             self.step(node, Input::Control(Control::Persist(Persistence::On)));
             if damages > 0 || tails > 0 {
                 self.step(node, Input::Control(Control::RecordsLost));
             }
         }
-        self.wake_in_time(node);
+        self.schedule_wake_up(node);
     }
 
     /// Handles an AOF that cannot be loaded: the machine has lost power again, the disk fails, or the operator must delete the
@@ -455,7 +455,7 @@ impl World {
     fn take_down(&mut self, node: usize, how: End) -> Vec<(u64, usize)> {
         let now = self.now;
         self.trace.note(now, || format!("n{node} ends"));
-        self.memory_ends(node, how);
+        self.record_process_end(node, how);
         self.ledger.unpause_all(Some(node));
         let state = &mut self.nodes[node];
         if let Some(engine) = state.engine.take() {
@@ -545,7 +545,7 @@ impl World {
     }
 
     /// Forms the initial clusters, by CLUSTER MEET or by `cluster-seeds`.
-    pub fn found_clusters(&mut self) {
+    pub fn form_initial_clusters(&mut self) {
         let second = self.plan.second_cluster;
         let first = self.plan.nodes - second;
         let addresses = self.plan.addresses;
@@ -615,7 +615,7 @@ impl World {
     }
 
     /// Lowers `maxmemory` so that what is in use is above a threshold.
-    fn squeeze(&mut self, fault: &Fault) {
+    fn lower_maxmemory(&mut self, fault: &Fault) {
         let Some(engine) = &self.nodes[fault.a].engine else { return };
         let used = engine.memory_use().total().max(1);
         let share = if fault.kind == Kind::MemoryHigh { 85 } else { 97 };

@@ -7,7 +7,7 @@ use disque::internals::{Control, Input, OutputHold};
 use disque::types::Millis;
 
 use super::ledger::Id;
-use super::log::{HeldMessage, Told};
+use super::log::{HeldMessage, RewriteEvent};
 use super::node::Node;
 use super::plan::{MS, SECOND};
 use super::views::{IdSet, Known, Seen};
@@ -40,22 +40,22 @@ impl World {
             return;
         }
         let Node { log: Some(log), disk, engine: Some(engine), clock, .. } = state else { return };
-        let mut told = None;
+        let mut event = None;
         match part {
             Part::Timer if log.writer_busy => return,
             Part::Timer | Part::Writer => {
-                log.writer_busy = log.write_on(writer_time(clock.mono(now)));
+                log.writer_busy = log.continue_writing(writer_time(clock.mono(now)));
                 if log.writer_busy {
-                    self.disk_in_time(node, Part::Writer);
+                    self.schedule_disk_event(node, Part::Writer);
                 }
             }
             Part::Helper => {
-                told = log.run_errand(&mut disk.files);
+                event = log.run_background_task(&mut disk.files);
                 log.helper_busy = false;
             }
             Part::Walk => {
                 if log.walk(engine) {
-                    self.disk_in_time(node, Part::Walk);
+                    self.schedule_disk_event(node, Part::Walk);
                 }
             }
             Part::Look => {}
@@ -65,11 +65,11 @@ impl World {
             self.coverage.mark("stopped at a call of the disk");
             return self.machine_stops(node);
         }
-        self.loop_hears(node, told);
+        self.on_disk_progress(node, event);
     }
 
     /// Does what the event loop does when the writer has progressed or failed, or a rewrite has progressed.
-    fn loop_hears(&mut self, node: usize, told: Option<Told>) {
+    fn on_disk_progress(&mut self, node: usize, event: Option<RewriteEvent>) {
         let now = self.now;
         let min_size = self.plan.rewrite_min;
         let Node { log: Some(log), disk, engine: Some(engine), clock, segments, .. } = &mut self.nodes[node]
@@ -83,14 +83,14 @@ impl World {
         }
         let fails = log.failure.is_some();
         let mut walks = false;
-        if let Some(told) = &told {
-            walks = log.hear(told, now);
-            self.coverage.mark(match told {
-                Told::Begun(_) => "a rewrite began",
-                Told::Finished(_) => "a rewrite was finished",
-                Told::Failed => "a rewrite failed",
+        if let Some(event) = &event {
+            walks = log.on_rewrite_event(event, now);
+            self.coverage.mark(match event {
+                RewriteEvent::Begun(_) => "a rewrite began",
+                RewriteEvent::Finished(_) => "a rewrite was finished",
+                RewriteEvent::Failed => "a rewrite failed",
             });
-            if matches!(told, Told::Finished(_)) {
+            if matches!(event, RewriteEvent::Finished(_)) {
                 (disk.suspect, segments.are_kept) = (false, false);
             }
         }
@@ -103,7 +103,7 @@ impl World {
             self.step(node, Input::Control(Control::DiskFailing(fails)));
         }
         if walks {
-            self.disk_in_time(node, Part::Walk);
+            self.schedule_disk_event(node, Part::Walk);
         }
         self.release_held(node);
         self.submit(node);
@@ -126,10 +126,10 @@ impl World {
         let check = (disk.hangs > 0).then(|| log.watch_writes(true, clock.tick(now))).flatten();
         let look = rewrite.into_iter().chain(check.map(|at| clock.when(now, at))).min();
         if writes {
-            self.disk_in_time(node, Part::Writer);
+            self.schedule_disk_event(node, Part::Writer);
         }
         if helps {
-            self.disk_in_time(node, Part::Helper);
+            self.schedule_disk_event(node, Part::Helper);
         }
         for (at, part) in [(timer, Part::Timer), (look, Part::Look)] {
             let known = &mut self.nodes[node].disk_timers[usize::from(part == Part::Look)];
@@ -166,7 +166,7 @@ impl World {
     }
 
     /// Schedules a disk event after the disk's latency.
-    fn disk_in_time(&mut self, node: usize, part: Part) {
+    fn schedule_disk_event(&mut self, node: usize, part: Part) {
         let (min, max) = self.plan.disk_latency;
         let mut wait = self.disk_chance.spread(min, max) + self.net.slow[node];
         if part == Part::Walk {
@@ -247,7 +247,7 @@ impl World {
     }
 
     /// Records which jobs a process had when it ends, and whether its AOF must still have them.
-    pub fn memory_ends(&mut self, node: usize, how: End) {
+    pub fn record_process_end(&mut self, node: usize, how: End) {
         let mut known = self.known_at(node);
         let state = &mut self.nodes[node];
         let Some(log) = state.log.take() else {
@@ -325,7 +325,7 @@ impl World {
     }
 
     /// Compares the jobs that a node has loaded with those that it had before, and reports the missing ones to the checker.
-    pub fn compare_with_the_past(&mut self, node: usize) {
+    pub fn check_restored_jobs(&mut self, node: usize) {
         let Some(mut before) = self.nodes[node].remembers.take() else { return };
         // The AOF stores wall times, and the clock may have been set while the machine was off.
         let was_set = self.nodes[node].clock.was_set();
@@ -370,7 +370,7 @@ impl World {
                     self.ledger.import_lost(id);
                 }
             }
-            self.judge_acks_after(node, &before, &after, &others);
+            self.check_restored_acks(node, &before, &after, &others);
             return;
         }
         let forgotten: IdSet = before.acked.difference(&after.acked).copied().collect();
@@ -391,7 +391,7 @@ impl World {
 impl World {
     /// Checks that, with `appendfsync always` on all nodes, a restart does not lose the last record of an acknowledgement while
     /// another node still has the job.
-    fn judge_acks_after(&mut self, node: usize, before: &Known, after: &Known, others: &[Known]) {
+    fn check_restored_acks(&mut self, node: usize, before: &Known, after: &Known, others: &[Known]) {
         if !self.plan.logs.iter().all(|policy| *policy == Some(SyncPolicy::Always)) {
             return;
         }

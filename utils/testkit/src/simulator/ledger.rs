@@ -70,7 +70,7 @@ pub enum Outcome {
     /// Asked for; no answer yet, or none that says what became of it.
     Unknown,
     Refused,
-    Told,
+    Confirmed,
 }
 
 #[derive(Debug)]
@@ -333,7 +333,7 @@ impl Ledger {
         self.counts.told += 1;
         self.name(number, id, now);
         let job = &mut self.jobs[number];
-        (job.outcome, job.told_at) = (Outcome::Told, now);
+        (job.outcome, job.told_at) = (Outcome::Confirmed, now);
         job.rejected_early = job.rejected;
         let queue = job.wish.queue;
         if let Some(since) = self.paused_in.get(&(node, queue))
@@ -455,7 +455,8 @@ impl Ledger {
         let mask = takes_traces.iter().fold(0, |mask, kind| mask | 1 << *kind as u8);
         for number in (0..self.jobs.len()).filter(|number| leaves_trace(*number, plan)) {
             let job = &self.jobs[number];
-            let Some(id) = job.id.filter(|_| job.outcome == Outcome::Told && job.acked_at != u64::MAX) else {
+            let Some(id) = job.id.filter(|_| job.outcome == Outcome::Confirmed && job.acked_at != u64::MAX)
+            else {
                 continue;
             };
             if !self.is_remembered(&id, now) || traced.contains(&id) {
@@ -494,7 +495,7 @@ impl Ledger {
             );
         }
         let job = &self.jobs[number];
-        if job.outcome == Outcome::Told {
+        if job.outcome == Outcome::Confirmed {
             // What is left of a life is told as a span, and grows by the time that a copy is on its way.
             let faults = self.faults(job, job.asked_at, sent);
             let end = job.told_at + job.wish.ttl + 3 * SECOND + job.wish.ttl / 50 + self.clocks_set_by;
@@ -668,7 +669,7 @@ impl Ledger {
             let forgotten = job.fate.ack_forgotten || job.fate.stale || job.fate.copies_lost > 0;
             // One whose producer waits for copies is taken back with DELJOB when they do not come in time. Spare copies of
             // one that may be delivered once are never queued, and may stay until they expire.
-            let was_added = job.outcome == Outcome::Told && !job.is_at_most_once();
+            let was_added = job.outcome == Outcome::Confirmed && !job.is_at_most_once();
             was_added && job.acked_at != u64::MAX && !job.cancelled && !forgotten
         })
     }
@@ -902,7 +903,10 @@ impl Ledger {
 
     fn is_pending(&self, number: usize, now: u64) -> bool {
         let job = &self.jobs[number];
-        if job.outcome != Outcome::Told || job.cancelled || job.asked_at + job.wish.ttl < now + 60 * SECOND {
+        if job.outcome != Outcome::Confirmed
+            || job.cancelled
+            || job.asked_at + job.wish.ttl < now + 60 * SECOND
+        {
             return false;
         }
         let excused = job.is_at_most_once() && (job.deliveries > 0 || self.may_be_lost(job, now));
@@ -927,7 +931,7 @@ impl Ledger {
     /// it was to be queued, or promised to nobody.
     pub fn may_stay(&self, id: &[u8], now: u64) -> bool {
         self.number(id).map(|number| &self.jobs[number]).is_none_or(|job| {
-            job.outcome != Outcome::Told || job.deliveries > 0 || self.may_be_lost(job, now)
+            job.outcome != Outcome::Confirmed || job.deliveries > 0 || self.may_be_lost(job, now)
         })
     }
 
@@ -949,7 +953,7 @@ impl Ledger {
             let job = &self.jobs[number];
             let is_undelivered = job.is_at_most_once() && job.deliveries == 0;
             self.counts.at_most_once_excused += u64::from(is_undelivered && job.fate.excused);
-            let is_wanted = job.outcome == Outcome::Told
+            let is_wanted = job.outcome == Outcome::Confirmed
                 && !job.cancelled
                 && !job.ack_tried
                 && job.asked_at + job.wish.ttl > now;

@@ -56,7 +56,7 @@ impl Inbox {
 }
 
 #[derive(Debug)]
-enum Errand {
+enum BackgroundTask {
     Sync(SyncTask<usize>),
     Begin { number: u64, log: Origin, base: Origin },
     Base(Vec<u8>),
@@ -65,7 +65,7 @@ enum Errand {
 
 /// The progress of a rewrite, which the helper thread reports to the event loop.
 #[derive(Debug)]
-pub enum Told {
+pub enum RewriteEvent {
     Begun(LogFile<usize>),
     Finished(Finished),
     Failed,
@@ -93,7 +93,7 @@ pub struct Log {
     /// The sync that the writer thread performs itself.
     syncing: Option<SyncTask<usize>>,
     pub writer_busy: bool,
-    errands: VecDeque<Errand>,
+    background_tasks: VecDeque<BackgroundTask>,
     pub helper_busy: bool,
     helper_failed: bool,
     /// What the writer has published.
@@ -162,7 +162,7 @@ impl Log {
             inbox: Inbox::default(),
             syncing: None,
             writer_busy: false,
-            errands: VecDeque::new(),
+            background_tasks: VecDeque::new(),
             helper_busy: false,
             helper_failed: false,
             progress: Progress::default(),
@@ -257,7 +257,7 @@ impl Log {
     }
 
     pub fn helper_has_work(&self) -> bool {
-        !self.errands.is_empty()
+        !self.background_tasks.is_empty()
     }
 
     /// When the writer's timer fires.
@@ -266,7 +266,7 @@ impl Log {
     }
 
     /// Continues the writer thread after a disk call. Returns true if it makes another call.
-    pub fn write_on(&mut self, now: Millis) -> bool {
+    pub fn continue_writing(&mut self, now: Millis) -> bool {
         match self.syncing.take() {
             Some(task) => self.writer.perform(&task),
             None => self.take_inbox(),
@@ -276,7 +276,7 @@ impl Log {
                 self.syncing = Some(task);
                 return true;
             }
-            self.errands.push_back(Errand::Sync(task));
+            self.background_tasks.push_back(BackgroundTask::Sync(task));
         }
         self.progress = self.writer.progress();
         false
@@ -299,33 +299,33 @@ impl Log {
     }
 
     /// Runs the helper thread's next background task.
-    pub fn run_errand(&mut self, layer: &mut SimDisk) -> Option<Told> {
-        match self.errands.pop_front()? {
-            Errand::Sync(task) => {
+    pub fn run_background_task(&mut self, layer: &mut SimDisk) -> Option<RewriteEvent> {
+        match self.background_tasks.pop_front()? {
+            BackgroundTask::Sync(task) => {
                 let result = task.perform(layer);
                 self.inbox.synced = Some((task, result));
                 None
             }
-            Errand::Begin { number, log, base } => {
+            BackgroundTask::Begin { number, log, base } => {
                 let rewriter = &mut self.rewriter;
                 let begun = rewriter
                     .make_log(number, log)
                     .and_then(|file| rewriter.begin(number, base).map(|()| file));
                 self.helper_failed = begun.is_err();
-                Some(begun.map_or(Told::Failed, Told::Begun))
+                Some(begun.map_or(RewriteEvent::Failed, RewriteEvent::Begun))
             }
-            Errand::Base(_) | Errand::Finish if self.helper_failed => None,
-            Errand::Base(bytes) => {
+            BackgroundTask::Base(_) | BackgroundTask::Finish if self.helper_failed => None,
+            BackgroundTask::Base(bytes) => {
                 let written = self.rewriter.write(&bytes);
                 self.helper_failed = written.is_err();
                 written.is_err().then(|| {
                     self.rewriter.give_up();
-                    Told::Failed
+                    RewriteEvent::Failed
                 })
             }
-            Errand::Finish => Some(self.rewriter.finish().map_or(Told::Failed, |finished| {
+            BackgroundTask::Finish => Some(self.rewriter.finish().map_or(RewriteEvent::Failed, |finished| {
                 self.inbox.anchored = Some(finished.number);
-                Told::Finished(finished)
+                RewriteEvent::Finished(finished)
             })),
         }
     }
@@ -422,7 +422,7 @@ impl Log {
         let (log_salt, base_salt) = (self.salts.next(), self.salts.next());
         self.asked = false;
         self.rewrite = Some(Rewrite { number, log_salt, base_salt, walk: None });
-        self.errands.push_back(Errand::Begin {
+        self.background_tasks.push_back(BackgroundTask::Begin {
             number,
             log: origin(node, axis, log_salt),
             base: origin(node, axis, base_salt),
@@ -430,19 +430,19 @@ impl Log {
     }
 
     /// Handles the progress of a rewrite. Returns true if the walk over all jobs begins.
-    pub fn hear(&mut self, told: &Told, now: u64) -> bool {
-        match told {
-            Told::Begun(log) => {
+    pub fn on_rewrite_event(&mut self, event: &RewriteEvent, now: u64) -> bool {
+        match event {
+            RewriteEvent::Begun(log) => {
                 self.switch(log.clone());
                 return true;
             }
-            Told::Finished(finished) => {
+            RewriteEvent::Finished(finished) => {
                 self.rewrite = None;
                 self.earlier_bytes = finished.size;
                 self.base_size = finished.size + self.writer.log().size;
                 self.pause = FIRST_PAUSE;
             }
-            Told::Failed => {
+            RewriteEvent::Failed => {
                 self.rewrite = None;
                 self.not_before = now + self.pause;
                 self.pause = (self.pause * 2).min(LONGEST_PAUSE);
@@ -481,9 +481,9 @@ impl Log {
         } else if let Some(rewrite) = &mut self.rewrite {
             rewrite.walk = Some((walk, frames));
         }
-        self.errands.push_back(Errand::Base(bytes));
+        self.background_tasks.push_back(BackgroundTask::Base(bytes));
         if done {
-            self.errands.push_back(Errand::Finish);
+            self.background_tasks.push_back(BackgroundTask::Finish);
         }
         !done
     }

@@ -65,7 +65,7 @@ impl Disk {
 
 /// Why a process does not start.
 #[derive(Debug)]
-pub enum NoStart {
+pub enum StartError {
     Conf(String),
     Log(String),
 }
@@ -158,11 +158,11 @@ impl Node {
     }
 
     /// Starts a process with what is on the disk.
-    pub fn start(&mut self, now: u64) -> Result<(), NoStart> {
+    pub fn start(&mut self, now: u64) -> Result<(), StartError> {
         let me = self.new_id();
         let conf = match &self.disk.nodes_conf {
             Some(text) => NodesConf::parse(text)
-                .map_err(|why| NoStart::Conf(format!("nodes.conf of node {}: {why}", self.index)))?,
+                .map_err(|why| StartError::Conf(format!("nodes.conf of node {}: {why}", self.index)))?,
             None => NodesConf::alone(me, self.settings.port),
         };
         self.disk.nodes_conf = Some(format!("{conf}{CHANGES_FOLLOW}\n").into_bytes());
@@ -199,21 +199,21 @@ impl Node {
     }
 
     /// Loads the AOF into the engine, and opens it for writing.
-    fn open_log(&mut self, engine: &mut Engine, policy: SyncPolicy, now: u64) -> Result<(), NoStart> {
+    fn open_log(&mut self, engine: &mut Engine, policy: SyncPolicy, now: u64) -> Result<(), StartError> {
         let axis = self.clock.tick(now);
         let salt = self.chance.next();
         if self.spills {
-            spill::register(&self.disk.files, engine).map_err(NoStart::Log)?;
+            spill::register(&self.disk.files, engine).map_err(StartError::Log)?;
         }
         let loaded = log::load(&self.disk.files, engine, axis, salt);
-        let (ready, summary) = loaded.map_err(|why| NoStart::Log(why.to_string()))?;
+        let (ready, summary) = loaded.map_err(|why| StartError::Log(why.to_string()))?;
         self.loaded = (summary.damage_count, summary.tails.len() as u64);
         self.disk.untrusted = self.disk.suspect;
         let mono = Millis(self.clock.mono(now) / 1000);
         self.log = Some(Log::start(&self.disk.files, ready, policy, mono, self.chance.split(1)));
         self.disk_timers = [0; 2];
         if let Some(number) = engine.segments().missing().next() {
-            return Err(NoStart::Conf(format!("node {} lacks the segment {number}", self.index)));
+            return Err(StartError::Conf(format!("node {} lacks the segment {number}", self.index)));
         }
         self.segments = Segments::default();
         self.segments.are_kept = engine.segments_mut().take_skipped_references();

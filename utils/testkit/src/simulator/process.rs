@@ -76,7 +76,7 @@ impl World {
         self.submit(node);
         self.nodes[node].steps += 1;
         self.audit_sometimes(node);
-        self.wake_in_time(node);
+        self.schedule_wake_up(node);
         self.after_reads(node);
         // A client's next request may have waited for this reply.
         while let Some(conn) = self.resume.pop() {
@@ -569,12 +569,12 @@ impl World {
             self.trace.note(now, || format!("n{node} timers"));
             self.after_step(node);
         } else {
-            self.wake_in_time(node);
+            self.schedule_wake_up(node);
         }
     }
 
     /// Schedules a wake-up for the engine's next deadline.
-    pub fn wake_in_time(&mut self, node: usize) {
+    pub fn schedule_wake_up(&mut self, node: usize) {
         let now = self.now;
         let slow = self.net.slow[node];
         let state = &mut self.nodes[node];

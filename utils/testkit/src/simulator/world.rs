@@ -215,7 +215,7 @@ impl World {
     }
 
     fn populate(&mut self, mut chance: Chance) {
-        self.found_clusters();
+        self.form_initial_clusters();
         let people = [(Role::Producer, self.plan.producers), (Role::Worker, self.plan.workers)];
         for (role, count) in people {
             for _ in 0..count {
@@ -271,11 +271,11 @@ impl World {
         self.now = time;
         self.events_done += 1;
         self.trace.mix(time);
-        self.happen(event);
+        self.handle_event(event);
         true
     }
 
-    fn happen(&mut self, event: Event) {
+    fn handle_event(&mut self, event: Event) {
         match event {
             Event::Wake { node, life } => self.wake(node, life),
             Event::Arrive { conn, way } => self.arrive(conn, way),
@@ -298,7 +298,7 @@ impl World {
 
     /// The time limit of the recovery phase. It allows for all delayed and leased jobs to return, and for two rounds of
     /// repeated acknowledgements at their longest backoff.
-    pub fn calm_limit(&self) -> u64 {
+    pub fn recovery_time_limit(&self) -> u64 {
         let retry = self.plan.wishes.retry_ms.1 * MS;
         let slow = self.ledger.jobs.iter().any(|job| job.wish.retry.is_none());
         let lease = if slow { 300 * SECOND } else { retry };

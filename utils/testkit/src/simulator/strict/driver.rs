@@ -331,7 +331,7 @@ impl Driver {
                     queues.insert(job.queue.clone());
                 }
                 if handled.insert(index)
-                    && let Some(line) = self.last_word_on(index)
+                    && let Some(line) = self.final_command_for(index)
                 {
                     self.request(sample.held.trailing_zeros() as usize, &line);
                 }
@@ -350,7 +350,7 @@ impl Driver {
         known
     }
 
-    fn last_word_on(&self, index: usize) -> Option<String> {
+    fn final_command_for(&self, index: usize) -> Option<String> {
         let job = &self.cluster.census.jobs[index];
         let calls = &self.cluster.calls;
         let is_far = |call: &Call| {
