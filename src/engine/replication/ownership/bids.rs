@@ -280,8 +280,9 @@ impl Replicator {
                 }
                 Some(index) => {
                     self.bids.silent_until = now + Millis(2 * WARNING_TIME.0);
+                    let awaited = self.bids.open.get(&id).map_or(NodeSet::EMPTY, |bid| bid.awaited);
+                    doubt_silent_holders(local, index, awaited);
                     if self.bids.is_wanted(&id) {
-                        let awaited = self.bids.open.get(&id).map_or(NodeSet::EMPTY, |bid| bid.awaited);
                         local.nodes.note_timeout(awaited, at - WARNING_TIME, now);
                     }
                     self.win(local, index);
@@ -352,6 +353,17 @@ impl Replicator {
         if self.bids.wanted.remove(&id).is_some() {
             local.store.emit(Event::Acquired(id));
         }
+    }
+}
+
+/// Stops counting the replicas of the holders that have not answered a bid, so that repair asks them. A replica only lists the
+/// nodes that were asked to store the job. If its first owner was lost at that moment, they may never have received it.
+fn doubt_silent_holders(local: &mut Local, index: JobIndex, silent: NodeSet) {
+    let job = &local.store.jobs[index];
+    if job.term() == 0 {
+        // The former owner has had the job, and legacy nodes answer a bid only to object.
+        let exempt = job.owner().map_or(NodeSet::EMPTY, NodeSet::only).union(local.nodes.legacy());
+        local.store.jobs.doubt(index, silent.without(exempt));
     }
 }
 
