@@ -1,5 +1,5 @@
-//! After the storm: all faults end, the operator puts the cluster in order, workers take what is there, and within a
-//! computed time everything must be at rest.
+//! The recovery phase. All faults end, the operator repairs the membership, and workers take the remaining jobs. The cluster
+//! must then become idle within a computed time.
 
 use std::collections::BTreeSet;
 
@@ -15,7 +15,7 @@ use super::world::{Event, World};
 use super::{plays, rate};
 
 const OPERATE_EVERY: u64 = 5 * SECOND;
-/// How long the operator leaves members alone whose machine he thinks is gone or unknown.
+/// How long the operator waits in the recovery phase before repairing the membership.
 const PATIENCE: u64 = 20 * SECOND;
 
 impl World {
@@ -56,7 +56,7 @@ impl World {
         }
     }
 
-    /// What an operator does at one node to have it as it was.
+    /// Lifts a node's memory limit, drain, pauses and rate limit.
     fn settle_node(&mut self, node: usize) {
         self.set_maxmemory(node, 0);
         drop(self.ask(node, &[b"CLUSTER", b"LEAVING", b"no"]));
@@ -84,7 +84,7 @@ impl World {
             if self.now >= self.calm_since + PATIENCE && !std::mem::replace(&mut self.counted, true) {
                 self.count_holders();
             }
-            // A CRON SET that a cut has held up may come long after the clients' CRON DEL.
+            // A CRON SET that a partition has delayed may arrive long after the clients' CRON DEL.
             for node in 0..self.nodes.len() {
                 if self.counted
                     && self.nodes[node]
@@ -106,7 +106,7 @@ impl World {
                 return self.judge(agreed);
             }
             if self.now > self.calm_since + 10 * SECOND {
-                // Broadcasts that were under way may have closed a queue again.
+                // A broadcast that was still in transit may have paused a queue again.
                 for node in 0..self.nodes.len() {
                     if self.nodes[node].exists && !self.broadcast_pauses.is_empty() {
                         self.settle_node(node);
@@ -117,8 +117,9 @@ impl World {
         self.at(self.now + OPERATE_EVERY, Event::Operate);
     }
 
-    /// Nodes with new identities can divide a cluster: who met them may go before telling the others. The operator has
-    /// those meet who do not know each other, unless that is what is wanted. True if all nodes run and know each other.
+    /// Introduces nodes that do not know each other, unless a fault is meant to keep them apart. New identities can split a
+    /// cluster, because the node that met one may stop before it has gossiped that. Returns true if all nodes run and know each
+    /// other.
     fn introduce(&mut self) -> bool {
         let unmet = |kind| self.unmet.iter().filter(|(other, _)| *other == kind).count();
         if [Kind::Merge, Kind::Forget].iter().any(|kind| self.ledger.history.lasting(*kind) > unmet(*kind)) {
@@ -139,7 +140,7 @@ impl World {
         whole
     }
 
-    /// Makes members of those who are not, and forgets those who are no more. True if there was nothing to do.
+    /// Introduces missing members, and forgets identities that no longer exist. Returns true if all nodes agreed already.
     fn put_in_order(&mut self, all: bool) -> bool {
         let here: Vec<usize> = (0..self.nodes.len()).filter(|node| self.nodes[*node].runs()).collect();
         let ids: BTreeSet<NodeId> = here.iter().filter_map(|node| self.id_of(*node)).collect();
@@ -167,15 +168,14 @@ impl World {
         agreed
     }
 
-    /// Whether a node takes all others for able to keep copies.
+    /// Whether a node counts all others as reachable.
     fn reaches_all(&mut self, node: usize, members: usize) -> bool {
         let info = self.ask(node, &[b"CLUSTER", b"INFO"]).unwrap_or_default();
         let wanted = format!("cluster_reachable_nodes:{}\r\n", members - 1);
         !self.calm || info.windows(wanted.len()).any(|window| window == wanted.as_bytes())
     }
 
-    /// Identities that no machine has any more. A node may know one only from the lists of holders of its jobs, so the
-    /// operator tells all of them.
+    /// Makes all nodes forget the identities that no machine has any more. A node may know one only as a holder of its jobs.
     fn forget_the_gone(&mut self, here: &[usize], ids: &BTreeSet<NodeId>) {
         let former: BTreeSet<NodeId> =
             self.nodes.iter().flat_map(|node| node.former.iter().copied()).collect();
@@ -186,7 +186,8 @@ impl World {
         }
     }
 
-    /// An operator tells queues that nobody uses something else each time, at one node after the other.
+    /// Changes the policy of an unused queue, at each node in turn. The first call also sets up the rate limit and the feature
+    /// workload.
     fn change_policies(&mut self) {
         self.policy_changes += 1;
         let change = self.policy_changes;
@@ -214,7 +215,8 @@ impl World {
         drop(self.ask(node, &plays::words(line).iter().map(Vec::as_slice).collect::<Vec<_>>()));
     }
 
-    /// True if the operator has just done it: then the nodes have work again.
+    /// Sends the commands that end the feature workload, once. Returns true if it has just done so, which gives the nodes work
+    /// again.
     fn wind_up_play(&mut self) -> bool {
         let Some(play) = plays::of(&self.plan) else { return false };
         if std::mem::replace(&mut self.ledger.play.is_wound_up, true) {
@@ -229,14 +231,14 @@ impl World {
         true
     }
 
-    /// What a node knows of what all nodes are to know about queues.
+    /// A node's cluster-wide policies.
     fn policies_of(&self, node: usize) -> Option<Vec<String>> {
         let engine = self.nodes[node].engine.as_ref().filter(|_| !self.is_rc1(node))?;
         let rows = engine.nodes_conf().policies.into_iter().filter(|row| row.stamp.is_some());
         Some(rows.map(|row| row.word()).collect())
     }
 
-    /// Whether all nodes know the same, but for those that speak only RC1's protocol.
+    /// Whether all nodes have the same policies, except those that speak only RC1's protocol.
     fn policies_agree(&self) -> bool {
         let mut known = (0..self.nodes.len()).filter_map(|node| self.policies_of(node));
         let first = known.next();
@@ -278,7 +280,7 @@ impl World {
         left
     }
 
-    /// The end of the seed.
+    /// Runs the final checks, and ends the run.
     fn judge(&mut self, agreed: bool) {
         let now = self.now;
         let in_time = agreed && self.is_at_rest();

@@ -1,5 +1,5 @@
-//! Producers and workers, with the habits of real ones and of real client libraries: one request at a time on a
-//! connection, a limit to their patience, a new connection, perhaps to another node, when it is exhausted.
+//! Simulated producers and workers. Like real clients, they send one request at a time per connection, time out, and then
+//! reconnect, possibly to another node.
 
 use std::collections::VecDeque;
 
@@ -18,7 +18,7 @@ pub enum Role {
     Namer,
     /// Uses one more feature; see `plays/`.
     Player,
-    /// A worker of the calm at the end: takes everything, acknowledges at once.
+    /// A worker of the recovery phase. It takes all jobs, and acknowledges them at once.
     Drainer,
 }
 
@@ -27,14 +27,14 @@ pub enum Role {
 pub enum Act {
     /// Connects to its node.
     Connect,
-    /// Sends a request and waits so long for the reply.
+    /// Sends a request, with this timeout.
     Send(Vec<u8>, u64),
-    /// Closes its connection, and goes on so much later.
+    /// Closes its connection, and continues after this delay.
     HangUp(u64),
     Sleep(u64),
 }
 
-/// What the reply will be about.
+/// The kind of the request whose reply is awaited.
 #[derive(Clone, Debug)]
 enum Asked {
     Add(usize),
@@ -72,23 +72,23 @@ struct Held {
 
 pub struct Client {
     pub role: Role,
-    /// Where its machine stands: it shares the network of this node.
+    /// The node whose network the client shares.
     pub home: usize,
     /// The node it talks to.
     pub node: usize,
     pub conn: Option<u64>,
     /// Bytes of a reply that is not complete.
     pub input: Vec<u8>,
-    /// Counts what it waits for, so that a timer set for something else does nothing.
+    /// The number of its current timer. An earlier timer is ignored when it fires.
     pub turn: u32,
     pub waits: bool,
     chance: Chance,
     asked: Asked,
     hand: VecDeque<Held>,
-    /// What it has yet to do for the jobs of the play.
+    /// Its pending commands for the jobs of the feature workload.
     moves: VecDeque<Move>,
     next_think: u64,
-    /// Of the calm: it has ended the schedule.
+    /// Whether this worker of the recovery phase has deleted the schedule.
     ended_schedule: bool,
 }
 
@@ -111,7 +111,7 @@ impl Client {
         }
     }
 
-    /// Whether the reply that it waits for may hold jobs that are then its own.
+    /// Whether it waits for the reply to a GETJOB.
     pub fn waits_for_jobs(&self) -> bool {
         self.waits && matches!(self.asked, Asked::Get)
     }
@@ -128,7 +128,8 @@ impl Client {
         }
     }
 
-    /// Produces and works by turns, at one node after the other: some hundred requests, however long the storm is.
+    /// Runs the feature workload: produces and consumes in turn, at each node in turn. It sends a few hundred requests, however
+    /// long the fault phase is.
     fn play(&mut self, now: u64, plan: &Plan, ledger: &mut Ledger) -> Act {
         let play = plays::of(plan).expect("only seeds with a play have players");
         if now < self.next_think {
@@ -164,7 +165,7 @@ impl Client {
         )
     }
 
-    /// Asks one node after the other.
+    /// Uses keys and the schedule, at each node in turn.
     fn use_names(&mut self, now: u64, plan: &Plan) -> Act {
         if let Some(held) = self.hand.pop_front() {
             return Act::Send(resp::request(&[b"ACKJOB", &held.id]), plan.patience);
@@ -206,13 +207,13 @@ impl Client {
         Act::Send(resp::request(&all), plan.patience)
     }
 
-    /// What to ask for, and the options that say so.
+    /// Draws the properties of a new job, and the ADDJOB options for them.
     fn wish(&mut self, plan: &Plan) -> (Wish, Vec<String>) {
         let (chance, wishes) = (&mut self.chance, &plan.wishes);
         let nodes = plan.nodes as u64;
         let at_most_once = chance.permille(wishes.at_most_once);
         let retry = chance.between(wishes.retry_ms.0, wishes.retry_ms.1) * MS;
-        // RC1 counts in seconds; so do all who may share a cluster with it.
+        // RC1 only knows whole seconds, so mixed clusters use those.
         let retry = if plan.rc1 != 0 { retry.div_ceil(SECOND) * SECOND } else { retry };
         let ttl =
             if chance.permille(wishes.short_ttl) { chance.between(2, 120) * SECOND } else { 86_400 * SECOND };
@@ -292,12 +293,12 @@ impl Client {
     fn get(&mut self, now: u64, plan: &Plan) -> (Vec<Vec<u8>>, u64) {
         let mut args = vec![b"GETJOB".to_vec()];
         let mut wait = 0;
-        // Somebody with promises to keep does not wait for long.
+        // A worker that has jobs to finish does not block for long.
         if self.hand.is_empty() && !self.chance.permille(200) {
             wait = self.chance.spread(50 * MS, 20 * SECOND);
             args.extend([b"TIMEOUT".to_vec(), (wait / MS).to_string().into_bytes()]);
         } else {
-            // Whoever polls does not do it all the time.
+            // A worker that polls pauses in between.
             args.push(b"NOHANG".to_vec());
             self.next_think = now + self.chance.spread(50 * MS, 2 * SECOND);
         }
@@ -330,7 +331,7 @@ impl Client {
         (args, wait)
     }
 
-    /// Does with a job what is due.
+    /// Sends the command that is due for one of the worker's jobs.
     fn act_on(&mut self, at: usize, now: u64, plan: &Plan, ledger: &mut Ledger) -> Act {
         let held = self.hand[at];
         if held.elsewhere && plan.nodes > 1 {
@@ -361,7 +362,7 @@ impl Client {
                     0 => {
                         let pause = self.chance.between(2, 60);
                         ledger.retry_asked_for(&held.id, now + pause * SECOND, plan.nodes);
-                        // RC1 knows no longer pause than the retry time.
+                        // RC1 has no backoff beyond the retry time.
                         if plan.rc1 == 0 {
                             self.asked = Asked::HoldBack(held.id, pause * SECOND);
                         }
@@ -398,7 +399,7 @@ impl Client {
         Act::Send(request, plan.patience)
     }
 
-    /// Asks for something about a job it only heard of, or just looks around.
+    /// Sends a command for a job that this worker does not have, or a read-only command.
     fn meddle(&mut self, plan: &Plan, ledger: &mut Ledger, now: u64) -> Act {
         self.asked = Asked::Other;
         let recent = ledger.jobs.len().min(500) as u64;
@@ -413,7 +414,7 @@ impl Client {
             }
             (1, Some(id)) => {
                 ledger.meddled(&id);
-                // One that is delivered at most once waits for ENQUEUE now.
+                // After DEQUEUE, an at-most-once job returns only by ENQUEUE.
                 ledger.excuse(&id);
                 resp::request(&[b"DEQUEUE", &id])
             }
@@ -449,7 +450,7 @@ impl Client {
         Act::Send(request, plan.patience)
     }
 
-    /// The reply has come. `sent` is when the node wrote it.
+    /// Handles a reply. `sent` is when the node wrote it.
     pub fn replied(&mut self, value: &Value<'_>, sent: u64, now: u64, plan: &Plan, ledger: &mut Ledger) {
         let asked = std::mem::replace(&mut self.asked, Asked::Other);
         match (asked, value) {
@@ -513,7 +514,7 @@ impl Client {
         self.hand.push_back(held);
     }
 
-    /// A job that is not in the ledger of the others.
+    /// Takes a keyed or scheduled job, which the main checker does not track.
     fn take_named(
         &mut self,
         job: &Value<'_>,
@@ -540,7 +541,7 @@ impl Client {
         if self.role == Role::Drainer {
             return honest;
         }
-        // An honest worker has asked for a retry period that suffices.
+        // A well-behaved worker finishes well within the retry time.
         let work = chance.spread(plan.work.0, plan.work.1).min(retry.max(4 * SECOND) / 4);
         let mut held = Held { due: now + work, elsewhere: chance.permille(manners.ack_elsewhere), ..honest };
         let mut roll = chance.below(1000);
@@ -565,7 +566,7 @@ impl Client {
         held
     }
 
-    /// The connection is gone, could not be made, or the patience is at its end; goes on so much later.
+    /// Handles a lost connection, a failed connection attempt or a timeout. Returns the delay before the client continues.
     pub fn failed(&mut self, plan: &Plan, ledger: &mut Ledger) -> u64 {
         self.input.clear();
         match std::mem::replace(&mut self.asked, Asked::Other) {
@@ -596,7 +597,7 @@ fn leaves_copies(why: &[u8]) -> bool {
         || why.starts_with(b"LEAVING")
 }
 
-/// Spans as ADDJOB takes them.
+/// Formats a duration for ADDJOB.
 fn span(micros: u64) -> String {
     if micros.is_multiple_of(SECOND) { (micros / SECOND).to_string() } else { format!("{}ms", micros / MS) }
 }

@@ -1,5 +1,5 @@
-//! What the seeds have reached: which fault met which state of jobs and which message under way, which messages
-//! and replies were seen, which rare things happened. What was never reached is listed.
+//! Coverage of the runs: which fault met which job states and which messages in transit, and which messages, replies and rare
+//! events occurred. It also lists what never occurred.
 
 use std::collections::BTreeMap;
 
@@ -34,7 +34,7 @@ pub const MESSAGES: [&str; 23] = [
     "HELDBACK",
 ];
 
-/// Rare things that can be seen from outside.
+/// The rare events that are counted.
 pub const MARKS: [&str; 32] = [
     "NOREPL",
     "LEAVING",
@@ -105,7 +105,7 @@ impl Coverage {
         }
     }
 
-    /// A fault strikes a node that has jobs in these states, while these messages are on their way.
+    /// Records that a fault hits a node with jobs in these states, while these messages are in transit.
     pub fn struck(&mut self, kind: Kind, jobs: [u64; 4], messages: u32) {
         *self.faults.entry(kind).or_default() += 1;
         for state in (0..4_u8).filter(|state| jobs[usize::from(*state)] > 0) {

@@ -1,9 +1,9 @@
-//! What clients were told, and what follows from it.
+//! The invariant checker. It records what clients were told, and checks what follows from that.
 //!
-//! The ledger hears requests as they are sent and replies as they are received; it never looks into a node. Three
-//! things it is told by the world, since no client can know them: when a node sent a reply (leases run from there),
-//! when a crash took the last copy of a job, or the last knowledge that it is done
-//! (a disk that is to keep its promises takes nothing), and when a leaving node removed a copy while too few others were left.
+//! It sees requests when they are sent and replies when they arrive, and never looks into a node. The simulator adds three
+//! facts that no client can know: when a node sent a reply, from which leases count; when a crash took the last replica of a
+//! job, or the last record of its acknowledgement (a disk that must keep its records takes nothing); and when a draining node
+//! removed a replica while too few nodes were left.
 //!
 //! A fault exempts a job only if it hits the nodes that the job has been at (`history.rs`). Each exemption is counted.
 //!
@@ -42,7 +42,7 @@ use super::rate::Meter;
 
 pub type Id = [u8; 40];
 
-/// What was found wrong.
+/// A broken invariant.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Violation {
     pub at: u64,
@@ -67,7 +67,7 @@ pub struct Wish {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Outcome {
-    /// Asked for; no answer yet, or none that says what became of it.
+    /// The job was requested, and no reply has said whether it exists.
     Unknown,
     Refused,
     Confirmed,
@@ -86,9 +86,9 @@ pub struct Job {
     /// When a node last answered a WORKING that came too late. The next delivery may have waited for the disk by then.
     renewed_late_at: Option<u64>,
     last_node: usize,
-    /// Somebody asked for another delivery, or otherwise meddled, since the last one.
+    /// A command has asked for another delivery, or otherwise affected the lease, since the last delivery.
     asked_again: bool,
-    /// When a stranger last sent ENQUEUE or NACK. The request may cross a delivery.
+    /// When a client that did not have the job last sent ENQUEUE or NACK. The request may cross a delivery.
     asked_again_at: Option<u64>,
     /// When the first answer to an ACKJOB was sent.
     pub acked_at: u64,
@@ -97,7 +97,7 @@ pub struct Job {
     pub cancelled: bool,
     /// Somebody other than its worker has asked for something that concerns it.
     touched: bool,
-    /// When a worker was told that it is held back, and until when.
+    /// When a worker's NACK with DELAY was confirmed, and when that delay ends.
     held: Option<(u64, u64)>,
     /// NACK … DEAD was sent.
     rejected: bool,
@@ -114,20 +114,20 @@ pub struct Job {
 pub struct Fate {
     /// How many copies crashes took, and with them what their nodes knew of the other holders.
     copies_lost: u32,
-    /// How many of them although their disks had failed, were flipped, emptied or exchanged: no others may be of those that
-    /// SYNC has promised.
+    /// How many of them were lost because a disk failed, or was corrupted, emptied or replaced. Only such losses may take the
+    /// replicas of a SYNC job.
     disks_lost: u32,
     /// How many copies leaving nodes removed while too few others were left to hold as many as were promised.
     copies_withdrawn: u32,
     /// One of those that crashes took was the last.
     gone: bool,
-    /// A crash took from the last node that knew it what it knew of the acknowledgement.
+    /// A crash has taken the acknowledgement from the last node that knew of it.
     ack_forgotten: bool,
     /// A disk did not keep the record of a holder, so an acknowledgement may miss that holder.
     holder_forgotten: bool,
     /// A disk that failed, was emptied or changed took the acknowledgement from a node, perhaps not the last one.
     ack_disk_lost: bool,
-    /// A node went on from a file that did not tell how things stood last.
+    /// A node has restarted from an AOF that lacked the job's latest state.
     stale: bool,
     /// Something happened by which an at-most-once job may be lost.
     pub excused: bool,
@@ -194,7 +194,7 @@ pub struct Counts {
     pub copies_unknown: u64,
     /// Keys, and those that had a second job, by cause.
     pub keys: BTreeMap<String, u64>,
-    /// Storms by their play.
+    /// The number of runs with each feature workload.
     pub plays: BTreeMap<String, u64>,
     pub exemptions: Exemptions,
 }
@@ -203,7 +203,7 @@ pub struct Counts {
 pub struct Ledger {
     pub jobs: Vec<Job>,
     by_id: HashMap<Id, u32, FixedState>,
-    /// Of jobs whose IDs nobody was told yet.
+    /// The fates of the jobs whose IDs no client has received yet.
     strangers: HashMap<Id, Fate, FixedState>,
     /// How far wall clocks were set, in all.
     pub clocks_set_by: u64,
@@ -241,12 +241,12 @@ pub fn has_attribute(number: usize, plan: &Plan) -> bool {
     plan.rc1 == 0 && number.is_multiple_of(3)
 }
 
-/// Every fifth job is to leave a trace when it is over.
+/// Every fifth job has KEEP, so its outcome must be retained.
 pub fn leaves_trace(number: usize, plan: &Plan) -> bool {
     plan.rc1 == 0 && number % 5 == 1
 }
 
-/// What the producer of a job says about its urgency, if anything, and nobody may lose it on the way.
+/// The job's PRIORITY, if it has one. Jobs get none in clusters with RC1 nodes, which would drop it.
 pub fn priority(number: usize, plan: &Plan) -> Option<i64> {
     let says_it = plan.rc1 == 0 && plan.seed.is_multiple_of(2) && number % 4 == 2;
     says_it.then(|| number as i64 / 4 % 5 - 2).filter(|priority| *priority != 0)
@@ -261,7 +261,7 @@ pub fn queue_name(queue: u8) -> Vec<u8> {
     format!("queue-{queue}").into_bytes()
 }
 
-/// Where the jobs of a queue go that are given up.
+/// The name of a queue's dead-letter queue.
 pub fn dead_queue_name(queue: u8) -> Vec<u8> {
     format!("queue-{queue}.dead").into_bytes()
 }
@@ -392,7 +392,7 @@ impl Ledger {
         number
     }
 
-    /// What a job carries beside its body comes with it, however often it was copied and handed on.
+    /// Checks that a job is delivered with its attribute, however often it was replicated and transferred.
     pub fn judge_attribute(&mut self, number: usize, told: Option<&[u8]>, now: u64, plan: &Plan) {
         let expected = has_attribute(number, plan).then(|| number.to_string().into_bytes());
         if number < self.jobs.len() && told != expected.as_deref() {
@@ -409,7 +409,7 @@ impl Ledger {
         }
     }
 
-    /// Lets the judge of a play speak.
+    /// Runs a check of the feature workload.
     pub fn judge_play(&mut self, plan: &Plan, now: u64, judge: impl FnOnce(&Court<'_>) -> Verdict) {
         let exemptions = Default::default();
         let court = Court { book: &self.play, history: &self.history, plan, now, exemptions };
@@ -420,7 +420,7 @@ impl Ledger {
         }
     }
 
-    /// Jobs that a worker gets from one queue at once are those that come first there: the urgent ones before the others.
+    /// Checks that the jobs of one queue in one reply are in order of priority.
     pub fn judge_order(&mut self, jobs: impl Iterator<Item = (Vec<u8>, Vec<u8>)>, now: u64, plan: &Plan) {
         let mut last: BTreeMap<Vec<u8>, i64> = BTreeMap::new();
         for (queue, body) in jobs {
@@ -434,10 +434,10 @@ impl Ledger {
         }
     }
 
-    /// A job that was added with KEEP, and acknowledged, has left its trace with one node at least, unless crashes, disks or
-    /// operators took what the nodes knew.
+    /// Checks that at least one node has the outcome of each acknowledged job with KEEP, unless a crash, a disk or an operator
+    /// removed it.
     pub fn judge_traces(&mut self, traced: &super::views::IdSet, now: u64, plan: &Plan) {
-        // A node that ends without a file takes its traces with it, and nobody makes them again.
+        // A node without an AOF loses its outcomes when it stops, and outcomes are not repaired.
         let takes_traces = [
             Kind::Crash,
             Kind::PowerLoss,
@@ -467,7 +467,7 @@ impl Ledger {
         }
     }
 
-    /// A job that was given up is delivered as a dead letter.
+    /// Checks the delivery of a dead letter.
     fn judge_letter(&mut self, number: usize, id: &[u8], sent: u64, now: u64) {
         let job = &mut self.jobs[number];
         job.letters += 1;
@@ -555,7 +555,8 @@ impl Ledger {
         *self.counts.extra.entry(cause).or_default() += 1;
     }
 
-    /// All holders know of a pause after a second, unless something was wrong then. After that nodes may end.
+    /// Checks that a job is not delivered during its backoff. All holders know of it after a second without faults, and nodes
+    /// may stop from then on.
     fn judge_pause(&mut self, number: usize, node: usize, sent: u64, now: u64) {
         let Some((from, until)) = self.jobs[number].held.take() else { return };
         let ends = [Kind::Crash, Kind::CrashAgain, Kind::PowerLoss];
@@ -662,7 +663,7 @@ impl Ledger {
             && job.is_some_and(|job| !job.fate.ack_disk_lost && !self.operators_forgot(job, now))
     }
 
-    /// Whether a worker was told that this job is acknowledged, and nobody went behind its back or forgot.
+    /// Whether the job's acknowledgement was confirmed, and no other command has ended the job and no node has forgotten that.
     pub fn is_done(&self, id: &Id) -> bool {
         let job = self.number(id).and_then(|number| self.jobs.get(number));
         job.is_some_and(|job| {
@@ -726,7 +727,7 @@ impl Ledger {
         }
     }
 
-    /// NACK, ENQUEUE or DEQUEUE: leases mean nothing until the next delivery.
+    /// Records a NACK, ENQUEUE or DEQUEUE. The lease is not checked until the next delivery.
     pub fn meddled(&mut self, id: &[u8]) {
         self.counts.operations += 1;
         if let Some(job) = self.job_mut(id) {
@@ -742,7 +743,7 @@ impl Ledger {
         }
     }
 
-    /// A worker gives a job back. Once its lease has run out, the worker is a stranger to the job.
+    /// Records a NACK. After the end of its lease, the worker counts as any other client.
     pub fn nack_sent(&mut self, id: &[u8], now: u64) {
         let is_late = self.job_mut(id).is_some_and(|job| now >= job.lease_from + job.retry());
         if is_late { self.asked_for_again(id, now) } else { self.meddled(id) }
@@ -767,8 +768,8 @@ impl Ledger {
         }
     }
 
-    /// A worker gives a job up. From now on it may come back as a dead letter, with an ID that follows from its own.
-    /// Leaving nodes take no copy of the letter: those count as withdrawn, as far as too few of the `nodes` stay.
+    /// Records a NACK … DEAD. The job may now return as a dead letter, whose ID derives from its own. Draining nodes take no
+    /// replica of the dead letter, so those count as withdrawn if too few of the `nodes` stay.
     pub fn rejected(&mut self, id: &[u8], nodes: usize) {
         let Some(number) = self.number(id) else { return };
         let job = JobId::parse(id).expect("nodes make IDs that can be read");
@@ -864,7 +865,7 @@ impl Ledger {
         self.tell_or_keep(id, Fate { gone: last, ..Fate::default() });
     }
 
-    /// What another node had just handed to this one was not yet stored: the end of one that may be delivered only once.
+    /// Records that a transferred job was lost before it was stored, which ends an at-most-once job.
     pub fn import_lost(&mut self, id: &[u8]) {
         if let Some(job) = self.job_mut(id)
             && job.fate.moved
@@ -894,7 +895,7 @@ impl Ledger {
         self.paused_in.retain(|(at, _), _| node.is_some_and(|node| *at != node));
     }
 
-    /// Told jobs that nobody acknowledged yet and that must still be delivered.
+    /// The number of confirmed jobs that are not acknowledged, and must still be delivered.
     pub fn pending(&self, now: u64) -> usize {
         let kept =
             |number: &usize| !self.jobs[*number].fate.gone && !self.may_have_no_copy(&self.jobs[*number]);
@@ -947,7 +948,7 @@ impl Ledger {
         !evicted && lost + job.fate.copies_withdrawn < job.copies_promised()
     }
 
-    /// After the calm: whatever was promised and did not come is lost.
+    /// Reports each confirmed job that was not delivered by the end of the recovery phase as lost.
     pub fn judge_the_end(&mut self, now: u64) {
         for number in 0..self.jobs.len() {
             let job = &self.jobs[number];
@@ -1003,7 +1004,7 @@ impl Ledger {
         }
     }
 
-    /// A worker asks for the next attempt at this time. If the job's life ends before, that gives it up.
+    /// Records a NACK whose delay ends at this time. If the job's TTL ends earlier, it becomes a dead letter.
     pub fn retry_asked_for(&mut self, id: &[u8], at: u64, nodes: usize) {
         // Nodes count the time to live by their own clocks.
         let ends_before = |job: &Job| job.asked_at + job.wish.ttl <= at + job.wish.ttl / 50 + SECOND;

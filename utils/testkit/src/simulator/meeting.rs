@@ -1,6 +1,7 @@
-//! A job that waits and a worker that waits meet within a bound, at whatever nodes.
+//! Checks that a waiting worker gets a waiting job in time, at whichever nodes they are.
 //!
-//! One worker waits for a queue of its own through the whole storm. When the cluster is whole again, another node gets a job for it.
+//! One worker waits on its own queue throughout the fault phase. When the cluster has healed, a job for it is added at another
+//! node.
 
 use disque::engine::ClientId;
 
@@ -10,10 +11,10 @@ use super::world::World;
 
 const WORKER: ClientId = ClientId(u64::MAX - 1);
 const QUEUE: &[u8] = b"rare";
-/// The operator looks no sooner.
+/// The time limit. It equals the interval at which the operator checks.
 const BOUND: u64 = 5 * SECOND;
-/// Nodes of Disque 1.0-rc1 ask for jobs every 30 seconds. Ours repeat their words as often, which a meeting point needs that had
-/// forgotten them.
+/// The time limit if only a repeated request can help. Disque 1.0-rc1 asks for jobs every 30 seconds. Current nodes repeat
+/// their demand as often, which a coordinator needs after it has forgotten them.
 const BOUND_BY_REPETITION: u64 = 60 * SECOND;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -24,7 +25,7 @@ pub enum Meeting {
 }
 
 impl World {
-    /// Takes the next step. `is_whole`: the storm is over, and all nodes reach each other.
+    /// Takes the next step of this check. `is_whole`: the fault phase is over, and all nodes reach each other.
     pub fn watch_meeting(&mut self, is_whole: bool) {
         let node = self.plan.seed as usize / 7 % self.plan.nodes;
         let Some(engine) = &self.nodes[node].engine else { return };

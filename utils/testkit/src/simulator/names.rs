@@ -1,7 +1,7 @@
-//! What has a name of its own: jobs with keys, and the times of a schedule. Each has one job.
+//! Checks that each key, and each tick of a schedule, has one job.
 //!
-//! Two clients add jobs with the same key again and again, at one node after the other, and take the jobs of a schedule.
-//! The ledger of this file knows which job each key and each time had first.
+//! Two clients add jobs with the same key repeatedly, at each node in turn, and take the jobs of a schedule. The checker
+//! remembers the first job of each key and tick.
 
 use std::collections::BTreeMap;
 
@@ -11,9 +11,9 @@ use super::ledger::{Id, text};
 use super::plan::{Kind, MS, Plan, SECOND};
 use super::resp;
 
-/// Queues that only these clients and those of the calm use.
+/// The queues that only these clients and the workers of the recovery phase use.
 pub const QUEUES: [&[u8]; 2] = [b"once", b"ticks"];
-/// For how long a key is in use. Its job is taken in the calm only.
+/// How long a key is in use. Its job is only fetched in the recovery phase.
 const KEY_LASTS: u64 = 120 * SECOND;
 
 /// Faults during which two jobs may have one key: the nodes cannot talk to each other, or lose what they know.
@@ -47,7 +47,7 @@ const EXCUSES_KEYS: [Kind; 27] = [
     Kind::Flush,
 ];
 
-/// The same for the times of a schedule. Crashes, pauses and joining nodes are no excuse.
+/// The faults during which a tick may have two jobs. Crashes, freezes and joining nodes are not among them.
 const EXCUSES_TICKS: [Kind; 18] = [
     Kind::Delay,
     Kind::Loss,
@@ -98,7 +98,7 @@ pub fn is_played(plan: &Plan) -> bool {
 /// The next request, and how long to wait for its answer.
 pub fn request(chance: &mut Chance, now: u64, plan: &Plan) -> (Wish, Vec<u8>) {
     match chance.below(10) {
-        // Every node has it soon; one that lost its memory is told again.
+        // The schedule spreads to all nodes. Setting it again restores it at a node that has lost it.
         0 => (Wish::Schedule, resp::request(&words("CRON SET beat EVERY 10s QUEUE ticks BODY x RETRY 20"))),
         1..=3 => (Wish::Ticks, resp::request(&words("GETJOB NOHANG COUNT 20 WITHATTRS FROM ticks"))),
         _ => {
@@ -132,7 +132,7 @@ impl Names {
         counts
     }
 
-    /// A node has told which job has the key.
+    /// Checks the job that a node has named for a key. Returns the violation, if there is one.
     pub fn has_key(&mut self, key: u64, id: Id, history: &History, now: u64) -> Option<String> {
         self.answers += 1;
         let (first, since) = *self.keys.entry(key).or_insert((id, now));

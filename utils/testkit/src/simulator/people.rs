@@ -1,4 +1,4 @@
-//! How the world moves clients: their timers, connections, requests and replies.
+//! Runs the simulated clients: their timers, connections, requests and replies.
 
 use disque::engine::ClientId;
 use disque::resp::RequestReader;
@@ -10,7 +10,7 @@ use super::wire::{Conn, Piece, Purpose, Serving};
 use super::world::{Event, World};
 
 impl World {
-    /// A client's time has come: it acts, or its patience is at its end.
+    /// A client's timer has fired: it takes its next action, or times out.
     pub fn client_timer(&mut self, client: usize, turn: u32) {
         if self.clients[client].turn != turn {
             return;
@@ -28,7 +28,7 @@ impl World {
         self.client_acts(client);
     }
 
-    /// In the calm the clients of the storm go home; what they held is delivered again.
+    /// Stops a client of the fault phase. The jobs that it had are delivered again.
     pub fn retire(&mut self, client: usize) {
         if let Some(conn) = self.clients[client].conn.take() {
             self.clients[client].input.clear();
@@ -109,7 +109,7 @@ impl World {
         self.client_timer_in(client, wait);
     }
 
-    /// Bytes of a reply have come.
+    /// Handles bytes of a reply.
     pub fn reply_bytes(&mut self, client: usize, conn: u64, piece: &Piece) {
         if self.clients[client].conn != Some(conn) {
             return piece.only_here.iter().for_each(|id| self.ledger.excuse(id));
@@ -129,7 +129,7 @@ impl World {
         self.mark_reply(client, &value);
         self.clients[client].waits = false;
         if self.calm && self.clients[client].role != Role::Drainer {
-            // It has gone home; nobody works on what it was handed.
+            // The client has stopped, so nobody works on the jobs in this reply.
             if self.clients[client].role == Role::Worker {
                 self.excuse_ids_in(&input);
             }

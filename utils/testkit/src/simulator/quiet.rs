@@ -1,9 +1,9 @@
-//! A cluster in which nothing happens says little: an interval at rest closes each seed, and its messages are counted.
+//! Checks that an idle cluster sends few messages. Each run ends with an idle interval, whose messages are counted.
 
 use super::plan::MS;
 use super::world::World;
 
-/// What was sent and asked until some time.
+/// The numbers of messages and requests up to some time.
 #[derive(Clone, Copy, Debug)]
 pub struct Said {
     at: u64,
@@ -13,7 +13,7 @@ pub struct Said {
 }
 
 impl World {
-    /// Whether a whole interval has passed at rest; then what nodes said in it is judged.
+    /// Returns true once the cluster has been idle for a whole interval, and then checks that interval's traffic.
     pub fn has_rested(&mut self, rests: bool) -> bool {
         let said = self.said();
         let Some(before) = self.rests_since.take_if(|_| rests) else {
@@ -22,15 +22,15 @@ impl World {
         };
         let nodes = self.nodes.iter().filter(|node| node.runs()).count() as u64;
         let (span, others) = (said.at - before.at, nodes.saturating_sub(1));
-        // A ping each second, and one to each other node every half node timeout. All are answered, and bring a word about
-        // policies along.
+        // Each node sends one ping per second, and one to each other node every half node timeout. Each gets an answer and a
+        // digest of the policies.
         let pings = 1 + span / (1000 * MS) + others * (1 + span / (self.plan.node_timeout_ms * MS / 2));
-        // Workers that come and go are told of for each of their queues, and again as long as they wait.
+        // A node reports each worker's demand for each of its queues, and repeats that while the worker waits.
         let queues =
             self.plan.queues + super::plays::of(&self.plan).map_or(0, |play| play.queues().len() as u64);
-        // The workers of the calm also wait for dead letters, and for the jobs of keys and schedules.
+        // The workers of the recovery phase also wait for dead letters, and for keyed and scheduled jobs.
         let further_queues = self.plan.queues + super::names::QUEUES.len() as u64;
-        // An offer that was repeated to another node than the meeting point is called for once in vain.
+        // An offer that was repeated to another node than the coordinator causes one needless CALL.
         let stale_offers = nodes * others.saturating_sub(1);
         let words = nodes * pings
             + further_queues * nodes

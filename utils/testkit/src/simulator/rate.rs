@@ -12,12 +12,12 @@ const KNOWN_AFTER: u64 = 60 * SECOND;
 const LONG_SPAN: u64 = 120 * SECOND;
 /// How many jobs any number of faults may add in that span: half of what the rate allows.
 const MOST_ADDED: usize = 19;
-/// The span over which deliveries are counted during one cut. Few cuts last for the long span.
+/// The span over which deliveries are counted during one partition. Few partitions last for the long span.
 const SHORT_SPAN: u64 = 21 * SECOND;
-/// A cut has two sides, and the home of each side may give one permit at once.
+/// The coordinator on each side of a partition may grant one permit at once.
 const ADDED_BY_A_CUT: usize = 2;
 
-/// Whether the first queue is limited. The nodes must be one cluster, and must not lose what they were told about the queue.
+/// Whether the first queue has a rate limit. That needs one cluster whose nodes do not lose their policies.
 pub fn is_limited(plan: &Plan) -> bool {
     let forgets = [Kind::NewId, Kind::Flush, Kind::Forget];
     plan.rc1 == 0
@@ -42,8 +42,8 @@ impl Meter {
         {
             self.judge(sent, SHORT_SPAN, ADDED_BY_A_CUT)?;
         }
-        // As the manual says: one job for each node that becomes the home, and for each worker whose permit was held up.
-        // A limit belongs to a queue, which all nodes serve.
+        // The manual allows one more job for each node that becomes the coordinator, and for each worker whose permit was
+        // delayed. All nodes serve the queue, so the faults of all nodes count.
         let faults =
             history.count(&Kind::ALL, super::history::ALL_NODES, sent.saturating_sub(LONG_SPAN), sent);
         self.judge(sent, LONG_SPAN, MOST_ADDED.min(faults * (plan.nodes + plan.workers)))

@@ -1,4 +1,4 @@
-//! What a seed, and many of them, sum up to.
+//! The results of one run, and the totals of many.
 
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
@@ -8,7 +8,7 @@ use super::ledger::{Counts, Violation};
 use super::plan::{Plan, SECOND};
 use super::world::World;
 
-/// What became of one seed.
+/// The result of one run.
 pub struct Outcome {
     pub seed: u64,
     pub plan: Plan,
@@ -20,7 +20,7 @@ pub struct Outcome {
     pub events: u64,
     pub messages: u64,
     pub faults: u64,
-    /// Time from the end of the storm until everything was at rest.
+    /// The time from the end of the fault phase until the cluster was idle.
     pub rest: u64,
     pub last_lines: Vec<String>,
 }
@@ -44,7 +44,7 @@ impl Outcome {
     }
 }
 
-/// What became of many.
+/// The totals of many runs.
 #[derive(Clone, Debug, Default)]
 pub struct Totals {
     pub seeds: u64,
@@ -56,7 +56,7 @@ pub struct Totals {
     pub counts: Counts,
     pub coverage: Coverage,
     pub rests: Vec<u64>,
-    /// Over all trace hashes, whatever the order in which the seeds ran.
+    /// Combines the hashes of all traces, independently of the order in which the seeds ran.
     pub hash: u64,
     pub violations: BTreeMap<&'static str, u64>,
 }
@@ -102,7 +102,7 @@ impl Totals {
         }
     }
 
-    /// The time in which so many of a hundred seeds were at rest, in seconds.
+    /// The given percentile of the time until the cluster was idle, in seconds.
     fn rest_percentile(&self, percent: usize) -> f64 {
         let mut rests = self.rests.clone();
         rests.sort_unstable();
@@ -166,7 +166,7 @@ impl Totals {
         value.to_string()
     }
 
-    /// A few lines for people.
+    /// A readable summary.
     pub fn summary(&self) -> String {
         let mut text = String::new();
         let days = self.simulated as f64 / SECOND as f64 / 86_400.0;

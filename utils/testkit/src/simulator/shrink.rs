@@ -1,5 +1,5 @@
-//! Finds a smaller schedule that still fails in the same way: first the storm ends when the failure is found, then
-//! faults are taken away, in pieces that get smaller, then people.
+//! Finds a smaller plan that still fails in the same way. It ends the fault phase at the failure, then removes ever smaller
+//! groups of faults, and then clients.
 
 use super::plan::{Plan, SECOND};
 use super::trace::Talk;
@@ -8,7 +8,7 @@ use super::{Outcome, run};
 /// How many runs it may take.
 const TRIES: u32 = 400;
 
-/// The smallest plan found, and what became of it.
+/// Returns the smallest failing plan that it finds.
 pub fn shrink(outcome: &Outcome) -> Plan {
     let kind = outcome.violations[0].kind;
     let mut best = outcome.plan.clone();

@@ -1,4 +1,4 @@
-//! How pieces travel, connections open and end.
+//! Moves segments through the simulated network, and opens and closes connections.
 
 use disque::bus::{FrameReader, FrameWriter, MAX_FRAME_LEN};
 use disque::engine::{LinkId, PeerLinkId};
@@ -9,9 +9,9 @@ use super::plan::{MS, OLDEST_BYTES, SECOND};
 use super::wire::{Conn, Piece, Purpose};
 use super::world::{Event, World};
 
-/// After so many repetitions a kernel gives up connecting: about two minutes.
+/// The number of connection attempts after which the kernel gives up. They take about two minutes.
 const CONNECT_TRIES: u32 = 7;
-/// The first repetition of a lost packet on a connection that is up.
+/// The delay before a lost packet is first retransmitted.
 const RETRANSMIT: u64 = 200 * MS;
 
 impl World {
@@ -47,12 +47,12 @@ impl World {
             piece.sent = self.now;
         }
         piece.at = (self.now + latency).max(pipe.last_at + 1);
-        // Sometimes the kernel cuts what was written as one piece.
+        // Sometimes the kernel splits a write into two segments.
         let cut = piece.bytes.len() > 1 && self.net_chance.permille(15);
         if cut {
             let at = self.net_chance.between(1, piece.bytes.len() as u64 - 1) as usize;
             let rest = piece.bytes.split_off(at);
-            // Counted from now: else the cuts of a busy link add up to a delay that no fault explains.
+            // The delay counts from now. Otherwise the splits on a busy link would add up to a latency that no fault explains.
             let later = piece.at.max(self.now + latency + self.net_chance.below(latency + 1)) + 1;
             let first = Piece { kinds: piece.kinds, only_here: Vec::new(), fin: false, ..piece };
             let rest = Piece { at: later, bytes: rest, only_here: piece.only_here, ..first };
@@ -71,7 +71,7 @@ impl World {
         self.at(at, Event::Arrive { conn, way });
     }
 
-    /// The front piece of a pipe arrives, if nothing is in its way.
+    /// Delivers the first segment of a pipe, unless a fault blocks it.
     pub fn arrive(&mut self, conn: u64, way: usize) {
         let now = self.now;
         let Some(state) = self.conns.get_mut(&conn) else { return };
@@ -123,18 +123,18 @@ impl World {
         }
     }
 
-    /// Bytes will never arrive.
+    /// Discards a segment, and exempts the at-most-once jobs that only it carried.
     pub fn lose(&mut self, piece: Piece) {
         piece.only_here.iter().for_each(|id| self.ledger.excuse(id));
         self.recycle(piece.bytes);
     }
 
-    /// Job IDs in a reply that its client does not get.
+    /// Exempts the jobs that are named in a reply which never reaches its client.
     pub fn excuse_ids_in(&mut self, bytes: &[u8]) {
         ids_in(bytes).iter().for_each(|id| self.ledger.excuse(id));
     }
 
-    /// A path may have become free: what waited on it is repeated by the kernels before long.
+    /// Schedules the retransmission of the segments whose path is no longer blocked.
     pub fn heal(&mut self) {
         let free: Vec<(u64, usize)> = self
             .stalled
@@ -159,7 +159,7 @@ impl World {
         if now - since > OLDEST_BYTES && state.is_bus() {
             return self.reset(conn);
         }
-        // The next repetition is at most as far away as the cut lasted, and at most a minute.
+        // The next retransmission comes within the duration of the partition, and within a minute.
         let wait = self.net_chance.below((now - since + RETRANSMIT).min(60 * SECOND));
         let mut at = now + wait;
         let Some(pipe) = self.conns.get_mut(&conn).map(|conn| &mut conn.pipes[way]) else { return };
@@ -175,7 +175,7 @@ impl World {
         }
     }
 
-    /// A node's engine wants a link.
+    /// Opens a link that a node's engine has asked for.
     pub fn open_link(&mut self, node: usize, link: LinkId, target: Option<usize>) {
         let conn = self.next_conn;
         self.next_conn += 1;
@@ -237,7 +237,7 @@ impl World {
         self.at(self.now + back, Event::Up { conn });
     }
 
-    /// The opener hears that it is connected.
+    /// Tells the side that opened a connection that it is established.
     pub fn up(&mut self, conn: u64) {
         let Some(state) = self.conns.get(&conn) else { return };
         if !state.open[0] {
@@ -258,7 +258,7 @@ impl World {
         }
     }
 
-    /// An end hears that its connection is gone.
+    /// Tells one end that its connection is gone.
     pub fn gone(&mut self, conn: u64, end: usize) {
         let Some(state) = self.conns.get_mut(&conn) else { return };
         if !state.open[end] {
@@ -266,7 +266,7 @@ impl World {
         }
         let [from, to] = [state.hosts[1 - end], state.hosts[end]];
         if state.up && !state.open[1 - end] && self.net.is_cut(from, to) {
-            // The reset does not arrive either; the next one is as far away as the next thing this end says.
+            // The reset is blocked too. Another one follows when this end next sends something.
             return self.at(self.now + SECOND, Event::Gone { conn, end });
         }
         if let Some(node) = state.node_at(end)
@@ -320,7 +320,7 @@ impl World {
         }
     }
 
-    /// An end closes: what it wrote still arrives.
+    /// Closes one end of a connection. What it has written still arrives.
     pub fn close(&mut self, conn: u64, end: usize) {
         let Some(state) = self.conns.get_mut(&conn) else { return };
         if !state.open[end] {
@@ -337,7 +337,7 @@ impl World {
         self.forget_if_closed(conn);
     }
 
-    /// A connection breaks under both of its ends; what is under way is lost, a part of it perhaps still heard.
+    /// Resets a connection. The bytes in transit are lost, although a part of them may still arrive.
     pub fn reset(&mut self, conn: u64) {
         for way in 0..2 {
             let Some(state) = self.conns.get_mut(&conn) else { return };

@@ -1,5 +1,5 @@
-//! What nodes know of jobs, seen from outside: done is final, nobody forgets that a job is done while somebody else
-//! would go on delivering it, and nobody has a copy that no other holder knows of.
+//! Inspects the nodes' jobs from outside. It checks that an end is final, that no node forgets an acknowledgement while another
+//! would still deliver the job, and that some other holder knows of each replica.
 
 use disque::aof::{JobRecord, Record};
 use disque::bus::{NodeFlags, NodeLine};
@@ -24,17 +24,18 @@ const REMEMBERED: u64 = 50 * SECOND;
 pub struct Known {
     pub active: IdSet,
     pub acked: IdSet,
-    /// Those of `acked` of which it is a holder. Another node that heard of it may leave the rest to one of these.
+    /// The jobs of `acked` of which the node is a holder. A non-holder may leave it to such a node to spread the
+    /// acknowledgement.
     pub collects: IdSet,
     /// At-most-once jobs of `active` that wait in their queue or for their time. Nobody else will queue them.
     pub waiting_once: IdSet,
-    /// Jobs that others had just handed over, which were not yet where the operator wants them. Nobody was told that they are.
+    /// The jobs that were just transferred here, and whose records were not yet safe. The node had not confirmed them.
     pub arriving: IdSet,
     /// How many holders each job had, if the disk may lack records.
     pub holders: HashMap<Id, usize, FixedState>,
-    /// Nothing that anybody was told depends on what the end took away.
+    /// Whether everything that the node has confirmed must survive the end of its process.
     pub keeps: bool,
-    /// What was promised to be on the disk is there.
+    /// Whether everything that was confirmed with SYNC must survive it.
     pub keeps_synced: bool,
 }
 
@@ -132,10 +133,9 @@ impl World {
         counts.map_or(0, |[_, active, queued, _]| active + queued)
     }
 
-    /// A node removed its copy of a job when another one confirmed its own, as only leaving nodes do. The operator took this
-    /// copy away if the nodes that stay are fewer than the copies that the producer was promised. If they are enough, the
-    /// leaving node had to see to it that they have them, and nothing is excused. For copies that were promised to be on disks
-    /// only nodes count of which the leaving node can know that they keep a file.
+    /// Records that a draining node has removed its replica after another node confirmed one. That counts as a loss of data
+    /// only if fewer nodes stay than the producer was promised replicas. Otherwise the drain had to keep that number. For a
+    /// SYNC job, a node counts only if the draining node can know that it has an AOF.
     pub fn copy_was_removed(&mut self, node: usize, id: &Id) {
         // A fault may have taken the new copy while its confirmation was on the way. Then that copy was the last one.
         if self.ledger.has_lost_a_copy(id) {
@@ -157,7 +157,7 @@ impl World {
         }
     }
 
-    /// Whether a node has a working link to another one that stays, in a dialect that has a word for disks.
+    /// Whether a node has a working link to another one that stays, with a protocol version that says whether it has an AOF.
     fn hears_of_disk(&self, node: usize, other: usize) -> bool {
         let (Some(engine), Some(peer)) = (&self.nodes[node].engine, &self.nodes[other].engine) else {
             return false;
@@ -184,8 +184,8 @@ impl World {
         self.nodes[node].seen = Seen { at: now, acked: known.acked, collects: known.collects };
     }
 
-    /// That a job is done may be forgotten when all who may have it know. Judged where nothing else takes copies or
-    /// knowledge away.
+    /// Checks that a node forgets an acknowledgement only when all holders know of it. Skipped during faults that remove
+    /// replicas or acknowledgements.
     fn judge_forgotten(&mut self, node: usize, now: u64, before: &IdSet, known: &Known) {
         // With 85 % in use a few jobs more suffice to have acknowledgements evicted.
         let takes_away =
