@@ -112,7 +112,7 @@ pub const OPTIONS: &[(&str, &str, &str)] = &[
     ("MAXDELIVERIES", "add", "MAXDELIVERIES {1|2|3}"),
     ("BACKOFF", "add", "BACKOFF {200ms..1s|1s..4s|3s..20s}"),
     ("COUNT", "get", "COUNT {2|10}"),
-    ("WITHATTRS", "get", "{WITHATTRS|WITHCOUNTERS|WITHTOKEN}"),
+    ("WITHATTRS", "get", "{WITHATTRS|WITHCOUNTERS|WITHTOKEN|WITHATTEMPT}"),
     ("LEASE", "get", "LEASE {500ms|5s|20s}"),
     ("TOKEN", "ack", "TOKEN $token"),
     ("KEEP", "ack", "RESULT $body"),
