@@ -269,7 +269,18 @@ impl<'a> Model<'a> {
     fn may_begin_with_fewer(&self, job: &Tracked<'a>, at: u64) -> bool {
         let is_bound_letter =
             job.origins.iter().all(|entry| entry.fanned_out && entry.origin == Origin::DeadLetter);
-        (job.attribute("prepared-job").is_some() || is_bound_letter || self.has_lost_its_source(job, at))
+        // "Both sides deliver the jobs that they hold": the other holders may have replaced the source by another successor.
+        let shares_source = |entry: &Entry| {
+            entry.source.is_some()
+                && job.origins.iter().any(|own| own.source == entry.source && own.origin != entry.origin)
+        };
+        let has_rival = self
+            .members(job.family)
+            .any(|other| other.index != job.index && other.origins.iter().any(shares_source));
+        (job.attribute("prepared-job").is_some()
+            || is_bound_letter
+            || has_rival
+            || self.has_lost_its_source(job, at))
             && !self.timeline.is_quiet(job.born(), job.born())
     }
 
