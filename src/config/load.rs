@@ -9,7 +9,7 @@ use super::error::{ConfigError, Place, Problem, Source, Warning};
 use super::kinds::Directory;
 use super::reference;
 use super::retired;
-use super::words::{as_typed, has_typographic_quotes, quote};
+use super::words::{as_typed, has_trailing_comment, has_typographic_quotes, quote};
 use super::{Configuration, Setting};
 use crate::resp::{command_lines, split_quoted};
 use crate::types::value::ValueError;
@@ -196,7 +196,19 @@ impl<'a, 'r> Loader<'a, 'r> {
         if line.is_empty() || line.starts_with(b"#") {
             return Ok(());
         }
-        let bad_line = |place: Place, problem| ConfigError::BadLine { place, text: shown(line), problem };
+        let bad_line = |place: Place, problem| {
+            let problem = match problem {
+                Problem::BadValue { .. } | Problem::UnbalancedQuotes | Problem::WrongWords(_)
+                    if has_trailing_comment(line) =>
+                {
+                    Problem::WrongWords(
+                        "the # comment on a line of its own; after a setting it counts as a value",
+                    )
+                }
+                problem => problem,
+            };
+            ConfigError::BadLine { place, text: shown(line), problem }
+        };
         if has_typographic_quotes(line) {
             return Err(bad_line(
                 place,

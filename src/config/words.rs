@@ -18,6 +18,18 @@ pub(super) fn has_typographic_quotes(line: &[u8]) -> bool {
     words.any(|word| ["“", "”", "„", "‘", "’", "«"].iter().any(|quote| word.starts_with(quote.as_bytes())))
 }
 
+/// Returns whether an unquoted word after the line's first value begins with `#`. A first value may begin with one.
+pub(super) fn has_trailing_comment(line: &[u8]) -> bool {
+    let with_quoted =
+        |(unquoted, quoted): (&[u8], &[u8])| [unquoted, if quoted.is_empty() { b"" } else { b"_" }].concat();
+    let plain: Vec<u8> = parts(line).flat_map(with_quoted).collect();
+    plain
+        .split(u8::is_ascii_whitespace)
+        .filter(|word| !word.is_empty())
+        .skip(2)
+        .any(|word| word.starts_with(b"#"))
+}
+
 /// Splits a line into pairs of an unquoted part and the quoted part that follows it.
 fn parts(mut rest: &[u8]) -> impl Iterator<Item = (&[u8], &[u8])> {
     std::iter::from_fn(move || {
@@ -58,6 +70,16 @@ mod tests {
     use super::*;
     use crate::resp::split_quoted;
     use proptest::prelude::*;
+
+    #[test]
+    fn a_comment_is_an_unquoted_hash_after_the_first_value() {
+        for line in ["port 7711 # clients", "appendonly yes #don't", "dir \"/a b\" # data"] {
+            assert!(has_trailing_comment(line.as_bytes()), "{line}");
+        }
+        for line in ["requirepass #1", "bind a \"b # c\"", "bind a b#c"] {
+            assert!(!has_trailing_comment(line.as_bytes()), "{line}");
+        }
+    }
 
     proptest! {
         #[test]
