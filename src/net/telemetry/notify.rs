@@ -37,8 +37,8 @@ pub(in crate::net) fn ready(config: &Configuration, has_open_user: bool) {
     if let Some(port) = config.bus_port() {
         tracing::info!("Other nodes reach this one on port {port}");
     }
-    if config.port != 0 {
-        tracing::info!("The server is now ready to accept connections on port {}", config.port);
+    if config.client_port() != 0 {
+        tracing::info!("The server is now ready to accept connections on port {}", config.client_port());
     }
     if config.tls_port != 0 {
         tracing::info!("Encrypted connections are accepted on port {}", config.tls_port);
