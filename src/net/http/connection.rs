@@ -29,8 +29,9 @@ use super::{commands, health, routes};
 use crate::net::connections::Deliveries;
 use crate::net::security::HttpDenial;
 
-const MAX_HEAD_BYTES: usize = 8 * 1024;
-const MAX_HEADERS: usize = 64;
+/// Sign-on proxies add cookies and tokens of several kilobytes each, and headers about the user.
+const MAX_HEAD_BYTES: usize = 64 * 1024;
+const MAX_HEADERS: usize = 100;
 const MAX_LOGGED_PATH: usize = 100;
 /// The body limit for all requests but commands of authenticated callers.
 const MAX_SMALL_BODY: usize = 16 * 1024;
