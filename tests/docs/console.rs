@@ -145,6 +145,8 @@ fn run(dir: &Path, first: u16, has_server: bool, commands: &[String]) -> String 
         .env("CARGO_TARGET_DIR", dir)
         .env_remove("DISQUE_BIN")
         .env("CLUSTER_PORT", first.to_string())
+        // The ports above belong to other tests.
+        .env("CLUSTER_HTTP_PORT", "0")
         .env("CLUSTER_DIR", dir.join("cluster"))
         // What people see, though this is no terminal.
         .env("FAKETTY", "1")

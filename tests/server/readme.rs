@@ -40,7 +40,9 @@ fn start_empty_node(home: &Path, port: u16, ports: [u16; 3]) -> (Server, Scratch
     for name in ["password", "secret"] {
         std::fs::copy(home.join(name), dir.path().join(name)).expect("it was generated");
     }
-    let line = format!("{} --port {port} --bind 127.0.0.1", local(commands("disque-server ")[0], ports));
+    let addresses =
+        format!("--port {port} --bind 127.0.0.1 --http-port {} --http-bind 127.0.0.1", free_port());
+    let line = format!("{} {addresses}", local(commands("disque-server ")[0], ports));
     (launch_at(port, dir.path(), &words(&line)[1..], b"").expect("it starts"), dir)
 }
 
@@ -56,6 +58,8 @@ fn three_nodes_started_as_the_readme_says_add_deliver_and_acknowledge_jobs() {
         assert_eq!(operator.run(&format!("AUTH {}", password.trim())), Value::ok());
         wait_until("the nodes have met", || info_number(operator, "cluster_reachable_nodes") == 2);
     }
+    let Value::Array(setting) = operators[0].run("CONFIG GET http-page") else { panic!("no setting") };
+    assert_eq!(text(&setting[1]), "yes");
     wait_until("the cluster is healthy", || run(commands("disque --cluster check")[0]).code == Some(0));
     for worker in 0..3 {
         let added = run(commands("disque -h ")[0]);
@@ -122,4 +126,29 @@ fn three_nodes_started_as_the_readme_says_lose_no_job_while_each_is_replaced_by_
     let mut worker = connect(0);
     while finish_job(&mut worker) < added.len() {}
     assert_eq!(done, added);
+}
+
+#[test]
+fn the_nodes_of_the_local_cluster_serve_the_dashboard_on_consecutive_ports() {
+    let two_ports =
+        || std::iter::repeat_with(free_port).find(|first| free_port() == first + 1).expect("it is endless");
+    let (dir, port, http_port) = (Scratch::new(), two_ports(), two_ports());
+    std::fs::write(dir.path().join("conf"), format!("http-port {http_port}\n"))
+        .expect("the directory is writable");
+    let programs =
+        Path::new(env!("CARGO_BIN_EXE_disque")).parent().expect("a program is in a directory").display();
+    let script = concat!(env!("CARGO_MANIFEST_DIR"), "/utils/cluster");
+    let lines = [
+        format!(
+            "export DISQUE_BIN='{programs}' CLUSTER_DIR=$PWD/cluster CLUSTER_CONF=conf CLUSTER_PORT={port}"
+        ),
+        format!("trap \"'{script}' wipe\" EXIT; '{script}' start 2"),
+        format!(
+            "exec 3<>/dev/tcp/127.0.0.1/{}; printf 'GET / HTTP/1.0\\r\\nHost: localhost\\r\\n\\r\\n' >&3; head -1 <&3",
+            http_port + 1
+        ),
+    ];
+    let outcome = shell(dir.path(), &lines.each_ref().map(String::as_str));
+    let expected = format!("dashboard: http://127.0.0.1:{http_port}/\nHTTP/1.0 200 OK\r\n");
+    assert!(outcome.stdout.ends_with(&expected), "{outcome:?}");
 }
