@@ -76,6 +76,7 @@ fn row_of(message: &Message<'_>) -> Option<(JobId, Vec<u8>)> {
         Message::DeletionsStored { until, digest } => {
             (NO_JOB, with(40, until.0, DIGEST, &digest.to_le_bytes()))
         }
+        Message::PollMany { ref queue, jobs } => (NO_JOB, with(50, jobs.into(), ENDED_IN, queue)),
         _ => return None,
     })
 }
@@ -136,6 +137,9 @@ fn parse(job: JobId, row: &[u8]) -> Option<Message<'_>> {
             Message::Silent { nodes: nodes.collect() }
         }
         40 => Message::DeletionsStored { until: HybridClock(number), digest: extras.number(DIGEST)? },
+        50 => {
+            Message::PollMany { queue: extras.get(ENDED_IN)?.to_vec().into(), jobs: number.try_into().ok()? }
+        }
         _ => return None,
     })
 }
@@ -178,6 +182,7 @@ mod tests {
             Message::Forwarded { job, request: 7, result: Extras::NONE },
             Message::PermitsExhausted { queue: b"q".into() },
             Message::PermitUnused { queue: b"q".into() },
+            Message::PollMany { queue: b"q".into(), jobs: 10 },
             Message::DeletionsStored { until: HybridClock(u64::MAX >> 1), digest: 7 },
         ]
     }

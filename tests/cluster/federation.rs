@@ -202,7 +202,7 @@ fn the_import_rate_is_shown() {
     let client = net.tell(1, "GETJOB COUNT 3 FROM q");
     net.await_answer(1, client, Millis(1000)).expect("it is served");
     let stat = net.say(1, "QSTAT q");
-    assert!(stat.contains("import-rate :20"), "{stat}");
+    assert!(stat.contains("import-rate :60"), "{stat}");
 }
 
 /// Found by the simulated cluster: the server stopped, since the row of the node was free.

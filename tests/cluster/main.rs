@@ -8,6 +8,7 @@ mod acks;
 mod arbitration;
 mod away;
 mod backlog;
+mod batch_fetches;
 mod batches;
 mod combined;
 mod copies;

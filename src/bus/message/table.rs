@@ -28,6 +28,8 @@ const EXTENSIONS: Option<Features> = Some(Features::BATCH.and(Features::SKIPS).a
 const OWNERSHIP: Option<Features> = Some(Features::BATCH.and(Features::SKIPS).and(Features::OWNERSHIP));
 
 const SILENCE: Option<Features> = Some(Features::BATCH.and(Features::SKIPS).and(Features::SILENCE));
+const BATCH_POLLS: Option<Features> = Some(Features::BATCH.and(Features::SKIPS).and(Features::BATCH_POLLS));
+
 macro_rules! messages {
     ($(
         $(#[$doc:meta])* $variant:ident
@@ -535,6 +537,13 @@ messages! {
     } = "SETTLED", OWNERSHIP, AfterLog;
     /// The sender has announced all its leases, and delivers nothing more.
     Stopping = "STOPPING", OWNERSHIP, Immediate;
+    /// Like [`Matching::Poll`], for a client that takes several jobs.
+    PollMany {
+        /// The queue.
+        queue: Cow<'a, [u8]>,
+        /// How many jobs the client takes at most.
+        jobs: u32,
+    } = "POLLMANY", BATCH_POLLS, Immediate;
 }
 
 impl Notice {

@@ -5,12 +5,14 @@
 //!
 //! Invariants: a client waits at most once; a line counts exactly its places that are not void.
 
+mod batches;
 pub(super) mod claims;
 
 use super::Delivery;
 use super::patterns::{LOOK_AGAIN, MOST_LINES, PatternWait};
 use super::routing::legacy::Need;
 use super::routing::matching::POLL;
+use crate::bus::MAX_JOBS;
 use crate::engine::api::request::{GetJob, Wait, With};
 use crate::engine::api::{ClientId, Effects, Refusal, Reply};
 use crate::engine::local::Local;
@@ -26,6 +28,8 @@ struct Waiter {
     queues: Box<[QueueId]>,
     deadline: UnixMillis,
     with: With,
+    /// How many jobs the client takes from one transfer: its `COUNT`, from 1 to [`MAX_JOBS`].
+    count: u8,
     lease: Option<Millis>,
     /// For a client that wants an answer at once: the queues for which other nodes were not asked yet, the next one last.
     #[allow(clippy::box_collection, reason = "8 bytes instead of 24 for every client that waits")]
@@ -60,6 +64,8 @@ pub(crate) struct Waiters {
     free: Vec<u32>,
     /// The clients that wait for a permit of one queue although they have named others.
     for_permits: Vec<(QueueId, WaiterKey)>,
+    /// How many clients have a `count` above 1.
+    taking_batches: u32,
 }
 
 impl Waiters {
@@ -81,7 +87,7 @@ impl Waiters {
             self.slots.push(Slot::default());
             self.slots.len() as u32 - 1
         });
-
+        self.taking_batches += u32::from(waiter.count > 1);
         let entry = &mut self.slots[slot as usize];
         entry.serial = entry.serial.wrapping_add(1);
         entry.waiter = Some(waiter);
@@ -99,7 +105,7 @@ impl Waiters {
 
     fn remove(&mut self, slot: u32) -> Waiter {
         let waiter = self.slots[slot as usize].waiter.take().expect("only slots in use are removed");
-
+        self.taking_batches -= u32::from(waiter.count > 1);
         self.free.push(slot);
         waiter
     }
@@ -144,7 +150,7 @@ impl Delivery {
                     client,
                     request.queues.iter(),
                     request.wait,
-                    (request.with, request.lease),
+                    (request.with, request.lease, request.count),
                     out,
                 );
             } else {
@@ -199,8 +205,17 @@ impl Delivery {
     ) {
         let reservation = local.store.grant(claim_for(&local.store, &[queue], &next));
         let (deadline, next) = (local.store.now + PERMIT_TIMEOUT, Some(Box::new(next)));
-        let waiter =
-            Waiter { client, queues: [queue].into(), deadline, with, lease, polls: None, next, reservation };
+        let waiter = Waiter {
+            client,
+            queues: [queue].into(),
+            deadline,
+            with,
+            count: 1,
+            lease,
+            polls: None,
+            next,
+            reservation,
+        };
         let key = self.join_lines(local, waiter, out);
         self.waiters.for_permits.push((queue, key));
     }
@@ -313,7 +328,7 @@ impl Delivery {
         client: ClientId,
         queues: impl Iterator<Item = &'a [u8]>,
         wait: Wait,
-        (with, lease): (With, Option<Millis>),
+        (with, lease, count): (With, Option<Millis>, u64),
         out: &mut Effects,
     ) {
         let deadline = match wait {
@@ -334,11 +349,9 @@ impl Delivery {
         let polls = (wait == Wait::Moment).then(|| Box::new(names.iter().rev().copied().collect()));
         names.sort_unstable();
         names.dedup();
-        self.join_lines(
-            local,
-            Waiter { client, queues: names.into(), deadline, with, lease, polls, next: None, reservation },
-            out,
-        );
+        let (queues, count) = (names.into(), count.clamp(1, MAX_JOBS.into()) as u8);
+        let waiter = Waiter { client, queues, deadline, with, count, lease, polls, next: None, reservation };
+        self.join_lines(local, waiter, out);
     }
 
     /// A client waits in the lines of queues that it named by a pattern, and looks again at `until`.
@@ -359,7 +372,7 @@ impl Delivery {
             (local.store.grant(claim_for(&local.store, &queues, &next)), Some(Box::new(next)));
         self.join_lines(
             local,
-            Waiter { client, queues, deadline: until, with, lease, polls: None, next, reservation },
+            Waiter { client, queues, deadline: until, with, count: 1, lease, polls: None, next, reservation },
             out,
         )
     }
@@ -468,9 +481,14 @@ impl Delivery {
                 let mark = out.rows_mark();
                 self.take_in_turn(local, &known, count, lease, out);
                 match out.rows_since(mark) {
-                    rows if rows.is_empty() => {
-                        self.block(local, client, queues.iter().map(|name| &**name), wait, (with, lease), out)
-                    }
+                    rows if rows.is_empty() => self.block(
+                        local,
+                        client,
+                        queues.iter().map(|name| &**name),
+                        wait,
+                        (with, lease, count),
+                        out,
+                    ),
                     rows => out.reply(client, Reply::Jobs { rows, with }),
                 }
             }
@@ -518,7 +536,13 @@ impl Delivery {
             }
             let waiter = self.unblock(local, key.slot);
             let mark = out.rows_mark();
-            self.hand_out(local, name, 1, waiter.lease, out);
+            match local.store.queues.queue(name).filter(|_| waiter.count > 1) {
+                Some(queue) => {
+                    let share = batches::share(queue, waiter.count, local.store.now);
+                    self.take_in_turn(local, &[name], share, waiter.lease, out);
+                }
+                None => _ = self.hand_out(local, name, 1, waiter.lease, out),
+            }
             let rows = out.rows_since(mark);
             if rows.is_empty() {
                 // The jobs were set aside instead, such as those of an unreadable segment.

@@ -66,6 +66,7 @@ impl Engine {
             | Message::Names { .. }
             | Message::NeedJobs { .. }
             | Message::Group { .. }
+            | Message::PollMany { .. }
             | Message::Match { .. } => self.delivery_message(sender, message, out),
             _ => {
                 if let Some(message) = replicator.message(local, sender, message, out)
@@ -230,7 +231,9 @@ impl Engine {
     pub(crate) fn delivery_message(&mut self, sender: NodeIndex, message: Message<'_>, out: &mut Effects) {
         let Engine { local, replicator, delivery, features, .. } = self;
         match message {
-            Message::NeedJobs { .. } | Message::Match { .. } if features.joining.holds_jobs() => {
+            Message::NeedJobs { .. } | Message::Match { .. } | Message::PollMany { .. }
+                if features.joining.holds_jobs() =>
+            {
                 features.joining.defer(local.nodes.id(sender), &message)
             }
             Message::AskNames { prefix } => delivery.ask_names(local, sender, &prefix, out),
@@ -241,6 +244,7 @@ impl Engine {
                 features.subscriptions.subscription_is_in_use(&mut local.store, &queue)
             }
             Message::Match { queue, word } => delivery.match_message(local, sender, &queue, word, out),
+            Message::PollMany { queue, jobs } => delivery.poll_many_message(local, sender, &queue, jobs, out),
             _ => unreachable!("the caller has handled the others"),
         }
     }

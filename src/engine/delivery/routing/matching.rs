@@ -5,8 +5,8 @@
 //! elected, and while the network is cut each side has its own. What it knows is told again when another node takes its
 //! place, and now and then in any case. Nodes of Disque 1.0-rc1 do not take part; they are asked as they ask (`legacy.rs`).
 
-use crate::bus::Matching;
 use crate::bus::internal::Message;
+use crate::bus::{Features, MAX_JOBS, Matching};
 use crate::engine::api::{Effects, Outgoing};
 use crate::engine::cluster::placement::PlaceName;
 use crate::engine::delivery::Delivery;
@@ -96,9 +96,10 @@ impl Delivery {
         }
         let Some(queue) = local.store.queues.queue_mut(name) else { return };
         let waiting = queue.line.waiting_for_long().saturating_sub(queue.open_votes());
-        let mut stand = Stand { jobs: queue.may_go() as u32, waiting };
+        let extra = if waiting > 0 { self.waiters.extra_demand(queue) } else { 0 };
+        let mut stand = Stand { jobs: queue.may_go() as u32, waiting, extra };
         if queue.policy().pause.output {
-            stand = Stand { jobs: 0, waiting: 0 };
+            stand = Stand { jobs: 0, waiting: 0, extra: 0 };
         }
         let demand = &mut queue.traffic_mut(now).demand;
         demand.fetch_time = self.routing.fetch_time;
@@ -200,14 +201,14 @@ impl Delivery {
             Matching::Seek { jobs, in_all } => directory.seek(from, jobs, in_all, now),
             Matching::Withdraw { jobs } => directory.withdraw(from, jobs, now),
             Matching::Offer { jobs } => directory.offer(from, jobs, now),
-            Matching::Poll => return self.call_for_poll(local, from, name, out),
+            Matching::Poll => return self.call_for_poll(local, from, name, 1, out),
             Matching::Call { node, jobs, is_poll } => {
                 return self.called_for_jobs(local, from, name, node, jobs, is_poll, out);
             }
             Matching::Missing { node, jobs, is_poll } => {
                 directory.offer(from, 0, now);
                 if is_poll {
-                    return self.call_for_poll(local, node, name, out);
+                    return self.call_for_poll(local, node, name, jobs, out);
                 }
                 directory.seek(node, jobs, false, now);
             }
@@ -240,15 +241,38 @@ impl Delivery {
         }
     }
 
-    /// A client at a node wants a job now or none.
-    fn call_for_poll(&mut self, local: &mut Local, node: NodeId, name: QueueId, out: &mut Effects) {
+    /// Handles POLLMANY: a client of another node wants up to `jobs` jobs at once.
+    pub(crate) fn poll_many_message(
+        &mut self,
+        local: &mut Local,
+        sender: NodeIndex,
+        queue: &[u8],
+        jobs: u32,
+        out: &mut Effects,
+    ) {
+        let name = local.store.queues.intern(queue);
+        local.store.queues.open(name, local.store.now).touch(local.store.now);
+        self.call_for_poll(local, local.nodes.id(sender), name, jobs, out);
+    }
+
+    /// Calls for up to `wanted` jobs for a client at `node` that wants an answer at once.
+    fn call_for_poll(
+        &mut self,
+        local: &mut Local,
+        node: NodeId,
+        name: QueueId,
+        wanted: u32,
+        out: &mut Effects,
+    ) {
         let now = local.store.now;
+        let wanted = if wanted > 1 && has_batch_polls(local) { wanted.min(MAX_JOBS) } else { 1 };
         while let Some(queue) = local.store.queues.queue_mut(name)
-            && let Some(holder) = queue.traffic_mut(now).demand.directory.take_for_poll(now, |holder| {
-                *holder != node && local.coordinators.takes_part(&local.nodes, holder, now)
-            })
+            && let Some((holder, jobs)) =
+                queue.traffic_mut(now).demand.directory.take_for_poll(wanted, now, |holder| {
+                    *holder != node && local.coordinators.takes_part(&local.nodes, holder, now)
+                })
         {
-            if self.say_about(local, holder, name, Matching::Call { node, jobs: 1, is_poll: true }, out) {
+            if self.say_about(local, holder, name, Matching::Call { node, jobs, is_poll: true }, out) {
                 return;
             }
             let queue = local.store.queues.queue_mut(name).expect("it was there a moment ago");
@@ -289,7 +313,9 @@ impl Delivery {
             // The jobs are offered again, and the other node repeats its own request.
             demand.called(jobs, 0, is_poll, now);
         }
-        if going < jobs && node != local.nodes.me() && (is_able || is_poll) {
+        // One job answers a poll.
+        let is_unanswered = if is_poll { going == 0 } else { going < jobs };
+        if is_unanswered && node != local.nodes.me() && (is_able || is_poll) {
             self.say_about(local, from, name, Matching::Missing { node, jobs: jobs - going, is_poll }, out);
         }
         local.store.agenda.ready.push(name);
@@ -311,11 +337,37 @@ impl Delivery {
                 polls.pop_front();
             }
             polls.push_back(key);
-            if self.say_about(local, place, name, Matching::Poll, out) {
+            let jobs = self.waiters.batch_size(key, queue);
+            if self.send_poll(local, place, name, jobs, out) {
                 return;
             }
         }
         self.answer_poll(local, key, out);
+    }
+
+    /// Asks a queue's coordinator for up to `jobs` jobs at once. Returns false if the coordinator cannot be reached.
+    fn send_poll(
+        &mut self,
+        local: &mut Local,
+        to: NodeId,
+        name: QueueId,
+        jobs: u32,
+        out: &mut Effects,
+    ) -> bool {
+        if jobs == 1 || !has_batch_polls(local) {
+            return self.say_about(local, to, name, Matching::Poll, out);
+        }
+        if to == local.nodes.me() {
+            self.call_for_poll(local, to, name, jobs, out);
+            return true;
+        }
+        let able = local.nodes.those_with(Features::BATCH_POLLS);
+        let Some(node) = local.nodes.find_member(&to).filter(|node| able.contains(*node)) else {
+            return self.say_about(local, to, name, Matching::Poll, out);
+        };
+        let queue = local.store.queues.name(name).to_vec().into();
+        self.routing.totals.messages += 1;
+        local.nodes.send(node, Outgoing::Other(Box::new(Message::PollMany { queue, jobs })), out)
     }
 
     /// Nobody has a job for the client that asked first.
@@ -400,6 +452,11 @@ impl Delivery {
         }
         self.routing.returned = (end < local.store.queues.slots()).then_some((nodes, end));
     }
+}
+
+/// Returns whether all members handle polls for several jobs. An older node would report the jobs that it lacks as a failed poll.
+fn has_batch_polls(local: &Local) -> bool {
+    !local.nodes.has_member_without(Features::BATCH_POLLS)
 }
 
 /// The node that hears a word too when it is repeated for the nth time: all others in turn, in the order of the name.

@@ -93,6 +93,8 @@ pub(crate) struct Stand {
     pub(crate) jobs: u32,
     /// The number of clients that wait for a job, with any timeout.
     pub(crate) waiting: u32,
+    /// How many jobs those clients take beyond one each, because of their `COUNT`.
+    pub(crate) extra: u32,
 }
 
 /// The supply and demand of one queue on this node, and what was last reported of them.
@@ -171,6 +173,11 @@ impl Demand {
         was_asked_for.then(|| now.since(self.sent_at.max(created)).clamp(Millis(1), MAX_FETCH_TIME))
     }
 
+    /// Returns whether a job has come from another node in this millisecond.
+    pub(crate) fn is_importing(&self, now: UnixMillis) -> bool {
+        self.imported_at == now
+    }
+
     /// Returns how long a worker that got a job is expected back.
     fn worker_grace_period(&self) -> Millis {
         Millis(FETCHES_AWAY * self.fetch_time.0).clamp(LOCAL_DELIVERY_WINDOW, MAX_FETCH_TIME)
@@ -237,7 +244,7 @@ impl Demand {
         let imports = now.since(self.imported_at) < PREFETCH_WINDOW;
         // Prefetch for two fetch times, because the next request is sent when half of the jobs are left.
         let ahead = if imports { self.taken.within(Millis(2 * (self.fetch_time.0 + 1)), now) } else { 0 };
-        (workers + ahead).saturating_sub(stand.jobs)
+        (workers + ahead.max(stand.extra)).saturating_sub(stand.jobs)
     }
 
     /// How many jobs wait that no worker of this node takes soon.
@@ -337,7 +344,7 @@ mod tests {
     const NOW: UnixMillis = UnixMillis(1_800_000_000_000);
 
     fn look(demand: &mut Demand, jobs: u32, waiting: u32, after: u64) -> Option<Say> {
-        demand.look(Stand { jobs, waiting }, NOW + Millis(after)).0
+        demand.look(Stand { jobs, waiting, extra: 0 }, NOW + Millis(after)).0
     }
 
     /// Otherwise a worker that waits on many queues would request and withdraw in each of them for every job.
@@ -351,7 +358,7 @@ mod tests {
             assert_eq!(look(&mut demand, 0, 1, 101), None, "it is back, and what was said holds");
             assert_eq!(look(&mut demand, 0, 0, 200), None);
             let (say, next) =
-                demand.look(Stand { jobs: 0, waiting: 0 }, NOW + Millis(199 + worker_grace_period));
+                demand.look(Stand { jobs: 0, waiting: 0, extra: 0 }, NOW + Millis(199 + worker_grace_period));
             assert_eq!((say, next), (None, Some(NOW + Millis(200 + worker_grace_period))));
             assert_eq!(look(&mut demand, 0, 0, 200 + worker_grace_period), Some(Say::Withdraw(1)));
         }

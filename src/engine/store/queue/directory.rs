@@ -57,16 +57,17 @@ impl Directory {
         self.exhausted = self.exhausted.filter(|(last, _)| *last != node);
     }
 
-    /// Chooses the node to ask for a job on behalf of a non-blocking client.
+    /// Returns the node to call for a client that wants an answer at once, and how many of the `wanted` jobs it has offered.
     pub(crate) fn take_for_poll(
         &mut self,
+        wanted: u32,
         now: UnixMillis,
         can_give: impl Fn(&NodeId) -> bool,
-    ) -> Option<NodeId> {
+    ) -> Option<(NodeId, u32)> {
         let last = |directory: &Directory| {
             directory.exhausted.filter(|(node, at)| can_give(node) && now.since(*at) < EXHAUSTED_POLL_WINDOW)
         };
-        self.take(1, now, &can_give).map(|(node, _)| node).or_else(|| Some(last(self)?.0))
+        self.take(wanted, now, &can_give).or_else(|| Some((last(self)?.0, 1)))
     }
 
     /// Adds one job to a node's offer.
@@ -175,9 +176,9 @@ mod tests {
         assert_eq!(directory.take(1, NOW, |_| true), Some((node(4), 1)));
         directory.offer(node(4), 0, NOW);
         assert_eq!(directory.take(1, NOW, |_| true), None);
-        assert_eq!(directory.take_for_poll(NOW, |_| true), Some(node(3)), "it may have more");
+        assert_eq!(directory.take_for_poll(1, NOW, |_| true), Some((node(3), 1)), "it may have more");
         directory.offer(node(3), 0, NOW);
-        assert_eq!(directory.take_for_poll(NOW, |_| true), None);
+        assert_eq!(directory.take_for_poll(1, NOW, |_| true), None);
     }
 
     #[test]

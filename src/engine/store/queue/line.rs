@@ -72,6 +72,11 @@ impl Line {
         self.waiting += 1;
     }
 
+    /// Returns the entries in order. Some may be stale.
+    pub(crate) fn places(&self) -> impl Iterator<Item = WaiterKey> {
+        self.places.iter().flat_map(|places| places.iter().copied())
+    }
+
     /// Takes the first entry, which may be stale.
     pub(crate) fn pop_place(&mut self) -> Option<WaiterKey> {
         self.places.as_mut()?.pop_front()
