@@ -38,7 +38,7 @@ pub use metrics::{
     HttpFacts, Metric, MetricKind, NodeCounts, ProcessFacts, QueueMetrics, is_fit_for_label, metrics,
     metrics_table, process_metrics, queue_metrics,
 };
-pub(crate) use metrics::{dead_letter_queue_metrics, duration_metrics};
+pub(crate) use metrics::{dead_letter_queue_metrics, duration_metrics, schedule_metrics};
 pub use monitor::trace_line;
 pub use redact::{REDACTED, redacted};
 pub use slowlog::{KeptArgs, Slowlog};

@@ -112,11 +112,14 @@ impl Features {
     pub(crate) const BODY_REFERENCES: Features = Features(1 << 23);
     /// Reports silent members, and moves their coordinators before the node timeout.
     pub(crate) const SILENCE: Features = Features(1 << 24);
+    /// Evaluates the extended criteria of job searches, and reports failure groups and the activity of queues.
+    pub(crate) const CRITERIA: Features = Features(1 << 28);
     /// Sends several jobs for one `GETJOB NOHANG COUNT`.
     pub(crate) const BATCH_POLLS: Features = Features(1 << 29);
     /// The features that this version always announces.
     pub const OURS: Features =
         Features(1 | 2 | 4 | 16 | 32 | 64 | 128 | 1024 | 4096 | 1 << 16 | 1 << 20 | 1 << 23 | 1 << 24)
+            .and(Features::CRITERIA)
             .and(Features::BATCH_POLLS);
     /// [`Features::OURS`] and [`Features::DISK`].
     pub const ALL: Features = Features(Features::OURS.0 | Features::DISK.0);

@@ -103,6 +103,10 @@ pub enum CommandError {
     BadJobState,
     /// The state of ENQUEUE IN or CANCEL IN is missing or invalid.
     BadOrderState,
+    /// The text of CONTAINS is too long.
+    SearchTextTooLong,
+    /// The text of ERROR is blank.
+    BlankError,
     /// REPLY of JSCAN is neither ID nor ALL.
     BadReplyType,
     /// A client sent LOADJOB, which is valid only in an AOF of Disque 1.0.
@@ -307,6 +311,8 @@ impl CommandError {
             CommandError::GlobalGoesWithCount => "ERR Of the options only COUNT goes with GLOBAL",
             CommandError::BadJobState => "ERR Invalid job state name",
             CommandError::BadOrderState => "ERR STATE must be waiting, delayed, retrying, working or dead",
+            CommandError::SearchTextTooLong => "ERR CONTAINS takes at most 4096 bytes",
+            CommandError::BlankError => "ERR ERROR needs the line of an exception",
             CommandError::BadReplyType => "ERR Invalid REPLY type, try ID or ALL",
             CommandError::LoadjobFromClient => "ERR LOADJOB is a special command only processed from AOF",
             CommandError::ClusterSubcommand => "ERR Wrong CLUSTER subcommand or number of arguments",

@@ -1,11 +1,13 @@
 //! Parses the bulk operations ENQUEUE IN and CANCEL IN, which apply to all jobs that match a search.
 
+use super::arguments;
 use super::error::CommandError;
 use super::options::{self, OptionRow};
 use super::spec::{ArgDoc, ArgType};
 use crate::engine::internal::Request;
 use crate::engine::{JobStates, Order};
-use crate::types::{Args, JobSearch};
+use crate::types::criteria::{Criteria, MAX_SEARCH_TEXT};
+use crate::types::{Args, JobSearch, error_text, failure};
 
 /// Documents the IN form of both commands.
 pub(super) const IN_FORM: ArgDoc = ArgDoc {
@@ -14,7 +16,8 @@ pub(super) const IN_FORM: ArgDoc = ArgDoc {
         "queue STATE state",
         ArgType::Text,
         "all waiting, delayed, retrying, working or dead jobs of a queue (* for all), on all nodes; \
-         append FIND text to search IDs, keys, attributes, last errors and the start of bodies",
+         append FIND text to search IDs, keys, attributes, last errors and the start of bodies, \
+         or CONTAINS text, WHERE filter or ERROR exception",
     )
     .optional()
 };
@@ -24,9 +27,12 @@ struct InOptions {
     states: JobStates,
     dead: bool,
     text: Option<usize>,
+    contains: Vec<u8>,
+    filter: Vec<u8>,
+    error: Vec<u8>,
 }
 
-static OPTIONS: [OptionRow<InOptions>; 2] = [
+static OPTIONS: [OptionRow<InOptions>; 5] = [
     OptionRow::value("STATE", "state", ArgType::Text, "the state in which they are", |options, value| {
         let known = [b"waiting".as_slice(), b"queued", b"delayed", b"retrying", b"working"];
         options.dead = value.eq_ignore_ascii_case(b"dead");
@@ -39,6 +45,28 @@ static OPTIONS: [OptionRow<InOptions>; 2] = [
         }
     }),
     OptionRow::index("FIND", "text", "what they contain", |options, at| options.text = Some(at)),
+    OptionRow::value("CONTAINS", "text", ArgType::Text, "like FIND, in whole bodies", |options, value| {
+        if value.len() > MAX_SEARCH_TEXT {
+            return Err(CommandError::SearchTextTooLong);
+        }
+        options.contains = value.to_vec();
+        Ok(())
+    }),
+    OptionRow::value("WHERE", "filter", ArgType::Text, "a filter that they pass", |options, value| {
+        options.filter = arguments::filter(value)?.text().to_vec();
+        Ok(())
+    }),
+    OptionRow::value(
+        "ERROR",
+        "exception",
+        ArgType::Text,
+        "their last error, apart from values",
+        |options, value| {
+            options.error = failure::pattern(error_text::summary(value));
+            // An empty pattern would select all jobs.
+            if options.error.is_empty() { Err(CommandError::BlankError) } else { Ok(()) }
+        },
+    ),
 ];
 
 /// Parses the IN form of a command. Returns `None` if the first argument is not IN, which cannot be a job ID.
@@ -52,11 +80,18 @@ pub(super) fn parse<'a>(args: &Args<'a>, order: Order) -> Result<Option<Request<
     if !found.dead && found.states == JobStates::default() {
         return Err(CommandError::BadOrderState);
     }
+    let criteria = Criteria {
+        find: found.text.map_or(&b""[..], |place| args.at(place)),
+        contains: &found.contains,
+        filter: &found.filter,
+        error: &found.error,
+        ..Criteria::default()
+    };
     let search = JobSearch {
         queue: (queue != b"*").then(|| queue.into()),
         dead: found.dead,
         states: found.states.bits(),
-        text: found.text.map(|at| args.at(at).to_vec()).unwrap_or_default().into(),
+        text: criteria.encode().into(),
         ..JobSearch::default()
     };
     Ok(Some(Request::Order { order, search: Box::new(search), restriction: None }))
@@ -65,6 +100,13 @@ pub(super) fn parse<'a>(args: &Args<'a>, order: Order) -> Result<Option<Request<
 #[cfg(test)]
 mod tests {
     use super::super::testing::check_parsing;
+
+    #[test]
+    fn a_condition_that_cannot_be_read_is_refused() {
+        let line = format!("CANCEL IN q STATE dead CONTAINS {}", "x".repeat(4097));
+        check_parsing(&line, "-ERR CONTAINS takes at most 4096 bytes");
+        check_parsing("CANCEL IN q STATE dead WHERE a=", "-ERR the filter lacks a value at its end");
+    }
 
     #[test]
     fn the_state_must_be_named() {

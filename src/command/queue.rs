@@ -171,7 +171,7 @@ static GETJOB_OPTIONS: [OptionRow<GetJobOptions>; 9] = [
         "COUNT",
         "count",
         ArgType::Integer,
-        "maximum number of jobs; default 1, and always 1 after blocking",
+        "maximum number of jobs; default 1. After blocking, only jobs that arrive together from another node",
         |options, value| {
             let count = arguments::integer(value).ok().and_then(|count| u64::try_from(count).ok());
             options.count = count.filter(|count| *count > 0).ok_or(CommandError::CountNotPositive)?;

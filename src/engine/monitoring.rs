@@ -55,6 +55,11 @@ impl Monitoring<'_> {
             && self.0.rt.settings.default_replicate_min > 1
     }
 
+    /// Returns whether some member is of a release that has only the plain text search, and no failure groups.
+    pub(crate) fn has_member_without_criteria(self) -> bool {
+        self.0.nodes.has_member_without(Features::CRITERIA)
+    }
+
     /// Whether too few nodes are reachable for a job with the default replication.
     pub(crate) fn lacks_nodes(self) -> bool {
         admit::lacks_nodes(self.0)

@@ -11,6 +11,7 @@ use crate::engine::admission::unique::KeyTotals;
 use crate::engine::api::input::ChangedUser;
 use crate::engine::api::reply::{JobDetails, QueueFacts, ScheduleDetails};
 use crate::engine::features::query::dashboard;
+use crate::engine::features::schedules::health::ScheduleTroubles;
 use crate::engine::features::{qconf, schedules};
 use crate::engine::internal::Engine;
 use crate::engine::local::Local;
@@ -34,6 +35,13 @@ impl Engine {
             }
         }
         (end < self.local.store.queues.slots()).then_some(end)
+    }
+
+    /// Returns the queues in these slots that were retired as idle while workers still have their jobs.
+    pub(crate) fn retired_queues(&self, from: usize, slots: usize) -> impl Iterator<Item = QueueFacts> {
+        let store = &self.local.store;
+        let names = (from..from + slots).filter_map(|slot| store.queues.retired_with_jobs_in_flight(slot));
+        names.map(|id| facts_of(store, id, &Queue::new(Default::default(), store.now)))
     }
 
     /// Returns the statistics of a queue, or `None` if it does not exist.
@@ -86,6 +94,11 @@ impl Engine {
     /// All schedules, by name.
     pub fn schedules(&self) -> Vec<ScheduleDetails> {
         self.features.schedules.schedules(&self.local.store)
+    }
+
+    /// Returns the schedules whose jobs this node fails to add, or has dead-lettered.
+    pub(crate) fn schedule_troubles(&self) -> ScheduleTroubles {
+        self.features.schedules.troubles(&self.local.store)
     }
 
     /// Returns the statistics of schedules.

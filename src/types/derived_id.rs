@@ -55,6 +55,15 @@ impl JobId {
 }
 
 impl JobId {
+    /// Returns the IDs that this job has later if it fails: that of its dead letter, that of the job that a redrive makes of
+    /// the dead letter, and so on for three rounds.
+    pub(crate) fn later_ids(self) -> impl Iterator<Item = JobId> {
+        [Derivation::DeadLetter, Derivation::Move].into_iter().cycle().take(6).scan(self, |id, why| {
+            *id = id.derive(why, b"");
+            Some(*id)
+        })
+    }
+
     /// Returns this derived ID with the at-least-once bit cleared.
     pub(crate) fn at_most_once(self) -> JobId {
         let mut bytes = *self.bytes();

@@ -1,8 +1,8 @@
 //! Histograms of how long the jobs of a queue wait and run.
 
-use super::Millis;
+use super::{Millis, QueueFigures};
 
-/// A histogram with few buckets, since each is a time series per queue.
+/// A histogram of durations. Each bucket is a time series per queue, so the buckets are finest where most jobs are.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Durations {
     /// The count of each bucket. The last bucket holds the durations that exceed all bounds.
@@ -11,8 +11,11 @@ pub(crate) struct Durations {
 }
 
 impl Durations {
-    /// The inclusive upper bounds of the buckets, in milliseconds.
-    const BOUNDS: [u64; 10] = [10, 50, 250, 1000, 5000, 15_000, 60_000, 300_000, 1_800_000, 7_200_000];
+    /// The inclusive upper bounds of the buckets, in milliseconds. Users' queries name bounds, so none may be removed.
+    const BOUNDS: [u64; 26] = [
+        5, 10, 20, 35, 50, 75, 100, 150, 250, 400, 600, 1000, 1500, 2500, 5000, 10_000, 15_000, 30_000,
+        60_000, 120_000, 300_000, 600_000, 1_200_000, 1_800_000, 3_600_000, 7_200_000,
+    ];
 
     /// Records a sampled duration that represents `weight` deliveries.
     pub(crate) fn record(&mut self, duration: Millis, weight: u32) {
@@ -61,6 +64,46 @@ impl JobDurations {
     }
 }
 
+/// The counters of one queue on one node from which the dashboard computes failure rates and mean durations.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Activity {
+    /// Deliveries that ended with a NACK or an expired lease.
+    pub(crate) failed: u64,
+    /// How many waiting times were measured, and their sum.
+    pub(crate) waits: u64,
+    pub(crate) wait_ms: u64,
+    /// How many running times were measured, and their sum.
+    pub(crate) runs: u64,
+    pub(crate) run_ms: u64,
+}
+
+impl Activity {
+    pub(crate) fn new(failed: u64, durations: Option<&JobDurations>) -> Activity {
+        let Some(JobDurations { waiting, running }) = durations else {
+            return Activity { failed, ..Activity::default() };
+        };
+        Activity {
+            failed,
+            waits: waiting.count(),
+            wait_ms: waiting.sum_ms,
+            runs: running.count(),
+            run_ms: running.sum_ms,
+        }
+    }
+
+    /// Encodes the counters as the first numbers of a page's row.
+    pub(crate) fn to_row(self, queue: &[u8]) -> QueueFigures {
+        let mut numbers = [0; QueueFigures::NUMBERS];
+        numbers[..5].copy_from_slice(&[self.failed, self.waits, self.wait_ms, self.runs, self.run_ms]);
+        QueueFigures::new(queue.into(), numbers)
+    }
+
+    pub(crate) fn from_row(row: &QueueFigures) -> Activity {
+        let [failed, waits, wait_ms, runs, run_ms, ..] = row.numbers();
+        Activity { failed, waits, wait_ms, runs, run_ms }
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -72,7 +115,7 @@ mod tests {
             durations.record(Millis(millis), weight);
         }
         let counts: Vec<u64> = durations.cumulative().map(|(_, count)| count).collect();
-        assert_eq!(counts, [1, 3, 3, 3, 3, 3, 3, 3, 3, 3, 7]);
+        assert_eq!(counts, [&[0, 1][..], &[3; 24], &[7]].concat());
         assert_eq!((durations.count(), durations.sum()), (7, Millis(28_800_036)));
     }
 }

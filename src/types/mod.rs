@@ -7,8 +7,14 @@ pub(crate) mod attempts;
 mod backoff;
 mod body;
 mod counted;
-mod decimal;
 #[cfg(feature = "server")]
+pub(crate) mod criteria;
+mod decimal;
+#[cfg(any(feature = "server", feature = "tools"))]
+#[cfg_attr(
+    not(feature = "server"),
+    allow(dead_code, reason = "the tools derive only the IDs of dead letters")
+)]
 mod derived_id;
 mod duration;
 #[cfg(feature = "server")]
@@ -17,6 +23,8 @@ mod ended;
 #[cfg(any(feature = "server", feature = "tools"))]
 pub(crate) mod error_text;
 pub mod extras;
+#[cfg(feature = "server")]
+pub(crate) mod failure;
 mod figures;
 mod filter;
 pub(crate) mod glob;
@@ -36,6 +44,8 @@ mod search;
 mod spelling;
 mod spilled;
 pub(crate) mod text;
+#[cfg(feature = "server")]
+pub(crate) mod text_search;
 mod time;
 pub(crate) mod tls_advice;
 pub mod value;
@@ -49,7 +59,7 @@ pub use derived_id::{Derivation, KeyMark};
 pub use duration::parse_duration;
 pub(crate) use duration::{duration_unit, parse_duration_with_unit};
 #[cfg(feature = "server")]
-pub(crate) use durations::{Durations, JobDurations};
+pub(crate) use durations::{Activity, Durations, JobDurations};
 pub use ended::{Comings, EndReason, Ended};
 pub use extras::Extras;
 pub use figures::{Holdups, QueueFigures};

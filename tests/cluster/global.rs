@@ -59,3 +59,20 @@ fn a_scan_shows_each_queue_of_the_cluster_once() {
     assert_eq!(found.len(), 100);
     assert!(found.values().all(|times| *times == 1), "{found:?}");
 }
+
+#[test]
+fn each_delayed_job_is_counted_once_until_it_is_due_or_deleted() {
+    let mut net = Net::cluster(3);
+    let ids = [(0, 5), (1, 60), (2, 60)]
+        .map(|(place, delay)| net.add_job(place, &format!("ADDJOB q b 0 DELAY {delay}")));
+    let delayed = |net: &mut Net| {
+        net.say(0, "QSTAT q GLOBAL").split_once("$7 delayed ").map(|(_, rest)| rest.to_owned())
+    };
+    assert_eq!(delayed(&mut net).as_deref(), Some(":3"));
+    net.run(Millis(6000));
+    assert_eq!(delayed(&mut net).as_deref(), Some(":2"));
+    net.say(1, &format!("DELJOB {}", ids[1]));
+    net.say(1, &format!("ACKJOB {}", ids[2]));
+    net.run(Millis(100));
+    assert_eq!(delayed(&mut net).as_deref(), Some(":0"));
+}

@@ -47,6 +47,7 @@ mod replay;
 mod rest;
 mod scaling;
 mod schedules;
+mod searches;
 mod sick;
 mod talk;
 mod topics;

@@ -28,6 +28,20 @@ tests:
           - { labels: '{alertname="DisqueQueueStands",queue="mail"}', value: 1 }
           - { labels: '{alertname="DisqueQueueLate",queue="mail"}', value: 1 }
 
+  - name: a failing schedule fires for an hour, and a refused one while it is refused
+    interval: 1m
+    input_series:
+      - { series: 'disque_schedule_last_dead_letter_timestamp_seconds{instance="a",schedule="nightly"}', values: _x10 600x80 }
+      - { series: 'disque_schedule_refused{instance="a",schedule="hourly"}', values: _x10 1x20 stale }
+    promql_expr_test:
+      - { expr: *firing, eval_time: 5m, exp_samples: [] }
+      - expr: *firing
+        eval_time: 20m
+        exp_samples:
+          - { labels: '{alertname="DisqueScheduleFailing"}', value: 1 }
+          - { labels: '{alertname="DisqueScheduleRefused"}', value: 1 }
+      - { expr: *firing, eval_time: 75m, exp_samples: [] }
+
   - name: missing replicas are summed over the nodes, and a removed node is named
     interval: 1m
     input_series:

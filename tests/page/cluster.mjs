@@ -72,7 +72,7 @@ await test('failing jobs show why and since when, and are retried', `${urls[2]}#
 await test('connections with the same name are one worker', `${urls[0]}#workers`, async () => {
   await shows('#workers td:is(:nth-child(-n+3))', 'host-a:41 | busy, 3 jobs | mail | host-b:7 | waiting | other');
   await shows('#workers tr:first-child td[data-label=connections]', '2');
-  await shows('#workers-shown', '2 workers, 1 busy');
+  await shows('#workers-shown', '2 workers, 1 busy, with 3 connections');
 });
 
 await test('a job is added, after a mistake is pointed out', `${urls[0]}#queue=fresh`, async () => {

@@ -380,7 +380,7 @@ fn the_page_shows_schedules_and_can_run_them() {
     assert_eq!((act("run"), act("pause")), (200, 200));
     assert_eq!(connection.run("QLEN q"), Value::Int(1));
     assert_eq!(row()["paused"], true);
-    assert_eq!((act("resume"), act("delete")), (200, 400));
+    assert_eq!((act("resume"), act("shred")), (200, 400));
     assert_eq!(row()["paused"], false);
     assert_eq!(http.post("/api/schedule", "", "{}").code, 403);
 }
@@ -402,7 +402,7 @@ fn a_connection_carries_many_requests_and_their_pipelines() {
 #[test]
 fn what_is_no_request_is_answered_and_closed() {
     let http = Http::start(&[]);
-    let long = format!("GET / HTTP/1.1\r\nX: {}\r\n\r\n", "x".repeat(10_000));
+    let long = format!("GET / HTTP/1.1\r\nX: {}\r\n\r\n", "x".repeat(70_000));
     let large = "POST /api/pause HTTP/1.1\r\nContent-Length: 100000\r\n\r\n".to_owned();
     let chunked = "POST /api/pause HTTP/1.1\r\nTransfer-Encoding: gzip, chunked\r\n\r\n".to_owned();
     let cases = [("*1\r\n$4\r\nPING\r\n\r\n".to_owned(), 400), (long, 431), (large, 413), (chunked, 501)];

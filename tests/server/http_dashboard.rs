@@ -70,8 +70,9 @@ fn policies_bindings_and_topic_traffic_are_shown() {
         operator.run(command);
     }
     let policy = http.get_with("/api/policy?name=shop.large", TENANT).json();
-    let retry = json!({ "field": "retry", "value": "2m", "source": "set for shop.*" });
-    assert!(policy["fields"].as_array().expect("a list").contains(&retry), "{policy}");
+    let fields = policy["fields"].as_array().expect("a list");
+    let retry = fields.iter().find(|field| field["field"] == "retry").expect("retry is listed");
+    assert_eq!((&retry["value"], &retry["source"]), (&json!("2m"), &json!("set for shop.*")));
     assert_eq!(column(&policy["bindings"], "topic"), json!(["shop.events.*"]));
     let topics = || http.get_with("/api/topics", TENANT).json()["topics"].clone();
     wait_until("both jobs are counted", || column(&topics(), "published") == json!([2]));

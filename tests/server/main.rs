@@ -53,6 +53,7 @@ mod http;
 mod http_arguments;
 mod http_connections;
 mod http_dashboard;
+mod http_failures;
 mod http_figures;
 mod http_forms;
 mod leaks;

@@ -9,7 +9,7 @@ use disque::resp::Value;
 use crate::http::Http;
 use crate::http_figures::fetch;
 use crate::support::{Scratch, Server, free_port, skip_without};
-use crate::tools::wait_until;
+use crate::tools::{text, wait_until};
 
 /// The first of these programs that can be run.
 fn program(names: &[&'static str]) -> Option<&'static str> {
@@ -183,4 +183,65 @@ fn the_dashboard_shows_a_known_workload_on_three_nodes() {
     producer.send(&["GETJOB", "FROM", "other"]);
     let urls = nodes.each_ref().map(|node| format!("http://127.0.0.1:{}/", node.port));
     run_script("cluster.mjs", &urls.each_ref().map(String::as_str), 9);
+}
+
+/// Dead-letters so many new jobs of a queue, each with the reason for its number, and returns the ID of the last one.
+fn dead_letter(server: &Server, queue: &str, jobs: usize, reason: fn(usize) -> String) -> String {
+    const AT_ONCE: usize = 500;
+    let (mut worker, mut last) = (server.connect(), String::new());
+    for first in (0..jobs).step_by(AT_ONCE) {
+        let numbers = first..jobs.min(first + AT_ONCE);
+        let bodies: Vec<_> =
+            numbers.clone().map(|n| format!(r#"{{"n":{n},"name":"M\u00fcller-{n}"}}"#)).collect();
+        worker.run(&format!("ADDJOBS {queue} 0 BODIES {}", bodies.join(" ")));
+        let Value::Array(fetched) = worker.run(&format!("GETJOB COUNT {AT_ONCE} FROM {queue}")) else {
+            panic!("no jobs")
+        };
+        for (number, job) in numbers.zip(&fetched) {
+            let Value::Array(job) = job else { panic!("no job: {job:?}") };
+            last = text(&job[1]);
+            worker.send(&["NACK", &last, "DEAD", "REASON", &reason(number)]);
+        }
+        fetched.iter().for_each(|_| assert_eq!(worker.reply(), Value::Int(1)));
+    }
+    last
+}
+
+/// With `DISQUE_TESTS=full` there are 5,000 queues and 100,000 dead letters.
+#[test]
+fn an_operator_goes_from_a_log_line_to_the_redrive_of_one_cause() {
+    let (queues, per_cause) = if testkit::budget::is_full() { (5000, 33_334) } else { (300, 600) };
+    let nodes = Http::cluster::<3>(&["--http-page", "yes"]);
+    let mut client = nodes[0].server.connect();
+    (0..queues).for_each(|number| client.send(&["ADDJOBS", &format!("q-{number}"), "0", "BODIES", "a", "b"]));
+    (0..queues).for_each(|_| drop(client.reply()));
+    let causes: [fn(usize) -> String; 3] = [
+        |n| {
+            let frames = "  File \"app/mail.py\", line 31, in send\n    smtp.send(render(job))\n"
+                .repeat(if n % 100 == 0 { 80 } else { 2 });
+            format!(
+                "Traceback (most recent call last):\n{frames}SMTPRecipientsRefused: no mailbox for user-{n}@example.com"
+            )
+        },
+        |_| {
+            "TypeError: <img src=x onerror=window.hit=1> is not a function\n    at send (mail.js:3:9)"
+                .to_owned()
+        },
+        |n| format!("TimeoutError: the template service did not answer within {n} ms"),
+    ];
+    let ids: Vec<_> = nodes
+        .iter()
+        .zip(causes)
+        .map(|(node, cause)| dead_letter(&node.server, "mail", per_cause, cause))
+        .collect();
+    client.run("ACL SETUSER viewer on >secret %R~* +@all");
+    client.run("CRON SET nightly EVERY 1s QUEUE reports BODY x");
+    let scheduled = fetch(&mut client, "reports");
+    client.run("CRON PAUSE nightly");
+    client.run(&format!("NACK {scheduled} DEAD REASON OSError"));
+    let member = text(&client.run("ADDJOB imports a 0"));
+    client.run(&format!(r#"ADDJOB callbacks {{"$after":[["imports","{member}"]],"$body":1}} 0"#));
+    client.run("PAUSE imports out FOR 1h");
+    let url = format!("http://127.0.0.1:{}/", nodes[0].port);
+    run_script("debugging.mjs", &[&url, &ids[0], &ids[2], &per_cause.to_string()], 10);
 }

@@ -193,6 +193,21 @@ groups:
           summary: "About {{ $value | humanize }} jobs of {{ $labels.queue }} were dead-lettered in 15 minutes."
           description: "disque --cluster failed lists them with their last error. Fix the workers, then redrive them with MOVE or the dashboard."
 
+      - alert: DisqueScheduleFailing
+        expr: time() - max by (schedule) (disque_schedule_last_dead_letter_timestamp_seconds) < 3600
+        labels: { severity: warning }
+        annotations:
+          summary: "A job of the schedule {{ $labels.schedule }} was dead-lettered {{ $value | humanizeDuration }} ago."
+          description: "The dashboard's Schedules tab shows the error, and links to the dead letters. Fix the worker, then redrive them."
+
+      - alert: DisqueScheduleRefused
+        expr: max by (schedule) (disque_schedule_refused) == 1
+        for: 2m
+        labels: { severity: critical }
+        annotations:
+          summary: "The schedule {{ $labels.schedule }} cannot add its job."
+          description: "CRON GET shows the reason as last-error, such as a paused or full queue. The job is added once that is resolved."
+
       - alert: DisqueQueueLate
         expr: >
           max by (queue) (disque_queue_oldest_job_age_seconds{queue!="",queue!~".*\\.dead|celery\\.results"}) > 3600

@@ -157,6 +157,7 @@ try {
   const retrying = await show(url, '#state=retrying', { ...size, height: 620, scheme: 'dark' })
   await retrying.value('Array.from(document.querySelectorAll("#jobs input")).slice(1, 4).forEach((box) => box.click())')
   await picture('page-retrying', retrying)
+  await picture('page-failures', await show(url, '#failures', { ...size, height: 360 }))
   await picture('page-workers', await show(url, '#workers', { ...size, height: 480 }))
   await picture('page-topics', await show(url, '#topics', size))
   await picture('page-policy', await show(url, '#queue=invoices&policy', size))
@@ -167,7 +168,7 @@ try {
   await picture('page-question', asking)
   const job = await show(url, '#state=dead', size)
   await job.value('document.querySelector("#jobs .row").click()')
-  await job.until('document.querySelector("#detail pre") !== null')
+  await job.until('document.querySelector("#alike button") !== null')
   await picture('page-job', job)
   await stop()
 

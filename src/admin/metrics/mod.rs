@@ -8,6 +8,7 @@ mod durations;
 mod node;
 mod process;
 mod queue;
+mod schedules;
 mod text;
 
 use std::fmt::Write as _;
@@ -17,6 +18,7 @@ use crate::types::UnixMillis;
 pub(crate) use durations::duration_metrics;
 pub use process::ProcessFacts;
 pub use queue::{QueueMetrics, is_fit_for_label};
+pub(crate) use schedules::schedule_metrics;
 use text::Samples;
 
 /// What a family counts.
@@ -91,7 +93,13 @@ pub fn metrics() -> impl Iterator<Item = Metric> {
     let node = node::FAMILIES.iter().map(|family| family.metric);
     let process = process::FAMILIES.iter().map(|family| family.metric);
     let queue = queue::FAMILIES.iter().map(|family| family.metric);
-    node.chain(process).chain(queue).chain([DEAD_LETTER_QUEUE, durations::WAITING, durations::RUNNING])
+    node.chain(process).chain(queue).chain([
+        DEAD_LETTER_QUEUE,
+        durations::WAITING,
+        durations::RUNNING,
+        schedules::REFUSED,
+        schedules::LAST_DEAD_LETTER,
+    ])
 }
 
 /// The metrics of the node.

@@ -76,7 +76,7 @@ pub(super) const FAMILIES: [Family; 15] = [
         "Jobs waiting in the queue on this node.",
         |queue, label, out| out.labelled(&[label], queue.jobs)),
     family!(Gauge "disque_queue_jobs_in_flight" ["queue,rest"]
-        "Jobs leased from this node; absent while the queue is retired as idle.",
+        "Jobs leased from this node.",
         |queue, label, out| out.labelled(&[label], queue.in_flight)),
     family!(Gauge "disque_queue_groups" ["queue,rest"]
         "Groups with waiting jobs.",

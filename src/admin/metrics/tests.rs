@@ -74,6 +74,7 @@ fn answer() -> String {
         + &queue_metrics(&[queue], Some(&QueueMetrics::default()))
         + &dead_letter_queue_metrics(["failed"].into_iter())
         + &duration_metrics(&[("mail", &Default::default())], Some(&Default::default()))
+        + &schedule_metrics(["nightly"].into_iter(), [("hourly", NOW)].into_iter())
 }
 
 #[test]

@@ -191,17 +191,21 @@ pub(super) fn queue(queue: &QueueDetails) -> Value {
 pub(super) fn global(found: &GlobalFigures) -> Value {
     let source =
         [("nodes", count(found.nodes)), ("silent", count(found.silent)), ("age", count(found.age.0))];
+    let delayed = |queue: &QueueFigures| [("delayed", count(queue.delayed))];
     match found.about {
         GlobalAbout::Len => {
             let len = found.queues.first().map_or(0, |queue| queue.len);
             Value::Array(vec![count(len), count(found.age.0)])
         }
         GlobalAbout::Queue => match found.queues.first() {
-            Some(queue) => fields(queue_statistics(queue).into_iter().chain(source)),
+            Some(queue) => fields(queue_statistics(queue).into_iter().chain(source).chain(delayed(queue))),
             None => Value::NullArray,
         },
         GlobalAbout::Scan { cursor } => {
-            let queues = found.queues.iter().map(|queue| fields(queue_statistics(queue)));
+            let queues = found
+                .queues
+                .iter()
+                .map(|queue| fields(queue_statistics(queue).into_iter().chain(delayed(queue))));
             let cursor = bulk(cursor.to_string().as_bytes());
             Value::Array(vec![cursor, Value::Array(queues.collect()), fields(source)])
         }

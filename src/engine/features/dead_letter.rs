@@ -6,6 +6,7 @@
 use rand::Rng as _;
 
 use super::retry;
+use super::schedules::health;
 use crate::bus::Counts;
 use crate::engine::admission::admit::{self, Spec, default_retry};
 use crate::engine::admission::costs::check_room_to_fan_out;
@@ -230,6 +231,7 @@ fn admit_dead_letter(
     index: JobIndex,
     why: DeadLetterReason,
 ) -> Draft {
+    health::record_dead_letter(&mut local.store, index);
     let store = &local.store;
     let job = &store.jobs[index];
     let (policy, from) = (store.queues.policy(job.queue), store.queues.name(job.queue));

@@ -8,6 +8,7 @@
 pub(crate) mod agenda;
 pub(crate) mod audit;
 mod creation_clock;
+mod delayed;
 pub(crate) mod derived;
 pub(crate) mod details;
 pub(crate) mod disk;
@@ -112,6 +113,9 @@ pub(crate) struct Statistics {
     /// How many jobs have matched no binding of their topic since the start.
     pub(crate) unmatched_jobs: u64,
     pub(crate) timing: Timing,
+    pub(crate) delayed: delayed::DelayedCounts,
+    /// When this node last dead-lettered a job of each schedule.
+    pub(crate) schedule_deaths: std::collections::BTreeMap<Box<[u8]>, UnixMillis>,
 }
 
 impl Store {

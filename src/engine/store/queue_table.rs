@@ -191,6 +191,12 @@ impl QueueTable {
         Some((QueueId(slot as u32), queue))
     }
 
+    /// Returns the name in a slot if its queue was retired as idle while workers still have its jobs.
+    pub(crate) fn retired_with_jobs_in_flight(&self, slot: usize) -> Option<QueueId> {
+        let entry = self.entries.get(slot)?.as_ref()?;
+        (entry.queue.is_none() && entry.in_flight > 0).then_some(QueueId(slot as u32))
+    }
+
     pub(crate) fn find(&self, name: &[u8]) -> Option<QueueId> {
         let entries = &self.entries;
         // The requests of a pipeline mostly name one queue.

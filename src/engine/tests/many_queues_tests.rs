@@ -221,3 +221,16 @@ fn a_pattern_finds_a_queue_that_a_wildcard_has_just_resumed() {
         assert_eq!((node.queue_len("news.9999"), visits <= 4096 || wait == Wait::No), (0, true), "{wait:?}");
     }
 }
+
+#[test]
+fn a_queue_that_is_retired_during_a_long_job_still_reports_the_job() {
+    let mut node = Node::with_queues();
+    node.ask(fetch(1, Wait::Moment));
+    assert_eq!(node.engine.retired_queues(0, QUEUES).count(), 0);
+    while node.engine.queue_facts(b"news.0").is_some() {
+        node.advance();
+    }
+    let retired: Vec<_> =
+        node.engine.retired_queues(0, QUEUES).map(|queue| (queue.name, queue.in_flight)).collect();
+    assert_eq!(retired, [(b"news.0"[..].into(), 1)]);
+}

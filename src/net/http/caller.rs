@@ -5,13 +5,14 @@ use std::sync::Arc;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
+use serde_json::{Value, json};
 
 use super::request::Request;
 use super::response::Response;
-use crate::acl::{self, User, Users, Verified};
+use crate::acl::{self, Need, Right, User, Users, Verified};
 use crate::engine;
 use crate::types::FoundJob;
-use crate::types::extras::{ENDED, ENDED_IN};
+use crate::types::extras::{DEAD_LETTER, ENDED, ENDED_IN, Pairs};
 
 /// The users and the password, as the event loop last published them.
 #[derive(Default)]
@@ -106,6 +107,26 @@ impl Caller {
     /// Whether the user may see a job or a completion record.
     pub(super) fn sees(&self, found: &FoundJob<'_>) -> bool {
         self.user.may_read(queue_of(found).unwrap_or(b"*"))
+    }
+
+    /// Returns whether the user may run a command that changes a queue or a schedule with this name.
+    pub(super) fn may_change(&self, name: &[u8], command: &str) -> bool {
+        self.user.may_run_named(command).is_ok()
+            && self.user.may(Need::Queue(name, Right::Both), |_| None).is_ok()
+    }
+
+    /// Returns which actions the dashboard offers on a queue and its jobs. `*` stands for all queues.
+    pub(super) fn actions_on(&self, queue: &[u8]) -> Value {
+        let may = |command| self.may_change(queue, command);
+        json!({ "queue": may("enqueue"), "end": may("cancel"), "pause": may("pause"), "set_policy": may("qconf|set") })
+    }
+
+    /// Returns the actions on a job. Those on a dead letter name the queue that it comes from.
+    pub(super) fn actions_on_job(&self, found: &FoundJob<'_>) -> Value {
+        let mut metadata = Pairs::new(found.job.extras.get(DEAD_LETTER).unwrap_or_default());
+        self.actions_on(
+            metadata.find(|(name, _)| *name == b"from").map_or(&found.job.queue, |(_, queue)| queue),
+        )
     }
 
     /// Whether the user has the queue permissions for an engine request that names no job.

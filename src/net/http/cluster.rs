@@ -13,17 +13,27 @@ use tokio::time::Instant;
 use super::App;
 use super::call::Call;
 use super::caller::{Caller, queue_of};
+use super::json::state;
 use super::mailbox::Unavailable;
 use super::response::Response;
+use super::traffic::{ByNode, Counters};
 use crate::acl::User;
-use crate::engine::internal::PAGE_TIMEOUT;
-use crate::types::{FoundJob, JobId, JobSearch, NodeId, Piece, QueueFigures, UnixMillis};
+use crate::engine::internal::{FIRST_ACTIVITY, PAGE_TIMEOUT};
+use crate::types::criteria::Criteria;
+use crate::types::{
+    Activity, EndReason, FoundJob, JobId, JobSearch, NodeId, Piece, QueueFigures, UnixMillis,
+};
 
-/// Queue statistics are cached for this long, or for [`CACHE_FACTOR`] times what it took to gather them.
+/// A scan of the cluster is cached for at least this long.
 const MIN_CACHE_TIME: Duration = Duration::from_millis(900);
-const CACHE_FACTOR: u32 = 20;
+/// A scan cursor past the last job of any node.
+const BEYOND_ALL_JOBS: u64 = (1 << 32) - 1;
+/// Queue statistics are cached for so many times what it took to gather them, because they are sampled continuously.
+const QUEUE_CACHE_FACTOR: u32 = 20;
 /// The most scans that one search across a user's queues may take.
 const MAX_SCOPES: usize = 32;
+/// The most jobs whose states one page lists.
+const IDS_PER_PAGE: usize = 500;
 
 /// Which nodes a result covers.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -40,6 +50,8 @@ pub(super) struct Queues {
     /// Sorted by name.
     pub(super) rows: Vec<QueueFigures>,
     pub(super) totals: QueueFigures,
+    /// Empty in the view of a user who may not read all queues.
+    pub(super) counters: ByNode,
     pub(super) sources: Sources,
     pub(super) now: UnixMillis,
 }
@@ -52,7 +64,13 @@ impl Queues {
         }
         let rows: Vec<QueueFigures> =
             self.rows.iter().filter(|row| user.may_read(&row.name)).cloned().collect();
-        Rc::new(Queues { totals: totals_of(&rows), rows, sources: self.sources, now: self.now })
+        Rc::new(Queues {
+            totals: totals_of(&rows),
+            rows,
+            counters: ByNode::new(),
+            sources: self.sources,
+            now: self.now,
+        })
     }
 
     pub(super) fn get(&self, name: &[u8]) -> Option<&QueueFigures> {
@@ -67,13 +85,51 @@ fn totals_of<'a>(queues: impl IntoIterator<Item = &'a QueueFigures>) -> QueueFig
     totals
 }
 
-/// The latest queue statistics and when they expire.
-#[derive(Default)]
-pub(super) struct QueueCache(Mutex<Option<(Rc<Queues>, Instant)>>);
+/// The result of the latest scan of one kind, and when it expires.
+pub(super) struct Cache<T>(Mutex<Option<(Rc<T>, Instant)>>);
 
-impl QueueCache {
+impl<T> Default for Cache<T> {
+    fn default() -> Cache<T> {
+        Cache(Mutex::new(None))
+    }
+}
+
+impl<T> Cache<T> {
     pub(super) async fn invalidate(&self) {
         *self.0.lock().await = None;
+    }
+
+    /// Returns the cached result, or else runs `scan` and caches its result for `factor` times its duration. Concurrent
+    /// requests wait for the same scan.
+    pub(super) async fn get_or_scan(
+        &self,
+        factor: u32,
+        scan: impl Future<Output = Result<(T, Sources), Unavailable>>,
+    ) -> Result<Rc<T>, Unavailable> {
+        let mut cache = self.0.lock().await;
+        if let Some((result, _)) = cache.as_ref().filter(|(_, expiry)| *expiry > Instant::now()) {
+            return Ok(Rc::clone(result));
+        }
+        let begin = Instant::now();
+        let (result, sources) = scan.await?;
+        // Waiting for a silent node is no work, and must not freeze the dashboard during an outage.
+        let waited = Duration::from_millis(if sources.silent > 0 { PAGE_TIMEOUT.0 } else { 0 });
+        let lifetime = MIN_CACHE_TIME.max(begin.elapsed().saturating_sub(waited) * factor);
+        Ok(Rc::clone(&cache.insert((Rc::new(result), Instant::now() + lifetime)).0))
+    }
+}
+
+/// One job, as each node knows it.
+pub(super) struct Replicas {
+    pub(super) jobs: Vec<(NodeId, FoundJob<'static>)>,
+    pub(super) sources: Sources,
+    pub(super) now: UnixMillis,
+}
+
+impl Replicas {
+    /// Returns the job as the node has it that knows most.
+    pub(super) fn best(&self) -> Option<&FoundJob<'static>> {
+        self.jobs.iter().map(|(_, job)| job).max_by_key(|job| state(job).1)
     }
 }
 
@@ -91,6 +147,18 @@ pub(super) struct Jobs {
 }
 
 impl Jobs {
+    /// Returns the result of a search by ID.
+    pub(super) fn of(replicas: &Replicas) -> Jobs {
+        let jobs: Vec<_> = replicas.best().into_iter().cloned().collect();
+        Jobs {
+            matches: jobs.len() as u64,
+            jobs,
+            sources: replicas.sources,
+            now: replicas.now,
+            ..Jobs::default()
+        }
+    }
+
     /// Merges a page in, and narrows the search to jobs that could still be among the first.
     fn merge(&mut self, page: Piece<'static>, search: &mut JobSearch<'static>) {
         self.matches += match page.queues.first() {
@@ -115,34 +183,40 @@ impl Jobs {
 
 impl App {
     pub(super) async fn cluster_queues(&self) -> Result<Rc<Queues>, Unavailable> {
-        // Concurrent requests wait for the same scan.
-        let mut cache = self.queue_cache.0.lock().await;
-        if let Some((queues, _)) = cache.as_ref().filter(|(_, expiry)| *expiry > Instant::now()) {
-            return Ok(Rc::clone(queues));
-        }
-        let begin = Instant::now();
+        self.queue_cache.get_or_scan(QUEUE_CACHE_FACTOR, self.scan_queues()).await
+    }
+
+    async fn scan_queues(&self) -> Result<(Queues, Sources), Unavailable> {
         let mut queues: BTreeMap<Box<[u8]>, QueueFigures> = BTreeMap::new();
-        let (sources, now) = self
-            .scan_nodes(0, &mut None, |_, page, _| {
-                for queue in page.queues {
-                    match queues.get_mut(&queue.name) {
-                        Some(known) => known.add(&queue),
-                        None => drop(queues.insert(queue.name.clone(), queue)),
-                    }
+        let (mut counters, mut complete) = (ByNode::new(), BTreeSet::new());
+        let take = |node, pass, page: Piece<'static>, _: &mut _| {
+            if pass == FIRST_ACTIVITY && page.next == 0 {
+                complete.insert(node);
+            }
+            let of_node = counters.entry(node).or_default();
+            for row in page.queues {
+                let counted = counters_of(&row, pass);
+                if counted != Counters::default() {
+                    let sum = of_node.entry(row.name.clone()).or_default();
+                    *sum = sum.plus(counted);
                 }
-            })
-            .await?;
+                match queues.get_mut(&row.name) {
+                    _ if pass == FIRST_ACTIVITY => {}
+                    Some(known) => known.add(&row),
+                    None => drop(queues.insert(row.name.clone(), row)),
+                }
+            }
+        };
+        let (sources, now) = self.scan_passes(&[0, FIRST_ACTIVITY], &mut None, take).await?;
+        counters.retain(|node, _| complete.contains(node));
         let totals = totals_of(queues.values());
         let rows = queues.into_values().filter(|queue| !only_keeps_letters(queue)).collect();
-        let queues = Rc::new(Queues { rows, totals, sources, now });
-        // Waiting for a silent node is no work, and must not freeze the dashboard during an outage.
-        let work = begin.elapsed().saturating_sub(if sources.silent > 0 {
-            Duration::from_millis(PAGE_TIMEOUT.0)
-        } else {
-            Duration::ZERO
-        });
-        *cache = Some((Rc::clone(&queues), Instant::now() + MIN_CACHE_TIME.max(work * CACHE_FACTOR)));
-        Ok(queues)
+        Ok((Queues { rows, totals, counters, sources, now }, sources))
+    }
+
+    /// Returns whether some member is of a release that has only the plain text search, and no failure groups.
+    pub(super) async fn has_older_member(&self) -> Result<bool, Unavailable> {
+        self.event_loop.read(|engine, _| engine.monitoring().has_member_without_criteria()).await
     }
 
     /// The first matching jobs that the caller may see, from all nodes.
@@ -151,8 +225,7 @@ impl App {
         search: JobSearch<'static>,
         caller: &Caller,
     ) -> Result<Jobs, Response> {
-        let is_by_id = JobId::parse(&search.text).is_ok();
-        let scopes = if search.queue.is_some() || is_by_id || caller.user.may_read(b"*") {
+        let scopes = if search.queue.is_some() || caller.user.may_read(b"*") {
             vec![search.queue.clone()]
         } else {
             let queues = self.cluster_queues().await?;
@@ -164,8 +237,8 @@ impl App {
                 "the user's patterns match too many separate queues; choose one\n",
             ));
         }
-        // An ID finds its job in any queue, and dead letters lie in another queue than the one that is named.
-        let named = search.queue.clone().filter(|_| !is_by_id && !search.dead);
+        // Dead letters lie in another queue than the one that is named.
+        let named = search.queue.clone().filter(|_| !search.dead);
         let is_shown = |job: &FoundJob<'_>| {
             caller.sees(job) && named.as_deref().is_none_or(|named| queue_of(job) == Some(named))
         };
@@ -188,19 +261,45 @@ impl App {
         Ok(found)
     }
 
-    /// One job on each node that knows it.
+    /// Returns one job as each node knows it. `criteria` name it by its ID.
     pub(super) async fn replicas(
         &self,
-        id: &[u8],
-    ) -> Result<(Vec<(NodeId, FoundJob<'static>)>, UnixMillis), Unavailable> {
+        criteria: Criteria<'_>,
+        caller: &Caller,
+    ) -> Result<Replicas, Unavailable> {
         let _permit = self.dashboard_scans.acquire().await;
-        let mut search = Some(JobSearch { text: id.to_vec().into(), most: 1, ..JobSearch::default() });
-        let mut found = Vec::new();
+        let mut search = Some(JobSearch { text: criteria.encode().into(), most: 1, ..JobSearch::default() });
+        let mut jobs = Vec::new();
         let take = |node, page: Piece<'static>, _: &mut _| {
-            found.extend(page.jobs.into_iter().map(|job| (node, job)))
+            jobs.extend(page.jobs.into_iter().filter(|job| caller.sees(job)).map(|job| (node, job)))
         };
-        let (_, now) = self.scan_nodes(0, &mut search, take).await?;
-        Ok((found, now))
+        let (sources, now) = self.scan_nodes(0, &mut search, take).await?;
+        Ok(Replicas { jobs, sources, now })
+    }
+
+    /// Returns the states of those of the jobs that some node knows and that the caller may see.
+    pub(super) async fn states(
+        &self,
+        ids: &[JobId],
+        caller: &Caller,
+    ) -> Result<BTreeMap<JobId, FoundJob<'static>>, Unavailable> {
+        let _permit = self.dashboard_scans.acquire().await;
+        let mut states = BTreeMap::new();
+        for ids in ids.chunks(IDS_PER_PAGE) {
+            let ids: Vec<u8> = ids.iter().flat_map(|id| *id.bytes()).collect();
+            let text = Criteria { ids: &ids, ..Criteria::default() }.encode().into();
+            let take = |_, page: Piece<'static>, _: &mut _| {
+                for found in page.jobs.into_iter().filter(|found| caller.sees(found)) {
+                    if states.get(&found.job.id).is_none_or(|known| state(known).1 < state(&found).1) {
+                        states.insert(found.job.id, found);
+                    }
+                }
+            };
+            // An older node takes the IDs for a text. Beginning behind its last job spares it the search.
+            self.scan_nodes(BEYOND_ALL_JOBS, &mut Some(JobSearch { text, ..JobSearch::default() }), take)
+                .await?;
+        }
+        Ok(states)
     }
 
     /// Fetches all pages from `cursor` on, from all nodes in parallel. `take` may narrow the search.
@@ -210,23 +309,48 @@ impl App {
         search: &mut Option<JobSearch<'static>>,
         mut take: impl FnMut(NodeId, Piece<'static>, &mut Option<JobSearch<'static>>),
     ) -> Result<(Sources, UnixMillis), Unavailable> {
+        self.scan_passes(&[cursor], search, |node, _, page, search| take(node, page, search)).await
+    }
+
+    /// Runs several scans on each node, one from each cursor of `passes`, so that a silent node is waited for only once.
+    /// `take` gets the cursor at which the page's pass began.
+    async fn scan_passes(
+        &self,
+        passes: &[u64],
+        search: &mut Option<JobSearch<'static>>,
+        mut take: impl FnMut(NodeId, u64, Piece<'static>, &mut Option<JobSearch<'static>>),
+    ) -> Result<(Sources, UnixMillis), Unavailable> {
         let ((nodes, silent), now) = self.event_loop.read(|engine, now| (engine.nodes_to_ask(), now)).await?;
         let mut sources = Sources { nodes: 0, silent };
-        let mut open: Vec<(NodeId, u64)> = nodes.into_iter().map(|node| (node, cursor)).collect();
+        let mut open: Vec<(NodeId, u64)> = nodes.into_iter().map(|node| (node, passes[0])).collect();
+        let mut finished_passes: BTreeMap<NodeId, usize> = BTreeMap::new();
         while !open.is_empty() {
             let (asked, cursors, wanted) = (open.len(), std::mem::take(&mut open), search.clone());
             let pages = self.event_loop.call(|to| Call::Pages { cursors, search: wanted, to }).await?;
             sources.silent += (asked - pages.len()) as u64;
             for (node, page) in pages {
-                match page.next {
-                    0 => sources.nodes += 1,
-                    next => open.push((node, next)),
+                let finished = finished_passes.entry(node).or_default();
+                let pass = passes[*finished];
+                *finished += usize::from(page.next == 0);
+                match (page.next, passes.get(*finished)) {
+                    (0, None) => sources.nodes += 1,
+                    (0, Some(next)) => open.push((node, *next)),
+                    (next, _) => open.push((node, next)),
                 }
-                take(node, page, search);
+                take(node, pass, page, search);
             }
         }
         Ok((sources, now))
     }
+}
+
+/// Returns the counters in a row of the pass that began at this cursor.
+fn counters_of(row: &QueueFigures, pass: u64) -> Counters {
+    if pass == FIRST_ACTIVITY {
+        return Counters { activity: Activity::from_row(row), ..Counters::default() };
+    }
+    let published = row.ended.by(EndReason::Distributed);
+    Counters { enqueued: row.jobs_in, published, delivered: row.jobs_out, ..Counters::default() }
 }
 
 /// Disjoint names and `prefix*` patterns that cover all queues that the user may read.

@@ -14,17 +14,17 @@ use super::request::{Method, Request};
 use super::response::Response;
 use super::routes::only;
 use super::session::Session;
-use super::{App, access, edits, json, policy, schedules};
-use crate::engine::JobStates;
+use super::traffic::Interval;
+use super::{App, access, edits, failures, jobs, json, policy, schedules};
 use crate::resp::Reply;
 use crate::types::quoting::shell_words;
-use crate::types::{EndReason, JobId, JobSearch, QueueFigures};
+use crate::types::{EndReason, QueueFigures};
 
 /// Default and maximum page sizes.
 const QUEUES_SHOWN: usize = 100;
 const MAX_QUEUES_SHOWN: usize = 1000;
-const JOBS_SHOWN: usize = 50;
-const MAX_JOBS_SHOWN: usize = 500;
+/// How many queues with failed jobs the overview names.
+const FAILING_SHOWN: usize = 6;
 
 /// A little longer than a bulk operation keeps its client waiting.
 const ACTION_TIMEOUT: Duration = Duration::from_secs(70);
@@ -42,16 +42,20 @@ const FILES: &[(&str, &str, &str)] = &[
     script!("page.js"),
     script!("charts.js"),
     script!("attempts.js"),
+    script!("batches.js"),
+    script!("failures.js"),
     script!("fields.js"),
     script!("forms.js"),
     script!("jobs.js"),
     script!("json.js"),
     script!("nodes.js"),
     script!("orders.js"),
+    script!("patch.js"),
     script!("plots.js"),
     script!("policy.js"),
     script!("queues.js"),
     script!("schedules.js"),
+    script!("search.js"),
     script!("selection.js"),
     script!("tables.js"),
     script!("words.js"),
@@ -63,8 +67,8 @@ fn command_of_view(path: &str) -> Option<&'static str> {
     Some(match path {
         "/api/overview" | "/api/nodes" => "info",
         "/api/queues" | "/api/queue" | "/api/plots" => "qstat",
-        "/api/jobs" => "jscan",
-        "/api/job" | "/api/workers" => "show",
+        "/api/jobs" | "/api/failures" => "jscan",
+        "/api/job" | "/api/batch" | "/api/workers" => "show",
         "/api/policy" => "qconf|get",
         "/api/topics" => "qbindings",
         "/api/schedules" => "cron|list",
@@ -92,12 +96,14 @@ pub(super) async fn respond(
         "/api/nodes" => json!({ "nodes": app.reports(Report::Node).await?.0 }),
         "/api/workers" => reports::workers(request.parameter("queue").as_deref(), caller, app).await?,
         "/api/queues" => queues(request, caller, app).await?,
-        "/api/queue" => queue(&queue_name(request, caller)?, app).await?,
+        "/api/queue" => queue(&queue_name(request, caller)?, caller, app).await?,
         "/api/policy" => policy::of_queue(queue_name(request, caller)?, caller, app).await?,
         "/api/topics" => policy::topics(caller, app).await?,
         "/api/plots" => plots(request, caller, app),
-        "/api/jobs" => jobs(request, caller, app).await?,
-        "/api/job" => job(request, caller, app).await?,
+        "/api/jobs" => jobs::list(request, caller, app).await?,
+        "/api/job" => jobs::one(request, caller, app).await?,
+        "/api/batch" => jobs::batch(request, caller, app).await?,
+        "/api/failures" => failures::list(request, caller, app).await?,
         "/api/schedules" => schedules::list(caller, app).await?,
         "/api/pause" => act(request, caller, app, json::pause, json::PAUSE_USAGE).await?,
         "/api/order" => act(request, caller, app, json::bulk_operation, json::BULK_USAGE).await?,
@@ -115,8 +121,11 @@ async fn overview(caller: &Caller, app: &App) -> Result<Value, Response> {
     let mut overview = json::overview(&app.event_loop.call(Call::Overview).await?);
     let may_view = |path| command_of_view(path).is_some_and(|command| caller.check_command(command).is_ok());
     overview["user"] = json::bytes(caller.user.name());
+    overview["has_older_member"] = app.has_older_member().await.unwrap_or(false).into();
     overview["may"] = json!({
         "all_queues": caller.user.has_all_queues(),
+        "on_all_queues": caller.actions_on(b"*"),
+        "failures": may_view("/api/failures"),
         "policy": may_view("/api/policy"),
         "topics": may_view("/api/topics"),
         "workers": may_view("/api/workers"),
@@ -138,29 +147,50 @@ async fn queues(request: &Request, caller: &Caller, app: &App) -> Result<Value, 
         rows.retain(|row| has(&row.name));
     }
     let sort = request.parameter("sort").unwrap_or_default();
-    rows.sort_by_cached_key(|row| (sort_key(&sort, row), &row.name));
-    let found = rows.len();
-    rows.truncate(request.number("limit").unwrap_or(QUEUES_SHOWN).min(MAX_QUEUES_SHOWN));
     let history = app.history.borrow();
-    let sparklines: Vec<Vec<u32>> =
-        rows.iter().map(|row| history.sparkline(&row.name, range(request))).collect();
-    Ok(json::queues(&all, &rows, &sparklines, found))
+    let interval = history.traffic();
+    rows.sort_by_cached_key(|row| (sort_key(&sort, row, interval), &row.name));
+    let shown = rows.iter().take(request.number("limit").unwrap_or(QUEUES_SHOWN).min(MAX_QUEUES_SHOWN));
+    let shown = shown.map(|row| {
+        let mut queue = json::queue_with_rates(row, interval.of(&row.name), interval);
+        queue["line"] = json!(history.sparkline(&row.name, range(request)));
+        queue
+    });
+    let totals =
+        json::queue_with_rates(&all.totals, interval.total(|name| caller.user.may_read(name)), interval);
+    let mut answer = json::queues(&all, shown.collect(), totals, rows.len());
+    answer["failing"] = failing(&all.rows);
+    Ok(answer)
 }
 
-/// Numbers sort descending. Any other column leaves the order to the names.
-fn sort_key(sort: &[u8], queue: &QueueFigures) -> Reverse<u64> {
+/// Numbers sort descending, and rates by the latest interval. Any other column leaves the order to the names.
+fn sort_key(sort: &[u8], queue: &QueueFigures, interval: &Interval) -> Reverse<(u64, u64)> {
     Reverse(match sort {
-        b"waiting" => queue.len,
-        b"delayed" => queue.delayed,
-        b"retrying" => queue.retrying,
-        b"working" => queue.in_flight,
-        b"dead" => queue.dead,
-        b"workers" => queue.blocked,
-        b"age" => queue.oldest.0,
-        b"in" => queue.jobs_in + queue.ended.by(EndReason::Distributed),
-        b"out" => queue.jobs_out,
-        _ => 0,
+        b"waiting" => (queue.len, 0),
+        b"delayed" => (queue.delayed, 0),
+        b"retrying" => (queue.retrying, 0),
+        b"working" => (queue.in_flight, 0),
+        b"dead" => (queue.dead, 0),
+        b"workers" => (queue.blocked, 0),
+        b"age" => (queue.oldest.0, 0),
+        b"in" => {
+            (interval.of(&queue.name).incoming(), queue.jobs_in + queue.ended.by(EndReason::Distributed))
+        }
+        b"out" => (interval.of(&queue.name).delivered, queue.jobs_out),
+        _ => (0, 0),
     })
+}
+
+/// Names the queues with the most dead letters and retrying jobs, whatever the list is sorted by.
+fn failing(queues: &[QueueFigures]) -> Value {
+    let mut failing: Vec<&QueueFigures> =
+        queues.iter().filter(|queue| queue.dead + queue.retrying > 0).collect();
+    failing.sort_by_key(|queue| Reverse(queue.dead + queue.retrying));
+    let shown = failing.iter().take(FAILING_SHOWN);
+    let shown = shown.map(
+        |queue| json!({ "name": json::bytes(&queue.name), "dead": queue.dead, "retrying": queue.retrying }),
+    );
+    json!({ "total": failing.len(), "queues": shown.collect::<Value>() })
 }
 
 fn queue_name(request: &Request, caller: &Caller) -> Result<Vec<u8>, Response> {
@@ -170,50 +200,16 @@ fn queue_name(request: &Request, caller: &Caller) -> Result<Vec<u8>, Response> {
 }
 
 /// One queue. An unknown queue is empty.
-async fn queue(name: &[u8], app: &App) -> Result<Value, Response> {
+async fn queue(name: &[u8], caller: &Caller, app: &App) -> Result<Value, Response> {
     let all = app.cluster_queues().await?;
     let unknown = QueueFigures { name: name.into(), ..QueueFigures::default() };
-    Ok(json::one_queue(&all, all.get(name).unwrap_or(&unknown)))
-}
-
-/// One page of jobs, by queue, state and text.
-async fn jobs(request: &Request, caller: &Caller, app: &App) -> Result<Value, Response> {
-    let mut states = JobStates::default();
-    let state = request.parameter("state").unwrap_or_default();
-    let dead = state == b"dead";
-    if !state.is_empty() && !dead && !states.insert(&state) {
-        let text = "state=… is waiting, delayed, retrying, working, dead, done or copying\n";
-        return Err(Response::text(400, text));
-    }
-    let after = match request.parameter("after") {
-        Some(place) => Some(json::place(&place).ok_or_else(|| Response::text(400, "after=… is no place\n"))?),
-        None => None,
-    };
-    let queue = request.parameter("queue");
-    if queue.is_some() {
-        caller.check_queue(queue.as_deref())?;
-    }
-    let search = JobSearch {
-        queue: queue.map(Into::into),
-        dead,
-        states: states.bits(),
-        text: request.parameter("find").unwrap_or_default().into(),
-        latest_first: request.parameter("order").is_some_and(|order| order == b"latest"),
-        after,
-        before: None,
-        most: request.number("limit").unwrap_or(JOBS_SHOWN).clamp(1, MAX_JOBS_SHOWN) as u32,
-    };
-    Ok(json::jobs(&app.cluster_jobs(search, caller).await?))
-}
-
-/// One job, as each node knows it.
-async fn job(request: &Request, caller: &Caller, app: &App) -> Result<Value, Response> {
-    let id = request.parameter("id").unwrap_or_default();
-    JobId::parse(&id).map_err(|_| Response::text(400, "id=… is not the ID of a job\n"))?;
-    let (mut replicas, now) = app.replicas(&id).await?;
-    replicas.retain(|(_, job)| caller.sees(job));
-    json::job_everywhere(&replicas, now)
-        .ok_or_else(|| Response::text(404, "no node knows this job: it has ended, or never existed\n"))
+    let row = all.get(name).unwrap_or(&unknown);
+    let paused_until =
+        if row.paused_in + row.paused_out > 0 { policy::end_of_pause(name, app).await? } else { None };
+    let history = app.history.borrow();
+    let mut queue = json::queue_with_rates(row, history.traffic().of(name), history.traffic());
+    (queue["paused_until"], queue["may"]) = (paused_until.into(), caller.actions_on(name));
+    Ok(json!({ "now": all.now.0, "nodes": all.sources.nodes, "silent": all.sources.silent, "queue": queue }))
 }
 
 /// How far back charts reach.
@@ -255,6 +251,7 @@ async fn act(
     let reply = timeout(ACTION_TIMEOUT, session.ask(&words, app)).await;
     let reply = reply.map_err(|_| Response::unavailable("it takes longer than a minute, and goes on\n"))?;
     app.queue_cache.invalidate().await;
+    app.failure_cache.invalidate().await;
     match reply.map_err(failed)? {
         Reply::Error(text) => {
             let code = if text.starts_with(b"NOPERM ") { 403 } else { 400 };

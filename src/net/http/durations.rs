@@ -5,7 +5,7 @@ use std::cmp::Reverse;
 use crate::admin;
 use crate::types::JobDurations;
 
-/// A queue's histograms are 26 series, nearly as many as all its other metrics. So fewer queues get them.
+/// A queue's histograms are 58 series, about twice as many as all its other metrics. So fewer queues get them.
 const MAX_QUEUES: usize = 100;
 
 /// The histograms of at most `limit` queues, those with the most deliveries, and the sum of the others.

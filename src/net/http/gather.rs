@@ -22,6 +22,8 @@ use crate::types::{JobDurations, UnixMillis};
 
 /// How many queues one call reads. Each takes up to half a microsecond.
 const QUEUES_PER_CALL: usize = 512;
+/// The most schedules that one family of metrics names.
+const MAX_SCHEDULES: usize = 1000;
 
 /// What the dashboard shows about this node.
 #[derive(Clone, Debug)]
@@ -78,6 +80,8 @@ impl App {
             let batch = self.event_loop.read(move |engine, now| {
                 let mut found = Vec::new();
                 let next = engine.queues_from(at, QUEUES_PER_CALL, |queue| found.push(queue));
+                // An autoscaler would remove the workers of a queue whose jobs in flight vanish from the metrics.
+                found.extend(engine.retired_queues(at, QUEUES_PER_CALL));
                 (found, next, now)
             });
             let (mut found, next, time) = batch.await?;
@@ -117,6 +121,13 @@ impl App {
         let dead = dead.iter().filter_map(|name| admin::is_fit_for_label(name)).take(limit);
         text.push_str(&admin::dead_letter_queue_metrics(dead));
         text.push_str(&durations::text(&self.durations(&queues).await?, limit));
+        let troubles = match self.event_loop.read(|engine, _| engine.schedule_troubles()).await {
+            Err(Unavailable::Loading) => Default::default(),
+            troubles => troubles?,
+        };
+        let refused = troubles.refused.iter().filter_map(|name| admin::is_fit_for_label(name));
+        let dead = troubles.dead.iter().filter_map(|(name, at)| Some((admin::is_fit_for_label(name)?, *at)));
+        text.push_str(&admin::schedule_metrics(refused.take(MAX_SCHEDULES), dead.take(MAX_SCHEDULES)));
         Ok(text)
     }
 }
@@ -132,7 +143,9 @@ fn queue_text(queues: &[QueueFacts], now: UnixMillis, limit: usize) -> String {
         }
     }
     if named.len() > limit {
-        named.select_nth_unstable_by_key(limit, |queue| (std::cmp::Reverse(queue.jobs_in), queue.name));
+        // A queue that was retired while a long job runs has lost its counters, and must not lose its place with them.
+        let rank = |queue: &QueueMetrics<'_>| (queue.jobs_in == 0 && queue.in_flight > 0, queue.jobs_in);
+        named.select_nth_unstable_by_key(limit, |queue| (std::cmp::Reverse(rank(queue)), queue.name));
         rest.extend(named.drain(limit..));
     }
     named.sort_unstable_by_key(|queue| queue.name);
@@ -234,6 +247,12 @@ mod tests {
 
     fn jobs(text: &str) -> Vec<&str> {
         text.lines().filter(|line| line.starts_with("disque_queue_jobs{")).collect()
+    }
+
+    #[test]
+    fn a_queue_that_was_retired_during_a_long_job_keeps_its_series() {
+        let text = queue_text(&[queue(b"busy", 9), queue(b"retired", 0)], UnixMillis(0), 1);
+        assert!(text.contains("disque_queue_jobs_in_flight{queue=\"retired\"} 3\n"));
     }
 
     #[test]

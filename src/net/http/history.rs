@@ -1,9 +1,9 @@
 //! Time series of the queues, so that whoever opens the dashboard during an incident sees how it began.
 //!
 //! While the dashboard is on, the cluster is sampled every two seconds. Two ring buffers keep 15 minutes at that resolution,
-//! and six hours at 30 seconds. Together they take at most 5 MB.
+//! and six hours at 30 seconds. Together they take at most 10 MB.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, HashMap, VecDeque};
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -11,14 +11,19 @@ use tokio::time::{MissedTickBehavior, interval};
 
 use super::App;
 use super::cluster::Queues;
-use crate::types::{EndReason, QueueFigures, UnixMillis};
+use super::traffic::{Counters, Interval};
+use crate::types::{QueueFigures, UnixMillis};
 
 const FINE: Resolution = Resolution { period: Duration::from_secs(2), points: 450 };
 const COARSE: Resolution = Resolution { period: Duration::from_secs(30), points: 720 };
 /// The most points in a sparkline.
 const SPARKLINE: usize = 60;
-/// How many queues have their own series: those that have had the most jobs.
+/// How many queues have their own series: those with the most recent traffic.
 const MAX_QUEUES: usize = 200;
+/// How much of a queue's recent traffic still counts after one more sample. It halves in about two minutes.
+const DECAY: f64 = 0.99;
+/// Recent traffic below this is forgotten.
+const NEGLIGIBLE: f64 = 0.01;
 
 #[derive(Clone, Copy, Debug)]
 struct Resolution {
@@ -27,24 +32,62 @@ struct Resolution {
 }
 
 /// One sample.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq)]
 pub(super) struct Point {
     pub(super) waiting: u32,
     pub(super) working: u32,
     /// Jobs in backoff, and dead letters.
     pub(super) failing: u32,
-    /// Jobs enqueued and delivered since the previous sample.
+    /// Jobs enqueued and delivered since the previous sample, and deliveries that have failed.
     pub(super) enqueued: u32,
     pub(super) delivered: u32,
+    pub(super) failed: u32,
+    pub(super) wait: Mean,
+    pub(super) run: Mean,
 }
 
 impl Point {
+    fn new(queue: &QueueFigures, traffic: Counters) -> Point {
+        let (clamp, activity) = (|count: u64| u32::try_from(count).unwrap_or(u32::MAX), traffic.activity);
+        Point {
+            waiting: clamp(queue.len),
+            working: clamp(queue.in_flight),
+            failing: clamp(queue.retrying + queue.dead),
+            enqueued: clamp(traffic.incoming()),
+            delivered: clamp(traffic.delivered),
+            failed: clamp(activity.failed),
+            wait: Mean { sum_ms: activity.wait_ms as f32, count: activity.waits as f32 },
+            run: Mean { sum_ms: activity.run_ms as f32, count: activity.runs as f32 },
+        }
+    }
+
     fn add(&mut self, other: Point) {
         self.waiting = self.waiting.saturating_add(other.waiting);
         self.working = self.working.saturating_add(other.working);
         self.failing = self.failing.saturating_add(other.failing);
         self.enqueued = self.enqueued.saturating_add(other.enqueued);
         self.delivered = self.delivered.saturating_add(other.delivered);
+        self.failed = self.failed.saturating_add(other.failed);
+        self.wait.add(other.wait);
+        self.run.add(other.run);
+    }
+}
+
+/// The durations that were measured since the previous sample.
+#[derive(Clone, Copy, Debug, Default, PartialEq)]
+pub(super) struct Mean {
+    sum_ms: f32,
+    count: f32,
+}
+
+impl Mean {
+    fn add(&mut self, other: Mean) {
+        *self = Mean { sum_ms: self.sum_ms + other.sum_ms, count: self.count + other.count };
+    }
+
+    /// Returns the mean in whole milliseconds, or `None` if nothing was measured.
+    pub(super) fn millis(self) -> Option<u64> {
+        (self.count > 0.0).then(|| (self.sum_ms / self.count).round() as u64)
     }
 }
 
@@ -59,28 +102,20 @@ pub(super) struct Chart {
 #[derive(Debug, Default)]
 struct Series {
     points: VecDeque<Point>,
-    /// The counters at the previous sample.
-    counters: (u64, u64),
+    /// The traffic since the last point.
+    pending: Counters,
 }
 
 impl Series {
-    /// Without `is_comparable`, the counters have jumped for another reason than traffic.
-    fn push(&mut self, queue: &QueueFigures, enqueued: u64, is_comparable: bool, capacity: usize) {
-        let clamp = |count: u64| u32::try_from(count).unwrap_or(u32::MAX);
-        let now = (enqueued, queue.jobs_out);
-        let before = std::mem::replace(&mut self.counters, now);
-        let before = if is_comparable && !self.points.is_empty() { before } else { now };
+    /// Counts a queue's traffic. With a `capacity`, a point is due, and the series keeps so many.
+    fn push(&mut self, queue: &QueueFigures, traffic: Counters, capacity: Option<usize>) {
+        self.pending = self.pending.plus(traffic);
+        let Some(capacity) = capacity else { return };
         if self.points.len() >= capacity {
             self.points.pop_front();
         }
         self.points.reserve_exact(capacity - self.points.len());
-        self.points.push_back(Point {
-            waiting: clamp(queue.len),
-            working: clamp(queue.in_flight),
-            failing: clamp(queue.retrying + queue.dead),
-            enqueued: clamp(now.0.saturating_sub(before.0)),
-            delivered: clamp(now.1.saturating_sub(before.1)),
-        });
+        self.points.push_back(Point::new(queue, std::mem::take(&mut self.pending)));
     }
 }
 
@@ -89,40 +124,32 @@ impl Series {
 struct Ring {
     resolution: Resolution,
     times: VecDeque<UnixMillis>,
-    /// How many nodes the last sample covers. The counters of a node that returns are not traffic.
-    nodes: u64,
     total: Series,
     queues: BTreeMap<Box<[u8]>, Series>,
 }
 
 impl Ring {
     fn new(resolution: Resolution) -> Ring {
-        Ring {
-            resolution,
-            times: VecDeque::new(),
-            nodes: 0,
-            total: Series::default(),
-            queues: BTreeMap::new(),
-        }
+        Ring { resolution, times: VecDeque::new(), total: Series::default(), queues: BTreeMap::new() }
     }
 
-    fn push(&mut self, sample: &Queues, busiest: &[&QueueFigures]) {
+    fn push(&mut self, sample: &Queues, traffic: &Interval, busiest: &[&QueueFigures]) {
         let Resolution { period, points } = self.resolution;
-        // Samples arrive with some jitter, and may come twice from the cache.
+        // Samples arrive with some jitter.
         let due = (period - FINE.period / 2).as_millis() as u64;
-        if self.times.back().is_some_and(|last| sample.now.0.abs_diff(last.0) < due) {
-            return;
+        let is_due = self.times.back().is_none_or(|last| sample.now.0.abs_diff(last.0) >= due);
+        if is_due {
+            if self.times.len() >= points {
+                self.times.pop_front();
+            }
+            self.times.push_back(sample.now);
         }
-        if self.times.len() >= points {
-            self.times.pop_front();
-        }
-        self.times.push_back(sample.now);
-        let is_comparable = std::mem::replace(&mut self.nodes, sample.sources.nodes) == self.nodes;
-        self.total.push(&sample.totals, sample.totals.jobs_in, is_comparable, points);
+        let capacity = is_due.then_some(points);
+        self.total.push(&sample.totals, traffic.total(|_| true), capacity);
         let mut known = std::mem::take(&mut self.queues);
         for queue in busiest {
             let mut series = known.remove(&queue.name).unwrap_or_default();
-            series.push(queue, traffic(queue), is_comparable, points);
+            series.push(queue, traffic.of(&queue.name), capacity);
             self.queues.insert(queue.name.clone(), series);
         }
     }
@@ -149,20 +176,26 @@ impl Ring {
     }
 }
 
-/// Jobs enqueued in a queue, or published to a topic.
-fn traffic(queue: &QueueFigures) -> u64 {
-    queue.jobs_in + queue.ended.by(EndReason::Distributed)
-}
-
 #[derive(Debug)]
 pub(super) struct History {
     fine: Ring,
     coarse: Ring,
+    previous: Option<Rc<Queues>>,
+    /// The traffic between the last two samples.
+    traffic: Interval,
+    /// An exponential moving sum of each queue's traffic.
+    recent: HashMap<Box<[u8]>, f64>,
 }
 
 impl Default for History {
     fn default() -> History {
-        History { fine: Ring::new(FINE), coarse: Ring::new(COARSE) }
+        History {
+            fine: Ring::new(FINE),
+            coarse: Ring::new(COARSE),
+            previous: None,
+            traffic: Interval::default(),
+            recent: HashMap::new(),
+        }
     }
 }
 
@@ -193,14 +226,45 @@ impl History {
         intervals.map(|points| points.iter().map(|point| point.waiting).max().unwrap_or_default()).collect()
     }
 
-    fn push(&mut self, sample: &Queues) {
-        let mut busiest: Vec<&QueueFigures> = sample.rows.iter().collect();
-        if busiest.len() > MAX_QUEUES {
-            busiest.select_nth_unstable_by_key(MAX_QUEUES, |queue| std::cmp::Reverse(traffic(queue)));
-            busiest.truncate(MAX_QUEUES);
+    /// Returns the traffic between the last two samples, from which the current rates are computed.
+    pub(super) fn traffic(&self) -> &Interval {
+        &self.traffic
+    }
+
+    fn push(&mut self, sample: Rc<Queues>) {
+        if let Some(previous) = &self.previous {
+            // The cache may return the same sample again.
+            if u128::from(sample.now.0.abs_diff(previous.now.0)) < FINE.period.as_millis() / 2 {
+                return;
+            }
+            self.traffic =
+                Interval::between(&previous.counters, &sample.counters, sample.now.since(previous.now));
         }
-        self.fine.push(sample, &busiest);
-        self.coarse.push(sample, &busiest);
+        let busiest = self.busiest(&sample);
+        self.fine.push(&sample, &self.traffic, &busiest);
+        self.coarse.push(&sample, &self.traffic, &busiest);
+        self.previous = Some(sample);
+    }
+
+    /// Chooses the queues that get a series. Among idle queues, those with failed or waiting jobs come first.
+    fn busiest<'a>(&mut self, sample: &'a Queues) -> Vec<&'a QueueFigures> {
+        self.recent.retain(|_, recent| {
+            *recent *= DECAY;
+            *recent >= NEGLIGIBLE
+        });
+        for (name, traffic) in &self.traffic.queues {
+            *self.recent.entry(name.clone()).or_default() +=
+                traffic.incoming() as f64 + traffic.delivered as f64;
+        }
+        let rank = |queue: &QueueFigures| {
+            let recent = self.recent.get(&queue.name).map_or(0, |recent| (recent / NEGLIGIBLE) as u64);
+            std::cmp::Reverse((recent, queue.dead + queue.retrying, queue.len, queue.jobs_in))
+        };
+        let mut ranked: Vec<_> = sample.rows.iter().map(|queue| (rank(queue), queue)).collect();
+        if ranked.len() > MAX_QUEUES {
+            ranked.select_nth_unstable_by_key(MAX_QUEUES, |(rank, queue)| (*rank, &queue.name));
+        }
+        ranked.into_iter().take(MAX_QUEUES).map(|(_, queue)| queue).collect()
     }
 }
 
@@ -214,7 +278,7 @@ pub(super) async fn record(app: Rc<App>) {
         if !app.settings().dashboard {
             app.history.take();
         } else if let Ok(sample) = app.cluster_queues().await {
-            app.history.borrow_mut().push(&sample);
+            app.history.borrow_mut().push(sample);
         }
     }
 }
@@ -223,27 +287,38 @@ pub(super) async fn record(app: Rc<App>) {
 mod tests {
     use super::super::cluster::Sources;
     use super::*;
+    use crate::types::NodeId;
 
     /// The cluster after `number` periods, in each of which every queue gets one job.
-    fn sample(number: u64, queues: u64) -> Queues {
+    fn sample(number: u64, queues: u64) -> Rc<Queues> {
+        sample_of(number, (0..queues).map(|at| at * 1000 + number))
+    }
+
+    /// Queues q0, q1 and so on, with these numbers of jobs enqueued.
+    fn sample_of(number: u64, enqueued: impl Iterator<Item = u64>) -> Rc<Queues> {
         let queue = |name: String, jobs_in| QueueFigures {
             name: name.into_bytes().into(),
             len: number,
             jobs_in,
             ..Default::default()
         };
-        Queues {
-            rows: (0..queues).map(|at| queue(format!("q{at}"), at * 1000 + number)).collect(),
-            totals: queue(String::new(), queues * number),
+        let rows: Vec<_> = enqueued.enumerate().map(|(at, jobs)| queue(format!("q{at}"), jobs)).collect();
+        let counters = rows
+            .iter()
+            .map(|row| (row.name.clone(), Counters { enqueued: row.jobs_in, ..Counters::default() }));
+        Rc::new(Queues {
+            counters: [(NodeId::from_bytes([1; 20]), counters.collect())].into(),
+            rows,
+            totals: QueueFigures::default(),
             sources: Sources::default(),
             now: UnixMillis(number * 2000),
-        }
+        })
     }
 
     #[test]
     fn short_ranges_stay_fine_and_long_ones_reach_back_six_hours() {
         let mut history = History::default();
-        (0..=12_000).for_each(|number| history.push(&sample(number, 3)));
+        (0..=12_000).for_each(|number| history.push(sample(number, 3)));
         let recent = history.total(Some(Duration::from_secs(300)));
         assert_eq!((recent.period, recent.points.len(), recent.points[0].enqueued), (FINE.period, 151, 3));
         let all = history.total(None);
@@ -259,21 +334,18 @@ mod tests {
     #[test]
     fn only_the_busiest_queues_have_a_series() {
         let mut history = History::default();
-        history.push(&sample(1, 300));
+        history.push(sample(1, 300));
         assert_eq!(history.fine.queues.len(), MAX_QUEUES);
         assert!(history.sum(None, |name| name == b"q0").points.is_empty());
         assert_eq!(history.sum(None, |name| name == b"q299").points.len(), 1);
     }
 
     #[test]
-    fn the_counters_of_a_returning_node_are_not_traffic() {
+    fn the_only_busy_queue_gets_a_series_whatever_the_others_have_had() {
         let mut history = History::default();
-        for (number, nodes, jobs_in) in [(0, 2, 10), (1, 2, 15), (2, 3, 9000), (3, 3, 9007)] {
-            let mut sample = sample(number, 0);
-            (sample.sources.nodes, sample.totals.jobs_in) = (nodes, jobs_in);
-            history.push(&sample);
+        for number in 0..2 {
+            history.push(sample_of(number, [number].into_iter().chain([1_000_000; 300])));
         }
-        let enqueued: Vec<u32> = history.total(None).points.iter().map(|point| point.enqueued).collect();
-        assert_eq!(enqueued, [0, 5, 0, 7]);
+        assert_eq!(history.sum(None, |name| name == b"q0").points[0].enqueued, 1);
     }
 }

@@ -8,13 +8,15 @@ use base64::engine::general_purpose::STANDARD;
 use serde_json::{Value, json};
 
 use super::caller::queue_of;
-use super::cluster::{Jobs, Queues};
+use super::cluster::{Jobs, Queues, Replicas};
 use super::gather::Overview;
 use super::history::{Chart, Point};
+use super::traffic::{Counters, Interval};
 use crate::bus::{NodeFlags, NodeLine};
 use crate::engine::JobState;
 use crate::types::attempts::{self, FailedAttempt};
 use crate::types::extras::{ENDED, ExtraKind, ExtraRow, HISTORY, KEY_MARK_LEN, LAST_ERROR, Pairs};
+use crate::types::failure::{self, LastFailure};
 use crate::types::{FoundJob, JobId, NodeId, Place, QueueFigures, UnixMillis, error_text};
 
 /// How much of a body is told.
@@ -69,28 +71,28 @@ fn node(line: &NodeLine, now: UnixMillis) -> Value {
     })
 }
 
-/// Some of the queues of the cluster, each with its waiting jobs in the last hours; `found` of them were looked for.
-pub(super) fn queues(all: &Queues, rows: &[&QueueFigures], lines: &[Vec<u32>], found: usize) -> Value {
-    let with_line = |(row, line): (&&QueueFigures, &Vec<u32>)| {
-        let mut queue = queue(row);
-        queue["line"] = json!(line);
-        queue
-    };
+/// Describes a list of queues with their totals. `found` queues match the search, and `rows` are the first of them.
+pub(super) fn queues(all: &Queues, rows: Vec<Value>, totals: Value, found: usize) -> Value {
     json!({
         "now": all.now.0,
         "nodes": all.sources.nodes,
         "silent": all.sources.silent,
         "total": all.rows.len(),
         "found": found,
-        "totals": queue(&all.totals),
-        "queues": rows.iter().zip(lines).map(with_line).collect::<Vec<_>>(),
+        "totals": totals,
+        "queues": rows,
     })
 }
 
-/// One of them.
-pub(super) fn one_queue(all: &Queues, row: &QueueFigures) -> Value {
-    let (nodes, silent) = (all.sources.nodes, all.sources.silent);
-    json!({ "now": all.now.0, "nodes": nodes, "silent": silent, "queue": queue(row) })
+/// Describes a queue, or the sum of several, with its rates per second in the latest interval.
+pub(super) fn queue_with_rates(row: &QueueFigures, traffic: Counters, interval: &Interval) -> Value {
+    let mut queue = queue(row);
+    queue["rates"] = json!({
+        "in": interval.per_second(traffic.incoming()),
+        "out": interval.per_second(traffic.delivered),
+        "failed": interval.per_second(traffic.activity.failed),
+    });
+    queue
 }
 
 fn queue(queue: &QueueFigures) -> Value {
@@ -136,15 +138,13 @@ pub(super) fn place(text: &[u8]) -> Option<Place> {
 }
 
 /// A job as each node knows it. What is told of the job itself comes from the node that knows most.
-pub(super) fn job_everywhere(places: &[(NodeId, FoundJob<'_>)], now: UnixMillis) -> Option<Value> {
-    let most = |(_, found): &&(NodeId, FoundJob<'_>)| state(found).1;
-    let (_, best) = places.iter().max_by_key(most)?;
-    let nodes = places.iter().map(|(node, found)| json!([node_id(node), state(found).0]));
-    Some(json!({ "now": now.0, "job": job(best), "nodes": nodes.collect::<Vec<_>>() }))
+pub(super) fn job_everywhere(replicas: &Replicas) -> Option<Value> {
+    let nodes = replicas.jobs.iter().map(|(node, found)| json!([node_id(node), state(found).0]));
+    Some(json!({ "now": replicas.now.0, "job": job(replicas.best()?), "nodes": nodes.collect::<Vec<_>>() }))
 }
 
 /// What a node says of a job in one word, and how much that tells.
-fn state(found: &FoundJob<'_>) -> (&'static str, u8) {
+pub(super) fn state(found: &FoundJob<'_>) -> (&'static str, u8) {
     if found.job.extras.get(ENDED).is_some() {
         return ("done", 6);
     }
@@ -164,6 +164,9 @@ fn job(found: &FoundJob<'_>) -> Value {
     let job = &found.job;
     let extras = job.extras.known().map(|(row, value)| json!([row.name, extra(row, value)]));
     let history = attempts::entries(job.extras.get(HISTORY).unwrap_or_default());
+    let failure = LastFailure::of(&job.extras).map(|last| {
+        json!({ "line": String::from_utf8_lossy(last.line), "error": bytes(&failure::pattern(last.line)) })
+    });
     json!({
         "id": String::from_utf8_lossy(&job.id.text()),
         "queue": (!job.queue.is_empty() || job.ctime.0 > 0).then(|| bytes(&job.queue)),
@@ -180,6 +183,7 @@ fn job(found: &FoundJob<'_>) -> Value {
         "size": found.size,
         "body": bytes(start_of(job.body.bytes())),
         "error": job.extras.get(LAST_ERROR).map(|error| String::from_utf8_lossy(error_text::summary(error))),
+        "failure": failure,
         "extras": extras.collect::<Vec<_>>(),
         "history": history.map(failed_attempt).collect::<Vec<_>>(),
     })
@@ -215,7 +219,8 @@ fn integer(value: i64) -> Value {
     if value.unsigned_abs() < 1 << 53 { value.into() } else { value.to_string().into() }
 }
 
-/// One array per series, oldest first. `in` and `out` count the jobs since the previous sample.
+/// One array per series, oldest first. `in`, `out` and `failed` count the jobs since the previous sample, and `wait` and
+/// `run` are their mean durations.
 pub(super) fn plots(chart: &Chart) -> Value {
     let series = |number: fn(&Point) -> u32| chart.points.iter().map(number).collect::<Vec<_>>();
     json!({
@@ -226,12 +231,14 @@ pub(super) fn plots(chart: &Chart) -> Value {
         "failing": series(|point| point.failing),
         "in": series(|point| point.enqueued),
         "out": series(|point| point.delivered),
+        "failed": series(|point| point.failed),
+        "wait": chart.points.iter().map(|point| point.wait.millis()).collect::<Vec<_>>(),
+        "run": chart.points.iter().map(|point| point.run.millis()).collect::<Vec<_>>(),
     })
 }
 
 pub(super) const PAUSE_USAGE: &str = "the body is {\"queue\": …, \"state\": \"none\", \"in\", \"out\" or \"all\"}, and may have \"for\": \"30s\"\n";
-pub(super) const BULK_USAGE: &str =
-    "the body is {\"order\": \"queue\" or \"end\", \"queue\": …, \"state\": …, \"find\": …}\n";
+pub(super) const BULK_USAGE: &str = "the body is {\"order\": \"queue\" or \"end\", \"queue\": …, \"state\": …, \"find\": …}, and may have \"contains\", \"where\" and \"error\"\n";
 
 /// The command by which a queue is paused or opened on all nodes.
 pub(super) fn pause(body: &[u8]) -> Option<Vec<Vec<u8>>> {
@@ -247,7 +254,7 @@ pub(super) fn pause(body: &[u8]) -> Option<Vec<Vec<u8>>> {
 
 /// The command that enqueues or cancels every matching job.
 pub(super) fn bulk_operation(body: &[u8]) -> Option<Vec<Vec<u8>>> {
-    let action = object(body, &["order", "queue", "state", "find"])?;
+    let action = object(body, &["order", "queue", "state", "find", "contains", "where", "error"])?;
     let command = match action.get("order")?.as_str()? {
         "queue" => "ENQUEUE",
         "end" => "CANCEL",
@@ -256,9 +263,11 @@ pub(super) fn bulk_operation(body: &[u8]) -> Option<Vec<Vec<u8>>> {
     let queue = action.get("queue").filter(|queue| !queue.is_null()).map_or(Some(b"*".to_vec()), name)?;
     let mut words = vec![command.into(), b"IN".to_vec(), queue, b"STATE".to_vec()];
     words.push(action.get("state")?.as_str()?.into());
-    let text = action.get("find").filter(|text| !text.is_null()).map_or(Some(""), Value::as_str)?;
-    if !text.is_empty() {
-        words.extend([b"FIND".to_vec(), text.into()]);
+    for (key, option) in [("find", "FIND"), ("contains", "CONTAINS"), ("where", "WHERE"), ("error", "ERROR")]
+    {
+        if let Some(text) = action.get(key).filter(|text| !text.is_null() && *text != "") {
+            words.extend([option.into(), name(text)?]);
+        }
     }
     Some(words)
 }

@@ -6,9 +6,9 @@
 //!
 //! * Transport: `accept`, `connection`, `socket`, `request`, `response`.
 //! * Authentication and browser protections: `caller`, `access`.
-//! * Endpoints: `routes`, `health`, `commands`, `dashboard` with `json`, `policy` and `schedules`.
+//! * Endpoints: `routes`, `health`, `scaling`, `commands`, `dashboard` with `json`, `jobs`, `failures`, `policy` and `schedules`.
 //! * Data sources: `call`, `mailbox` and `gather` (this node), `session` (commands), `cluster` and `reports` (all nodes),
-//!   `history`.
+//!   `traffic` and `history`.
 
 mod accept;
 mod access;
@@ -21,9 +21,11 @@ mod connection;
 mod dashboard;
 mod durations;
 mod edits;
+mod failures;
 mod gather;
 mod health;
 mod history;
+mod jobs;
 mod json;
 mod mailbox;
 mod policy;
@@ -32,9 +34,11 @@ mod reports;
 mod request;
 mod response;
 mod routes;
+mod scaling;
 mod schedules;
 mod session;
 mod socket;
+mod traffic;
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -126,7 +130,8 @@ struct App {
     event_loop: EventLoop,
     connections: accept::Connections,
     budget: budget::Budget,
-    queue_cache: cluster::QueueCache,
+    queue_cache: cluster::Cache<cluster::Queues>,
+    failure_cache: cluster::Cache<failures::Failures>,
     history: RefCell<history::History>,
     dashboard_scans: Semaphore,
     metrics_scans: Semaphore,
@@ -198,7 +203,8 @@ fn run(runtime: &Runtime, listeners: Vec<TcpListener>, shared: Arc<Shared>, even
         event_loop,
         connections: accept::Connections::default(),
         budget: budget::Budget::default(),
-        queue_cache: cluster::QueueCache::default(),
+        queue_cache: cluster::Cache::default(),
+        failure_cache: cluster::Cache::default(),
         history: RefCell::default(),
         dashboard_scans: Semaphore::new(DASHBOARD_SCANS),
         metrics_scans: Semaphore::new(METRICS_SCANS),

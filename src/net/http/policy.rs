@@ -12,7 +12,7 @@ use super::response::Response;
 use super::{App, json};
 use crate::engine::internal::Binder;
 use crate::engine::internal::{Reply, Request};
-use crate::engine::{QConf, TopicRequest};
+use crate::engine::{PolicyField, QConf, TopicRequest};
 use crate::types::{EndReason, QueueFigures};
 
 /// The most topics in one response.
@@ -53,7 +53,15 @@ struct Binding {
 pub(super) async fn of_queue(name: Vec<u8>, caller: &Caller, app: &App) -> Result<Value, Response> {
     let fields = app.event_loop.call(|to| Call::Table(Table::Policy(name.clone()), to)).await?;
     let fields = fields.iter().map(|[field, value, source]| {
-        json!({ "field": json::bytes(field), "value": json::bytes(value), "source": json::bytes(source) })
+        let known = PolicyField::named(field);
+        json!({
+            "field": json::bytes(field),
+            "value": json::bytes(value),
+            "source": json::bytes(source),
+            "help": known.map(|field| field.doc().concat().trim().to_owned()),
+            "unit": known.map(unit),
+            "default": known.map(|field| json::bytes(&field.default_value())),
+        })
     });
     let mut bindings = bindings(caller, app).await?;
     bindings.retain(|binding| binding.queue == name || covers(&binding.topic, &name));
@@ -63,31 +71,78 @@ pub(super) async fn of_queue(name: Vec<u8>, caller: &Caller, app: &App) -> Resul
     Ok(json!({ "fields": fields.collect::<Value>(), "bindings": bindings.collect::<Value>() }))
 }
 
+/// Describes the values that a field takes.
+fn unit(field: PolicyField) -> &'static str {
+    use PolicyField as Field;
+    match field {
+        Field::Retry
+        | Field::Ttl
+        | Field::DeadTtl
+        | Field::WorkingLimit
+        | Field::Keep
+        | Field::Aging
+        | Field::IdleDelete => "seconds, or a duration such as 500ms, 10m, 2h or 7d",
+        Field::Backoff => "two durations, such as 10s..1h",
+        Field::Replicate => "a number of replicas",
+        Field::MaxDeliveries => "a number of deliveries",
+        Field::InFlight | Field::GroupInFlight | Field::MaxLength | Field::TenantMaxJobs => {
+            "a number of jobs"
+        }
+        Field::TenantMaxConnections => "a number of connections",
+        Field::MaxBytes | Field::TenantMaxBytes => "bytes, or a size such as 64kb, 500mb or 2gb",
+        Field::Rate | Field::TenantRate => "jobs per second, minute or hour, such as 100/s",
+        Field::DeadExpired | Field::Fair | Field::KeepBody => "yes or no",
+        Field::DeadQueue => "the name of a queue",
+        Field::Pause | Field::Order | Field::GroupOrder | Field::Overflow => "one of the words above",
+        Field::PurgedUntil => "Unix time in milliseconds",
+    }
+}
+
+/// Returns when the timed pause of a queue ends, in Unix milliseconds, if it has one.
+pub(super) async fn end_of_pause(name: &[u8], app: &App) -> Result<Option<u64>, Unavailable> {
+    let fields = app.event_loop.call(|to| Call::Table(Table::Policy(name.to_vec()), to)).await?;
+    Ok(fields.iter().find_map(|[_, _, source]| {
+        let end = source.strip_prefix(b"paused until ")?.split(|byte| *byte == b':').next()?;
+        str::from_utf8(end).ok()?.parse().ok()
+    }))
+}
+
 /// Each topic with the number of jobs published to it, and its bound queues.
 pub(super) async fn topics(caller: &Caller, app: &App) -> Result<Value, Response> {
     let queues = app.cluster_queues().await?.seen_by(&caller.user);
     let mut topics: BTreeMap<Vec<u8>, Vec<Value>> = BTreeMap::new();
-    for Binding { topic, queue, filter } in bindings(caller, app).await? {
+    let bindings = bindings(caller, app).await?;
+    let history = app.history.borrow();
+    let interval = history.traffic();
+    for Binding { topic, queue, filter } in bindings {
         let statistics = queues.get(&queue);
         topics.entry(topic).or_default().push(json!({
             "queue": json::bytes(&queue),
             "filter": json::bytes(&filter),
             "waiting": statistics.map(|queue| queue.len),
             "in": statistics.map(|queue| queue.jobs_in),
+            "rate": statistics.and_then(|queue| interval.per_second(interval.of(&queue.name).enqueued)),
         }));
     }
     let total = topics.len();
     let rows = topics.into_iter().take(MAX_TOPICS).map(|(name, bindings)| {
-        json!({ "name": json::bytes(&name), "published": published(&name, &queues), "bindings": bindings })
+        let published =
+            |count: &dyn Fn(&QueueFigures) -> u64| covered_by(&name, &queues).map(count).sum::<u64>();
+        json!({
+            "name": json::bytes(&name),
+            "published": published(&|row| row.ended.by(EndReason::Distributed)),
+            "rate": interval.per_second(published(&|row| interval.of(&row.name).published)),
+            "bindings": bindings,
+        })
     });
     Ok(json!({ "now": queues.now.0, "total": total, "topics": rows.collect::<Value>() }))
 }
 
-fn published(topic: &[u8], queues: &Queues) -> u64 {
+/// Returns the queues whose jobs are published to a topic.
+fn covered_by<'a>(topic: &'a [u8], queues: &'a Queues) -> impl Iterator<Item = &'a QueueFigures> {
     let first = topic.strip_suffix(b"*").unwrap_or(topic);
     let rows = queues.rows[queues.rows.partition_point(|row| *row.name < *first)..].iter();
-    let count = |row: &QueueFigures| row.ended.by(EndReason::Distributed);
-    rows.take_while(|row| covers(topic, &row.name)).map(count).sum()
+    rows.take_while(|row| covers(topic, &row.name))
 }
 
 /// Whether jobs added to `name` are published to the topic.

@@ -3,6 +3,8 @@
 //! A report is requested like a page of queues, with a reserved cursor. It travels as JSON in the name of the page's only row.
 //! A node of an older release answers with an empty page, and is counted as silent.
 
+use std::collections::BTreeSet;
+
 use serde_json::{Value, json};
 
 use super::call::Call;
@@ -19,24 +21,44 @@ use crate::net::storage::Storage;
 use crate::net::telemetry::Telemetry;
 use crate::types::{NodeId, Piece, QueueFigures, UnixMillis};
 
-/// The most workers in one node's report, and in one response.
+/// The most workers in one page of a node's report, and in one response.
 const MAX_WORKERS: usize = 500;
 /// How many of a worker's latest deliveries are checked for jobs that are still in flight.
 const DELIVERIES_CHECKED: usize = 256;
 
+/// The cursors of the node's report, and of the first page of its workers.
+const NODE: u64 = u64::MAX;
+const FIRST_WORKERS: u64 = u64::MAX - 1;
+/// The cursor of each further page of workers is this number plus a connection slot.
+const MORE_WORKERS: u64 = 1 << 63;
+
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(in crate::net) enum Report {
     Node,
-    Workers,
+    /// One page of workers, from this connection slot on.
+    Workers(u32),
 }
 
 impl Report {
     fn cursor(self) -> u64 {
-        u64::MAX - self as u64
+        match self {
+            Report::Node => NODE,
+            Report::Workers(0) => FIRST_WORKERS,
+            Report::Workers(slot) => MORE_WORKERS + u64::from(slot),
+        }
     }
 
     fn of_cursor(cursor: u64) -> Option<Report> {
-        [Report::Node, Report::Workers].into_iter().find(|report| report.cursor() == cursor)
+        match cursor {
+            NODE => Some(Report::Node),
+            FIRST_WORKERS => Some(Report::Workers(0)),
+            _ => u32::try_from(cursor.checked_sub(MORE_WORKERS)?).ok().map(Report::Workers),
+        }
+    }
+
+    /// Returns the request for the page that follows this one, if there is one.
+    fn after(page: &Value) -> Option<Report> {
+        u32::try_from(page["next"].as_u64()?).ok().map(Report::Workers)
     }
 
     /// The report that another node's message asks for, with the number of its request.
@@ -49,7 +71,8 @@ impl Report {
     /// The message that carries a report to another node.
     pub(in crate::net) fn message(report: &Value, question: u64) -> Message<'static> {
         let row = QueueFigures { name: report.to_string().into_bytes().into(), ..Default::default() };
-        Message::Piece { question, piece: Box::new(Piece { queues: vec![row], ..Default::default() }) }
+        let next = Report::after(report).map_or(0, Report::cursor);
+        Message::Piece { question, piece: Box::new(Piece { next, queues: vec![row], ..Default::default() }) }
     }
 
     /// This node's report.
@@ -85,30 +108,39 @@ impl Report {
                     },
                 })
             }
-            Report::Workers => {
-                let mut workers = connections.iter().filter_map(|(_, client)| worker(client, engine, now));
-                let listed: Value = workers.by_ref().take(MAX_WORKERS).collect();
-                json!({ "workers": listed, "truncated": workers.next().is_some() })
+            Report::Workers(first) => {
+                let clients = connections.iter().skip_while(|(slot, _)| *slot < first);
+                let mut workers =
+                    clients.filter_map(|(slot, client)| Some((slot, worker(client, engine, now)?)));
+                let listed: Value = workers.by_ref().take(MAX_WORKERS).map(|(_, worker)| worker).collect();
+                json!({ "workers": listed, "next": workers.next().map(|(slot, _)| slot) })
             }
         }
     }
 }
 
 impl App {
-    /// Each node's report with the node's ID as `id`, and how many nodes have sent none.
+    /// Returns the pages of each node's report, with the node's ID as `id`, and how many nodes have sent none.
     pub(super) async fn reports(&self, report: Report) -> Result<(Vec<Value>, u64), Unavailable> {
         let _permit = self.dashboard_scans.acquire().await;
-        let (me, own) = self.event_loop.call(|to| Call::Report(report, to)).await?;
-        let mut reports = Vec::new();
+        let (mut pages, mut reporting, mut next) = (Vec::new(), BTreeSet::new(), Some(report));
+        while let Some(report) = next {
+            let (me, page) = self.event_loop.call(|to| Call::Report(report, to)).await?;
+            next = Report::after(&page);
+            reporting.insert(me);
+            pages.push(with_id(page, me));
+        }
+        // The engine of this node answers with an empty page.
         let (sources, _) = self
             .scan_nodes(report.cursor(), &mut None, |node, page, _| {
                 let sent = page.queues.first().and_then(|row| serde_json::from_slice(&row.name).ok());
-                let found = if node == me { Some(own.clone()) } else { sent.filter(Value::is_object) };
-                reports.extend(found.map(|found| with_id(found, node)));
+                if let Some(page) = sent.filter(Value::is_object) {
+                    reporting.insert(node);
+                    pages.push(with_id(page, node));
+                }
             })
             .await?;
-        let silent = (sources.nodes + sources.silent).saturating_sub(reports.len() as u64);
-        Ok((reports, silent))
+        Ok((pages, (sources.nodes + sources.silent).saturating_sub(reporting.len() as u64)))
     }
 }
 
@@ -126,7 +158,7 @@ pub(super) async fn workers(queue: Option<&[u8]>, caller: &Caller, app: &App) ->
     if queue.is_some() {
         caller.check_queue(queue)?;
     }
-    let (reports, silent) = app.reports(Report::Workers).await?;
+    let (reports, silent) = app.reports(Report::Workers(0)).await?;
     let is_readable = |name: &Value| json::name(name).is_some_and(|name| caller.user.may_read(&name));
     let is_wanted = |name: &Value| {
         let (Some(queue), Some(name)) = (queue, json::name(name)) else { return true };
@@ -135,6 +167,7 @@ pub(super) async fn workers(queue: Option<&[u8]>, caller: &Caller, app: &App) ->
     let sees_all = caller.user.may_read(b"*");
     let (mut workers, mut truncated) = (Vec::new(), false);
     for report in &reports {
+        // A node of an earlier release sends only its first page.
         truncated |= report["truncated"] == true;
         for worker in report["workers"].as_array().into_iter().flatten().filter(|worker| worker.is_object()) {
             let queues: Vec<&Value> =

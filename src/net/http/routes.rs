@@ -4,7 +4,7 @@ use std::net::SocketAddr;
 
 use super::request::{Method, Request};
 use super::response::Response;
-use super::{App, access, dashboard, health};
+use super::{App, access, dashboard, health, scaling};
 
 pub(super) async fn respond(request: &Request, peer: SocketAddr, app: &App) -> Response {
     route(request, peer, app).await.unwrap_or_else(|refusal| refusal)
@@ -22,6 +22,10 @@ async fn route(request: &Request, peer: SocketAddr, app: &App) -> Result<Respons
         caller.check_command("info")?;
         caller.check_queue(None)?;
         return Ok(Response::new(200, "text/plain; version=0.0.4; charset=utf-8", app.metrics().await?));
+    }
+    if request.path() == "/metrics/queue" {
+        only(Method::Get, request)?;
+        return scaling::queue_counts(request, &caller, app).await;
     }
     if !settings.dashboard {
         return Err(not_found(request, "; http-page yes turns on the dashboard at /"));

@@ -8,10 +8,12 @@ use super::{App, edits, json as shown};
 use crate::engine::{JobDetails, ScheduleDetails};
 use crate::net::security::filter;
 use crate::types::extras::{ENDED, LAST_ERROR, RESULT};
+use crate::types::{EndReason, JobId};
 
-pub(super) const USAGE: &str = "the body is {\"name\": …, \"action\": \"run\", \"pause\" or \"resume\"}\n";
+pub(super) const USAGE: &str =
+    "the body is {\"name\": …, \"action\": \"run\", \"pause\", \"resume\" or \"delete\"}\n";
 
-/// The schedules that the caller may see, with what this node knows of their last jobs.
+/// The schedules that the caller may see, with the states of their last jobs, and their failed jobs.
 pub(super) async fn list(caller: &Caller, app: &App) -> Result<Value, Response> {
     let schedules = app.event_loop.read(|engine, _| {
         let schedules = engine.schedules().into_iter();
@@ -23,8 +25,40 @@ pub(super) async fn list(caller: &Caller, app: &App) -> Result<Value, Response> 
     });
     let mut schedules = schedules.await?;
     schedules.retain(|(schedule, _)| filter::sees_schedule(&caller.user, schedule));
-    let rows: Value = schedules.iter().map(|(schedule, job)| row(schedule, job.as_ref())).collect();
-    Ok(json!({ "schedules": rows }))
+    let failures = if schedules.is_empty() { Default::default() } else { app.cluster_failures().await? };
+    // This node may have no replica of a job, and a dead letter has another ID.
+    let with_letter = |id: JobId| [id].into_iter().chain(id.later_ids().take(1));
+    let ids: Vec<JobId> =
+        schedules.iter().filter_map(|(schedule, _)| schedule.last_job).flat_map(with_letter).collect();
+    let states = app.states(&ids, caller).await?;
+    let rows = schedules.iter().map(|(schedule, job)| {
+        let mut row = row(schedule, job.as_ref());
+        let last =
+            schedule.last_job.into_iter().flat_map(with_letter).filter_map(|id| states.get(&id)).last();
+        row["outcome"] = last.map_or(Value::Null, |last| match last.job.extras.get(ENDED) {
+            _ if Some(last.job.id) != schedule.last_job => EndReason::Dead.word().into(),
+            Some(reason) => shown::bytes(reason),
+            None => shown::state(last).0.into(),
+        });
+        row["failures"] = failures.of_schedule(&schedule.name, caller);
+        row["may"] = allowed_actions(schedule, caller);
+        row
+    });
+    Ok(json!({ "schedules": rows.collect::<Value>() }))
+}
+
+/// Returns which actions the dashboard offers on a schedule.
+fn allowed_actions(details: &ScheduleDetails, caller: &Caller) -> Value {
+    let may = |command| {
+        caller.may_change(&details.name, command) && caller.may_change(details.schedule.queue(), command)
+    };
+    json!({
+        "run": may("cron|run"),
+        "pause": may("cron|pause"),
+        "resume": may("cron|resume"),
+        "delete": may("cron|del"),
+        "edit": may("cron|set"),
+    })
 }
 
 fn row(details: &ScheduleDetails, job: Option<&JobDetails>) -> Value {
@@ -52,9 +86,15 @@ fn row(details: &ScheduleDetails, job: Option<&JobDetails>) -> Value {
     })
 }
 
-/// The CRON RUN, PAUSE or RESUME that a request's body asks for.
+/// The CRON RUN, PAUSE, RESUME or DEL that a request's body asks for.
 pub(super) fn action(body: &[u8]) -> Option<Vec<Vec<u8>>> {
     let body = shown::object(body, &["name", "action"])?;
-    let action = body.get("action")?.as_str().filter(|action| ["run", "pause", "resume"].contains(action))?;
-    Some(vec![b"CRON".to_vec(), action.to_uppercase().into_bytes(), shown::name(body.get("name")?)?])
+    let subcommand = match body.get("action")?.as_str()? {
+        "run" => "RUN",
+        "pause" => "PAUSE",
+        "resume" => "RESUME",
+        "delete" => "DEL",
+        _ => return None,
+    };
+    Some(vec![b"CRON".to_vec(), subcommand.into(), shown::name(body.get("name")?)?])
 }

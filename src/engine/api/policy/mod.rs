@@ -224,6 +224,11 @@ impl PolicyField {
         PolicyField::TenantMaxConnections,
     ];
 
+    /// Returns the value that applies unless one is set, as QCONF GET shows it.
+    pub(crate) fn default_value(self) -> Vec<u8> {
+        Policy::DEFAULT.show(self)
+    }
+
     /// Finds the field called `name`, in any case.
     pub fn named(name: &[u8]) -> Option<PolicyField> {
         PolicyField::ALL.iter().find(|field| field.name().as_bytes().eq_ignore_ascii_case(name)).copied()

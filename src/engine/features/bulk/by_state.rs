@@ -13,12 +13,13 @@ use crate::engine::api::reply::PartialCause;
 use crate::engine::api::request::Order;
 use crate::engine::api::spill::Purpose;
 use crate::engine::api::{ClientId, Effects, Outgoing, Refusal, Reply};
-use crate::engine::features::query::dashboard;
+use crate::engine::features::query::sieve::Sieve;
 use crate::engine::local::Local;
 use crate::engine::replication::{Replicator, handoff};
 use crate::engine::runtime::{Gather, Gathered, WaitsFor};
 use crate::engine::store::derived::dead_letter_source;
 use crate::engine::store::{BodyReads, Cause, Job, JobScan, Phase};
+use crate::types::criteria::Criteria;
 use crate::types::{Ctime, JobId, JobSearch, Millis, NodeId, NodeIndex, NodeSet, UnixMillis};
 
 /// How many tasks run at the same time.
@@ -178,7 +179,7 @@ impl BulkOperations {
         out: &mut Effects,
     ) {
         let (BulkCall { client, order, search }, asked) = (call, local.nodes.prompt());
-        let is_single = JobId::parse(&search.text).is_ok();
+        let is_single = Criteria::decode(&search.text).job_id().is_some();
         let operation = Operation { client, user, is_single, tally: Tally::default() };
         let number = self.counts.begin(operation, local.nodes.members(), asked, deadline);
         let message = Message::Order { number, ends: order == Order::End, search: Box::new(search.clone()) };
@@ -349,19 +350,28 @@ fn run_piece(
     // A second attempt must not look further than the first.
     let slots =
         if task.search.text.is_empty() { local.store.agenda.scan_slots.take() } else { SLOTS_SEARCHED };
-    let (sieve, mut scan) = (dashboard::sieve(local, &task.search, reads), task.scan);
+    let (sieve, mut scan) = (Sieve::new(local, &task.search, reads), task.scan);
     let is_wanted = |job: &Job| {
         job.ctime <= task.created_until
             && !(job.is_held() && handoff::is_replaced(&local.store, &job.id))
-            && dashboard::sift(local, &sieve, job).is_some()
+            && sieve.sift(local, job).is_some()
             && !local.store.is_purged(job)
     };
-    let found = if let Ok(id) = JobId::parse(&task.search.text) {
+    let mut found = Vec::new();
+    if let Some(id) = Criteria::decode(&task.search.text).job_id() {
         scan = JobScan::default();
-        local.store.jobs.find(&id).filter(|index| is_wanted(&local.store.jobs[*index])).into_iter().collect()
+        // A worker's log has the ID that the job had before it became a dead letter.
+        let ids = [id].into_iter().chain(task.search.dead.then(|| id.later_ids()).into_iter().flatten());
+        found.extend(
+            ids.filter_map(|id| local.store.jobs.find(&id))
+                .find(|index| is_wanted(&local.store.jobs[*index])),
+        );
     } else {
-        scan.next(&local.store.jobs, slots, MOST_AT_ONCE, is_wanted)
-    };
+        scan.visit(&local.store.jobs, slots, |index, job| {
+            found.extend(is_wanted(job).then_some(index));
+            found.len() < MOST_AT_ONCE && !sieve.is_exhausted()
+        });
+    }
     if reads.fetch_missing(|| Purpose::Bulk { asked_by: task.asked_by, request: task.request }, out) {
         task.next_at = local.store.now + READ_TIMEOUT;
         return;

@@ -12,11 +12,12 @@
 
 use std::collections::BTreeMap;
 
-use super::global;
 use super::scan::active_part;
+use super::sieve::Sieve;
+use super::{global, summaries};
 use crate::bus::internal::Message;
 use crate::engine::api::request::AskPiece;
-use crate::engine::api::request::states::{ActiveJob, JobStates};
+use crate::engine::api::request::states::ActiveJob;
 use crate::engine::api::spill::Purpose;
 use crate::engine::api::{ClientId, Effects, JobState, Outgoing, Reply};
 use crate::engine::local::Local;
@@ -24,59 +25,39 @@ use crate::engine::replication::acting::acts_for_holders;
 use crate::engine::runtime::{JobIndex, QueueId};
 use crate::engine::store::derived::dead_letter_source;
 use crate::engine::store::{BodyReads, Job, Phase, Store};
-use crate::types::extras::{ATTRIBUTES, ENDED_AT, ENDED_IN, HISTORY, Pairs, RESULT};
+use crate::types::criteria::Criteria;
+use crate::types::extras::{DEAD_LETTER, ENDED, ENDED_AT, ENDED_IN, RESULT};
 use crate::types::ownership::Stage;
 use crate::types::{
     BodyArg, Ctime, Extras, FoundJob, JobId, JobImage, JobSearch, NodeId, NodeIndex, NodeSet, Piece, Place,
-    QueueFigures, Span32, UnixMillis,
+    QueueFigures, Span32, SpilledBody, UnixMillis,
 };
 
 /// Slots of jobs in one piece.
-const JOBS: usize = 8192;
+pub(super) const JOBS: usize = 8192;
 /// The same when texts are searched.
 const JOBS_READ: usize = 2048;
 /// Slots of queues in one piece.
-const QUEUES: usize = 512;
+pub(super) const QUEUES: usize = 512;
 /// Outcomes of jobs that are over in one piece.
 const OUTCOMES: usize = 1024;
 /// Most jobs that a piece tells.
 const MOST_TOLD: usize = 500;
 /// A piece ends when it has searched so many bytes of retained bodies on disk.
 const MOST_READ: usize = 4 << 20;
-/// How much of a body is told if one job was asked for by its ID. Otherwise its head is told, and searched.
+/// How much of a body is told if one job was asked for by its ID. A list has only its head.
 const BODY_OF_ONE: usize = 64 * 1024;
+/// How much of it is sent if the ID is in [`Criteria::contains`]. A batch's callback lists all members in its body.
+const LONG_BODY_OF_ONE: usize = 1 << 20;
 
 /// Cursors from here on are slots of queues.
 const FIRST_QUEUE: u64 = 1 << 40;
+/// Cursors from here on are slots of jobs, for failure groups. Earlier releases answer them, and the next ones, with an empty page.
+pub(crate) const FIRST_FAILURE: u64 = 2 << 40;
+/// Cursors from here on are slots of queues, for their activity.
+pub(crate) const FIRST_ACTIVITY: u64 = 3 << 40;
 /// Cursors from here on are places among the outcomes, without their last two bits.
 const FIRST_OUTCOME: u64 = 1 << 62;
-
-/// Which jobs a search finds at this node: those in the right state of which this node is to tell.
-pub(crate) struct Sieve<'a> {
-    search: &'a JobSearch<'a>,
-    states: JobStates,
-    /// The queue in which they are. Dead letters are looked for by the one that they come from.
-    queue: Option<QueueId>,
-    reachable: NodeSet,
-    /// A job that is looked for by its ID is not read.
-    text: &'a [u8],
-    /// Where the text has its first `=`. A text may be too long to look for that at each job.
-    equals: Option<usize>,
-    reads: &'a BodyReads,
-}
-
-impl Sieve<'_> {
-    /// Whether dead letters or other jobs are looked for, as this one is.
-    fn is_kind(&self, origin: Option<&[u8]>) -> bool {
-        match origin {
-            Some(origin) if self.search.dead => {
-                self.search.queue.as_deref().is_none_or(|queue| queue == origin)
-            }
-            Some(_) => self.search.queue.is_some(),
-            None => !self.search.dead,
-        }
-    }
-}
 
 /// The nodes that can be asked, this one included, and how many members cannot.
 pub(crate) fn nodes_to_ask(local: &Local) -> (Vec<NodeId>, u64) {
@@ -149,14 +130,24 @@ pub(crate) fn answer_page(
 }
 
 fn piece(local: &Local, cursor: u64, search: Option<&JobSearch<'_>>, reads: &BodyReads) -> Piece<'static> {
-    match (search, search.and_then(|search| JobId::parse(&search.text).ok())) {
-        (_, Some(id)) => piece_about(local, id, reads),
-        (None, _) if cursor >= FIRST_QUEUE => piece_of_queues(&local.store, cursor - FIRST_QUEUE),
-        (None, _) => piece_of_tallies(local, cursor),
-        (Some(search), _) if cursor >= FIRST_OUTCOME => {
-            piece_of_outcomes(&local.store, cursor, search, reads)
-        }
-        (Some(search), _) => piece_of_jobs(local, cursor, search, reads),
+    let Some(search) = search else {
+        return match cursor {
+            ..FIRST_QUEUE => piece_of_tallies(local, cursor),
+            FIRST_QUEUE..FIRST_FAILURE => piece_of_queues(&local.store, cursor - FIRST_QUEUE),
+            FIRST_FAILURE..FIRST_ACTIVITY => summaries::page_of_failures(local, cursor - FIRST_FAILURE),
+            FIRST_ACTIVITY.. => {
+                let first = usize::try_from(cursor - FIRST_ACTIVITY).unwrap_or(usize::MAX);
+                summaries::page_of_activity(&local.store, first)
+            }
+        };
+    };
+    let criteria = Criteria::decode(&search.text);
+    match criteria.job_id() {
+        _ if !criteria.ids.is_empty() => piece_of_states(&local.store, criteria.ids),
+        Some(id) if criteria.contains.is_empty() => piece_about(local, id, BODY_OF_ONE, reads),
+        Some(id) => piece_about(local, id, LONG_BODY_OF_ONE, reads),
+        None if cursor >= FIRST_OUTCOME => piece_of_outcomes(local, cursor, search, reads),
+        None => piece_of_jobs(local, cursor, search, reads),
     }
 }
 
@@ -167,7 +158,8 @@ fn piece_of_queues(store: &Store, first: u64) -> Piece<'static> {
     let queues = (first..end).filter_map(|slot| store.queues.slot(slot));
     let queues = queues.map(|(id, queue)| {
         let (jobs_in, jobs_out) = queue.throughput();
-        QueueFigures { jobs_in, jobs_out, ..global::figures_of(store, id, queue) }
+        // The tallies have counted the delayed jobs.
+        QueueFigures { jobs_in, jobs_out, delayed: 0, ..global::figures_of(store, id, queue) }
     });
     Piece {
         next: if end < store.queues.slots() { FIRST_QUEUE + end as u64 } else { 0 },
@@ -215,7 +207,7 @@ fn piece_of_tallies(local: &Local, cursor: u64) -> Piece<'static> {
 }
 
 /// One job, whatever it is here: a copy is told as well.
-fn piece_about(local: &Local, id: JobId, reads: &BodyReads) -> Piece<'static> {
+fn piece_about(local: &Local, id: JobId, body_limit: usize, reads: &BodyReads) -> Piece<'static> {
     let store = &local.store;
     let job = match (store.jobs.find(&id), store.outcomes.get(&id)) {
         (_, Some(outcome)) => Some(found_outcome(id, &outcome.extras)),
@@ -224,7 +216,7 @@ fn piece_about(local: &Local, id: JobId, reads: &BodyReads) -> Piece<'static> {
             let part = part_of(store, job);
             let body = reads.whole(job);
             let mut found =
-                found(store, time_of(job, part, store.now), job, &body[..body.len().min(BODY_OF_ONE)]);
+                found(store, time_of(job, part, store.now), job, &body[..body.len().min(body_limit)]);
             found.job.nodes = job.holders().iter().map(|node| local.nodes.id(node)).collect();
             Some(found)
         }
@@ -233,12 +225,35 @@ fn piece_about(local: &Local, id: JobId, reads: &BodyReads) -> Piece<'static> {
     Piece { matches: u64::from(job.is_some()), jobs: job.into_iter().collect(), ..Piece::default() }
 }
 
+/// Lists the state and the queue of those of the jobs that this node knows, without their bodies and results.
+fn piece_of_states(store: &Store, ids: &[u8]) -> Piece<'static> {
+    let only = |extras: &Extras<'_>| {
+        let kept = extras.iter().filter(|(tag, _)| [ENDED, ENDED_AT, ENDED_IN, DEAD_LETTER].contains(tag));
+        Extras::of(&kept.collect::<Vec<_>>())
+    };
+    let state_of = |id: JobId| {
+        if let Some(outcome) = store.outcomes.get(&id) {
+            return Some(found_outcome(id, &only(&outcome.extras)));
+        }
+        let job = &store.jobs[store.jobs.find(&id)?];
+        let image = JobImage {
+            state: part_of(store, job).map_or(job.state() as u8, |part| part as u8),
+            queue: store.queues.name_of(job)?.to_vec().into(),
+            extras: only(store.jobs.extras(job)),
+            ..nothing_but(id)
+        };
+        Some(FoundJob { at: job.ctime, size: 0, job: image })
+    };
+    let ids = ids.as_chunks().0.iter().take(MOST_TOLD).copied().map(JobId::from_bytes);
+    Piece { jobs: ids.filter_map(state_of).collect(), ..Piece::default() }
+}
+
 /// Jobs that are not over, and that are looked for.
 fn piece_of_jobs(local: &Local, cursor: u64, search: &JobSearch<'_>, reads: &BodyReads) -> Piece<'static> {
     // `prefix*` selects several queues, as a tenant's dashboard needs it. Bulk operations take names literally.
     let prefix = search.queue.as_deref().and_then(|queue| queue.strip_suffix(b"*"));
     let any_queue = JobSearch { queue: None, ..search.clone() };
-    let sieve = sieve(local, if prefix.is_some() { &any_queue } else { search }, reads);
+    let sieve = Sieve::new(local, if prefix.is_some() { &any_queue } else { search }, reads);
     let queue_of = |job: &Job| {
         dead_letter_source(local.store.jobs.extras(job)).unwrap_or(local.store.queues.name(job.queue))
     };
@@ -246,8 +261,8 @@ fn piece_of_jobs(local: &Local, cursor: u64, search: &JobSearch<'_>, reads: &Bod
     let mut matches = 0;
     let mut told: Vec<(Place, JobIndex)> = Vec::new();
     let next = local.store.jobs.scan(cursor, slots, |index, job| {
-        if let Some(time) = sift(local, &sieve, job)
-            && prefix.is_none_or(|prefix| queue_of(job).starts_with(prefix))
+        if prefix.is_none_or(|prefix| job.queue != QueueId::NONE && queue_of(job).starts_with(prefix))
+            && let Some(time) = sieve.sift(local, job)
         {
             matches += 1;
             let place = (time.0, job.id);
@@ -255,13 +270,15 @@ fn piece_of_jobs(local: &Local, cursor: u64, search: &JobSearch<'_>, reads: &Bod
                 told.push((place, index));
             }
         }
-        true
+        !sieve.is_exhausted()
     });
     keep_first(&mut told, search);
     let next = if next == 0 && sieve.states.admits_done() { FIRST_OUTCOME } else { next };
     let jobs = told.into_iter().map(|((at, _), index)| {
         let job = &local.store.jobs[index];
-        found(&local.store, Ctime(at), job, reads.head(job))
+        // The search may have read the whole body.
+        let body = reads.head(job);
+        found(&local.store, Ctime(at), job, &body[..body.len().min(SpilledBody::HEAD)])
     });
     Piece { next, matches, jobs: jobs.collect(), queues: Vec::new() }
 }
@@ -271,22 +288,22 @@ fn piece_of_jobs(local: &Local, cursor: u64, search: &JobSearch<'_>, reads: &Bod
 /// Every holder of a job has its record. So that each is counted once, the name of the page's only row lists the fingerprints
 /// of all matches.
 fn piece_of_outcomes(
-    store: &Store,
+    local: &Local,
     cursor: u64,
     search: &JobSearch<'_>,
     reads: &BodyReads,
 ) -> Piece<'static> {
+    let (store, sieve) = (&local.store, Sieve::new(local, search, reads));
     let mut told = Vec::new();
     let (mut matches, mut next, mut fingerprints) = (0, 0, Vec::new());
     for (seen, (place, id, outcome)) in store.outcomes.from(cursor << 2).enumerate() {
-        if seen >= OUTCOMES || reads.used_bytes() >= MOST_READ {
+        if seen >= OUTCOMES || reads.used_bytes() >= MOST_READ || sieve.is_exhausted() {
             next = FIRST_OUTCOME | place >> 2;
             break;
         }
         if !outcome.is_of_job()
             || search.queue.as_deref().is_some_and(|wanted| !ended_in(&outcome.extras, wanted))
-            || (!search.text.is_empty()
-                && !contains(reads.outcome(id, &outcome.extras).bytes(), &search.text))
+            || !sieve.admits_outcome(id, &outcome.extras)
         {
             continue;
         }
@@ -305,7 +322,11 @@ fn piece_of_outcomes(
 
 /// Where a job is, if this node is the one to tell of it: its owner, or the first of the other holders while the owner cannot be
 /// asked.
-fn whereabouts(local: &Local, job: &Job, reachable: NodeSet) -> Option<(JobState, Option<ActiveJob>)> {
+pub(super) fn whereabouts(
+    local: &Local,
+    job: &Job,
+    reachable: NodeSet,
+) -> Option<(JobState, Option<ActiveJob>)> {
     let has_legacy_holders = !job.holders().intersection(local.nodes.legacy()).is_empty();
     let is_told_here = match job.owner() {
         _ if job.phase == Phase::Ended => false,
@@ -336,24 +357,6 @@ fn part_of(store: &Store, job: &Job) -> Option<ActiveJob> {
     }
 }
 
-fn has_text(store: &Store, job: &Job, sieve: &Sieve<'_>) -> bool {
-    let Sieve { text, equals, reads, .. } = *sieve;
-    if text.is_empty() {
-        return true;
-    }
-    let extras = store.jobs.extras(job);
-    if let Some(equals) = equals {
-        let mut attributes = Pairs::new(extras.get(ATTRIBUTES).unwrap_or_default());
-        let (wanted, start) = (&text[..equals], &text[equals + 1..]);
-        if attributes.any(|(name, value)| name.eq_ignore_ascii_case(wanted) && value.starts_with(start)) {
-            return true;
-        }
-    }
-    // Commands that select jobs by their error must not match an earlier one.
-    extras.iter().any(|(tag, value)| tag != HISTORY && contains(value, text))
-        || contains(reads.head(job), text)
-}
-
 fn found(store: &Store, at: Ctime, job: &Job, body: &[u8]) -> FoundJob<'static> {
     let part = part_of(store, job);
     let mut extras = store.jobs.extras(job).to_static();
@@ -373,32 +376,6 @@ fn found(store: &Store, at: Ctime, job: &Job, body: &[u8]) -> FoundJob<'static> 
         ..nothing_but(job.id)
     };
     FoundJob { at, size: job.body().len() as u64, job: image }
-}
-
-/// What a search needs to know of this node.
-pub(crate) fn sieve<'a>(local: &Local, search: &'a JobSearch<'a>, reads: &'a BodyReads) -> Sieve<'a> {
-    let queue = search.queue.as_deref().filter(|_| !search.dead);
-    Sieve {
-        search,
-        states: JobStates::from_bits(search.states),
-        queue: queue.map(|name| local.store.queues.find(name).unwrap_or(QueueId::NONE)),
-        reachable: local.nodes.prompt(),
-        text: if JobId::parse(&search.text).is_ok() { b"" } else { &search.text },
-        equals: search.text.iter().position(|byte| *byte == b'='),
-        reads,
-    }
-}
-
-/// The time by which the job is sorted; `None` if it is not looked for.
-pub(crate) fn sift(local: &Local, sieve: &Sieve<'_>, job: &Job) -> Option<Ctime> {
-    if sieve.queue.is_some_and(|queue| queue != job.queue) || job.queue == QueueId::NONE {
-        return None;
-    }
-    let (state, part) = whereabouts(local, job, sieve.reachable)?;
-    let is_found = sieve.states.admits(state, part)
-        && sieve.is_kind(dead_letter_source(local.store.jobs.extras(job)))
-        && has_text(&local.store, job, sieve);
-    is_found.then(|| time_of(job, part, local.store.now))
 }
 
 /// A job that is over.
@@ -438,7 +415,7 @@ fn nothing_but(id: JobId) -> JobImage<'static> {
 }
 
 /// By what a job is sorted: what operators want to see first.
-fn time_of(job: &Job, part: Option<ActiveJob>, now: UnixMillis) -> Ctime {
+pub(super) fn time_of(job: &Job, part: Option<ActiveJob>, now: UnixMillis) -> Ctime {
     match part {
         Some(ActiveJob::Delayed) => Ctime::at(job.end_of_delay(now)),
         Some(ActiveJob::Retrying | ActiveJob::Working) if !job.requeue_at().is_never() => {
@@ -459,12 +436,4 @@ fn keep_first<T>(told: &mut Vec<(Place, T)>, search: &JobSearch<'_>) {
         told.truncate(most);
     }
     told.sort_unstable_by(order);
-}
-
-/// Whether `text` stands somewhere in `bytes`, in any case of ASCII letters.
-fn contains(bytes: &[u8], text: &[u8]) -> bool {
-    let [first, ..] = text else { return true };
-    let (lower, upper) = (first.to_ascii_lowercase(), first.to_ascii_uppercase());
-    let mut starts = bytes.windows(text.len());
-    starts.any(|part| (part[0] == lower || part[0] == upper) && part.eq_ignore_ascii_case(text))
 }

@@ -217,6 +217,7 @@ pub(crate) fn figures_of(store: &Store, id: QueueId, queue: &Queue) -> QueueFigu
         oldest: store.jobs.oldest_in(queue).map_or(Millis(0), |created| store.now.since(created)),
         paused_in: u64::from(pause.input),
         paused_out: u64::from(pause.output),
+        delayed: u64::from(store.statistics.delayed.of(id)),
         ended: queue.ended(),
         holdups: queue.holdups(),
         ..QueueFigures::default()

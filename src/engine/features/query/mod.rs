@@ -5,3 +5,5 @@ pub(crate) mod global;
 pub(crate) mod inspect;
 pub(crate) mod pages;
 pub(crate) mod scan;
+pub(crate) mod sieve;
+mod summaries;

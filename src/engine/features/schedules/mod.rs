@@ -8,6 +8,7 @@
 //! one has added. Each side of a partition adds its own.
 
 pub(crate) mod commands;
+pub(crate) mod health;
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -113,7 +114,10 @@ impl Schedules {
     pub(crate) fn schedule_changed(&mut self, store: &mut Store, name: &[u8]) {
         self.look_at(name, UnixMillis::NEVER);
         self.plans.remove(name);
-        let Some(known) = known_schedule(store, name).filter(|known| !known.is_paused) else { return };
+        let Some(known) = known_schedule(store, name).filter(|known| !known.is_paused) else {
+            store.statistics.schedule_deaths.remove(name);
+            return;
+        };
         let Some(timing) = known.schedule.timing() else { return };
         let (due, missed) = (timing.after(known.settled), known.schedule.missed());
         let plan = Plan {

@@ -151,6 +151,8 @@ impl Store {
         self.outcomes.topic_successors.remove(&job.id);
         if job.is_in_flight() {
             self.end_flight(index, job.queue);
+        } else if job.phase == Phase::Delayed {
+            self.statistics.delayed.remove(job.queue);
         }
         if job.queue != QueueId::NONE {
             self.queues.release(job.queue);
@@ -169,6 +171,7 @@ impl Store {
         self.memory.forget_jobs();
         self.tenants.forget_jobs();
         self.statistics.timing.forget_leases();
+        self.statistics.delayed = Default::default();
     }
 
     /// Unblocks the group members behind a prepared job or topic job that is ending or leaving this node.

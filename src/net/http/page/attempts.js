@@ -8,13 +8,6 @@ import { counted, make, shown, span } from './words.js';
 const TIMEOUT = 'lease expired';
 
 /**
- * What a list shows as the error of a job. A timeout is newer than the last error that a worker reported.
- * @param {{ error: string | null, history: Failure[] }} job
- * @returns {string | null}
- */
-export const lastError = (job) => (job.history.at(-1)?.cause === 'timeout' ? TIMEOUT : job.error);
-
-/**
  * When a job failed first, for its row in a list.
  * @param {Failure[]} history
  * @param {number} now

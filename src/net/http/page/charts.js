@@ -1,8 +1,8 @@
 // Time-series charts with axes, and the time range that they share.
 
-import { make } from './words.js';
+import { make, timeOfDay } from './words.js';
 
-/** @typedef {{ period: number, times: number[], waiting: number[], working: number[], failing: number[], in: number[], out: number[] }} History */
+/** @typedef {{ period: number, times: number[], waiting: number[], working: number[], failing: number[], in: number[], out: number[], failed: number[], wait: (number | null)[], run: (number | null)[] }} History */
 /** @typedef {{ label: string, current: string, values: (number | null)[] }} Series */
 
 const MINUTE = 60000;
@@ -12,7 +12,6 @@ const COLORS = ['first', 'second'];
 const SIZE = 1000;
 
 const compact = new Intl.NumberFormat('en-US', { notation: 'compact', maximumFractionDigits: 1 });
-const timeOfDay = new Intl.DateTimeFormat(undefined, { hour: '2-digit', minute: '2-digit', hourCycle: 'h23' });
 
 /** The selected range in milliseconds. */
 export let range = 15 * MINUTE;
@@ -29,7 +28,7 @@ export function begin(refresh) {
   const selectors = Array.from(document.querySelectorAll('select')).filter((select) => select.matches('.range'));
   const showRange = () => selectors.forEach((select) => { select.value = String(range); });
   for (const select of selectors) {
-    select.append(...Array.from(RANGES, ([millis, name]) => make('option', { value: millis }, `Last ${name}`)));
+    select.append(...Array.from(RANGES, ([millis, name]) => make('option', { value: millis }, `Last ${name} (UTC)`)));
     select.addEventListener('change', () => {
       range = Number(select.value);
       try { localStorage.setItem('range', select.value); } catch { /* Storage is disabled. */ }
@@ -66,9 +65,10 @@ function axisMaximum(value) {
  * @param {number} now
  * @param {number[]} times
  * @param {Series[]} series
+ * @param {(value: number) => string} [format] For the labels of the y-axis.
  * @returns {Element}
  */
-export function chart(title, now, times, series) {
+export function chart(title, now, times, series, format = compact.format) {
   const top = axisMaximum(Math.max(0, ...series.flatMap(({ values }) => values.map((value) => value ?? 0))));
   const drawing = make('svg', { viewBox: `0 0 ${SIZE} ${SIZE}`, preserveAspectRatio: 'none', role: 'img', 'aria-label': title });
   for (const y of [0, SIZE / 2, SIZE]) drawing.append(make('line', { x1: 0, x2: SIZE, y1: y, y2: y }));
@@ -77,11 +77,12 @@ export function chart(title, now, times, series) {
       const x = SIZE * Math.min(1, 1 - (now - times[at]) / range);
       return value === null || x < 0 ? [] : [`${x.toFixed(1)},${(SIZE * (1 - value / top)).toFixed(1)}`];
     });
-    if (points.length > 1) drawing.append(make('polyline', { points: points.join(' '), class: COLORS[index] }));
+    // The first point is repeated, so that a single one is drawn as a dot.
+    if (points.length > 0) drawing.append(make('polyline', { points: [points[0], ...points].join(' '), class: points.length > 1 ? COLORS[index] : `${COLORS[index]} dot` }));
   });
   const legend = series.map(({ label, current }, index) => make('span', { class: `key ${COLORS[index]}` }, make('b', {}, current), ` ${label}`));
-  const yLabels = [top, top / 2, 0].map((value) => make('span', {}, compact.format(value)));
-  const xLabels = [5, 4, 3, 2, 1, 0].map((step) => make('span', {}, timeOfDay.format(now - (range * step) / 5)));
+  const yLabels = [top, top / 2, 0].map((value) => make('span', {}, format(value)));
+  const xLabels = [5, 4, 3, 2, 1, 0].map((step) => make('span', {}, timeOfDay(now - (range * step) / 5).slice(0, 5)));
   return make('figure', { class: 'card chart' },
     make('figcaption', {}, make('span', { class: 'soft' }, title), ...legend),
     make('div', { class: 'y-axis' }, ...yLabels), drawing, make('div', { class: 'x-axis' }, ...xLabels));

@@ -10,6 +10,7 @@ import { ask, fault, make, shown } from './words.js';
  * @property {string} label
  * @property {Name} [value]
  * @property {string} [example]
+ * @property {string[]} [help] Paragraphs below the field.
  * @property {'required' | 'fixed' | 'lines'} [kind]
  * @property {Record<string, string>} [choices] The values of a menu, with their texts.
  */
@@ -19,7 +20,7 @@ import { ask, fault, make, shown } from './words.js';
  * @param {Field} field
  * @returns {{ element: Element, read: () => Name }}
  */
-function control({ name, label, value = '', example = '', kind, choices }) {
+function control({ name, label, value = '', example = '', help = [], kind, choices }) {
   if (choices) {
     const options = Object.entries(choices).map(([choice, text]) => make('option', { value: choice }, text));
     const menu = /** @type {HTMLSelectElement} */ (make('select', { name }, ...options));
@@ -33,7 +34,7 @@ function control({ name, label, value = '', example = '', kind, choices }) {
   input.readOnly = kind === 'fixed' || typeof value !== 'string';
   // Browsers change line breaks, so a value that was not edited is sent as it came.
   const initial = input.value;
-  return { element: make('label', {}, label, input), read: () => (input.value === initial ? value : input.value) };
+  return { element: make('label', {}, label, input, ...help.map((text) => make('small', {}, text))), read: () => (input.value === initial ? value : input.value) };
 }
 
 /**
@@ -98,12 +99,21 @@ export function pauseFor(queue, refresh) {
 }
 
 /**
+ * Converts a field's description from the manual to plain text.
+ * @param {string} text
+ * @returns {string}
+ */
+export const withoutMarkdown = (text) => text.replace(/\[(.*?)\]\(.*?\)/g, '$1').replace(/`(.*?)`/g, '“$1”');
+
+/**
  * @param {Name} queue
- * @param {{ field: string, value: Name }} row
+ * @param {{ field: string, value: Name, help: string, unit: string, default: Name }} row
  * @param {() => void} refresh
  */
-export function editPolicy(queue, { field, value }, refresh) {
-  openForm(`Policy of ${shown(queue)}, on all nodes`, [{ name: 'value', label: field, value, kind: 'required' }], 'Save', async (values) => {
+export function editPolicy(queue, row, refresh) {
+  const { field, value } = row;
+  const help = [withoutMarkdown(row.help), `Value: ${row.unit}. Default: ${shown(row.default)}.`];
+  openForm(`Policy of ${shown(queue)}, on all nodes`, [{ name: 'value', label: field, value, help, kind: 'required' }], 'Save', async (values) => {
     await post('api/set-policy', { queue, field, value: values.value });
     refresh();
     return `${shown(queue)}: ${field} is ${shown(values.value)}.`;
@@ -141,6 +151,6 @@ export function editSchedule(schedule, refresh) {
  */
 export function button(text, action, onClick) {
   const element = make('button', { type: 'button', 'data-action': action }, text);
-  element.addEventListener('click', onClick);
+  element.onclick = onClick;
   return element;
 }

@@ -1,16 +1,20 @@
 // Jobs of all nodes: lists of those in one state, and one job with all that is known of it.
 
-import { firstFailure, historySection, lastError } from './attempts.js';
+import { firstFailure, historySection } from './attempts.js';
+import { batchSection, waitsForBatch } from './batches.js';
+import { alikeSection } from './failures.js';
 import { fieldRows, moment } from './fields.js';
 import { button, pauseFor } from './forms.js';
 import { prettyPrint } from './json.js';
 import { orderButtons, pauseButtons } from './orders.js';
-import { cards, pauseWords } from './queues.js';
+import { patch } from './patch.js';
+import { cards, healthCards, pauseWords } from './queues.js';
+import * as search from './search.js';
 import * as selection from './selection.js';
-import { ask, coded, count, counted, decoded, el, fault, length, make, shown, size, span } from './words.js';
+import { setText } from './tables.js';
+import { ask, clock, count, counted, decoded, el, fault, length, make, shown, size, span } from './words.js';
 
-const SHOWN = 50;
-const MOST = 500;
+const { view } = search;
 
 /** The states in the order of the tabs: word, heading, and the field of a queue that counts them. */
 export const STATES = [
@@ -21,16 +25,6 @@ export const STATES = [
   ['dead', 'Dead', 'dead'],
   ['done', 'Done', null],
 ];
-
-/** What is shown: the queue as it stands in the address, if any, the state and the text that is looked for. */
-export const view = { queue: null, state: 'waiting', find: '', order: '', limit: SHOWN };
-
-export function path() {
-  const parts = [`state=${view.state}`, `limit=${view.limit}`, `order=${view.order}`];
-  if (view.find !== '') parts.push(`find=${encodeURIComponent(view.find)}`);
-  if (view.queue !== null) parts.push(`queue=${view.queue}`);
-  return `api/jobs?${parts.join('&')}`;
-}
 
 const extra = (job, wanted) => job.extras.find(([name]) => name === wanted)?.[1];
 
@@ -47,31 +41,34 @@ function when(job, now) {
   }
 }
 
-let listed = { matches: 0, jobs: [], mayUseAllQueues: false };
+let listed = { matches: 0, jobs: [], after: null, may: {}, hasOlderMember: false };
+
+const stateOf = (job) => (letterOf(job) === undefined ? job.state : 'dead');
 
 /** The search that finds one job. It names the queue, because a tenant may not search all of them. */
 const searchFor = (job, state) => ({ queue: state === 'dead' ? letterOf(job).from : job.queue, find: job.id });
 
+const isSelectable = (job) => job.state !== 'done' && (job.may.queue || job.may.end);
+
 /** The buttons for the selected jobs, or else for all that match. */
 function drawActions() {
-  const { matches, jobs, mayUseAllQueues } = listed;
-  const { state, find } = view;
+  const { matches, jobs, may, hasOlderMember } = listed;
   const ids = selection.ids();
-  const key = JSON.stringify([view.queue, state, find, ids]);
-  // A changing count must not replace a button that is about to be pressed.
-  if (el('orders').dataset.key === key && el('orders').matches(':hover, :focus-within')) return;
-  el('orders').dataset.key = key;
-  el('bulk').hidden = state === 'done' || jobs.length === 0;
   const queue = view.queue === null ? null : decoded(view.queue);
+  const isById = search.searchedId() !== undefined;
+  el('bulk').hidden = !jobs.some(isSelectable);
   let buttons = [];
-  if (ids.length > 0) {
-    const searches = jobs.filter((job) => ids.includes(job.id)).map((job) => searchFor(job, state));
-    buttons = orderButtons(state, searches, `${count(ids.length)} selected`, counted(ids.length, 'selected job'), () => { selection.clear(); lookAgain(); });
-  } else if (queue === null ? mayUseAllQueues : !shown(queue).endsWith('*')) { // a command could read such a name as a pattern
-    const subject = `${counted(matches, `${state} job`)} of ${queue === null ? 'all queues' : shown(queue)}${find === '' ? '' : ` matching “${find}”`}`;
-    buttons = orderButtons(state, [{ queue, find }], `all ${count(matches)}`, subject, lookAgain);
+  if (ids.length > 0 || (isById && jobs.length > 0)) {
+    // An ID finds its job in any state.
+    const [chosen, state] = isById ? [jobs, stateOf(jobs[0])] : [jobs.filter((job) => ids.includes(job.id)), view.state];
+    const allowed = { queue: chosen.every((job) => job.may.queue), end: chosen.every((job) => job.may.end) };
+    const [suffix, subject] = isById ? ['job', 'this job'] : [`${count(ids.length)} selected`, counted(ids.length, 'selected job')];
+    buttons = orderButtons(state, chosen.map((job) => searchFor(job, state)), suffix, subject, () => { selection.clear(); lookAgain(); }, allowed);
+  } else if (!view.conditions.group && (queue === null || !shown(queue).endsWith('*'))) { // a command could read such a name as a pattern
+    const subject = `${counted(matches, `${view.state} job`)} of ${queue === null ? 'all queues' : shown(queue)}${search.described()}`;
+    buttons = orderButtons(view.state, [{ queue, ...search.actionConditions(hasOlderMember) }], `all ${count(matches)}`, subject, lookAgain, may);
   }
-  el('orders').replaceChildren(...buttons);
+  patch(el('orders'), ...buttons);
 }
 
 const NO_JOBS = {
@@ -79,25 +76,39 @@ const NO_JOBS = {
   doneInQueue: 'No completed job is recorded with this queue. Records that name no queue are listed under Done of all queues.',
 };
 
-export function draw({ now, matches, jobs }, queue, nodes, lines, mayUseAllQueues) {
+export function draw({ now, matches, jobs, after, refusal }, { queue = null, nodes, now: countedAt }, lines, overview) {
   const [, heading] = STATES.find(([state]) => state === view.state);
-  el('jobs-title').textContent = view.queue === null ? `${heading} jobs` : shown(decoded(view.queue));
-  drawQueue(queue, nodes, lines, now);
-  const focused = document.activeElement?.closest?.('#jobs .job');
-  const focusedTag = document.activeElement?.tagName;
+  setText('jobs-title', view.queue === null ? `${heading} jobs` : shown(decoded(view.queue)));
+  drawQueue(queue, nodes, lines, now ?? countedAt);
   const rows = jobs.map((job) => row(job, now));
-  if (rows.length === 0) {
+  const conditions = search.described();
+  if (refusal !== undefined) {
+    rows.push(fault(refusal));
+  } else if (rows.length === 0) {
     const none = view.state === 'done' ? NO_JOBS[view.queue === null ? 'done' : 'doneInQueue'] : `No ${view.state} jobs.`;
-    rows.push(make('p', { class: 'empty soft' }, view.find === '' ? none : `No ${view.state} jobs match “${view.find}”.`));
+    rows.push(make('p', { class: 'empty soft' }, view.pages.length > 0 ? 'No further jobs.' : conditions === '' ? none : `No ${view.state} jobs${conditions}.`));
   }
-  el('jobs').replaceChildren(...rows);
-  if (focused) rows.find((row) => row.dataset.id === focused.dataset.id)?.querySelector(focusedTag)?.focus({ preventScroll: true });
-  listed = { matches, jobs, mayUseAllQueues };
-  selection.setListed(jobs.map((job) => job.id));
+  patch(el('jobs'), ...rows);
+  listed = { matches, jobs, after, may: queue?.may ?? overview.may.on_all_queues, hasOlderMember: overview.has_older_member };
+  selection.setListed(jobs.filter(isSelectable).map((job) => job.id));
   drawActions();
-  const all = view.find === '' ? '' : ` with “${view.find}”`;
-  el('jobs-shown').textContent = matches > jobs.length ? `${count(jobs.length)} of ${counted(matches, 'job')}${all}` : `${counted(matches, 'job')}${all}`;
-  el('jobs-more').hidden = jobs.length >= matches || view.limit >= MOST;
+  drawConditions();
+  const skipped = view.pages.reduce((sum, page) => sum + page.jobs, 0);
+  const part = skipped > 0 && jobs.length > 0 ? `${count(skipped + 1)} to ${count(skipped + jobs.length)} of ` : matches > jobs.length ? `${count(jobs.length)} of ` : '';
+  setText('jobs-shown', `${part}${counted(matches, 'job')}${conditions}`);
+  const hasMore = jobs.length >= view.limit && matches > jobs.length;
+  el('jobs-more').hidden = !hasMore || view.limit >= search.MAX_PAGE_SIZE;
+  el('jobs-next').hidden = !hasMore;
+  el('jobs-previous').hidden = view.pages.length === 0;
+}
+
+/** Shows the conditions that have no input field, each with a link that removes it. */
+function drawConditions() {
+  const chips = [['error', 'Exception'], ['group', 'Group']].filter(([name]) => view.conditions[name]).map(([name, label]) => {
+    const href = search.addressOfList(view.queue, view.state, { ...view.conditions, [name]: '' });
+    return make('p', {}, `${label}: `, make('span', { class: 'mono' }, shown(view.conditions[name])), ' ', make('a', { href }, 'Remove'));
+  });
+  patch(el('jobs-conditions'), ...chips);
 }
 
 function row(job, now) {
@@ -108,8 +119,7 @@ function row(job, now) {
   if (tries > 0) about.push(make('span', {}, counted(tries, 'failed attempt')));
   about.push(...firstFailure(job.history, now));
   if (extra(job, 'progress') !== undefined) about.push(make('span', {}, shown(extra(job, 'progress')).slice(0, 200)));
-  const error = lastError(job) || letterOf(job)?.reason;
-  if (error !== undefined) about.push(make('span', { class: 'bad' }, shown(error).slice(0, 200)));
+  if (job.failure !== null) about.push(make('span', { class: 'bad' }, job.failure.line.slice(0, 256)));
   if (extra(job, 'key') !== undefined) about.push(make('span', { class: 'soft' }, `key ${shown(extra(job, 'key'))}`));
   // Traces are for machines; the job itself shows them.
   const attributes = (extra(job, 'attributes') ?? []).filter(([name]) => name !== 'traceparent' && name !== 'tracestate');
@@ -117,7 +127,7 @@ function row(job, now) {
   const body = job.state === 'done' ? job.id : shown(job.body).slice(0, 200) || '(empty body)';
   const link = make('a', { class: 'row', href: `#job=${job.id}` },
     make('span', { class: 'mono' }, body), make('span', { class: 'when' }, when(job, now)), make('span', { class: 'about' }, ...about));
-  return make('div', { class: 'job', 'data-id': job.id }, ...(view.state === 'done' ? [] : [selection.checkbox(job.id)]), link);
+  return make('div', { class: 'job', 'data-id': job.id }, ...(isSelectable(job) ? [selection.checkbox(job.id)] : []), link);
 }
 
 /** The story of a dead letter: where it comes from, why, and since when. */
@@ -128,38 +138,61 @@ function letterOf(job) {
 
 function drawQueue(queue, nodes, lines, now) {
   el('jobs-range').hidden = queue === null;
-  if (queue === null) return el('queue-facts').replaceChildren();
-  const scrolled = el('queue-facts').querySelector('.cards')?.scrollLeft ?? 0;
-  const drawings = lines === null ? [] : [make('div', { class: 'cards' }, ...cards(now, queue, lines, shown(queue.name)))];
+  if (queue === null) return patch(el('queue-facts'));
+  const drawings = lines === null ? [] : [make('div', { class: 'cards' }, ...cards(now, queue, lines), ...healthCards(now, queue, lines))];
   const facts = [];
+  if (queue.paused_until !== null) facts.push(`resumes in ${span(Math.max(0, queue.paused_until - now))}, at ${clock(queue.paused_until)}`);
   if (queue.age !== null) facts.push(`oldest job ${span(queue.age)}`);
-  facts.push(counted(queue.workers, 'idle worker'), `${count(queue.ended.acknowledged)} acknowledged`);
+  facts.push(counted(queue.workers, 'idle connection'), `${count(queue.ended.acknowledged)} acknowledged`);
   for (const [reason, text] of [['distributed', 'published'], ['expired', 'expired'], ['dead', 'dead-lettered'], ['deleted', 'deleted'], ['evicted', 'evicted']]) {
     if (queue.ended[reason] > 0) facts.push(`${count(queue.ended[reason])} ${text}`);
   }
   const pause = pauseWords(queue, nodes);
   const pauses = pauseButtons(queue, lookAgain);
   pauses.append(button('Pause for…', 'pause-for', () => pauseFor(queue.name, lookAgain)));
-  el('queue-facts').replaceChildren(
+  patch(el('queue-facts'),
     make('p', { class: 'soft' }, ...(pause === '' ? [] : [make('span', { class: 'badge warn' }, pause), ' ']), facts.join(' · ')),
-    pauses, ...drawings);
-  for (const drawing of drawings) drawing.scrollLeft = scrolled;
+    ...(queue.may.pause ? [pauses] : []), ...drawings);
 }
 
 // ---- One job ---------------------------------------------------------------------------------------------------------
 
+let opening = 0;
+
+/** Opens the details of a job, or of the dead letter or redriven job that has replaced it. */
 export async function open(codedId) {
-  el('detail-title').textContent = 'Job';
+  const mine = ++opening;
+  const id = search.jobIdIn(shown(decoded(codedId)));
+  let [title, parts] = ['Job', []];
   try {
-    const { now, job, nodes } = await ask(`api/job?id=${codedId}`);
-    el('detail-title').textContent = (job.queue ?? job.ended_in) === null ? 'Completed job' : `Job in ${shown(job.queue ?? job.ended_in)}`;
-    const state = letterOf(job) === undefined ? job.state : 'dead';
+    const answer = await ask(`api/job?id=${id === undefined ? codedId : encodeURIComponent(id)}`);
+    const { now, job, nodes } = answer.successor ?? answer;
+    const state = stateOf(job);
     const again = () => { el('detail').close(); lookAgain(); };
-    el('detail-body').replaceChildren(...orderButtons(state, [searchFor(job, state)], 'job', 'this job', again), ...drawOne(job, nodes, now));
+    const queue = job.queue ?? job.ended_in;
+    title = queue === null ? 'Completed job' : `Job in ${shown(queue)}`;
+    if (job.id !== id) parts.push(make('p', { class: 'notice warn', id: 'successor' }, `The job ${id} ${state === 'dead' ? 'became this dead letter' : 'was moved or redriven, and became this job'}.`));
+    if (job.failure !== null) parts.push(make('p', { class: 'bad', id: 'exception' }, job.failure.line));
+    if (job.failure !== null && ['dead', 'retrying'].includes(state)) {
+      parts.push(later('alike', alikeSection({ queue: searchFor(job, state).queue, state, error: job.failure.error }, again)));
+    }
+    parts.push(...orderButtons(state, [searchFor(job, state)], 'job', 'this job', again, job.may));
+    if (state !== 'dead' && waitsForBatch(job)) parts.push(later('batch', batchSection(job)));
+    parts.push(...drawOne(job, nodes, now));
   } catch (error) {
-    el('detail-body').replaceChildren(fault(error));
+    parts = [fault(error)];
   }
+  if (mine !== opening) return;
+  el('detail-title').textContent = title;
+  el('detail-body').replaceChildren(...parts);
   if (!el('detail').open) el('detail').showModal();
+}
+
+/** A section that is filled when its request is answered. The rest of the details does not wait for it. */
+function later(id, content) {
+  const section = make('div', { id }, make('p', { class: 'soft' }, 'Loading…'));
+  content.then((parts) => section.replaceChildren(...parts), (error) => section.replaceChildren(make('p', { class: 'soft' }, error.message)));
+  return section;
 }
 
 /** A dead letter counts its own redeliveries, and a zero would seem to contradict its history. */
@@ -177,7 +210,7 @@ function drawOne(job, nodes, now) {
     pairs.push(
       [letterOf(job) === undefined ? 'Created' : 'Dead-lettered', moment(job.created, now)],
       ...redeliveries(job),
-      ['Retry', job.retry === 0 ? 'never: at most once' : span(job.retry)],
+      ['Lease', job.retry === 0 ? 'none: delivered at most once' : `${span(job.retry)} for each delivery (RETRY)`],
       ['Expires in', span(Math.max(0, job.expires - now))],
     );
   }
@@ -208,42 +241,45 @@ function shownBody(body) {
   return typeof body === 'string' ? prettyPrint(body) : shown(body);
 }
 
-/** Where a list with this state and text has its address. */
-export function address(state, find = '') {
-  const parts = [];
-  if (view.queue !== null) parts.push(`queue=${view.queue}`);
-  if (state !== 'waiting' || view.queue === null) parts.push(`state=${state}`);
-  if (find !== '') parts.push(`find=${coded(find)}`);
-  return `#${parts.join('&')}`;
-}
-
 let lookAgain = async () => {};
 
 /** Sees to the controls; `look` asks the server anew. */
 export function begin(look) {
   lookAgain = look;
   selection.begin(drawActions);
-  el('jobs-find').addEventListener('input', () => {
-    Object.assign(view, { find: el('jobs-find').value, limit: SHOWN });
+  const setCondition = (name, text) => {
+    Object.assign(view, { conditions: { ...view.conditions, [name]: text }, limit: search.PAGE_SIZE, pages: [] });
     // The address says what is shown, for a colleague or for later.
-    history.replaceState(null, '', address(view.state, view.find));
+    history.replaceState(null, '', search.currentAddress());
+    el('bulk').hidden = true;
     look();
+  };
+  el('jobs-find').addEventListener('input', () => setCondition('find', el('jobs-find').value));
+  // A filter is malformed while it is being typed, so it applies on Enter.
+  el('jobs-where').addEventListener('change', () => setCondition('where', el('jobs-where').value.trim()));
+  el('jobs-order').addEventListener('change', () => { Object.assign(view, { order: el('jobs-order').value, pages: [] }); look(); });
+  el('jobs-more').addEventListener('click', () => { view.limit = Math.min(search.MAX_PAGE_SIZE, view.limit * 3); look(); });
+  const turnTo = async (pages) => {
+    view.pages = pages;
+    await look();
+    el('jobs').querySelector('a')?.focus();
+  };
+  el('jobs-previous').addEventListener('click', () => turnTo(view.pages.slice(0, -1)));
+  el('jobs-next').addEventListener('click', () => {
+    if (view.pages.at(-1)?.after !== listed.after) turnTo([...view.pages, { after: listed.after, jobs: listed.jobs.length }]);
   });
-  el('jobs-order').addEventListener('change', () => { view.order = el('jobs-order').value; look(); });
-  el('jobs-more').addEventListener('click', () => { view.limit = Math.min(MOST, view.limit * 3); look(); });
 }
 
 /** Shows what an address says. */
-export function show({ queue = null, state = 'waiting', find = '' }) {
-  const before = address(view.state, view.find);
-  const known = STATES.some(([word]) => word === state) ? state : 'waiting';
-  const text = shown(decoded(find));
-  Object.assign(view, { queue, state: known, find: find === '' ? '' : text, limit: SHOWN });
-  el('jobs-find').value = view.find;
-  if (address(view.state, view.find) === before) return;
+export function show(address) {
+  const before = search.currentAddress();
+  const state = STATES.some(([word]) => word === address.state) ? address.state : 'waiting';
+  Object.assign(view, { queue: address.queue ?? null, state, conditions: search.conditionsOf(address) });
+  for (const name of ['find', 'where']) el(`jobs-${name}`).value = view.conditions[name] ? shown(view.conditions[name]) : '';
+  if (search.currentAddress() === before) return;
+  Object.assign(view, { limit: search.PAGE_SIZE, pages: [] });
   // Until the new list arrives, the old one must not be acted on.
   selection.clear();
   el('bulk').hidden = true;
   el('jobs').replaceChildren();
-  delete el('orders').dataset.key;
 }

@@ -1,7 +1,7 @@
 // The nodes of the cluster with their state and resource use.
 
 import { cell, fill } from './tables.js';
-import { count, make, size, span } from './words.js';
+import { count, make, size, span, timeOfDay } from './words.js';
 
 /** @typedef {{ id: string, address: string | null, port: number, myself: boolean, state: keyof typeof STATES, leaving: boolean, linked: boolean, heard: number | null }} Member */
 /** @typedef {{ used: number, max: number }} Memory */
@@ -52,7 +52,7 @@ export function draw(members, reports) {
     const [state, kind] = STATES[member.state];
     const report = reports.find(({ id }) => id === member.id);
     const notes = [member.leaving && 'leaving', member.myself ? 'this node' : !member.linked && 'no link'].filter(Boolean);
-    return make('tr', {},
+    return make('tr', { 'data-key': member.id },
       cell('', 'mono name', make('span', { title: member.id }, member.id.slice(0, 8))),
       cell('', 'mono', member.address ?? `port ${member.port}`),
       cell('', kind, [state, ...notes].join(', ')),
@@ -81,7 +81,7 @@ export function conditions(members, reports) {
     const name = `${members.find((member) => member.id === report.id)?.address ?? 'with the ID'} (${report.id.slice(0, 8)})`;
     return (report.conditions ?? []).filter(({ code }) => code !== 'peer-failed').map(({ code, cause, remedy, since }) => ({
       kind: WARNINGS.includes(code) ? 'warn' : 'bad',
-      text: `Node ${name} ${cause}. ${remedy}. Since ${new Date(since).toLocaleTimeString()}.`,
+      text: `Node ${name} ${cause}. ${remedy}. Since ${timeOfDay(since)}.`,
     }));
   });
 }

@@ -56,11 +56,12 @@ export async function post(path, wish) {
   return ask(path, { method: 'POST', headers, signal: AbortSignal.timeout(90000), body: JSON.stringify(wish) });
 }
 
-/** Buttons that apply to the jobs of all `searches`, each a queue and a text. `suffix` ends their labels, `subject` names the jobs. */
-export function orderButtons(state, searches, suffix, subject, after) {
-  const buttons = (DEEDS[state] ?? []).map(([order, verb, consequence]) => {
+/** Buttons that apply to the jobs of all `searches`, each a queue and a text. `suffix` ends their labels, `subject` names the jobs.
+ * `may` has the operations that the user is allowed. */
+export function orderButtons(state, searches, suffix, subject, after, may) {
+  const buttons = (DEEDS[state] ?? []).filter(([order]) => may[order]).map(([order, verb, consequence]) => {
     const button = make('button', { type: 'button', 'data-order': order }, `${verb} ${suffix}`);
-    button.addEventListener('click', () => question(`${verb} ${subject}? ${consequence}`, `${verb} ${suffix}`, async () => {
+    button.onclick = () => question(`${verb} ${subject}? ${consequence}`, `${verb} ${suffix}`, async () => {
       let done = 0;
       try {
         for (const search of searches) done += (await post('api/order', { ...search, state, order })).jobs;
@@ -69,7 +70,7 @@ export function orderButtons(state, searches, suffix, subject, after) {
       }
       after();
       return `${verb}: ${counted(done, 'job')}.`;
-    }));
+    });
     return button;
   });
   return buttons.length === 0 ? [] : [make('div', { class: 'actions', role: 'group', 'aria-label': 'Actions' }, ...buttons)];
@@ -86,11 +87,11 @@ export function pauseButtons(queue, after) {
   const now = queue.paused_in > 0 ? (queue.paused_out > 0 ? 'all' : 'in') : queue.paused_out > 0 ? 'out' : 'none';
   const buttons = PAUSES.map(([state, verb, text]) => {
     const button = make('button', { type: 'button', 'aria-pressed': String(state === now), 'data-state': state }, state === 'none' && now === 'none' ? 'Active' : verb);
-    button.addEventListener('click', () => question(text(shown(queue.name)), verb, async () => {
+    button.onclick = () => question(text(shown(queue.name)), verb, async () => {
       await post('api/pause', { queue: queue.name, state });
       after();
       return `${shown(queue.name)}: ${verb.toLowerCase()}.`;
-    }));
+    });
     return button;
   });
   return make('div', { class: 'actions', role: 'group', 'aria-label': 'Pause on all nodes' }, make('span', { class: 'soft' }, 'On all nodes:'), ...buttons);

@@ -1,14 +1,18 @@
 // The page of the cluster: where one is, what is asked for every two seconds, the nodes, and what holds for all views.
 
 import * as charts from './charts.js';
+import * as failures from './failures.js';
 import { addJob, editSchedule } from './forms.js';
 import * as jobs from './jobs.js';
 import * as nodes from './nodes.js';
+import { patch, pointerReleased } from './patch.js';
 import { PERIOD } from './plots.js';
 import * as policy from './policy.js';
 import * as queues from './queues.js';
 import * as schedules from './schedules.js';
-import { ask, coded, count, counted, decoded, el, make, shown, size } from './words.js';
+import * as search from './search.js';
+import { setText } from './tables.js';
+import { ask, coded, count, counted, decoded, el, make, shown, size, timeOfDay } from './words.js';
 import * as workers from './workers.js';
 
 const seen = { overview: null, lines: null, linesOf: null, linesAt: 0 };
@@ -31,10 +35,10 @@ function follow() {
     place = 'queues';
   } else {
     if (el('detail').open) el('detail').close();
-    const named = ['nodes', 'schedules', 'topics', 'workers', ...('queue' in address ? ['policy'] : [])].find((view) => view in address);
+    const named = ['failures', 'nodes', 'schedules', 'topics', 'workers', ...('queue' in address ? ['policy'] : [])].find((view) => view in address);
     place = named ?? ('queue' in address || 'state' in address ? 'jobs' : 'queues');
     behind = location.hash || '#';
-    jobs.show(['jobs', 'workers', 'policy'].includes(place) ? address : {});
+    jobs.show(['jobs', 'failures', 'workers', 'policy'].includes(place) ? address : {});
   }
   for (const view of document.querySelectorAll('main > section')) view.hidden = view.id !== `${place}-view`;
   look();
@@ -42,19 +46,19 @@ function follow() {
 
 /** Counts of the queue that is shown, or of all. */
 function drawTabs(figures) {
-  const inQueue = jobs.view.queue !== null;
-  const tab = (href, text, number, on) => make('a', on ? { href, 'aria-current': 'page' } : { href }, text,
+  const inQueue = search.view.queue !== null;
+  const tab = (href, text, number, on) => make('a', { href, 'data-key': text, ...(on && { 'aria-current': 'page' }) }, text,
     ...(number === null ? [] : [' ', make('b', { class: text === 'Dead' && number > 0 ? 'bad' : '' }, count(number))]));
   const states = jobs.STATES.map(([state, heading, field]) =>
-    tab(jobs.address(state), heading, field === null ? null : figures[field], place === 'jobs' && jobs.view.state === state));
+    tab(search.addressOfList(search.view.queue, state, { group: search.view.conditions.group }), heading, field === null ? null : figures[field], place === 'jobs' && search.view.state === state));
   const first = inQueue ? tab('#', '‹ All queues', null, false) : tab('#', 'Queues', null, place === 'queues');
-  const last = (inQueue ? ['Workers', 'Policy'] : ['Workers', 'Topics', 'Schedules', 'Nodes']).flatMap((heading) => {
+  const last = (inQueue ? ['Failures', 'Workers', 'Policy'] : ['Failures', 'Workers', 'Topics', 'Schedules', 'Nodes']).flatMap((heading) => {
     const view = heading.toLowerCase();
-    const href = inQueue ? `#queue=${jobs.view.queue}&${view}` : `#${view}`;
+    const href = inQueue ? `#queue=${search.view.queue}&${view}` : `#${view}`;
     return seen.overview.may[view] === false ? [] : [tab(href, heading, view === 'nodes' ? seen.overview.nodes.length : null, place === view)];
   });
   const before = el('tabs').querySelector('[aria-current]')?.textContent.replace(/[\d, ]+$/, '');
-  el('tabs').replaceChildren(first, ...states, ...last);
+  patch(el('tabs'), first, ...states, ...last);
   const current = el('tabs').querySelector('[aria-current]');
   // On a phone the line is longer than the screen.
   if (current !== null && !current.textContent.startsWith(before ?? '\0')) el('tabs').scrollLeft = current.offsetLeft - (el('tabs').clientWidth - current.offsetWidth) / 2;
@@ -75,7 +79,7 @@ function drawNotices(now, silent, reports) {
   }
   if (silent > away.length) say('warn', `${counted(silent, 'node')} did not respond. The numbers cover the other nodes.`);
   nodes.conditions(now.nodes, reports).forEach(({ kind, text }) => say(kind, text));
-  el('notices').replaceChildren(...notices);
+  patch(el('notices'), ...notices);
 }
 
 // ---- Looking again ----------------------------------------------------------------------------------------------------
@@ -95,29 +99,33 @@ async function look() {
   const mine = ++looking;
   try {
     const overview = await ask('api/overview');
-    const inQueue = jobs.view.queue !== null;
-    const path = inQueue ? `api/queue?name=${jobs.view.queue}` : place === 'queues' ? queues.path() : 'api/queues?limit=0';
-    const drawn = (inQueue && place === 'jobs') || place === 'queues' ? lines(inQueue ? jobs.view.queue : null) : null;
+    const inQueue = search.view.queue !== null;
+    const path = inQueue ? `api/queue?name=${search.view.queue}` : place === 'queues' ? queues.path() : 'api/queues?limit=0';
+    const drawn = (inQueue && place === 'jobs') || place === 'queues' ? lines(inQueue ? search.view.queue : null) : null;
     const wanted = {
-      jobs: jobs.path(), schedules: schedules.path, topics: policy.topicsPath,
-      workers: workers.path(jobs.view.queue), policy: policy.path(jobs.view.queue),
+      failures: failures.path(search.view.queue), schedules: schedules.path, topics: policy.topicsPath,
+      workers: workers.path(search.view.queue), policy: policy.path(search.view.queue),
     }[place];
-    const [figures, list, back, reports] = overview.loading ? [null] : await Promise.all([ask(path), wanted ? ask(wanted) : null, drawn, ask(nodes.path)]);
+    const listing = () => (place === 'jobs' ? search.load() : wanted ? ask(wanted) : null);
+    const [figures, list, back, reports] = overview.loading ? [null] : await Promise.all([ask(path), listing(), drawn, ask(nodes.path)]);
+    await pointerReleased();
     if (mine !== looking) return; // a later look is under way
     seen.overview = overview;
     const me = overview.nodes.find((node) => node.myself);
-    el('about').textContent = `${counted(overview.nodes.length, 'node')} · version ${overview.version}${overview.user === 'default' ? '' : ` · user ${shown(overview.user)}`}`;
+    setText('about', `${counted(overview.nodes.length, 'node')} · version ${overview.version}${overview.user === 'default' ? '' : ` · user ${shown(overview.user)}`}`);
     document.title = `disque ${me.address ?? me.port}`;
     drawNotices(overview, figures?.silent ?? 0, reports?.nodes ?? []);
     if (place === 'nodes') nodes.draw(overview.nodes, reports?.nodes ?? []);
     if (figures !== null) {
       drawTabs(inQueue ? figures.queue : figures.totals);
       if (place === 'queues') queues.draw(figures, back);
-      if (place === 'schedules') schedules.draw(list, figures.now, look, overview.may.set_schedule);
-      if (place === 'jobs') jobs.draw(list, inQueue ? figures.queue : null, figures.nodes, back, overview.may.all_queues);
-      if (place === 'workers') workers.draw(list, jobs.view.queue);
+      if (place === 'queues') failures.drawFailingQueues(figures.failing, overview.may.failures);
+      if (place === 'failures') failures.draw(list, search.view.queue, look);
+      if (place === 'schedules') schedules.draw(list, figures.now, look);
+      if (place === 'jobs') jobs.draw(list, figures, back, overview);
+      if (place === 'workers') workers.draw(list, search.view.queue);
       if (place === 'topics') policy.drawTopics(list);
-      if (place === 'policy') policy.draw(list, jobs.view.queue, overview.may.set_policy ? look : null);
+      if (place === 'policy') policy.draw(list, search.view.queue, figures.queue.may.set_policy ? look : null);
     }
     el('add-job').hidden = !overview.may.add_job;
     el('add-schedule').hidden = !overview.may.set_schedule;
@@ -125,7 +133,7 @@ async function look() {
     document.body.dataset.looked = 'yes';
   } catch (error) {
     if (mine !== looking) return;
-    const known = seen.overview ? `; showing data from ${new Date(seen.overview.now).toLocaleTimeString()}` : '';
+    const known = seen.overview ? `; showing data from ${timeOfDay(seen.overview.now)}` : '';
     el('state').textContent = `Update failed: ${error.name === 'TimeoutError' ? 'timed out' : error.message}${known}`;
     el('state').className = 'late';
   }
@@ -137,7 +145,7 @@ async function lookOn() {
 }
 
 function showAge() {
-  el('state').textContent = isPaused && seen.overview ? `Showing data from ${new Date(seen.overview.now).toLocaleTimeString()}` : '';
+  el('state').textContent = isPaused && seen.overview ? `Showing data from ${timeOfDay(seen.overview.now)}` : '';
   el('state').className = '';
 }
 function toggleRefresh() {
@@ -178,21 +186,26 @@ document.addEventListener('keydown', (event) => {
   else if (!typing && event.key === 'p') toggleRefresh();
   else if (!typing && event.key === 't') nextTheme();
   else if (event.key === 'ArrowDown' || event.key === 'ArrowUp') {
-    const rows = Array.from(document.querySelectorAll(place === 'jobs' ? '#jobs a' : '#queues tbody td.name a'));
+    const rows = Array.from(document.querySelectorAll(place === 'jobs' ? '#jobs a' : `#${place} tbody td.name a`));
     const at = rows.indexOf(document.activeElement) + (event.key === 'ArrowDown' ? 1 : -1);
     if (rows[at]) { event.preventDefault(); rows[at].focus(); }
-  } else if (typing && event.key === 'Enter' && /^D-\S+$/.test(event.target.value.trim())) {
-    location.hash = `#job=${coded(event.target.value.trim())}`;
+  } else if (typing && event.key === 'Enter' && search.jobIdIn(event.target.value) !== undefined && event.target !== el('jobs-where')) {
+    location.hash = `#job=${coded(search.jobIdIn(event.target.value))}`;
+    // An ID is no part of a queue's name, and would leave the list of queues empty.
+    if (event.target === el('find')) {
+      el('find').value = '';
+      el('find').dispatchEvent(new Event('input'));
+    }
   }
 });
 el('close').addEventListener('click', () => el('detail').close());
 el('detail').addEventListener('close', () => {
   // Back to what is behind it, unless a link has led elsewhere.
-  if (parts().job !== undefined) location.hash = place === 'jobs' ? jobs.address(jobs.view.state, jobs.view.find) : behind;
+  if (parts().job !== undefined) location.hash = place === 'jobs' ? search.currentAddress() : behind;
 });
 el('theme').addEventListener('click', nextTheme);
 el('refresh').addEventListener('click', toggleRefresh);
-el('add-job').addEventListener('click', () => addJob(decoded(jobs.view.queue ?? ''), look));
+el('add-job').addEventListener('click', () => addJob(decoded(search.view.queue ?? ''), look));
 el('add-schedule').addEventListener('click', () => editSchedule(null, look));
 document.addEventListener('visibilitychange', () => { if (!document.hidden && !isPaused) look(); });
 addEventListener('hashchange', follow);

@@ -1,27 +1,8 @@
-// Lines over the last hours, which the server keeps, and rates between two looks.
+// Lines over the last hours, which the server keeps.
 
 import { make } from './words.js';
 
 export const PERIOD = 2000; // milliseconds between two looks
-
-const seen = new Map(); // key -> the last two points
-
-/** Keeps a point, and returns it with the one before. What was not looked at for a while is let go. */
-export function remember(key, point) {
-  const points = seen.get(key) ?? [];
-  if (points.length === 0 || points.at(-1).at < point.at) points.push(point);
-  if (points.length > 2) points.shift();
-  seen.set(key, points);
-  if (key === '') for (const [other, known] of seen) if (point.at - known.at(-1).at > 60000) seen.delete(other);
-  return points;
-}
-
-/** What grew from one point to the next, per second; null if that is not known. */
-export function speed(points, field) {
-  if (points.length < 2) return null;
-  const [before, last] = points;
-  return Math.max(0, (last[field] - before[field]) * 1000 / (last.at - before.at));
-}
 
 /** The newest at the right. The first line is filled. */
 export function plot(lines, label) {

@@ -1,14 +1,14 @@
 // A queue's policy and bindings, and the traffic of topics.
 
-import { button, editPolicy } from './forms.js';
+import { button, editPolicy, withoutMarkdown } from './forms.js';
 import { post, question } from './orders.js';
-import { remember, speed } from './plots.js';
+import { patch } from './patch.js';
 import { cell, fill, queueLink, setText } from './tables.js';
-import { clock, coded, count, counted, decoded, make, rate, shown } from './words.js';
+import { clock, count, counted, decoded, make, rate, shown } from './words.js';
 
 /** @typedef {import('./tables.js').Name} Name */
-/** @typedef {{ queue: Name, filter: Name, waiting: number | null, in: number | null }} Subscription */
-/** @typedef {{ name: Name, published: number, bindings: Subscription[] }} Topic */
+/** @typedef {{ queue: Name, filter: Name, waiting: number | null, rate: number | null }} Subscription */
+/** @typedef {{ name: Name, rate: number | null, bindings: Subscription[] }} Topic */
 
 export const topicsPath = 'api/topics';
 
@@ -24,7 +24,7 @@ export const path = (queue) => `api/policy?name=${queue}`;
  */
 const filterCell = (filter) => (filter === '' ? cell('filter', 'soft', 'all jobs') : cell('filter', 'mono wrap', shown(filter)));
 
-/** @typedef {{ field: string, value: Name, source: Name }} PolicyField */
+/** @typedef {{ field: string, value: Name, source: Name, help: string, unit: string, default: Name }} PolicyField */
 
 /**
  * Setting `purged-until` deletes jobs, which the job list does after a confirmation.
@@ -72,45 +72,31 @@ export function draw({ fields, bindings }, queue, refresh) {
   const name = decoded(queue);
   setText('policy-title', `Policy of ${shown(name)}`);
   fill('policy', fields.filter(({ source }) => source !== 'default').map((row) =>
-    make('tr', {}, cell('', 'name', row.field), cell('', 'mono', valueText(row)), cell('', 'soft', sourceText(row)),
+    make('tr', { 'data-key': row.field, title: withoutMarkdown(row.help) }, cell('', 'name', row.field), cell('', 'mono', valueText(row)), cell('', 'soft', sourceText(row)),
       cell('', 'buttons', ...(refresh && isEditable(row) ? policyButtons(name, row, refresh) : [])))),
   `All fields have their defaults.${refresh ? ' Click a value below to change it.' : ''}`);
-  const defaults = document.getElementById('defaults');
-  const focused = defaults?.querySelector(':focus')?.getAttribute('data-action');
-  defaults?.replaceChildren(...fields.filter(({ source }) => source === 'default').map((row) => {
+  patch(document.getElementById('defaults'), ...fields.filter(({ source }) => source === 'default').map((row) => {
     const value = refresh && isEditable(row) ? button(shown(row.value), `edit-${row.field}`, () => editPolicy(name, row, refresh)) : shown(row.value);
-    return make('div', {}, make('dt', {}, row.field), make('dd', { class: 'mono' }, value));
+    return make('div', { 'data-key': row.field, title: withoutMarkdown(row.help) }, make('dt', {}, row.field), make('dd', { class: 'mono' }, value));
   }));
-  Array.from(defaults?.querySelectorAll('button') ?? []).find((element) => element.dataset.action === focused)?.focus();
   fill('bindings', bindings.map((binding) =>
-    make('tr', {}, cell('topic', '', queueLink(binding.topic)), cell('queue', '', queueLink(binding.queue)), filterCell(binding.filter))),
+    make('tr', { 'data-key': JSON.stringify([binding.topic, binding.queue]) }, cell('topic', '', queueLink(binding.topic)), cell('queue', '', queueLink(binding.queue)), filterCell(binding.filter))),
   'This queue is neither a topic nor bound to one.');
 }
 
-/**
- * The growth of a counter per second since the last refresh.
- * @param {string} key
- * @param {number} now
- * @param {number | null} value
- * @returns {string}
- */
-function rateOf(key, now, value) {
-  return value === null ? '–' : rate(speed(remember(key, { at: now, value }), 'value'));
-}
-
-/** @param {{ now: number, total: number, topics: Topic[] }} list */
-export function drawTopics({ now, total, topics }) {
+/** @param {{ total: number, topics: Topic[] }} list */
+export function drawTopics({ total, topics }) {
   const rows = topics.flatMap((topic) => topic.bindings.map((binding, index) => {
     const rowspan = topic.bindings.length;
     const head = index > 0 ? [] : [
       cell('', 'name', queueLink(topic.name)),
-      cell('published / s', 'number', rateOf(`topic ${coded(topic.name)}`, now, topic.published)),
+      cell('published / s', 'number', rate(topic.rate)),
     ];
     head.forEach((element) => element.setAttribute('rowspan', String(rowspan)));
-    return make('tr', {}, ...head,
+    return make('tr', { 'data-key': JSON.stringify([topic.name, binding.queue]) }, ...head,
       cell('queue', '', queueLink(binding.queue)),
       filterCell(binding.filter),
-      cell('in / s', 'number', rateOf(`bound ${coded(binding.queue)}`, now, binding.in)),
+      cell('in / s', 'number', rate(binding.rate)),
       cell('waiting', 'number', binding.waiting === null ? '–' : count(binding.waiting)));
   }));
   fill('topics', rows, 'There are no topics. This creates one: ', make('code', {}, 'disque QBIND orders invoices'));

@@ -2,7 +2,9 @@
 
 import { coded, count, el, make, rate, shown, span } from './words.js';
 import { chart, perSecond, range } from './charts.js';
-import { plot, remember, speed } from './plots.js';
+import { patch } from './patch.js';
+import { plot } from './plots.js';
+import { setText } from './tables.js';
 
 const SHOWN = 100;
 const MOST = 1000;
@@ -19,10 +21,10 @@ const COLUMNS = [
   ['Retrying', 'retrying', 'Failed jobs in backoff', (queue) => count(queue.retrying)],
   ['Delayed', 'delayed', 'Jobs scheduled for later', (queue) => count(queue.delayed)],
   ['Dead', 'dead', 'Dead letters', (queue) => count(queue.dead)],
-  ['In / s', 'in', 'Jobs enqueued, including retries; for a topic, jobs published', (queue, points) => rate(speed(points, 'in'))],
-  ['Out / s', 'out', 'Jobs delivered to workers', (queue, points) => rate(speed(points, 'out'))],
+  ['In / s', 'in', 'Jobs enqueued, including retries; for a topic, jobs published', (queue) => rate(queue.rates.in)],
+  ['Out / s', 'out', 'Jobs delivered to workers', (queue) => rate(queue.rates.out)],
   ['Oldest', 'age', 'Age of the oldest waiting job', (queue) => (queue.age === null ? '–' : span(queue.age))],
-  ['Idle workers', 'workers', 'Workers blocked in GETJOB', (queue) => count(queue.workers)],
+  ['Idle connections', 'workers', 'Connections blocked in GETJOB; a worker has one for each thread', (queue) => count(queue.workers)],
 ];
 const LINKS = { waiting: '', working: 'working', retrying: 'retrying', delayed: 'delayed', dead: 'dead' };
 
@@ -31,20 +33,17 @@ export const path = () => `api/queues?sort=${view.sort}&limit=${view.limit}&rang
 export const addressOf = (name, state = '') => `#queue=${coded(name)}` + (state === '' ? '' : `&state=${state}`);
 
 export function draw({ now, queues, total, found, totals, nodes }, lines) {
-  drawNumbers(now, totals, lines);
-  const body = el('queues').tBodies[0];
-  const focused = document.activeElement?.closest?.('#queues tbody tr')?.dataset.key;
-  const rows = queues.map((queue) => row(queue, now, nodes));
+  patch(el('numbers'), ...cards(now, totals, lines));
+  const rows = queues.map((queue) => row(queue, nodes));
   if (rows.length === 0) {
     const cell = make('td', { colspan: COLUMNS.length });
     if (view.find !== '') cell.append(`No queue has “${view.find}” in its name.`);
     else cell.append('There are no queues yet. This adds a first job: ', make('code', {}, 'disque ADDJOB emails "welcome alice" 0'));
     rows.push(make('tr', { class: 'empty' }, cell));
   }
-  body.replaceChildren(...rows);
-  if (focused) Array.from(body.rows).find((row) => row.dataset.key === focused)?.querySelector('a').focus();
+  patch(el('queues').tBodies[0], ...rows);
   const filtered = view.find === '' ? '' : ` with “${view.find}”`;
-  el('shown').textContent = queues.length < found ? `${count(queues.length)} of ${count(found)} queues${filtered}` : `${count(found)} queues${filtered}` + (found < total ? ` of ${count(total)}` : '');
+  setText('shown', queues.length < found ? `${count(queues.length)} of ${count(found)} queues${filtered}` : `${count(found)} queues${filtered}` + (found < total ? ` of ${count(total)}` : ''));
   el('more').hidden = queues.length >= found || view.limit >= MOST;
   for (const button of document.querySelectorAll('[data-sort]')) {
     const on = button.dataset.sort === view.sort;
@@ -53,10 +52,9 @@ export function draw({ now, queues, total, found, totals, nodes }, lines) {
   el('sort').value = view.sort;
 }
 
-function row(queue, now, nodes) {
-  const points = remember(key(queue.name), { at: now, in: queue.in + queue.ended.distributed, out: queue.out });
+function row(queue, nodes) {
   const cells = COLUMNS.map(([heading, sort, , text], at) => {
-    const content = text(queue, points);
+    const content = text(queue);
     if (at === 0) {
       const cell = make('td', { class: 'name', title: shown(queue.name) }, make('a', { href: addressOf(queue.name) }, content));
       const pause = pauseWords(queue, nodes);
@@ -90,9 +88,8 @@ function holdupWords(queue) {
 }
 
 /** The charts of one queue, or of all. */
-export function cards(now, queue, lines, key = '') {
-  const points = remember(key, { at: now, in: queue.in + (key === '' ? 0 : queue.ended.distributed), out: queue.out });
-  const traffic = (label) => ({ label, current: rate(speed(points, label)), values: perSecond(lines[label], lines.times) });
+export function cards(now, queue, lines) {
+  const traffic = (label) => ({ label, current: rate(queue.rates[label]), values: perSecond(lines[label], lines.times) });
   const jobs = (label, number) => ({ label, current: count(number), values: lines[label] });
   return [
     chart('Jobs', now, lines.times, [jobs('waiting', queue.waiting), jobs('working', queue.working)]),
@@ -101,10 +98,14 @@ export function cards(now, queue, lines, key = '') {
   ];
 }
 
-function drawNumbers(now, totals, lines) {
-  const { scrollLeft } = el('numbers');
-  el('numbers').replaceChildren(...cards(now, totals, lines));
-  el('numbers').scrollLeft = scrollLeft;
+/** The further charts of one queue: its failure rate, and the mean waiting and running times of its jobs. */
+export function healthCards(now, queue, lines) {
+  const failed = { label: 'failed', current: rate(queue.rates.failed), values: perSecond(lines.failed, lines.times) };
+  const duration = (title, values) => {
+    const latest = values.findLast((value) => value !== null);
+    return chart(title, now, lines.times, [{ label: 'mean', current: latest === undefined ? '–' : span(latest), values }], span);
+  };
+  return [chart('Failed deliveries / s', now, lines.times, [failed]), duration('Waiting time', lines.wait), duration('Run time', lines.run)];
 }
 
 /** Sees to the controls; `look` asks the server anew. */

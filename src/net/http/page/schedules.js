@@ -1,8 +1,10 @@
 // Schedules: when each adds its next job, what came of the last one, and what can be done about it.
 
 import { button as formButton, editSchedule } from './forms.js';
+import { jobsOf } from './failures.js';
 import { post, question } from './orders.js';
 import { addressOf } from './queues.js';
+import { addressOfList } from './search.js';
 import { fill } from './tables.js';
 import { coded, make, shown, span } from './words.js';
 
@@ -12,11 +14,12 @@ const DEEDS = {
   run: ['Run now', (name) => `Run the schedule ${name} now? Its regular runs stay as they are.`],
   pause: ['Pause', (name) => `Pause the schedule ${name}? It adds no jobs until it is resumed.`],
   resume: ['Resume', (name) => `Resume the schedule ${name}?`],
+  delete: ['Delete', (name) => `Delete the schedule ${name}? The jobs that it has added stay. This cannot be undone.`],
 };
 
-export function draw({ schedules }, now, after, mayEdit) {
+export function draw({ schedules }, now, after) {
   const example = make('code', {}, 'disque CRON SET nightly "0 3 * * *" QUEUE reports BODY all');
-  fill('schedules', schedules.map((schedule) => row(schedule, now, after, mayEdit)), 'There are no schedules. This creates one: ', example);
+  fill('schedules', schedules.map((schedule) => row(schedule, now, after)), 'There are no schedules. This creates one: ', example);
 }
 
 function nextRun({ paused, next, error }, now) {
@@ -27,30 +30,37 @@ function nextRun({ paused, next, error }, now) {
   return make('span', { title: next, class: error === null ? '' : 'bad' }, text);
 }
 
-function row(schedule, now, after, mayEdit) {
+/** Says how many jobs of a schedule are dead or retrying, and links to them. */
+function failureLine({ name }, group, now) {
+  const where = typeof name === 'string' ? `schedule = '${name.replace(/['\\]/g, '\\$&')}'` : 'schedule EXISTS';
+  const link = make('a', { href: addressOfList(coded(group.queue), group.state, { where }) }, jobsOf(group));
+  return make('div', { class: 'bad failed' }, link, `, last ${span(Math.max(0, now - group.last))} ago: ${group.example}`);
+}
+
+function row(schedule, now, after) {
   const name = shown(schedule.name);
   const cell = (label, content, kind = '') => make('td', { 'data-label': label, class: kind }, content);
-  const deeds = schedule.paused ? ['run', 'resume'] : ['run', 'pause'];
+  const deeds = ['run', schedule.paused ? 'resume' : 'pause', 'delete'].filter((action) => schedule.may[action]);
   const buttons = deeds.map((action) => {
     const [verb, text] = DEEDS[action];
     const button = make('button', { type: 'button', 'data-action': action }, verb);
-    button.addEventListener('click', () => question(text(name), verb, async () => {
+    button.onclick = () => question(text(name), verb, async () => {
       await post('api/schedule', { name: schedule.name, action });
       after();
       return `${name}: ${verb.toLowerCase()}.`;
-    }));
+    });
     return button;
   });
-  if (mayEdit) buttons.push(formButton('Edit', 'edit', () => editSchedule(schedule, after)));
+  if (schedule.may.edit) buttons.push(formButton('Edit', 'edit', () => editSchedule(schedule, after)));
   const refusal = schedule.error === null ? [] : [make('div', { class: 'bad' }, `Refused: ${shown(schedule.error)}`)];
-  const ended = schedule.ended === null ? schedule.state : shown(schedule.ended);
+  const ended = schedule.outcome === null ? '' : { dead: 'dead-lettered', copy: '', copying: '' }[schedule.outcome] ?? shown(schedule.outcome);
   const last = schedule.last === null ? '–' : make('a', schedule.job === null ? {} : { href: `#job=${coded(schedule.job)}` }, `${span(Math.max(0, now - Date.parse(schedule.last)))} ago${ended ? `, ${ended}` : ''}`);
   const when = `${shown(schedule.schedule ?? '')}${schedule.tz === null || schedule.tz === undefined ? '' : ` ${shown(schedule.tz)}`}`;
-  return make('tr', {},
-    make('td', { class: 'name wrap', title: name }, name, ...refusal),
+  return make('tr', { 'data-key': coded(schedule.name) },
+    make('td', { class: 'name wrap', title: name }, name, ...refusal, ...schedule.failures.map((group) => failureLine(schedule, group, now))),
     cell('schedule', make('span', { class: 'mono' }, when)),
     cell('queue', schedule.queue === null ? '–' : make('a', { href: addressOf(schedule.queue) }, shown(schedule.queue))),
     cell('next', nextRun(schedule, now), 'number'),
-    cell('last', last, 'number'),
+    cell('last', last, ['dead', 'retrying', 'expired'].includes(schedule.outcome) ? 'number failed' : 'number'),
     make('td', { class: 'buttons' }, ...buttons));
 }

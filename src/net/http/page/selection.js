@@ -54,11 +54,11 @@ function set(jobs, isSelected) {
  */
 export function checkbox(id) {
   const box = /** @type {HTMLInputElement} */ (make('input', { type: 'checkbox', 'data-job': id, 'aria-label': `Select job ${id}` }));
-  box.addEventListener('click', (event) => {
+  box.onclick = (event) => {
     const [here, start] = [listed.indexOf(id), event.shiftKey ? listed.indexOf(anchor) : -1];
     anchor = id;
-    set(start < 0 ? [id] : listed.slice(Math.min(here, start), Math.max(here, start) + 1), box.checked);
-  });
+    set(start < 0 ? [id] : listed.slice(Math.min(here, start), Math.max(here, start) + 1), !selected.has(id));
+  };
   return make('label', { class: 'select' }, box);
 }
 

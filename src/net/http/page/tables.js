@@ -1,5 +1,6 @@
 // What the tables of nodes, workers, topics and policies have in common.
 
+import { patch } from './patch.js';
 import { coded, make, shown } from './words.js';
 
 /** @typedef {string | { base64: string }} Name Text, or bytes that are not UTF-8. */
@@ -25,18 +26,15 @@ export function queueLink(name) {
 }
 
 /**
- * Replaces a table's rows, and keeps the keyboard focus on the same link or button.
+ * Updates a table's rows in place.
  * @param {string} id
  * @param {Element[]} rows
  * @param {...(string | Element)} whenEmpty
  */
 export function fill(id, rows, ...whenEmpty) {
   const table = /** @type {HTMLTableElement} */ (document.getElementById(id));
-  const links = () => /** @type {HTMLElement[]} */ (Array.from(table.querySelectorAll('a, button')));
-  const focused = links().findIndex((link) => link === document.activeElement);
   const empty = make('tr', { class: 'empty' }, make('td', { colspan: table.rows[0].cells.length }, ...whenEmpty));
-  table.tBodies[0].replaceChildren(...(rows.length > 0 ? rows : [empty]));
-  links()[focused]?.focus();
+  patch(table.tBodies[0], ...(rows.length > 0 ? rows : [empty]));
 }
 
 /**
@@ -44,5 +42,5 @@ export function fill(id, rows, ...whenEmpty) {
  * @param {string} text
  */
 export function setText(id, text) {
-  document.getElementById(id)?.replaceChildren(text);
+  patch(document.getElementById(id), text);
 }

@@ -15,7 +15,7 @@ export function make(tag, attributes = {}, ...children) {
 /** What the server answers; an error says why it did not. */
 export async function ask(path, options) {
   const answer = await fetch(path, { cache: 'no-store', signal: AbortSignal.timeout(15000), ...options });
-  if (!answer.ok) throw new Error((await answer.text()).trim() || answer.statusText);
+  if (!answer.ok) throw new Error((await answer.text()).trim() || answer.statusText, { cause: answer.status });
   return answer.json();
 }
 
@@ -80,3 +80,4 @@ export function size(number) {
 }
 
 export const clock = (ms) => new Date(ms).toISOString().replace('T', ' ').replace(/\.\d+Z$/, ' UTC');
+export const timeOfDay = (ms) => clock(ms).slice(11);

@@ -1,4 +1,5 @@
-// The connections of all nodes that fetch jobs. Those with the same name are one worker.
+// The connections of all nodes that fetch jobs. Those with the same name are one worker, and so are unnamed ones
+// of one host that fetch from the same queues.
 
 import { cell, fill, queueLink, setText } from './tables.js';
 import { coded, count, counted, decoded, make, shown, span } from './words.js';
@@ -24,6 +25,12 @@ import { coded, count, counted, decoded, make, shown, span } from './words.js';
  */
 export const path = (queue) => (queue === null ? 'api/workers' : `api/workers?queue=${queue}`);
 
+/** @type {(connection: Connection) => string} */
+const hostOf = ({ address }) => address.replace(/:\d+$/, '');
+
+/** @type {(connection: Connection) => string} */
+const workerKey = (connection) => JSON.stringify([connection.user, connection.name || [hostOf(connection), connection.queues]]);
+
 /**
  * @param {Connection[]} connections
  * @returns {Connection[][]} Sorted by name.
@@ -33,7 +40,7 @@ function byName(connections) {
   const workers = new Map();
   connections.sort((a, b) => a.name.localeCompare(b.name, 'en', { numeric: true }) || a.address.localeCompare(b.address));
   for (const connection of connections) {
-    const key = JSON.stringify(connection.name ? [connection.name, connection.user] : [connection.node, connection.address]);
+    const key = workerKey(connection);
     workers.set(key, [...(workers.get(key) ?? []), connection]);
   }
   return Array.from(workers.values());
@@ -52,8 +59,8 @@ function row(connections) {
   const queues = Array.from(names.values()).flatMap((queue) => [', ', queueLink(queue)]).slice(1);
   const deliveries = connections.flatMap((connection) => connection.last_delivery ?? []);
   const addresses = make('span', { title: connections.map((connection) => connection.address).join('\n') }, count(connections.length));
-  return make('tr', {},
-    cell('', 'name', make('span', { title: name }, name || address)),
+  return make('tr', { 'data-key': workerKey(connections[0]) },
+    cell('', 'name', make('span', { title: name }, name || `unnamed, on ${hostOf(connections[0])}`)),
     cell('', job ? 'good' : 'soft', state),
     cell('queues', 'wrap', ...(queues.length > 0 ? queues : ['–'])),
     cell('job', '', job ? make('a', { href: `#job=${coded(job.id)}` }, `${shown(job.queue)}, for ${span(job.for)}`) : '–'),
@@ -73,6 +80,6 @@ export function draw({ workers: connections, truncated, silent }, queue) {
   const workers = byName(connections);
   fill('workers', workers.map(row), 'No worker is connected. A connection is listed once it has sent GETJOB.');
   const busy = workers.filter((worker) => worker.some(({ job }) => job !== null)).length;
-  const summary = `${truncated ? 'The first ' : ''}${counted(workers.length, 'worker')}, ${count(busy)} busy`;
+  const summary = `${truncated ? 'The first ' : ''}${counted(workers.length, 'worker')}, ${count(busy)} busy, with ${counted(connections.length, 'connection')}`;
   setText('workers-shown', silent > 0 ? `${summary}. ${counted(silent, 'node')} did not report.` : summary);
 }

@@ -1,0 +1,193 @@
+//! Decides which jobs of this node a search finds. The dashboard's lists and the bulk operations share it, so that an action
+//! applies to exactly the jobs that were listed.
+
+use std::cell::Cell;
+
+use super::dashboard::{time_of, whereabouts};
+use crate::engine::api::request::states::JobStates;
+use crate::engine::local::Local;
+use crate::engine::runtime::QueueId;
+use crate::engine::store::derived::dead_letter_source;
+use crate::engine::store::{BodyReads, Job};
+use crate::types::criteria::Criteria;
+use crate::types::extras::{ATTRIBUTES, GROUP, HISTORY, Pairs};
+use crate::types::failure::{self, LastFailure};
+use crate::types::text_search::Needle;
+use crate::types::{Ctime, Extras, Filter, FilterError, JobId, JobSearch, JsonBody, NodeSet};
+
+/// A page ends with the job at which it has examined so many bytes, which takes about a millisecond.
+const BYTES_PER_PAGE: usize = 256 << 10;
+/// What a job counts beside its bytes when one of the extended criteria examines it.
+const BYTES_PER_JOB: usize = 128;
+
+/// A search, prepared for one page of this node.
+pub(crate) struct Sieve<'a> {
+    search: &'a JobSearch<'a>,
+    /// A text that is a job ID is left out, because the caller looks that job up.
+    criteria: Criteria<'a>,
+    pub(super) states: JobStates,
+    /// The queue that the jobs are in. Dead letters are selected by the queue that they come from instead.
+    queue: Option<QueueId>,
+    reachable: NodeSet,
+    needle: Option<Needle>,
+    filter: Option<Result<Filter, FilterError>>,
+    /// The search texts that have the form `name=value`, split. A text may be too long to split it for each job.
+    attributes: [Option<(&'a [u8], &'a [u8])>; 2],
+    reads: &'a BodyReads,
+    /// Spilled bodies count whether or not they have been fetched, so a second attempt ends at the same job as the first.
+    examined_bytes: Cell<usize>,
+}
+
+impl<'a> Sieve<'a> {
+    pub(crate) fn new(local: &Local, search: &'a JobSearch<'a>, reads: &'a BodyReads) -> Sieve<'a> {
+        let mut criteria = Criteria::decode(&search.text);
+        if JobId::parse(criteria.find).is_ok() {
+            criteria.find = b"";
+        } else if JobId::parse(criteria.contains).is_ok() {
+            criteria.contains = b"";
+        }
+        let split = |text: &'a [u8]| {
+            text.iter().position(|byte| *byte == b'=').map(|at| (&text[..at], &text[at + 1..]))
+        };
+        let queue = search.queue.as_deref().filter(|_| !search.dead);
+        Sieve {
+            search,
+            criteria,
+            states: JobStates::from_bits(search.states),
+            queue: queue.map(|name| local.store.queues.find(name).unwrap_or(QueueId::NONE)),
+            reachable: local.nodes.prompt(),
+            needle: (!criteria.contains.is_empty()).then(|| Needle::new(criteria.contains)),
+            filter: (!criteria.filter.is_empty()).then(|| Filter::parse(criteria.filter)),
+            attributes: [criteria.find, criteria.contains].map(split),
+            reads,
+            examined_bytes: Cell::new(0),
+        }
+    }
+
+    /// Returns the time by which the job is sorted, or `None` if the search does not find it on this node.
+    pub(crate) fn sift(&self, local: &Local, job: &Job) -> Option<Ctime> {
+        if self.queue.is_some_and(|queue| queue != job.queue) || job.queue == QueueId::NONE {
+            return None;
+        }
+        let (state, part) = whereabouts(local, job, self.reachable)?;
+        let extras = local.store.jobs.extras(job);
+        let is_found = self.states.admits(state, part)
+            && self.admits_origin(dead_letter_source(extras))
+            && (self.search.text.is_empty() || self.meets_criteria(job, extras));
+        is_found.then(|| time_of(job, part, local.store.now))
+    }
+
+    /// Returns whether the page must end, so that clients get their turn.
+    pub(crate) fn is_exhausted(&self) -> bool {
+        self.examined_bytes.get() >= BYTES_PER_PAGE
+    }
+
+    /// Returns whether the search finds a completion record. Records have no attributes, error or group to select them by.
+    pub(super) fn admits_outcome(&self, id: JobId, record: &Extras<'_>) -> bool {
+        let Criteria { find, contains, .. } = self.criteria;
+        if self.criteria != (Criteria { find, contains, ..Criteria::default() }) {
+            return false;
+        }
+        if find.is_empty() && contains.is_empty() {
+            return true;
+        }
+        let text = self.reads.outcome(id, record);
+        // Retained bodies on disk have a limit of their own, by `BodyReads::used_bytes`.
+        self.charge(record.bytes().len());
+        contains_ascii(text.bytes(), find)
+            && self.needle.as_ref().is_none_or(|needle| needle.is_in(text.bytes()))
+    }
+
+    /// `origin` is the queue that a dead letter comes from, and `None` for other jobs.
+    fn admits_origin(&self, origin: Option<&[u8]>) -> bool {
+        match origin {
+            Some(origin) if self.search.dead => {
+                self.search.queue.as_deref().is_none_or(|queue| queue == origin)
+            }
+            Some(_) => self.search.queue.is_some(),
+            None => !self.search.dead,
+        }
+    }
+
+    /// Checks the criteria that need no body first.
+    fn meets_criteria(&self, job: &Job, extras: &Extras<'_>) -> bool {
+        let Criteria { error, group, .. } = self.criteria;
+        let fails_alike = || {
+            self.charge(BYTES_PER_JOB);
+            LastFailure::of(extras).is_some_and(|last| failure::pattern(last.line) == error)
+        };
+        (group.is_empty() || extras.get(GROUP) == Some(group))
+            && (error.is_empty() || fails_alike())
+            && self.passes_filter(job, extras)
+            && self.has_needle(job, extras)
+            && self.has_find_text(job, extras)
+    }
+
+    /// A filter that only a later version can read lets nothing pass, and neither does a body that cannot be read.
+    fn passes_filter(&self, job: &Job, extras: &Extras<'_>) -> bool {
+        let Some(filter) = &self.filter else { return true };
+        let Ok(filter) = filter else { return false };
+        self.charge(BYTES_PER_JOB);
+        if !filter.reads_body() {
+            return filter.admits(extras);
+        }
+        if !filter.admits_job(extras, &JsonBody::unknown()) {
+            return false;
+        }
+        if job.body().len() > JsonBody::MAX_LEN {
+            return filter.admits(extras);
+        }
+        let body = self.body(job);
+        body.len() == job.body().len() && filter.admits_job(extras, &JsonBody::new(body))
+    }
+
+    fn has_needle(&self, job: &Job, extras: &Extras<'_>) -> bool {
+        let Some(needle) = &self.needle else { return true };
+        self.charge(BYTES_PER_JOB + extras.bytes().len());
+        has_attribute(extras, self.attributes[1])
+            || searched_extras(extras).any(|value| needle.is_in(value))
+            || needle.is_in(self.body(job))
+    }
+
+    fn has_find_text(&self, job: &Job, extras: &Extras<'_>) -> bool {
+        let text = self.criteria.find;
+        text.is_empty()
+            || has_attribute(extras, self.attributes[0])
+            || searched_extras(extras).any(|value| contains_ascii(value, text))
+            || contains_ascii(self.reads.head(job), text)
+    }
+
+    /// Returns the whole body. Of one that is too long for filters, it returns only the head.
+    fn body<'j>(&'j self, job: &'j Job) -> &'j [u8] {
+        if job.body().len() > JsonBody::MAX_LEN {
+            return self.reads.head(job);
+        }
+        self.charge(job.body().len());
+        self.reads.whole(job)
+    }
+
+    fn charge(&self, bytes: usize) {
+        self.examined_bytes.update(|examined| examined + bytes);
+    }
+}
+
+/// Leaves out the history, because a command that selects jobs by their error must not match an earlier error.
+fn searched_extras<'e>(extras: &'e Extras<'_>) -> impl Iterator<Item = &'e [u8]> {
+    extras.iter().filter(|(tag, _)| *tag != HISTORY).map(|(_, value)| value)
+}
+
+/// Returns whether the job has an attribute with this name whose value starts with this text.
+fn has_attribute(extras: &Extras<'_>, wanted: Option<(&[u8], &[u8])>) -> bool {
+    wanted.is_some_and(|(wanted, start)| {
+        let mut attributes = Pairs::new(extras.get(ATTRIBUTES).unwrap_or_default());
+        attributes.any(|(name, value)| name.eq_ignore_ascii_case(wanted) && value.starts_with(start))
+    })
+}
+
+/// Returns whether `bytes` contain `text`, in any case of ASCII letters.
+fn contains_ascii(bytes: &[u8], text: &[u8]) -> bool {
+    let [first, ..] = text else { return true };
+    let (lower, upper) = (first.to_ascii_lowercase(), first.to_ascii_uppercase());
+    let mut starts = bytes.windows(text.len());
+    starts.any(|part| (part[0] == lower || part[0] == upper) && part.eq_ignore_ascii_case(text))
+}

@@ -1,0 +1,74 @@
+//! The pages from which the dashboard computes its failure groups, and its charts of failures and durations.
+
+use std::collections::BTreeMap;
+
+use super::dashboard::{FIRST_ACTIVITY, FIRST_FAILURE, JOBS, QUEUES, whereabouts};
+use crate::engine::api::request::states::ActiveJob;
+use crate::engine::features::schedules::health::schedule_of;
+use crate::engine::local::Local;
+use crate::engine::store::Store;
+use crate::engine::store::derived::dead_letter_source;
+use crate::types::extras::ATTRIBUTES;
+use crate::types::failure::{self, FailureGroup, FailureKey, LastFailure};
+use crate::types::{Activity, Piece};
+
+/// A page of failure groups ends after so many failed jobs, or after so many bytes of their extras and queue names.
+const FAILURES_PER_PAGE: usize = 1024;
+const BYTES_PER_PAGE: usize = 1 << 20;
+
+/// Groups the dead letters and the retrying jobs in the job slots from `first` on.
+pub(super) fn page_of_failures(local: &Local, first: u64) -> Piece<'static> {
+    let (store, reachable) = (&local.store, local.nodes.prompt());
+    let mut groups: BTreeMap<FailureKey, FailureGroup> = BTreeMap::new();
+    let (mut failures, mut bytes) = (0, 0);
+    let next = store.jobs.scan(first, JOBS, |_, job| {
+        if job.has_extras()
+            && let Some((_, part)) = whereabouts(local, job, reachable)
+            && let extras = store.jobs.extras(job)
+            && let origin = dead_letter_source(extras)
+            && (origin.is_some() || part == Some(ActiveJob::Retrying))
+            && let Some(last) = LastFailure::of(extras)
+        {
+            let queue = origin.unwrap_or(store.queues.name(job.queue));
+            let schedule = schedule_of(store, queue, extras);
+            let key = FailureKey {
+                queue: queue.to_vec(),
+                is_dead: origin.is_some(),
+                pattern: failure::pattern(last.line),
+                schedule: schedule.unwrap_or_default().to_vec(),
+            };
+            let group = FailureGroup::of(last, job.ctime.millis());
+            groups.entry(key).and_modify(|known| known.add(&group)).or_insert(group);
+            failures += 1;
+            // Finding the schedule copies its body, which the job has too. Without a history, the whole error is read.
+            bytes += queue.len() + schedule.map_or(0, |_| job.body().len());
+            bytes += if last.times.is_some() {
+                extras.get(ATTRIBUTES).map_or(0, <[u8]>::len)
+            } else {
+                extras.bytes().len()
+            };
+        }
+        failures < FAILURES_PER_PAGE && bytes < BYTES_PER_PAGE
+    });
+    Piece {
+        next: if next == 0 { 0 } else { FIRST_FAILURE + next },
+        queues: groups.iter().map(|(key, group)| group.to_row(key)).collect(),
+        ..Piece::default()
+    }
+}
+
+/// Lists the activity of the queues in the queue slots from `first` on. Queues without any are left out.
+pub(super) fn page_of_activity(store: &Store, first: usize) -> Piece<'static> {
+    let end = first.saturating_add(QUEUES).min(store.queues.slots());
+    let rows = (first..end).filter_map(|slot| {
+        let (id, queue) = store.queues.slot(slot)?;
+        let failed = queue.comings().nacked + queue.comings().timed_out;
+        let activity = Activity::new(failed, queue.timing().map(|timing| &timing.durations));
+        (activity != Activity::default()).then(|| activity.to_row(store.queues.name(id)))
+    });
+    Piece {
+        next: if end < store.queues.slots() { FIRST_ACTIVITY + end as u64 } else { 0 },
+        queues: rows.collect(),
+        ..Piece::default()
+    }
+}

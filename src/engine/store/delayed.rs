@@ -1,0 +1,42 @@
+//! Counts the delayed jobs of each queue, for `QSTAT … GLOBAL`.
+//!
+//! Only a job's owner has it in [`Phase::Delayed`], so the counts of all nodes add up. They are kept outside the queue
+//! table, whose entries have no byte to spare.
+
+use std::collections::BTreeMap;
+
+use super::job_table::JobTable;
+use super::phase::Phase;
+use crate::engine::runtime::QueueId;
+
+/// The number of delayed jobs of each queue that has any.
+#[derive(Debug, Default, PartialEq, Eq)]
+pub(crate) struct DelayedCounts(BTreeMap<QueueId, u32>);
+
+impl DelayedCounts {
+    pub(crate) fn of(&self, queue: QueueId) -> u32 {
+        self.0.get(&queue).copied().unwrap_or(0)
+    }
+
+    /// Counts a job that enters the phase.
+    #[inline(never)]
+    pub(super) fn add(&mut self, queue: QueueId) {
+        *self.0.entry(queue).or_default() += 1;
+    }
+
+    /// Counts a job that leaves the phase, or is removed in it.
+    #[inline(never)]
+    pub(super) fn remove(&mut self, queue: QueueId) {
+        match self.0.get_mut(&queue) {
+            Some(count @ 2..) => *count -= 1,
+            _ => _ = self.0.remove(&queue),
+        }
+    }
+
+    /// Compares the counts with the jobs.
+    pub(super) fn audit(&self, jobs: &JobTable) -> Result<(), String> {
+        let mut exist = DelayedCounts::default();
+        jobs.iter().filter(|(_, job)| job.phase == Phase::Delayed).for_each(|(_, job)| exist.add(job.queue));
+        if *self == exist { Ok(()) } else { Err(format!("delayed jobs: {self:?} counted, {exist:?} exist")) }
+    }
+}

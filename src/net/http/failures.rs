@@ -1,0 +1,149 @@
+//! The dead letters and retrying jobs of the cluster, grouped by queue and exception, and by schedule.
+
+use std::cmp::Reverse;
+use std::collections::BTreeMap;
+use std::rc::Rc;
+
+use serde_json::{Value, json};
+
+use super::caller::Caller;
+use super::cluster::Sources;
+use super::mailbox::Unavailable;
+use super::request::Request;
+use super::response::Response;
+use super::{App, json};
+use crate::engine::internal::FIRST_FAILURE;
+use crate::types::UnixMillis;
+use crate::types::failure::{self, FailureGroup, FailureKey};
+
+/// The most groups of one queue and state. The limit is per queue, so that no tenant can crowd out another's groups.
+const MAX_GROUPS_PER_QUEUE: usize = 200;
+/// A scan is cached for so many times its duration. It runs only while somebody looks at failures or schedules.
+const CACHE_FACTOR: u32 = 4;
+/// The default and the largest number of groups in a response.
+const GROUPS_SHOWN: usize = 100;
+const MAX_GROUPS_SHOWN: usize = 1000;
+
+/// The jobs that failed in a queue: whether they are dead letters, and the queue's name.
+type Scope = (bool, Vec<u8>);
+
+/// The result of a scan for failures.
+#[derive(Default)]
+pub(super) struct Failures {
+    /// The groups by their patterns. The empty pattern collects what exceeds [`MAX_GROUPS_PER_QUEUE`].
+    queues: BTreeMap<Scope, BTreeMap<Vec<u8>, FailureGroup>>,
+    /// The failed jobs of each schedule, whatever their exceptions.
+    schedules: BTreeMap<Vec<u8>, BTreeMap<Scope, FailureGroup>>,
+    sources: Sources,
+    now: UnixMillis,
+}
+
+impl Failures {
+    fn add(&mut self, key: FailureKey, group: FailureGroup) {
+        let scope = (key.is_dead, key.queue);
+        if !key.schedule.is_empty() {
+            let scopes = self.schedules.entry(key.schedule).or_default();
+            scopes
+                .entry(scope.clone())
+                .and_modify(|known| known.add(&group))
+                .or_insert_with(|| group.clone());
+        }
+        let groups = self.queues.entry(scope).or_default();
+        let has_place = groups.len() < MAX_GROUPS_PER_QUEUE || groups.contains_key(&key.pattern);
+        let pattern = if has_place { key.pattern } else { Vec::new() };
+        groups.entry(pattern).and_modify(|known| known.add(&group)).or_insert(group);
+    }
+
+    /// Returns the failed jobs of a schedule that the caller may see, one entry for each queue and state.
+    pub(super) fn of_schedule(&self, name: &[u8], caller: &Caller) -> Value {
+        let scopes = self.schedules.get(name).into_iter().flatten().rev();
+        scopes
+            .filter(|((_, queue), _)| caller.user.may_read(queue))
+            .map(|(scope, group)| row(scope, b"", group))
+            .collect()
+    }
+}
+
+impl App {
+    pub(super) async fn cluster_failures(&self) -> Result<Rc<Failures>, Unavailable> {
+        let scan = async {
+            let mut failures = Failures::default();
+            let (sources, now) = self
+                .scan_nodes(FIRST_FAILURE, &mut None, |_, page, _| {
+                    let groups = page.queues.iter().filter_map(FailureGroup::from_row);
+                    groups.for_each(|(key, group)| failures.add(key, group));
+                })
+                .await?;
+            Ok((Failures { sources, now, ..failures }, sources))
+        };
+        self.failure_cache.get_or_scan(CACHE_FACTOR, scan).await
+    }
+}
+
+/// Lists the groups that the caller may see, the largest first. `queue` and `error` select among them.
+pub(super) async fn list(request: &Request, caller: &Caller, app: &App) -> Result<Value, Response> {
+    let queue = request.parameter("queue");
+    if queue.is_some() {
+        caller.check_queue(queue.as_deref())?;
+    }
+    let wanted = request.parameter("error").map(|line| failure::pattern(&line));
+    let failures = app.cluster_failures().await?;
+    let is_shown =
+        |name: &[u8]| queue.as_deref().map_or_else(|| caller.user.may_read(name), |queue| queue == name);
+    let scopes = failures.queues.iter().filter(|((_, name), _)| is_shown(name));
+    let mut groups: Vec<_> = scopes
+        .flat_map(|(scope, groups)| groups.iter().map(move |(pattern, group)| (scope, pattern, group)))
+        .filter(|(_, pattern, _)| wanted.as_ref().is_none_or(|wanted| wanted == *pattern))
+        .collect();
+    groups.sort_by_key(|(_, _, group)| Reverse(group.count));
+    let shown = groups.iter().take(request.number("limit").unwrap_or(GROUPS_SHOWN).min(MAX_GROUPS_SHOWN));
+    let shown = shown.map(|(scope, pattern, group)| {
+        let mut row = row(scope, pattern, group);
+        row["may"] = caller.actions_on(&scope.1);
+        row
+    });
+    Ok(json!({
+        "now": failures.now.0,
+        "nodes": failures.sources.nodes,
+        "silent": failures.sources.silent,
+        "total": groups.len(),
+        "groups": shown.collect::<Value>(),
+        "lacks_older_nodes": app.has_older_member().await?,
+    }))
+}
+
+fn row((is_dead, queue): &Scope, pattern: &[u8], group: &FailureGroup) -> Value {
+    json!({
+        "queue": json::bytes(queue),
+        "state": if *is_dead { "dead" } else { "retrying" },
+        "error": (!pattern.is_empty()).then(|| json::bytes(pattern)),
+        "example": String::from_utf8_lossy(&group.example),
+        "uniform": group.is_uniform,
+        "count": group.count,
+        "first": group.first.0,
+        "last": group.last.0,
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::types::failure::LastFailure;
+
+    #[test]
+    fn a_queue_with_too_many_causes_keeps_its_count_and_leaves_room_for_others() {
+        let mut failures = Failures::default();
+        let mut add = |queue: &[u8], pattern: Vec<u8>| {
+            let group = FailureGroup::of(LastFailure { line: &pattern, times: None }, UnixMillis(1));
+            failures.add(
+                FailureKey { queue: queue.to_vec(), is_dead: true, pattern, schedule: Vec::new() },
+                group,
+            );
+        };
+        (0..500).for_each(|number: u32| add(b"noisy", number.to_le_bytes().to_vec()));
+        add(b"quiet", b"KeyError".to_vec());
+        let noisy = &failures.queues[&(true, b"noisy".to_vec())];
+        assert_eq!((noisy.len(), noisy[&b""[..]].count), (MAX_GROUPS_PER_QUEUE + 1, 300));
+        assert!(failures.queues[&(true, b"quiet".to_vec())].contains_key(&b"KeyError"[..]));
+    }
+}

@@ -1,0 +1,196 @@
+//! The dashboard's job search, one job with its dead letter, and the progress of a batch.
+
+use serde_json::{Value, json};
+
+use super::caller::{Caller, queue_of};
+use super::cluster::{Jobs, Replicas};
+use super::request::Request;
+use super::response::Response;
+use super::{App, json};
+use crate::engine::JobStates;
+use crate::types::criteria::{Criteria, MAX_SEARCH_TEXT};
+use crate::types::extras::{BARRIER, ENDED, GROUP};
+use crate::types::{Derivation, EndReason, Filter, FoundJob, JobId, JobSearch, failure};
+
+/// The default and the largest page size.
+const JOBS_SHOWN: usize = 50;
+const MAX_JOBS_SHOWN: usize = 500;
+
+/// Returns one page of jobs, selected by queue, state, text, filter, exception and group.
+pub(super) async fn list(request: &Request, caller: &Caller, app: &App) -> Result<Value, Response> {
+    let mut states = JobStates::default();
+    let state = request.parameter("state").unwrap_or_default();
+    let dead = state == b"dead";
+    if !state.is_empty() && !dead && !states.insert(&state) {
+        let text = "state=… is waiting, delayed, retrying, working, dead, done or copying\n";
+        return Err(Response::text(400, text));
+    }
+    let after = match request.parameter("after") {
+        Some(place) => Some(json::place(&place).ok_or_else(|| Response::text(400, "after=… is no place\n"))?),
+        None => None,
+    };
+    let queue = request.parameter("queue");
+    if queue.is_some() {
+        caller.check_queue(queue.as_deref())?;
+    }
+    let found = if let Ok(id) = JobId::parse(&request.parameter("find").unwrap_or_default()) {
+        let asked = replicas_of(id, caller, app).await?;
+        let later = if states.admits_done() && asked.best().is_some() {
+            None
+        } else {
+            successor(id, &asked, caller, app).await?
+        };
+        Jobs::of(later.as_ref().unwrap_or(&asked))
+    } else {
+        let search = JobSearch {
+            queue: queue.map(Into::into),
+            dead,
+            states: states.bits(),
+            text: criteria(request, states, app).await?.into(),
+            latest_first: request.parameter("order").is_some_and(|order| order == b"latest"),
+            after,
+            before: None,
+            most: request.number("limit").unwrap_or(JOBS_SHOWN).clamp(1, MAX_JOBS_SHOWN) as u32,
+        };
+        app.cluster_jobs(search, caller).await?
+    };
+    let mut answer = json::jobs(&found);
+    for (row, job) in answer["jobs"].as_array_mut().into_iter().flatten().zip(&found.jobs) {
+        row["may"] = caller.actions_on_job(job);
+    }
+    Ok(answer)
+}
+
+/// Checks and encodes the conditions of a request. While an older node is a member, only the plain text search works.
+async fn criteria(request: &Request, states: JobStates, app: &App) -> Result<Vec<u8>, Response> {
+    let refusal = |text: &str| Err(Response::text(400, format!("{text}\n")));
+    let [text, filter, error, group] =
+        ["find", "where", "error", "group"].map(|name| request.parameter(name).unwrap_or_default());
+    let error = failure::pattern(&error);
+    let mut criteria = Criteria { filter: &filter, error: &error, group: &group, ..Criteria::default() };
+    if !filter.is_empty()
+        && let Err(why) = Filter::parse(&filter)
+    {
+        return refusal(&why.to_string());
+    }
+    if criteria.is_extended() && states.admits_done() {
+        return refusal("completed jobs can be searched only by text or ID");
+    }
+    let is_mixed = app.has_older_member().await?;
+    if criteria.is_extended() && is_mixed {
+        return refusal("a node of the cluster is too old for this search; upgrade all nodes first");
+    }
+    *(if is_mixed || text.len() > MAX_SEARCH_TEXT { &mut criteria.find } else { &mut criteria.contains }) =
+        &text;
+    Ok(criteria.encode())
+}
+
+/// Returns one job as each node knows it. If it lives on under another ID, as a dead letter does, that job is the
+/// `successor`. If only the successor is left, it is the answer.
+pub(super) async fn one(request: &Request, caller: &Caller, app: &App) -> Result<Value, Response> {
+    let id = id_of(request)?;
+    let describe = |replicas: &Replicas| {
+        let mut answer = json::job_everywhere(replicas)?;
+        answer["job"]["may"] = caller.actions_on_job(replicas.best()?);
+        Some(answer)
+    };
+    let asked = replicas_of(id, caller, app).await?;
+    let later = successor(id, &asked, caller, app).await?;
+    match (describe(&asked), later.as_ref().and_then(describe)) {
+        (Some(mut answer), later) => {
+            answer["successor"] = later.unwrap_or_default();
+            Ok(answer)
+        }
+        (None, later) => later.ok_or_else(unknown_job),
+    }
+}
+
+fn id_of(request: &Request) -> Result<JobId, Response> {
+    let id = request.parameter("id").unwrap_or_default();
+    JobId::parse(&id).map_err(|_| Response::text(400, "id=… is not the ID of a job\n"))
+}
+
+fn unknown_job() -> Response {
+    Response::text(404, "no node knows this job: it has ended, or never existed\n")
+}
+
+async fn replicas_of(id: JobId, caller: &Caller, app: &App) -> Result<Replicas, Response> {
+    Ok(app.replicas(Criteria { find: &id.text(), ..Criteria::default() }, caller).await?)
+}
+
+/// Returns the latest job that dead-lettering and redriving have made of a job that is over or unknown.
+async fn successor(
+    id: JobId,
+    asked: &Replicas,
+    caller: &Caller,
+    app: &App,
+) -> Result<Option<Replicas>, Response> {
+    let may_have_successor = |replicas: &Replicas| {
+        replicas.best().is_none_or(|job| match job.job.extras.get(ENDED) {
+            Some(reason) => matches!(EndReason::of_word(reason), Some(EndReason::Dead | EndReason::Moved)),
+            None => json::state(job).0 == "done",
+        })
+    };
+    if !may_have_successor(asked) {
+        return Ok(None);
+    }
+    // A dead letter's own successors begin with a redrive.
+    let redriven = id.derive(Derivation::Move, b"");
+    let mut latest = None;
+    for id in id.later_ids().chain([redriven]).chain(redriven.later_ids().take(2)) {
+        let replicas = replicas_of(id, caller, app).await?;
+        if !may_have_successor(&replicas) {
+            return Ok(Some(replicas));
+        }
+        latest = replicas.best().is_some().then_some(replicas).or(latest);
+    }
+    Ok(latest)
+}
+
+/// Returns how far the jobs are that a barrier or a task's callback waits for.
+pub(super) async fn batch(request: &Request, caller: &Caller, app: &App) -> Result<Value, Response> {
+    let id = id_of(request)?;
+    if app.has_older_member().await? {
+        return Err(Response::text(400, "a node of the cluster is too old to report on batches\n"));
+    }
+    let replicas = app.replicas(Criteria { contains: &id.text(), ..Criteria::default() }, caller).await?;
+    let job = replicas.best().ok_or_else(unknown_job)?;
+    if let Some(group) = job.job.extras.get(BARRIER).and(job.job.extras.get(GROUP)) {
+        let text = Criteria { group, ..Criteria::default() }.encode().into();
+        let queue = queue_of(job).map(|queue| queue.to_vec().into());
+        let found =
+            app.cluster_jobs(JobSearch { queue, text, most: 1, ..JobSearch::default() }, caller).await?;
+        // The barrier is one of the matches.
+        return Ok(json!({ "group": json::bytes(group), "unfinished": found.matches.saturating_sub(1) }));
+    }
+    let members = members_of(job.job.body.bytes())
+        .ok_or_else(|| Response::text(404, "this job waits for no batch\n"))?;
+    let states = app.states(&members, caller).await?;
+    let count = |is_counted: fn(&FoundJob<'_>) -> bool| states.values().filter(|job| is_counted(job)).count();
+    let succeeded =
+        count(|job| job.job.extras.get(ENDED).and_then(EndReason::of_word) == Some(EndReason::Acknowledged));
+    let failed = count(|job| job.job.extras.get(ENDED).is_some()) - succeeded;
+    let unfinished = count(|job| json::state(job).0 != "done");
+    Ok(json!({
+        "members": members.len(),
+        "truncated": (job.job.body.bytes().len() as u64) < job.size && !has_all_members(job.job.body.bytes()),
+        "unfinished": unfinished,
+        "succeeded": succeeded,
+        "failed": failed,
+        "unknown": members.len() - unfinished - succeeded - failed,
+    }))
+}
+
+/// Returns the members in the body of a callback: `{"$after":[[queue, id], …],"$body":…}`. The body may be cut off.
+fn members_of(body: &[u8]) -> Option<Vec<JobId>> {
+    let strings = body.strip_prefix(br#"{"$after":"#)?.split(|byte| *byte == b'"');
+    let mut members: Vec<JobId> =
+        strings.take_while(|text| *text != b"$body").filter_map(|text| JobId::parse(text).ok()).collect();
+    members.sort_unstable();
+    members.dedup();
+    Some(members)
+}
+
+fn has_all_members(body: &[u8]) -> bool {
+    body.split(|byte| *byte == b'"').any(|text| text == b"$body")
+}

@@ -1,0 +1,33 @@
+// The progress of the batch that a barrier or a task's callback waits for.
+
+import { addressOfList } from './search.js';
+import { ask, coded, count, counted, make, shown } from './words.js';
+
+/** @typedef {import('./tables.js').Name} Name */
+/** @typedef {{ id: string, queue: Name | null, body: Name, extras: [string, unknown][] }} Job */
+
+/**
+ * Returns whether a job waits for other jobs.
+ * @param {Job} job
+ * @returns {boolean}
+ */
+export const waitsForBatch = ({ body, extras }) =>
+  extras.some(([name]) => name === 'barrier') || (typeof body === 'string' && body.startsWith('{"$after":[['));
+
+/**
+ * @param {Job} job
+ * @returns {Promise<Element[]>}
+ */
+export async function batchSection(job) {
+  const { group, members, unfinished, succeeded, failed, unknown, truncated } = await ask(`api/batch?id=${coded(job.id)}`);
+  if (group !== undefined) {
+    const link = make('a', { href: addressOfList(coded(job.queue ?? ''), 'waiting', { group }) }, `group ${shown(group)}`);
+    return [make('h3', {}, 'Batch'), make('p', {}, `${counted(unfinished, 'other job')} of `, link, unfinished === 1 ? ' is unfinished.' : ' are unfinished.')];
+  }
+  const parts = [`${count(succeeded)} succeeded`, `${count(failed)} failed`, ...(unknown > 0 ? [`${count(unknown)} no longer known`] : [])];
+  return [
+    make('h3', {}, 'Batch'),
+    make('progress', { max: members, value: members - unfinished, 'aria-label': 'Members that have ended' }),
+    make('p', {}, `Ended: ${count(members - unfinished)} of ${truncated ? 'the first ' : ''}${counted(members, 'member')}; ${parts.join(', ')}.`),
+  ];
+}

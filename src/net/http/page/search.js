@@ -1,0 +1,96 @@
+// What the job list shows: queue, state, conditions and page. The address holds all but the page, so it can be shared.
+
+import { ask, coded, decoded, shown } from './words.js';
+
+/** @typedef {import('./tables.js').Name} Name */
+/** @typedef {{ find?: Name, where?: Name, error?: Name, group?: Name }} Conditions */
+
+export const PAGE_SIZE = 50;
+export const MAX_PAGE_SIZE = 500;
+/** The server searches whole bodies for texts of up to so many bytes. */
+const MAX_CONTAINS = 4096;
+
+/** The conditions, and the words that introduce each in a sentence. */
+const CONDITIONS = /** @type {const} */ ([['find', 'matching'], ['where', 'where'], ['error', 'failing with'], ['group', 'in group']]);
+
+export const view = {
+  /** Percent-encoded, or null for all queues. @type {string | null} */
+  queue: null,
+  state: 'waiting',
+  /** @type {Conditions} */
+  conditions: {},
+  order: '',
+  limit: PAGE_SIZE,
+  /** For each earlier page: where it ended, and how many jobs it had. @type {{ after: string, jobs: number }[]} */
+  pages: [],
+};
+
+/**
+ * Finds a job ID in a text, such as a line of a worker's log, and returns it in standard base64.
+ * @param {string} text
+ * @returns {string | undefined}
+ */
+export function jobIdIn(text) {
+  const [, start, middle, end] = text.match(/(D-[0-9a-f]{8}-)([\w+/-]{24})(-[0-9a-f]{4})/) ?? [];
+  return middle && start + middle.replaceAll('-', '+').replaceAll('_', '/') + end;
+}
+
+/** @type {(conditions: Conditions) => string[]} */
+const parameters = (conditions) => CONDITIONS.flatMap(([name]) => (conditions[name] ? [`${name}=${coded(conditions[name])}`] : []));
+
+/**
+ * Returns the address of a list.
+ * @param {string | null} queue Percent-encoded.
+ * @param {string} state
+ * @param {Conditions} [conditions]
+ * @returns {string}
+ */
+export function addressOfList(queue, state, conditions = {}) {
+  const parts = queue === null ? [] : [`queue=${queue}`];
+  if (state !== 'waiting' || queue === null) parts.push(`state=${state}`);
+  return `#${[...parts, ...parameters(conditions)].join('&')}`;
+}
+
+/** @returns {string} */
+export const currentAddress = () => addressOfList(view.queue, view.state, view.conditions);
+
+/**
+ * @param {Record<string, string | undefined>} address Its parts, percent-encoded.
+ * @returns {Conditions}
+ */
+export const conditionsOf = (address) => Object.fromEntries(CONDITIONS.flatMap(([name]) => (address[name] ? [[name, decoded(address[name])]] : [])));
+
+/** @returns {string | undefined} The ID that the search text contains. */
+export const searchedId = () => (view.conditions.find ? jobIdIn(shown(view.conditions.find)) : undefined);
+
+/** @returns {string} The conditions as the end of a sentence. */
+export const described = () =>
+  CONDITIONS.map(([name, words]) => (view.conditions[name] ? ` ${words} “${shown(view.conditions[name])}”` : '')).join('');
+
+/**
+ * Requests the current page. A search that the server refuses, such as a malformed filter, is a result with a `refusal`.
+ * @returns {Promise<object>}
+ */
+export async function load() {
+  const parts = [`state=${view.state}`, `limit=${view.limit}`, `order=${view.order}`];
+  parts.push(...parameters({ ...view.conditions, find: searchedId() ?? view.conditions.find }));
+  if (view.queue !== null) parts.push(`queue=${view.queue}`);
+  parts.push(...view.pages.slice(-1).map(({ after }) => `after=${coded(after)}`));
+  try {
+    return await ask(`api/jobs?${parts.join('&')}`);
+  } catch (error) {
+    if (error instanceof Error && error.cause === 400) return { matches: 0, jobs: [], refusal: error };
+    throw error;
+  }
+}
+
+/**
+ * Returns the conditions of an action on all matches, which are those that the server used for the list.
+ * @param {boolean} hasOlderMember
+ * @returns {object}
+ */
+export function actionConditions(hasOlderMember) {
+  const { find = '', where, error } = view.conditions;
+  const isPlain = hasOlderMember || (typeof find === 'string' && new Blob([find]).size > MAX_CONTAINS);
+  return { [isPlain ? 'find' : 'contains']: find, where, error };
+}
