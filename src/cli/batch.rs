@@ -5,12 +5,12 @@
 use std::io::{self, Read};
 use std::time::Duration;
 
-use super::Exit;
 use super::input::Input;
 use super::output::{Printer, is, streams};
 use super::prompt::{self, Docs};
+use super::{Exit, mistakes};
 use crate::client::connection::Lost;
-use crate::client::session::Session;
+use crate::client::session::{Session, wrong_protocol_advice};
 use crate::resp::Reply;
 use crate::resp::{UnbalancedQuotes, split_quoted};
 
@@ -111,7 +111,8 @@ fn ask(
     if streams(command, &reply) {
         return Ok(Outcome::Lost(printer.stream(session, command)?));
     }
-    let advice = prompt::advice(docs, session, command, &reply);
+    mistakes::point_to_dead_letter(session, command, &reply);
+    let advice = mistakes::advice(command, &reply).or_else(|| prompt::advice(docs, session, command, &reply));
     Ok(match reply {
         Reply::Error(text) => Outcome::Refused(text, advice),
         _ => Outcome::Answered,
@@ -121,7 +122,9 @@ fn ask(
 /// The words for a connection lost while `command` was under way.
 fn loss(session: &Session, command: &[Vec<u8>], lost: &Lost) -> String {
     let mut text = format!("Connection to {} lost: {lost}", session.address());
-    if is(command, "addjob") || is(command, "addjobs") {
+    if let Some(advice) = wrong_protocol_advice(&text) {
+        text = format!("{text}\n{advice}");
+    } else if is(command, "addjob") || is(command, "addjobs") {
         text.push_str(". The job may have been added or not; adding it again may add it twice");
     }
     text

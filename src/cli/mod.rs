@@ -17,6 +17,7 @@ mod format;
 mod input;
 mod interrupt;
 mod live;
+mod mistakes;
 mod options;
 mod output;
 mod pace;
@@ -27,7 +28,6 @@ use std::io::{self, IsTerminal, Read};
 use std::os::unix::ffi::OsStringExt;
 use std::process::ExitCode;
 
-use clap::Parser;
 use clap::error::ErrorKind;
 
 use format::{Colour, Format};
@@ -54,7 +54,7 @@ enum Exit {
 /// Runs the client with the arguments and streams of this process.
 pub fn run() -> ExitCode {
     let args: Vec<OsString> = std::env::args_os().collect();
-    let exit = match Options::try_parse_from(&args) {
+    let exit = match Options::parse_arguments(&args) {
         Ok(options) => start(options).unwrap_or_else(|error| after_io_error(&error)),
         Err(error) => after_usage_error(&args, &error),
     };
@@ -101,6 +101,8 @@ fn start(options: Options) -> io::Result<Exit> {
     }
     if let Err(error) = session.connect(None) {
         eprintln!("{error}");
+        let words: Vec<_> = options.command.into_iter().map(OsString::into_vec).collect();
+        mistakes::cluster_action(&words).into_iter().for_each(|advice| eprintln!("{advice}"));
         return Ok(match error {
             ConnectError::Unreachable { .. } => Exit::Disconnected,
             _ => Exit::Refused,

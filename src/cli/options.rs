@@ -6,7 +6,7 @@ use std::os::unix::ffi::OsStringExt;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use clap::{ArgAction, ArgGroup, CommandFactory, Parser, ValueEnum};
+use clap::{ArgAction, ArgGroup, CommandFactory, FromArgMatches as _, Parser, ValueEnum};
 use clap_complete::Shell;
 
 use super::batch::Repeat;
@@ -181,6 +181,16 @@ pub(super) struct Options {
 }
 
 impl Options {
+    /// Parses the command line. Everything after a command belongs to it, but options may follow the words of `--cluster`.
+    pub(super) fn parse_arguments(args: &[OsString]) -> Result<Options, clap::Error> {
+        let options = Options::try_parse_from(args)?;
+        if options.cluster.is_none() {
+            return Ok(options);
+        }
+        let command = Options::command().mut_arg("command", |words| words.trailing_var_arg(false));
+        Options::from_arg_matches(&command.try_get_matches_from(args)?)
+    }
+
     /// Where and how to connect; `env_password` counts if neither an option nor the URL has a password.
     pub(super) fn target(&self, env_password: Option<OsString>) -> Result<Target, &'static str> {
         let (address, of_url) = match (&self.socket, &self.url) {
@@ -360,6 +370,15 @@ mod tests {
         let options = parsed("disque -p 1 ADDJOB q -x -h --json -r");
         assert_eq!(options.command, ["ADDJOB", "q", "-x", "-h", "--json", "-r"]);
         assert!(!options.json && !options.last_from_stdin && options.repeat.is_none());
+    }
+
+    #[test]
+    fn options_may_follow_the_address_of_a_cluster_action() {
+        let args: Vec<OsString> =
+            "disque --cluster drain a:1 --wait 5 -a x".split(' ').map(Into::into).collect();
+        let options = Options::parse_arguments(&args).expect("the options are known");
+        assert_eq!((options.wait, options.password), (Some(Duration::from_secs(5)), Some("x".into())));
+        assert_eq!(options.command, ["a:1"]);
     }
 
     #[test]

@@ -91,6 +91,20 @@ fn is_local(host: &str) -> bool {
     host.eq_ignore_ascii_case("localhost") || host.parse().is_ok_and(|ip: IpAddr| ip.is_loopback())
 }
 
+/// Returns what to do if the reason for a failed connection shows that the port speaks another protocol.
+pub(crate) fn wrong_protocol_advice(reason: &str) -> Option<&'static str> {
+    // The first bytes of a TLS alert and of an HTTP response, as the decoder of replies quotes them.
+    let known = [
+        ("it begins with '\\u{15}'", "This port speaks TLS. Connect with --tls, or with a disques:// URL."),
+        (
+            "it begins with 'H'",
+            "This port speaks HTTP, as http-port does. Connect to the port for clients, 7711 by default.",
+        ),
+        ("InvalidContentType", "Connect without TLS, or to the server's tls-port."),
+    ];
+    known.into_iter().find(|(sign, _)| reason.contains(sign)).map(|(_, advice)| advice)
+}
+
 impl fmt::Display for ConnectError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
@@ -100,6 +114,9 @@ impl fmt::Display for ConnectError {
                     "Could not connect to disque at {address}: {}",
                     crate::types::tls_advice::explained(reason)
                 )?;
+                if let Some(advice) = wrong_protocol_advice(reason) {
+                    return f.write_str(advice);
+                }
                 match address {
                     Address::Unix(path) => write!(f, "{START} --unixsocket {}", path.display()),
                     Address::Tcp { host, port } if is_local(host) => write!(f, "{START} --port {port}"),

@@ -14,7 +14,7 @@ fn cluster(action: &str, server: &Server) -> (Option<i32>, String) {
     disque(&["--cluster", action], server)
 }
 
-fn disque(args: &[&str], server: &Server) -> (Option<i32>, String) {
+pub fn disque(args: &[&str], server: &Server) -> (Option<i32>, String) {
     let mut command = Command::new(env!("CARGO_BIN_EXE_disque"));
     command.args(["-p", &server.port.to_string()]).args(args).stdin(Stdio::null());
     let output = command.env_remove("DISQUE_PASSWORD").output().expect("the client runs");

@@ -31,6 +31,7 @@ mod check_aof_single;
 mod cli;
 mod cli_cluster;
 mod cli_cluster_repairs;
+mod cli_hints;
 mod cli_live;
 mod cli_prompt;
 mod cli_trouble;

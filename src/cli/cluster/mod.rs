@@ -25,6 +25,7 @@ use super::Exit;
 use crate::client::connection::Address;
 use crate::client::session::{Target, Trust};
 use crate::client::url::{ServerUrl, without_secrets};
+use crate::types::JobId;
 pub(super) use node::{Node, all as all_nodes, short};
 
 /// How long nodes may take to agree, unless said otherwise: a handshake that fails is repeated within 15 s.
@@ -47,7 +48,7 @@ pub(super) enum Action {
     Info,
     /// [ADDRESS]: lists stuck jobs and queues; exit code 1 if there are any
     Stuck,
-    /// [ADDRESS]: lists recent dead letters; exit code 1 if there are any
+    /// [ADDRESS] [JOB-ID]: lists recent dead letters, or that of one job; exit code 1 if there are any
     Failed,
     /// [ADDRESS]: moves a node's jobs to the others
     Drain,
@@ -124,6 +125,12 @@ pub(super) fn run(cluster: &Cluster, action: Action, words: &[String]) -> io::Re
         (Action::Check, [] | [_]) => inspect::check(cluster, words.first()),
         (Action::Info, [] | [_]) => info::info(cluster, words.first()),
         (Action::Stuck, [] | [_]) => trouble::stuck(cluster, words.first()),
+        (Action::Failed, [address @ .., id])
+            if address.len() <= 1
+                && let Ok(id) = JobId::parse(id.as_bytes()) =>
+        {
+            trouble::failed_job(cluster, address.first(), id)
+        }
         (Action::Failed, [] | [_]) => trouble::failed(cluster, words.first()),
         (Action::Drain, [] | [_]) => drain::drain(cluster, words.first()),
         (Action::Split, [_, ..]) => split::split(cluster, words),
@@ -136,7 +143,7 @@ pub(super) fn run(cluster: &Cluster, action: Action, words: &[String]) -> io::Re
         (Action::Check, _) => Err(Fault::Usage("--cluster check [ADDRESS]".into())),
         (Action::Info, _) => Err(Fault::Usage("--cluster info [ADDRESS]".into())),
         (Action::Stuck, _) => Err(Fault::Usage("--cluster stuck [ADDRESS]".into())),
-        (Action::Failed, _) => Err(Fault::Usage("--cluster failed [ADDRESS]".into())),
+        (Action::Failed, _) => Err(Fault::Usage("--cluster failed [ADDRESS] [JOB-ID]".into())),
         (Action::Drain, _) => Err(Fault::Usage("--cluster drain [ADDRESS]".into())),
     };
     let fault = match outcome {

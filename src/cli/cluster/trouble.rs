@@ -9,8 +9,9 @@ use super::node::{self, Member, Node, millis_now};
 use super::{Cluster, Exit, Fault, hint};
 use crate::cli::columns::{Shape, lines, terminal_width};
 use crate::cli::format::{readable_line, shown_name, span};
+use crate::cli::mistakes::is_unfinished;
 use crate::resp::Reply;
-use crate::types::{counted, error_text};
+use crate::types::{JobId, counted, error_text};
 
 /// Queues that are looked at on each node.
 const MOST_QUEUES: usize = 10_000;
@@ -109,6 +110,39 @@ pub(super) fn failed(cluster: &Cluster, address: Option<&String>) -> Result<Exit
         }
     }
     Ok(if counts.is_empty() && missing.is_empty() { Exit::Success } else { Exit::Refused })
+}
+
+/// Shows the dead letter of the job with this ID, and how to redrive it. Exit code 1 if there is one.
+pub(super) fn failed_job(cluster: &Cluster, address: Option<&String>, id: JobId) -> Result<Exit, Fault> {
+    let (mut nodes, missing) = node::all(cluster, cluster.node(address)?);
+    let mut letter = None;
+    'search: for id in [id].into_iter().chain(id.later_ids()) {
+        for node in &mut nodes {
+            let shown = show_with_history(node, &id.text())?;
+            if is_unfinished(&shown) && field(&shown, "dead-letter").is_some() {
+                letter = Some(shown);
+                break 'search;
+            }
+        }
+    }
+    let mut stdout = io::stdout().lock();
+    if cluster.json {
+        let letters: Vec<Value> = letter.iter().map(letter_object).collect();
+        writeln!(stdout, "{}", json!({ "letters": letters, "unreachable": addresses(&missing) }))?;
+    } else {
+        if let Some(letter) = &letter {
+            let table = lines(&LETTERS, &[letter_row(letter)], terminal_width());
+            table.iter().try_for_each(|line| writeln!(stdout, "{line}"))?;
+            let from = field(letter, "dead-letter").map_or(&b""[..], |metadata| bytes(metadata, "from"));
+            let words: [&[u8]; 7] =
+                [b"ENQUEUE", b"IN", from, b"STATE", b"dead", b"FIND", bytes(letter, "id")];
+            writeln!(stdout, "To redrive it: {}", hint::for_shell(nodes[0].address(), &words))?;
+        } else {
+            writeln!(stdout, "No dead letter of this job was found.")?;
+        }
+        unreachable(&missing, &mut stdout)?;
+    }
+    Ok(if letter.is_none() && missing.is_empty() { Exit::Success } else { Exit::Refused })
 }
 
 /// A node of an earlier release refuses HISTORY.

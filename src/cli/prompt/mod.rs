@@ -23,11 +23,11 @@ use rustyline::history::FileHistory;
 use rustyline::validate::Validator;
 use rustyline::{ColorMode, CompletionType, Config, Context, Editor};
 
-use super::Exit;
 use super::format::Colour;
 use super::interrupt::Interrupts;
 use super::options::split_port;
 use super::output::{Printer, is, streams};
+use super::{Exit, mistakes};
 use crate::client::connection::{Address, DEFAULT_PORT, Lost};
 use crate::client::session::{Credentials, Session};
 use crate::resp::Reply;
@@ -238,7 +238,10 @@ impl Prompt {
 
     /// What a reply means for the sequel: streams, passwords, transactions.
     fn follow_up(&mut self, command: &[Vec<u8>], reply: &Reply) -> io::Result<Repetition> {
-        if is_misunderstood(reply)
+        mistakes::point_to_dead_letter(&mut self.session, command, reply);
+        if let Some(advice) = mistakes::advice(command, reply) {
+            eprintln!("{advice}");
+        } else if is_misunderstood(reply)
             && let Some(advice) = hint::advice(self.docs(), command)
         {
             eprintln!("{advice}");
