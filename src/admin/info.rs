@@ -4,9 +4,9 @@
 //! No value holds a `#`, because there are clients that split the text at every one.
 
 mod health;
+mod page;
 
-use std::fmt::{Display, Write};
-
+use self::page::Page;
 use super::bus_traffic::BusTraffic;
 use super::command_stats::CommandUse;
 use super::conditions::HealthFacts;
@@ -540,53 +540,6 @@ impl Loading {
         }
         let rest = u128::from(self.total_bytes.saturating_sub(self.loaded_bytes));
         u64::try_from(u128::from(elapsed) * rest / u128::from(self.loaded_bytes)).unwrap_or(u64::MAX)
-    }
-}
-
-/// The text so far.
-#[derive(Default)]
-struct Page {
-    text: String,
-}
-
-impl Page {
-    fn section(&mut self, title: &str) {
-        if !self.text.is_empty() {
-            self.text.push_str("\r\n");
-        }
-        self.text.extend(["# ", title, "\r\n"]);
-    }
-
-    fn field(&mut self, name: &str, value: impl Display) {
-        self.line(format_args!("{name}:{value}"));
-    }
-
-    fn flag(&mut self, name: &str, value: bool) {
-        self.field(name, u8::from(value));
-    }
-
-    fn status(&mut self, name: &str, failed: bool) {
-        self.field(name, if failed { "err" } else { "ok" });
-    }
-
-    fn secs(&mut self, name: &str, secs: Option<u64>) {
-        match secs {
-            Some(secs) => self.field(name, secs),
-            None => self.field(name, -1),
-        }
-    }
-
-    /// Adds a line. Paths may hold anything: what would end the line or begin a section becomes `?`.
-    fn line(&mut self, line: impl Display) {
-        let start = self.text.len();
-        write!(self.text, "{line}").expect("a String takes everything");
-        let unfit = |c: char| c == '#' || c.is_control();
-        if self.text[start..].contains(unfit) {
-            let fit = self.text[start..].replace(unfit, "?");
-            self.text.truncate(start);
-            self.text.push_str(&fit);
-        }
-        self.text.push_str("\r\n");
     }
 }
 
