@@ -231,6 +231,8 @@ pub(crate) const RESULT_DROPPED: Tag = Tag(61);
 pub(crate) const TIMEOUTS: Tag = Tag(30);
 /// The attempts that overflowed the job's two 16-bit counters.
 pub(crate) const MORE_ATTEMPTS: Tag = Tag(46);
+/// How many deliveries ended with `NACK … NOCOUNT`, in eight bytes.
+pub(crate) const POSTPONED: Tag = Tag(48);
 /// The producer's original DELAY, in a prepared job and in a replica that was sent with a shorter remaining
 /// delay.
 pub(crate) const FIRST_DELAY: Tag = Tag(31);
@@ -421,6 +423,7 @@ impl<'a> Extras<'a> {
             TOKEN,
             TIMEOUTS,
             MORE_ATTEMPTS,
+            POSTPONED,
             DELIVERIES,
             FIRST_DELAY,
             TARGET_TTLS,

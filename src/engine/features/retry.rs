@@ -86,6 +86,7 @@ fn postpone(
     {
         return true;
     }
+    local.store.count_postponement(index);
     // The job may have been taken over from an owner that delivered it without announcing that.
     local.store.jobs.marks(index).flags_mut().insert(JobFlags::ANNOUNCED);
     if delay > Millis(0) {
@@ -225,7 +226,8 @@ fn record_attempt(store: &mut Store, index: JobIndex, cause: FailureCause, reaso
     if job.phase == Phase::HandingOff || (job.is_at_most_once() && history.is_some()) {
         return;
     }
-    let attempt = store.jobs.failures(index).saturating_add(1);
+    let attempt =
+        store.jobs.failures(index).saturating_add(store.jobs.postponements(index)).saturating_add(1);
     let failure = FailedAttempt { attempt, at: store.now, cause, reason };
     let history = attempts::appended(history.unwrap_or_default(), failure);
     store.record_failure(index, HISTORY, &history);

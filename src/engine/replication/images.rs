@@ -7,14 +7,15 @@ use crate::engine::local::Local;
 use crate::engine::runtime::{JobIndex, QueueId};
 use crate::engine::store::{JobFlags, Phase, Store};
 use crate::types::extras::{
-    BodyReference, DELIVERIES, FIRST_DELAY, HISTORY, KEY, LAST_ERROR, MORE_ATTEMPTS, OWNERSHIP, PROGRESS,
-    QUEUE_SUM, TIMEOUTS, TOKEN, Tag,
+    BodyReference, DELIVERIES, FIRST_DELAY, HISTORY, KEY, LAST_ERROR, MORE_ATTEMPTS, OWNERSHIP, POSTPONED,
+    PROGRESS, QUEUE_SUM, TIMEOUTS, TOKEN, Tag,
 };
 use crate::types::ownership::{Ownership, Version};
 use crate::types::{Extras, JobId, NodeIndex, NodeSet, Span32};
 
 /// The extras that the owner changes while a job lives.
-const CHANGING: [Tag; 7] = [TIMEOUTS, DELIVERIES, MORE_ATTEMPTS, LAST_ERROR, HISTORY, TOKEN, PROGRESS];
+const CHANGING: [Tag; 8] =
+    [TIMEOUTS, DELIVERIES, MORE_ATTEMPTS, POSTPONED, LAST_ERROR, HISTORY, TOKEN, PROGRESS];
 
 /// The nodes that a job can be sent to now, with everything that it has. On a new link a node is spoken to as one of RC1
 /// until it says what it knows, and would get the job without its extras: it is asked a moment later.

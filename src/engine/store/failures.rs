@@ -17,11 +17,12 @@ use super::phase::Phase;
 use crate::bus::Counts;
 use crate::engine::runtime::JobIndex;
 use crate::types::attempts::{self};
-use crate::types::extras::{self, DELIVERIES, HISTORY, LAST_ERROR, MORE_ATTEMPTS, TIMEOUTS, Tag};
+use crate::types::extras::{self, DELIVERIES, HISTORY, LAST_ERROR, MORE_ATTEMPTS, POSTPONED, TIMEOUTS, Tag};
 use crate::types::{Extras, JobId};
 
 /// The extras that change when a job fails. The AOF can hold them in a record of their own.
-pub(super) const FAILURE_TAGS: [Tag; 5] = [TIMEOUTS, DELIVERIES, MORE_ATTEMPTS, LAST_ERROR, HISTORY];
+pub(super) const FAILURE_TAGS: [Tag; 6] =
+    [TIMEOUTS, DELIVERIES, MORE_ATTEMPTS, POSTPONED, LAST_ERROR, HISTORY];
 /// A body of at least this length is not logged again with each failure. A shorter one is, because 0.4.0 reads only
 /// that form.
 const LARGE_BODY: usize = 4096;
@@ -38,6 +39,11 @@ impl JobTable {
             u64::from(self[index].nacks()) + u64::from(is_failing),
             self.extras_at(index),
         )
+    }
+
+    /// Returns how many deliveries of the job ended with `NACK … NOCOUNT`.
+    pub(crate) fn postponements(&self, index: JobIndex) -> u32 {
+        self.extras_at(index).number(POSTPONED).map_or(0, |count| count.try_into().unwrap_or(u32::MAX))
     }
 
     /// Returns how often the job was requeued, for any reason. Fencing tokens are derived from this count.
@@ -60,6 +66,12 @@ impl Store {
         }
         let more = self.jobs.extras_at(index).number(MORE_ATTEMPTS).unwrap_or(0).saturating_add(1);
         self.record_failure(index, MORE_ATTEMPTS, &more.to_le_bytes());
+    }
+
+    /// Counts a delivery that ends with `NACK … NOCOUNT`. It is no failure, but the history numbers it as an attempt.
+    pub(crate) fn count_postponement(&mut self, index: JobIndex) {
+        let count = u64::from(self.jobs.postponements(index)) + 1;
+        self.record_failure(index, POSTPONED, &count.to_le_bytes());
     }
 
     /// Counts the delivery of a job that has extras, if the job's deliveries are being counted. Returns whether they
@@ -155,7 +167,7 @@ impl Store {
         if let Some(history) = other.get(HISTORY) {
             self.merge_history(index, history);
         }
-        for tag in [TIMEOUTS, DELIVERIES, MORE_ATTEMPTS, LAST_ERROR] {
+        for tag in [TIMEOUTS, DELIVERIES, MORE_ATTEMPTS, POSTPONED, LAST_ERROR] {
             let own = self.jobs.extras_at(index);
             let is_newer =
                 if tag != LAST_ERROR { other.number(tag) > own.number(tag) } else { own.get(tag).is_none() };
