@@ -205,6 +205,22 @@ fn workers_empty_a_node_that_is_full_of_chained_jobs() {
 }
 
 #[test]
+fn chains_that_workers_keep_up_with_refuse_no_job() {
+    let mut nodes = Nodes::start(3);
+    while info_number(&mut nodes.client, "evicted_outcomes") < 2000 {
+        nodes.add(200, "first x 2000 KEEP 3600");
+        nodes.work("first", 200, "ACKJOB ID THEN ADDJOB second x 2000");
+        nodes.work("second", 200, "ACKJOB ID");
+    }
+    for _ in 0..60 {
+        nodes.add(200, "first x 2000");
+        nodes.work("first", 200, "ACKJOB ID THEN ADDJOB second x 2000");
+        nodes.work("second", 200, "ACKJOB ID");
+    }
+    nodes.audit();
+}
+
+#[test]
 fn successors_that_nobody_fetches_stop_at_the_hard_limit() {
     let mut nodes = Nodes::start(1);
     nodes.fill("first");

@@ -295,16 +295,12 @@ impl JobTable {
         Some((job.ctime.millis() + window).since(now).min(window)).filter(|left| *left > Millis(0))
     }
 
-    /// Copies the job's deduplication key into its outcome if the key stays reserved, along with the time for which a
-    /// THEN may be repeated.
+    /// Copies the job's deduplication key into its outcome if the key stays reserved.
     pub(crate) fn note_key(&self, index: JobIndex, outcome: &mut Extras<'static>, now: UnixMillis) {
         let extras = self.extras_at(index);
         if let (Some(left), Some(key)) = (self.window_left(index, now), extras.get(KEY)) {
             outcome.set(KEY, key);
             outcome.set(WINDOW, &left.0.to_le_bytes());
-        }
-        if let Some(span) = extras.get(REPEATABLE) {
-            outcome.set(REPEATABLE, span);
         }
     }
 }

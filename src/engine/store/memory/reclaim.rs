@@ -60,18 +60,9 @@ impl Store {
 
     /// Makes space for a successor that needs `growth` more bytes than the job that it replaces, and returns whether
     /// the successor is allowed. It may use the headroom above `maxmemory`.
-    ///
-    /// Each successor of THEN leaves an outcome, and those could fill the headroom for minutes, so they are evicted
-    /// here as a last resort. The tombstones of the latest ones still prevent a repeated THEN from adding its job
-    /// again.
     pub(crate) fn make_room_for_successor(&mut self, growth: usize) -> bool {
-        let fits = |store: &Store| store.check_node(Purpose::Jobs, Cost::payload(growth)).is_ok();
-        for _ in 0..MAX_PER_CALL {
-            if fits(self) || !(self.memory.evicts && self.evict_oldest_successor_outcome()) {
-                break;
-            }
-        }
-        (growth == 0 && self.memory.evicts) || fits(self)
+        self.reclaim_memory(growth);
+        (growth == 0 && self.memory.evicts) || self.check_node(Purpose::Jobs, Cost::payload(growth)).is_ok()
     }
 
     /// Shortens error texts while memory is low. The AOF stores them in full, so loading must shorten them again.

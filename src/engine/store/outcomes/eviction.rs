@@ -40,15 +40,6 @@ impl Store {
         self.replace_outcome(id, until, extras);
     }
 
-    /// Evicts the oldest outcome that prevents a repeated `ACKJOB … THEN` from adding its job again. Returns false if
-    /// there is none.
-    pub(in crate::engine::store) fn evict_oldest_successor_outcome(&mut self) -> bool {
-        let Some(id) = self.outcomes.oldest_of(Class::Successor) else { return false };
-        let outcome = self.remove_outcome(&id).expect("every entry has its outcome");
-        self.finish_eviction(id, &outcome);
-        true
-    }
-
     /// Counts and logs the eviction of an entire outcome.
     fn finish_eviction(&mut self, id: JobId, outcome: &Outcome) {
         self.memory.reclaimed.outcomes += 1;

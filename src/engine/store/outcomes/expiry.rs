@@ -9,7 +9,7 @@ use std::ops::Bound;
 
 use super::{Key, Outcome, key_of};
 use crate::engine::store::derived::predecessor_of;
-use crate::types::extras::{ENDED, ENDED_AT, KEPT, REPEATABLE, RESULT, WINDOW};
+use crate::types::extras::{ENDED, ENDED_AT, KEPT, RESULT, WINDOW};
 use crate::types::{JobId, Millis, UnixMillis};
 
 /// Only a result longer than this is evicted separately. Replacing a shorter one by a marker would free almost nothing.
@@ -22,13 +22,11 @@ pub(super) enum Class {
     LongResult,
     /// The outcome may be evicted entirely.
     Plain,
-    /// The outcome prevents a repeated `ACKJOB … THEN` from adding its job again. It is evicted only at the hard limit.
-    Successor,
     /// The outcome reserves a key, retains a job, or is an internal record. It is never evicted.
     Pinned,
 }
 
-/// An outcome's due time and key. The due time is the expiry time or, for a successor or pinned outcome, the end of its
+/// An outcome's due time and key. The due time is the expiry time or, for a pinned outcome, the end of its
 /// protection if that is earlier.
 pub(super) type Entry = (UnixMillis, Key);
 
@@ -40,7 +38,7 @@ pub(super) struct Expiry {
     /// There are few lists, so empty ones are not removed.
     lists: Vec<(ListKey, BTreeSet<Entry>)>,
     /// The memory of the outcomes of each class.
-    bytes: [usize; 4],
+    bytes: [usize; 3],
 }
 
 impl Expiry {
@@ -109,38 +107,35 @@ struct ExpiryInfo {
     until: UnixMillis,
     ended_at: UnixMillis,
     has_long_result: bool,
-    /// The class that protects the outcome from being evicted entirely, and when the protection ends.
-    protection: Option<(Class, UnixMillis)>,
+    /// Until when the outcome must not be evicted entirely.
+    pinned_until: Option<UnixMillis>,
 }
 
 impl ExpiryInfo {
     fn of(Outcome { until, extras }: &Outcome) -> ExpiryInfo {
         let span = |value: &[u8]| value.try_into().ok().map(u64::from_le_bytes).map(Millis);
-        let (mut ended_at, mut window, mut repeatable) = (UnixMillis(0), None, None);
+        let (mut ended_at, mut window) = (UnixMillis(0), None);
         let (mut is_of_job, mut is_retained, mut has_long_result) = (false, false, false);
         for (tag, value) in extras.iter() {
             match tag {
                 ENDED => is_of_job = true,
                 ENDED_AT => ended_at += span(value).unwrap_or(Millis(0)),
                 WINDOW => window = span(value),
-                REPEATABLE => repeatable = span(value),
                 KEPT => is_retained = true,
                 RESULT => has_long_result = value.len() > MAX_SHORT_RESULT_LEN,
                 _ => {}
             }
         }
-        let has_own_key = window.is_some() && predecessor_of(extras).is_none();
-        let protection = match window.max(repeatable) {
-            _ if is_retained || !is_of_job => Some((Class::Pinned, *until)),
-            Some(span) if has_own_key => Some((Class::Pinned, ended_at + span)),
-            span => span.map(|span| (Class::Successor, ended_at + span)),
-        };
-        ExpiryInfo { until: *until, ended_at, has_long_result, protection }
+        // The key of a successor only recognizes a repeated THEN. Each chain leaves one, so they must yield to jobs.
+        let own_window = window.filter(|_| predecessor_of(extras).is_none());
+        let pinned_until =
+            if is_retained || !is_of_job { Some(*until) } else { own_window.map(|span| ended_at + span) };
+        ExpiryInfo { until: *until, ended_at, has_long_result, pinned_until }
     }
 
     fn while_protected(&self) -> Option<(ListKey, UnixMillis)> {
-        let (class, end) = self.protection.filter(|_| !self.has_long_result)?;
-        Some(((class, 0), end.min(self.until)))
+        let end = self.pinned_until.filter(|_| !self.has_long_result)?;
+        Some(((Class::Pinned, 0), end.min(self.until)))
     }
 
     fn unprotected(&self) -> (ListKey, UnixMillis) {
