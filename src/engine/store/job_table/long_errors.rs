@@ -11,7 +11,7 @@ use crate::types::{Extras, attempts, error_text};
 /// The extras that can be shortened.
 pub(in crate::engine::store) const ERROR_TAGS: [Tag; 2] = [LAST_ERROR, HISTORY];
 
-/// The maximum length of the line that a shortened error keeps, and the marker appended to that line.
+/// The maximum length of the lines that a shortened error keeps, and the marker appended to them.
 const MAX_SUMMARY_BYTES: usize = 256;
 const MARKER: &[u8] = b"\n[shortened at maxmemory]";
 
@@ -74,10 +74,45 @@ fn is_long(tag: Tag, text: &[u8]) -> bool {
 }
 
 /// Returns the short form of an error or a history, or `None` if it is already short. An error keeps the line that
-/// names its exception.
+/// names its exception, and the line that names its root cause.
 pub(in crate::engine::store) fn shortened(tag: Tag, text: &[u8]) -> Option<Vec<u8>> {
     is_long(tag, text).then(|| match tag {
         HISTORY => attempts::abridged(text),
-        _ => [error_text::start_of(error_text::summary(text), MAX_SUMMARY_BYTES), MARKER].concat(),
+        _ => [&essential_lines(text), MARKER].concat(),
     })
+}
+
+/// The exception and, in a Node.js or Java stack trace, the last `Caused by` line. Node.js reports every network error
+/// as `TypeError: fetch failed`, so the first line alone says little.
+fn essential_lines(error: &[u8]) -> Vec<u8> {
+    let summary = error_text::summary(error);
+    let cause =
+        error.rsplit(|byte| *byte == b'\n').find(|line| line.starts_with(b"Caused by") && *line != summary);
+    let Some(cause) = cause else { return error_text::start_of(summary, MAX_SUMMARY_BYTES).to_vec() };
+    let cause = error_text::start_of(cause, MAX_SUMMARY_BYTES / 2);
+    [error_text::start_of(summary, MAX_SUMMARY_BYTES - 1 - cause.len()), b"\n", cause].concat()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_shortened_error_keeps_its_root_cause() {
+        let frames = "\n    at run (worker.js:1:1)".repeat(20);
+        let error = format!("TypeError: fetch failed{frames}\nCaused by Error: connect ECONNREFUSED{frames}");
+        let short = shortened(LAST_ERROR, error.as_bytes()).unwrap();
+        assert_eq!(
+            short,
+            [b"TypeError: fetch failed\nCaused by Error: connect ECONNREFUSED", MARKER].concat()
+        );
+    }
+
+    #[test]
+    fn a_shortened_error_is_not_shortened_again() {
+        let error = format!("{}\nCaused by {}", "é".repeat(500), "ü".repeat(500));
+        let short = shortened(LAST_ERROR, error.as_bytes()).unwrap();
+        assert!(str::from_utf8(&short).is_ok());
+        assert_eq!(shortened(LAST_ERROR, &short), None);
+    }
 }
