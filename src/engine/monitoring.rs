@@ -43,6 +43,11 @@ impl Monitoring<'_> {
         self.0.store.memory_parts()
     }
 
+    /// Whether more than half of the jobs of this node are dead letters.
+    pub(crate) fn holds_mostly_dead_letters(self) -> bool {
+        self.0.store.jobs.are_mostly_dead_letters()
+    }
+
     /// Returns the histograms of how long a queue's jobs have waited and run, if any job was timed.
     pub(crate) fn job_durations(self, queue: &[u8]) -> Option<JobDurations> {
         Some(self.0.store.queues.find_queue(queue)?.1.timing()?.durations)

@@ -84,7 +84,7 @@ fn find_faults(nodes: &mut [Node], missing: &[(Member, String)]) -> Result<Vec<S
     faults.extend(nodes.iter().filter_map(refused));
     faults.extend(nodes.iter().filter_map(unmet_seeds));
     faults.extend(nodes.iter().filter(|node| !node.reports_health()).filter_map(disk_trouble));
-    faults.extend(all_full(nodes));
+    faults.extend(too_many_full(nodes));
     clocks(nodes, &mut faults)?;
     Ok(faults)
 }
@@ -188,13 +188,18 @@ fn some_full(nodes: &[Node]) -> impl Iterator<Item = String> {
     )
 }
 
-/// A cluster in which no node takes replicas.
-fn all_full(nodes: &[Node]) -> Option<String> {
-    (nodes.len() > 1 && nodes.iter().all(is_full)).then(|| {
-        "every node uses over 75% of maxmemory and takes no replicas, so ADDJOB returns NOREPL. Add workers or \
+/// A cluster in which fewer than two nodes take replicas, so that new jobs cannot be replicated at every node.
+fn too_many_full(nodes: &[Node]) -> Option<String> {
+    let full = nodes.iter().filter(|node| is_full(node)).count();
+    let which = match nodes.len() - full {
+        0 if full > 1 => "every node",
+        1 if full > 0 => "every node but one",
+        _ => return None,
+    };
+    Some(format!(
+        "{which} uses over 75% of maxmemory and takes no replicas, so ADDJOB returns NOREPL. Add workers or \
          nodes, or raise maxmemory"
-            .to_owned()
-    })
+    ))
 }
 
 /// A new node whose jobs lack replicas, or are refused, until more of its seeds answer.

@@ -271,7 +271,12 @@ impl JobTable {
 
     /// Whether any job is a dead letter.
     pub(crate) fn has_dead_letters(&self) -> bool {
-        self.extras.has_dead_letters()
+        self.extras.dead_letter_count() > 0
+    }
+
+    /// Whether more than half of the jobs are dead letters.
+    pub(crate) fn are_mostly_dead_letters(&self) -> bool {
+        self.extras.dead_letter_count() > self.len() / 2
     }
 
     /// The jobs that have this key, in the order of their IDs.

@@ -69,10 +69,19 @@ impl Node<'_> {
         };
         let (part, bytes) = self.engine.monitoring().memory_parts().largest();
         let (limit, bytes) = (size_text(self.config.maxmemory.0), size_text(bytes));
+        let remedy = match part {
+            "outcomes" | "results" | "retained" => {
+                "Raise maxmemory with CONFIG SET, or keep results, finished jobs and keys for less time"
+            }
+            "jobs" | "job_options" | "reserved" if self.engine.monitoring().holds_mostly_dead_letters() => {
+                "Most jobs are dead letters: redrive or purge them, or raise maxmemory with CONFIG SET"
+            }
+            _ => "Add workers, or raise maxmemory with CONFIG SET",
+        };
         findings.add(
             code,
             format!("{effect} of maxmemory ({limit}); the largest part is {part} with {bytes}"),
-            "Add workers, or raise maxmemory with CONFIG SET",
+            remedy,
         );
     }
 

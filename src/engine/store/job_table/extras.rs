@@ -212,8 +212,8 @@ impl ExtrasTable {
     }
 
     /// Whether any job is a dead letter.
-    pub(super) fn has_dead_letters(&self) -> bool {
-        self.dead_letters > 0
+    pub(super) fn dead_letter_count(&self) -> usize {
+        self.dead_letters
     }
 
     /// The jobs with this key, in no order.
