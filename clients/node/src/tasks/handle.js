@@ -43,7 +43,9 @@ class TaskHandle {
     // The queues of a topic have their own copies, each with its own result.
     if (reason === 'distributed') return null;
     if (reason === 'acknowledged') {
-      if (result === undefined) throw new NoResult(`job ${this.id} is done, but its result was not stored`);
+      if (result === undefined) {
+        throw new NoResult(`job ${this.id} is done, but its result was not stored, or was evicted at maxmemory`);
+      }
       return JSON.parse(String(result));
     }
     if (state === 'done') throw new JobFailed(this.id, reason, reason === 'dead' ? errorOf(await this.#awaitDeadLetter()) : undefined);
@@ -54,7 +56,7 @@ class TaskHandle {
     }
     const letter = await this.#deadLetter();
     if (letter) throw new JobFailed(this.id, 'dead', errorOf(letter));
-    throw new ResultExpired(`no node remembers job ${this.id}; a result is stored for the task's keep time`);
+    throw new ResultExpired(`no node remembers job ${this.id}; a result is stored for the task's keep time, unless it is evicted at maxmemory`);
   }
 
   /** @returns {Promise<TaskStatus>} */

@@ -95,13 +95,19 @@ class TaskHandle(Generic[R_co]):
         if not _public(job).is_finished:
             raise TimeoutError(f"job {self.id} has not ended yet")
         if job.state == "unknown":
-            raise ResultExpired(f"no node remembers job {self.id}: the time for which its result is kept has passed")
+            raise ResultExpired(
+                f"no node remembers job {self.id}: the time for which its result is kept has passed, "
+                "or the nodes evicted it because they were short of memory (see maxmemory)"
+            )
         if job.state != "succeeded":
             raise JobFailed(self.id, job.reason or "dead", job.error)
         if job.reason == "distributed":  # The queues of a topic have their own copies, each with its own result.
             return cast(R_co, None)
         if job.result is None:
-            raise NoResult(f"job {self.id} is done, but its result was not stored; the worker's log may say why")
+            raise NoResult(
+                f"job {self.id} is done, but its result was not stored: the nodes evicted it because they were "
+                "short of memory (see maxmemory), or the worker's log says why"
+            )
         value = json.loads(job.result)
         return cast(R_co, self._load(value) if self._load else value)
 
