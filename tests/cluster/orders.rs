@@ -72,7 +72,6 @@ fn a_client_does_not_wait_for_ever_for_a_node_that_stands_still() {
     let mut net = cluster();
     net.freeze(2);
     let client = net.tell(0, "ENQUEUE IN q STATE retrying");
-    assert_eq!(net.await_answer(0, client, Millis(30_000)), None);
-    let answer = net.await_answer(0, client, Millis(31_000)).expect("an answer");
+    let answer = net.await_answer(0, client, Millis(10_000)).expect("an answer");
     assert!(answer.starts_with("-PARTIAL ") && answer.contains("1 node did not answer"), "{answer}");
 }
