@@ -1,38 +1,38 @@
-//! Totals of the links between nodes, for INFO.
+//! Traffic counters of the cluster bus, for INFO.
 
-/// Why a frame of another node was not taken, as INFO tells it.
+/// Why a frame from another node was dropped, as reported by INFO.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Dropped {
     /// Another version of the protocol.
     Version,
     /// A type of message that this node does not know.
     UnknownType,
-    /// A length that is not that of its type.
+    /// The length is wrong for the message type.
     Length,
-    /// The ID of a node or of a job that is none.
+    /// A malformed node ID or job ID.
     Identity,
     /// Jobs that cannot be read, or a wrong number of them.
     Job,
-    /// It was damaged on its way.
+    /// The checksum does not match.
     Checksum,
-    /// A message of a batch that cannot be read; those behind it went with it.
+    /// A message in a batch is malformed. The rest of the batch is dropped with it.
     Batch,
-    /// Nothing proves that a node of this cluster said it.
+    /// The frame failed authentication.
     Distrusted,
 }
 
-/// Why a link was ended by this node.
+/// Why this node closed a bus link.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Cut {
-    /// What came cannot be cut into frames.
+    /// The received bytes are not valid frames.
     Garbage,
-    /// A frame was begun and not gone on with, or unfinished frames took too much memory.
+    /// The rest of a partly received frame did not arrive, or incomplete frames took too much memory.
     Stalled,
-    /// Too much waited to be sent.
+    /// The send buffer exceeded its limit.
     Overflow,
     /// There were too many links.
     TooMany,
-    /// What came does not prove that a node of this cluster said it.
+    /// The link failed authentication.
     Distrusted,
 }
 
@@ -106,19 +106,19 @@ impl BusTraffic {
         self.bytes_sent += bytes as u64;
     }
 
-    /// A complete frame came, be it dropped later.
+    /// Counts a received frame, even if it is dropped later.
     #[inline]
     pub fn count_frame_in(&mut self) {
         self.frames_received += 1;
     }
 
-    /// Frames were begun.
+    /// Counts new outgoing frames.
     #[inline]
     pub fn count_frames_out(&mut self, frames: u64) {
         self.frames_sent += frames;
     }
 
-    /// A message was handed on.
+    /// Counts a received message that was passed on for processing.
     #[inline]
     pub fn count_message_in(&mut self) {
         self.messages_received += 1;
@@ -135,7 +135,7 @@ impl BusTraffic {
         self.dropped[why as usize] += 1;
     }
 
-    /// A link was ended by this node.
+    /// Counts a link that this node closed.
     pub fn count_cut(&mut self, why: Cut) {
         self.cut[why as usize] += 1;
     }

@@ -1,4 +1,4 @@
-//! CLIENT LIST's lines, and which clients CLIENT KILL means.
+//! Formats the lines of CLIENT LIST, and parses and applies the filters of CLIENT KILL.
 
 use std::fmt;
 use std::io::Write;
@@ -7,7 +7,7 @@ use super::text::{error_quoting, int, integer, not_an_integer, one_line, syntax_
 use crate::resp::Value;
 use crate::types::ArgList;
 
-/// What CLIENT LIST and CLIENT INFO tell about one connection.
+/// The fields that CLIENT LIST and CLIENT INFO report for one connection.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct ClientLine<'a> {
     /// Counted from 1, never reused.
@@ -22,7 +22,7 @@ pub struct ClientLine<'a> {
     pub age: u64,
     /// Seconds since anything was read or written.
     pub idle: u64,
-    /// States worth a letter.
+    /// The connection's states, each shown as a letter.
     pub flags: ClientFlags,
     /// Bytes read but not yet executed.
     pub qbuf: usize,
@@ -34,9 +34,9 @@ pub struct ClientLine<'a> {
     pub oll: usize,
     /// Bytes in those blocks.
     pub omem: usize,
-    /// Whether the loop waits for the client to send.
+    /// Whether the event loop waits for the socket to become readable.
     pub waits_to_read: bool,
-    /// Whether the loop waits for room to write.
+    /// Whether the event loop waits for the socket to become writable.
     pub waits_to_write: bool,
     /// The built-in name of the last command, if there was one.
     pub cmd: Option<&'a str>,
@@ -73,7 +73,7 @@ impl ClientLine<'_> {
         writeln!(out, " user={}", String::from_utf8_lossy(user)).expect("a Vec takes everything");
     }
 
-    /// Appends the line with its line feed. Fields that RC1 does not have stand at the end.
+    /// Appends the line, including its line feed. Fields that Disque 1.0 RC1 does not have come last.
     pub fn write(&self, out: &mut Vec<u8>) {
         let ClientLine { id, fd, age, idle, flags, qbuf, qbuf_free, obl, oll, omem, resp, .. } = self;
         let addr = one_line(self.addr);
@@ -116,9 +116,9 @@ impl fmt::Display for ClientFlags {
 /// What CLIENT KILL was asked to do.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Kill<'a> {
-    /// `CLIENT KILL addr`: that one client, the caller too. Answered with OK or [`KillError::NoSuchClient`].
+    /// `CLIENT KILL addr`: kills that one client, even if it is the caller. Replies OK or [`KillError::NoSuchClient`].
     Address(&'a [u8]),
-    /// `CLIENT KILL filter value …`: every client that passes. Answered with their number.
+    /// `CLIENT KILL filter value …`: kills every client that matches, and replies with their number.
     Matching(KillFilter<'a>),
 }
 
@@ -136,7 +136,7 @@ pub struct KillFilter<'a> {
 /// Why CLIENT KILL killed nobody.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum KillError<'a> {
-    /// An unknown filter, a filter without value, no filter at all, or neither yes nor no.
+    /// An unknown filter, a filter without a value, no filter at all, or a SKIPME value other than yes or no.
     Syntax,
     /// The ID is not a number.
     NotAnInteger,
@@ -147,7 +147,7 @@ pub enum KillError<'a> {
 }
 
 impl<'a> Kill<'a> {
-    /// Reads the words after `CLIENT KILL`.
+    /// Parses the arguments after `CLIENT KILL`.
     pub fn parse(words: ArgList<'a>) -> Result<Kill<'a>, KillError<'a>> {
         let mut words = words.iter();
         if words.len() == 1
@@ -173,12 +173,12 @@ impl<'a> Kill<'a> {
         }
     }
 
-    /// Whether the client with this ID and address is meant, if it is the default user's.
+    /// Whether the command selects the client with this ID and address, assuming that it is the default user's.
     pub fn matches(&self, id: u64, addr: &str, caller_id: u64) -> bool {
         self.matches_client(id, addr, b"default", caller_id)
     }
 
-    /// Whether the client with this ID, address and user is meant.
+    /// Whether the command selects the client with this ID, address and user.
     pub(crate) fn matches_client(&self, id: u64, addr: &str, user: &[u8], caller_id: u64) -> bool {
         match self {
             Kill::Address(wanted) => *wanted == addr.as_bytes(),
@@ -191,7 +191,7 @@ impl<'a> Kill<'a> {
         }
     }
 
-    /// The answer when `killed` clients were meant.
+    /// Builds the reply, given the number of clients killed.
     pub fn answer(&self, killed: usize) -> Value {
         match self {
             Kill::Address(_) if killed == 0 => KillError::NoSuchClient.value(),
@@ -206,7 +206,7 @@ impl<'a> KillFilter<'a> {
         match word.to_ascii_lowercase().as_slice() {
             b"id" => {
                 let id = integer(value).ok_or(KillError::NotAnInteger)?;
-                // 0 is no filter, as in RC1. No client has a negative ID, nor one as large as it becomes here.
+                // As in RC1, 0 disables the filter. A negative ID wraps to a value so large that it matches no client.
                 self.id = Some(id as u64).filter(|id| *id != 0);
             }
             b"addr" => self.addr = Some(value),
@@ -245,7 +245,7 @@ mod tests {
         String::from_utf8(out).unwrap()
     }
 
-    /// Whom of clients 1 (the caller), 2 and 3 the command kills, or why nobody.
+    /// Returns which of the clients 1 (the caller), 2 and 3 the command kills, or its error.
     fn killed(command: &str) -> Result<Vec<u64>, Value> {
         let spans = spans_of_words(command);
         let args = Args::new(&spans, command.as_bytes(), &mut []).list_from(2);

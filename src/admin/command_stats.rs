@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-/// Calls and run time per command, by the command's place in the command table.
+/// Calls and run time per command, indexed like the command table.
 #[derive(Clone, Debug)]
 pub struct CommandStats {
     totals: Box<[Totals]>,
@@ -37,7 +37,7 @@ impl CommandStats {
         self.totals[index].calls += 1;
     }
 
-    /// Adds the time of one or several runs, which are counted apart: not every run is timed.
+    /// Adds the time of one or several runs. Runs are counted separately, because not every run is timed.
     ///
     /// Nanoseconds, because most commands take less than a microsecond and would otherwise add nothing.
     #[inline]
@@ -51,8 +51,8 @@ impl CommandStats {
         self.totals.fill(Totals::default());
     }
 
-    /// The commands that ran, in the order of INFO commandstats: first those that RC1 has, as it lists them,
-    /// then ours by their place in the table. `names` are the built-in names in the table's order.
+    /// Returns the commands that ran, in the order of INFO commandstats: first those of Disque 1.0 RC1, in its order,
+    /// then the others in table order. `names` are the built-in names in table order.
     pub fn used<'a>(&self, names: &[&'a str]) -> Vec<CommandUse<'a>> {
         assert_eq!(names.len(), self.totals.len());
         let mut used: Vec<_> = names

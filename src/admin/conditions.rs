@@ -1,4 +1,5 @@
-//! The one list of what is wrong with a node. INFO, the metrics, the dashboard, `disque --cluster check` and the log all show it.
+//! A node's health conditions: the single list of its problems, which INFO, the metrics, the dashboard, `disque
+//! --cluster check` and the log all show.
 
 use crate::types::{Millis, UnixMillis};
 
@@ -64,7 +65,7 @@ pub(crate) struct Condition {
     pub(crate) code: ConditionCode,
     /// What is wrong, as a clause that follows the node's name, such as "takes no jobs, since its disk is nearly full".
     pub(crate) cause: String,
-    /// What an operator can do, as a sentence without its final stop.
+    /// What an operator can do, as a sentence without the final period.
     pub(crate) remedy: String,
     pub(crate) since: UnixMillis,
 }
@@ -82,7 +83,7 @@ impl Conditions {
         &self.active
     }
 
-    /// When [`Conditions::update`] has an end to log.
+    /// When [`Conditions::update`] must next be called to log the end of a condition.
     pub(crate) fn next_deadline(&self) -> Option<UnixMillis> {
         self.ending.iter().map(|(_, ended)| *ended + LOG_END_AFTER).min()
     }
@@ -107,13 +108,13 @@ impl Conditions {
     }
 }
 
-/// What INFO and the metrics tell of a node's health.
+/// The health statistics that INFO and the metrics report.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct HealthFacts<'a> {
     pub(crate) conditions: &'a [Condition],
     /// The jobs of this node that have too few replicas.
     pub(crate) under_replicated_jobs: u64,
-    /// That number may be too low, since a node has just come or gone.
+    /// Whether `under_replicated_jobs` may be too low, because a node has just come or gone.
     pub(crate) is_counting_replicas: bool,
 }
 

@@ -1,7 +1,7 @@
 //! A histogram of durations with a fixed size and a fixed relative error.
 //!
-//! Values up to 15 µs have a bucket each; above, every power of two is cut into 8 buckets of equal width, so
-//! that a bucket's bound exceeds any value in it by less than an eighth. Recording is a bit count, a shift
+//! Values up to 15 µs have a bucket each. Above that, every power of two is divided into 8 buckets of equal width, so a
+//! bucket's upper bound exceeds any value in it by less than an eighth. Recording a value costs a bit count, a shift
 //! and an addition.
 
 use super::text::int;
@@ -52,8 +52,8 @@ impl Histogram {
         self.max
     }
 
-    /// A duration that `per_mille` thousandths of all durations do not exceed: the median for 500, the longest
-    /// for 1000. At most an eighth too long, never too short; 0 if nothing was recorded.
+    /// Estimates a quantile, given in thousandths: 500 is the median and 1000 the maximum. The estimate is at most an
+    /// eighth too high, and never too low. Returns 0 if nothing was recorded.
     pub fn quantile(&self, per_mille: u32) -> u64 {
         let per_mille = u128::from(per_mille.min(1000));
         let rank = ((u128::from(self.total) * per_mille).div_ceil(1000) as u64).max(1);
@@ -67,9 +67,9 @@ impl Histogram {
         self.max
     }
 
-    /// The buckets that hold something, shortest first: an array of `[upper bound in µs, count]`.
+    /// Renders the non-empty buckets in ascending order, as an array of `[upper bound in µs, count]`.
     ///
-    /// The bound belongs to the bucket. The last bucket also holds everything longer.
+    /// The bound is inclusive. The last bucket also counts all longer durations.
     pub fn render(&self) -> Value {
         let rows = self.counts.iter().enumerate().filter(|(_, count)| **count > 0);
         Value::Array(

@@ -1,7 +1,7 @@
-//! INFO: facts that the shell collects, as text that people and monitoring tools read.
+//! Formats the reply to INFO from the statistics that the I/O layer collects.
 //!
-//! Sections, fields and their order are RC1's. Fields that RC1 does not have stand at the end of a section.
-//! No value holds a `#`, because there are clients that split the text at every one.
+//! Sections, fields and their order follow Disque 1.0 RC1. Newer fields come at the end of their section. No value
+//! contains `#`, because some clients split the text at that character.
 
 mod health;
 mod page;
@@ -15,10 +15,10 @@ use super::reserve::ReserveFacts;
 use super::traffic::Traffic;
 use crate::types::{Ended, MemoryParts, SpillFacts, UnixMillis};
 
-/// Everything INFO tells.
+/// All the data that INFO reports.
 #[derive(Clone, Debug)]
 pub(crate) struct InfoSource<'a> {
-    /// The time of the request; [`Traffic::turn`] must have heard of it.
+    /// The time of the request. [`Traffic::turn`] must already have been called with it.
     pub(crate) now: UnixMillis,
     /// The process.
     pub(crate) server: ServerFacts<'a>,
@@ -28,7 +28,7 @@ pub(crate) struct InfoSource<'a> {
     pub(crate) memory: MemoryFacts<'a>,
     /// Jobs that this node knows, in any state.
     pub(crate) registered_jobs: u64,
-    /// The jobs by state, if somebody counts them.
+    /// Job counts by state, if available.
     pub(crate) jobs: Option<JobCounts>,
     /// Queues in memory, empty ones included.
     pub(crate) registered_queues: u64,
@@ -40,13 +40,13 @@ pub(crate) struct InfoSource<'a> {
     pub(crate) aof: AofFacts,
     /// Totals and rates.
     pub(crate) traffic: &'a Traffic,
-    /// How long the turns of the event loop took.
+    /// The durations of the event-loop iterations.
     pub(crate) loop_turns: &'a Histogram,
-    /// The processor.
+    /// CPU time.
     pub(crate) cpu: CpuFacts,
     /// The other nodes.
     pub(crate) cluster: ClusterFacts,
-    /// The links to them.
+    /// The bus links to the other nodes.
     pub(crate) bus: BusFacts<'a>,
     /// The commands that ran, in the order to show.
     pub(crate) commands: Vec<CommandUse<'a>>,
@@ -58,22 +58,22 @@ pub(crate) struct InfoSource<'a> {
     pub(crate) spill: Option<SpillFacts>,
     /// The disk of the AOF, while that is in use.
     pub(crate) reserve: Option<ReserveFacts>,
-    /// How many seeds a new node has yet to meet, if known.
+    /// How many seed nodes a new node has not yet contacted, if known.
     pub(crate) unmet_seeds: Option<u16>,
     /// What is wrong with the node, if known.
     pub(crate) health: Option<HealthFacts<'a>>,
 }
 
-/// Schedules and unique jobs: what has a name of its own.
+/// Statistics of schedules and of unique (deduplicated) jobs.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct NameFacts {
     /// Schedules that are not paused.
     pub schedules: u64,
     /// Jobs that this node has added for them.
     pub scheduled_jobs: u64,
-    /// Jobs with a key that were added.
+    /// Jobs added with a new deduplication key.
     pub keys_new: u64,
-    /// Requests to add one that found it.
+    /// Requests to add a job whose deduplication key already existed.
     pub keys_known: u64,
 }
 
@@ -84,7 +84,7 @@ pub struct ServerFacts<'a> {
     pub git_sha1: Option<&'a str>,
     /// Whether the sources differed from that commit.
     pub git_dirty: bool,
-    /// Tells builds apart.
+    /// Identifies the build.
     pub build_id: u64,
     /// System name, release and machine.
     pub os: &'a str,
@@ -111,9 +111,9 @@ pub struct ServerFacts<'a> {
 pub struct ClientFacts {
     /// How many there are.
     pub connected: u64,
-    /// Most blocks of replies that one of them has waiting.
+    /// The longest reply buffer of any client, in blocks.
     pub longest_output_list: u64,
-    /// Most bytes of requests that one of them has waiting.
+    /// The largest request buffer of any client, in bytes.
     pub biggest_input_buf: u64,
     /// How many wait in GETJOB or in a replicating ADDJOB.
     pub blocked: u64,
@@ -128,13 +128,13 @@ pub struct ClientFacts {
 pub struct MemoryFacts<'a> {
     /// In use, the number that `maxmemory` limits.
     pub used: u64,
-    /// Resident, as the system sees it.
+    /// The resident set size.
     pub rss: u64,
-    /// The most that was in use.
+    /// The peak of `used`.
     pub peak: u64,
     /// The allocator's name.
     pub allocator: &'a str,
-    /// What clients make their connections hold.
+    /// Used by client buffers.
     pub clients: u64,
     /// The limit; 0 means none.
     pub maxmemory: u64,
@@ -145,13 +145,13 @@ pub struct MemoryFacts<'a> {
 /// The jobs of this node by state.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct JobCounts {
-    /// Waiting for their copies.
+    /// Waiting for replication.
     pub wait_repl: u64,
     /// Delivered or delayed, not in a queue of this node.
     pub active: u64,
     /// In a queue of this node.
     pub queued: u64,
-    /// Acknowledged but not yet forgotten.
+    /// Acknowledged but not yet deleted.
     pub acked: u64,
     /// How many have ended since the start, and why.
     pub ended: Ended,
@@ -175,7 +175,7 @@ pub struct AofFacts {
     pub state: AofState,
     /// Whether it is being rewritten.
     pub rewrite_in_progress: bool,
-    /// Whether a rewrite waits for its turn.
+    /// Whether a requested rewrite has yet to start.
     pub rewrite_scheduled: bool,
     /// Seconds that the last rewrite took, if there was one.
     pub last_rewrite_secs: Option<u64>,
@@ -192,16 +192,16 @@ pub struct AofFacts {
 /// Whether the append-only file is written.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum AofState {
-    /// No.
+    /// The AOF is disabled.
     #[default]
     Off,
-    /// Yes.
+    /// The AOF is enabled.
     On,
-    /// It was turned on and its first version is being written.
+    /// The AOF was enabled, and its initial rewrite is still running.
     WaitRewrite,
 }
 
-/// What is told about an append-only file in use.
+/// Statistics that are reported only while the append-only file is in use.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct AofDetails {
     /// Bytes in the file.
@@ -214,11 +214,11 @@ pub struct AofDetails {
     pub buffer_length: u64,
     /// Bytes that wait to be written to the file of a running rewrite.
     pub rewrite_buffer_length: u64,
-    /// Places in the files that were found damaged when they were loaded, and skipped.
+    /// Corrupt regions that were skipped while the files were loaded.
     pub load_damages: u64,
-    /// Bytes that were cut off at their ends then.
+    /// Bytes truncated from the ends of the files while they were loaded.
     pub load_cut_bytes: u64,
-    /// Syncs that were asked for and are not done.
+    /// Requested fsyncs that have not completed.
     pub pending_fsync: u64,
     /// Writes that had to wait for a sync.
     pub delayed_fsync: u64,
@@ -227,9 +227,9 @@ pub struct AofDetails {
 /// Processor time of the process, in microseconds. There are no child processes.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct CpuFacts {
-    /// In the system.
+    /// Time in kernel mode.
     pub sys_micros: u64,
-    /// In the program.
+    /// Time in user mode.
     pub user_micros: u64,
 }
 
@@ -240,19 +240,19 @@ pub struct ClusterFacts {
     pub bus_port: u16,
     /// Nodes in the table, handshakes and this node included.
     pub known_nodes: u64,
-    /// Other nodes that could take a copy.
+    /// Other nodes that could store a replica.
     pub reachable_nodes: u64,
-    /// `ok`, or `fail` if no other node takes this one for a member.
+    /// `ok`, or `fail` if no other node regards this one as a member.
     pub state: &'static str,
-    /// Members whose links come from another address than they are known by.
+    /// Members that connect from an address other than their known one, as happens behind NAT.
     pub translated_nodes: u64,
     /// Members, this node and failing ones included.
     pub size: u64,
-    /// Messages sent by which jobs find their workers, since the start.
+    /// Messages sent to route jobs to workers, since startup.
     pub matching_sent: u64,
-    /// Jobs that came from the queues of other nodes, since the start.
+    /// Jobs imported from the queues of other nodes, since startup.
     pub jobs_came: u64,
-    /// Jobs that went there.
+    /// Jobs exported to other nodes.
     pub jobs_went: u64,
 }
 
@@ -267,16 +267,15 @@ pub struct BusFacts<'a> {
     pub links_peer: u64,
     /// Bytes that wait to be sent.
     pub output_bytes: u64,
-    /// Links of either side on which both have proved that they know the secret of the cluster.
+    /// Inbound and outbound links on which both ends have authenticated with the cluster secret.
     pub links_sealed: u64,
-    /// Links on which the other end has shown the certificate of a node.
+    /// Links on which the peer has presented a node certificate.
     pub links_tls: u64,
     /// Totals.
     pub traffic: &'a BusTraffic,
 }
 
-/// The text of INFO: of the sections that are named, each once, in their own order. A section that does not exist is
-/// empty.
+/// Renders the named sections of INFO, each once and in the standard order. Unknown names are ignored.
 ///
 /// `default` and no name mean all sections but commandstats, `all` and `everything` mean all.
 pub(crate) fn render<'a>(source: &InfoSource<'_>, sections: impl Iterator<Item = &'a [u8]>) -> String {
@@ -300,7 +299,7 @@ pub(crate) fn render<'a>(source: &InfoSource<'_>, sections: impl Iterator<Item =
 
 type WriteSection = fn(&InfoSource<'_>, &mut Page);
 
-/// Name, whether it belongs to `default`, and what writes it.
+/// For each section: its name, whether `default` includes it, and the function that writes it.
 const SECTIONS: [(&str, bool, WriteSection); 12] = [
     ("server", true, server),
     ("clients", true, clients),
@@ -478,7 +477,7 @@ fn stats(source: &InfoSource<'_>, page: &mut Page) {
     page.field("loop_turn_max_usec", turns.max());
 }
 
-/// Load balancers for Redis look here for the server that takes writes; every node of Disque does.
+/// Reports the role `master`. Redis load balancers use it to find a server that accepts writes, and every node does.
 fn replication(_: &InfoSource<'_>, page: &mut Page) {
     page.section("Replication");
     page.field("role", "master");
@@ -532,7 +531,7 @@ impl AofState {
 }
 
 impl Loading {
-    /// Seconds until the rest is loaded, at the speed so far; 1 until there is a speed.
+    /// Estimates the remaining seconds from the average speed so far. Returns 1 until the speed can be measured.
     fn eta_secs(&self, now: UnixMillis) -> u64 {
         let elapsed = now.since(self.started).0 / 1000;
         if elapsed == 0 || self.loaded_bytes == 0 {
@@ -543,7 +542,7 @@ impl Loading {
     }
 }
 
-/// Bytes for people: `512B`, `809.60K`, `1.00G`.
+/// Formats a byte count in human-readable form: `512B`, `809.60K`, `1.00G`.
 fn human(bytes: u64) -> String {
     if bytes < 1024 {
         return format!("{bytes}B");
@@ -553,7 +552,7 @@ fn human(bytes: u64) -> String {
     format!("{:.2}{unit}", bytes as f64 / (1u64 << (10 * step)) as f64)
 }
 
-/// `part / whole`, 0 of nothing.
+/// Returns `part / whole`, or 0 if `whole` is 0.
 fn ratio(part: u64, whole: u64) -> f64 {
     if whole == 0 { 0.0 } else { part as f64 / whole as f64 }
 }

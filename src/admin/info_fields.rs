@@ -1,11 +1,11 @@
-//! What the fields of INFO mean, for the manual. A test holds the table to what `info` prints.
+//! Describes the fields of INFO for the manual. A test checks that the table matches what INFO prints.
 
 use std::fmt::Write as _;
 
 /// A section of INFO, and what its fields mean, in the order in which they are printed.
 pub(super) struct Section {
     pub(super) name: &'static str,
-    /// When it, or a part of it, is told; empty: always.
+    /// A note on when the section, or part of it, appears. Empty if it always does.
     when: &'static str,
     /// Name and meaning.
     pub(super) fields: &'static [(&'static str, &'static str)],

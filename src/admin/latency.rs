@@ -1,4 +1,4 @@
-//! When something took too long: up to 160 spikes per kind of event, one per second.
+//! The latency monitor. It keeps up to 160 latency spikes per kind of event, at most one per second.
 //!
 //! The texts of GRAPH and DOCTOR are made in `latency_text`.
 
@@ -11,7 +11,7 @@ use crate::types::{Args, UnixMillis};
 
 macro_rules! latency_events {
     ($($(#[$doc:meta])* $event:ident = $name:literal,)*) => {
-        /// What can take too long. The names are RC1's, where it has the event.
+        /// The kinds of event that are timed. Those that Disque 1.0 RC1 also has keep its names.
         #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
         pub enum LatencyEvent {
             $($(#[$doc])* $event,)*
@@ -36,7 +36,7 @@ latency_events! {
     Command = "command",
     /// A command with the flag *fast*.
     FastCommand = "fast-command",
-    /// A write to the AOF, whatever else went on.
+    /// Any write to the AOF.
     AofWrite = "aof-write",
     /// A write to the AOF while a sync of it was under way.
     AofWritePendingFsync = "aof-write-pending-fsync",
@@ -52,12 +52,12 @@ latency_events! {
     JobsProcessing = "jobs-processing",
     /// Evicting jobs because memory is short.
     EvictionCycle = "eviction-cycle",
-    /// A whole turn of the event loop. RC1 does not have it.
+    /// A whole event-loop iteration. RC1 does not have this event.
     LoopTurn = "loop-turn",
 }
 
 impl LatencyEvent {
-    /// The event with this name, in any case.
+    /// Finds an event by name, ignoring case.
     pub fn named(name: &[u8]) -> Option<LatencyEvent> {
         Self::ALL.iter().copied().find(|event| event.name().as_bytes().eq_ignore_ascii_case(name))
     }
@@ -87,12 +87,12 @@ pub(super) struct Sample {
 }
 
 impl Latency {
-    /// Nothing recorded; records what takes at least `threshold_ms` milliseconds, nothing if that is 0.
+    /// Creates an empty monitor for events that take at least `threshold_ms` milliseconds. 0 disables it.
     pub fn new(threshold_ms: u64) -> Latency {
         Latency { threshold_ms, series: Default::default() }
     }
 
-    /// Takes over `latency-monitor-threshold`; recorded samples stay.
+    /// Applies `latency-monitor-threshold`. Existing samples are kept.
     pub fn set_threshold(&mut self, threshold_ms: u64) {
         self.threshold_ms = threshold_ms;
     }
@@ -135,12 +135,12 @@ impl Latency {
         Value::Bulk(latency_text::doctor(self.threshold_ms, &recorded, unix_secs).into())
     }
 
-    /// Forgets one event; tells whether there was something to forget.
+    /// Clears the samples of one event, and returns whether it had any.
     pub fn reset(&mut self, event: LatencyEvent) -> bool {
         !std::mem::take(&mut self.series[event as usize]).samples.is_empty()
     }
 
-    /// Forgets everything; tells how many events had samples.
+    /// Clears all samples, and returns how many events had any.
     pub fn reset_all(&mut self) -> usize {
         LatencyEvent::ALL.iter().filter(|event| self.reset(**event)).count()
     }
@@ -175,7 +175,7 @@ impl Latency {
 
 impl Series {
     fn record(&mut self, secs: u64, ms: u64) {
-        // RC1 forgets this for all but the first sample of a second.
+        // Update the maximum for every sample. RC1 does so only for the first sample of each second.
         self.max_ms = self.max_ms.max(ms);
         match self.samples.back_mut() {
             Some(last) if last.secs == secs => last.ms = last.ms.max(ms),

@@ -1,10 +1,10 @@
-//! The pictures and the prose of LATENCY GRAPH and LATENCY DOCTOR.
+//! Renders the ASCII chart of LATENCY GRAPH and the report of LATENCY DOCTOR.
 
 use std::fmt::Write;
 
 use super::latency::{LatencyEvent, Sample, Series};
 
-/// The spikes of one event as a picture. The series must not be empty.
+/// Draws the spikes of one event as a bar chart. The series must not be empty.
 pub(super) fn graph(event: LatencyEvent, series: &Series, now_secs: u64) -> String {
     let times = || series.samples.iter().map(|sample| sample.ms);
     let (high, low) = (times().max().unwrap_or(0), times().min().unwrap_or(0));
@@ -23,7 +23,7 @@ pub(super) fn graph(event: LatencyEvent, series: &Series, now_secs: u64) -> Stri
 
 /// Draws one band of columns: the bars, an empty row, below each column the age of its sample.
 fn draw(band: &[Sample], low: u64, high: u64, now_secs: u64, text: &mut String) {
-    // Each row has three heights. The lowest value has the lowest height, the highest the highest.
+    // Each row can show three heights. Scale the values so that `low` and `high` span the whole range.
     let top = u128::from(ROWS as u64 * 3 - 1);
     let span = u128::from(high - low).max(1);
     let heights: Vec<usize> =
@@ -57,7 +57,7 @@ fn age(secs: u64) -> String {
     }
 }
 
-/// What was slow, and what to do about it. `recorded` are the events that have samples.
+/// Writes the report of what was slow and what may help. `recorded` lists the events that have samples.
 pub(super) fn doctor(threshold_ms: u64, recorded: &[(LatencyEvent, &Series)], now_secs: u64) -> String {
     if recorded.is_empty() {
         return match threshold_ms {
@@ -140,9 +140,9 @@ const MEMORY: &str =
 const MONITORING_IS_OFF: &str = "Monitoring is off by now, so nothing new is recorded: set \
                                  latency-monitor-threshold to turn it on.";
 
-/// Width of a picture.
+/// Width of a chart, in characters.
 const COLUMNS: usize = 80;
-/// Height of a picture.
+/// Height of a chart, in lines.
 const ROWS: usize = 4;
 
 #[cfg(test)]

@@ -1,9 +1,9 @@
 //! What operators look at: INFO, SLOWLOG, LATENCY, MONITOR, CLIENT, statistics.
 //!
-//! Keeps numbers and makes text of them. Performs no I/O and reads no clock: the shell counts into these
-//! structures while it works and asks them when an operator does. What every command pays for
-//! ([`CommandStats::count`], the counters of [`Traffic`], [`Slowlog::is_slow`]) is a few additions and
-//! comparisons; everything else runs only when somebody looks.
+//! This module stores statistics and formats them. It performs no I/O and reads no clock: the I/O layer updates these
+//! structures as it works, and queries them when an operator asks. The cost per command ([`CommandStats::count`], the
+//! counters of [`Traffic`], [`Slowlog::is_slow`]) is a few additions and comparisons. Everything else runs only on
+//! request.
 
 mod bus_traffic;
 mod client_list;
@@ -44,7 +44,7 @@ pub use redact::{REDACTED, redacted};
 pub use slowlog::{KeptArgs, Slowlog};
 pub use traffic::Traffic;
 
-/// The core's own types, which may grow, and the functions that name them.
+/// Crate-internal types, which may gain fields, and the functions that use them.
 pub(crate) mod internal {
     pub(crate) use super::conditions::{Condition, ConditionCode, Conditions, HealthFacts};
     pub(crate) use super::info::{InfoSource, render};

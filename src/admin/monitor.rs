@@ -5,7 +5,7 @@ use std::io::Write;
 use super::redact::redacted;
 use super::text::one_line;
 
-/// Appends the trace of one command: `+SECONDS.MICROS [0 PEER] "arg" "arg"…` and a line end.
+/// Appends the MONITOR line for one command: `+SECONDS.MICROS [0 PEER] "arg" "arg"…` and CRLF.
 ///
 /// The 0 stands for Redis's database number: clients read this form and not RC1's, which lacks it. Secrets are
 /// hidden. `command` is the built-in name, `args` begins with the name as it was sent, `peer` is `ip:port`

@@ -1,16 +1,16 @@
-//! Which arguments of a command nobody may see: passwords.
+//! Redacts passwords and other secrets from command arguments.
 //!
-//! One rule for everything that shows commands to people (SLOWLOG, MONITOR, logs). What does not parse is
-//! hidden from there on: a password in the wrong place is still a password.
+//! SLOWLOG, MONITOR and the logs all use these rules. Once an argument fails to parse, the rest are redacted too,
+//! because a password may have been typed in the wrong position.
 
-/// What stands in the place of a secret.
+/// The placeholder that replaces a secret.
 pub const REDACTED: &[u8] = b"(redacted)";
 
 /// The arguments of `command` (its built-in name, whatever it was renamed to) with secrets replaced by
 /// [`REDACTED`]. `args` begins with the command name as it was sent.
 ///
-/// Secret are all arguments of AUTH; the rules of ACL SETUSER; the command of ACL DRYRUN; the user and password of HELLO's AUTH option; everything after
-/// `requirepass` or `cluster-secret` in CONFIG SET.
+/// Redacts all arguments of AUTH, the rules of ACL SETUSER, the command of ACL DRYRUN, the user and password of HELLO's
+/// AUTH option, and everything after `requirepass` or `cluster-secret` in CONFIG SET.
 pub fn redacted<'a, I>(command: &str, args: I) -> impl ExactSizeIterator<Item = &'a [u8]> + use<'a, I>
 where
     I: ExactSizeIterator<Item = &'a [u8]>,
@@ -40,12 +40,12 @@ fn is_among(arg: &[u8], words: &[&[u8]]) -> bool {
     words.iter().any(|word| arg.eq_ignore_ascii_case(word))
 }
 
-/// What the next argument is.
+/// The parser state: which argument is expected next.
 #[derive(Clone, Copy)]
 enum Next {
-    /// Nothing secret, like all that follows.
+    /// All remaining arguments may be shown.
     Open,
-    /// A secret, like all that follows.
+    /// All remaining arguments are redacted.
     Secrets,
     HelloVersion,
     HelloOption,
@@ -58,7 +58,7 @@ enum Next {
     AclUser,
 }
 
-/// Whether `arg` may be shown where `expected` stands, and what comes after it.
+/// Returns whether `arg` may be shown in the state `expected`, and the next state.
 fn look(expected: Next, arg: &[u8]) -> (bool, Next) {
     match expected {
         Next::Open => (true, Next::Open),

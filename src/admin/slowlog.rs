@@ -1,4 +1,4 @@
-//! The commands that took long.
+//! The log of slow commands (SLOWLOG).
 
 use std::collections::VecDeque;
 
@@ -25,34 +25,35 @@ struct Entry {
     args: KeptArgs,
 }
 
-/// The arguments of a command in the form that the log keeps: cut to bounds, without secrets.
+/// A command's arguments as the log stores them: truncated, and with secrets redacted.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct KeptArgs(Vec<Box<[u8]>>);
 
 impl Slowlog {
-    /// An empty log for commands of at least `threshold` microseconds (none if negative), at most `max_len`.
+    /// Creates a log of up to `max_len` commands that take at least `threshold` microseconds. A negative threshold
+    /// disables it.
     pub fn new(threshold: i64, max_len: usize) -> Slowlog {
         Slowlog { entries: VecDeque::new(), next_id: 0, threshold: u64::try_from(threshold).ok(), max_len }
     }
 
-    /// Takes over `slowlog-log-slower-than`: microseconds, negative for logging nothing, 0 for everything.
+    /// Applies `slowlog-log-slower-than`, in microseconds. A negative value logs nothing, and 0 logs everything.
     pub fn set_threshold(&mut self, threshold: i64) {
         self.threshold = u64::try_from(threshold).ok();
     }
 
-    /// Takes over `slowlog-max-len`; drops the oldest entries beyond it at once.
+    /// Applies `slowlog-max-len`, and drops the oldest entries beyond it at once.
     pub fn set_max_len(&mut self, max_len: usize) {
         self.max_len = max_len;
         self.entries.truncate(max_len);
     }
 
-    /// Whether a command that ran for `micros` belongs into the log. Every command asks this.
+    /// Whether a command that ran for `micros` should be logged. Called for every command.
     #[inline]
     pub fn is_slow(&self, micros: u64) -> bool {
         self.threshold.is_some_and(|threshold| micros >= threshold) && self.max_len > 0
     }
 
-    /// Adds a command that [`Slowlog::is_slow`] took for slow; it ended at `at`.
+    /// Adds a command for which [`Slowlog::is_slow`] returned true. `at` is when it ended.
     pub fn record(&mut self, at: UnixMillis, micros: u64, args: KeptArgs) {
         self.entries.push_front(Entry { id: self.next_id, at, micros, args });
         self.entries.truncate(self.max_len);
@@ -69,7 +70,7 @@ impl Slowlog {
         self.entries.is_empty()
     }
 
-    /// Drops all entries. The numbering goes on, so that nobody takes a new entry for a known one.
+    /// Drops all entries. IDs keep increasing, so that clients do not mistake a new entry for one they have seen.
     pub fn reset(&mut self) {
         self.entries.clear();
     }
@@ -104,9 +105,10 @@ impl Entry {
 }
 
 impl KeptArgs {
-    /// What the log keeps of the arguments of `command` (the built-in name); `args` begins with the name as sent.
+    /// Copies the arguments of `command` (the built-in name) for the log. `args` begins with the name as sent.
     ///
-    /// Execution may move a large body out of the arguments: keep them before it when there is one.
+    /// If the command has a large body, call this before executing it, because execution may move the body out of the
+    /// arguments.
     pub fn of<'a>(command: &str, args: impl ExactSizeIterator<Item = &'a [u8]>) -> KeptArgs {
         let count = args.len();
         let whole = if count > MAX_ARGS { MAX_ARGS - 1 } else { count };
@@ -128,11 +130,11 @@ fn keep_arg(arg: &[u8]) -> Box<[u8]> {
     }
 }
 
-/// Most arguments that an entry keeps, the note about the others included.
+/// The maximum number of arguments per entry, including the note about omitted arguments.
 const MAX_ARGS: usize = 32;
-/// Most bytes that an entry keeps of an argument, the note about the others excluded.
+/// The maximum number of bytes kept per argument, excluding the note about omitted bytes.
 const MAX_ARG_LEN: usize = 128;
-/// How many entries SLOWLOG GET shows when it does not say.
+/// How many entries SLOWLOG GET returns without a count.
 const DEFAULT_COUNT: i64 = 10;
 const UNKNOWN_SUBCOMMAND: &str = "ERR Unknown SLOWLOG subcommand or wrong # of args. Try GET, RESET, LEN.";
 

@@ -1,4 +1,4 @@
-//! Small pieces of reading and writing that several files of this room share.
+//! Parsing and formatting helpers shared within this module.
 
 use std::borrow::Cow;
 
@@ -11,12 +11,12 @@ pub(super) fn integer(arg: &[u8]) -> Option<i64> {
     std::str::from_utf8(arg).ok()?.parse().ok()
 }
 
-/// The error that every bad integer gets.
+/// The error reply for an invalid integer.
 pub(super) fn not_an_integer() -> Value {
     Value::Error("ERR value is not an integer or out of range".into())
 }
 
-/// The error that every word out of place gets.
+/// The error reply for an unexpected argument.
 pub(super) fn syntax_error() -> Value {
     Value::Error("ERR syntax error".into())
 }
@@ -34,12 +34,12 @@ pub(super) fn int(count: u64) -> Value {
     Value::Int(i64::try_from(count).unwrap_or(i64::MAX))
 }
 
-/// Text for one line of output; a path, say, may hold line ends, a line may not.
+/// Replaces control characters by `?`, so that text such as a path cannot break a line of output.
 pub(super) fn one_line(text: &str) -> Cow<'_, str> {
     if text.contains(char::is_control) { text.replace(char::is_control, "?").into() } else { text.into() }
 }
 
-/// Where the words of a command line lie in it.
+/// Splits a command line at spaces, and returns the span of each word.
 #[cfg(test)]
 pub(super) fn spans_of_words(line: &str) -> Vec<Span> {
     let mut start = 0;

@@ -1,8 +1,8 @@
-//! Totals of connections, commands and bytes, and how many there were per second of late.
+//! Totals of connections, commands and bytes, and their recent rates.
 //!
-//! The rates are means over 16 slices of 100 ms. Nobody needs to wake up for them: whoever asks, or has
-//! traffic to count, first tells the time ([`Traffic::turn`]), and the slices that passed in between are
-//! empty by then. So an idle server sleeps, and its rates still fall to zero.
+//! The rates are averages over 16 time slices of 100 ms. They need no timer: callers pass the current time to
+//! [`Traffic::turn`] before they count or read, and any slices skipped since the last call are recorded as empty. An
+//! idle server can therefore sleep, and its rates still fall to zero.
 
 use crate::types::UnixMillis;
 
@@ -34,7 +34,7 @@ impl Traffic {
         Traffic { slice: now.0 / SLICE_MS, ..Traffic::default() }
     }
 
-    /// Tells the time; call it at the start of each turn of the loop, before counting.
+    /// Advances the clock. Call this at the start of each event-loop iteration, before counting.
     #[inline]
     pub fn turn(&mut self, now: UnixMillis) {
         let slice = now.0 / SLICE_MS;
@@ -116,7 +116,7 @@ impl Traffic {
         *self = Traffic { slice: self.slice, ..Traffic::default() };
     }
 
-    /// All that was counted since the last turn belongs to the slice of that turn; later ones were empty.
+    /// Closes the current slice with everything counted since it began, and clears the skipped slices before `next`.
     fn end_slice(&mut self, next: u64) {
         let ended = Moving {
             commands: self.moving.commands - self.slice_start.commands,

@@ -35,7 +35,8 @@ impl Page {
         }
     }
 
-    /// Adds a line. Paths may hold anything: what would end the line or begin a section becomes `?`.
+    /// Appends a line, replacing `#` and control characters by `?`. A value such as a path could otherwise end the line
+    /// or start a section.
     pub(super) fn line(&mut self, line: impl Display) {
         let start = self.text.len();
         write!(self.text, "{line}").expect("a String takes everything");

@@ -18,7 +18,7 @@ pub(super) const RUNNING: Metric = Metric {
     help: "Time from a delivery to its acknowledgement, failure or timeout.",
 };
 
-/// The histograms of each of `queues`, and of all others together.
+/// Renders the histograms of each of `queues`, and of `rest`, which combines all other queues.
 pub(crate) fn duration_metrics(queues: &[(&str, &JobDurations)], rest: Option<&JobDurations>) -> String {
     let mut text = String::new();
     let mut family = |metric: &Metric, part: fn(&JobDurations) -> &Durations| {

@@ -1,8 +1,9 @@
-//! Metrics in the text format of Prometheus: one table of families, from which the answer and the manual are made.
+//! Metrics in the Prometheus text format. The scrape response and the manual are generated from the same tables of
+//! metric families.
 //!
-//! Names begin with `disque_`, but for those of the process, which Prometheus knows from all programs. Units are
-//! seconds and bytes; what only grows ends in `_total`. Every family is told at every scrape, so that a dashboard has
-//! no gaps; those per queue and per command have no samples while there is no queue, or no call.
+//! Names begin with `disque_`, except for the standard Prometheus process metrics. Units are seconds and bytes, and
+//! counters end in `_total`. Every scrape includes every family, so that dashboards have no gaps. Per-queue and
+//! per-command families have no samples until a queue exists or a command has run.
 
 mod durations;
 mod node;
@@ -21,40 +22,40 @@ pub use queue::{QueueMetrics, is_fit_for_label};
 pub(crate) use schedules::schedule_metrics;
 use text::Samples;
 
-/// What a family counts.
+/// The Prometheus type of a metric family.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum MetricKind {
     /// Goes up and down.
     Gauge,
-    /// Only grows, but for CONFIG RESETSTAT and restarts.
+    /// Only increases, except at CONFIG RESETSTAT and restarts.
     Counter,
-    /// How many lay below each of some bounds.
+    /// Counts observations in cumulative buckets.
     Histogram,
 }
 
-/// One line of the manual: a family of metrics.
+/// The description of a metric family, which is also one row of the manual's table.
 #[derive(Clone, Copy, Debug)]
 pub struct Metric {
     /// Its name.
     pub name: &'static str,
-    /// What it counts.
+    /// Its type.
     pub kind: MetricKind,
     /// Its labels, separated by commas.
     pub labels: &'static str,
-    /// What it says, in a line.
+    /// Its one-line help text.
     pub help: &'static str,
 }
 
-/// What the metrics of a node are made of.
+/// The data from which a node's metrics are rendered.
 #[derive(Clone, Debug)]
 pub(crate) struct MetricsSource<'a> {
-    /// What INFO tells.
+    /// The data that INFO reports.
     pub(crate) info: InfoSource<'a>,
     /// Whether this node is leaving its cluster.
     pub(crate) leaving: bool,
     /// The nodes of the cluster by their state as this node sees it.
     pub(crate) nodes: NodeCounts,
-    /// What serving HTTP has cost.
+    /// Statistics of the HTTP server.
     pub(crate) http: &'a HttpFacts,
     /// How often the job of a schedule was refused.
     pub(crate) refused_scheduled_jobs: u64,
@@ -65,30 +66,30 @@ pub(crate) struct MetricsSource<'a> {
 /// The nodes of the cluster by their state as this node sees it, itself included.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct NodeCounts {
-    /// Nothing is wrong with them.
+    /// Healthy nodes.
     pub good: u64,
-    /// Suspected to fail, by this node.
+    /// Nodes that this node suspects to have failed.
     pub suspected: u64,
-    /// Failing by majority.
+    /// Nodes that a majority regards as failed.
     pub failing: u64,
-    /// On their way to become members.
+    /// Nodes whose handshake is in progress.
     pub handshakes: u64,
     /// Of those above, the ones that are leaving.
     pub leaving: u64,
 }
 
-/// What serving HTTP has cost.
+/// Statistics of the HTTP server.
 #[derive(Clone, Debug, Default)]
 pub struct HttpFacts {
     /// Requests by status code, lowest first.
     pub requests: Vec<(u16, u64)>,
     /// Nanoseconds that the event loop has spent on them.
     pub loop_nanos: u64,
-    /// The longest that it was held up by one question, in nanoseconds.
+    /// The longest time that one request blocked the event loop, in nanoseconds.
     pub longest_nanos: u64,
 }
 
-/// All families, in the order of the answer.
+/// All metric families, in the order of the scrape response.
 pub fn metrics() -> impl Iterator<Item = Metric> {
     let node = node::FAMILIES.iter().map(|family| family.metric);
     let process = process::FAMILIES.iter().map(|family| family.metric);
@@ -124,7 +125,7 @@ pub fn process_metrics(facts: &ProcessFacts) -> String {
     text
 }
 
-/// The metrics of the queues: of each of `queues`, and of all others together.
+/// Renders the metrics of each of `queues`, and of `rest`, which combines all other queues.
 pub fn queue_metrics(queues: &[QueueMetrics<'_>], rest: Option<&QueueMetrics<'_>>) -> String {
     let mut text = String::with_capacity(1024 + queues.len() * 512);
     for family in &queue::FAMILIES {
@@ -177,7 +178,7 @@ impl MetricKind {
     }
 }
 
-/// A row of a table of families.
+/// Builds one entry of a `FAMILIES` table.
 macro_rules! family {
     ($kind:ident $name:literal [$labels:literal] $help:literal, $samples:expr) => {
         Family {

@@ -1,4 +1,4 @@
-//! What is told about the node as a whole.
+//! The node-wide metric families.
 
 use super::text::Samples;
 use super::{Metric, MetricKind, MetricsSource, family};
@@ -11,7 +11,7 @@ pub(super) struct Family {
     pub(super) samples: fn(&MetricsSource<'_>, &mut Samples<'_>),
 }
 
-/// Bounds of the histogram of turns: powers of two from 32 µs to a second.
+/// Exponents of the bucket bounds for event-loop iterations: powers of two from 32 µs to about a second.
 const TURN_BOUND_BITS: std::ops::RangeInclusive<u32> = 5..=20;
 
 /// New families go at the end.
@@ -310,7 +310,7 @@ fn bus_total(source: &MetricsSource<'_>, field: &str, out: &mut Samples<'_>) {
     out.int(total.expect("the totals of the bus have this field").1);
 }
 
-/// The totals whose names begin with `prefix`, by what follows.
+/// Writes the bus counters whose names begin with `prefix`. The rest of each name becomes the `reason` label.
 fn bus_totals(source: &MetricsSource<'_>, prefix: &str, out: &mut Samples<'_>) {
     for (name, total) in source.info.bus.traffic.fields() {
         if let Some(reason) = name.strip_prefix(prefix) {

@@ -1,8 +1,8 @@
-//! The process, by the names that Prometheus has for it.
+//! The standard Prometheus process metrics.
 
 use super::{Metric, MetricKind};
 
-/// Figures of the operating system about this process. A figure that the system does not tell is missing.
+/// Operating system statistics of this process. A value is `None` if the system does not provide it.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct ProcessFacts {
     /// Processor time in microseconds.
@@ -11,7 +11,7 @@ pub struct ProcessFacts {
     pub resident_bytes: Option<u64>,
     /// Open descriptors.
     pub open_fds: Option<u64>,
-    /// How many it may open.
+    /// The limit on open descriptors.
     pub max_fds: Option<u64>,
     /// When the server started, in milliseconds since 1970.
     pub started_ms: u64,

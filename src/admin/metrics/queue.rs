@@ -1,17 +1,17 @@
-//! What is told about queues.
+//! The per-queue metric families.
 
 use super::text::Samples;
 use super::{Metric, MetricKind, family};
 use crate::types::{Comings, Ended, Holdups, Millis};
 
-/// What the metrics of a queue are made of.
+/// The data from which a queue's metrics are rendered.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct QueueMetrics<'a> {
     /// Its name.
     pub name: &'a str,
     /// Jobs in it.
     pub jobs: u64,
-    /// Jobs of it that workers have and have not acknowledged.
+    /// Jobs delivered to workers and not yet acknowledged.
     pub in_flight: u64,
     /// Jobs queued so far.
     pub jobs_in: u64,
@@ -25,20 +25,20 @@ pub struct QueueMetrics<'a> {
     pub waiting: u64,
     /// How long ago the first job in it was created; zero without jobs.
     pub oldest: Millis,
-    /// How many queues accept no jobs: one or none, unless it is the sum of many.
+    /// How many queues have their input paused: 0 or 1, unless this value combines several queues.
     pub paused_in: u64,
-    /// How many hand out no jobs.
+    /// How many queues have their output paused.
     pub paused_out: u64,
     /// Its jobs that have ended, and why.
     pub ended: Ended,
-    /// How many came for the first time, and how many came back.
+    /// How many jobs were queued for the first time, and how many were requeued.
     pub comings: Comings,
-    /// What keeps its jobs from workers.
+    /// Counts of the jobs that groups or limits block from delivery.
     pub holdups: Holdups,
 }
 
 impl QueueMetrics<'_> {
-    /// Counts another queue in.
+    /// Adds the values of another queue to these.
     pub fn add(&mut self, other: &QueueMetrics<'_>) {
         self.jobs += other.jobs;
         self.in_flight += other.in_flight;
@@ -58,10 +58,11 @@ impl QueueMetrics<'_> {
     }
 }
 
-/// Most bytes of a queue's name that are told. Prometheus refuses a whole answer with a label that is too long for it.
+/// The longest queue name used as a label, in bytes. Prometheus rejects a whole scrape if one label exceeds its limit.
 const MAX_LABEL: usize = 200;
 
-/// Whether a queue can be told about by its name: it is text, and no novel. Others are counted with the rest.
+/// Returns the queue name as a label value if it is UTF-8, not empty and not too long. Queues with other names are
+/// counted in the combined `rest` series.
 pub fn is_fit_for_label(name: &[u8]) -> Option<&str> {
     std::str::from_utf8(name).ok().filter(|name| !name.is_empty() && name.len() <= MAX_LABEL)
 }

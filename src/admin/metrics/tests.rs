@@ -1,4 +1,4 @@
-//! What the answer and the table owe each other, and Prometheus.
+//! Checks that the scrape response matches the table of families and follows the Prometheus conventions.
 
 use std::collections::BTreeSet;
 

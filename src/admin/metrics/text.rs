@@ -1,4 +1,4 @@
-//! Samples as lines.
+//! Writes samples as lines of the Prometheus text format.
 
 use std::fmt::{Display, Write as _};
 
@@ -26,12 +26,12 @@ impl<'a> Samples<'a> {
         self.line("", &[], value);
     }
 
-    /// One of several samples.
+    /// Writes a sample with labels.
     pub(super) fn labelled(&mut self, labels: &[(&str, &str)], value: impl Display) {
         self.line("", labels, value);
     }
 
-    /// A sample whose name is longer than that of its family: the parts of a histogram.
+    /// Writes a sample whose name has a suffix, such as a histogram's `_bucket`, `_sum` or `_count`.
     pub(super) fn part(&mut self, suffix: &str, labels: &[(&str, &str)], value: impl Display) {
         self.line(suffix, labels, value);
     }
@@ -49,7 +49,7 @@ impl<'a> Samples<'a> {
     }
 }
 
-/// What the format has a sign for; everything else stands for itself.
+/// Appends a label value, escaping backslashes, double quotes and line feeds.
 fn escape(value: &str, text: &mut String) {
     for c in value.chars() {
         match c {
