@@ -1,6 +1,6 @@
 //! Commands from scripts: one on the command line, or one per line of standard input.
 //!
-//! Nothing is ever sent twice here. A script knows better than we do whether it may.
+//! A command is never retried here, because only the script can know whether a retry is safe.
 
 use std::io::{self, Read};
 use std::time::Duration;
@@ -14,18 +14,18 @@ use crate::client::session::{Session, wrong_protocol_advice};
 use crate::resp::Reply;
 use crate::resp::{UnbalancedQuotes, split_quoted};
 
-/// How often a command is to be sent.
+/// How many times to send a command, and at what interval.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub(super) struct Repeat {
-    /// `None` is without end.
+    /// `None` repeats forever.
     pub(super) times: Option<u64>,
     pub(super) pause: Duration,
 }
 
-/// What came of one command.
+/// The result of sending one command.
 enum Outcome {
     Answered,
-    /// What the server says, and what is wrong as far as can be told.
+    /// The server's error text, and a hint at the mistake if there is one.
     Refused(Vec<u8>, Option<String>),
     Lost(Lost),
 }
@@ -60,7 +60,8 @@ pub(super) fn once(
     Ok(exit)
 }
 
-/// Sends each line as a command. A failed line is named on standard error and the rest goes on.
+/// Sends each line as a command. A line that fails is reported on standard error, and the remaining lines still run
+/// unless the connection is lost.
 pub(super) fn lines(session: &mut Session, printer: &Printer, input: impl Read) -> io::Result<Exit> {
     let (mut exit, mut docs) = (Exit::Success, None);
     let (mut input, mut lines) = (Input::new(input), Vec::new().into_iter());
@@ -103,7 +104,7 @@ fn ask(
 ) -> io::Result<Outcome> {
     let reply = match session.ask(command) {
         Ok(reply) => reply,
-        // A server that shuts down answers by closing.
+        // The server confirms SHUTDOWN by closing the connection.
         Err(Lost::Closed) if is(command, "shutdown") => return Ok(Outcome::Answered),
         Err(lost) => return Ok(Outcome::Lost(lost)),
     };
@@ -119,7 +120,7 @@ fn ask(
     })
 }
 
-/// The words for a connection lost while `command` was under way.
+/// Builds the error message for a connection that was lost while `command` was in progress.
 fn loss(session: &Session, command: &[Vec<u8>], lost: &Lost) -> String {
     let mut text = format!("Connection to {} lost: {lost}", session.address());
     if let Some(advice) = wrong_protocol_advice(&text) {

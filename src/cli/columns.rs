@@ -1,5 +1,5 @@
-//! Tables of plain columns, for people and for `awk`, that fit a terminal: names are shortened in the middle, then the
-//! columns that say least go.
+//! Formats plain-text tables for people and for `awk`. To fit the terminal, long names are shortened in the middle, and
+//! then the least important columns are dropped.
 
 use std::io::{self, IsTerminal as _};
 
@@ -7,22 +7,22 @@ use ratatui::crossterm::terminal;
 
 /// Blanks between two columns.
 const GAP: usize = 2;
-/// Columns go before a name becomes shorter than this.
+/// Columns are dropped rather than shortening a name below this length.
 const SHORTEST_NAME: usize = 26;
 
-/// What a table looks like, whatever its rows say. The first column holds names.
+/// The layout of a table. The first column holds names.
 pub(super) struct Shape<const N: usize> {
     pub(super) header: [&'static str; N],
-    /// The first columns that are text, which stands at the left; all others hold numbers.
+    /// The number of leading text columns, which are left-aligned. The rest hold numbers and are right-aligned.
     pub(super) text_columns: usize,
-    /// The columns that may go, and in which order they do.
+    /// The columns that may be dropped, in the order in which to drop them.
     pub(super) dispensable: &'static [usize],
 }
 
 /// The width of the terminal that standard output goes to, if it is one.
 pub(super) fn terminal_width() -> Option<usize> {
     let width = io::stdout().is_terminal().then(terminal::size)?.ok()?.0;
-    // Some terminals do not know it.
+    // Some terminals report a width of 0.
     (width > 0).then_some(usize::from(width))
 }
 
@@ -64,7 +64,7 @@ impl Fit {
             cells.map(|cell| cell.chars().count()).max().unwrap_or(0)
         };
         let mut widths: Vec<(usize, usize)> = (0..header.len()).map(|at| (at, widest(at))).collect();
-        // What all columns but the first take.
+        // The total width of all columns but the first.
         let others =
             |widths: &[(usize, usize)]| widths[1..].iter().map(|(_, width)| width + gap).sum::<usize>();
         for gone in dispensable {

@@ -8,7 +8,7 @@ use crate::types::text::Decoder;
 /// How much is read at a time.
 const PIECE: usize = 64 * 1024;
 
-/// A stream as UTF-8 without a byte order mark.
+/// A reader that converts its source to UTF-8 and strips the byte order mark.
 struct Decoded<R> {
     source: R,
     decoder: Decoder,
@@ -28,10 +28,10 @@ impl<R: Read> Read for Decoded<R> {
     }
 }
 
-/// Reads commands as lines, or as requests in the protocol.
+/// Reads commands as text lines or as RESP requests.
 pub(super) struct Input<R> {
     reader: BufReader<Decoded<R>>,
-    /// A request in the protocol has begun. Its arguments are binary, so nothing is changed from there on.
+    /// Whether a RESP request has been seen. RESP arguments are binary, so all later input is passed on unchanged.
     is_protocol: bool,
 }
 
@@ -42,14 +42,14 @@ impl<R: Read> Input<R> {
         Input { reader: BufReader::with_capacity(PIECE, decoded), is_protocol: false }
     }
 
-    /// The lines up to the next LF; none at the end of the input.
+    /// Reads up to the next LF, and splits that into command lines. Returns none at the end of the input.
     pub(super) fn lines(&mut self) -> io::Result<Vec<Vec<u8>>> {
         let mut text = Vec::new();
         self.reader.read_until(b'\n', &mut text)?;
         Ok(command_lines(&text).map(<[u8]>::to_vec).collect())
     }
 
-    /// What has arrived, as the server reads it; empty at the end of the input.
+    /// Returns the available input, ready to send to the server. Returns nothing at the end of the input.
     pub(super) fn requests(&mut self) -> io::Result<Vec<u8>> {
         let mut requests = Vec::new();
         while !self.reader.fill_buf()?.is_empty() {

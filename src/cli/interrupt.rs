@@ -17,8 +17,8 @@ const EXIT_INTERRUPTED: i32 = 130;
 
 /// Turns interrupts into closed connections.
 ///
-/// A command that waits cannot be taken back: its reply would answer the next one, and a job in it would be lost.
-/// So the connection goes, and the server knows that nobody waits any more.
+/// A blocking command cannot be cancelled: its reply would be taken for that of the next command, and a job in it would
+/// be lost. Closing the connection tells the server that the client no longer waits.
 pub(crate) struct Interrupts {
     shared: Arc<Shared>,
 }
@@ -31,7 +31,7 @@ struct Shared {
 }
 
 impl Interrupts {
-    /// Takes over the signal for the rest of the process.
+    /// Installs the SIGINT handler for the rest of the process.
     pub(crate) fn install() -> io::Result<Interrupts> {
         let shared = Arc::new(Shared::default());
         let mut signals = Signals::new([SIGINT])?;
@@ -39,7 +39,7 @@ impl Interrupts {
         std::thread::Builder::new().name("interrupt".to_string()).spawn(move || {
             for _ in signals.forever() {
                 theirs.fired.store(true, Ordering::SeqCst);
-                // Nothing else ends an attempt to connect, and it can take minutes.
+                // A connection attempt can take minutes, and exiting is the only way to abort it.
                 if theirs.connecting.load(Ordering::SeqCst) {
                     std::process::exit(EXIT_INTERRUPTED);
                 }
@@ -68,7 +68,7 @@ impl Watch for Interrupts {
         self.shared.connecting.store(false, Ordering::SeqCst);
     }
 
-    /// The connection that the next interrupt closes, in place of any earlier one.
+    /// Sets the connection that the next interrupt closes, replacing any earlier one.
     fn watch(&self, breaker: Breaker) {
         *self.shared.watched.lock().unwrap_or_else(PoisonError::into_inner) = Some(breaker);
         self.shared.connecting.store(false, Ordering::SeqCst);

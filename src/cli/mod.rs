@@ -1,11 +1,11 @@
 //! The command line client `disque`: arguments, connection, prompt, output formats.
 //!
 //! Three ways to give it commands: one on the command line, many as lines on standard input, or at a prompt.
-//! It knows next to nothing about single commands; names, help and completion come from the server. Connections,
-//! URLs and the handshake are those of [`client`](crate::client).
+//! The client knows very little about individual commands: names, help and completion come from the server.
+//! Connections, URLs and the handshake are those of [`client`](crate::client).
 //!
 //! * `options`: the command line. `format`: how replies are printed.
-//! * `cluster`: what `--cluster` does. `live`: what goes on until it is stopped, as `--stat`.
+//! * `cluster`: the actions of `--cluster`. `live`: the long-running modes, such as `--stat`.
 //! * `batch`: one command, or lines of commands, for scripts. `prompt`: for people.
 //!
 //! Invariant: a command is sent a second time only from the prompt, only once, and never ADDJOB.
@@ -133,14 +133,14 @@ pub fn shown(command: &[Vec<u8>], reply: &Reply) -> String {
     String::from_utf8_lossy(&bytes).into_owned()
 }
 
-/// Colours are for eyes: see no-color.org.
+/// Enables colour on a capable terminal, unless `NO_COLOR` is set (see no-color.org).
 fn colour(stdout_is_terminal: bool) -> Colour {
     let unwanted = std::env::var_os("NO_COLOR").is_some_and(|value| !value.is_empty());
     let incapable = std::env::var_os("TERM").is_some_and(|terminal| terminal == "dumb");
     if stdout_is_terminal && !unwanted && !incapable { Colour::On } else { Colour::Off }
 }
 
-/// `-h` is the host, as in Disque 1.0-rc1, but standing last it asks for help.
+/// Reports a usage error. `-h` means the host, as in Disque 1.0-rc1, but as the last argument it prints the help.
 fn after_usage_error(args: &[OsString], error: &clap::Error) -> Exit {
     let asks_for_help = error.kind() == ErrorKind::InvalidValue && args.last().is_some_and(|arg| arg == "-h");
     // If the help text cannot be printed there is nowhere to say so.
@@ -152,7 +152,7 @@ fn after_usage_error(args: &[OsString], error: &clap::Error) -> Exit {
     if error.use_stderr() { Exit::Usage } else { Exit::Success }
 }
 
-/// A reader that has seen enough, as `head` does, is no fault.
+/// Reports an I/O error. A broken pipe counts as success, since a reader such as `head` may stop early.
 fn after_io_error(error: &io::Error) -> Exit {
     if error.kind() == io::ErrorKind::BrokenPipe {
         return Exit::Success;

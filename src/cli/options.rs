@@ -17,9 +17,9 @@ use crate::client::connection::{Address, DEFAULT_PORT};
 use crate::client::session::{Credentials, Protocol, Target, Trust};
 use crate::client::url::{ServerUrl, UrlParser};
 
-/// How long `--pipe` waits for the last replies, unless said otherwise.
+/// The default time that `--pipe` waits for the last replies.
 const PIPE_PATIENCE: Duration = Duration::from_secs(30);
-/// Looks at a whole cluster are no more frequent than this.
+/// The shortest interval at which a whole cluster is polled.
 const SHORTEST_LOOK: Duration = Duration::from_millis(50);
 
 const AFTER_HELP: &str = "\
@@ -232,7 +232,7 @@ impl Options {
         Ok(Address::Tcp { host: host.to_owned(), port })
     }
 
-    /// Whom to trust and whom to be, if the connection is to be encrypted.
+    /// Returns the CA certificates and client identity if the options ask for TLS.
     fn trust(&self) -> Option<Trust> {
         let identity = self.cert.clone().zip(self.key.clone());
         let wanted = self.tls || self.cacert.is_some() || identity.is_some();
@@ -259,7 +259,7 @@ impl Options {
         }
     }
 
-    /// What is to go on until it is stopped, if anything.
+    /// Returns the selected long-running mode, if any.
     pub(super) fn mode(&self) -> Option<Mode> {
         match self {
             Options { stat: true, .. } => Some(Mode::Stat),
@@ -275,7 +275,7 @@ impl Options {
         }
     }
 
-    /// How often a mode looks, and in which form it prints.
+    /// Returns the number, interval and format of a mode's reports.
     pub(super) fn manner(&self) -> Manner {
         let times = self.repeat.and_then(|times| u64::try_from(times).ok());
         let interval = self.interval.map(|interval| interval.max(SHORTEST_LOOK));

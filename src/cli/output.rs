@@ -1,4 +1,4 @@
-//! Standard output: replies as the chosen format shows them, at once.
+//! Writes replies to standard output in the chosen format, and flushes each one.
 
 use std::io::{self, Write};
 
@@ -17,12 +17,12 @@ impl Printer {
         Printer { format }
     }
 
-    /// Whether the output is made for people, who may be told more than the reply.
+    /// Whether the output is the terminal format, which may include extras such as timings.
     pub(super) fn is_for_people(&self) -> bool {
         matches!(self.format, Format::Terminal(_))
     }
 
-    /// Prints the reply to `command`, and does not hold it back: somebody may wait for it at the end of a pipe.
+    /// Prints the reply to `command` and flushes it, since another program may be waiting for it on a pipe.
     pub(super) fn reply(&self, command: &[Vec<u8>], reply: &Reply) -> io::Result<()> {
         self.text(&render(&self.format, command, reply))
     }
@@ -45,7 +45,7 @@ impl Printer {
     }
 }
 
-/// Whether replies without end follow the first one to this command.
+/// Whether this reply starts an endless stream of replies, as that of MONITOR does.
 pub(super) fn streams(command: &[Vec<u8>], reply: &Reply) -> bool {
     is(command, "monitor") && !reply.is_error()
 }

@@ -1,4 +1,4 @@
-//! When to look next, and whether Ctrl-C was pressed.
+//! Times periodic polls, and stops them on Ctrl-C.
 
 use std::io;
 use std::sync::Arc;
@@ -8,10 +8,10 @@ use std::time::{Duration, Instant};
 use signal_hook::consts::{SIGINT, SIGTERM};
 use signal_hook::flag;
 
-/// How soon a signal is noticed.
+/// How often a sleep checks for a signal.
 const NOTICE: Duration = Duration::from_millis(20);
 
-/// The rhythm of a mode that goes on.
+/// An interval timer with an optional tick limit, which a signal can stop.
 pub(super) struct Pace {
     interval: Duration,
     left: Option<u64>,
@@ -20,7 +20,8 @@ pub(super) struct Pace {
 }
 
 impl Pace {
-    /// From now on the first Ctrl-C, or SIGTERM, ends the rhythm, and the second one the program.
+    /// Starts the timer and installs signal handlers. The first SIGINT or SIGTERM stops the timer, and the second ends
+    /// the program.
     pub(super) fn start(interval: Duration, times: Option<u64>) -> io::Result<Pace> {
         let stopped = Arc::new(AtomicBool::new(false));
         for signal in [SIGINT, SIGTERM] {
@@ -34,17 +35,18 @@ impl Pace {
         self.interval
     }
 
-    /// How many looks are left; `None` is without end.
+    /// How many ticks remain; `None` means no limit.
     pub(super) fn reports(&self) -> Option<u64> {
         self.left
     }
 
-    /// Whether somebody wants it to end.
+    /// Whether a signal has stopped the timer.
     pub(super) fn is_stopped(&self) -> bool {
         self.stopped.load(Ordering::SeqCst)
     }
 
-    /// Waits for the time of the next look; false if there is none. The first wait is as long as the others.
+    /// Waits for the next tick. Returns false if none remains or the timer was stopped. The first tick also comes after
+    /// a full interval.
     pub(super) fn wait(&mut self) -> bool {
         if self.left == Some(0) {
             return false;
@@ -54,7 +56,7 @@ impl Pace {
         self.rest_until(self.next)
     }
 
-    /// Waits; false if it was stopped meanwhile.
+    /// Sleeps until `until`. Returns false if the timer is stopped first.
     pub(super) fn rest_until(&self, until: Instant) -> bool {
         loop {
             if self.is_stopped() {

@@ -1,4 +1,4 @@
-//! `create` and `add`: nodes meet, and the action waits until all know all.
+//! `create` and `add`: joins nodes with CLUSTER MEET, and waits until they all know each other.
 
 use std::io::{self, Write};
 
@@ -7,7 +7,7 @@ use super::progress::{Look, wait};
 use super::{Cluster, Exit, Fault};
 use crate::types::counted;
 
-/// Makes one cluster of nodes that are alone. Repeating it after a failure goes on where it was.
+/// Joins standalone nodes into one cluster. It can be run again after a failure, and then resumes.
 pub(super) fn create(cluster: &Cluster, words: &[String]) -> Result<Exit, Fault> {
     let mut nodes = words.iter().map(|word| cluster.node(Some(word))).collect::<Result<Vec<_>, _>>()?;
     for (n, node) in nodes.iter().enumerate() {
@@ -25,7 +25,7 @@ pub(super) fn create(cluster: &Cluster, words: &[String]) -> Result<Exit, Fault>
     Ok(Exit::Success)
 }
 
-/// Adds a node that is alone to the cluster of another.
+/// Adds the standalone node `new` to the cluster of `existing`.
 pub(super) fn add(cluster: &Cluster, new: &String, existing: &String) -> Result<Exit, Fault> {
     let new = cluster.node(Some(new))?;
     let (mut nodes, missing) = node::all(cluster, cluster.node(Some(existing))?);
@@ -57,12 +57,12 @@ fn knows_no_others(node: &Node, ids: &[String]) -> Result<(), Fault> {
     }
 }
 
-/// Waits until each knows exactly these.
+/// Waits until every node knows exactly the nodes in `ids`.
 fn agree(cluster: &Cluster, nodes: &mut [Node], ids: &[String]) -> Result<(), Fault> {
     wait_for_agreement(cluster, nodes, |node| node.agrees(ids))
 }
 
-/// Waits until the last one is known to all, and knows all.
+/// Waits until the last of `nodes` is linked to all the others, and they to it.
 fn agree_on_the_last(cluster: &Cluster, nodes: &mut [Node]) -> Result<(), Fault> {
     let ids: Vec<_> = nodes.iter().map(|node| node.id.clone()).collect();
     let newest = &ids[ids.len() - 1];
@@ -100,7 +100,7 @@ fn introduce_strangers(nodes: &mut [Node]) {
     for node in nodes {
         for (id, invitation) in &invitations {
             if node.members.iter().all(|member| member.id != *id) {
-                // A node with too many open handshakes refuses, and is asked again later.
+                // Ignore errors: a node with too many open handshakes refuses, and is asked again later.
                 let _ = node.ask(invitation);
             }
         }

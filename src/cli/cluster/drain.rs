@@ -1,4 +1,4 @@
-//! `drain` and `remove`: a node leaves, its jobs go, the others forget it.
+//! `drain` and `remove`: moves a node's jobs to the other nodes, and makes them forget it.
 
 use std::io::{self, Write};
 use std::time::{Duration, Instant};
@@ -10,10 +10,10 @@ use crate::types::counted;
 
 /// A node ID is 40 hexadecimal digits.
 const ID_LEN: usize = 40;
-/// How long an empty node may still get jobs that others sent before they heard that it leaves.
+/// How long an empty node may still receive jobs that other nodes sent before they learned that it is leaving.
 const IN_TRANSIT: Duration = Duration::from_millis(300);
 
-/// Makes a node leave and waits, without limit unless one is given, until it holds no jobs.
+/// Marks a node as leaving, and waits until it holds no jobs. There is no timeout unless `--wait` sets one.
 pub(super) fn drain(cluster: &Cluster, address: Option<&String>) -> Result<Exit, Fault> {
     let mut node = cluster.node(address)?;
     if node.others().next().is_none() {
@@ -45,7 +45,8 @@ pub(super) fn remove(cluster: &Cluster, which: &str) -> Result<Exit, Fault> {
     if at.is_none() && !is_missing {
         return Err(Fault::Refused(format!("no node of the cluster of {} is {id}", nodes[0].address())));
     }
-    // Nodes that are lost too cannot be told, or none of them could be removed first.
+    // Skip other failed nodes, which cannot be sent FORGET. Otherwise two failed nodes would block each other's
+    // removal.
     let is_lost = |member: &Member| member.has("fail") || member.has("noaddr");
     if let Some((member, reason)) = missing.iter().find(|(member, _)| member.id != id && !is_lost(member)) {
         return Err(Fault::Unreachable(format!(
@@ -82,7 +83,8 @@ pub(super) fn remove(cluster: &Cluster, which: &str) -> Result<Exit, Fault> {
     Ok(Exit::Success)
 }
 
-/// Makes a node give its jobs to the others, and waits until it holds none. `again` is the command that goes on with it.
+/// Makes a node move its jobs to the others, and waits until it holds none. `again` is the shell command to suggest for
+/// resuming the wait.
 fn empty(cluster: &Cluster, node: &mut Node, again: &str) -> Result<(), Fault> {
     node.change(&["CLUSTER", "LEAVING", "yes"])?;
     let name = node.name();
@@ -114,14 +116,14 @@ fn wait_until_empty(cluster: &Cluster, node: &mut Node) -> Result<(), Fault> {
     }
 }
 
-/// How many jobs a leaving node still holds, and since when no fewer.
+/// The progress of a drain: the lowest job count so far, and when it was reached.
 struct Departure {
     fewest: u64,
     since: Instant,
 }
 
 impl Departure {
-    /// After so long without progress it is said what the node waits for.
+    /// After this long without progress, the status line explains what the node is waiting for.
     const STUCK: Duration = Duration::from_secs(2);
 
     fn look(&mut self, node: &Node) -> Look {
@@ -140,12 +142,13 @@ impl Departure {
     }
 }
 
-/// The jobs that a node is responsible for. Those that producers still add through it only pass it.
+/// Counts the jobs that a node is responsible for. Jobs that producers still add through a leaving node only pass
+/// through it, and are not counted.
 fn held_jobs(node: &Node) -> u64 {
     node.number("jobs_active") + node.number("jobs_queued")
 }
 
-/// What keeps a leaving node from giving its last jobs away.
+/// Explains why a leaving node still holds its last jobs.
 fn obstacle(node: &Node, jobs: u64) -> String {
     let away = node.others().find(|member| !member.connected);
     match away {
@@ -173,8 +176,8 @@ fn obstacle(node: &Node, jobs: u64) -> String {
     }
 }
 
-/// Says FORGET to all until it is in no table: one that was told late may have brought it back to one of old
-/// version, which forgets for a minute only.
+/// Sends CLUSTER FORGET repeatedly until no node lists `id`. One round is not enough: a node of an old version forgets
+/// for only a minute, and may relearn the ID from a node that received FORGET later.
 fn forget(cluster: &Cluster, nodes: &mut [Node], id: &str) -> Result<(), Fault> {
     wait(Some(cluster.patience()), || {
         let mut knowing = 0;

@@ -4,7 +4,7 @@ use serde_json::{Value, json};
 
 use super::node::Node;
 
-/// Something that is wrong with a node, in its own words.
+/// A health problem, as the node itself describes it.
 pub(super) struct Condition<'a> {
     node: &'a Node,
     code: String,
@@ -14,17 +14,18 @@ pub(super) struct Condition<'a> {
 }
 
 impl Condition<'_> {
-    /// Whether it is about another node that is down, of which every running node would say the same.
+    /// Whether the condition is about another node that is down. Every running node would report it.
     pub(super) fn is_about_absent_peer(&self) -> bool {
         matches!(self.code.as_str(), "peer-failed" | "peer-replaced")
     }
 
-    /// Whether the cluster works as it should in spite of it. Jobs that lack replicas because of it are a condition of their own.
+    /// Whether the condition is only informational, since the cluster still works. Any resulting lack of replicas is
+    /// reported as a separate condition.
     pub(super) fn is_note(&self) -> bool {
         self.code == "refusing-replicas"
     }
 
-    /// Whether the node could not stand in for another one that is taken away.
+    /// Whether the condition would keep the node from taking over the jobs of a node that is removed.
     pub(super) fn keeps_node_from_storing(&self) -> bool {
         matches!(
             self.code.as_str(),

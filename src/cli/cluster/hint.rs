@@ -15,12 +15,14 @@ pub(super) fn for_shell(address: &Address, words: &[&[u8]]) -> String {
     if words.iter().all(|word| printable(word).is_some()) {
         return format!("{client} {}", shell_words(words));
     }
-    // No argument can hold NUL, and not every shell has escapes for other bytes. The client has them on its input.
+    // A shell argument cannot contain NUL, and not every shell can escape other bytes. Pipe the command to the client
+    // instead, which understands escapes on standard input.
     let line: Vec<String> = words.iter().map(|word| quoted(word)).collect();
     format!("printf '%s\\n' {} | {client}", shell_word(line.join(" ").as_bytes()))
 }
 
-/// Only the words, if they mean the same at the client's prompt and in a shell. Otherwise the whole shell command.
+/// Returns the bare command if it parses the same at the client's prompt and in a shell, and otherwise the whole shell
+/// command.
 pub(super) fn for_prompt(address: &Address, words: &[&[u8]]) -> String {
     let needs_no_escape = |word: &&[u8]| printable(word).is_some_and(|text| !text.contains(['\'', '\\']));
     if words.iter().all(needs_no_escape) { shell_words(words) } else { for_shell(address, words) }

@@ -1,4 +1,4 @@
-//! `check`: what each node says about each other, compared; every fault with its remedy.
+//! `check`: compares the nodes' views of each other, and reports every problem with its remedy.
 
 use std::collections::BTreeMap;
 use std::io::{self, Write};
@@ -11,7 +11,7 @@ use super::node::{self, Member, Node, short};
 use super::{Cluster, Exit, Fault};
 use crate::types::counted;
 
-/// Clocks that differ by more put the jobs of a queue in a wrong order, and end lives early.
+/// The largest tolerated clock skew. With more, jobs are queued in the wrong order and expire early.
 const CLOCKS_APART_MAX_MS: i64 = 1000;
 
 /// How long a check waits for nodes that are counting their replicas.
@@ -110,7 +110,7 @@ fn unreachable(node: &Node, member: &Member, reason: &str) -> String {
     )
 }
 
-/// What one node sees otherwise than it should.
+/// Adds to `faults` each problem in the view that `node` has of the other nodes.
 fn views(node: &Node, nodes: &[Node], faults: &mut Vec<String>) {
     for other in nodes.iter().filter(|other| other.id != node.id) {
         let Some(row) = node.members.iter().find(|row| row.id == other.id) else {
@@ -148,7 +148,7 @@ fn views(node: &Node, nodes: &[Node], faults: &mut Vec<String>) {
     }
 }
 
-/// A node that the others do not take for a member.
+/// Reports a node that the others do not accept as a member.
 fn refused(node: &Node) -> Option<String> {
     (node.field("cluster_state") == Some("fail")).then(|| {
         format!(
@@ -160,7 +160,7 @@ fn refused(node: &Node) -> Option<String> {
     })
 }
 
-/// A node before 0.6 that returns MISCONF. Later ones list that among their conditions.
+/// Reports a node older than 0.6 that returns MISCONF. Later versions report this as a health condition.
 fn disk_trouble(node: &Node) -> Option<String> {
     let (why, remedy) = if node.field("aof_last_write_status") == Some("err") {
         ("it cannot write its AOF", "Its log says why")
@@ -176,7 +176,7 @@ fn is_full(node: &Node) -> bool {
     (1..=node.number("used_memory") / 3 * 4).contains(&node.number("maxmemory"))
 }
 
-/// The nodes before 0.6 that take no replicas while others do.
+/// Reports the nodes older than 0.6 that are too full to take replicas, unless all nodes are.
 fn some_full(nodes: &[Node]) -> impl Iterator<Item = String> {
     nodes.iter().filter(|node| !node.reports_health() && is_full(node) && !nodes.iter().all(is_full)).map(
         |node| {
@@ -188,7 +188,7 @@ fn some_full(nodes: &[Node]) -> impl Iterator<Item = String> {
     )
 }
 
-/// A cluster in which fewer than two nodes take replicas, so that new jobs cannot be replicated at every node.
+/// Reports a cluster in which fewer than two nodes take replicas, so that some nodes cannot replicate new jobs.
 fn too_many_full(nodes: &[Node]) -> Option<String> {
     let full = nodes.iter().filter(|node| is_full(node)).count();
     let which = match nodes.len() - full {
@@ -202,7 +202,7 @@ fn too_many_full(nodes: &[Node]) -> Option<String> {
     ))
 }
 
-/// A new node whose jobs lack replicas, or are refused, until more of its seeds answer.
+/// Reports a new node whose jobs lack replicas, or are refused, until more of its seeds answer.
 fn unmet_seeds(node: &Node) -> Option<String> {
     let unmet = node.number("cluster_unmet_seeds");
     (unmet > 0).then(|| {
@@ -211,7 +211,7 @@ fn unmet_seeds(node: &Node) -> Option<String> {
     })
 }
 
-/// Why addresses that are translated are worth a setting.
+/// Suggests the settings for NAT if a node sees members connect from translated addresses.
 fn translated(nodes: &[Node]) -> Option<String> {
     let node = nodes.iter().find(|node| node.number("cluster_translated_nodes") > 0)?;
     Some(format!(

@@ -1,7 +1,7 @@
-//! `--cluster`: making, changing and judging a cluster from outside, through the commands that every node has.
+//! `--cluster`: creates, changes and checks a cluster, using only the ordinary commands of its nodes.
 //!
-//! Each action connects to the nodes itself. What a node says about the others is looked up in CLUSTER NODES; nothing
-//! is believed that one node alone says about all.
+//! Each action connects to the nodes directly, and reads each node's view of the others from CLUSTER NODES. It never
+//! relies on a single node's view of the whole cluster.
 
 mod change;
 mod drain;
@@ -28,9 +28,9 @@ use crate::client::url::{ServerUrl, without_secrets};
 use crate::types::JobId;
 pub(super) use node::{Node, all as all_nodes, short};
 
-/// How long nodes may take to agree, unless said otherwise: a handshake that fails is repeated within 15 s.
+/// The default time to wait for the nodes to agree. It allows for a failed handshake, which is retried within 15 s.
 const PATIENCE: Duration = Duration::from_secs(60);
-/// Bounds each question to a node.
+/// The timeout for each request to a node.
 const REPLY_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// What `--cluster` can do.
@@ -59,7 +59,7 @@ pub(super) enum Action {
 }
 
 impl Action {
-    /// Whether it only looks, and can say in JSON what it has seen.
+    /// Whether the action is a read-only report that supports `--json`.
     fn prints_json(self) -> bool {
         matches!(self, Action::Check | Action::Info | Action::Stuck | Action::Failed)
     }
@@ -74,7 +74,7 @@ pub(super) enum Fault {
     Unreachable(String),
     /// A node refuses, or the cluster is not in the state that the action needs.
     Refused(String),
-    /// It took too long.
+    /// The wait timed out.
     Late(String),
     /// Somebody pressed Ctrl-C.
     Interrupted(String),
@@ -100,11 +100,11 @@ impl From<io::Error> for Fault {
     }
 }
 
-/// Where the action begins, and how patient it is.
+/// The connection settings and options that all cluster actions share.
 pub(super) struct Cluster {
     /// The node of the connection options, and the password for all nodes.
     pub(super) target: Target,
-    /// Whether the user named that node; then no word may name another.
+    /// Whether the options name that node explicitly. If so, the action's arguments must not name another.
     pub(super) target_is_named: bool,
     /// How long to wait for the nodes; `None` is the default of the action.
     pub(super) patience: Option<Duration>,
@@ -112,7 +112,7 @@ pub(super) struct Cluster {
     pub(super) json: bool,
 }
 
-/// Runs an action with its words.
+/// Runs an action with its arguments.
 pub(super) fn run(cluster: &Cluster, action: Action, words: &[String]) -> io::Result<Exit> {
     let outcome = match (action, words) {
         (action, _) if cluster.json && !action.prints_json() => {
@@ -169,7 +169,7 @@ impl Fault {
 }
 
 impl Cluster {
-    /// The node at an address, or at that of the connection options.
+    /// Connects to the node at `address`, or to that of the connection options if there is none.
     pub(super) fn node(&self, address: Option<&String>) -> Result<Node, Fault> {
         let address = match address {
             Some(_) if self.target_is_named => {
@@ -182,13 +182,14 @@ impl Cluster {
         self.open(address)
     }
 
-    /// The node at an address that the user gave.
+    /// Connects to the node at an address that the user gave.
     pub(super) fn open(&self, address: Address) -> Result<Node, Fault> {
         let tls = self.target.tls.clone().map(|trust| trust.with_seeds([&self.target.address, &address]));
         self.open_with(address, tls)
     }
 
-    /// The node at an address that another node gave. If that is an IP address, its certificate may name the other's seed.
+    /// Connects to the node at an address that `other` reported. If that is an IP address, the node's certificate may
+    /// instead name the seed through which `other` was found.
     fn open_from(&self, other: &Node, address: Address) -> Result<Node, Fault> {
         self.open_with(address, other.trust.clone())
     }

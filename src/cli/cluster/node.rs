@@ -1,4 +1,4 @@
-//! One node, with its answers about itself and the others.
+//! A connection to one node, with its cached INFO and its view of the cluster.
 
 use std::io::{self, Write};
 use std::net::{IpAddr, ToSocketAddrs};
@@ -9,16 +9,16 @@ use crate::client::connection::Address;
 use crate::client::session::{ConnectError, Session, Target, Trust};
 use crate::resp::Reply;
 
-/// How far the port for other nodes usually is from the one for clients.
+/// The default offset of the cluster bus port from the client port.
 const BUS_PORT_OFFSET: u64 = 10_000;
 
-/// A node that is connected, as of its last look.
+/// A connected node, with its state as of the last call to `look`.
 pub(in crate::cli) struct Node {
     session: Session,
-    /// Whom it was trusted by, including the names that the user gave on the way to it.
+    /// The TLS settings used to verify it, including the user-supplied host names through which it was found.
     pub(super) trust: Option<Trust>,
     pub(in crate::cli) id: String,
-    /// All rows of its table, its own included.
+    /// All rows of its CLUSTER NODES, including its own.
     pub(in crate::cli) members: Vec<Member>,
     info: String,
     announced: Announced,
@@ -33,7 +33,7 @@ struct Announced {
 }
 
 impl Announced {
-    /// The answer to `CONFIG GET cluster-announce-*`. Old nodes have no such parameters.
+    /// Parses the reply to `CONFIG GET cluster-announce-*`. Old nodes have no such parameters.
     fn from_reply(reply: &Reply) -> Announced {
         let pairs = reply.pairs().unwrap_or_default();
         let value = |name: &str| {
@@ -86,7 +86,7 @@ impl Member {
     }
 }
 
-/// The command by which the cluster of the node at this address forgets another one.
+/// Builds the shell command that removes node `id` from the cluster of the node at `address`.
 pub(super) fn removal(address: &Address, id: &str) -> String {
     super::hint::for_shell(address, &[b"--cluster", b"remove", id.as_bytes()])
 }
@@ -112,7 +112,7 @@ impl Node {
         Ok(node)
     }
 
-    /// Asks again for everything.
+    /// Refreshes the cached node ID, member list and INFO.
     pub(in crate::cli) fn look(&mut self) -> Result<(), Fault> {
         self.id = self.text(&["CLUSTER", "MYID"])?;
         self.members = self.text(&["CLUSTER", "NODES"])?.lines().filter_map(member).collect();
@@ -121,7 +121,8 @@ impl Node {
         Ok(())
     }
 
-    /// Adds the host names and TLS ports that HELLO gives to the members. Without the right to HELLO, they keep their addresses.
+    /// Adds the host names and TLS ports from HELLO to the members. If the user may not run HELLO, the members keep
+    /// their addresses.
     fn take_hostnames(&mut self) {
         let Ok(hello) = self.ask(&["HELLO"]) else { return };
         for row in hello.elements().unwrap_or_default().iter().filter_map(Reply::elements) {
@@ -151,7 +152,7 @@ impl Node {
         &self.info
     }
 
-    /// The names of its queues, at most about so many.
+    /// Returns up to `most` of the node's queue names.
     pub(in crate::cli) fn queue_names(&mut self, most: usize) -> Result<Vec<Vec<u8>>, Fault> {
         let mut names: Vec<Vec<u8>> = Vec::new();
         let mut cursor = "0".to_string();
@@ -194,12 +195,12 @@ impl Node {
         self.members.iter().find(|member| member.id == self.id)
     }
 
-    /// The rows of members other than itself; handshakes are none yet.
+    /// The rows of the other members, excluding unfinished handshakes.
     pub(in crate::cli) fn others(&self) -> impl Iterator<Item = &Member> {
         self.members.iter().filter(|member| member.id != self.id && !member.has("handshake"))
     }
 
-    /// Whether it knows exactly these as working, and itself.
+    /// Whether the node's table holds exactly `ids`, with every other node connected and not failing.
     pub(super) fn agrees(&self, ids: &[String]) -> bool {
         let good = |member: &Member| member.id == self.id || (member.connected && !member.is_failing());
         let complete =
@@ -207,7 +208,7 @@ impl Node {
         complete && self.members.len() == ids.len()
     }
 
-    /// How far its clock is ahead of this machine's, in milliseconds, and how exact that is.
+    /// Returns how far the node's clock is ahead of this machine's, and the margin of error, in milliseconds.
     pub(super) fn clock_ahead(&mut self) -> Result<(i64, i64), Fault> {
         let before = millis_now();
         let reply = self.ask(&["TIME"])?;
@@ -222,12 +223,12 @@ impl Node {
         Ok((theirs - i64::midpoint(before, after), (after - before) / 2 + 1))
     }
 
-    /// Tells it to meet another one.
+    /// Sends this node a CLUSTER MEET for `other`.
     pub(super) fn meet(&mut self, other: &Node) -> Result<(), Fault> {
         self.ask(&other.invitation()?).map(drop)
     }
 
-    /// The command by which others meet this node, where it wants to be reached.
+    /// Builds the CLUSTER MEET command that points other nodes to this one, preferring its announced address.
     pub(super) fn invitation(&self) -> Result<Vec<String>, Fault> {
         let Address::Tcp { host, port } = self.address() else {
             let text = format!("{}: other nodes need a host and a port", self.address());
@@ -240,7 +241,7 @@ impl Node {
         let plain_port = self.own().filter(|own| own.tls_port.is_some()).and_then(Member::port);
         let port = self.announced.port.or(plain_port.filter(|port| *port > 0)).unwrap_or(*port);
         let mut words = vec!["CLUSTER".to_string(), "MEET".into(), ip, port.to_string()];
-        // Old nodes do not know the word, and do not need it.
+        // Add the bus port only if it is not the default. Old nodes do not accept this argument, and do not need it.
         match self.bus_port() {
             0 => {}
             bus_port if bus_port == u64::from(port) + BUS_PORT_OFFSET => {}
@@ -270,7 +271,7 @@ impl Node {
         }
     }
 
-    /// Sends a command; an error of the server is a fault.
+    /// Sends a command, and converts an error reply into a `Fault`.
     pub(super) fn ask<Word: AsRef<[u8]>>(&mut self, words: &[Word]) -> Result<Reply, Fault> {
         match self.session.ask_within(words, REPLY_TIMEOUT) {
             Ok(Reply::Error(text)) => {
@@ -295,16 +296,16 @@ impl Node {
     }
 }
 
-/// A node and all others that it knows: those that can be reached, and why the rest cannot.
+/// Discovers the cluster from `first`. Returns the reachable nodes, and the unreachable members with the reasons.
 pub(in crate::cli) fn all(cluster: &Cluster, first: Node) -> (Vec<Node>, Vec<(Member, String)>) {
     all_of(cluster, vec![first])
 }
 
-/// The same for several nodes, which need not know each other.
+/// Like `all`, but starts from several nodes, which need not know each other.
 pub(super) fn all_of(cluster: &Cluster, mut nodes: Vec<Node>) -> (Vec<Node>, Vec<(Member, String)>) {
     let mut missing: Vec<(Member, String)> = Vec::new();
     let mut next = 0;
-    // A node may know some that the others do not. A table has at most 64 rows.
+    // Read every node's table, since one may list members that the others do not. A table has at most 64 rows.
     while next < nodes.len() {
         for member in nodes[next].others().cloned().collect::<Vec<_>>() {
             let known = nodes.iter().any(|node| node.id == member.id);
@@ -330,7 +331,7 @@ pub(super) fn all_of(cluster: &Cluster, mut nodes: Vec<Node>) -> (Vec<Node>, Vec
     (nodes, missing)
 }
 
-/// What people recognise an ID by.
+/// Abbreviates a node ID to its first 8 characters.
 pub(in crate::cli) fn short(id: &str) -> &str {
     id.get(..8).unwrap_or(id)
 }
@@ -348,7 +349,7 @@ fn member(line: &str) -> Option<Member> {
     })
 }
 
-/// MEET takes no names.
+/// Resolves a host name to an IP address, because CLUSTER MEET accepts no names.
 fn literal(host: &str, port: u16) -> Result<IpAddr, Fault> {
     let found = (host, port).to_socket_addrs().ok().and_then(|mut found| found.next());
     found.map(|address| address.ip()).ok_or_else(|| Fault::Unreachable(format!("{host} has no address")))

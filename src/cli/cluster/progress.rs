@@ -1,4 +1,5 @@
-//! Waiting, and saying what for: one line that changes on a terminal, a line per change elsewhere.
+//! Polls until a condition holds, and shows progress. A terminal gets one line that is updated in place; other output
+//! gets a new line per change.
 
 use std::io::{self, IsTerminal, Write};
 use std::time::{Duration, Instant};
@@ -6,17 +7,17 @@ use std::time::{Duration, Instant};
 use super::Fault;
 use crate::cli::pace::Pace;
 
-/// Between two looks at the nodes.
+/// The polling interval.
 const PERIOD: Duration = Duration::from_millis(100);
 
-/// What a look found.
+/// The result of one poll.
 pub(super) enum Look {
     Done,
     /// Not yet; the text says what is missing.
     Waiting(String),
 }
 
-/// Looks again and again until it is done, at most for `patience`, and not after Ctrl-C.
+/// Calls `look` until it reports `Done`. Fails when the timeout `patience` expires, or on Ctrl-C.
 pub(super) fn wait(
     patience: Option<Duration>,
     mut look: impl FnMut() -> Result<Look, Fault>,

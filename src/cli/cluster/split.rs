@@ -1,4 +1,4 @@
-//! `split`: two clusters that met by mistake become two again.
+//! `split`: separates two clusters that were merged by mistake.
 
 use std::io::{self, IsTerminal, Write};
 
@@ -7,7 +7,7 @@ use super::progress::{Look, wait};
 use super::{Cluster, Exit, Fault};
 use crate::types::counted;
 
-/// Makes the named nodes a cluster of their own, and all others another one. Repeating it goes on where it was.
+/// Splits the cluster into the named nodes and the rest. It can be run again after a failure, and then resumes.
 pub(super) fn split(cluster: &Cluster, words: &[String]) -> Result<Exit, Fault> {
     let named = words.iter().map(|word| cluster.node(Some(word))).collect::<Result<Vec<_>, _>>()?;
     let side: Vec<String> = named.iter().map(|node| node.id.clone()).collect();
@@ -43,7 +43,8 @@ pub(super) fn split(cluster: &Cluster, words: &[String]) -> Result<Exit, Fault> 
     Ok(Exit::Success)
 }
 
-/// These nodes and all that they know. Each must be told, or it would bring the sides together again.
+/// Connects to the named nodes and all that they know. Fails if one is unreachable, because a node that misses the
+/// split would merge the two sides again.
 fn reachable(cluster: &Cluster, named: Vec<Node>) -> Result<Vec<Node>, Fault> {
     let (nodes, missing) = node::all_of(cluster, named);
     match missing.first() {
@@ -57,7 +58,7 @@ fn reachable(cluster: &Cluster, named: Vec<Node>) -> Result<Vec<Node>, Fault> {
     }
 }
 
-/// Says what will happen. At a terminal, somebody must agree.
+/// Describes the split, and returns whether to proceed. Asks for confirmation if standard input is a terminal.
 fn announce(first: &[Node], second: &[Node]) -> Result<bool, Fault> {
     let jobs: u64 = first.iter().chain(second).map(|node| node.number("registered_jobs")).sum();
     let mut stdout = io::stdout();
@@ -79,7 +80,7 @@ fn announce(first: &[Node], second: &[Node]) -> Result<bool, Fault> {
     Ok(answer.trim().eq_ignore_ascii_case("yes"))
 }
 
-/// Makes one side forget the other. How many of its nodes do not know exactly their own side yet.
+/// Makes `side` forget `others`. Returns how many nodes of `side` do not yet know exactly their own side.
 fn part(side: &mut [Node], others: &mut [Node]) -> Result<usize, Fault> {
     let ids: Vec<String> = side.iter().map(|node| node.id.clone()).collect();
     let mut open = 0;

@@ -1,4 +1,4 @@
-//! `stuck` and `failed`: jobs and queues that do not go on, and jobs that were given up, on all nodes.
+//! `stuck` and `failed`: lists the stuck jobs and queues, and the dead letters, of all nodes.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, Write};
@@ -13,13 +13,13 @@ use crate::cli::mistakes::is_unfinished;
 use crate::resp::Reply;
 use crate::types::{JobId, counted, error_text};
 
-/// Queues that are looked at on each node.
+/// The maximum number of queues inspected per node.
 const MOST_QUEUES: usize = 10_000;
-/// Jobs whose workers are looked up on each node: the oldest.
+/// The maximum number of jobs per node whose workers are looked up. The oldest jobs are chosen.
 const MOST_JOBS: usize = 100;
-/// Pieces in which a node goes through its jobs, 10,000 at a time, before the search is given up.
+/// The maximum number of JSCAN pages requested from a node before the search stops.
 const MOST_PIECES: usize = 1000;
-/// Since when jobs must wait while workers are busy, or be with a worker, to be worth a word: seconds.
+/// After how many seconds a job is reported if it waits for busy workers, or stays with one worker.
 const LONG: u64 = 300;
 /// Dead letters that are shown.
 const LETTERS_SHOWN: usize = 20;
@@ -32,13 +32,13 @@ const LETTERS: Shape<6> = Shape {
     dispensable: &[2, 3, 1],
 };
 
-/// Something that does not go on, and why.
+/// A queue that is stuck or has a stuck job, with the reason.
 struct Finding {
     queue: String,
     why: String,
 }
 
-/// Says which queues and jobs do not go on. Exit code 1 if there are any.
+/// Lists the stuck queues and jobs. Exit code 1 if there are any.
 pub(super) fn stuck(cluster: &Cluster, address: Option<&String>) -> Result<Exit, Fault> {
     let (mut nodes, missing) = node::all(cluster, cluster.node(address)?);
     let dead = dead_queues(&mut nodes)?;
@@ -65,7 +65,7 @@ pub(super) fn stuck(cluster: &Cluster, address: Option<&String>) -> Result<Exit,
     Ok(if found.is_empty() && missing.is_empty() { Exit::Success } else { Exit::Refused })
 }
 
-/// Shows the youngest dead letters with what the last worker said, and how to send them back. Exit code 1 if there are any.
+/// Shows the newest dead letters with their last errors, and how to redrive them. Exit code 1 if there are any.
 pub(super) fn failed(cluster: &Cluster, address: Option<&String>) -> Result<Exit, Fault> {
     let (mut nodes, missing) = node::all(cluster, cluster.node(address)?);
     let mut letters = Vec::new();
@@ -145,7 +145,7 @@ pub(super) fn failed_job(cluster: &Cluster, address: Option<&String>, id: JobId)
     Ok(if letter.is_none() && missing.is_empty() { Exit::Success } else { Exit::Refused })
 }
 
-/// A node of an earlier release refuses HISTORY.
+/// Runs SHOW with HISTORY, and falls back to plain SHOW for earlier releases, which reject that option.
 fn show_with_history(node: &mut Node, id: &[u8]) -> Result<Reply, Fault> {
     match node.ask(&[b"SHOW".as_slice(), id, b"HISTORY"]) {
         Err(Fault::Refused(_)) => node.ask(&[b"SHOW".as_slice(), id]),
@@ -153,12 +153,12 @@ fn show_with_history(node: &mut Node, id: &[u8]) -> Result<Reply, Fault> {
     }
 }
 
-/// The queues that hold dead letters: by their names, and by what other queues were told.
+/// Finds the dead-letter queues: those whose names end in `.dead`, and those that a `dead-queue` policy names.
 fn dead_queues(nodes: &mut [Node]) -> Result<BTreeSet<Vec<u8>>, Fault> {
     let mut queues = BTreeSet::new();
     for node in nodes {
         queues.extend(node.queue_names(MOST_QUEUES)?.into_iter().filter(|name| name.ends_with(b".dead")));
-        // Servers of old have no policies.
+        // Old servers have no policies.
         let Ok(told) = node.ask(&["QCONF", "LIST"]) else { continue };
         for row in told.elements().unwrap_or_default() {
             let words: Vec<&[u8]> =
@@ -172,7 +172,7 @@ fn dead_queues(nodes: &mut [Node]) -> Result<BTreeSet<Vec<u8>>, Fault> {
     Ok(queues)
 }
 
-/// What a queue is on all nodes together.
+/// A queue's statistics, combined over all nodes.
 #[derive(Default)]
 struct Sum {
     jobs: u64,
@@ -184,7 +184,7 @@ struct Sum {
     is_held_by_limits: bool,
 }
 
-/// Jobs that wait in queues, and that nobody fetches.
+/// Finds the queues whose waiting jobs are not being fetched.
 fn waiting_jobs(nodes: &mut [Node], dead: &BTreeSet<Vec<u8>>, found: &mut Vec<Finding>) -> Result<(), Fault> {
     let mut sums: BTreeMap<Vec<u8>, Sum> = BTreeMap::new();
     for node in nodes.iter_mut() {
@@ -201,7 +201,7 @@ fn waiting_jobs(nodes: &mut [Node], dead: &BTreeSet<Vec<u8>>, found: &mut Vec<Fi
             sum.is_held_by_limits |= text(&stat, "held-by") == "limits";
         }
     }
-    // Letters wait for people.
+    // Skip dead-letter queues, whose jobs are meant to wait for an operator.
     for (name, sum) in sums.into_iter().filter(|(name, sum)| sum.jobs > 0 && !dead.contains(name)) {
         let queue = shown_name(&name);
         let wait = if sum.jobs == 1 { "waits" } else { "wait" };
@@ -278,7 +278,7 @@ fn failing_jobs(nodes: &mut [Node], found: &mut Vec<Finding>) -> Result<(), Faul
     Ok(())
 }
 
-/// Jobs whose producers wait until enough nodes have copies.
+/// Finds the jobs whose producers are still waiting for replication.
 fn jobs_without_copies(nodes: &mut [Node], found: &mut Vec<Finding>) -> Result<(), Fault> {
     for (queue, Tally { ids, .. }) in tally(nodes, "wait-repl")? {
         let jobs = counted(ids.len(), "job lacks", "jobs lack");
@@ -294,7 +294,7 @@ fn jobs_with_workers(node: &mut Node, found: &mut Vec<Finding>) -> Result<(), Fa
     scan(node, "working", |job| jobs.push((number(job, "ctime"), text(job, "id"), text(job, "queue"))))?;
     jobs.sort_unstable();
     for (_, id, queue) in jobs.into_iter().take(MOST_JOBS) {
-        // Servers of old do not know the word.
+        // Old servers do not support the WORKER option.
         let Ok(shown) = node.ask(&["SHOW", id.as_str(), "WORKER"]) else { return Ok(()) };
         let (worker, name) = (text(&shown, "worker"), text(&shown, "worker-name"));
         let had_for =
@@ -315,7 +315,8 @@ fn jobs_with_workers(node: &mut Node, found: &mut Vec<Finding>) -> Result<(), Fa
     Ok(())
 }
 
-/// Shows what SHOW tells about each job of a node in a state; nothing for servers that do not know the state.
+/// Calls `see` with the SHOW fields of each of the node's jobs in `state`. Does nothing if the server does not know
+/// that state.
 fn scan(node: &mut Node, state: &str, mut see: impl FnMut(&Reply)) -> Result<(), Fault> {
     let mut cursor = "0".to_string();
     for _ in 0..MOST_PIECES {
@@ -376,7 +377,8 @@ fn field<'a>(reply: &'a Reply, name: &str) -> Option<&'a Reply> {
     pairs.into_iter().find(|(key, _)| key.bytes() == Some(name.as_bytes())).map(|(_, value)| value)
 }
 
-/// The name to resume for a paused queue. Only its own pattern ends a timed pause, whereas the queue's name overrides any other.
+/// Returns the name to pass to PAUSE to resume `queue`. A timed pause ends only through the pattern that it was set on,
+/// whereas the queue's own name overrides any other pause.
 fn paused_name(nodes: &mut [Node], queue: &[u8]) -> Vec<u8> {
     let reply = nodes[0].ask(&[b"QCONF", &b"GET"[..], queue, b"pause"]);
     let source =
@@ -394,17 +396,17 @@ fn number(reply: &Reply, name: &str) -> u64 {
     }
 }
 
-/// A field that is text, as it may be shown; empty if there is none.
+/// Returns a text field, escaped for display; empty if it is missing.
 fn text(reply: &Reply, name: &str) -> String {
     field(reply, name).and_then(Reply::bytes).map_or(String::new(), shown_name)
 }
 
-/// A field that is text, as it is; empty if there is none.
+/// Returns a text field as raw bytes; empty if it is missing.
 fn bytes<'a>(reply: &'a Reply, name: &str) -> &'a [u8] {
     field(reply, name).and_then(Reply::bytes).unwrap_or_default()
 }
 
-/// The start of the line of a job's last error that says what went wrong.
+/// Returns the summary line of a job's last error, truncated for display.
 fn error_summary(job: &Reply) -> String {
     let line = readable_line(error_text::summary(bytes(job, "last-error")));
     match line.char_indices().nth(ERROR_SHOWN) {

@@ -51,7 +51,7 @@ pub(super) fn wait(cluster: &Cluster, address: Option<&String>) -> Result<Exit, 
     Ok(Exit::Success)
 }
 
-/// Why no node should be taken away now.
+/// Returns the reason why it is not yet safe to stop a node, if there is one.
 fn obstacle(nodes: &[Node], missing: &[(Member, String)]) -> Option<String> {
     if let Some((member, reason)) = missing.iter().find(|(member, _)| !is_written_off(member, nodes)) {
         return Some(format!("{} ({}) cannot be reached: {reason}", member.address, short(&member.id)));

@@ -17,7 +17,7 @@ use serde_json::{Map, Number, Value, json};
 
 use crate::resp::Reply;
 
-/// Writes the reply; `fields` are its pairs if it is to be an object despite its type.
+/// Writes the reply as one line of JSON. If `fields` is given, writes those pairs as an object instead.
 pub(super) fn write(out: &mut Vec<u8>, reply: &Reply, fields: Option<Vec<(&Reply, &Reply)>>) {
     let value = match fields {
         Some(pairs) => object(pairs.into_iter()),
@@ -30,7 +30,7 @@ pub(super) fn write(out: &mut Vec<u8>, reply: &Reply, fields: Option<Vec<(&Reply
 fn value(reply: &Reply) -> Value {
     match reply {
         Reply::Status(bytes) | Reply::Text(bytes) | Reply::Verbatim(bytes) => text(bytes),
-        // For people, who gain nothing from an exact rendering of stray bytes.
+        // Errors are read by people, so a lossy conversion of invalid UTF-8 is enough.
         Reply::Error(text) => json!({ "error": String::from_utf8_lossy(text) }),
         Reply::Integer(number) => Value::from(*number),
         Reply::Double(number) => {
@@ -46,7 +46,7 @@ fn value(reply: &Reply) -> Value {
     }
 }
 
-/// A string of any bytes.
+/// Converts bytes to a JSON string, or to a `base64` object if they are not UTF-8.
 pub(in crate::cli) fn text(bytes: &[u8]) -> Value {
     match std::str::from_utf8(bytes) {
         Ok(text) => Value::from(text),

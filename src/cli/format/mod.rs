@@ -56,7 +56,7 @@ impl Colour {
     }
 }
 
-/// Seconds for people: `59s`, `3m20s`, `2h05m`, `3d04h`.
+/// Formats seconds in human-readable form: `59s`, `3m20s`, `2h05m`, `3d04h`.
 pub(super) fn span(seconds: u64) -> String {
     match seconds {
         0..60 => format!("{seconds}s"),
@@ -92,7 +92,7 @@ pub(super) fn shown_name(name: &[u8]) -> String {
     table::bare(name)
 }
 
-/// Text that was made to be read, which quoting would make unreadable.
+/// Returns the text of a human-readable report, such as INFO, which must be printed without quoting.
 fn readable_text<'a>(command: &[Vec<u8>], reply: &'a Reply) -> Option<&'a [u8]> {
     const TEXTS: &[&[&str]] = &[
         &["info"],
@@ -112,7 +112,8 @@ fn readable_text<'a>(command: &[Vec<u8>], reply: &'a Reply) -> Option<&'a [u8]> 
     }
 }
 
-/// The fields of a job or a queue. They travel as a flat array in both protocols, for the sake of old libraries.
+/// Returns the fields of a job, queue or schedule as pairs. The server sends them as a flat array in both RESP2 and
+/// RESP3, for compatibility with old client libraries.
 fn name_value_pairs<'a>(command: &[Vec<u8>], reply: &'a Reply) -> Option<Vec<(&'a Reply, &'a Reply)>> {
     let is_schedule = is_word(command.first(), "cron") && is_word(command.get(1), "get");
     if !is_schedule && !["show", "qstat"].iter().any(|word| is_word(command.first(), word)) {

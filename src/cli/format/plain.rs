@@ -2,7 +2,7 @@
 
 use crate::resp::Reply;
 
-/// Bare values; the elements of arrays, however nested, separated by `delimiter`. A null is nothing.
+/// Writes bare values separated by `delimiter`, flattening nested arrays. A null is written as an empty string.
 pub(super) fn write_raw(out: &mut Vec<u8>, reply: &Reply, delimiter: &[u8]) {
     let mut first = true;
     for_each_leaf(reply, &mut |leaf| {

@@ -6,7 +6,7 @@ use super::{Colour, span, terminal};
 use crate::resp::Reply;
 use crate::types::quoting::is_printable;
 
-/// Writes one line per pair. Values are bare where that cannot be misread, since the type is plain from the name.
+/// Writes one line per pair. Values are quoted only where they would be ambiguous, since the name implies the type.
 pub(super) fn write(out: &mut Vec<u8>, pairs: &[(&Reply, &Reply)], colour: Colour) {
     let names: Vec<_> = pairs.iter().map(|(name, _)| bare(name.bytes().unwrap_or_default()) + ":").collect();
     let width = names.iter().map(String::len).max().unwrap_or(0);
@@ -93,7 +93,8 @@ fn write_value(out: &mut Vec<u8>, value: &Reply, colour: Colour) {
     }
 }
 
-/// The text as it is if it consists of plain visible characters and single words' spaces, quoted otherwise.
+/// Returns the text unchanged if it is printable ASCII without double quotes, backslashes or surrounding spaces. Quotes
+/// any other text, including empty text.
 pub(super) fn bare(text: &[u8]) -> String {
     let plain = |&byte: &u8| matches!(byte, b' '..=b'~') && !matches!(byte, b'"' | b'\\');
     match std::str::from_utf8(text) {

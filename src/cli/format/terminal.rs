@@ -3,7 +3,7 @@
 use super::Colour;
 use crate::resp::Reply;
 
-/// The text in double quotes, everything unprintable escaped; reads back as a word of a command line.
+/// Puts the text in double quotes and escapes unprintable bytes. The result parses back as one command argument.
 pub(crate) fn quoted(text: &[u8]) -> String {
     let mut out = String::with_capacity(text.len() + 2);
     out.push('"');
@@ -38,7 +38,7 @@ pub(super) fn write(out: &mut Vec<u8>, reply: &Reply, indent: usize, colour: Col
     }
 }
 
-/// Writes what fits on one line: anything but a filled array, set or map.
+/// Writes a value that fits on one line: anything but a non-empty array, set or map.
 pub(super) fn write_leaf(out: &mut Vec<u8>, reply: &Reply, colour: Colour) {
     let shown = match reply {
         Reply::Status(bytes) | Reply::Verbatim(bytes) => return out.extend_from_slice(bytes),
@@ -74,7 +74,7 @@ fn numbered_pairs(out: &mut Vec<u8>, pairs: &[(Reply, Reply)], indent: usize, co
     for (n, (name, value)) in pairs.iter().enumerate() {
         start_line(out, n, width, '#', indent);
         write(out, name, inner, colour);
-        // The value goes on the line of its name, so the end of that line is taken back.
+        // Remove the newline after the name, so that the value follows on the same line.
         out.pop();
         out.extend_from_slice(b" => ");
         let filled = matches!(value, Reply::Map(pairs) if !pairs.is_empty())
@@ -88,7 +88,7 @@ fn numbered_pairs(out: &mut Vec<u8>, pairs: &[(Reply, Reply)], indent: usize, co
     }
 }
 
-/// The number of an element; the first one stands on the line of its parent.
+/// Writes an element's number. The first element continues its parent's line, so it is not indented.
 fn start_line(out: &mut Vec<u8>, n: usize, width: usize, mark: char, indent: usize) {
     let margin = if n == 0 { 0 } else { indent };
     out.extend_from_slice(format!("{:margin$}{:>width$}{mark} ", "", n + 1).as_bytes());

@@ -14,7 +14,7 @@ use crate::types::counted;
 
 /// Between two PINGs.
 const PERIOD: Duration = Duration::from_millis(10);
-/// How long one may take.
+/// The timeout for one PING.
 const PATIENCE: Duration = Duration::from_secs(10);
 /// Widest bar of the histogram.
 const BAR: u64 = 50;
@@ -52,7 +52,7 @@ pub(super) fn run(target: Target, pace: &mut Pace, as_json: bool) -> Result<Exit
     Ok(Exit::Success)
 }
 
-/// What has been measured since the start.
+/// Prints the statistics of all PINGs so far.
 fn report(all: &Histogram<u64>, live: bool, as_json: bool) -> io::Result<()> {
     let at = |quantile: f64| all.value_at_quantile(quantile);
     let mut stdout = io::stdout().lock();
@@ -81,7 +81,7 @@ fn report(all: &Histogram<u64>, live: bool, as_json: bool) -> io::Result<()> {
     stdout.flush()
 }
 
-/// One line for each power of two in which something lies, and for those between them.
+/// Draws the histogram with one line per power of two, from the lowest to the highest non-empty bucket.
 fn bars(all: &Histogram<u64>) -> Vec<String> {
     let mut counts: Vec<(u64, u64)> = Vec::new();
     for bucket in all.iter_recorded() {
@@ -106,7 +106,7 @@ fn bars(all: &Histogram<u64>) -> Vec<String> {
     counts.iter().map(line).collect()
 }
 
-/// Microseconds for people.
+/// Formats microseconds in a suitable unit.
 fn shown(micros: u64) -> String {
     match micros {
         0..1000 => format!("{micros} us"),

@@ -1,9 +1,9 @@
-//! Modes that go on until they are stopped, or until standard input ends: rates, latency, one queue, mass insertion,
-//! MONITOR.
+//! The long-running modes: `--stat`, `--top`, `--watch`, `--latency`, `--monitor` and `--pipe`. They run until they are
+//! stopped or standard input ends.
 //!
-//! * `view`: all nodes of a cluster, looked at again and again. `queues`: their queues, summed.
-//! * `stat`, `watch`, `top`: how the figures are shown. `latency`, `pipe`, `monitor`: one connection.
-//! * `pace`: the time between two looks, and Ctrl-C.
+//! * `view` polls all nodes of a cluster, and `queues` sums their queue statistics.
+//! * `stat`, `watch` and `top` display those statistics. `latency`, `pipe` and `monitor` use one connection.
+//! * `pace`, in the parent module, times the polls and handles Ctrl-C.
 
 mod latency;
 mod monitor;
@@ -21,10 +21,10 @@ use super::Exit;
 use super::cluster::{Cluster, Fault};
 use super::pace::Pace;
 
-/// Between two looks, unless said otherwise.
+/// The default polling interval.
 const PERIOD: Duration = Duration::from_secs(1);
 
-/// What is to go on.
+/// A long-running mode.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Mode {
     Stat,
@@ -33,15 +33,15 @@ pub(super) enum Mode {
     Watch(Vec<u8>),
     Monitor,
     Pipe {
-        /// How long to wait for the last replies; `None` is without end.
+        /// How long to wait for the last replies; `None` waits forever.
         patience: Option<Duration>,
     },
 }
 
-/// How often, and in which form.
+/// The number, interval and format of a mode's reports.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub(super) struct Manner {
-    /// `None` is without end.
+    /// `None` repeats forever.
     pub(super) times: Option<u64>,
     pub(super) interval: Option<Duration>,
     pub(super) json: bool,

@@ -1,4 +1,4 @@
-//! `--monitor`: what all clients do, across losses of the connection.
+//! `--monitor`: streams the commands of all clients, and reconnects when the connection is lost.
 
 use std::io::{self, Write as _};
 use std::time::{Duration, Instant};
@@ -10,15 +10,15 @@ use crate::client::connection::Lost;
 use crate::client::session::{ConnectError, Session, Target};
 use crate::resp::Reply;
 
-/// How long to wait before the next attempt, at first and at last.
+/// The initial and maximum delays of the reconnection backoff.
 const FIRST_PAUSE: Duration = Duration::from_millis(100);
 const LAST_PAUSE: Duration = Duration::from_secs(5);
-/// How often to look for Ctrl-C while nothing comes.
+/// How often to check for Ctrl-C while no reply arrives.
 const NOTICE: Duration = Duration::from_millis(100);
 
 pub(super) fn run(target: Target, pace: &Pace) -> Result<Exit, Fault> {
     let mut session = Session::new(target);
-    // The first time a mistake in the address is more likely than a server that will be back.
+    // Do not retry the first connection: a wrong address is more likely than a temporary outage.
     session.connect(None).map_err(|error| Fault::Unreachable(error.to_string()))?;
     let mut pause = FIRST_PAUSE;
     loop {
@@ -54,7 +54,7 @@ enum Ended {
     Lost { why: String, has_begun: bool },
 }
 
-/// Prints what comes until it ends.
+/// Sends MONITOR and prints its output until the user stops it or the connection ends.
 fn stream(session: &mut Session, pace: &Pace) -> io::Result<Ended> {
     let mut reply = session.ask(&[b"MONITOR".to_vec()]);
     let mut has_begun = false;

@@ -1,5 +1,4 @@
-//! `--pipe`: mass insertion. Commands from standard input, as lines or in the protocol, go to the server without waiting;
-//! replies are counted.
+//! `--pipe`: bulk loading. Pipelines the commands on standard input, as text lines or RESP, and counts the replies.
 
 use std::io::{self, IsTerminal as _, Write as _};
 use std::sync::Arc;
@@ -18,7 +17,7 @@ use crate::types::counted;
 const ERRORS_SHOWN: u64 = 10;
 /// Between two reports of progress.
 const REPORT: Duration = Duration::from_millis(250);
-/// How often to look whether the input has ended while no reply comes.
+/// How often to check whether the input has ended while no reply arrives.
 const NOTICE: Duration = Duration::from_millis(50);
 
 /// What the sending side has done so far.
@@ -43,7 +42,7 @@ pub(super) fn run(target: Target, patience: Option<Duration>) -> Result<Exit, Fa
     };
     let writer = session.writer().map_err(|error| lost(&session, &error))?;
     let sent = Arc::new(Sent::default());
-    // The last reply is known by its text.
+    // A final ECHO of this unique marker identifies the last reply.
     let mark = format!("end of pipe {} {:?}", std::process::id(), Instant::now());
     let (theirs, last) = (Arc::clone(&sent), encode_request(&["ECHO", &mark]));
     let sending = std::thread::Builder::new().name("pipe".to_string());
@@ -81,11 +80,12 @@ pub(super) fn run(target: Target, patience: Option<Duration>) -> Result<Exit, Fa
     Ok(if counts.errors == 0 { Exit::Success } else { Exit::Refused })
 }
 
-/// Sends standard input as it comes, and the mark behind it. A connection that breaks is noticed where replies are read.
+/// Sends standard input as it arrives, followed by the end marker `last`. Write errors are ignored, because the thread
+/// that reads replies detects a broken connection.
 fn send_all(mut writer: Writer, sent: &Sent, last: &[u8]) -> io::Result<()> {
     let mut input = Input::new(io::stdin().lock());
     let mut ends_line = true;
-    // The mark also follows input that cannot be read, so that the wait for replies ends.
+    // Send the marker even after a read error, so that the wait for replies ends.
     let outcome = loop {
         let piece = match input.requests() {
             Ok(piece) if !piece.is_empty() => piece,
@@ -120,7 +120,7 @@ impl Counts {
     }
 }
 
-/// One line on a terminal that changes; nothing elsewhere.
+/// A progress line that is updated in place. It is shown only on a terminal.
 struct Progress {
     begin: Instant,
     next: Instant,

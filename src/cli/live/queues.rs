@@ -1,4 +1,4 @@
-//! Queues: the figures of QSTAT, added up over all nodes.
+//! Parses QSTAT, and sums each queue's statistics over all nodes.
 
 use std::collections::BTreeMap;
 
@@ -10,16 +10,16 @@ use crate::resp::Reply;
 pub(super) struct Queue {
     pub(super) name: Vec<u8>,
     pub(super) jobs: u64,
-    /// Both without transfers between nodes, which a sum over nodes would count twice.
+    /// `jobs_in` and `jobs_out` exclude transfers between nodes, which a sum over nodes would count twice.
     pub(super) jobs_in: u64,
     pub(super) jobs_out: u64,
     /// Clients that wait for a job.
     pub(super) waiting: u64,
-    /// Jobs that workers have; servers of old do not say.
+    /// Jobs held by workers. Old servers do not report this.
     pub(super) in_flight: Option<u64>,
-    /// Seconds since the first job was created; servers of old do not say.
+    /// Seconds since the first job was created. Old servers do not report this.
     pub(super) oldest: Option<u64>,
-    /// Jobs that were given up since the queue came to be.
+    /// Jobs dead-lettered since the queue was created.
     pub(super) dead: u64,
     pub(super) pause: String,
     /// Groups with waiting jobs.
@@ -29,7 +29,7 @@ pub(super) struct Queue {
 }
 
 impl Queue {
-    /// What QSTAT answers; `None` for a queue that is gone.
+    /// Parses a reply to QSTAT. Returns `None` if the queue no longer exists.
     pub(super) fn read(reply: &Reply) -> Option<Queue> {
         let (mut queue, mut came, mut went) = (Queue::default(), 0, 0);
         let pairs = reply.pairs().filter(|pairs| !pairs.is_empty())?;
@@ -70,22 +70,22 @@ impl Queue {
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(super) struct Total {
     pub(super) jobs: u64,
-    /// On the nodes that say it, if any does.
+    /// The sum over the nodes that report it; `None` if none does.
     pub(super) in_flight: Option<u64>,
-    /// Per second; `None` until there were two looks.
+    /// Jobs per second; `None` until the second poll.
     pub(super) into: Option<f64>,
     pub(super) out: Option<f64>,
     pub(super) waiting: u64,
-    /// Jobs that were given up.
+    /// Dead-lettered jobs.
     pub(super) dead: u64,
-    /// The most on any node.
+    /// The highest age of a first job on any node, in seconds.
     pub(super) oldest: Option<u64>,
     /// How many nodes have it, and how many have paused it.
     pub(super) nodes: usize,
     pub(super) paused: usize,
     /// The most groups with waiting jobs on any node.
     pub(super) groups: u64,
-    /// What keeps jobs from workers on some node, beside a pause.
+    /// What blocks delivery on some node, other than a pause.
     pub(super) held_by: Option<&'static str>,
 }
 

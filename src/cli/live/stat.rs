@@ -1,4 +1,4 @@
-//! `--stat`: rates per node and queue, again and again.
+//! `--stat`: periodically prints the rates of each node and queue.
 
 use std::io::{self, IsTerminal as _, Write as _};
 
@@ -61,7 +61,7 @@ fn tables(view: &View, clear: bool, width: Option<usize>) -> String {
         text.push(format!("{} has more queues than the {MOST_QUEUES} that are looked at", place.address));
     }
     text.push(String::new());
-    // A screen that is drawn anew, or block after block.
+    // On a terminal, redraw the screen. Otherwise append each report to the output.
     let start = if clear { "\x1b[H\x1b[2J" } else { "" };
     format!("{start}{}\n", text.join("\n"))
 }
@@ -108,12 +108,12 @@ fn queue_row((name, total): (&Vec<u8>, &Total)) -> Vec<String> {
     ]
 }
 
-/// A number that not every server tells.
+/// Formats an optional number, with `-` if the server does not report it.
 pub(super) fn number(number: Option<u64>) -> String {
     number.map_or("-".to_string(), |number| number.to_string())
 }
 
-/// A number per second, with a digit behind the point where that says something.
+/// Formats a rate, with one decimal if it is between 0 and 10.
 pub(super) fn rate(rate: Option<f64>) -> String {
     match rate {
         None => "-".to_string(),

@@ -1,4 +1,4 @@
-//! All nodes of a cluster, looked at again and again. A node that fails stays in view, and is tried again.
+//! Polls all nodes of a cluster. A node that fails stays in the list, and is retried at each poll.
 
 use std::time::Instant;
 
@@ -6,15 +6,15 @@ use super::queues::Queue;
 use crate::cli::cluster::{Cluster, Fault, Node, all_nodes};
 use crate::client::connection::Address;
 
-/// Most queues that are asked for at a node.
+/// The maximum number of queues requested from a node.
 pub(super) const MOST_QUEUES: usize = 1000;
 
-/// What is asked for, beside INFO.
+/// Which queue statistics each poll requests, in addition to INFO.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Asked {
     /// All queues, up to [`MOST_QUEUES`] per node.
     Queues,
-    /// One.
+    /// Only the named queue.
     Queue(Vec<u8>),
 }
 
@@ -25,18 +25,18 @@ pub(super) struct View {
     pub(super) places: Vec<Place>,
 }
 
-/// A node, or where one was.
+/// A known node, reachable or not, with its last two samples.
 pub(super) struct Place {
     pub(super) address: Address,
     pub(super) id: String,
     node: Option<Node>,
-    /// Why it cannot be looked at, if so.
+    /// Why the node could not be polled, if it could not.
     pub(super) fault: Option<String>,
     pub(super) before: Option<Sample>,
     pub(super) last: Option<Sample>,
 }
 
-/// What a node said at some time.
+/// The result of polling one node once.
 #[derive(Clone, Debug)]
 pub(super) struct Sample {
     pub(super) at: Instant,
@@ -44,7 +44,7 @@ pub(super) struct Sample {
     pub(super) queues: Vec<Queue>,
     /// Flags of its own row, without `myself`.
     pub(super) flags: Vec<String>,
-    /// Other nodes that it has a link to, and all others that it knows.
+    /// The number of other nodes that it is linked to, and the number that it knows.
     pub(super) links: (usize, usize),
 }
 
@@ -66,7 +66,7 @@ impl View {
         Ok(view)
     }
 
-    /// Asks all nodes at the same time, lost ones and new ones too.
+    /// Polls all nodes in parallel, including unreachable and newly found ones.
     pub(super) fn look(&mut self) {
         let (cluster, asked) = (&self.cluster, &self.asked);
         std::thread::scope(|scope| {
@@ -77,7 +77,7 @@ impl View {
         self.take_in_new_ones();
     }
 
-    /// Nodes that joined meanwhile; they are looked at next time.
+    /// Adds the nodes that have joined. They are first polled in the next round.
     fn take_in_new_ones(&mut self) {
         let members: Vec<_> = self
             .places
@@ -110,7 +110,7 @@ impl Place {
             }
             Err(fault) => {
                 self.node = None;
-                // What it counts begins anew if it was restarted.
+                // Discard the samples, because the node's counters start from zero if it restarts.
                 (self.before, self.last) = (None, None);
                 self.fault = Some(fault.to_string().lines().next().unwrap_or_default().to_string());
             }
@@ -141,19 +141,19 @@ impl Place {
         })
     }
 
-    /// A number of INFO; `None` while the node is lost.
+    /// Returns a numeric INFO field, or `None` while the node is unreachable.
     pub(super) fn number(&self, field: &str) -> Option<u64> {
         self.last.as_ref().map(|sample| sample.number(field))
     }
 
-    /// How much a number of INFO grew per second between the last two looks.
+    /// Returns the increase per second of an INFO counter between the last two polls.
     pub(super) fn rate(&self, field: &str) -> Option<f64> {
         let (before, last) = (self.before.as_ref()?, self.last.as_ref()?);
         Some(per_second(before, last, before.number(field), last.number(field)))
     }
 }
 
-/// Growth per second. What begins anew grows from nothing.
+/// Computes a counter's increase per second. A counter that decreased is assumed to have restarted from zero.
 pub(super) fn per_second(before: &Sample, last: &Sample, from: u64, to: u64) -> f64 {
     let seconds = last.at.duration_since(before.at).as_secs_f64();
     let grown = if to >= from { to - from } else { to };

@@ -8,7 +8,7 @@ use crate::resp::split_quoted;
 pub(super) fn candidates(docs: &Docs, line: &str) -> (usize, Vec<String>) {
     let start = line.rfind(char::is_whitespace).map_or(0, |space| space + 1);
     let (before, begun) = line.split_at(start);
-    // Inside quotes a word is data, and its beginning is not where the last space is.
+    // Offer nothing inside an open quote: the text is data, and the last space does not start a new word.
     let Ok(words) = split_quoted(before.as_bytes()) else {
         return (start, Vec::new());
     };
@@ -56,7 +56,7 @@ fn subcommand_names(command: &super::docs::CommandDoc) -> Vec<String> {
     command.subcommands.iter().map(|subcommand| subcommand.name.clone()).collect()
 }
 
-/// Somebody who types in lower case goes on in lower case; otherwise the word is as the server spells it.
+/// Lowercases `word` if the typed prefix is in lower case. Otherwise keeps the server's spelling.
 fn in_the_case_of(begun: &str, word: &str) -> String {
     let lower =
         begun.chars().any(|c| c.is_ascii_lowercase()) && !begun.chars().any(|c| c.is_ascii_uppercase());

@@ -1,6 +1,6 @@
-//! What the server says about its commands, as the prompt needs it: `COMMAND DOCS`, or the bare `COMMAND`.
+//! Parses the server's command documentation for the prompt, from `COMMAND DOCS` or else from plain `COMMAND`.
 //!
-//! Nothing here knows a command by name. A server with other commands gets other help.
+//! No command is hard-coded here, so the help always matches the connected server.
 
 use crate::client::session::Session;
 use crate::resp::Reply;
@@ -17,7 +17,7 @@ pub(crate) struct Docs {
 /// One command or subcommand.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(crate) struct CommandDoc {
-    /// In upper case; of a subcommand only its own word.
+    /// In upper case. For a subcommand, this excludes the parent's name.
     pub(crate) name: String,
     pub(crate) summary: String,
     pub(crate) since: String,
@@ -32,7 +32,7 @@ pub(crate) struct Argument {
     pub(crate) name: String,
     pub(crate) summary: String,
     pub(crate) kind: Kind,
-    /// The word that announces the argument, or is it.
+    /// The keyword that precedes the argument's value, or that is the whole argument.
     pub(crate) token: Option<String>,
     pub(crate) optional: bool,
     pub(crate) multiple: bool,
@@ -50,7 +50,7 @@ pub(crate) enum Kind {
 }
 
 impl Docs {
-    /// Asks the server. Some have names only, or nothing.
+    /// Fetches the documentation from the server. Some servers provide only command names, or nothing.
     pub(in crate::cli) fn load(session: &mut Session) -> Docs {
         let full = session.ask(&[b"COMMAND".to_vec(), b"DOCS".to_vec()]).ok();
         let docs = full.and_then(|reply| Docs::from_command_docs(&reply)).or_else(|| {
@@ -119,7 +119,7 @@ impl Argument {
         if self.optional { format!("[{shown}]") } else { shown }
     }
 
-    /// The same without what says that it may be left out or repeated: `COUNT count`.
+    /// The syntax without the marks for optional and repeated arguments: `COUNT count`.
     pub(crate) fn head(&self) -> String {
         match &self.token {
             Some(token) if self.kind != Kind::PureToken => format!("{token} {}", self.core()),
@@ -132,7 +132,7 @@ impl Argument {
         format!("[{} ...]", self.core())
     }
 
-    /// What is still to be typed when `word` is the token that announces this argument; `None` if it is not.
+    /// If `word` is this argument's keyword, returns the syntax of what must follow it.
     pub(crate) fn after_token(&self, word: &[u8]) -> Option<Vec<String>> {
         match (&self.token, self.kind, &*self.parts) {
             (Some(token), kind, parts) => token.as_bytes().eq_ignore_ascii_case(word).then(|| match kind {
@@ -230,7 +230,7 @@ fn argument(entry: &Reply, depth: usize) -> Option<Argument> {
     Some(argument)
 }
 
-/// Text without control characters: it goes to the terminal as it is.
+/// Returns the text without control characters, because it is printed to the terminal unescaped.
 fn plain_text(reply: &Reply) -> Option<String> {
     let text = String::from_utf8_lossy(reply.bytes()?);
     Some(text.chars().filter(|character| !character.is_control()).collect())

@@ -1,11 +1,11 @@
-//! The grey text behind the cursor: the arguments that the command still takes.
+//! Inline hints: the grey text after the cursor, which shows the command's remaining arguments.
 
 use super::docs::{Argument, CommandDoc, Docs};
 use super::words_to_complete;
 use crate::resp::split_quoted;
 use crate::types::nearest;
 
-/// What to show behind `line`, if it names a command. Begins with a space unless the line ends with one.
+/// Returns the hint to show after `line`, if it names a command. It begins with a space unless the line ends with one.
 pub(super) fn hint(docs: &Docs, line: &str) -> Option<String> {
     let words = split_quoted(line.as_bytes()).ok()?;
     let words = words_to_complete(&words);
@@ -38,15 +38,15 @@ pub(in crate::cli) fn advice(docs: &Docs, words: &[Vec<u8>]) -> Option<String> {
     }
 }
 
-/// The syntax of the arguments that `typed` leaves open, or the place of the first word that fits none.
+/// Returns the syntax of the arguments that may follow `typed`, or the index of the first word that fits no argument.
 ///
-/// A guess where a value could also be the name of an option: the server alone knows.
+/// Where a value could also be an option name, the result is a guess, since only the server can decide.
 fn remaining(command: &CommandDoc, typed: &[Vec<u8>]) -> Result<Vec<String>, usize> {
     if command.arguments.is_empty() {
         return if typed.is_empty() { Ok(command.syntax()) } else { Err(0) };
     }
     let mut open: Vec<&Argument> = command.arguments.iter().collect();
-    // The values of an option that has begun, then repeatable arguments.
+    // `awaited` holds the values that the current option still needs; `repeatable` is the argument that may repeat.
     let mut awaited: Vec<String> = Vec::new();
     let mut repeatable: Option<String> = None;
     for (at, word) in typed.iter().enumerate() {
@@ -77,12 +77,12 @@ fn remaining(command: &CommandDoc, typed: &[Vec<u8>]) -> Result<Vec<String>, usi
     Ok(awaited.into_iter().chain(repeatable).chain(open.into_iter().map(Argument::syntax)).collect())
 }
 
-/// Whether the argument is known by its place, not by a word that announces it.
+/// Whether the argument is identified by its position rather than by a keyword.
 fn is_positional(argument: &Argument) -> bool {
     argument.tokens().is_empty() || (argument.token.is_none() && !argument.optional)
 }
 
-/// A positional argument of several words: what follows its first.
+/// Returns the syntax of the words after the first, for a positional argument of several words.
 fn values_after_first(argument: &Argument) -> Vec<String> {
     match argument.kind {
         super::docs::Kind::Block => argument.parts.iter().skip(1).map(Argument::syntax).collect(),

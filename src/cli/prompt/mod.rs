@@ -1,6 +1,7 @@
 //! The prompt: reads lines with editing, completion, hints and history, and sends them.
 //!
-//! A lost connection is made anew and the command sent once more, unless that could do harm: see [`may_repeat`].
+//! After a lost connection the prompt reconnects and resends the command once, unless that is unsafe: see
+//! [`may_repeat`].
 
 mod complete;
 mod docs;
@@ -70,8 +71,8 @@ struct Prompt {
     editor: Editor<Assistant, FileHistory>,
     history: Option<PathBuf>,
     interrupts: Interrupts,
-    /// Whether the server has been asked for documentation, which some cannot give. Asked once, so that a server
-    /// that answers by closing can still be used.
+    /// Whether documentation has been requested. It is requested only once, so that a server that closes the connection
+    /// on that request can still be used.
     asked_for_docs: bool,
     /// Between MULTI and EXEC. What is queued is lost with the connection.
     in_transaction: bool,
@@ -93,7 +94,7 @@ impl Prompt {
         editor.set_helper(Some(Assistant { docs: Docs::default(), queues, colour }));
         let history = history::file(std::env::var_os("DISQUE_HISTORY"), std::env::var_os("HOME"));
         if let Some(path) = &history {
-            // There is none the first time, and a history that cannot be read must not keep anybody out.
+            // Ignore errors: the file does not exist at first use, and an unreadable history must not block the prompt.
             let _ = editor.load_history(path);
         }
         let interrupts = Interrupts::install()?;
@@ -112,7 +113,7 @@ impl Prompt {
 
     fn talk(&mut self) -> io::Result<()> {
         loop {
-            // The last command may have made queues, or led elsewhere.
+            // Reset the cached queue names, since the last command may have created queues or switched servers.
             let queues = Queues::of(&self.session);
             self.editor.helper_mut().expect("set when the editor was made").queues = RefCell::new(queues);
             match self.editor.readline(&self.label()) {
@@ -186,7 +187,7 @@ impl Prompt {
         if words.is_empty() || history::is_secret(&words) {
             return;
         }
-        // A history that cannot be written is a smaller nuisance than a complaint about it after each line.
+        // Ignore write errors, since a warning after every line would be worse than a missing history.
         let _ = self.editor.add_history_entry(line);
         if let Some(path) = &self.history {
             let _ = self.editor.append_history(path);
@@ -236,7 +237,7 @@ impl Prompt {
         self.follow_up(command, &reply)
     }
 
-    /// What a reply means for the sequel: streams, passwords, transactions.
+    /// Acts on a reply: prints hints, follows a MONITOR stream, and tracks transactions and credentials.
     fn follow_up(&mut self, command: &[Vec<u8>], reply: &Reply) -> io::Result<Repetition> {
         mistakes::point_to_dead_letter(&mut self.session, command, reply);
         if let Some(advice) = mistakes::advice(command, reply) {
@@ -269,7 +270,7 @@ impl Prompt {
         Ok(Repetition::On)
     }
 
-    /// Repeats the handshake, which may have been refused for want of the password.
+    /// Repeats the handshake after AUTH, since the server may have refused it without a password.
     fn settle(&mut self) {
         match self.session.shake_hands() {
             Ok(()) if self.docs().commands.is_empty() => self.load_docs(),
@@ -278,7 +279,7 @@ impl Prompt {
         }
     }
 
-    /// Connects before `command` is sent; whether it may be sent then.
+    /// Reconnects before `command` is sent, and returns whether it may be sent. It may not if a transaction was lost.
     fn come_back(&mut self, command: &[Vec<u8>]) -> bool {
         let lost_transaction = std::mem::take(&mut self.in_transaction);
         let connected = self.connect();
@@ -289,14 +290,15 @@ impl Prompt {
         connected && !lost_transaction
     }
 
-    /// The reply to a second attempt, if there may be one and it succeeds.
+    /// Handles a connection lost during `command`: reconnects and, if that is safe, retries once. Returns the reply to
+    /// the retry.
     fn after_loss(&mut self, command: &[Vec<u8>], lost: &Lost) -> Option<Reply> {
         let in_transaction = std::mem::take(&mut self.in_transaction);
-        // Nothing more can be said if standard output is gone; the next reply will show it.
+        // An error writing to standard output is ignored here. It will recur when the next reply is printed.
         if self.interrupted().unwrap_or(true) {
             return None;
         }
-        // A server that shuts down answers by closing, and is not there to come back to.
+        // The server confirms SHUTDOWN by closing the connection, so do not reconnect.
         if is(command, "shutdown") {
             return None;
         }
@@ -312,7 +314,7 @@ impl Prompt {
         self.session.ask(command).map_err(|lost| eprintln!("Connection lost again: {lost}.")).ok()
     }
 
-    /// Whether the user broke off; if so, ends the line and connects anew.
+    /// Returns whether the user pressed Ctrl-C. If so, prints a newline and reconnects.
     fn interrupted(&mut self) -> io::Result<bool> {
         if !self.interrupts.take() {
             return Ok(false);
@@ -344,7 +346,8 @@ impl Prompt {
         self.connect();
     }
 
-    /// Connects, the first time also for the documentation of the commands; says what went wrong.
+    /// Connects, and loads the command documentation the first time. Prints any error, and returns whether it
+    /// succeeded.
     fn connect(&mut self) -> bool {
         if !self.connect_only() {
             return false;
@@ -364,7 +367,7 @@ impl Prompt {
         outcome.is_ok()
     }
 
-    /// Full documentation, or names only, or nothing: the prompt works all the same.
+    /// Loads whatever documentation the server provides. The prompt also works with names only, or with none.
     fn load_docs(&mut self) {
         self.asked_for_docs = true;
         let docs = Docs::load(&mut self.session);
@@ -380,8 +383,8 @@ impl Prompt {
     }
 }
 
-/// What is wrong with a command that the server refused, if it was not understood and the server's documentation tells.
-/// The documentation is loaded when it is first needed.
+/// Returns a hint, based on the server's documentation, for a command that the server could not parse. The
+/// documentation is loaded on first use.
 pub(super) fn advice(
     docs: &mut Option<Docs>,
     session: &mut Session,
@@ -396,7 +399,7 @@ pub(super) fn help_on(session: &mut Session, topic: &[Vec<u8>], colour: Colour) 
     help::help(&Docs::load(session), topic, colour)
 }
 
-/// GETJOB takes an option after FROM for a queue, and then may wait for ever.
+/// Warns of a GETJOB option after FROM. The server treats it as a queue name, so the command may block forever.
 pub(super) fn warn_of_misplaced_option(command: &[Vec<u8>]) {
     const OPTIONS: [&str; 8] =
         ["NOHANG", "TIMEOUT", "COUNT", "WITHCOUNTERS", "WITHATTRS", "WITHTOKEN", "WITHATTEMPT", "LEASE"];
@@ -411,7 +414,7 @@ pub(super) fn warn_of_misplaced_option(command: &[Vec<u8>]) {
     }
 }
 
-/// Whether the server could not read the command; it does not say where it stumbled.
+/// Whether the reply is a parse error. Such errors do not say which argument is wrong.
 fn is_misunderstood(reply: &Reply) -> bool {
     let Reply::Error(text) = reply else { return false };
     let text = String::from_utf8_lossy(text).to_lowercase();
@@ -487,7 +490,7 @@ impl Highlighter for Assistant {
     }
 }
 
-/// A hint to look at. Moving right at the end of the line does not take it over, since `queue` is no value.
+/// A display-only hint. The right arrow key does not insert it, since it consists of placeholders such as `queue`.
 struct Grey(String);
 
 impl rustyline::hint::Hint for Grey {

@@ -1,5 +1,5 @@
-//! The names of queues for TAB. The server is asked when somebody presses it, on a connection of its own, so that nothing comes between
-//! a command and its reply.
+//! Tab completion of queue names. They are fetched when TAB is pressed, on a separate connection, so that the request
+//! cannot come between a command and its reply.
 
 use std::time::Duration;
 
@@ -7,24 +7,24 @@ use super::docs::Docs;
 use super::hint::hint;
 use crate::client::session::Session;
 
-/// How long somebody who pressed TAB waits at most.
+/// The timeout for fetching the names.
 const PATIENCE: Duration = Duration::from_millis(500);
 /// How many queues the server is asked for.
 const MOST: &str = "1000";
 
-/// What a server has, asked for once.
+/// A server's queue names, fetched on first use and then cached.
 pub(super) struct Queues {
     session: Session,
     names: Option<Vec<String>>,
 }
 
 impl Queues {
-    /// The queues of the server that this session leads to.
+    /// Creates an empty cache for the server that `session` is connected to.
     pub(super) fn of(session: &Session) -> Queues {
         Queues { session: session.another(PATIENCE), names: None }
     }
 
-    /// Those that begin so and can be typed without quotes.
+    /// Returns the names that start with `begun` and need no quoting.
     pub(super) fn beginning(&mut self, begun: &str) -> Vec<String> {
         let session = &mut self.session;
         let names = self.names.get_or_insert_with(|| ask(session).unwrap_or_default());

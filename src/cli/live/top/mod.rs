@@ -1,7 +1,7 @@
 //! `--top`: a full-screen view of a cluster, with sorting and a filter.
 //!
-//! Looking at the nodes happens on a thread of its own, since a dead node may take seconds to be given up; keys are
-//! answered meanwhile. `picture`: the figures, in rows. `screen`: drawing them, and the keys.
+//! A separate thread polls the nodes, so that keys still work while a dead node takes seconds to time out. `picture`
+//! turns the statistics into rows, and `screen` draws them and handles keys.
 
 mod picture;
 mod screen;
@@ -20,14 +20,14 @@ use crate::cli::pace::Pace;
 use picture::Picture;
 use screen::{Screen, Wish};
 
-/// How soon a new picture is drawn.
+/// How long to wait for a key before checking for a new snapshot.
 const NOTICE: Duration = Duration::from_millis(50);
 
 pub(super) fn run(cluster: Cluster, pace: &Pace) -> Result<Exit, Fault> {
     if !io::stdout().is_terminal() || !io::stdin().is_terminal() {
         return Err(Fault::Usage("--top needs a terminal; --stat prints the same into files".to_string()));
     }
-    // Mistakes in the address are told on the plain terminal.
+    // Connect before entering full-screen mode, so that an address error is printed on the normal screen.
     let view = View::open(cluster, Asked::Queues)?;
     let (pictures, seen) = mpsc::channel();
     let interval = pace.interval();
@@ -40,7 +40,7 @@ pub(super) fn run(cluster: Cluster, pace: &Pace) -> Result<Exit, Fault> {
     Ok(Exit::Success)
 }
 
-/// Looks until nobody wants to see it any more.
+/// Polls the cluster and sends snapshots until the receiver is dropped.
 fn look_on(mut view: View, interval: Duration, pictures: &Sender<Picture>) {
     loop {
         let begin = Instant::now();

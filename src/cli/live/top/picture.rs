@@ -1,4 +1,4 @@
-//! What was seen at one look, ready to be sorted and shown.
+//! The result of one poll, as rows to sort and display.
 
 use super::super::queues::{Total, totals};
 use super::super::stat::{number, rate, state};
@@ -7,18 +7,18 @@ use crate::cli::cluster::short;
 use crate::cli::format::{shown_name, span};
 use crate::types::counted;
 
-/// A cluster at some moment.
+/// A snapshot of the cluster.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Picture {
     pub(super) nodes: Vec<NodeRow>,
     pub(super) queues: Vec<QueueRow>,
 }
 
-/// A node, in words.
+/// The formatted table row of a node.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct NodeRow {
     pub(super) cells: Vec<String>,
-    /// Whether anything is wrong with it.
+    /// Whether the node's state is `ok`.
     pub(super) is_well: bool,
 }
 

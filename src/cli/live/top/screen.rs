@@ -32,19 +32,19 @@ const SORTS: [Sort; 8] =
     [Sort::Name, Sort::Jobs, Sort::InFlight, Sort::In, Sort::Out, Sort::Oldest, Sort::Waiting, Sort::Dead];
 const QUEUE_HEADER: [&str; 11] =
     ["Queue", "Jobs", "Flight", "In/s", "Out/s", "Oldest", "Blocked", "Dead", "Nodes", "Groups", "Held by"];
-/// The columns that go, in this order, where the terminal is too narrow for all.
+/// The columns to drop, in this order, if the terminal is too narrow.
 const DISPENSABLE_OF_QUEUES: [usize; 9] = [8, 9, 10, 6, 2, 5, 7, 3, 4];
 const DISPENSABLE_OF_NODES: [usize; 9] = [1, 7, 5, 8, 4, 9, 10, 6, 3];
 const KEYS: &str = "q quit  / filter  s or <> sort  r reverse  space hold  arrows scroll";
 
-/// What a key asks for.
+/// Whether to continue or quit after a key press.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Wish {
     GoOn,
     End,
 }
 
-/// The picture, and how the user wants to see it.
+/// The current snapshot, and the user's display settings.
 #[derive(Debug, Default)]
 pub(super) struct Screen {
     picture: Picture,
@@ -52,14 +52,14 @@ pub(super) struct Screen {
     is_reversed: bool,
     filter: String,
     is_typing: bool,
-    /// The picture stays as it is.
+    /// Whether the user has frozen the display.
     is_held: bool,
     /// The first queue that is shown.
     top: usize,
 }
 
 impl Screen {
-    /// Takes a new picture; false if the old one is held.
+    /// Accepts a new snapshot. Returns false, and keeps the old one, if the display is frozen.
     pub(super) fn see(&mut self, picture: Picture) -> bool {
         if !self.is_held {
             self.picture = picture;
@@ -222,7 +222,7 @@ fn table(
     Table::new(rows, widths).header(row(header).style(Style::new().add_modifier(Modifier::REVERSED)))
 }
 
-/// By name from the least, by numbers from the most.
+/// Compares two queues: names in ascending order, numbers in descending order.
 fn order(sort: Sort, a: &QueueRow, b: &QueueRow) -> Ordering {
     let rate = |part: Option<f64>| part.unwrap_or(-1.0);
     let (a_total, b_total) = (&a.total, &b.total);
