@@ -72,16 +72,17 @@ const ORDER: &[Setting] = &[
     Setting::CoreDumps,
 ];
 
-/// What stands for the password in answers to patterns.
+/// The placeholder for the password in replies to glob patterns.
 const PASSWORD_HIDDEN: &[u8] = b"(set; ask for requirepass by name)";
-/// What stands for a secret that no client needs.
+/// The placeholder for the cluster secret, which no client needs to read.
 const SECRET_HIDDEN: &[u8] = b"(set)";
 
 impl Configuration {
-    /// The parameters whose name matches the glob `pattern`, in any case, with their values.
+    /// Returns the parameters whose names match the glob `pattern`, ignoring case, with their values.
     ///
-    /// The password is only told to those who ask for it by its name: monitoring asks for `*` and stores what
-    /// it gets. The secret of the cluster is told to nobody. `save`, which redis-benchmark asks for, is empty: nothing is ever saved by snapshots.
+    /// The password is returned only when requested by its exact name, because monitoring tools request `*` and store
+    /// the result. The cluster secret is never returned. `save`, which redis-benchmark requests, is empty because the
+    /// server takes no snapshots.
     pub fn get(&self, pattern: &[u8]) -> Vec<(&'static str, Vec<u8>)> {
         if pattern.eq_ignore_ascii_case(b"save") {
             return vec![("save", Vec::new())];
@@ -97,7 +98,7 @@ impl Configuration {
         matching.map(|parameter| (parameter.name(), self.show_publicly(*parameter))).collect()
     }
 
-    /// The same for several patterns; each parameter once.
+    /// Like `get`, but for several patterns. Each parameter appears once.
     pub fn get_all<'a>(&self, patterns: impl Iterator<Item = &'a [u8]>) -> Vec<(&'static str, Vec<u8>)> {
         let mut found: Vec<(&'static str, Vec<u8>)> = Vec::new();
         for (name, value) in patterns.flat_map(|pattern| self.get(pattern)) {
@@ -118,10 +119,10 @@ impl Configuration {
         }
     }
 
-    /// Sets a parameter at run time and tells which, so that the caller can apply the change.
+    /// Sets a parameter at run time, and returns which one, so that the caller can apply the change.
     ///
-    /// On an error nothing has changed. A change that the caller cannot apply is undone by the caller: let it
-    /// try with a clone and keep that only if all went well.
+    /// An error leaves the configuration unchanged. If applying the change can fail, the caller should call this on a
+    /// clone, and keep the clone only on success.
     pub fn set(&mut self, name: &[u8], value: &[u8]) -> Result<Setting, SetError> {
         let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
         let parameter = Setting::named(name).ok_or_else(|| SetError::Unsupported { name: text(name) })?;

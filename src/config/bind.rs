@@ -8,9 +8,9 @@ use crate::types::value::{Value, ValueError};
 /// An address to listen on.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct BindAddress {
-    /// The address; unspecified means all of its kind.
+    /// The IP address. The unspecified address means all addresses of its family.
     pub ip: IpAddr,
-    /// Whether the server starts all the same if the machine does not have it. Written with a minus in front.
+    /// Whether the server starts even if the machine lacks this address. Written with a leading minus.
     pub optional: bool,
 }
 
@@ -22,7 +22,7 @@ pub struct BindAddresses(Vec<BindAddress>);
 const MAX_BIND_ADDRESSES: usize = 16;
 
 impl BindAddresses {
-    /// The machine itself only.
+    /// Only the loopback address, 127.0.0.1.
     pub(super) fn loopback() -> BindAddresses {
         BindAddresses(vec![BindAddress { ip: IpAddr::V4(Ipv4Addr::LOCALHOST), optional: false }])
     }
@@ -56,7 +56,8 @@ impl Value for BindAddresses {
     }
 
     fn write(&self) -> Option<Vec<u8>> {
-        // Not no line: all addresses are not the default of every parameter.
+        // Write an empty list explicitly. Omitting the line would restore the default, which is not "all addresses" for
+        // every parameter.
         Some(if self.0.is_empty() { quote(b"") } else { self.show() })
     }
 }
@@ -64,7 +65,7 @@ impl Value for BindAddresses {
 fn address(word: &[u8]) -> Option<BindAddress> {
     let (word, optional) = word.strip_prefix(b"-").map_or((word, false), |word| (word, true));
     let ip = match word {
-        // As files of Redis write all addresses of a kind.
+        // The wildcards that Redis uses for all IPv4 and all IPv6 addresses.
         b"*" => IpAddr::V4(Ipv4Addr::UNSPECIFIED),
         b"::*" => IpAddr::V6(Ipv6Addr::UNSPECIFIED),
         word => std::str::from_utf8(word).ok()?.parse().ok()?,

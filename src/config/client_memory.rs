@@ -1,21 +1,21 @@
-//! What all connections may hold together.
+//! The memory limit for the buffers of all client connections together.
 
 use crate::types::value::{ByteSize, Value, ValueError, digits, one};
 
-/// A number of bytes, or a part of `maxmemory`; zero means no limit.
+/// A number of bytes, or a percentage of `maxmemory`. Zero means no limit.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ClientMemory {
-    /// So many bytes.
+    /// An absolute size.
     Bytes(ByteSize),
-    /// So many percent of `maxmemory`.
+    /// A percentage of `maxmemory`.
     Percent(u8),
 }
 
-/// The least that a part of `maxmemory` comes to: a few honest requests must fit, however little jobs may take.
+/// The minimum that a percentage yields, so that a few ordinary requests fit even if `maxmemory` is small.
 const LEAST_PART: u64 = 16 << 20;
 
 impl ClientMemory {
-    /// The limit, if there is one. `whole` is what percentages are of.
+    /// Returns the limit in bytes, if there is one. `whole` returns the size to which a percentage applies.
     pub fn bytes(self, whole: impl FnOnce() -> u64) -> Option<u64> {
         match self {
             ClientMemory::Bytes(ByteSize(0)) | ClientMemory::Percent(0) => None,

@@ -1,4 +1,4 @@
-//! What can be wrong with a configuration, told so that the operator can put it right.
+//! Configuration errors and warnings, worded so that the operator can fix the cause.
 
 use std::fmt;
 use std::path::PathBuf;
@@ -26,12 +26,12 @@ impl fmt::Display for Source {
     }
 }
 
-/// One line of a configuration.
+/// The location of a configuration line.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Place {
-    /// What the line is part of.
+    /// The file or other source that contains the line.
     pub source: Source,
-    /// Its number, from 1; among the options of the command line, that of the option.
+    /// The line number, from 1. For the command line, the number of the option.
     pub line: usize,
 }
 
@@ -49,7 +49,7 @@ impl fmt::Display for Place {
 pub enum ConfigError {
     /// A line is wrong.
     BadLine {
-        /// Which.
+        /// The location of the line.
         place: Place,
         /// The line, without a password, and cut if it is long.
         text: String,
@@ -58,11 +58,11 @@ pub enum ConfigError {
     },
     /// A file cannot be read.
     Unreadable {
-        /// Which.
+        /// The source that could not be read.
         source: Source,
         /// The line that includes it, if it is not the main file.
         included_at: Option<Place>,
-        /// What the system says.
+        /// The operating system's error message.
         reason: String,
     },
     /// There is neither a TCP port nor a Unix socket.
@@ -88,13 +88,14 @@ pub enum Problem {
         /// What it takes.
         error: ValueError,
     },
-    /// Another number of words than `include` and `rename-command` take; names what they take.
+    /// The wrong number of arguments for `include` or `rename-command`, or another syntax error. Holds the correct
+    /// usage.
     WrongWords(&'static str),
-    /// A file that is included by an included file, and so on, too often; or too many files in all.
+    /// Includes are nested too deeply, or too many files are included in total.
     TooManyIncludes,
-    /// `rename-command` of a command that does not exist. Found by those who know the commands.
+    /// `rename-command` names a command that does not exist. Detected by the code that applies the renaming.
     NoSuchCommand,
-    /// `rename-command` to a name that is taken. Found by those who know the commands.
+    /// `rename-command` uses a new name that is taken. Detected by the code that applies the renaming.
     CommandExists,
 }
 
@@ -197,7 +198,7 @@ pub enum SetError {
         /// The value, as it was sent.
         value: String,
     },
-    /// A meaningful value that this version does not serve.
+    /// A valid value that this version does not support.
     Unavailable {
         /// The name, as it was sent.
         name: String,
@@ -206,19 +207,19 @@ pub enum SetError {
         /// What to do instead.
         remedy: &'static str,
     },
-    /// `appendonly` cannot be turned on. Found by those who apply the change.
+    /// `appendonly` cannot be turned on. Detected when the change is applied.
     AppendOnly,
-    /// `dir` cannot be entered. Found by those who apply the change.
+    /// The server cannot change to `dir`. Detected when the change is applied.
     ChangingDirectory {
-        /// What the system says.
+        /// The operating system's error message.
         reason: String,
     },
-    /// The file with the secret of the cluster cannot be used. Found by those who apply the change.
+    /// The cluster secret file cannot be used. Detected when the change is applied.
     SecretFile {
         /// What is wrong with which file.
         reason: String,
     },
-    /// The system does not grant descriptors for so many clients. Found by those who apply the change.
+    /// The file descriptor limit is too low for this many clients. Detected when the change is applied.
     TooManyClients {
         /// How many are possible.
         possible: u32,

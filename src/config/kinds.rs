@@ -10,7 +10,7 @@ use crate::engine::EvictionPolicy;
 use crate::types::limits::MAX_PASSWORD_LEN;
 use crate::types::value::{ByteSize, Number, Seconds, Value, ValueError, digits, one};
 
-/// Makes a [`Value`] of an enum whose variants are each one word, in any case.
+/// Implements [`Value`] for an enum whose variants are each one case-insensitive keyword.
 macro_rules! one_of {
     ($type:ident, $expected:literal, $($word:literal => $variant:ident),+) => {
         impl Value for $type {
@@ -58,14 +58,14 @@ pub enum LogFormat {
 
 one_of!(LogFormat, "one of plain, json", "plain" => Plain, "json" => Json);
 
-/// When the append-only file is forced to the disk.
+/// When the append-only file is synced to disk.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Fsync {
     /// Before the commands that it records are answered.
     Always,
     /// About once a second.
     EverySecond,
-    /// When the operating system likes.
+    /// When the operating system decides.
     No,
 }
 
@@ -74,7 +74,7 @@ one_of!(Fsync, "'no', 'always' or 'everysec'",
 
 one_of!(EvictionPolicy, "'acks' or 'noeviction'", "acks" => Acks, "noeviction" => NoEviction);
 
-/// After how much silence the system probes whether the client is still there; zero means never.
+/// The idle time before TCP keepalive probes start. Zero disables them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct KeepAlive(pub Seconds);
 
@@ -83,7 +83,7 @@ impl KeepAlive {
     const YES: KeepAlive = KeepAlive(Seconds(300));
 }
 
-/// A number of seconds; `yes` and `no` too, which is what RC1 takes at run time.
+/// Accepts a number of seconds, and also `yes` and `no`, which Disque 1.0 RC1 accepts at run time.
 impl Value for KeepAlive {
     fn parse(words: &[&[u8]]) -> Result<Self, ValueError> {
         match bool::parse(words) {
@@ -104,7 +104,7 @@ impl Number for KeepAlive {
     }
 }
 
-/// From how many microseconds on a command counts as slow; `None` means that none does.
+/// The slow log threshold in microseconds. `None` disables the log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct SlowerThan(pub Option<u64>);
 
@@ -125,7 +125,7 @@ impl Value for SlowerThan {
     }
 }
 
-/// A frequency. Limited to 1–500 rather than refused beyond, as in RC1.
+/// A frequency. As in RC1, values outside 1–500 are clamped rather than rejected.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Hertz(pub u16);
 
@@ -158,7 +158,7 @@ impl Value for FileMode {
     }
 }
 
-/// Reads a path. The system's calls end paths at a NUL byte, so none may be inside.
+/// Parses a path. Rejects NUL bytes, because system calls treat them as the end of the path.
 fn path(words: &[&[u8]]) -> Result<PathBuf, ValueError> {
     const EXPECTED: &str = "one path (in quotes if it contains blanks)";
     let word = one(words, EXPECTED)?;
@@ -194,8 +194,8 @@ pub struct Directory(PathBuf);
 impl Directory {
     /// The directory at `path`.
     pub fn new(path: &Path) -> Directory {
-        // Collecting the components drops `.` and doubled slashes. `..` must stay: behind a symbolic link it
-        // does not lead back to where one came from.
+        // Collecting the components drops `.` and doubled slashes. `..` must be kept, because after a symbolic link it
+        // does not cancel the preceding component.
         Directory(path.components().collect())
     }
 
@@ -227,7 +227,7 @@ impl Value for Directory {
     }
 }
 
-/// The path of a file that must have one; a relative one starts from the working directory.
+/// A non-empty file path. A relative one starts from the working directory.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct FilePath(PathBuf);
 
@@ -298,7 +298,7 @@ impl Value for FileName {
     }
 }
 
-/// What clients must present to AUTH; possibly nothing. Not shown by `Debug`, lest it end up in a log.
+/// The password for AUTH, possibly empty. `Debug` hides it, to keep it out of logs.
 #[derive(Clone, PartialEq, Eq)]
 pub struct Password(Vec<u8>);
 
@@ -306,7 +306,7 @@ impl Password {
     /// No password: everybody may do everything.
     pub const NONE: Password = Password(Vec::new());
 
-    /// The password, if one is set. Compare all of it: RC1 stops at a NUL byte.
+    /// The password, if one is set. Callers must compare all its bytes, unlike RC1, which stops at a NUL byte.
     pub fn bytes(&self) -> Option<&[u8]> {
         Some(self.0.as_slice()).filter(|bytes| !bytes.is_empty())
     }
@@ -394,8 +394,7 @@ pub(super) mod tests {
         T::parse(&words.iter().map(Vec::as_slice).collect::<Vec<_>>())
     }
 
-    /// What is shown, taken as CONFIG SET takes it, and what is written, taken as a file's line, is the
-    /// value.
+    /// Asserts that `value` round-trips both through CONFIG GET and CONFIG SET, and through a configuration file.
     pub(in crate::config) fn reads_back<T: Value + PartialEq + Debug>(value: &T) {
         let shown = value.show();
         let set = if T::MANY_WORDS && !shown.is_empty() {

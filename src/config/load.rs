@@ -1,4 +1,4 @@
-//! From the command line and files to a configuration. Reads nothing itself: the caller passes a reader.
+//! Builds a configuration from the command line and files. All reading goes through a function that the caller passes.
 
 use std::ffi::OsString;
 use std::io;
@@ -18,20 +18,20 @@ use crate::types::{nearest, text};
 /// How deep files may include files.
 const MAX_INCLUDE_DEPTH: usize = 16;
 
-/// How many files may be included in all; else sixteen files that include each other twice would take for
-/// ever.
+/// The maximum total number of included files. Without it, sixteen files that each include the next twice would take
+/// exponential time to load.
 const MAX_INCLUDED_FILES: usize = 1000;
 
 /// Most characters of a line that an error shows.
 const MAX_LINE_SHOWN: usize = 200;
 
-/// Parts of lines that may hold a secret: directives of Redis, ACL rules, URLs, and the hidden names of commands.
+/// Substrings that suggest a line holds a secret, as in Redis directives, ACL rules, URLs and renamed commands.
 const SECRET_HINTS: [&str; 8] = ["pass", "secret", "auth", "token", "user", "rename", ">", "@"];
 
 /// Below this `maxmemory` there is a warning.
 const LITTLE_MEMORY: u64 = 1 << 20;
 
-/// Reads all of a file, or of the standard input. [`read_source`](super::read_source) is the real one.
+/// A function that reads a whole file or the standard input. The server uses [`read_source`](super::read_source).
 pub type ReadSource<'a> = dyn FnMut(&Source) -> io::Result<Vec<u8>> + 'a;
 
 /// What the command line asks for.
@@ -44,7 +44,7 @@ pub enum Invocation {
     Print(String),
 }
 
-/// A configuration and what goes with it.
+/// A loaded configuration, with its file, warnings and command renamings.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Startup {
@@ -55,7 +55,7 @@ pub struct Startup {
     pub file: Option<PathBuf>,
     /// What to log, once.
     pub warnings: Vec<Warning>,
-    /// Commands to rename, in order. Whether they exist is for those to check who know the commands.
+    /// Commands to rename, in order. The caller must check that they exist.
     pub renamed_commands: Vec<RenamedCommand>,
 }
 
@@ -73,7 +73,7 @@ pub struct RenamedCommand {
 impl RenamedCommand {
     /// The error to stop with if the command cannot be renamed.
     pub fn error(&self, problem: Problem) -> ConfigError {
-        // The new name works as a password.
+        // Hide the new name, because knowing it grants access to the command.
         let to = if self.to.is_empty() { "\"\"" } else { "(not shown)" };
         let text = format!("rename-command {} {to}", cut(&quote(&self.from)));
         ConfigError::BadLine { place: self.place.clone(), text, problem }
@@ -160,7 +160,7 @@ fn option_line(directive: &[u8]) -> Vec<u8> {
     }
 }
 
-/// Takes lines one after the other.
+/// Applies configuration lines in order.
 struct Loader<'a, 'r> {
     loaded: Startup,
     included_files: usize,
@@ -240,7 +240,7 @@ impl<'a, 'r> Loader<'a, 'r> {
 
     fn include(&mut self, place: &Place, path: &[u8], depth: usize) -> Result<(), ConfigError> {
         self.included_files += 1;
-        // RC1 enters `dir` at once, so that a relative path starts from the one set above.
+        // Resolve a relative path against the latest `dir`, as RC1 does by changing directory immediately.
         let path = self.loaded.config.dir.path().join(OsString::from_vec(path.to_vec()));
         let source = Source::File(path);
         let text = self.read_source(&source, Some(place))?;
@@ -276,7 +276,7 @@ impl<'a, 'r> Loader<'a, 'r> {
         Err(Problem::UnknownDirective { name: shown_name, nearest })
     }
 
-    /// Checks what only the whole can tell.
+    /// Runs the checks that need the complete configuration.
     fn finish(self) -> Result<Startup, ConfigError> {
         let mut loaded = self.loaded;
         let config = &loaded.config;
@@ -296,7 +296,7 @@ impl<'a, 'r> Loader<'a, 'r> {
 }
 
 impl Configuration {
-    /// The warning for a parameter that is turned on, and needs `http-port`.
+    /// Returns a warning if `setting` is enabled but has no effect because `http-port` is not set.
     pub(crate) fn lacks_http_port(&self, setting: Setting) -> Option<Warning> {
         let is_on = match setting {
             Setting::HttpPage => self.http_page,
@@ -309,11 +309,12 @@ impl Configuration {
     }
 }
 
-/// A line as an error shows it: cut if it is long, and only its first word if the rest may hold a secret.
+/// Formats a line for an error message. Truncates a long line, and shows only the first word if the rest may hold a
+/// secret.
 fn shown(line: &[u8]) -> String {
     let secrets = [Setting::RequirePass, Setting::ClusterSecret].map(Setting::name);
     let (name, lower) = (first_word(line), String::from_utf8_lossy(line).to_lowercase());
-    // The name of a parameter such as `cluster-auth` says nothing about its value.
+    // Exclude a known parameter name from the search: `cluster-auth` contains "auth", but its value is not secret.
     let is_known = Setting::named(name).is_some() && line.starts_with(name);
     let rest = if is_known { &lower[name.len()..] } else { &lower };
     if nearest(name, secrets.into_iter()).is_some() || SECRET_HINTS.iter().any(|hint| rest.contains(hint)) {
@@ -322,7 +323,8 @@ fn shown(line: &[u8]) -> String {
     cut(line)
 }
 
-/// Ends at any byte that no name has, since people also write `name=value` and paste non-breaking spaces.
+/// Returns the first word. It ends at any byte that cannot be part of a name, since people also write `name=value` and
+/// paste non-breaking spaces.
 fn first_word(line: &[u8]) -> &[u8] {
     let mut words = line.split(|byte| !byte.is_ascii_alphanumeric() && !b"-_".contains(byte));
     words.find(|word| !word.is_empty()).unwrap_or_default()

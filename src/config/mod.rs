@@ -1,17 +1,17 @@
 //! The parameter table behind the file, the command line, CONFIG and disque.conf.
 //!
-//! `parameters.rs` declares every parameter once, with its type, default, limits, and explanation. From that
-//! come the struct [`Configuration`], which the rest of the server reads fields of, and all texts that name
-//! parameters. [`Config`], [`Parameter`] and [`load`] are the interface of release 0.2, which cannot gain members.
+//! `parameters.rs` declares every parameter once, with its type, default, limits and explanation. The struct
+//! [`Configuration`], which the rest of the server reads, and all texts that list parameters are generated from it.
+//! [`Config`], [`Parameter`] and [`load`] are the interface of release 0.2, which cannot gain members.
 //!
-//! This room applies nothing: it does not enter `dir`, open `logfile`, raise the limit of descriptors or
-//! rename commands. It reads no files either, but for [`read_source`]; [`parse`] gets that passed. Rewriting
-//! is text to text; the caller writes the file.
+//! This module applies no settings: it does not change to `dir`, open `logfile`, raise the descriptor limit or rename
+//! commands. Its only I/O is [`read_source`], which the caller passes to [`parse`]. A rewrite turns the old text into
+//! the new one, and the caller writes the file.
 //!
 //! Invariants:
-//! * A [`Configuration`] only ever holds values that its table takes; a refused change leaves it as it was.
-//! * What a value is printed as, in CONFIG GET or in a file, reads as the same value.
-//! * No text, of any bytes, makes it panic.
+//! * A [`Configuration`] holds only values that the table accepts. A refused change leaves it unchanged.
+//! * A value printed by CONFIG GET or written to a file parses back to the same value.
+//! * No input, whatever its bytes, causes a panic.
 //!
 //! Where it differs from RC1: numbers and units are strict (RC1 reads `timeout abc` as 0 and `5tb` as 5
 //! bytes); the file and CONFIG SET take the same values; `maxmemory 0` means no limit;
@@ -62,7 +62,7 @@ use crate::engine::EngineSettings;
 use crate::types::limits::BUS_PORT_OFFSET;
 
 impl Configuration {
-    /// The part that the engine needs. After a change, tell the engine if this differs from before.
+    /// Returns the settings that the engine needs. After a change, pass them to the engine again if they differ.
     pub fn engine(&self) -> EngineSettings {
         EngineSettings {
             port: announced(self.cluster_announce_port, self.client_port()),
@@ -75,24 +75,24 @@ impl Configuration {
         }
     }
 
-    /// Whether clients of other machines are refused, since nobody has thought of them yet.
+    /// Whether protected mode refuses remote clients, because neither a password nor `bind` is set.
     pub fn refuses_other_machines(&self) -> bool {
         self.protected_mode && self.requirepass.bytes().is_none() && self.bind.addresses().is_empty()
     }
 
-    /// The port on which the other nodes connect; `None` if no TCP port is listened on, since a node that nobody
-    /// can name cannot be in a cluster.
+    /// The cluster bus port. `None` if there is no TCP client port, since a node without an address cannot join a
+    /// cluster.
     pub fn bus_port(&self) -> Option<u16> {
         let port = self.client_port();
         (port != 0).then(|| announced(self.cluster_port, port + BUS_PORT_OFFSET))
     }
 
-    /// The port by which clients and other nodes know this one: that for encrypted connections, if it is the only one.
+    /// The port by which clients and other nodes know this node: `port`, or `tls-port` if `port` is 0.
     pub fn client_port(&self) -> u16 {
         announced(self.port, self.tls_port)
     }
 
-    /// The port that TLS clients are told, if it is not the announced client port.
+    /// The port announced to TLS clients, if it differs from the announced client port.
     pub(crate) fn separate_tls_port(&self) -> Option<u16> {
         // A mapped client port says nothing about how the TLS port is mapped.
         let is_separate = self.port != 0 && self.cluster_announce_port == 0;
@@ -100,13 +100,13 @@ impl Configuration {
         (port != 0).then_some(port)
     }
 
-    /// Where a file is whose path an operator gave: relative paths start from `dir`.
+    /// Resolves a configured path. Relative paths start from `dir`.
     pub fn path_of(&self, path: &Path) -> PathBuf {
         self.dir.path().join(path)
     }
 }
 
-/// The number that is announced, unless it is 0, else the real one.
+/// Returns `number`, or `real` if `number` is 0, which means unset.
 fn announced(number: u16, real: u16) -> u16 {
     if number == 0 { real } else { number }
 }

@@ -1,5 +1,4 @@
-//! Directives that are no parameters: those that act where they stand, and those that old files may still
-//! hold.
+//! Directives that are not parameters: `include` and `rename-command`, and obsolete ones that old files may contain.
 
 use crate::types::value::{Value, ValueError};
 
@@ -9,7 +8,7 @@ pub(super) const INCLUDE_USAGE: &str = "include PATH";
 /// How to write `rename-command`.
 pub(super) const RENAME_USAGE: &str = "rename-command OLD NEW, with \"\" for NEW to remove OLD";
 
-/// Directives that act where they stand.
+/// Directives that perform an action instead of setting a value.
 pub(super) const DIRECTIVES: &[&str] = &["include", "rename-command"];
 
 /// A directive of Disque 1.0-rc1 that has no meaning here. Accepted, so that its files load.
@@ -18,7 +17,8 @@ pub(super) struct Retired {
     pub(super) name: &'static str,
     /// Why it has no effect.
     reason: &'static str,
-    /// Set if `yes` asks for something that would be missed; then how to get it.
+    /// If set, the value `yes` is rejected with this advice, because it asks for a feature that the operator would
+    /// miss.
     remedy_for_yes: Option<&'static str>,
 }
 
@@ -37,7 +37,7 @@ const SYSLOG_REMEDY: &str = "this server does not write to syslog; set syslog-en
      or your container's logs, collect the standard output, or set logfile";
 
 impl Retired {
-    /// Takes the value; `Some` tells why it has no effect, unless it asks for none.
+    /// Checks the value. Returns why the directive has no effect, or `None` if the value turns the feature off anyway.
     pub(super) fn accept(&self, values: &[&[u8]]) -> Result<Option<&'static str>, ValueError> {
         let [value] = values else { return Err(ValueError::Expected("one word")) };
         match self.remedy_for_yes {

@@ -67,7 +67,7 @@ mod tests {
     use super::super::tests::{load_text, start_dir};
     use super::*;
 
-    /// With UPDATE_GOLDEN set, the file is written anew. The other tests read the text it must be equal to.
+    /// With UPDATE_GOLDEN set, this regenerates the file. The other tests use the generated text, not the file.
     #[test]
     fn sample_file_is_what_the_table_says() {
         let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("disque.conf");

@@ -6,8 +6,7 @@ use super::words::quote;
 use crate::types::text::{normalize, with_plain_spaces};
 use crate::types::value::{Value, ValueError, one};
 
-/// What only the nodes of one cluster know: one secret, or two while it is being changed. Not shown by `Debug`, lest it
-/// end up in a log.
+/// The shared secret of a cluster, or two secrets during a rotation. `Debug` hides them, to keep them out of logs.
 #[derive(Clone, Default, PartialEq, Eq)]
 pub struct ClusterSecret(Vec<u8>);
 
@@ -19,12 +18,12 @@ const EXPECTED: ValueError = ValueError::Expected(
 );
 
 impl ClusterSecret {
-    /// The secrets, the one to use first; none if there is none.
+    /// Iterates over the secrets, starting with the one to use.
     pub fn secrets(&self) -> impl Iterator<Item = &[u8]> {
         self.0.split(|byte| *byte == b',').filter(|secret| !secret.is_empty())
     }
 
-    /// What a file holds: a secret, or two, with a comma or a new line between them.
+    /// Parses a secret file: one secret, or two separated by a comma or a newline.
     pub fn of_file(text: &[u8]) -> Result<ClusterSecret, ValueError> {
         let text = normalize(text).map_err(|_| ValueError::Expected("text in UTF-8 or UTF-16"))?;
         let text = with_plain_spaces(&text);
@@ -68,7 +67,7 @@ impl Value for ClusterSecret {
     }
 }
 
-/// What tells a cluster from others; empty if nothing does.
+/// The name that distinguishes a cluster from others; empty if it has none.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ClusterName(Vec<u8>);
 
@@ -93,14 +92,14 @@ impl Value for ClusterName {
     }
 }
 
-/// What is asked of other nodes if there is a secret.
+/// Whether other nodes must authenticate when a cluster secret is set.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ClusterAuth {
-    /// Nothing, as if there were no secret.
+    /// No authentication, as if there were no secret.
     Off,
-    /// Nodes that know the secret prove it; others are heard, too.
+    /// Nodes that know the secret authenticate, and others are accepted too.
     Optional,
-    /// Nodes that do not prove that they know the secret are not heard.
+    /// Nodes that do not authenticate are rejected.
     Required,
 }
 

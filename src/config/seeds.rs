@@ -4,7 +4,7 @@ use std::net::{IpAddr, Ipv6Addr};
 
 use crate::types::value::{Value, ValueError, one};
 
-/// A node to join: where its clients connect to.
+/// A node to join, identified by its client address.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Seed {
     /// An address, or a name to look up.
@@ -19,7 +19,7 @@ pub struct Seeds(Vec<Seed>);
 
 /// Most seeds: enough to name every node of the largest cluster.
 const MAX_SEEDS: usize = 64;
-/// Longest name that name services know.
+/// The maximum length of a DNS name.
 const MAX_NAME_LEN: usize = 253;
 
 impl Seeds {
@@ -47,7 +47,8 @@ impl Seed {
     }
 }
 
-/// Whether it can be the name of a machine, or an IPv4 address; underscores are used inside of some networks.
+/// Whether `host` can be a host name or an IPv4 address. Underscores are allowed, because some private networks use
+/// them.
 fn is_name(host: &str) -> bool {
     let allowed = |byte: u8| byte.is_ascii_alphanumeric() || matches!(byte, b'.' | b'-' | b'_');
     (1..=MAX_NAME_LEN).contains(&host.len()) && host.bytes().all(allowed)
@@ -79,8 +80,7 @@ impl Value for Seeds {
     }
 }
 
-/// The address that a node tells the others to reach it at; `None` leaves it to them to see where its connections
-/// come from.
+/// The address that a node announces to the others. With `None`, they use the source address of its connections.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct AnnouncedIp(pub Option<IpAddr>);
 

@@ -1,12 +1,11 @@
-//! The one place of this room that touches the world: reading a whole file.
+//! Reads configuration files. This is the only I/O in the module.
 
 use std::fs::File;
 use std::io::{self, Read};
 
 use super::error::Source;
 
-/// Longest configuration file; nobody writes longer ones, and a device that never ends must not hang the
-/// start.
+/// The maximum size of a configuration file. Real files are far smaller, and an endless device must not hang startup.
 const MAX_FILE_LEN: u64 = 1 << 20;
 
 /// Reads all of a file, or of the standard input.

@@ -42,15 +42,16 @@ impl fmt::Debug for SettingSet {
     }
 }
 
-/// Makes of rows
+/// Generates the configuration types from rows of this form:
 ///
 /// ```text
 /// /// What it is for. How to choose it.
 /// Variant = "name-in-files", field: Type = default, AtStart, in 0..=9, check function;
 /// ```
 ///
-/// the struct [`Configuration`](super::Configuration) with a field for each, the enum [`Setting`](super::Setting) that
-/// names them, and the functions that go from one to the other. `in` and `check` are optional.
+/// It produces the struct [`Configuration`](super::Configuration) with one field per row, the enum
+/// [`Setting`](super::Setting) with one variant per row, and the functions that connect them. `in` and `check` are
+/// optional.
 macro_rules! parameters {
     ($(
         $title:literal {
@@ -67,8 +68,8 @@ macro_rules! parameters {
         pub struct Configuration {
             $($( $(#[doc = $doc])+ pub $field: $type, )+)+
 
-            /// Parameters that an included file sets, be it overridden later. CONFIG REWRITE must write these
-            /// below the `include`, or the included file would win at the next start.
+            /// The parameters that an included file sets, even if a later line overrides them. CONFIG REWRITE must
+            /// write these below the `include`, or the included file would win at the next start.
             pub set_by_includes: SettingSet,
         }
 
@@ -129,7 +130,7 @@ macro_rules! parameters {
         }
 
         impl Configuration {
-            /// Reads `words` as the value of `parameter`; leaves all as it was if they are none.
+            /// Parses `words` as the value of `parameter`. Changes nothing if they are not a valid value.
             pub(super) fn assign(&mut self, parameter: Setting, words: &[&[u8]]) -> Result<(), ValueError> {
                 match parameter {
                     $($( Setting::$variant => {
@@ -151,7 +152,7 @@ macro_rules! parameters {
                 }
             }
 
-            /// The value of `parameter`, as a file holds it; `None` if no line at all says it best.
+            /// The value of `parameter` as written in a file, or `None` if the line should be omitted.
             pub(super) fn write(&self, parameter: Setting) -> Option<Vec<u8>> {
                 match parameter {
                     $($( Setting::$variant => Value::write(&self.$field), )+)+

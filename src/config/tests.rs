@@ -1,4 +1,4 @@
-//! Tests of files, command lines and rewriting, over files that exist only here.
+//! Tests of files, command lines and rewriting, using in-memory files.
 
 use std::collections::BTreeMap;
 use std::ffi::OsString;

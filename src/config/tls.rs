@@ -1,15 +1,15 @@
-//! Choices about encrypted connections, in the words of Redis.
+//! The types of the TLS parameters, which use the same keywords as Redis.
 
 use crate::types::value::{Value, ValueError, one};
 
-/// Whether clients must show a certificate.
+/// Whether clients must present a certificate.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum TlsAuthClients {
-    /// Nobody connects without one.
+    /// A certificate is required.
     Yes,
-    /// None is asked for.
+    /// No certificate is requested.
     No,
-    /// One that is shown must be good.
+    /// A certificate is optional, but one that is presented must be valid.
     Optional,
 }
 
@@ -33,16 +33,16 @@ impl Value for TlsAuthClients {
     }
 }
 
-/// Whether links between nodes use TLS. Nodes that are one step apart understand each other.
+/// Whether links between nodes use TLS. Nodes with adjacent modes can communicate, which allows a rolling migration.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum TlsCluster {
-    /// None does.
+    /// No link uses TLS.
     No,
-    /// Those that others open may.
+    /// Inbound links may use TLS. Outbound links do not.
     Accept,
-    /// Those that others open may, and those of this node do.
+    /// Inbound links may use TLS, and outbound links do.
     Connect,
-    /// All do.
+    /// All links use TLS.
     Yes,
 }
 
@@ -66,7 +66,7 @@ impl Value for TlsCluster {
     }
 }
 
-/// The versions of the protocol that are spoken.
+/// The enabled TLS versions.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum TlsProtocols {
     /// TLSv1.2 and TLSv1.3.
@@ -77,7 +77,7 @@ pub enum TlsProtocols {
     Only13,
 }
 
-/// One or two words, be they in quotes together, as guides for Redis have them.
+/// Accepts one or two versions, also inside one pair of quotes, as Redis guides write them.
 impl Value for TlsProtocols {
     const MANY_WORDS: bool = true;
 

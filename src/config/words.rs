@@ -2,7 +2,7 @@
 
 use crate::types::text::with_plain_spaces;
 
-/// A line with plain spaces in place of unusual ones. Quoted parts stay as they are.
+/// Replaces unusual spaces, such as non-breaking ones, by plain spaces outside quotes.
 pub(super) fn as_typed(line: &[u8]) -> Vec<u8> {
     let mut plain = Vec::with_capacity(line.len());
     for (unquoted, quoted) in parts(line) {

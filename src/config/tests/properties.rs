@@ -104,7 +104,7 @@ fn line_of(parameters: &'static [Setting]) -> impl Strategy<Value = String> {
     ]
 }
 
-/// Few, so that they meet each other; among them those that can be unset.
+/// A small set of parameters, so that generated lines often set the same one. It includes those that can be unset.
 const FEW: &[Setting] = &[Setting::Bind, Setting::RequirePass, Setting::Dir, Setting::Hz];
 
 proptest! {
