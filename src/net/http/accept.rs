@@ -77,7 +77,7 @@ pub(super) struct Slot {
 }
 
 impl Slot {
-    /// The connection waits for its client, and may be evicted.
+    /// Marks the connection as waiting for its client, so that it may be evicted.
     pub(super) fn set_idle(&self) {
         self.set_busy();
         let connections = &self.app.connections;
@@ -89,7 +89,7 @@ impl Slot {
             .extend(self.task.borrow().clone().map(|task| (self.ticket.get(), task)));
     }
 
-    /// The connection waits for the server.
+    /// Marks the connection as waiting for the server, which protects it from eviction.
     pub(super) fn set_busy(&self) {
         self.app.connections.idle.borrow_mut().remove(&self.ticket.get());
     }
@@ -133,10 +133,11 @@ pub(super) async fn run(listener: TcpListener, app: Rc<App>) {
     }
 }
 
-/// Keep-alive probes end the long polls of clients whose machine has vanished.
+/// Sets the socket options. Keep-alive probes end the long polls of clients whose machine has disappeared.
 fn configure(stream: &TcpStream, keepalive: Duration) {
     let mut result = stream.set_nodelay(true);
-    // Jobs count as delivered once their response is written, so the system must not take megabytes that it cannot send.
+    // Limit the kernel's unsent data. Jobs count as delivered once their response is written, so the kernel must not
+    // accept megabytes that it cannot send.
     #[cfg(target_os = "linux")]
     {
         const MAX_UNSENT: u32 = 16 * 1024;

@@ -1,4 +1,4 @@
-//! Who may ask: the password, and the defences against what other pages make a browser send.
+//! Access checks that protect against requests which other websites make a browser send (CSRF and DNS rebinding).
 
 use std::net::{IpAddr, SocketAddr};
 
@@ -12,15 +12,15 @@ const ACTION_HEADER: &str = "x-disque-action";
 const TOKEN_COOKIE: &[u8] = b"disque-csrf=";
 const MIN_TOKEN_LEN: usize = 16;
 
-/// The answer to a request that proves no user.
+/// Returns the 401 response to an unauthenticated request.
 pub(super) fn ask_for_password() -> Response {
     let refusal =
         Response::text(401, "this needs the server's password (requirepass), or a user with its password\n");
     refusal.with("www-authenticate", "Basic realm=\"disque\", charset=\"UTF-8\"")
 }
 
-/// Without a password, pages and jobs are only given to those who name this machine by an address or as localhost: a
-/// page from elsewhere can make its own name mean this machine, and would then be at home here.
+/// Prevents DNS rebinding: without a password, `Host` must be an IP address or `localhost`. Otherwise a website could
+/// point its own domain at this machine, and the browser would treat the dashboard as part of that site.
 pub(super) fn check_host(request: &Request, password: Option<&[u8]>) -> Result<(), Response> {
     let host = request.header("host").and_then(|host| std::str::from_utf8(host).ok()).unwrap_or_default();
     if password.is_some() || is_own_name(host) {
@@ -67,11 +67,11 @@ fn has_token(request: &Request) -> bool {
     cookies.any(|cookie| cookie.trim_ascii().strip_prefix(TOKEN_COOKIE) == Some(token))
 }
 
-/// Who may run commands; else the status and why.
+/// Returns the caller if it may run commands, or else a status code and an error text.
 ///
-/// With a password it must come as a bearer token: browsers remember passwords of HTTP basic, and send them along with
-/// whatever a page from elsewhere makes them ask for. Without one, only programs on this machine may, and no browser: a page
-/// from elsewhere can make one ask for any address, but cannot hide that it is one.
+/// A password must be sent as a bearer token, because browsers remember HTTP Basic credentials and attach them to
+/// cross-site requests. Without a password, only local programs are allowed, and browsers are refused: a website can
+/// make a browser request any address, but cannot remove the headers that identify a browser.
 pub(super) fn check_program(
     request: &Request,
     caller: Option<Caller>,

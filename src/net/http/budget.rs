@@ -1,4 +1,4 @@
-//! The memory that commands take in the HTTP thread, from the first byte of the request until the response is sent.
+//! Limits the memory that commands use in the HTTP thread, from the first byte of a request until its response is sent.
 
 use std::io;
 use std::sync::Arc;
@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 
 use bytes::Bytes;
 
-/// So much of each buffer does not count, so that large requests and responses cannot keep small ones out.
+/// The bytes of each buffer that are exempt from the budget, so that large requests cannot starve small ones.
 const FREE_BYTES: usize = 64 * 1024;
 const MIN_LIMIT: u64 = 32 << 20;
 
@@ -15,7 +15,7 @@ pub(super) fn limit(client_memory: u64) -> usize {
     usize::try_from(client_memory.saturating_mul(2).max(MIN_LIMIT)).unwrap_or(usize::MAX)
 }
 
-/// What all buffers hold together.
+/// The total number of bytes charged to all buffers.
 #[derive(Default)]
 pub(super) struct Budget(Arc<AtomicUsize>);
 
@@ -35,7 +35,7 @@ pub(super) struct Buffer {
 }
 
 impl Buffer {
-    /// The same buffer with a limit of its own.
+    /// Sets a size limit for this buffer, in addition to the shared budget.
     pub(super) fn at_most(mut self, max_len: usize) -> Buffer {
         self.max_len = max_len;
         self
@@ -48,7 +48,7 @@ impl Buffer {
         std::mem::take(&mut self.bytes)
     }
 
-    /// Reserves `len` more bytes, and returns the vector to which the caller appends at most so many.
+    /// Charges `len` more bytes to the budget, and returns the vector. The caller may append at most `len` bytes.
     pub(super) fn reserve(&mut self, len: usize) -> io::Result<&mut Vec<u8>> {
         let len = self.bytes.len() + len;
         let missing = len.saturating_sub(FREE_BYTES + self.charged);

@@ -1,4 +1,4 @@
-//! What the HTTP thread can ask of the event loop.
+//! The calls that the HTTP thread can send to the event loop.
 
 use std::io;
 use std::os::unix::net::UnixStream;
@@ -17,7 +17,7 @@ use crate::net::connections::Deliveries;
 use crate::net::security::HttpDenial;
 use crate::types::{JobSearch, NodeId, Piece, UnixMillis};
 
-/// Reads the engine, at the time of the iteration.
+/// A function that reads the engine. It also receives the time of the current event-loop iteration.
 type ReadEngine = Box<dyn FnOnce(&Engine, UnixMillis) + Send>;
 
 /// The pages of the nodes that have answered in time.
@@ -25,7 +25,7 @@ pub(super) type Pages = Vec<(NodeId, Piece<'static>)>;
 
 /// One request to the event loop.
 pub(in crate::net) enum Call {
-    /// Proves that the loop runs.
+    /// Checks that the event loop is running.
     Ping(Responder<()>),
     Engine(ReadEngine),
     Table(Table, Responder<Vec<Row>>),
@@ -47,14 +47,15 @@ pub(in crate::net) enum Call {
         deliveries: Arc<Deliveries>,
         to: Responder<io::Result<UnixStream>>,
     },
-    /// Takes back jobs whose response was not sent.
+    /// Returns jobs to their queues because the response that contained them was not sent.
     NotReached(Vec<HandedJob>),
     /// Logs a request that was answered with 401 or 403.
     Denied(HttpDenial),
 }
 
 impl Call {
-    /// Whether it reads state that is incomplete until the AOF is loaded. Before that, the mailbox drops it.
+    /// Whether the call reads state that is incomplete until the AOF is loaded. The mailbox drops such calls during
+    /// loading.
     pub(super) fn needs_loaded_aof(&self) -> bool {
         matches!(self, Call::Engine(_) | Call::Table(..) | Call::Pages { .. } | Call::Report(..))
     }

@@ -1,4 +1,4 @@
-//! Who sends a request: the user that its `Authorization` names and proves, and what that user may see.
+//! Authenticates a request by its `Authorization` header, and checks the user's permissions.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -23,21 +23,21 @@ pub(super) struct Authenticator {
     pub(super) is_local_only: bool,
 }
 
-/// Somebody who may come in.
+/// The authenticated sender of a request.
 pub(super) struct Caller {
     pub(super) user: Arc<User>,
-    /// What proved it; `None` for the default user if that needs no password.
+    /// The verified password. `None` for the default user if it needs no password.
     pub(super) password: Option<Vec<u8>>,
-    /// Whether it came as a bearer token, which no browser sends by itself.
+    /// Whether the credentials were a bearer token, which browsers never send automatically.
     pub(super) is_bearer: bool,
     pub(super) peer: SocketAddr,
 }
 
 impl Authenticator {
-    /// Who asks; `None` if the request proves nothing and must.
+    /// Authenticates a request. Returns `None` if it is refused, for example for missing or wrong credentials.
     ///
-    /// HTTP basic brings user and password; a name that no user has means the default user. A bearer token is `user:password`,
-    /// or the password of the default user.
+    /// HTTP Basic carries a user name and a password; an unknown name means the default user. A bearer token is
+    /// `user:password`, or the password of the default user.
     pub(super) fn caller(&self, request: &Request, peer: SocketAddr) -> Option<Caller> {
         if self.is_local_only && !peer.ip().to_canonical().is_loopback() {
             return None;
@@ -60,13 +60,14 @@ impl Authenticator {
         Some(Caller { user, password, is_bearer, peer })
     }
 
-    /// The user that a request claims to be. It is always one that exists, so no part of a password.
+    /// Returns the user name that a request claims, for the log. The result is always the name of an existing user, so
+    /// it cannot leak part of a password.
     pub(super) fn claimed_user(&self, request: &Request) -> Vec<u8> {
         let (token, is_bearer) = request.header("authorization").and_then(token).unwrap_or_default();
         self.credentials(&token, is_bearer).0.to_vec()
     }
 
-    /// The user and the password in a token.
+    /// Splits a token into user name and password.
     fn credentials<'a>(&self, token: &'a [u8], is_bearer: bool) -> (&'a [u8], &'a [u8]) {
         match token.iter().position(|byte| *byte == b':').map(|at| (&token[..at], &token[at + 1..])) {
             Some((name, password)) if self.users.get(name).is_some() => (name, password),
@@ -76,7 +77,7 @@ impl Authenticator {
     }
 }
 
-/// What the field brings, and whether it is a bearer token.
+/// Parses an `Authorization` header. Returns its credentials, and whether they are a bearer token.
 fn token(field: &[u8]) -> Option<(Vec<u8>, bool)> {
     let split = field.iter().position(|byte| *byte == b' ')?;
     let rest = field[split..].trim_ascii();
@@ -88,12 +89,13 @@ fn token(field: &[u8]) -> Option<(Vec<u8>, bool)> {
 }
 
 impl Caller {
-    /// Refuses what the user could not learn by this command, either.
+    /// Returns 403 unless the user may run the command `name`. A view needs the permission for the command that shows
+    /// the same data.
     pub(super) fn check_command(&self, name: &str) -> Result<(), Response> {
         self.user.may_run_named(name).map_err(|denied| Response::text(403, denied.text(&self.user) + "\n"))
     }
 
-    /// Refuses a look at a queue that is not the user's; `None` stands for all queues.
+    /// Returns 403 unless the user may read the queue. `None` stands for all queues.
     pub(super) fn check_queue(&self, queue: Option<&[u8]>) -> Result<(), Response> {
         match queue {
             _ if self.user.may_read(queue.unwrap_or(b"*")) => Ok(()),
@@ -121,7 +123,8 @@ impl Caller {
         json!({ "queue": may("enqueue"), "end": may("cancel"), "pause": may("pause"), "set_policy": may("qconf|set") })
     }
 
-    /// Returns the actions on a job. Those on a dead letter name the queue that it comes from.
+    /// Returns the actions that the dashboard offers on a job. For a dead letter, the permissions on its source queue
+    /// apply.
     pub(super) fn actions_on_job(&self, found: &FoundJob<'_>) -> Value {
         let mut metadata = Pairs::new(found.job.extras.get(DEAD_LETTER).unwrap_or_default());
         self.actions_on(

@@ -28,7 +28,7 @@ use crate::types::{
 const MIN_CACHE_TIME: Duration = Duration::from_millis(900);
 /// A scan cursor past the last job of any node.
 const BEYOND_ALL_JOBS: u64 = (1 << 32) - 1;
-/// Queue statistics are cached for so many times what it took to gather them, because they are sampled continuously.
+/// Queue statistics are cached for this multiple of the scan's duration, because they are sampled continuously.
 const QUEUE_CACHE_FACTOR: u32 = 20;
 /// The most scans that one search across a user's queues may take.
 const MAX_SCOPES: usize = 32;
@@ -40,7 +40,7 @@ const IDS_PER_PAGE: usize = 500;
 pub(super) struct Sources {
     /// Nodes that have sent all their pages.
     pub(super) nodes: u64,
-    /// Members that have not: they are unreachable, slow, or of an older release.
+    /// Members that have not sent all their pages: they are unreachable, slow, or run an older release.
     pub(super) silent: u64,
 }
 
@@ -57,7 +57,7 @@ pub(super) struct Queues {
 }
 
 impl Queues {
-    /// The queues that a user may read, with their totals.
+    /// Returns the queues that `user` may read, with their totals.
     pub(super) fn seen_by(self: Rc<Queues>, user: &User) -> Rc<Queues> {
         if user.may_read(b"*") {
             return self;
@@ -112,14 +112,15 @@ impl<T> Cache<T> {
         }
         let begin = Instant::now();
         let (result, sources) = scan.await?;
-        // Waiting for a silent node is no work, and must not freeze the dashboard during an outage.
+        // Exclude the wait for a silent node. It causes no load, and a long cache time would freeze the dashboard
+        // during an outage.
         let waited = Duration::from_millis(if sources.silent > 0 { PAGE_TIMEOUT.0 } else { 0 });
         let lifetime = MIN_CACHE_TIME.max(begin.elapsed().saturating_sub(waited) * factor);
         Ok(Rc::clone(&cache.insert((Rc::new(result), Instant::now() + lifetime)).0))
     }
 }
 
-/// One job, as each node knows it.
+/// The replicas of one job, as reported by each node.
 pub(super) struct Replicas {
     pub(super) jobs: Vec<(NodeId, FoundJob<'static>)>,
     pub(super) sources: Sources,
@@ -127,7 +128,7 @@ pub(super) struct Replicas {
 }
 
 impl Replicas {
-    /// Returns the job as the node has it that knows most.
+    /// Returns the replica with the most informative state.
     pub(super) fn best(&self) -> Option<&FoundJob<'static>> {
         self.jobs.iter().map(|(_, job)| job).max_by_key(|job| state(job).1)
     }
@@ -138,11 +139,12 @@ impl Replicas {
 pub(super) struct Jobs {
     /// How many jobs match.
     pub(super) matches: u64,
-    /// The first of them.
+    /// The first matching jobs, up to the search's limit.
     pub(super) jobs: Vec<FoundJob<'static>>,
     pub(super) sources: Sources,
     pub(super) now: UnixMillis,
-    /// The fingerprints of the completion records among the matches, which every holder of a job reports.
+    /// The fingerprints of the matching completion records. Every holder of a job reports its record, so these are
+    /// needed to count each record once.
     records: HashSet<[u8; 8]>,
 }
 
@@ -214,7 +216,7 @@ impl App {
         Ok((Queues { rows, totals, counters, sources, now }, sources))
     }
 
-    /// Returns whether some member is of a release that has only the plain text search, and no failure groups.
+    /// Returns whether some member runs an older release that supports only plain text search and no failure groups.
     pub(super) async fn has_older_member(&self) -> Result<bool, Unavailable> {
         self.event_loop.read(|engine, _| engine.monitoring().has_member_without_criteria()).await
     }
@@ -237,7 +239,7 @@ impl App {
                 "the user's patterns match too many separate queues; choose one\n",
             ));
         }
-        // Dead letters lie in another queue than the one that is named.
+        // Dead letters are stored in a different queue from the one that the search names.
         let named = search.queue.clone().filter(|_| !search.dead);
         let is_shown = |job: &FoundJob<'_>| {
             caller.sees(job) && named.as_deref().is_none_or(|named| queue_of(job) == Some(named))
@@ -248,7 +250,8 @@ impl App {
             search.iter_mut().for_each(|search| search.queue.clone_from(&scope));
             (found.sources, found.now) = self
                 .scan_nodes(0, &mut search, |_, mut page, search| {
-                    // Nodes know no permissions, and those of older releases ignore the queue of completion records.
+                    // Filter here, because nodes do not check permissions, and older releases ignore the queue of
+                    // completion records.
                     if !page.jobs.iter().all(is_shown) {
                         page.jobs.retain(is_shown);
                         page.matches = page.jobs.len() as u64;
@@ -261,7 +264,7 @@ impl App {
         Ok(found)
     }
 
-    /// Returns one job as each node knows it. `criteria` name it by its ID.
+    /// Fetches the replicas of one job from all nodes. `criteria` must select the job by its ID.
     pub(super) async fn replicas(
         &self,
         criteria: Criteria<'_>,
@@ -277,7 +280,7 @@ impl App {
         Ok(Replicas { jobs, sources, now })
     }
 
-    /// Returns the states of those of the jobs that some node knows and that the caller may see.
+    /// Returns the state of each job in `ids` that some node knows and that the caller may see.
     pub(super) async fn states(
         &self,
         ids: &[JobId],
@@ -295,7 +298,7 @@ impl App {
                     }
                 }
             };
-            // An older node takes the IDs for a text. Beginning behind its last job spares it the search.
+            // An older node treats the IDs as search text. A cursor past its last job makes it skip that search.
             self.scan_nodes(BEYOND_ALL_JOBS, &mut Some(JobSearch { text, ..JobSearch::default() }), take)
                 .await?;
         }
@@ -370,7 +373,7 @@ fn scopes_of(user: &User, queues: &Queues) -> Vec<Vec<u8>> {
     scopes
 }
 
-/// Whether a queue only keeps dead letters. They are shown with the queue that they come from.
+/// Whether a queue holds only dead letters. The dashboard hides it, and shows them under their source queue.
 fn only_keeps_letters(queue: &QueueFigures) -> bool {
     let is_meant_for_them = queue.letters > 0 || queue.name.ends_with(b".dead");
     let has_others = queue.len > queue.letters || queue.dead + queue.delayed + queue.retrying > 0;

@@ -38,21 +38,22 @@ const USAGE: &str = "ERR the body is a command as a list, such as [\"ADDJOB\",\"
 pub(super) const NO_ROOM: &str =
     "ERR this request has not run: it exceeds the memory that is left for HTTP commands (maxmemory-clients)";
 
-/// The most bytes that RESP adds to a word.
+/// The most bytes of RESP framing for one argument.
 const FRAMING_BYTES: usize = 16;
 
 type Word<'a> = Cow<'a, [u8]>;
 
-/// The commands of a request. Each is encoded as soon as it is parsed, because a list of words takes many times their size.
+/// The commands of a request. Each is encoded as RESP as soon as it is parsed, because a list of parsed arguments needs
+/// many times more memory.
 struct Commands {
     encoded: Buffer,
     count: usize,
     fetches_jobs: bool,
-    /// The request's method may not carry one of them.
+    /// Whether some command is not allowed with the request's HTTP method.
     is_unsafe: bool,
 }
 
-/// Where a request has its commands.
+/// How a request encodes its commands.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Format {
     Path,
@@ -160,7 +161,7 @@ async fn run_transaction(session: &mut Session, commands: &Commands, app: &App) 
     }
 }
 
-/// Replaces the replies in the buffer by their JSON.
+/// Converts the RESP replies in `buffer` to a JSON response, reusing the buffer.
 fn results(request: &Request, mut buffer: Buffer) -> Result<Response, Failure> {
     let in_base64 = request.header(ENCODING_HEADER).is_some_and(|name| name.eq_ignore_ascii_case(b"base64"));
     let encoding = if in_base64 { Encoding::Base64 } else { Encoding::Text };
@@ -172,7 +173,7 @@ fn results(request: &Request, mut buffer: Buffer) -> Result<Response, Failure> {
         }
         Format::Pipeline => (200, replies.write_list(encoding, &mut buffer)),
         Format::Transaction => {
-            // The header of the array.
+            // Skip the header of the EXEC reply's array.
             replies.line();
             (200, replies.write_list(encoding, &mut buffer))
         }
@@ -181,7 +182,8 @@ fn results(request: &Request, mut buffer: Buffer) -> Result<Response, Failure> {
     Ok(Response::new(code, "application/json", buffer.into_bytes()))
 }
 
-/// Proxies and link checkers send HEAD and OPTIONS on their own, so these must change nothing.
+/// Whether a command may be sent with this method. Proxies and link checkers send HEAD and OPTIONS on their own, so
+/// these methods allow only read commands.
 fn may_carry(method: Method, words: &[Word<'_>]) -> bool {
     match method {
         Method::Get | Method::Post | Method::Update => true,
@@ -242,14 +244,15 @@ impl Commands {
     }
 }
 
-/// The full parser explains mistakes better, such as a trailing comma, but its tree is affordable only for a small body.
+/// Returns the error text for invalid JSON. A small body is parsed again in full, which gives better messages, such as
+/// for a trailing comma. For a large body the parsed tree would need too much memory.
 fn syntax_error(text: &[u8], error: serde_json::Error) -> String {
     const MAX_PARSED: usize = 64 * 1024;
     let better = (text.len() <= MAX_PARSED).then(|| serde_json::from_slice::<serde_json::Value>(text).err());
     format!("ERR the body is not valid JSON: {}", better.flatten().unwrap_or(error))
 }
 
-/// The elements of a JSON array, parsed one at a time. Other values have none.
+/// Iterates over the elements of a JSON array, parsing one at a time. Yields nothing for other JSON values.
 fn elements(list: &RawValue) -> impl Iterator<Item = &RawValue> {
     let mut rest = list.get().strip_prefix('[');
     std::iter::from_fn(move || {
@@ -269,7 +272,7 @@ fn needs_connection(words: &[Word<'_>]) -> bool {
         || (is(0, "client") && is(1, "reply"))
 }
 
-/// A string, number or boolean as an argument. A number keeps its digits, however many there are.
+/// Converts a JSON string, number or boolean to a command argument. A number keeps all its digits.
 fn word(value: &RawValue) -> Option<Word<'_>> {
     match value.get().as_bytes() {
         [b'"', text @ .., b'"'] if !text.contains(&b'\\') => Some(text.into()),

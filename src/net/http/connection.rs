@@ -29,7 +29,8 @@ use super::{commands, health, routes};
 use crate::net::connections::Deliveries;
 use crate::net::security::HttpDenial;
 
-/// Sign-on proxies add cookies and tokens of several kilobytes each, and headers about the user.
+/// The size limit for a request's head. It is generous because single sign-on proxies add cookies and tokens of several
+/// kilobytes each, and headers about the user.
 const MAX_HEAD_BYTES: usize = 64 * 1024;
 const MAX_HEADERS: usize = 100;
 const MAX_LOGGED_PATH: usize = 100;
@@ -95,7 +96,7 @@ async fn until_deadline<T>(socket: &Socket, work: impl Future<Output = T>) -> Op
 }
 
 impl Connection {
-    /// An error closes the connection without a response.
+    /// Handles one request and builds hyper's response. An error closes the connection without a response.
     async fn respond(
         self: Rc<Self>,
         request: hyper::Request<Incoming>,
@@ -113,13 +114,13 @@ impl Connection {
         Ok(response.into_hyper().map(|(bytes, jobs)| Payload { bytes, jobs, socket }))
     }
 
-    /// `None` if the client has left.
+    /// Reads the body and dispatches the request. Returns `None` if the client has disconnected.
     async fn handle(&self, request: hyper::Request<Incoming>) -> Option<Response> {
         let app = &self.slot.app;
         let (head, body) = request.into_parts();
         let mut request = Request::new(head);
         if !health::is_health_check(&request) {
-            // The sender outlives this connection.
+            // The wait cannot fail, because the sender outlives this connection.
             let _ = app.shared.is_starting.subscribe().wait_for(|is_starting| !is_starting).await;
         }
         let is_secure = app.shared.tls.read().as_ref().is_none_or(|tls| self.socket.satisfies(tls));
@@ -154,17 +155,18 @@ impl Connection {
 
     fn log_denial(&self, request: &Request, status: u16) {
         let app = &self.slot.app;
-        // Further segments are the arguments of a command.
+        // Log only the first path segments, because later ones are the arguments of a command.
         let segments = if request.path().starts_with("/api/") { 3 } else { 2 };
         let path = request.path().split('/').take(segments).collect::<Vec<_>>().join("/");
         let path = path.chars().take(MAX_LOGGED_PATH).collect();
         let user = app.shared.authenticator.read().claimed_user(request);
-        // A stalled event loop logs nothing.
+        // If the event loop is stalled, the denial is not logged.
         _ = app.event_loop.post(Call::Denied(HttpDenial { status, path, user, peer: self.peer.to_string() }));
     }
 }
 
-/// hyper answers `Expect: 100-continue` at the first read, so a body that is declared too large is never sent.
+/// Reads a body of at most `limit` bytes. hyper answers `Expect: 100-continue` only at the first read, so a client that
+/// declares too large a body is refused before it sends it.
 async fn read_body(
     request: &Request,
     mut body: Incoming,

@@ -26,7 +26,7 @@ const MAX_QUEUES_SHOWN: usize = 1000;
 /// How many queues with failed jobs the overview names.
 const FAILING_SHOWN: usize = 6;
 
-/// A little longer than a bulk operation keeps its client waiting.
+/// The timeout for an action: slightly longer than the longest time for which a bulk operation blocks its client.
 const ACTION_TIMEOUT: Duration = Duration::from_secs(70);
 
 macro_rules! script {
@@ -76,7 +76,7 @@ fn command_of_view(path: &str) -> Option<&'static str> {
     })
 }
 
-/// `None` for an unknown path.
+/// Serves a dashboard file, view or action. Returns `None` for an unknown path.
 pub(super) async fn respond(
     request: &Request,
     caller: &Caller,
@@ -163,7 +163,8 @@ async fn queues(request: &Request, caller: &Caller, app: &App) -> Result<Value, 
     Ok(answer)
 }
 
-/// Numbers sort descending, and rates by the latest interval. Any other column leaves the order to the names.
+/// Returns a queue's sort key for the column `sort`. Numbers sort in descending order, and rates use the latest
+/// interval. For any other column all keys are equal, so queues sort by name.
 fn sort_key(sort: &[u8], queue: &QueueFigures, interval: &Interval) -> Reverse<(u64, u64)> {
     Reverse(match sort {
         b"waiting" => (queue.len, 0),
@@ -212,7 +213,7 @@ async fn queue(name: &[u8], caller: &Caller, app: &App) -> Result<Value, Respons
     Ok(json!({ "now": all.now.0, "nodes": all.sources.nodes, "silent": all.sources.silent, "queue": queue }))
 }
 
-/// How far back charts reach.
+/// Returns the time range that the request asks charts to cover.
 fn range(request: &Request) -> Option<Duration> {
     request.number("range").map(|millis| Duration::from_millis(millis as u64))
 }
@@ -227,7 +228,7 @@ fn plots(request: &Request, caller: &Caller, app: &App) -> Value {
     })
 }
 
-/// Runs the command that `parse` makes of the body.
+/// Runs a dashboard action as the caller. `parse` converts the request body to a command.
 async fn act(
     request: &Request,
     caller: &Caller,

@@ -5,10 +5,11 @@ use std::cmp::Reverse;
 use crate::admin;
 use crate::types::JobDurations;
 
-/// A queue's histograms are 58 series, about twice as many as all its other metrics. So fewer queues get them.
+/// The most queues with their own histograms. The limit is lower than for other metrics, because a queue's histograms
+/// are 58 series, about twice as many as all its other metrics.
 const MAX_QUEUES: usize = 100;
 
-/// The histograms of at most `limit` queues, those with the most deliveries, and the sum of the others.
+/// Formats the histograms of the `limit` queues with the most deliveries, and one sum for all other queues.
 pub(super) fn text(queues: &[(Box<[u8]>, JobDurations)], limit: usize) -> String {
     let (mut named, mut rest) = (Vec::new(), None::<JobDurations>);
     for (name, durations) in queues {

@@ -19,7 +19,7 @@ pub(super) const SCHEDULE_USAGE: &str = "the body is {\"name\": …, \"schedule\
 /// How long a new job waits for its replicas, in milliseconds.
 const REPLICATION_TIMEOUT: &[u8] = b"5000";
 
-/// ADDJOB.
+/// Builds ADDJOB from the form for a new job.
 pub(super) fn add_job(body: &[u8]) -> Option<Words> {
     let form = object(body, &["queue", "body", "options"])?;
     let job =
@@ -27,7 +27,7 @@ pub(super) fn add_job(body: &[u8]) -> Option<Words> {
     Some([job, options(&form)?].concat())
 }
 
-/// QCONF SET, or QCONF DEL for a null value.
+/// Builds QCONF SET from the policy form, or QCONF DEL for a null value.
 pub(super) fn set_policy(body: &[u8]) -> Option<Words> {
     let form = object(body, &["queue", "field", "value"])?;
     let (queue, field) = (name(&form["queue"])?, name(&form["field"])?);
@@ -37,7 +37,7 @@ pub(super) fn set_policy(body: &[u8]) -> Option<Words> {
     })
 }
 
-/// CRON SET.
+/// Builds CRON SET from the schedule form.
 pub(super) fn set_schedule(body: &[u8]) -> Option<Words> {
     let form = object(body, &["name", "schedule", "tz", "queue", "body", "options"])?;
     let mut words = vec![b"CRON".to_vec(), b"SET".to_vec(), name(&form["name"])?, name(&form["schedule"])?];
@@ -48,12 +48,12 @@ pub(super) fn set_schedule(body: &[u8]) -> Option<Words> {
     Some([words, options(&form)?].concat())
 }
 
-/// The options of a form, which are typed as at the prompt.
+/// Splits a form's options into arguments, with the quoting rules of the command-line client.
 fn options(form: &Value) -> Option<Words> {
     split_quoted(form.get("options").map_or(Some(""), Value::as_str)?.as_bytes()).ok()
 }
 
-/// The options with which CRON SET makes this schedule again, beside its time, zone, queue and body.
+/// Returns the CRON SET options that recreate this schedule, except for its time, time zone, queue and body.
 pub(super) fn options_of(schedule: &Schedule) -> String {
     let of_jobs = schedule.extras().known().filter(|(row, _)| row.tag != LAST_ERROR);
     let mut words = Vec::new();
@@ -78,14 +78,14 @@ pub(super) fn options_of(schedule: &Schedule) -> String {
     words.join(" ")
 }
 
-/// Milliseconds in the largest unit that needs no fraction.
+/// Formats milliseconds in the largest unit that needs no fraction.
 fn duration(millis: i64) -> String {
     let units = [(86_400_000, "d"), (3_600_000, "h"), (60_000, "m"), (1000, "s")];
     let (size, unit) = units.into_iter().find(|(size, _)| millis % size == 0).unwrap_or((1, "ms"));
     if millis == 0 { "0".to_owned() } else { format!("{}{unit}", millis / size) }
 }
 
-/// The bytes as [`split_quoted`] reads them back.
+/// Quotes an argument so that [`split_quoted`] parses it back to the same bytes.
 fn word(bytes: &[u8]) -> String {
     match printable(bytes) {
         Some(text) if !text.is_empty() && !text.contains([' ', '"', '\'', '\\']) => text.to_owned(),

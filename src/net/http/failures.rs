@@ -18,13 +18,13 @@ use crate::types::failure::{self, FailureGroup, FailureKey};
 
 /// The most groups of one queue and state. The limit is per queue, so that no tenant can crowd out another's groups.
 const MAX_GROUPS_PER_QUEUE: usize = 200;
-/// A scan is cached for so many times its duration. It runs only while somebody looks at failures or schedules.
+/// A scan is cached for this multiple of its duration. Scans run only while someone views failures or schedules.
 const CACHE_FACTOR: u32 = 4;
 /// The default and the largest number of groups in a response.
 const GROUPS_SHOWN: usize = 100;
 const MAX_GROUPS_SHOWN: usize = 1000;
 
-/// The jobs that failed in a queue: whether they are dead letters, and the queue's name.
+/// Identifies a set of failed jobs: whether they are dead letters, and the name of their queue.
 type Scope = (bool, Vec<u8>);
 
 /// The result of a scan for failures.

@@ -80,7 +80,8 @@ impl App {
             let batch = self.event_loop.read(move |engine, now| {
                 let mut found = Vec::new();
                 let next = engine.queues_from(at, QUEUES_PER_CALL, |queue| found.push(queue));
-                // An autoscaler would remove the workers of a queue whose jobs in flight vanish from the metrics.
+                // Include retired queues. If their in-flight jobs vanished from the metrics, an autoscaler would remove
+                // their workers.
                 found.extend(engine.retired_queues(at, QUEUES_PER_CALL));
                 (found, next, now)
             });
@@ -91,7 +92,7 @@ impl App {
         Ok((queues, now))
     }
 
-    /// The histograms of those of the queues that have any.
+    /// Returns the duration histograms of each queue in `queues` that has any.
     async fn durations(&self, queues: &[QueueFacts]) -> Result<Vec<(Box<[u8]>, JobDurations)>, Unavailable> {
         let mut all = Vec::new();
         for batch in queues.chunks(QUEUES_PER_CALL) {
@@ -132,7 +133,8 @@ impl App {
     }
 }
 
-/// The queues that have had most jobs one by one, which hardly changes from scrape to scrape, and the others together.
+/// Formats separate metrics for the `limit` queues that have received the most jobs, and one sum for the others. This
+/// ranking rarely changes between scrapes.
 fn queue_text(queues: &[QueueFacts], now: UnixMillis, limit: usize) -> String {
     let mut named = Vec::new();
     let mut rest = Vec::new();
@@ -143,7 +145,8 @@ fn queue_text(queues: &[QueueFacts], now: UnixMillis, limit: usize) -> String {
         }
     }
     if named.len() > limit {
-        // A queue that was retired while a long job runs has lost its counters, and must not lose its place with them.
+        // Rank first the queues that were retired while a long job runs. Their counters were reset, so they would
+        // otherwise lose their series.
         let rank = |queue: &QueueMetrics<'_>| (queue.jobs_in == 0 && queue.in_flight > 0, queue.jobs_in);
         named.select_nth_unstable_by_key(limit, |queue| (std::cmp::Reverse(rank(queue)), queue.name));
         rest.extend(named.drain(limit..));

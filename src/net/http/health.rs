@@ -11,24 +11,24 @@ use crate::net::connections::Connections;
 use crate::net::storage::Storage;
 use crate::types::Millis;
 
-/// What may keep a node from accepting jobs.
+/// The conditions that can prevent a node from accepting jobs.
 #[derive(Clone, Debug, Default)]
 pub(in crate::net) struct Readiness {
     pub(super) loading: Option<Loading>,
     pub(super) leaving: bool,
     /// No other node accepts this one as a member.
     refused: bool,
-    /// It does not know yet what it has missed.
+    /// The node has not yet caught up with the other nodes after starting.
     starting: bool,
-    /// It is new, and has met none of its seeds.
+    /// The node is new, and has not reached any of its seeds.
     lacks_seeds: bool,
     /// ADDJOB answers NOREPL, unless it asks for fewer replicas than the default.
     lacks_nodes: bool,
-    /// What remains of a CLIENT PAUSE.
+    /// The remaining time of a CLIENT PAUSE.
     paused: Option<Millis>,
     /// Why the AOF cannot be written.
     pub(super) aof_failure: Option<String>,
-    /// That is only for lack of space beyond the reserve, which is there for workers to go on.
+    /// The only cause of `aof_failure` is low disk space. The disk reserve still lets workers continue.
     is_disk_low: bool,
     /// ADDJOB answers OOM.
     out_of_memory: bool,
@@ -38,13 +38,14 @@ pub(super) fn is_health_check(request: &Request) -> bool {
     matches!(request.path(), "/health/live" | "/health/ready")
 }
 
-/// A node is alive while its event loop runs, and ready while it accepts new jobs.
+/// Answers a health check. A node is alive while its event loop runs, and ready while it accepts new jobs.
 pub(super) async fn respond(request: &Request, app: &App) -> Result<Response, Response> {
     if request.path() == "/health/live" {
         app.event_loop.call(Call::Ping).await?;
         return Ok(Response::text(200, "alive\n"));
     }
-    // A load balancer that also serves workers must keep a node that is full or cut off: it still delivers its jobs.
+    // A load balancer that also serves workers passes `exclude=memory`, because a node that is full or partitioned
+    // still delivers its jobs.
     let is_for_producers = match request.parameter("exclude").as_deref() {
         None => true,
         Some(b"memory") => false,
@@ -108,7 +109,7 @@ fn why_not_ready(readiness: &Readiness) -> String {
     if readiness.out_of_memory {
         why.push_str("out of memory: more than 95% of maxmemory is in use\n");
     }
-    // The other reasons explain more, and most of them bring this one with them.
+    // Report this only as the sole reason. The others are more specific, and most of them also cause this one.
     if readiness.lacks_nodes && why.is_empty() {
         why.push_str(
             "too few nodes are reachable to replicate a job (default-replicate-min), or they are full\n",

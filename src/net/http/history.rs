@@ -20,7 +20,7 @@ const COARSE: Resolution = Resolution { period: Duration::from_secs(30), points:
 const SPARKLINE: usize = 60;
 /// How many queues have their own series: those with the most recent traffic.
 const MAX_QUEUES: usize = 200;
-/// How much of a queue's recent traffic still counts after one more sample. It halves in about two minutes.
+/// The factor applied to a queue's recent traffic at each sample. The half-life is about two minutes.
 const DECAY: f64 = 0.99;
 /// Recent traffic below this is forgotten.
 const NEGLIGIBLE: f64 = 0.01;
@@ -107,7 +107,8 @@ struct Series {
 }
 
 impl Series {
-    /// Counts a queue's traffic. With a `capacity`, a point is due, and the series keeps so many.
+    /// Adds a queue's traffic to the pending counters. If `capacity` is given, also appends a point, and keeps at most
+    /// that many points.
     fn push(&mut self, queue: &QueueFigures, traffic: Counters, capacity: Option<usize>) {
         self.pending = self.pending.plus(traffic);
         let Some(capacity) = capacity else { return };
@@ -218,7 +219,7 @@ impl History {
         ring.chart(range, ring.queues.iter().filter(|(name, _)| selects(name)).map(|(_, series)| series))
     }
 
-    /// A queue's waiting jobs in a few points, each the maximum of its interval.
+    /// Returns a queue's waiting jobs, downsampled to a few points. Each point is the maximum of its interval.
     pub(super) fn sparkline(&self, queue: &[u8], range: Option<Duration>) -> Vec<u32> {
         let ring = self.ring(range);
         let points = ring.chart(range, ring.queues.get(queue).into_iter()).points;

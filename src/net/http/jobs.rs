@@ -85,8 +85,8 @@ async fn criteria(request: &Request, states: JobStates, app: &App) -> Result<Vec
     Ok(criteria.encode())
 }
 
-/// Returns one job as each node knows it. If it lives on under another ID, as a dead letter does, that job is the
-/// `successor`. If only the successor is left, it is the answer.
+/// Returns one job with its state on each node. If the job continues under another ID, for example as a dead letter,
+/// that job is included as `successor`. If only the successor remains, it is returned instead.
 pub(super) async fn one(request: &Request, caller: &Caller, app: &App) -> Result<Value, Response> {
     let id = id_of(request)?;
     let describe = |replicas: &Replicas| {
@@ -118,7 +118,7 @@ async fn replicas_of(id: JobId, caller: &Caller, app: &App) -> Result<Replicas, 
     Ok(app.replicas(Criteria { find: &id.text(), ..Criteria::default() }, caller).await?)
 }
 
-/// Returns the latest job that dead-lettering and redriving have made of a job that is over or unknown.
+/// Follows an ended or unknown job through dead-lettering and redrives, and returns its latest successor.
 async fn successor(
     id: JobId,
     asked: &Replicas,
@@ -134,7 +134,7 @@ async fn successor(
     if !may_have_successor(asked) {
         return Ok(None);
     }
-    // A dead letter's own successors begin with a redrive.
+    // If `id` is itself a dead letter, its first successor results from a redrive.
     let redriven = id.derive(Derivation::Move, b"");
     let mut latest = None;
     for id in id.later_ids().chain([redriven]).chain(redriven.later_ids().take(2)) {
@@ -147,7 +147,7 @@ async fn successor(
     Ok(latest)
 }
 
-/// Returns how far the jobs are that a barrier or a task's callback waits for.
+/// Returns the progress of the jobs that a barrier or a task's callback waits for.
 pub(super) async fn batch(request: &Request, caller: &Caller, app: &App) -> Result<Value, Response> {
     let id = id_of(request)?;
     if app.has_older_member().await? {

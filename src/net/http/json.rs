@@ -1,7 +1,8 @@
-//! The dashboard's data as JSON, and the commands for its actions.
+//! Converts the dashboard's data to JSON, and its actions to commands.
 //!
-//! Names and bodies are any bytes: text where they are UTF-8, else `{"base64": "…"}`. The page shows them as text and
-//! never as markup. Times are milliseconds since 1970, spans milliseconds; both are numbers.
+//! Names and bodies are arbitrary bytes. They are encoded as strings if they are UTF-8, or else as `{"base64": "…"}`.
+//! The dashboard displays them as text, never as markup. Timestamps (since 1970) and durations are numbers of
+//! milliseconds.
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
@@ -19,7 +20,7 @@ use crate::types::extras::{ENDED, ExtraKind, ExtraRow, HISTORY, KEY_MARK_LEN, LA
 use crate::types::failure::{self, LastFailure};
 use crate::types::{FoundJob, JobId, NodeId, Place, QueueFigures, UnixMillis, error_text};
 
-/// How much of a body is told.
+/// The most bytes of a job's body that a response includes.
 const BODY_SHOWN: usize = 64 * 1024;
 
 pub(super) fn overview(overview: &Overview) -> Value {
@@ -118,7 +119,7 @@ fn queue(queue: &QueueFigures) -> Value {
     })
 }
 
-/// Jobs that were found; `after` is where a further question goes on.
+/// Describes the result of a job search. `after` is the cursor for the next page.
 pub(super) fn jobs(found: &Jobs) -> Value {
     let last = found.jobs.last().map(FoundJob::place);
     json!({
@@ -131,19 +132,19 @@ pub(super) fn jobs(found: &Jobs) -> Value {
     })
 }
 
-/// The place that `jobs` has named.
+/// Parses the `after` cursor that `jobs` returned.
 pub(super) fn place(text: &[u8]) -> Option<Place> {
     let (time, id) = std::str::from_utf8(text).ok()?.split_once(',')?;
     Some((time.parse().ok()?, JobId::parse(id.as_bytes()).ok()?))
 }
 
-/// A job as each node knows it. What is told of the job itself comes from the node that knows most.
+/// Describes a job and its state on each node. The job's details come from the most informative replica.
 pub(super) fn job_everywhere(replicas: &Replicas) -> Option<Value> {
     let nodes = replicas.jobs.iter().map(|(node, found)| json!([node_id(node), state(found).0]));
     Some(json!({ "now": replicas.now.0, "job": job(replicas.best()?), "nodes": nodes.collect::<Vec<_>>() }))
 }
 
-/// What a node says of a job in one word, and how much that tells.
+/// Returns the name of a replica's state, and a rank. A higher rank is more informative about the job as a whole.
 pub(super) fn state(found: &FoundJob<'_>) -> (&'static str, u8) {
     if found.job.extras.get(ENDED).is_some() {
         return ("done", 6);
@@ -214,7 +215,7 @@ fn extra(row: &ExtraRow, value: &[u8]) -> Value {
     }
 }
 
-/// A number, or its digits if JavaScript would round it.
+/// Returns a JSON number, or a string if JavaScript would round the number.
 fn integer(value: i64) -> Value {
     if value.unsigned_abs() < 1 << 53 { value.into() } else { value.to_string().into() }
 }
@@ -240,7 +241,7 @@ pub(super) fn plots(chart: &Chart) -> Value {
 pub(super) const PAUSE_USAGE: &str = "the body is {\"queue\": …, \"state\": \"none\", \"in\", \"out\" or \"all\"}, and may have \"for\": \"30s\"\n";
 pub(super) const BULK_USAGE: &str = "the body is {\"order\": \"queue\" or \"end\", \"queue\": …, \"state\": …, \"find\": …}, and may have \"contains\", \"where\" and \"error\"\n";
 
-/// The command by which a queue is paused or opened on all nodes.
+/// Builds the command that pauses or resumes a queue on all nodes.
 pub(super) fn pause(body: &[u8]) -> Option<Vec<Vec<u8>>> {
     let action = object(body, &["queue", "state", "for"])?;
     let state = action.get("state")?.as_str()?;
@@ -252,7 +253,7 @@ pub(super) fn pause(body: &[u8]) -> Option<Vec<Vec<u8>>> {
     is_known.then_some(words)
 }
 
-/// The command that enqueues or cancels every matching job.
+/// Builds the command that enqueues or cancels every matching job.
 pub(super) fn bulk_operation(body: &[u8]) -> Option<Vec<Vec<u8>>> {
     let action = object(body, &["order", "queue", "state", "find", "contains", "where", "error"])?;
     let command = match action.get("order")?.as_str()? {
@@ -272,13 +273,14 @@ pub(super) fn bulk_operation(body: &[u8]) -> Option<Vec<Vec<u8>>> {
     Some(words)
 }
 
-/// An object that has no other keys than these: without a misspelt key, an action could apply to more jobs.
+/// Parses a JSON object, and rejects keys other than `keys`. Ignoring a misspelt key could make an action apply to more
+/// jobs than intended.
 pub(super) fn object(body: &[u8], keys: &[&str]) -> Option<Value> {
     let value: Value = serde_json::from_slice(body).ok()?;
     value.as_object()?.keys().all(|key| keys.contains(&key.as_str())).then_some(value)
 }
 
-/// The bytes of a name that the page sends back.
+/// Decodes a name that the dashboard sends back, as a string or as base64.
 pub(super) fn name(name: &Value) -> Option<Vec<u8>> {
     match name {
         Value::String(name) => Some(name.clone().into_bytes()),
@@ -293,7 +295,7 @@ pub(super) fn bytes(bytes: &[u8]) -> Value {
     }
 }
 
-/// As much of a body as is told, cut between characters if it is text.
+/// Truncates a body for display, at a character boundary if it is text.
 pub(super) fn start_of(body: &[u8]) -> &[u8] {
     if body.len() <= BODY_SHOWN {
         return body;

@@ -18,7 +18,7 @@ use crate::engine::internal::{AskPages, Engine, Request};
 use crate::net::security::{HttpTls, Security};
 use crate::types::{JobSearch, NodeId, UnixMillis};
 
-/// How long one event-loop iteration keeps starting calls.
+/// The time after which an event-loop iteration starts no further calls.
 const TIME_SLICE: Duration = Duration::from_millis(1);
 /// The event loop counts as stalled when it has run no call for this long.
 const STALL_TIMEOUT: Duration = Duration::from_secs(2);
@@ -49,7 +49,7 @@ struct Progress {
     finished: AtomicU64,
 }
 
-/// The sending end.
+/// The HTTP thread's end of the mailbox, which sends calls to the event loop.
 #[derive(Clone, Debug)]
 pub(super) struct EventLoop {
     calls: Sender<Call>,
@@ -66,14 +66,15 @@ impl EventLoop {
         self.post_always(call)
     }
 
-    /// The same for a call that must not be dropped, however many are waiting.
+    /// Sends a call without waiting for it, even if the mailbox is full. Use this for calls that must not be dropped.
     pub(super) fn post_always(&self, call: Call) -> Result<(), Unavailable> {
         self.progress.sent.fetch_add(1, Ordering::Relaxed);
         self.calls.send(call).map_err(|_| Unavailable::Stalled)?;
         self.waker.wake().map_err(|_| Unavailable::Stalled)
     }
 
-    /// Sends a call and waits for as long as the loop makes progress: busy is not stalled.
+    /// Sends a call and waits for its result. Times out only if the event loop finishes no calls at all, so that a busy
+    /// loop is not reported as stalled.
     pub(super) async fn call<T>(&self, make: impl FnOnce(Responder<T>) -> Call) -> Result<T, Unavailable> {
         let (responder, mut result) = Responder::channel();
         let call = make(responder);
@@ -107,7 +108,7 @@ pub(crate) struct Mailbox {
     calls: Receiver<Call>,
     progress: Arc<Progress>,
     shared: Arc<Shared>,
-    /// Calls may be waiting.
+    /// Whether calls may be waiting.
     is_due: bool,
     /// The calls that wait for the engine's reply, by their tickets.
     waiting: BTreeMap<u64, Responder<Pages>>,
@@ -135,7 +136,7 @@ impl Mailbox {
         (mailbox, event_loop)
     }
 
-    /// Some thread has woken the event loop, perhaps the HTTP thread.
+    /// Records that the event loop was woken. The HTTP thread may have done so, so calls may be waiting.
     pub(crate) fn woken(&mut self) {
         self.is_due = true;
     }
@@ -145,14 +146,14 @@ impl Mailbox {
         self.is_due
     }
 
-    /// The engine has gathered the pages of a call.
+    /// Answers the call `ticket` with the pages that the engine has collected.
     pub(in crate::net) fn pages_arrived(&mut self, ticket: u64, pages: &Pages) {
         if let Some(to) = self.waiting.remove(&ticket) {
             to.answer(|| pages.clone());
         }
     }
 
-    /// Closes or opens the start barrier.
+    /// Holds back all requests except health checks while `is_starting` is true (the start barrier).
     pub(in crate::net) fn hold_requests(&self, is_starting: bool) {
         self.shared.is_starting.send_replace(is_starting);
     }
@@ -194,7 +195,7 @@ impl Mailbox {
         self.shared.configured.get_or_init(|| ());
     }
 
-    /// Keeps a call for one page from each node, and returns what the engine must be asked.
+    /// Registers a call that wants one page from each node, and returns the engine request that fetches the pages.
     pub(in crate::net) fn request_pages(
         &mut self,
         cursors: Vec<(NodeId, u64)>,
@@ -206,7 +207,7 @@ impl Mailbox {
         Request::AskPages(Box::new(AskPages { ticket, cursors, search }))
     }
 
-    /// The next call of this iteration's time slice. The caller must go on until there is none.
+    /// Returns the next call in this iteration's time slice. The caller must repeat this until it returns `None`.
     pub(in crate::net) fn next_call(&mut self, is_loading: bool) -> Option<Call> {
         while self.is_due {
             let now = Instant::now();

@@ -71,19 +71,19 @@ pub(crate) use mailbox::Mailbox;
 pub(super) use policy::Table;
 pub(super) use reports::Report;
 
-/// Concurrent scans of all jobs or queues, for the dashboard and for `/metrics`. Further requests wait, which keeps the
-/// mailbox short for health checks.
+/// The most concurrent scans of all jobs or queues, for the dashboard and for `/metrics`. Further requests wait, which
+/// keeps the mailbox short for health checks.
 const DASHBOARD_SCANS: usize = 8;
 const METRICS_SCANS: usize = 2;
 
 /// State that the event loop shares with the HTTP thread.
 struct Shared {
     settings: RwLock<Arc<Settings>>,
-    /// Changed in place, a user at a time.
+    /// Updated in place, one user at a time.
     authenticator: RwLock<Authenticator>,
     /// Set once the authenticator has the users. No connection is accepted before.
     configured: OnceLock<()>,
-    /// The users may be out of date, so only health checks are answered.
+    /// True while the node starts. Its users may be out of date then, so only health checks are answered.
     is_starting: watch::Sender<bool>,
     /// `None` serves plain HTTP.
     tls: RwLock<Option<HttpTls>>,
@@ -98,7 +98,7 @@ struct Settings {
     metrics_queues: usize,
     /// How many requests may run commands at the same time.
     max_commands: usize,
-    /// What commands and their replies may take together, and the replies of one request.
+    /// The memory limit for all commands and replies together. `max_replies` limits the replies of one request.
     command_memory: usize,
     max_replies: usize,
     /// `timeout` and `tcp-keepalive`; zero is off.

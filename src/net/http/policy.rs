@@ -18,7 +18,7 @@ use crate::types::{EndReason, QueueFigures};
 /// The most topics in one response.
 const MAX_TOPICS: usize = 1000;
 
-/// A list of the engine.
+/// A table that the HTTP thread can read from the engine.
 pub(in crate::net) enum Table {
     /// The fields that apply to a queue.
     Policy(Vec<u8>),

@@ -1,4 +1,5 @@
-//! The RESP2 replies of a session, and their translation to JSON. A tree of values would take many times their size.
+//! Scans a session's RESP2 replies and translates them directly to JSON. Parsing them into a tree of values would need
+//! many times more memory.
 
 use std::io::{self, Write};
 
@@ -37,7 +38,7 @@ fn first_line(bytes: &[u8]) -> Option<(u8, &[u8])> {
     Some((*kind, &rest[..rest.windows(2).position(|pair| pair == b"\r\n")?]))
 }
 
-/// `None` for a null, whose length is -1.
+/// Parses the length of a bulk string or array. Returns `None` for a null, whose length is -1.
 fn length(line: &[u8]) -> Option<usize> {
     std::str::from_utf8(line).ok()?.parse().ok()
 }
@@ -88,7 +89,7 @@ impl<'a> Replies<'a> {
         match (kind, length(line)) {
             (b':', _) => out.write_all(line),
             (b'-', _) => write_string(line, Encoding::Text, out),
-            // Clients do not decode this one.
+            // Clients do not base64-decode `OK`, so it is always written as text.
             (b'+', _) => write_string(line, if line == b"OK" { Encoding::Text } else { encoding }, out),
             (b'$', Some(len)) => {
                 let bulk = self.0.split_off(..len + 2).ok_or(io::ErrorKind::UnexpectedEof)?;

@@ -1,7 +1,7 @@
-//! What only a node's network layer knows: its resource use and its connected workers.
+//! Reports data that only a node's network layer has: its resource use and its connected workers.
 //!
-//! A report is requested like a page of queues, with a reserved cursor. It travels as JSON in the name of the page's only row.
-//! A node of an older release answers with an empty page, and is counted as silent.
+//! A report is requested like a page of queues, with a reserved cursor. It is sent as JSON in the name field of the
+//! page's only row. A node of an older release answers with an empty page, and is counted as silent.
 
 use std::collections::BTreeSet;
 
@@ -75,7 +75,7 @@ impl Report {
         Message::Piece { question, piece: Box::new(Piece { next, queues: vec![row], ..Default::default() }) }
     }
 
-    /// This node's report.
+    /// Builds this node's report.
     pub(in crate::net) fn build(
         self,
         engine: &Engine,
@@ -130,7 +130,7 @@ impl App {
             reporting.insert(me);
             pages.push(with_id(page, me));
         }
-        // The engine of this node answers with an empty page.
+        // The scan includes this node, but its engine answers with an empty page, so its report is not duplicated.
         let (sources, _) = self
             .scan_nodes(report.cursor(), &mut None, |node, page, _| {
                 let sent = page.queues.first().and_then(|row| serde_json::from_slice(&row.name).ok());
@@ -187,7 +187,7 @@ pub(super) async fn workers(queue: Option<&[u8]>, caller: &Caller, app: &App) ->
     Ok(json!({ "workers": workers, "truncated": truncated, "silent": silent }))
 }
 
-/// `None` for a client that has never fetched jobs.
+/// Describes a client as a worker. Returns `None` if it has never fetched jobs.
 fn worker(client: &Client, engine: &Engine, now: UnixMillis) -> Option<Value> {
     let is_waiting = client.waits_for_jobs();
     let latest = client.deliveries().next();

@@ -80,7 +80,7 @@ impl Request {
         std::str::from_utf8(&self.parameter(name)?).ok()?.parse().ok()
     }
 
-    /// The decoded segments of the path. A job ID is one word, even if it contains `/`.
+    /// Returns the decoded segments of the path. A job ID stays one argument, even if it contains `/`.
     pub(super) fn path_words(&self) -> Vec<Vec<u8>> {
         let segments: Vec<Vec<u8>> = self.path().split('/').skip(1).map(decode).collect();
         let (mut words, mut rest) = (Vec::new(), segments.as_slice());
@@ -104,7 +104,7 @@ impl Request {
     }
 }
 
-/// A body as UTF-8 without a byte order mark. Windows tools write one, or UTF-16.
+/// Converts a body to UTF-8 without a byte order mark. Windows tools often write such a mark, or UTF-16.
 pub(super) fn json_text(body: &[u8]) -> Result<Cow<'_, [u8]>, String> {
     if matches!(body, [b'[' | b'{', 1..=0x7f, ..]) {
         return Ok(body.into());

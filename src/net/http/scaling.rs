@@ -12,10 +12,10 @@ use super::session::Session;
 use super::{App, json};
 use crate::resp::Reply;
 
-/// The command waits a second for other nodes, and longer only while clients are paused.
+/// The timeout for QSTAT. It waits one second for other nodes, and takes longer only while clients are paused.
 const TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Runs `QSTAT name GLOBAL` as the caller. A queue that no node knows has zeros, because an idle queue is removed, and an
+/// Runs `QSTAT name GLOBAL` as the caller. Returns zeros for an unknown queue, because idle queues are removed, and an
 /// autoscaler treats a missing value as an error.
 pub(super) async fn queue_counts(
     request: &Request,

@@ -26,7 +26,8 @@ pub(super) async fn list(caller: &Caller, app: &App) -> Result<Value, Response> 
     let mut schedules = schedules.await?;
     schedules.retain(|(schedule, _)| filter::sees_schedule(&caller.user, schedule));
     let failures = if schedules.is_empty() { Default::default() } else { app.cluster_failures().await? };
-    // This node may have no replica of a job, and a dead letter has another ID.
+    // Ask the cluster, because this node may have no replica of a job. Also ask for each job's dead letter, which has a
+    // different ID.
     let with_letter = |id: JobId| [id].into_iter().chain(id.later_ids().take(1));
     let ids: Vec<JobId> =
         schedules.iter().filter_map(|(schedule, _)| schedule.last_job).flat_map(with_letter).collect();

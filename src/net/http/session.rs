@@ -23,7 +23,7 @@ use super::socket::Socket;
 use crate::net::connections::Deliveries;
 use crate::resp::{Reply, decode_reply, encode_request};
 
-/// How long commands may go without progress after the client has closed its side, before they are withdrawn.
+/// How long commands may make no progress after the client has half-closed the connection, before they are cancelled.
 const HALF_CLOSE_GRACE: Duration = Duration::from_millis(200);
 /// A session that is this close to the client `timeout` is not reused, because the event loop may be about to close it.
 const TIMEOUT_MARGIN: Duration = Duration::from_millis(500);
@@ -45,11 +45,11 @@ pub(super) fn too_large() -> Failure {
 /// What happens to running commands when the HTTP client closes its side.
 #[derive(Clone, Copy)]
 pub(super) enum OnClose<'a> {
-    /// They run to their end, as a transaction must.
+    /// The commands run to completion, as a transaction must.
     Finish,
-    /// They are withdrawn if they block.
+    /// The commands are cancelled if they block.
     WithdrawSoon(&'a Socket),
-    /// They are withdrawn as soon as they are sent, so that no job is handed to a worker that has left.
+    /// The commands are cancelled as soon as they are sent, so that no job is delivered to a disconnected worker.
     WithdrawNow(&'a Socket),
 }
 
@@ -61,12 +61,13 @@ enum Event {
 
 pub(super) struct Session {
     stream: UnixStream,
-    /// A proxy may send the requests of several users on one connection.
+    /// The authenticated user. It is checked before reuse, because a proxy may send several users' requests on one
+    /// connection.
     user: Vec<u8>,
     password: Option<Vec<u8>>,
     last_used: Instant,
     is_shut_down: bool,
-    /// The jobs that the event loop has handed to the session, until a response takes them.
+    /// The jobs that the event loop has delivered to the session, until they are attached to a response.
     pub(super) deliveries: Arc<Deliveries>,
 }
 
@@ -88,7 +89,7 @@ impl Session {
             Session { stream, user, password, last_used: Instant::now(), is_shut_down: false, deliveries };
         let Some(password) = &caller.password else { return Ok(session) };
         match session.ask(&[b"AUTH", caller.user.name(), password], app).await? {
-            // Otherwise the commands would run as the default user.
+            // Fail if AUTH fails, or the commands would run as the default user.
             Reply::Error(text) => Err((403, String::from_utf8_lossy(&text).into_owned())),
             _ => Ok(session),
         }
@@ -138,7 +139,7 @@ impl Session {
                 Some(Event::Writable) => match self.stream.try_write(unsent) {
                     Ok(len) => unsent = &unsent[len..],
                     Err(error) if error.kind() == io::ErrorKind::WouldBlock => {}
-                    // Replies may still be waiting to be read.
+                    // Stop writing but keep reading, because replies may still be waiting.
                     Err(_) => unsent = &[],
                 },
                 Some(Event::Readable) => self.read(&mut replies)?,
@@ -171,7 +172,8 @@ impl Session {
         .await
     }
 
-    /// The event loop then withdraws a blocked command and closes the session. Replies that it has sent can still be read.
+    /// Closes the write side, so that the event loop cancels a blocked command and closes the session. Replies that it
+    /// has already sent can still be read.
     fn shut_down(&mut self) {
         if !std::mem::replace(&mut self.is_shut_down, true) {
             let _ = SockRef::from(&self.stream).shutdown(Shutdown::Write);

@@ -23,7 +23,7 @@ use crate::net::security::HttpTls;
 pub(super) const READ_TIMEOUT: Duration = Duration::from_secs(15);
 /// How long the client may take to read a response.
 const WRITE_TIMEOUT: Duration = Duration::from_secs(30);
-/// How much of the following requests is buffered while watching for the end of the stream.
+/// The most bytes of pipelined requests that are buffered while watching for the end of the stream.
 const MAX_READ_AHEAD: usize = 8 * 1024;
 
 trait Transport: AsyncRead + AsyncWrite + Unpin {
@@ -112,12 +112,13 @@ impl Socket {
         self.deadline.set(timeout.map(|timeout| Instant::now() + timeout));
     }
 
-    /// The jobs count as delivered at the next successful flush.
+    /// Marks the jobs as delivered at the next successful flush.
     pub(super) fn confirm_on_flush(&self, jobs: Deliveries) {
         self.unflushed.borrow_mut().push(jobs);
     }
 
-    /// Ready once the client has closed its side. This takes a read, because TLS announces the end with bytes.
+    /// Returns `Ready` once the client has closed its side. This has to read, because TLS signals the close in the
+    /// stream.
     pub(super) fn poll_closed(&self, context: &mut Context<'_>) -> Poll<()> {
         let mut read_ahead = self.read_ahead.borrow_mut();
         while read_ahead.len() < MAX_READ_AHEAD {
@@ -128,7 +129,7 @@ impl Socket {
                 _ => return Poll::Ready(()),
             }
         }
-        // The end lies behind more requests than are buffered, but the system reports it all the same.
+        // The read-ahead buffer is full, so ask the operating system whether the client has closed its side.
         let transport = self.transport.borrow();
         match ready!(pin!(transport.tcp().ready(Interest::READABLE)).poll(context)) {
             Ok(readiness) if !readiness.is_read_closed() => Poll::Pending,
@@ -175,7 +176,7 @@ impl AsyncRead for Io {
         if read_ahead.is_empty() {
             let start = buffer.filled().len();
             ready!(Pin::new(&mut *socket.transport.borrow_mut()).poll_read(context, buffer))?;
-            // Bodies are only read while a request is handled, so they are never changed.
+            // Escape only outside the `Handling` phase. Bodies are read during that phase, so they are never changed.
             let may_be_head = socket.phase.get() != Phase::Handling;
             if let Some(escaped) = may_be_head.then(|| escape_target(&buffer.filled()[start..])).flatten() {
                 buffer.set_filled(start);

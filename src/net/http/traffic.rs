@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, HashMap};
 
 use crate::types::{Activity, Millis, NodeId};
 
-/// What has happened in a queue: on one node since its start, or on all nodes during an [`Interval`].
+/// A queue's counters: either one node's totals since it started, or all nodes' increase during an [`Interval`].
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct Counters {
     pub(super) enqueued: u64,
