@@ -1,4 +1,5 @@
-//! What operators ask of the whole server: CONFIG, ACL, INFO, DEBUG, SHUTDOWN, SIGHUP, and the calls of the HTTP thread.
+//! Administrative requests that affect the whole server: CONFIG, ACL, INFO, DEBUG, SHUTDOWN, SIGHUP, and the calls from
+//! the HTTP thread.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -21,7 +22,7 @@ use crate::net::telemetry::OwnerStats;
 use crate::resp::Value;
 use crate::types::{Args, Millis};
 
-/// Parameters that only mean something together: a key without its certificate is none.
+/// The TLS parameters. They are validated together, because a key is useless without its certificate.
 const TLS: [Setting; 7] = [
     Setting::TlsCluster,
     Setting::TlsHttp,
@@ -72,8 +73,8 @@ impl Server {
         }
     }
 
-    /// Tries the changes on a copy, so that values that are none, or one that cannot be applied, leave everything as it
-    /// was. The system may refuse the second of two changes after the first: then the first holds.
+    /// Runs CONFIG SET. The values are first validated on a copy of the configuration, so an invalid one changes
+    /// nothing. They are then applied in order: if the operating system refuses one, the earlier ones stay in effect.
     fn config_set(&mut self, pairs: &[[&[u8]; 2]]) -> Result<(), SetError> {
         let mut changed = self.config.clone();
         let mut parameters = SettingSet::default();
@@ -135,7 +136,7 @@ impl Server {
         self.step(Input::Control(Control::RestartHold(self.config.cluster_restart_hold)));
     }
 
-    /// The changes that the system may refuse.
+    /// Applies a change that the operating system may refuse.
     fn try_apply(&mut self, parameter: Setting, changed: &Configuration) -> Result<(), SetError> {
         match parameter {
             Setting::Dir => self
@@ -178,7 +179,8 @@ impl Server {
         Ok(())
     }
 
-    /// Waits for the disk. Whoever waited for the AOF is answered if all of it is written.
+    /// Turns the AOF off, blocking until the disk has finished. Replies that waited for the AOF are sent if everything
+    /// was written.
     pub(super) fn turn_off_aof(&mut self) {
         let Some(all_written) = self.storage.turn_off(&self.engine, &self.config) else { return };
         self.step(Input::Control(Control::Persist(Persistence::Off)));
@@ -187,7 +189,7 @@ impl Server {
         self.connections.end_holding(all_written);
     }
 
-    /// BGREWRITEAOF.
+    /// Runs BGREWRITEAOF.
     pub(super) fn ask_for_rewrite(&mut self) -> Result<(), &'static [u8]> {
         if self.storage.has_aof() {
             return self.storage.ask_for_rewrite(&self.engine, &self.config, self.reactor.now());
@@ -198,7 +200,7 @@ impl Server {
         })
     }
 
-    /// SHUTDOWN REWRITE-AOF. If it fails, the server goes on, and so does its AOF.
+    /// Rewrites the AOF for SHUTDOWN REWRITE-AOF. On failure, the server keeps running and its AOF is turned on again.
     fn rewrite_for_shutdown(&mut self) -> Result<(), AofError> {
         if self.storage.is_loading() {
             return Ok(());
@@ -217,7 +219,8 @@ impl Server {
     /// Writes and syncs everything at a clean shutdown.
     pub(in crate::net) fn close_aof(&mut self) {
         self.reactor.tick();
-        // A file whose clock was set has wrong times, and one without its base lacks jobs.
+        // Rewrite the AOF if the wall clock was set, which makes its timestamps wrong, or if its base is not written
+        // yet, so that it lacks jobs.
         let needs_rewrite = self.follow_wall_clock() || self.storage.awaits_base();
         self.turn_off_aof();
         if needs_rewrite
@@ -227,7 +230,7 @@ impl Server {
         }
     }
 
-    /// DEBUG LOADAOF: forgets everything and loads it again, here and now.
+    /// Discards all jobs and reloads them from the AOF synchronously, for DEBUG LOADAOF.
     fn load_again(&mut self) -> Result<(), AofError> {
         self.turn_off_aof();
         self.query(Request::FlushAll);
@@ -238,7 +241,7 @@ impl Server {
         Ok(())
     }
 
-    /// SIGHUP: the log file may have been moved away, and files with secrets may hold others.
+    /// Handles SIGHUP: reopens the logs, which may have been rotated, and reloads the secrets and certificates.
     pub(super) fn read_files_again(&mut self) {
         match self.telemetry.log().reopen() {
             Ok(()) => tracing::info!("log file opened again"),
@@ -287,7 +290,8 @@ impl Server {
         }
     }
 
-    /// Changes the users in the engine, and takes them from there as after a change on another node.
+    /// Applies a change of users to the engine, then reads the users back from it, as for a change made on another
+    /// node.
     fn submit_users(&mut self, change: UsersChange) -> Result<(), String> {
         if !self.engine.stored().has_room_for_users(&change.set) {
             return Err("The limit is reached for users, whose rules may take 4 MB in all".to_owned());
@@ -300,10 +304,10 @@ impl Server {
         }
         let records_file = change.file.is_some();
         self.step(Input::Control(Control::Users(Box::new(change))));
-        // Even without a changed user: the file may have become empty, or ceased to be.
+        // Do this even if no user changed, because the ACL file may have become empty or non-empty.
         self.adopt_users();
         if records_file {
-            // The file of users was read from the disk a moment ago, so this is not expected to wait long.
+            // This blocks, but should be short: the same disk has just served the ACL file.
             if !self.finish_saving_nodes() {
                 return Err(TABLE_NOT_SAVED.to_owned());
             }
@@ -312,13 +316,13 @@ impl Server {
         Ok(())
     }
 
-    /// Goes on with ACL SAVE.
+    /// Continues a running ACL SAVE.
     pub(super) fn continue_saving_users(&mut self) {
         match self.security.continue_saving(&self.engine, &self.config, self.reactor.waker()) {
             None => {}
             Some(SaveStep::Record(users)) => self.step(Input::Control(Control::UsersInFile(users))),
             Some(SaveStep::Answer(clients, result)) => {
-                // The file is no longer empty.
+                // Reload the users, because the ACL file is no longer empty.
                 self.adopt_users();
                 let is_stored = self.finish_saving_nodes();
                 if is_stored {
@@ -357,14 +361,15 @@ impl Server {
         self.cancel(withdrawn);
     }
 
-    /// New connections and links use the files that this configuration names. If one cannot be used, nothing changes.
+    /// Loads the TLS files that `config` names, for new connections and links. If one is unusable, nothing changes.
     fn load_certificates(&mut self, config: &Configuration) -> Result<(), String> {
         self.security.load_certificates(config, &mut self.peers, self.reactor.registry())?;
         self.http.iter().for_each(|http| http.encrypt_with(self.security.http_tls()));
         Ok(())
     }
 
-    /// Prepares the first iteration: tells the engine of the seeds, and reads the files with secrets, certificates and users.
+    /// Prepares the first iteration: gives the engine the number of seeds, and loads the secrets, certificates and
+    /// users.
     pub(in crate::net) fn start(&mut self) -> Result<(), String> {
         let count = self.config.cluster_seeds.seeds().len().try_into().unwrap_or(u16::MAX);
         self.step(Input::Control(Control::UnresolvedSeeds(UnresolvedSeeds { count, is_pending: count > 0 })));
@@ -414,8 +419,8 @@ impl Server {
         self.telemetry.info_source(owners, engine, config, now)
     }
 
-    /// The loop ends with this turn. Nothing that the client sent behind the command is run: it would be confirmed
-    /// and lost.
+    /// Stops the event loop after this iteration. The client's later pipelined commands are not run, because they would
+    /// be acknowledged and then lost.
     fn end(&mut self, slot: u32, ending: Ending) {
         self.reactor.end(ending);
         self.connections.close(slot, Closing::AfterReply);
@@ -475,7 +480,7 @@ impl Server {
         }
     }
 
-    /// Forgets everything and takes it from the append-only file.
+    /// Runs DEBUG LOADAOF.
     fn debug_load_aof(&mut self, slot: u32) {
         if !self.config.appendonly {
             return self.connections.refuse(slot, b"ERR the append-only file is off");
@@ -546,7 +551,7 @@ impl Server {
         }
     }
 
-    /// What may keep this node from accepting jobs.
+    /// Returns the conditions that can prevent this node from accepting jobs.
     fn readiness(&mut self) -> Readiness {
         self.update_conditions();
         Readiness::new(&self.engine, &self.storage, &self.connections, self.is_starting())
@@ -561,9 +566,9 @@ impl Server {
     }
 }
 
-/// Stops the whole server for a time; text counts as zero.
+/// Blocks the whole server for DEBUG SLEEP. An argument that is not a number counts as zero.
 fn debug_sleep(seconds: &[u8]) {
     let seconds: f64 = std::str::from_utf8(seconds).ok().and_then(|text| text.parse().ok()).unwrap_or(0.0);
-    // An absurd time is no time: nobody wants a server that sleeps for ever.
+    // A negative or overflowing duration also counts as zero, so that the server does not sleep forever.
     std::thread::sleep(Duration::try_from_secs_f64(seconds).unwrap_or_default());
 }

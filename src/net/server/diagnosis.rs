@@ -1,4 +1,4 @@
-//! Finds the conditions of this node in the state of the engine and the disk. `admin/conditions.rs` keeps the list.
+//! Detects this node's health conditions from the state of the engine and the disk. `admin/conditions.rs` tracks them.
 
 use crate::admin::internal::{Condition, ConditionCode};
 use crate::config::Configuration;
@@ -22,7 +22,7 @@ impl Findings {
     }
 }
 
-/// The conditions of this node at `now`. Allocates nothing while the node is well.
+/// Returns this node's health conditions at `now`. Allocates nothing while the node is healthy.
 pub(super) fn diagnose(
     engine: &Engine,
     storage: &Storage,
@@ -39,7 +39,7 @@ pub(super) fn diagnose(
     findings.list
 }
 
-/// The `NOREPL` error of a timeout with its cause, if other nodes refuse replicas.
+/// Returns the `NOREPL` timeout error with an explanation, if some peers are too full to accept replicas.
 #[cold]
 pub(super) fn replication_timeout_text(engine: &Engine) -> Option<String> {
     let full = engine.monitoring().full_peers();
@@ -51,7 +51,7 @@ pub(super) fn replication_timeout_text(engine: &Engine) -> Option<String> {
     ))
 }
 
-/// What a diagnosis looks at.
+/// The state that a diagnosis examines.
 struct Node<'a> {
     engine: &'a Engine,
     storage: &'a Storage,

@@ -1,12 +1,12 @@
-//! The event loop, which passes inputs and effects between the engine and the owners.
+//! The event loop, which passes inputs and effects between the engine and the I/O subsystems.
 //!
-//! An iteration waits for readiness or for the next deadline, runs due timers, runs what clients and nodes have sent, each
-//! within a budget, and writes all output. The time is read once per iteration.
+//! An iteration waits for socket readiness or the next deadline, runs due timers, processes the input of clients and
+//! peers, each within a budget, and writes all output. The time is read once per iteration.
 //!
-//! * `requests.rs`: from a client's bytes to the engine;
-//! * `step.rs`: effects, and the inputs from links and disks;
-//! * `admin.rs`: commands and HTTP calls that concern several owners;
-//! * `diagnosis.rs`: what is wrong with this node.
+//! * `requests.rs`: takes a client's requests to the engine;
+//! * `step.rs`: performs effects, and handles input from links and disks;
+//! * `admin.rs`: runs the commands and HTTP calls that involve several subsystems;
+//! * `diagnosis.rs`: detects this node's health conditions.
 
 mod admin;
 mod diagnosis;
@@ -35,7 +35,8 @@ use crate::engine::internal::{Control, Effects, Engine, Input, Request, SpillInp
 
 use crate::types::Args;
 
-/// Everything that runs on the loop's thread. It passes inputs and effects between the engine and the owners.
+/// All state of the event loop's thread. It passes inputs and effects between the engine and the I/O subsystems
+/// (connections, peers, storage, security and telemetry), which ARCHITECTURE.md calls owners.
 pub(in crate::net) struct Server {
     reactor: Reactor,
     engine: Engine,
@@ -52,10 +53,10 @@ pub(in crate::net) struct Server {
     slack: Slack,
 }
 
-/// Why the loop cannot go on.
+/// Why the event loop had to stop.
 #[derive(Debug)]
 pub(crate) enum RunError {
-    /// The system refuses to wait.
+    /// Polling for events failed.
     Loop(io::Error),
     /// The append-only file cannot be loaded.
     Aof(AofError),
@@ -63,7 +64,7 @@ pub(crate) enum RunError {
 
 const EVENTS: usize = 256;
 
-/// What the server is made of; see `net::assemble`.
+/// The components from which the server is built; see `net::assemble`.
 pub(in crate::net) struct Parts {
     pub(in crate::net) reactor: Reactor,
     pub(in crate::net) engine: Engine,
@@ -91,7 +92,7 @@ impl Server {
             telemetry,
             http,
         } = parts;
-        // Opening the files may have taken long.
+        // Refresh the time, because opening the files may have taken long.
         reactor.tick();
         if !storage.is_loading() {
             peers.listen(reactor.registry())?;
@@ -198,7 +199,7 @@ impl Server {
         self.release_held();
     }
 
-    /// How long until something is due; `None` is for ever.
+    /// Returns the time until the next deadline, or `None` if there is none.
     fn time_to_sleep(&mut self) -> Option<Duration> {
         let asked = self.http.as_ref().is_some_and(Mailbox::is_due);
         if asked || self.reactor.is_catching_up() || self.storage.is_loading() {
@@ -216,14 +217,14 @@ impl Server {
         [until, self.storage.time_to_rewrite(), self.slack.pause()].into_iter().flatten().min()
     }
 
-    /// Whether something is left of what clients and nodes have sent.
+    /// Whether input from clients or peers is still waiting to be processed.
     fn has_work(&self) -> bool {
         self.connections.has_work() || self.peers.has_work()
     }
 
-    /// Lets due timers act.
+    /// Runs the engine's due timers.
     fn advance(&mut self) {
-        // What was restored is put in order when all is.
+        // Timers must not act on restored jobs until all of them are loaded.
         if self.storage.is_loading() || self.reactor.is_catching_up() {
             return;
         }
@@ -236,8 +237,8 @@ impl Server {
         }
     }
 
-    /// Clients that wait for a job and are gone must not be handed one by a timer, nor by those who come after
-    /// them in the same turn.
+    /// Closes blocked clients that have disconnected. This runs first in an iteration, so that neither a timer nor
+    /// another client's command delivers a job to them.
     fn drop_vanished(&mut self, events: &Events) {
         for event in events {
             let Source::Client(slot) = tokens::source(event.token()) else { continue };
@@ -287,8 +288,8 @@ impl Server {
         }
     }
 
-    /// Writes all output, and closes who is to be closed: the one place where anything leaves. Other nodes come first,
-    /// since clients wait for what these answer.
+    /// Writes all pending output, and closes the connections that are marked for closing. No other place sends
+    /// anything. Peers are flushed first, because clients wait for their answers.
     pub(in crate::net) fn flush_dirty(&mut self) {
         self.peers.flush(&self.reactor);
         while let Some(dirty) = self.connections.take_dirty() {
@@ -298,13 +299,14 @@ impl Server {
                 self.apply(slot, action);
             }
         }
-        // What closing clients made the engine say.
+        // Send the messages that the engine produced when clients were closed.
         self.peers.flush(&self.reactor);
         self.connections.recycle_slots();
         self.peers.recycle_slots();
     }
 
-    /// What is done from time to time while there are turns: idle clients, soft limits, memory in use.
+    /// Does periodic maintenance: closes idle clients, enforces soft limits, and samples memory use. Runs only when the
+    /// loop is awake anyway.
     fn housekeeping(&mut self) {
         self.slack.used(self.engine.memory_use().total(), self.engine.job_count());
         for slot in self.connections.eviction_order() {
@@ -313,7 +315,7 @@ impl Server {
         }
         self.storage.measure_disk(&mut self.engine, self.reactor.now());
         self.storage.check_format(&self.engine, &self.config);
-        // The loop does not sleep while one is due.
+        // Handle a due rewrite now, because the loop does not sleep while one is due.
         if self.storage.next_rewrite().is_some_and(|at| at <= self.reactor.now()) {
             self.storage.consider_rewrite(&self.engine, &self.config, self.reactor.now());
         }
@@ -333,10 +335,10 @@ impl Server {
         self.connections.timed_out(&self.config).into_iter().for_each(|slot| self.close_now(slot));
     }
 
-    /// Brings the list of conditions up to date.
+    /// Updates the list of health conditions.
     fn update_conditions(&mut self) {
         if !self.storage.is_loading() && self.engine.memory_level() == MemoryLevel::Critical {
-            // ENQUEUE without jobs runs the eviction that may make room for ADDJOB.
+            // An ENQUEUE without jobs triggers the eviction that may free memory for ADDJOB.
             self.query(Request::Enqueue { ids: Args::new(&[], &[], &mut []).list_from(0) });
         }
         let now = self.reactor.now();
@@ -344,7 +346,7 @@ impl Server {
         self.telemetry.conditions_mut().update(found, now);
     }
 
-    /// Tells the log and the service manager whether the server is ready.
+    /// Reports to the log and to the service manager whether the server is ready.
     pub(in crate::net) fn announce(&self) {
         if self.storage.is_loading() {
             notify::tell(notify::State::Loading);
@@ -362,7 +364,7 @@ impl Server {
         }
     }
 
-    /// Closes a connection, and tells the engine what was pending on it.
+    /// Closes a connection, and reports its pending requests and unsent jobs to the engine.
     fn close_now(&mut self, slot: u32) {
         let Some(closed) = self.connections.close_now(slot, self.reactor.registry()) else { return };
         self.cancel(closed.requests);

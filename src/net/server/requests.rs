@@ -1,5 +1,5 @@
-//! The path of a request: from the bytes that a connection has read, through the published order of checks, to the engine or
-//! to the owner that answers it.
+//! The path of a request: parses a connection's input, runs the checks in their documented order, and passes the
+//! request to the engine or to the subsystem that answers it.
 
 use super::Server;
 use super::step::Requester;
@@ -14,20 +14,20 @@ use crate::net::telemetry::Timing;
 use crate::resp::{Next, RequestReader, Value};
 use crate::types::{Args, Span};
 
-/// Whether a command may wait before it answers.
+/// Whether a command may block before it replies.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Waiting {
     Allowed,
-    /// The same for a user that may not do everything: what is asked of the engine is looked at.
+    /// It may block, but its user is restricted, so the engine request needs a permission check.
     WithinLimits,
-    /// Inside EXEC, whose replies come together: GETJOB takes what there is.
+    /// It runs inside EXEC, whose replies are sent together. GETJOB returns the available jobs without blocking.
     Forbidden,
 }
 
-/// Why a command does not run as it is.
+/// Why a command cannot take the normal path.
 enum NotAdmitted {
     Refused(CommandError),
-    /// Its user may run it, but may not do everything.
+    /// Its user may run the command, but has restricted permissions that need further checks.
     Restricted(&'static CommandSpec),
 }
 
@@ -38,7 +38,7 @@ impl From<CommandError> for NotAdmitted {
 }
 
 impl Server {
-    /// Runs what a client has sent, and reads more, until it is drained, held or over its budget.
+    /// Reads and runs a client's requests until its input is exhausted, it has to wait, or its budget is used up.
     pub(super) fn serve(&mut self, slot: u32) {
         if !self.continue_exec(slot) {
             return;
@@ -116,7 +116,7 @@ impl Server {
         self.connections.end_command(slot);
     }
 
-    /// The checks before a command runs; `None` if it was kept for EXEC instead.
+    /// Runs the checks that precede a command. Returns `None` if the command was queued for EXEC.
     fn admit_command(
         &mut self,
         slot: u32,
@@ -134,7 +134,7 @@ impl Server {
         Ok(self.admit_now(slot, spec, args)?)
     }
 
-    /// Runs a command of a user that may run it, but not with every queue.
+    /// Runs a command for a user who may use it, but only on some queues.
     #[cold]
     #[inline(never)]
     fn execute_within_limits(&mut self, slot: u32, spec: &'static CommandSpec, args: Args<'_>) {
@@ -157,7 +157,7 @@ impl Server {
         }
     }
 
-    /// The checks that are the same for all users.
+    /// Runs the checks that apply to all users. Returns `None` if the command was queued for EXEC.
     #[inline(always)]
     fn admit_now(
         &mut self,
@@ -179,7 +179,7 @@ impl Server {
         Ok(Some(spec))
     }
 
-    /// Runs a command and records it.
+    /// Runs a command, and records it in the audit log, MONITOR and the statistics.
     fn run_command(&mut self, slot: u32, spec: &'static CommandSpec, args: Args<'_>, waiting: Waiting) {
         if self.security.has_audit_log() {
             self.security.audit(self.connections.acting(slot), spec, &args, self.reactor.clock().now_us());
@@ -220,7 +220,7 @@ impl Server {
         }
     }
 
-    /// Runs a command of the engine within the permissions of its user.
+    /// Runs an engine command after checking it against the user's permissions.
     #[cold]
     #[inline(never)]
     fn run_checked(&mut self, slot: u32, spec: &CommandSpec, args: Args<'_>, may_wait: bool) {
@@ -249,7 +249,7 @@ impl Server {
         }
     }
 
-    /// Runs the commands whose jobs were looked up at other nodes.
+    /// Runs the commands whose permission checks waited for other nodes to report their jobs' queues.
     pub(super) fn continue_lookups(&mut self) {
         while let Some(HeldCommand { slot, spec, mut words, may_wait }) =
             self.security.next_looked_up(&self.connections)
@@ -262,7 +262,7 @@ impl Server {
         }
     }
 
-    /// Hands a request to the engine; the client is blocked until the reply comes, most often in the same step.
+    /// Passes a request to the engine. The client is blocked until the reply, which usually comes in the same step.
     pub(super) fn ask_engine(&mut self, requester: Requester, request: Request<'_>) {
         let slot = requester.slot;
         if self.config.http_page {
@@ -274,7 +274,7 @@ impl Server {
         self.perform(Some(requester));
     }
 
-    /// Runs a command that needs connections, files or the process.
+    /// Runs a command outside the engine, because it needs connections, files or the process.
     fn run_in_shell(&mut self, slot: u32, command: ShellCommand, args: Args<'_>) {
         match command {
             ShellCommand::Auth => {
@@ -362,13 +362,13 @@ impl Server {
         self.connections.reply(slot, parts.iter().map(|part| Value::bulk(part.to_string())).collect());
     }
 
-    /// Whether logins are checked before the peers have told of changed users.
+    /// Whether logins are provisional, because peers cannot yet have reported changes to the users.
     fn awaits_users(&self) -> bool {
         self.storage.is_loading() && self.peers.is_closed() && !self.engine.is_alone()
     }
 
-    /// EXEC: runs what was kept, one after the other. GETJOB takes what there is instead of waiting. ADDJOB waits for
-    /// its replicas, and other clients are served meanwhile.
+    /// Runs EXEC: executes the queued commands in order. GETJOB does not block. ADDJOB waits for its replicas, and
+    /// other clients are served meanwhile.
     fn exec(&mut self, slot: u32) {
         let transaction = match self.connections.take_transaction(slot) {
             Ok(transaction) => transaction,
@@ -382,7 +382,7 @@ impl Server {
         self.continue_exec(slot);
     }
 
-    /// Runs what is left of an EXEC, until a command waits. False if something is left.
+    /// Runs the remaining commands of an EXEC until one blocks. Returns false if the EXEC is not finished.
     fn continue_exec(&mut self, slot: u32) -> bool {
         while let Some(((spec, mut words), exec)) =
             self.connections.next_of_exec(slot, self.effects.reply_limit())

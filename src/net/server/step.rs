@@ -1,4 +1,4 @@
-//! Steps of the engine: performs their effects, and passes on what links and disks have to report.
+//! Steps the engine with inputs from peer links and the disk, and performs the resulting effects.
 
 use super::Server;
 use crate::acl::Right;
@@ -17,31 +17,32 @@ use crate::net::storage::{Hold, Stall};
 use crate::types::JobId;
 use std::time::Duration;
 
-/// How many messages a row of policies counts as.
+/// How many messages one replicated policy row counts as in a link's budget.
 const CHANGE_COST: usize = 8;
-/// Most notices that the engine takes in at once. Their jobs and effects must stay in the processor's first cache.
+/// The most notices that are passed to the engine in one step, so that their jobs and effects fit in the L1 cache.
 const NOTICES_AT_ONCE: usize = 64;
 
-/// What a client gets in place of the replies that wait for a hung disk. `MISCONF` would say that nothing was done.
+/// The error that replaces replies which wait for a hung disk. `MISCONF` would wrongly imply that nothing was done.
 const DISK_HANGS: &str = "IOERR The disk of this node does not answer. The unanswered commands may have taken effect; repeat them at another node";
 
 /// The client whose request a step runs.
 #[derive(Clone, Copy)]
 pub(super) struct Requester {
     pub(super) slot: u32,
-    /// What its reply is filtered by, if it lists the rows of all queues.
+    /// For a command that lists all queues: the permission by which the rows of its reply are filtered.
     pub(super) listing: Option<Right>,
 }
 
 impl Server {
-    /// Hands an input to the engine and performs the effects. No client's request is being run.
+    /// Passes an input that is not a connected client's request to the engine, and performs the effects.
     pub(super) fn step(&mut self, input: Input<'_>) {
         self.effects.clear();
         self.engine.step(self.reactor.now(), input, &mut self.effects);
         self.perform(None);
     }
 
-    /// The reply to an engine request that is answered at once. It appears in neither MONITOR nor the statistics.
+    /// Runs an internal engine request and returns its immediate reply. It appears in neither MONITOR nor the
+    /// statistics.
     pub(super) fn query(&mut self, request: Request<'_>) -> Option<&Reply> {
         self.step(Input::Request { client: ClientId::NOBODY, request });
         self.effects.iter().find_map(|effect| match effect {
@@ -75,7 +76,8 @@ impl Server {
         }
     }
 
-    /// Apart from the most frequent cases, so that those do not pay for its preparations.
+    /// Performs effects of any kind. This is separate from `perform`, so that the common cases do not pay for its
+    /// setup.
     #[inline(never)]
     fn perform_each(&mut self, cause: Cause, listing: Option<Right>) {
         let Self { reactor, engine, effects, config, connections, peers, storage, security, http, .. } = self;
@@ -84,13 +86,13 @@ impl Server {
         let by = Carrier::new(reactor, config);
         for effect in effects.iter() {
             match effect {
-                // Nobody is told OK about a change that a restart would forget.
+                // Delay OK until the node table is saved, so that a restart cannot lose a confirmed change.
                 Effect::Reply { client, reply: Reply::Ok } if !table.is_none() => {
                     connections.reply_when_saved(slot_of(*client), table, |connections| {
                         connections.reply_from_engine(*client, &Reply::Ok, effects, cause, port)
                     });
                 }
-                // Nor is another node told that tombstones are stored.
+                // Likewise, delay a message that tells another node that tombstones are stored.
                 Effect::Send { to, message: Outgoing::Other(message) }
                     if !table.is_none() && message.durability() == Durability::AfterLogAndNodeTable =>
                 {
@@ -148,7 +150,7 @@ impl Server {
         }
     }
 
-    /// The writer of the AOF has got further, or fails, or a rewrite goes on.
+    /// Handles progress or failure of the AOF writer, and progress of a rewrite.
     pub(super) fn disk_event(&mut self) {
         if !self.storage.has_aof() {
             return;
@@ -162,7 +164,7 @@ impl Server {
         self.release_held();
     }
 
-    /// Tells the engine if the AOF has begun or ceased to fail.
+    /// Notifies the engine when AOF writes start or stop failing.
     #[inline]
     pub(super) fn check_writer(&mut self) {
         let Some(is_failing) = self.storage.update_health(self.reactor.now()) else { return };
@@ -174,7 +176,7 @@ impl Server {
         self.update_conditions();
     }
 
-    /// Goes on with saving the node table, and waits for the disk for up to `patience`.
+    /// Continues saving the node table, blocking on the disk for at most `patience`.
     #[inline]
     pub(super) fn save_nodes(&mut self, patience: Duration) {
         match self.storage.save_nodes(&self.engine, patience, self.reactor.now()) {
@@ -196,7 +198,7 @@ impl Server {
         self.storage.nodes_file_failure().is_none()
     }
 
-    /// Sends the replies and messages whose records are safe.
+    /// Sends the replies and messages that waited for AOF records which are now stored.
     pub(in crate::net) fn release_held(&mut self) {
         if !self.connections.holds_output() && !self.storage.holds_messages() {
             return;
@@ -237,10 +239,10 @@ impl Server {
         }
     }
 
-    /// Continues whatever has waited for spilled bodies.
+    /// Resumes the work that waited for spilled bodies to be read.
     pub(super) fn finish_reads(&mut self) {
         let finished = self.storage.take_finished_reads(&mut self.engine);
-        // Links close first, so that what the engine says about a corrupt body is not lost with them.
+        // Close the links first, so that the engine's messages about a corrupt body are not sent on them and lost.
         let by = Carrier::new(&self.reactor, &self.config);
         for link in self.storage.release_spilled_messages(&mut self.peers, &self.engine, by) {
             self.step(Input::LinkDown { link });
@@ -260,7 +262,7 @@ impl Server {
         }
     }
 
-    /// Loads a slice of the AOF. After the last one, the server begins its work.
+    /// Loads the next slice of the AOF. After the last one, starts normal operation.
     pub(super) fn continue_loading(&mut self) -> Result<(), AofError> {
         if !self.storage.load_slice(&mut self.engine, self.reactor.waker())? {
             return Ok(());
@@ -272,7 +274,7 @@ impl Server {
         if self.config.appendonly {
             self.step(Input::Control(Control::Persist(Persistence::On)));
         }
-        // Not earlier: if the file cannot be written, the next start must queue everything again.
+        // Do this only after the AOF is on: if it cannot be written, the next start must enqueue everything again.
         self.end_of_enqueue_once();
         if has_lost_records {
             self.step(Input::Control(Control::RecordsLost));
@@ -282,7 +284,7 @@ impl Server {
         Ok(())
     }
 
-    /// `aof-enqueue-jobs-once` turns itself off, in the file too.
+    /// Turns `aof-enqueue-jobs-once` off after it has taken effect, in the configuration file too.
     fn end_of_enqueue_once(&mut self) {
         if !self.config.aof_enqueue_jobs_once {
             return;
@@ -294,7 +296,7 @@ impl Server {
         }
     }
 
-    /// Tells the engine if the wall clock was set. True if the AOF must be rewritten for that.
+    /// Notifies the engine if the wall clock was set. Returns true if the AOF must therefore be rewritten.
     pub(super) fn follow_wall_clock(&mut self) -> bool {
         let ahead = self.reactor.clock().wall_ahead();
         let was_set = self.storage.follow_wall_clock(ahead);
@@ -319,7 +321,7 @@ impl Server {
         }
     }
 
-    /// Hands what a link brings to the engine, until it is drained or has used its budget.
+    /// Passes a link's incoming frames to the engine, until there are no more or the link's budget is used up.
     pub(super) fn serve_link(&mut self, slot: u32) {
         let Some(mut reading) = self.peers.begin_reading(slot) else { return };
         loop {
@@ -342,7 +344,7 @@ impl Server {
         self.peers.end_reading(reading, Carrier::new(&self.reactor, &self.config));
     }
 
-    /// Hands the messages of one frame to the engine. Returns what they count against the link's budget.
+    /// Passes the messages of one frame to the engine. Returns their cost against the link's budget.
     fn deliver_frame(&mut self, slot: u32, via: Via, frame: &[u8]) -> usize {
         let by = Carrier::new(&self.reactor, &self.config);
         let Some((header, messages)) = self.peers.decode_frame(slot, via, frame, &self.engine, by) else {
@@ -383,7 +385,7 @@ impl Server {
                 Err(error) => self.peers.drop_frame(slot, error, Carrier::new(&self.reactor, &self.config)),
             }
             count += 1;
-            // What a node says on a link that the engine has just given up is not heard.
+            // Discard the rest of the frame if the engine has just closed the link.
             if !self.peers.has_link(slot) {
                 break;
             }
@@ -401,7 +403,8 @@ impl Server {
         }
     }
 
-    /// Closes links that have timed out, decides held ones, and tells the engine which have ended.
+    /// Closes links that have timed out, accepts or rejects those whose claim is pending, and reports lost links to the
+    /// engine.
     pub(super) fn watch_links(&mut self) {
         self.peers.check_links(Carrier::new(&self.reactor, &self.config));
         for slot in self.peers.take_held_links(self.reactor.now()) {
@@ -411,7 +414,7 @@ impl Server {
                 self.deliver_frame(slot, via, &frame);
             }
         }
-        // Those that end meanwhile wait for the next iteration.
+        // Links that are lost during this loop are reported in the next iteration.
         for _ in 0..self.peers.lost_links() {
             let Some(input) = self.peers.take_lost_link() else { return };
             self.step(input);
