@@ -18,10 +18,10 @@ use crate::net::process;
 use crate::resp::Value;
 use crate::types::{Args, SpillFacts, UnixMillis};
 
-/// What INFO calls the allocator: the platform's, which the standard library uses.
+/// The allocator name in INFO. The standard library uses the platform's allocator.
 const ALLOCATOR: &str = "libc";
 
-/// What the other owners report.
+/// The statistics of the other subsystems.
 pub(in crate::net) struct OwnerStats<'a> {
     pub(in crate::net) clients: ClientFacts,
     pub(in crate::net) bus: BusFacts<'a>,
@@ -38,7 +38,7 @@ impl Telemetry {
         self.saw_memory(engine.memory_use().total());
     }
 
-    /// The reply to INFO.
+    /// Builds the reply to INFO.
     pub(in crate::net) fn info(
         &self,
         source: InfoSource<'_>,
@@ -74,7 +74,7 @@ impl Telemetry {
         Value::bulk(admin::internal::render(&InfoSource { server, memory, ..source }, args.iter().skip(1)))
     }
 
-    /// The statistics that INFO and the metrics share.
+    /// Collects the statistics that INFO and the metrics share.
     pub(in crate::net) fn info_source<'a>(
         &'a self,
         owners: OwnerStats<'a>,

@@ -1,7 +1,7 @@
-//! The log: lines of facts with fields, plain or as JSON, to a file or to an output of the process, with a level that may
-//! change at run time.
+//! The server log: structured events as plain text or JSON, written to a file, stdout or stderr. The level can be
+//! changed at run time.
 //!
-//! Messages and fields may hold any text of users. This module escapes it, so that an event is always one line.
+//! Messages and fields may contain arbitrary user text. This module escapes it, so that an event is always one line.
 
 use std::fmt::Debug;
 use std::fs::{File, OpenOptions};
@@ -22,10 +22,10 @@ use tracing_subscriber::{Layer as _, Registry, reload};
 use crate::config::{LogFormat, LogLevel};
 use crate::types::quoting::is_printable;
 
-/// The fields whose values users choose. They are logged with `%`.
+/// The fields whose values are chosen by users. They are logged with `%` (`Display`).
 const NAME_FIELDS: [&str; 3] = ["queue", "schedule", "user"];
 
-/// Where log lines go, and what sets their level.
+/// The log's destination, and the handle that changes its level.
 #[derive(Clone)]
 pub(crate) struct LogFile {
     target: Arc<Mutex<Target>>,
@@ -38,7 +38,8 @@ enum Target {
     File(PathBuf, File),
 }
 
-/// RC1's levels in terms of ours: what RC1 calls verbose, one line per connection, is debug, its notice is info.
+/// Maps the log levels of Disque 1.0 RC1 to those of `tracing`. RC1's `verbose` (one line per connection) is debug, and
+/// its `notice` is info.
 fn filter_of(level: LogLevel) -> LevelFilter {
     match level {
         LogLevel::Debug | LogLevel::Verbose => LevelFilter::DEBUG,
@@ -48,11 +49,11 @@ fn filter_of(level: LogLevel) -> LevelFilter {
 }
 
 impl LogFile {
-    /// Installs the log of this process; once per process.
+    /// Installs the global logger. Call this once per process.
     pub(crate) fn install(path: Option<&Path>, level: LogLevel, format: LogFormat) -> io::Result<LogFile> {
         let target = match path {
             None => Target::Stdout,
-            // Not opened by their names: a socket, as systemd gives, cannot be.
+            // Use the existing descriptors. Opening these paths fails if they are sockets, as under systemd.
             Some(path) if path == Path::new("/dev/stdout") => Target::Stdout,
             Some(path) if path == Path::new("/dev/stderr") => Target::Stderr,
             Some(path) => Target::File(path.to_owned(), open(path)?),
@@ -62,7 +63,7 @@ impl LogFile {
         let lines = fmt::layer().with_target(false).with_ansi(false).with_writer(log.clone());
         let lines = match format {
             LogFormat::Plain => lines.fmt_fields(debug_fn(write_field).delimited(" ")).boxed(),
-            // Flat: what collects logs looks for the fields at the top.
+            // Flatten the event, because log collectors look for fields at the top level.
             LogFormat::Json => lines.json().flatten_event(true).with_span_list(false).boxed(),
         };
         tracing_subscriber::registry().with(filter).with(lines).init();
@@ -70,11 +71,11 @@ impl LogFile {
     }
 
     pub(crate) fn set_level(&self, level: LogLevel) {
-        // Fails only if the subscriber is gone, and then there is nobody to tell.
+        // This fails only if the subscriber is gone, and then the error cannot be logged.
         let _ = self.level.modify(|filter| *filter = filter_of(level));
     }
 
-    /// Opens the file again, so that one that was moved away by log rotation is let go.
+    /// Reopens the log file, which releases the old one after log rotation.
     pub(crate) fn reopen(&self) -> io::Result<()> {
         let mut target = self.target.lock();
         if let Target::File(path, file) = &mut *target {
@@ -84,7 +85,8 @@ impl LogFile {
     }
 }
 
-/// A field of the plain format. A name is quoted if a part of it could pass for another field.
+/// Writes one field in the plain format. A user-chosen name is quoted if part of it could be mistaken for another
+/// field.
 fn write_field(writer: &mut Writer<'_>, field: &Field, value: &dyn Debug) -> std::fmt::Result {
     let is_plain = |character: char| is_printable(character) && !matches!(character, ' ' | '"');
     match (field.name(), format!("{value:?}")) {
@@ -96,7 +98,7 @@ fn write_field(writer: &mut Writer<'_>, field: &Field, value: &dyn Debug) -> std
     }
 }
 
-/// An event as one line of printable characters. The escapes are those of JSON, so they suit both formats.
+/// Formats an event as one line of printable characters. It uses JSON escapes, which suit both log formats.
 fn one_line(event: &[u8]) -> String {
     let mut line = String::with_capacity(event.len());
     for character in String::from_utf8_lossy(event.strip_suffix(b"\n").unwrap_or(event)).chars() {
@@ -122,7 +124,7 @@ impl<'a> MakeWriter<'a> for LogFile {
 }
 
 impl Write for LogFile {
-    /// The formatter writes each event with one call.
+    /// Writes one whole event. The formatter calls this exactly once per event.
     fn write(&mut self, event: &[u8]) -> io::Result<usize> {
         let line = one_line(event);
         match &mut *self.target.lock() {

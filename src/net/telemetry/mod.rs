@@ -33,29 +33,29 @@ pub(crate) struct Telemetry {
     started: UnixMillis,
     used_memory_peak: u64,
     next_memory_report: UnixMillis,
-    /// Whether each command must be timed: the thresholds are so low that a short command may be slow.
+    /// Whether every command must be timed, because the thresholds are so low that even a fast command may exceed them.
     time_all: bool,
     sample: u32,
 }
 
 /// Whether a command is timed.
 pub(crate) enum Timing {
-    /// No: it is short, and the next of its kind will be.
+    /// Not timed: it is a fast command, and those are only sampled.
     Untimed,
-    /// Yes, and it stands for [`SAMPLE_PERIOD`] runs in the statistics.
+    /// Timed as a sample that represents [`SAMPLE_PERIOD`] runs in the statistics.
     Sample(Instant),
-    /// Yes, since it may be slow.
+    /// Timed individually, because it may be slow.
     Each(Instant),
 }
 
-/// Reading the clock twice takes 47 ns, a seventh of an operation of the cycle at 64 in a pipeline. A short command cannot be slow enough for the
-/// usual thresholds, so one run in this many is timed and counted for all.
+/// One in this many fast commands is timed, and represents the others. Reading the clock twice takes 47 ns, a seventh
+/// of one operation of the job cycle at a pipeline depth of 64, and a fast command cannot reach the usual thresholds.
 const SAMPLE_PERIOD: u32 = 16;
-/// Thresholds below this, in microseconds, ask for every command to be timed.
+/// With a slow log threshold below this many microseconds, every command is timed.
 const SHORT_COMMAND_US: u64 = 1000;
 /// How often memory in use is sampled.
 const MEMORY_REPORT: Millis = Millis(100);
-/// A short command with more arguments than this is not short.
+/// A command with more arguments than this is always timed, even if it is flagged as fast.
 const SHORT_COMMAND_ARGS: usize = 16;
 
 impl Telemetry {
@@ -85,7 +85,7 @@ impl Telemetry {
         telemetry
     }
 
-    /// Takes over the thresholds.
+    /// Applies the settings of the slow log and the latency monitor.
     pub(in crate::net) fn configure(&mut self, config: &Configuration) {
         self.slowlog.set_threshold(slowlog_threshold(config));
         self.slowlog.set_max_len(config.slowlog_max_len as usize);
@@ -93,7 +93,7 @@ impl Telemetry {
         self.time_all = self.slowlog.is_slow(SHORT_COMMAND_US) || config.latency_monitor_threshold.0 > 0;
     }
 
-    /// A command with so many arguments begins.
+    /// Counts a starting command with `args` arguments, and decides whether to time it.
     pub(in crate::net) fn begin(&mut self, spec: &CommandSpec, args: usize) -> Timing {
         self.traffic.count_command();
         self.stats.count(usize::from(spec.index));
@@ -109,17 +109,17 @@ impl Telemetry {
         Timing::Sample(Instant::now())
     }
 
-    /// What the slow log would keep of a command; taken before it runs, since it may take its arguments over.
+    /// Copies a command's arguments for the slow log. Call this before the command runs, because it may consume them.
     pub(in crate::net) fn keep_args(&self, spec: &CommandSpec, args: &Args<'_>) -> KeptArgs {
         KeptArgs::of(spec.name, args.iter())
     }
 
-    /// A short command ended that was timed for the statistics only.
+    /// Records the duration of a sampled command, in the statistics only.
     pub(in crate::net) fn sampled(&mut self, spec: &CommandSpec, took: Duration) {
         self.stats.add_time(usize::from(spec.index), took.as_nanos() as u64 * u64::from(SAMPLE_PERIOD));
     }
 
-    /// A timed command ended.
+    /// Records the duration of a timed command in the statistics, the slow log and the latency monitor.
     pub(in crate::net) fn ended(
         &mut self,
         spec: &CommandSpec,
@@ -138,23 +138,23 @@ impl Telemetry {
         self.latency.record(event, now.secs(), micros / 1000);
     }
 
-    /// The engine's timers ran.
+    /// Records how long the engine's timers took.
     pub(in crate::net) fn timers_ran(&mut self, now: UnixMillis, took: Duration) {
         self.latency.record(LatencyEvent::JobsProcessing, now.secs(), took.as_millis() as u64);
     }
 
-    /// A turn of the loop ended.
+    /// Records the duration of an event-loop iteration.
     pub(in crate::net) fn turn_ended(&mut self, took: Duration) {
         self.turns.record(took.as_micros() as u64);
         self.loop_cpu.iteration_ended();
     }
 
-    /// So many bytes were in use at some moment.
+    /// Updates the peak of memory use with a new sample.
     pub(in crate::net) fn saw_memory(&mut self, bytes: u64) {
         self.used_memory_peak = self.used_memory_peak.max(bytes);
     }
 
-    /// CONFIG RESETSTAT.
+    /// Resets the statistics, for CONFIG RESETSTAT.
     pub(in crate::net) fn reset_stats(&mut self) {
         self.stats.reset();
         self.traffic.reset();
@@ -179,7 +179,7 @@ impl Telemetry {
         &self.log
     }
 
-    /// What is wrong with this node, as of the last update.
+    /// Returns this node's health conditions, as of the last update.
     pub(in crate::net) fn conditions(&self) -> &Conditions {
         &self.conditions
     }
@@ -188,7 +188,7 @@ impl Telemetry {
         &mut self.conditions
     }
 
-    /// True once in [`MEMORY_REPORT`].
+    /// Returns true at most once per [`MEMORY_REPORT`].
     pub(in crate::net) fn is_memory_report_due(&mut self, now: UnixMillis) -> bool {
         let is_due = now >= self.next_memory_report;
         if is_due {
@@ -205,12 +205,12 @@ impl Telemetry {
         self.latency.answer(args, now)
     }
 
-    /// DEBUG LOOP-HISTOGRAM.
+    /// Builds the reply to DEBUG LOOP-HISTOGRAM.
     pub(in crate::net) fn loop_histogram(&self) -> Value {
         self.turns.render()
     }
 
-    /// DEBUG LOOP-CPU.
+    /// Builds the reply to DEBUG LOOP-CPU, and resets the measurement.
     pub(in crate::net) fn take_loop_cpu(&mut self) -> Value {
         Value::Int(self.loop_cpu.take_longest().as_micros() as i64)
     }

@@ -1,7 +1,7 @@
-//! Tells systemd, or what else has set `NOTIFY_SOCKET`, how the server stands: the protocol of sd_notify(3).
+//! Reports the server's state to a service manager such as systemd, with the protocol of sd_notify(3).
 //!
-//! One datagram per message, to the socket that the variable names. Without the variable nothing happens. It is read each
-//! time and stays set, so that a server that starts itself again finds it, too.
+//! Each message is one datagram to the socket that `NOTIFY_SOCKET` names. Without that variable, nothing is sent. The
+//! variable is read each time and never unset, so that it is still there when the server restarts itself.
 
 use std::ffi::OsStr;
 use std::io;
@@ -10,14 +10,14 @@ use std::os::unix::net::{SocketAddr, UnixDatagram};
 
 use crate::config::Configuration;
 
-/// What the service manager may be told.
+/// The states that are reported to the service manager.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(in crate::net) enum State {
     /// The append-only file is being read; requests are refused meanwhile.
     Loading,
     /// Requests are served.
     Ready,
-    /// The server is about to end.
+    /// The server is shutting down.
     Stopping,
 }
 
@@ -58,8 +58,8 @@ pub(in crate::net) fn ready(config: &Configuration, has_open_user: bool) {
     tell(State::Ready);
 }
 
-/// Says how the server stands to whoever asked by `NOTIFY_SOCKET`. A manager that cannot be told is worth a line in
-/// the log and nothing more: it will notice by itself.
+/// Sends `state` to the service manager, if `NOTIFY_SOCKET` is set. A failure is only logged, because the manager will
+/// notice the missing message by itself.
 pub(in crate::net) fn tell(state: State) {
     let Some(socket) = std::env::var_os("NOTIFY_SOCKET").filter(|socket| !socket.is_empty()) else { return };
     if let Err(error) = send(&socket, state.message()) {
@@ -75,7 +75,7 @@ fn send(socket: &OsStr, message: &str) -> io::Result<()> {
     Ok(())
 }
 
-/// A path, or, after an `@`, a name that is in no directory.
+/// Parses a socket path, or a name in Linux's abstract namespace if it starts with `@`.
 fn address(socket: &OsStr) -> io::Result<SocketAddr> {
     match socket.as_bytes().strip_prefix(b"@") {
         Some(name) => abstract_address(name),
