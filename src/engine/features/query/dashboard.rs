@@ -1,14 +1,15 @@
-//! What nodes know, for the web page, which shows the whole cluster: queues in numbers, and jobs in any state.
+//! Serves this node's pages of queue statistics and jobs for the dashboard, which shows the whole cluster.
 //!
-//! A question goes to one node and says where that node is to go on; the answer says where next. So the node that answers keeps
-//! nothing and decides how much it looks at, and no piece takes longer than about a millisecond. Whoever
-//! asks puts the pieces together (`net/http/cluster.rs`).
+//! A request goes to one node and carries a cursor; the answer carries the next cursor. The answering node therefore
+//! keeps no state, and limits its own work so that a page takes about a millisecond at most. The requester merges the
+//! pages (`net/http/cluster.rs`).
 //!
-//! Counting jobs that are delayed or held back as they come and go would be a cost for every job. Here they are counted when
-//! somebody looks: a million jobs take some ten milliseconds.
+//! Delayed and retrying jobs are counted on demand, because maintaining counters would add a cost to every job.
+//! Counting a million jobs takes about ten milliseconds.
 //!
-//! *Alternative:* QSCAN GLOBAL asks all nodes at once, in an order of names that all compute alike, so that a client needs one
-//! cursor. For that each call looks at all queues, which is too much for 100,000 of them every few seconds.
+//! *Alternative:* QSCAN GLOBAL asks all nodes at once, in an order of names that all nodes compute identically, so that
+//! a client needs only one cursor. That requires examining all queues, which is too expensive to repeat every few
+//! seconds for 100,000 queues.
 
 use std::collections::BTreeMap;
 
@@ -33,40 +34,43 @@ use crate::types::{
     QueueFigures, Span32, SpilledBody, UnixMillis,
 };
 
-/// Slots of jobs in one piece.
+/// How many job slots one page scans.
 pub(super) const JOBS: usize = 8192;
-/// The same when texts are searched.
+/// How many job slots one page scans in a text search.
 const JOBS_READ: usize = 2048;
-/// Slots of queues in one piece.
+/// How many queue slots one page scans.
 pub(super) const QUEUES: usize = 512;
-/// Outcomes of jobs that are over in one piece.
+/// How many completion records one page scans.
 const OUTCOMES: usize = 1024;
-/// Most jobs that a piece tells.
+/// The most jobs in one page.
 const MOST_TOLD: usize = 500;
-/// A piece ends when it has searched so many bytes of retained bodies on disk.
+/// A page ends once it has searched this many bytes of retained bodies on disk.
 const MOST_READ: usize = 4 << 20;
-/// How much of a body is told if one job was asked for by its ID. A list has only its head.
+/// The most bytes of the body that are sent when one job is requested by its ID. Lists include only the start of each
+/// body.
 const BODY_OF_ONE: usize = 64 * 1024;
-/// How much of it is sent if the ID is in [`Criteria::contains`]. A batch's callback lists all members in its body.
+/// The body limit if the ID is in [`Criteria::contains`]. It is larger because a batch's callback lists all members in
+/// its body.
 const LONG_BODY_OF_ONE: usize = 1 << 20;
 
-/// Cursors from here on are slots of queues.
+/// Cursors from this value on address queue slots.
 const FIRST_QUEUE: u64 = 1 << 40;
-/// Cursors from here on are slots of jobs, for failure groups. Earlier releases answer them, and the next ones, with an empty page.
+/// Cursors from this value on address job slots, for failure groups. Earlier releases answer these and the activity
+/// cursors with an empty page.
 pub(crate) const FIRST_FAILURE: u64 = 2 << 40;
-/// Cursors from here on are slots of queues, for their activity.
+/// Cursors from this value on address queue slots, for activity counters.
 pub(crate) const FIRST_ACTIVITY: u64 = 3 << 40;
-/// Cursors from here on are places among the outcomes, without their last two bits.
+/// Cursors from this value on encode a position among the completion records, without its lowest two bits.
 const FIRST_OUTCOME: u64 = 1 << 62;
 
-/// The nodes that can be asked, this one included, and how many members cannot.
+/// Returns the nodes that can be asked, including this one, and the number of members that cannot.
 pub(crate) fn nodes_to_ask(local: &Local) -> (Vec<NodeId>, u64) {
     let able = local.nodes.prompt();
     let silent = local.nodes.members().without(able).len();
     (able.iter().chain([NodeIndex::MYSELF]).map(|node| local.nodes.id(node)).collect(), u64::from(silent))
 }
 
-/// The row of a node that can be asked, which may be this one.
+/// Returns the index of the node `id`, which may be this one, if it can be asked.
 pub(crate) fn answering_row(local: &Local, id: &NodeId) -> Option<NodeIndex> {
     local.nodes.prompt().iter().chain([NodeIndex::MYSELF]).find(|node| local.nodes.id(*node) == *id)
 }
@@ -74,7 +78,7 @@ pub(crate) fn answering_row(local: &Local, id: &NodeId) -> Option<NodeIndex> {
 /// A request for a page: its ID, the cursor and the search.
 pub(crate) type PageRequest<'a> = (u64, u64, Option<&'a JobSearch<'a>>);
 
-/// Asks a node for a page. Returns that of this node, if it is ready.
+/// Requests a page from a node. Returns the page directly if the node is this one and the page is ready.
 pub(crate) fn ask_node(
     local: &mut Local,
     node: NodeIndex,
@@ -90,7 +94,7 @@ pub(crate) fn ask_node(
     None
 }
 
-/// The released request for one page. Whether the node answers in time is the caller's care.
+/// Handles the request for a single page that is part of the released API. The caller is responsible for timeouts.
 pub(crate) fn ask_piece(local: &mut Local, asked: &AskPiece, out: &mut Effects) {
     let AskPiece { node, question, cursor, ref search } = *asked;
     let request = (question, cursor, search.as_ref());
@@ -99,8 +103,8 @@ pub(crate) fn ask_piece(local: &mut Local, asked: &AskPiece, out: &mut Effects) 
     }
 }
 
-/// ASKPIECE: answers as soon as the spilled bodies are read that the page depends on. One that cannot be read counts as empty.
-/// Returns the page if this node has asked for it.
+/// Handles ASKPIECE. Answers once the spilled bodies that the page needs have been read; an unreadable body counts as
+/// empty. If this node made the request, returns the page instead of sending it.
 pub(crate) fn answer_page(
     local: &mut Local,
     asked_by: NodeIndex,
@@ -151,14 +155,15 @@ fn piece(local: &Local, cursor: u64, search: Option<&JobSearch<'_>>, reads: &Bod
     }
 }
 
-/// Queues with what they count themselves. Transfers are left out, since the pages of all nodes are added up.
+/// Builds a page of the counters that queues maintain. Transfers between nodes are excluded, because the pages of all
+/// nodes are added up.
 fn piece_of_queues(store: &Store, first: u64) -> Piece<'static> {
     let first = usize::try_from(first).unwrap_or(usize::MAX);
     let end = first.saturating_add(QUEUES).min(store.queues.slots());
     let queues = (first..end).filter_map(|slot| store.queues.slot(slot));
     let queues = queues.map(|(id, queue)| {
         let (jobs_in, jobs_out) = queue.throughput();
-        // The tallies have counted the delayed jobs.
+        // `piece_of_tallies` has already counted the delayed jobs.
         QueueFigures { jobs_in, jobs_out, delayed: 0, ..global::figures_of(store, id, queue) }
     });
     Piece {
@@ -168,8 +173,8 @@ fn piece_of_queues(store: &Store, first: u64) -> Piece<'static> {
     }
 }
 
-/// What queues do not count: jobs that wait for a time, and jobs with workers of queues that were idle so long that only
-/// their names are left.
+/// Builds a page of the counts that queues do not maintain: delayed jobs, retrying jobs, dead letters, and in-flight
+/// jobs of queues that were retired for being idle.
 fn piece_of_tallies(local: &Local, cursor: u64) -> Piece<'static> {
     let mut tallies: BTreeMap<u32, QueueFigures> = BTreeMap::new();
     let mut dead: BTreeMap<&[u8], u64> = BTreeMap::new();
@@ -206,7 +211,7 @@ fn piece_of_tallies(local: &Local, cursor: u64) -> Piece<'static> {
     Piece { next, queues: tallies.chain(dead).collect(), ..Piece::default() }
 }
 
-/// One job, whatever it is here: a copy is told as well.
+/// Builds a page with the job `id` in any state, even if this node holds only a replica.
 fn piece_about(local: &Local, id: JobId, body_limit: usize, reads: &BodyReads) -> Piece<'static> {
     let store = &local.store;
     let job = match (store.jobs.find(&id), store.outcomes.get(&id)) {
@@ -225,7 +230,7 @@ fn piece_about(local: &Local, id: JobId, body_limit: usize, reads: &BodyReads) -
     Piece { matches: u64::from(job.is_some()), jobs: job.into_iter().collect(), ..Piece::default() }
 }
 
-/// Lists the state and the queue of those of the jobs that this node knows, without their bodies and results.
+/// Lists the state and queue of each job in `ids` that this node knows, without bodies and results.
 fn piece_of_states(store: &Store, ids: &[u8]) -> Piece<'static> {
     let only = |extras: &Extras<'_>| {
         let kept = extras.iter().filter(|(tag, _)| [ENDED, ENDED_AT, ENDED_IN, DEAD_LETTER].contains(tag));
@@ -248,7 +253,7 @@ fn piece_of_states(store: &Store, ids: &[u8]) -> Piece<'static> {
     Piece { jobs: ids.filter_map(state_of).collect(), ..Piece::default() }
 }
 
-/// Jobs that are not over, and that are looked for.
+/// Builds a page of the unfinished jobs that match the search.
 fn piece_of_jobs(local: &Local, cursor: u64, search: &JobSearch<'_>, reads: &BodyReads) -> Piece<'static> {
     // `prefix*` selects several queues, as a tenant's dashboard needs it. Bulk operations take names literally.
     let prefix = search.queue.as_deref().and_then(|queue| queue.strip_suffix(b"*"));
@@ -276,17 +281,17 @@ fn piece_of_jobs(local: &Local, cursor: u64, search: &JobSearch<'_>, reads: &Bod
     let next = if next == 0 && sieve.states.admits_done() { FIRST_OUTCOME } else { next };
     let jobs = told.into_iter().map(|((at, _), index)| {
         let job = &local.store.jobs[index];
-        // The search may have read the whole body.
+        // Truncate the body, because the search may have read all of it.
         let body = reads.head(job);
         found(&local.store, Ctime(at), job, &body[..body.len().min(SpilledBody::HEAD)])
     });
     Piece { next, matches, jobs: jobs.collect(), queues: Vec::new() }
 }
 
-/// Completion records. One that does not name its queue is found only by a search of all queues.
+/// Builds a page of completion records. A record that names no queue is found only by a search of all queues.
 ///
-/// Every holder of a job has its record. So that each is counted once, the name of the page's only row lists the fingerprints
-/// of all matches.
+/// Every holder of a job has its record. So that the requester can count each once, the name field of the page's only
+/// row lists the fingerprints of all matches.
 fn piece_of_outcomes(
     local: &Local,
     cursor: u64,
@@ -320,8 +325,8 @@ fn piece_of_outcomes(
     Piece { next, matches, jobs: jobs.collect(), queues: row.into_iter().collect() }
 }
 
-/// Where a job is, if this node is the one to tell of it: its owner, or the first of the other holders while the owner cannot be
-/// asked.
+/// Returns a job's state if this node is responsible for reporting it, so that each job is reported once. The owner is
+/// responsible, or the first of the other holders while the owner is unreachable.
 pub(super) fn whereabouts(
     local: &Local,
     job: &Job,
@@ -330,7 +335,7 @@ pub(super) fn whereabouts(
     let has_legacy_holders = !job.holders().intersection(local.nodes.legacy()).is_empty();
     let is_told_here = match job.owner() {
         _ if job.phase == Phase::Ended => false,
-        // Legacy nodes leave a job in backoff to the first holder.
+        // On legacy nodes, the first holder is responsible for a job in backoff.
         _ if job.is_held() && has_legacy_holders => acts_for_holders(local, job, reachable),
         Some(NodeIndex::MYSELF) => true,
         owner => {
@@ -345,7 +350,7 @@ pub(super) fn whereabouts(
     (is_told_here && place != (JobState::Active, None)).then_some(place)
 }
 
-/// What an active job waits for, here or at its owner.
+/// Returns whether an active job is delayed, retrying or with a worker, on this node or on its owner.
 fn part_of(store: &Store, job: &Job) -> Option<ActiveJob> {
     match job.stage() {
         _ if job.is_owned() || job.state() != JobState::Active => active_part(job),
@@ -378,7 +383,7 @@ fn found(store: &Store, at: Ctime, job: &Job, body: &[u8]) -> FoundJob<'static> 
     FoundJob { at, size: job.body().len() as u64, job: image }
 }
 
-/// A job that is over.
+/// Converts a completion record to a search result.
 fn found_outcome(id: JobId, extras: &Extras<'_>) -> FoundJob<'static> {
     FoundJob { at: end_of(extras), size: 0, job: JobImage { extras: extras.to_static(), ..nothing_but(id) } }
 }
@@ -389,12 +394,12 @@ fn ended_in(record: &Extras<'_>, wanted: &[u8]) -> bool {
     wanted.strip_suffix(b"*").map_or(queue == wanted, |prefix| queue.starts_with(prefix))
 }
 
-/// When a job ended that has left these.
+/// Returns when a job ended, from the extras of its completion record.
 fn end_of(extras: &Extras<'_>) -> Ctime {
     Ctime::at(UnixMillis(extras.number(ENDED_AT).unwrap_or_default()))
 }
 
-/// An image in which nothing is known but the ID.
+/// Returns a job image that is empty except for the ID.
 fn nothing_but(id: JobId) -> JobImage<'static> {
     JobImage {
         id,
@@ -414,19 +419,19 @@ fn nothing_but(id: JobId) -> JobImage<'static> {
     }
 }
 
-/// By what a job is sorted: what operators want to see first.
+/// Returns the time by which a job is sorted: when its delay, backoff or lease ends, or else when it was created.
 pub(super) fn time_of(job: &Job, part: Option<ActiveJob>, now: UnixMillis) -> Ctime {
     match part {
         Some(ActiveJob::Delayed) => Ctime::at(job.end_of_delay(now)),
         Some(ActiveJob::Retrying | ActiveJob::Working) if !job.requeue_at().is_never() => {
             Ctime::at(job.requeue_at())
         }
-        // As queues have them.
+        // This is the order in which queues hold jobs.
         _ => job.ctime,
     }
 }
 
-/// Leaves the first ones, in their order, and no more than are wanted.
+/// Sorts the matches, and keeps only as many as the search asks for.
 fn keep_first<T>(told: &mut Vec<(Place, T)>, search: &JobSearch<'_>) {
     let most = (search.most as usize).min(MOST_TOLD);
     let order =

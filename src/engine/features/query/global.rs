@@ -1,12 +1,12 @@
-//! QLEN, QSTAT and QSCAN with GLOBAL: what all nodes know about queues.
+//! QLEN, QSTAT and QSCAN with GLOBAL: queue statistics from all nodes.
 //!
-//! The node that is asked asks the others, and answers when all have answered, or after a second with what it has got. So
-//! nothing is gossiped for those who may ask, and the figures are never older than the question. Nodes that say nothing,
-//! those of RC1 among them, are counted in the reply.
+//! The node that receives the command asks the others. It replies when all have answered, or after one second with the
+//! answers that it has. No statistics need to be gossiped, and they are never older than the request. The reply counts
+//! the nodes that did not answer, which include RC1 nodes.
 //!
-//! A scan goes by a number made of the name, which all nodes compute alike: each tells its next queues in that order, and
-//! what lies beyond the last one of any node is left to the next call. A node indexes its queues in that order when a scan
-//! begins; with many queues, the first answer waits for that.
+//! A scan orders queues by a hash of their name, which all nodes compute identically. Each node returns its next queues
+//! in that order, and queues beyond the end of any node's incomplete page are left to the next call. A node builds an
+//! index in that order when a scan begins; with many queues, the first answer waits for the index.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -22,29 +22,29 @@ use crate::types::{Millis, NodeId, NodeIndex, QueueFigures, UnixMillis};
 
 /// How long other nodes may take to answer.
 const PATIENCE: Millis = Millis(1000);
-/// Most queues that one answer tells of.
+/// The most queues in one answer.
 const MOST_QUEUES: usize = 10_000;
 /// How many slots of the queue table one step indexes.
 const INDEX_SLOTS: usize = 4096;
-/// How long the index outlasts the last scan.
+/// How long the index is kept after the last scan.
 const INDEX_LIFETIME: Millis = Millis(60_000);
 
-/// A client's question that other nodes have not answered yet.
+/// A client's request that is waiting for answers from other nodes.
 #[derive(Debug)]
 struct Question {
     client: ClientId,
     asked_at: UnixMillis,
     answered: u64,
-    /// By the order of a scan.
+    /// The merged statistics, in scan order.
     queues: BTreeMap<(u64, Box<[u8]>), QueueFigures>,
     about: GlobalAbout,
     /// The queue, unless this is a scan.
     name: Option<Box<[u8]>>,
-    /// Up to where all who answered have told everything.
+    /// The scan position up to which all answers so far are complete.
     scanned: u64,
 }
 
-/// A node's request, which may be this one's, for the next queues of a scan.
+/// A request for the next queues of a scan, from another node or from this one.
 #[derive(Debug)]
 struct PageRequest {
     node: NodeId,
@@ -53,7 +53,7 @@ struct PageRequest {
     count: u32,
 }
 
-/// The questions that this node asks, and those that it has yet to answer.
+/// The GLOBAL requests that this node has sent, and those that it has yet to answer.
 #[derive(Debug, Default)]
 pub(crate) struct Questions {
     asked: Gather<Question>,
@@ -75,7 +75,7 @@ impl Questions {
 }
 
 impl Questions {
-    /// A client asks about all nodes.
+    /// Starts a client's GLOBAL command by sending a request to all nodes.
     pub(crate) fn ask_all_nodes(
         &mut self,
         local: &mut Local,
@@ -107,7 +107,8 @@ impl Questions {
         self.ask_figures(local, NodeIndex::MYSELF, question, queue, (after, count), out);
     }
 
-    /// ASKFIGURES: a node, which may be this one, wants to know what this one knows about a queue, or about the next queues.
+    /// Handles ASKFIGURES from another node or from this one: sends this node's statistics for one queue, or for the
+    /// next queues of a scan.
     pub(crate) fn ask_figures(
         &mut self,
         local: &mut Local,
@@ -118,7 +119,7 @@ impl Questions {
         out: &mut Effects,
     ) {
         if let Some(name) = queue {
-            // A queue whose jobs are all delayed is only a name so far.
+            // A queue whose jobs are all delayed has a name entry, but no `Queue` yet.
             let found = local.store.queues.find(name).map(|id| match local.store.queues.queue(id) {
                 Some(queue) => figures_of(&local.store, id, queue),
                 None => figures_of(&local.store, id, &Queue::new(Default::default(), local.store.now)),
@@ -157,7 +158,7 @@ impl Questions {
         local.nodes.send(to, Outgoing::Other(Box::new(Message::Figures { question, whole, queues })), out);
     }
 
-    /// FIGURES: another node has answered.
+    /// Handles FIGURES, a node's answer.
     pub(crate) fn figures_message(
         &mut self,
         local: &mut Local,
@@ -172,14 +173,14 @@ impl Questions {
         }
     }
 
-    /// Continues or drops the index, and answers questions for which other nodes have had time enough.
+    /// Continues building the index or drops an unused one, and replies to the requests that have timed out.
     pub(crate) fn continue_questions(&mut self, local: &mut Local, out: &mut Effects) {
         if !self.deferred.is_empty() {
             self.answer_deferred(local, out);
         } else if self.index_until.take_if(|until| *until <= local.store.now).is_some() {
             local.store.queues.forget_scan_order();
         }
-        // This node's own part is never left out.
+        // Do not time out while this node's own answer is still pending, so that it is never omitted.
         let me = local.nodes.me();
         while self.deferred.iter().all(|request| request.node != me)
             && let Some(gathered) = self.asked.pop_overdue(local.store.now)
@@ -197,7 +198,7 @@ fn answer_question(local: &mut Local, gathered: Gathered<Question>, out: &mut Ef
     local.rt.blocked.answer(question.client, question.answer(silent, local.store.now), out);
 }
 
-/// What this node knows about the next `count` queues after a place in the order of scans, and whether there are no more.
+/// Returns the statistics of the next `count` queues after the scan position `after`, and whether these are the last.
 fn page_of_figures(store: &Store, after: u64, count: usize) -> (Vec<QueueFigures>, bool) {
     let mut next = store.queues.in_scan_order(after);
     let page = next.by_ref().take(count.clamp(1, MOST_QUEUES));
@@ -225,7 +226,7 @@ pub(crate) fn figures_of(store: &Store, id: QueueId, queue: &Queue) -> QueueFigu
 }
 
 impl Question {
-    /// Takes in what a node knows.
+    /// Merges a node's answer.
     fn take(&mut self, queues: Vec<QueueFigures>, whole: bool) {
         self.answered += 1;
         if !whole && let Some(last) = queues.last() {

@@ -1,4 +1,4 @@
-//! Looking without touching: SHOW, QLEN, QPEEK, QSTAT.
+//! Read-only inspection commands: SHOW, QLEN, QPEEK and QSTAT.
 
 use crate::engine::api::reply::QueueDetails;
 use crate::engine::api::request::With;
@@ -8,7 +8,7 @@ use crate::engine::store::{Job, Store};
 use crate::types::extras::HISTORY;
 use crate::types::{JobId, Millis, NodeSet};
 
-/// SHOW … HISTORY. The details have the history among their extras, even if it is empty.
+/// Runs SHOW … HISTORY. The reply's extras include the history, even if it is empty.
 pub(crate) fn show_with_history(local: &Local, id: Option<JobId>) -> Reply {
     let mut reply = local.show(id);
     if let Reply::Job(job) = &mut reply {
@@ -19,7 +19,7 @@ pub(crate) fn show_with_history(local: &Local, id: Option<JobId>) -> Reply {
     reply
 }
 
-/// SHOW … WORKER. Who has the job, those know who know the connections.
+/// Marks the reply to SHOW … WORKER so that the network layer adds the worker. The engine does not know connections.
 pub(crate) fn with_worker(shown: Reply) -> Reply {
     match shown {
         Reply::Job(job) => Reply::JobAndWorker(job),
@@ -63,7 +63,7 @@ pub(crate) fn queue_stat(local: &Local, name: &[u8]) -> Reply {
     let traffic = queue.traffic.as_ref();
     let import_rate = traffic.map_or(0, |traffic| traffic.import_rate(local.store.now));
     let import_from = traffic.map_or(NodeSet::EMPTY, |traffic| traffic.provider_set(local.store.now));
-    // Who was forgotten meanwhile may have no row any more.
+    // Keep only members, because a node that was forgotten may no longer be in the node table.
     let import_from = local.node_ids(import_from.intersection(local.nodes.members()));
     Reply::Queue(Box::new(QueueDetails {
         name: name.into(),

@@ -1,6 +1,8 @@
-//! The asking side of ASKPIECE: one page from each node for the dashboard, and the queues of jobs that are unknown here.
+//! The requesting side of ASKPIECE. Fetches one page from each node for the dashboard, and looks up the queues of jobs
+//! that this node does not know.
 //!
-//! Both replies go to the driver, not to a connection, and each request gets one, even if its client has gone.
+//! Both kinds of reply go to the engine's driver, not to a connection. Every request gets a reply, even if its client
+//! has disconnected.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -13,7 +15,7 @@ use crate::engine::store::Store;
 use crate::types::extras::{ENDED, ENDED_IN};
 use crate::types::{JobId, JobSearch, NodeId, NodeIndex, NodeSet, Piece, UnixMillis};
 
-/// How many jobs of one lookup are asked for at a time. An answer carries up to 64 KiB of the body.
+/// How many jobs a lookup requests in one round. Each answer carries up to 64 KiB of the job's body.
 const JOBS_AT_ONCE: usize = 256;
 
 #[derive(Debug)]
@@ -22,20 +24,20 @@ enum Round {
     Lookup(Lookup),
 }
 
-/// A search for the queues of some jobs. Each is asked for by its ID, which earlier releases answer too.
+/// A lookup of the queues of some jobs. Each job is requested by its ID, which earlier releases also support.
 #[derive(Debug)]
 struct Lookup {
     client: ClientId,
     unasked: Vec<JobId>,
     /// The jobs of this round that are not found yet.
     open: BTreeSet<JobId>,
-    /// How many answers each node owes.
+    /// How many answers are outstanding from each node.
     owed: BTreeMap<NodeIndex, usize>,
     found: FoundQueues,
 }
 
 impl Lookup {
-    /// Takes in an answer. True if it was the node's last one.
+    /// Merges an answer. Returns true if it was the node's last one.
     fn take(&mut self, sender: NodeIndex, page: &Piece<'_>) -> bool {
         for job in page.jobs.iter().map(|found| &found.job) {
             let queue =
@@ -50,7 +52,7 @@ impl Lookup {
     }
 }
 
-/// The pages that this node waits for.
+/// The page requests and lookups that are waiting for answers.
 #[derive(Debug, Default)]
 pub(crate) struct Pages {
     rounds: Gather<Round>,
@@ -65,7 +67,7 @@ impl Pages {
         self.rounds.forget_node(node, now);
     }
 
-    /// Asks each of some nodes for a page. The reply lacks those that do not answer in time.
+    /// Requests one page from each node in `request`. The reply omits nodes that do not answer in time.
     pub(crate) fn ask_pages(&mut self, local: &mut Local, request: &AskPages, out: &mut Effects) {
         let row = |(id, cursor): &(NodeId, u64)| Some((dashboard::answering_row(local, id)?, *cursor));
         let cursors: Vec<(NodeIndex, u64)> = request.cursors.iter().filter_map(row).collect();
@@ -118,7 +120,7 @@ impl Pages {
         self.rounds.begin(round, members, asked, deadline)
     }
 
-    /// PIECE, or a page of this node.
+    /// Handles a page from another node (PIECE) or from this one.
     pub(crate) fn page_arrived(
         &mut self,
         local: &mut Local,
@@ -128,7 +130,7 @@ impl Pages {
         out: &mut Effects,
     ) {
         let gathered = match self.rounds.merged_mut(id) {
-            // It is late, or answers `Request::AskPiece`, whose caller keeps its own numbers.
+            // The page is late, or it answers `Request::AskPiece`, whose caller chooses its own request IDs.
             None => {
                 return out.reply(
                     ClientId::NOBODY,
@@ -159,7 +161,7 @@ impl Pages {
         }
     }
 
-    /// Ends the rounds whose nodes have had time enough.
+    /// Finishes the rounds that have timed out.
     pub(crate) fn time_out_pages(&mut self, local: &mut Local, out: &mut Effects) {
         while let Some(gathered) = self.rounds.pop_overdue(local.store.now) {
             self.finish(local, gathered, out);

@@ -1,7 +1,7 @@
-//! QSCAN and JSCAN: walking over everything in pieces, without keeping state between them.
+//! QSCAN and JSCAN: stateless iteration over all queues or jobs, one page at a time.
 //!
-//! The cursor is a slot number. Slots do not move, so whatever lives throughout an iteration is returned exactly
-//! once; a cursor from nowhere at worst skips some.
+//! The cursor is a slot number. Slots do not move, so an element that exists throughout an iteration is returned
+//! exactly once. An invalid cursor at worst skips some elements.
 
 use crate::engine::api::request::states::ActiveJob;
 use crate::engine::api::request::{JScan, JScanReply, QScan, ScanBudget};
@@ -14,12 +14,12 @@ use crate::types::extras::KEPT;
 
 /// How many slots are visited for each element asked for.
 const SLOTS_PER_ELEMENT: usize = 10;
-/// The fields that every job has in `REPLY all`, and their names.
+/// The reply size of the fields that every job has in `REPLY all`, including their names.
 const DETAILS_BYTES: usize = 400;
-/// A job ID or a queue in a reply, without the queue's name.
+/// The reply size of one job ID or queue, excluding the queue's name.
 const ELEMENT_BYTES: usize = 44;
 
-/// How far one call goes.
+/// The limits of one scan call.
 struct Extent {
     elements: usize,
     slots: usize,
@@ -105,7 +105,8 @@ pub(crate) fn scan_jobs(local: &mut Local, request: &JScan<'_>, out: &mut Effect
     if let Some(end) = end.filter(|_| has_reached_end) {
         cursor = if end == 0 { FIRST_SLOT } else { end };
     }
-    // What jobs have left that are over comes after the jobs. It does not tell the queue.
+    // Completion records follow the jobs. They are skipped in a scan of one queue, because they need not name their
+    // queue.
     if cursor == 0 && request.states.admits_done() && request.queue.is_none() {
         let from = if request.cursor >= OUTCOMES { request.cursor << 2 } else { 0 };
         for (seen, (place, id, outcome)) in local.store.outcomes.from(from).enumerate() {
@@ -132,15 +133,17 @@ pub(crate) fn scan_jobs(local: &mut Local, request: &JScan<'_>, out: &mut Effect
     })
 }
 
-/// Cursors of JSCAN from here on are places among the outcomes of jobs that are over, without their last two bits.
+/// JSCAN cursors from this value on encode a position among the completion records, without its lowest two bits.
 const OUTCOMES: u64 = 1 << 62;
 /// The cursor of a JSCAN that waits for the body in slot 0, since 0 means the end.
 const FIRST_SLOT: u64 = 1 << 40;
 
-/// What an active job waits for, if this node knows it. A copy of a job that another node takes care of waits for nothing.
+/// Returns whether an active job is delayed, retrying or with a worker, if this node knows. Returns `None` for a
+/// replica of another node's job, unless it is known to be in backoff.
 pub(super) fn active_part(job: &Job) -> Option<ActiveJob> {
     if !job.is_owned() && job.phase != Phase::Replicating {
-        // Without counts, it is a committed job's delay as a legacy node announces it, or a hand-off.
+        // A held job whose counters are zero is not retrying: it is a committed job whose delay a legacy node
+        // announced, or a hand-off.
         return (job.is_held() && (job.nacks(), job.additional_deliveries()) != (0, 0))
             .then_some(ActiveJob::Retrying);
     }
@@ -152,7 +155,7 @@ pub(super) fn active_part(job: &Job) -> Option<ActiveJob> {
         Phase::Delayed | Phase::Suspended | Phase::Prepared | Phase::AwaitingFanOut if is_delayed => {
             Some(ActiveJob::Delayed)
         }
-        // It fell due during a pause, and has changed its owner since.
+        // Its delay ended while the queue was paused, and its owner has changed since.
         Phase::Suspended if !job.delay().is_zero() && is_untried => Some(ActiveJob::Delayed),
         Phase::BackingOff | Phase::HandingOff | Phase::Suspended => Some(ActiveJob::Retrying),
         Phase::Replicating

@@ -15,15 +15,15 @@ use crate::types::failure::{self, LastFailure};
 use crate::types::text_search::Needle;
 use crate::types::{Ctime, Extras, Filter, FilterError, JobId, JobSearch, JsonBody, NodeSet};
 
-/// A page ends with the job at which it has examined so many bytes, which takes about a millisecond.
+/// A page ends at the job where the examined bytes reach this limit, which takes about a millisecond.
 const BYTES_PER_PAGE: usize = 256 << 10;
-/// What a job counts beside its bytes when one of the extended criteria examines it.
+/// The fixed cost, in bytes, of checking one job against an extended criterion.
 const BYTES_PER_JOB: usize = 128;
 
 /// A search, prepared for one page of this node.
 pub(crate) struct Sieve<'a> {
     search: &'a JobSearch<'a>,
-    /// A text that is a job ID is left out, because the caller looks that job up.
+    /// The criteria, without a search text that is a job ID. The caller looks that job up directly.
     criteria: Criteria<'a>,
     pub(super) states: JobStates,
     /// The queue that the jobs are in. Dead letters are selected by the queue that they come from instead.
@@ -31,10 +31,11 @@ pub(crate) struct Sieve<'a> {
     reachable: NodeSet,
     needle: Option<Needle>,
     filter: Option<Result<Filter, FilterError>>,
-    /// The search texts that have the form `name=value`, split. A text may be too long to split it for each job.
+    /// The search texts of the form `name=value`, split once here because they may be too long to split for each job.
     attributes: [Option<(&'a [u8], &'a [u8])>; 2],
     reads: &'a BodyReads,
-    /// Spilled bodies count whether or not they have been fetched, so a second attempt ends at the same job as the first.
+    /// The bytes examined so far. Spilled bodies count even before they are fetched, so that a second attempt ends at
+    /// the same job as the first.
     examined_bytes: Cell<usize>,
 }
 
@@ -77,7 +78,7 @@ impl<'a> Sieve<'a> {
         is_found.then(|| time_of(job, part, local.store.now))
     }
 
-    /// Returns whether the page must end, so that clients get their turn.
+    /// Returns whether the page has used its budget and must end, so that clients are not delayed.
     pub(crate) fn is_exhausted(&self) -> bool {
         self.examined_bytes.get() >= BYTES_PER_PAGE
     }
@@ -92,13 +93,14 @@ impl<'a> Sieve<'a> {
             return true;
         }
         let text = self.reads.outcome(id, record);
-        // Retained bodies on disk have a limit of their own, by `BodyReads::used_bytes`.
+        // Charge only the record. Retained bodies on disk are limited separately, by `BodyReads::used_bytes`.
         self.charge(record.bytes().len());
         contains_ascii(text.bytes(), find)
             && self.needle.as_ref().is_none_or(|needle| needle.is_in(text.bytes()))
     }
 
-    /// `origin` is the queue that a dead letter comes from, and `None` for other jobs.
+    /// Returns whether the search accepts a job with this `origin`: a dead letter's source queue, or `None` for other
+    /// jobs.
     fn admits_origin(&self, origin: Option<&[u8]>) -> bool {
         match origin {
             Some(origin) if self.search.dead => {
@@ -109,7 +111,7 @@ impl<'a> Sieve<'a> {
         }
     }
 
-    /// Checks the criteria that need no body first.
+    /// Returns whether a job meets all criteria. Those that need no body are checked first.
     fn meets_criteria(&self, job: &Job, extras: &Extras<'_>) -> bool {
         let Criteria { error, group, .. } = self.criteria;
         let fails_alike = || {
@@ -123,7 +125,8 @@ impl<'a> Sieve<'a> {
             && self.has_find_text(job, extras)
     }
 
-    /// A filter that only a later version can read lets nothing pass, and neither does a body that cannot be read.
+    /// Applies the WHERE filter. No job passes a filter that only a later version can parse, and a job does not pass if
+    /// the filter needs its body and that is unreadable.
     fn passes_filter(&self, job: &Job, extras: &Extras<'_>) -> bool {
         let Some(filter) = &self.filter else { return true };
         let Ok(filter) = filter else { return false };
@@ -157,7 +160,7 @@ impl<'a> Sieve<'a> {
             || contains_ascii(self.reads.head(job), text)
     }
 
-    /// Returns the whole body. Of one that is too long for filters, it returns only the head.
+    /// Returns the whole body, or only its head if it is too long for filters.
     fn body<'j>(&'j self, job: &'j Job) -> &'j [u8] {
         if job.body().len() > JsonBody::MAX_LEN {
             return self.reads.head(job);
@@ -171,7 +174,8 @@ impl<'a> Sieve<'a> {
     }
 }
 
-/// Leaves out the history, because a command that selects jobs by their error must not match an earlier error.
+/// Returns the extras that a text search examines. The history is excluded, because a command that selects jobs by
+/// their error must not match an earlier error.
 fn searched_extras<'e>(extras: &'e Extras<'_>) -> impl Iterator<Item = &'e [u8]> {
     extras.iter().filter(|(tag, _)| *tag != HISTORY).map(|(_, value)| value)
 }

@@ -12,7 +12,7 @@ use crate::types::extras::ATTRIBUTES;
 use crate::types::failure::{self, FailureGroup, FailureKey, LastFailure};
 use crate::types::{Activity, Piece};
 
-/// A page of failure groups ends after so many failed jobs, or after so many bytes of their extras and queue names.
+/// A page of failure groups ends after this many failed jobs, or this many bytes of their extras and queue names.
 const FAILURES_PER_PAGE: usize = 1024;
 const BYTES_PER_PAGE: usize = 1 << 20;
 
@@ -40,7 +40,8 @@ pub(super) fn page_of_failures(local: &Local, first: u64) -> Piece<'static> {
             let group = FailureGroup::of(last, job.ctime.millis());
             groups.entry(key).and_modify(|known| known.add(&group)).or_insert(group);
             failures += 1;
-            // Finding the schedule copies its body, which the job has too. Without a history, the whole error is read.
+            // Charge the body, because finding the schedule copies the schedule's body, which equals the job's. A job
+            // without a history has its whole error read, so charge all its extras.
             bytes += queue.len() + schedule.map_or(0, |_| job.body().len());
             bytes += if last.times.is_some() {
                 extras.get(ATTRIBUTES).map_or(0, <[u8]>::len)
