@@ -1,4 +1,4 @@
-//! CRON: schedules are set, shown, paused and removed, or run out of turn.
+//! The CRON command: sets, shows, pauses, resumes and deletes schedules, or runs one immediately.
 
 use super::{COPIES_TIME, Schedules};
 use crate::engine::admission::unique::Searches;
@@ -17,13 +17,13 @@ use crate::types::Extras;
 use crate::types::extras::LAST_ERROR;
 
 impl Schedules {
-    /// All schedules, by name.
+    /// Returns all schedules, sorted by name.
     pub(crate) fn schedules(&self, store: &Store) -> Vec<ScheduleDetails> {
         let names = store.queues.policies.schedules();
         names.iter().filter_map(|name| self.schedule_details(store, name)).collect()
     }
 
-    /// CRON.
+    /// Runs a CRON subcommand.
     pub(crate) fn cron(
         &mut self,
         local: &mut Local,
@@ -60,7 +60,7 @@ impl Schedules {
         out.reply(client, reply);
     }
 
-    /// Setting the same once more changes nothing: programs may do so whenever they start.
+    /// Runs CRON SET. Setting an identical schedule changes nothing, so programs can do it at every start.
     fn set_schedule(
         &mut self,
         local: &mut Local,
@@ -137,7 +137,7 @@ fn run_schedule_now(
     }
 }
 
-/// A schedule as CRON GET shows it while its job is refused: with the field `last-error`.
+/// Returns the schedule with a `last-error` field, as CRON GET shows it while its job is being refused.
 fn with_error(schedule: &Schedule, why: &str) -> Option<Schedule> {
     Schedule::read(Extras::parse(schedule.bytes())?.with(LAST_ERROR, why.as_bytes()).bytes())
 }

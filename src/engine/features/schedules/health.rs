@@ -6,7 +6,7 @@ use crate::engine::store::Store;
 use crate::types::extras::{ATTRIBUTES, Pairs};
 use crate::types::{Extras, UnixMillis};
 
-/// The schedules that have trouble on this node, by name.
+/// The names of the schedules that have problems on this node.
 #[derive(Debug, Default)]
 pub(crate) struct ScheduleTroubles {
     /// Schedules whose due job is being refused.

@@ -1,11 +1,11 @@
-//! Schedules: jobs that are added at certain times (CRON). Each time has one job, however many nodes there are.
+//! Schedules (CRON): jobs that are added at set times. Each tick (scheduled time) gets one job in the whole cluster.
 //!
-//! A schedule is three values in the map of policies, which all nodes have: what it says, whether it is paused, and the last
-//! time that had its job. So each node knows which time is next. The first node in the order of the schedule's name adds the job
-//! and tells the others; they look after it only if they do not hear of it.
+//! A schedule is three values in the replicated policy map: its definition, whether it is paused, and its last run.
+//! Every node can therefore compute the next tick. The schedule's name determines an order of the nodes. The first node
+//! adds the job and notifies the others, which step in only if no notification arrives.
 //!
-//! The job has a key that follows from schedule and time. So a node whose clock is late finds the job that another
-//! one has added. Each side of a partition adds its own.
+//! The job's deduplication key is derived from the schedule and the tick, so a node whose clock is late finds the job
+//! that another node has added. During a network partition, each side adds its own job.
 
 pub(crate) mod commands;
 pub(crate) mod health;
@@ -27,36 +27,38 @@ use crate::engine::store::policy::map::SCHEDULE_FIELDS;
 use crate::types::extras::{ATTRIBUTES, KEY, Pairs, set_attribute};
 use crate::types::{JobId, KeyMark, Millis, NodeIndex, NodeSet, UnixMillis};
 
-/// The field that tells all nodes of a refusal: the time that has no job, and the reason. It is not part of the last run,
-/// since a node that is cut off would set that back.
+/// The policy field that publishes a refusal: the tick that has no job, and the reason. It is separate from the last
+/// run, because a partitioned node would otherwise overwrite that with an older value.
 const REFUSED_FIELD: &[u8] = b"cron-refused";
 
-/// How long a job waits for its replicas at most. Then it does without, and repair makes them later.
+/// How long a scheduled job waits for its replicas. After that it is added anyway, and repair creates them later.
 pub(super) const COPIES_TIME: Millis = Millis(5000);
-/// How often a node looks again at a time that has no job yet, though it should.
+/// How often a node rechecks a due tick that has no job yet.
 const LOOK_AGAIN: Millis = Millis(500);
-/// The same while the node joins: the others may have added the job while it was down.
+/// The recheck interval while the node is joining. Other nodes may have added the job while it was down.
 const JOINING_LOOK_AGAIN: Millis = Millis(20);
-/// How long a node leaves a time to each node before it, once one of them was refused its job.
+/// How long a node waits for each node ahead of it in the order, once some node's job for the tick was refused.
 const AFTER_REFUSAL: Millis = Millis(1000);
-/// How late a time may get its job that counts as missed only then.
+/// A tick counts as missed only when it is later than this.
 const IN_TIME: Millis = Millis(60_000);
-/// For how long a job keeps its time to itself beyond the next two times: longer than nodes need to hear of it.
+/// How long a tick's deduplication key lasts beyond the next two ticks. This exceeds the time that nodes need to learn
+/// of the job.
 const REMEMBERED: Millis = Millis(600_000);
 
-/// What this node is to do for one schedule.
+/// This node's timer state for one schedule.
 #[derive(Debug)]
 struct Plan {
     timing: Timing,
     missed: Missed,
-    /// The first time that has no job yet.
+    /// The first tick that has no job yet.
     due: Option<UnixMillis>,
-    /// When this node noticed that it had come.
+    /// When this node noticed that the tick was due.
     noticed: Option<UnixMillis>,
     look_at: UnixMillis,
-    /// This node has settled the time before, when this one had come already. So it leaves this one to nobody.
+    /// Whether this tick was already due when this node finished the previous one. It then does not wait for other
+    /// nodes.
     is_catching_up: bool,
-    /// Why the job for that time was refused last.
+    /// Why the job for this tick was last refused.
     refusal: Option<Refusal>,
 }
 
@@ -67,12 +69,12 @@ pub(crate) struct Schedules {
     times: BTreeSet<(UnixMillis, Box<[u8]>)>,
     /// How many jobs this node added for schedules since its start.
     added: u64,
-    /// How often such a job was refused.
+    /// How often a scheduled job was refused on this node.
     refused: u64,
 }
 
 impl Schedules {
-    /// When the next schedule must be looked at.
+    /// Returns when the next schedule must be checked.
     pub(crate) fn next_deadline(&self) -> Option<UnixMillis> {
         self.times.first().map(|(at, _)| *at)
     }
@@ -87,20 +89,20 @@ impl Schedules {
     }
 }
 
-/// What is known of a schedule, in whatever state.
+/// A schedule's state, decoded from the policy map.
 struct Known {
     schedule: Schedule,
     is_paused: bool,
-    /// Times up to here are settled: it did not exist, was paused, or has run.
+    /// Ticks up to this time need no job: the schedule did not exist, was paused, or has already run.
     settled: UnixMillis,
-    /// Times up to here have had their job, or were skipped.
+    /// Ticks up to this time got their job or were skipped.
     done_until: UnixMillis,
-    /// The last time that had a job, and the job.
+    /// The last tick that got a job, and that job's ID.
     last: Option<(UnixMillis, JobId)>,
 }
 
 impl Schedules {
-    /// How many schedules there are that are not paused.
+    /// Returns the number of schedules that are not paused.
     pub(crate) fn active_schedules(&self) -> usize {
         self.plans.len()
     }
@@ -110,7 +112,7 @@ impl Schedules {
         self.added
     }
 
-    /// Something about a schedule has changed, here or elsewhere.
+    /// Recomputes a schedule's plan after it has changed on this or another node.
     pub(crate) fn schedule_changed(&mut self, store: &mut Store, name: &[u8]) {
         self.look_at(name, UnixMillis::NEVER);
         self.plans.remove(name);
@@ -135,7 +137,7 @@ impl Schedules {
         }
     }
 
-    /// Takes up all schedules of the map.
+    /// Rebuilds the plans of all schedules from the policy map.
     pub(crate) fn load_schedules(&mut self, store: &mut Store) {
         *self = Schedules { added: self.added, refused: self.refused, ..Schedules::default() };
         for name in store.queues.policies.schedules() {
@@ -148,7 +150,7 @@ impl Schedules {
         store.agenda.work_by(at);
     }
 
-    /// The time of some schedules has come.
+    /// Processes the schedules that are due, within the budget of one step.
     pub(crate) fn run_schedules(
         &mut self,
         local: &mut Local,
@@ -184,7 +186,8 @@ impl Schedules {
         let plan = self.plans.get_mut(name).expect("only schedules with a plan have a time");
         let Some(due) = plan.due else { return self.look_at(name, UnixMillis::NEVER) };
         let noticed = *plan.noticed.get_or_insert(now);
-        // A node that was away hears first what the others did meanwhile. Those that answer have told it at the start barrier.
+        // A node that was down or partitioned first waits to learn what the others did meanwhile. Nodes that are
+        // answering have already sent that at the start barrier.
         let is_unheard = |node| !local.nodes.current().contains(node) || !local.nodes.is_answering(node);
         let was_away = noticed.since(due) > timeout && local.nodes.members().iter().any(is_unheard);
         let acts_at = noticed + if was_away { patience.max(timeout) } else { patience };
@@ -204,7 +207,7 @@ impl Schedules {
         self.add_for_schedule(local, replicator, searches, name, time, out);
     }
 
-    /// Adds the job for one time of a schedule, unless it is there.
+    /// Adds the job for one tick of a schedule, unless it already exists.
     fn add_for_schedule(
         &mut self,
         local: &mut Local,
@@ -217,17 +220,18 @@ impl Schedules {
         let Some(Known { schedule, .. }) = known_schedule(&local.store, name) else { return };
         let Some(Plan { timing, .. }) = self.plans.get(name) else { return };
         let pause = timing.after(time).map_or(Millis(0), |next| next.since(time));
-        // The next time waits for this one, so a schedule that has fallen behind must be able to catch up.
+        // Wait at most half the interval for replicas. The next tick waits for this one, and a schedule that has fallen
+        // behind must be able to catch up.
         let mut job =
             schedule.job(if pause == Millis(0) { COPIES_TIME } else { COPIES_TIME.min(Millis(pause.0 / 2)) });
-        // The job may be made later in this step, or when other nodes answer, so its fan-out is charged in advance.
+        // Charge the fan-out in advance, because the job may be created later in this step, or when other nodes answer.
         local
             .store
             .agenda
             .effort
             .add_jobs(local.store.queues.policies.binding_bytes(job.queue) / Binding::bytes_for(b""));
         let date = timing.text_of(time);
-        // If there are too many attributes, those of the schedule count more.
+        // If the job has too many attributes, those that the schedule defines take priority over these two.
         set_attribute(&mut job.extras, b"schedule", name);
         set_attribute(&mut job.extras, b"due", date.as_bytes());
         let unique = schedule.unique().unwrap_or_else(|| Unique {
@@ -246,15 +250,16 @@ impl Schedules {
         );
     }
 
-    /// The node that added a job for a schedule may have stopped before it told the others. If the schedule has a `DEDUP` key,
-    /// nothing else says that the time has had its job once that is over.
+    /// Records the run of a scheduled job that this node has taken over. The node that added it may have stopped before
+    /// notifying the others. If the schedule has a `DEDUP` key, nothing else shows that the tick ran once the job has
+    /// ended.
     pub(crate) fn job_taken_over(&mut self, local: &mut Local, id: JobId, out: &mut Effects) {
         if let Some((name, time)) = self.open_time_of(&local.store, &id) {
             self.schedule_ran(local, &name, time, Some(id), out);
         }
     }
 
-    /// The schedule that this job is from, and its time, if that is not known to have a job.
+    /// Returns the schedule and the tick that this job belongs to, if that tick is not yet recorded as run.
     fn open_time_of(&self, store: &Store, id: &JobId) -> Option<(Vec<u8>, UnixMillis)> {
         let job = &store.jobs[store.jobs.find(id)?];
         let extras = store.jobs.extras(job);
@@ -265,13 +270,14 @@ impl Schedules {
         let due = plan.due.filter(|due| *due <= store.now)?;
         let times = [due, plan.timing.last_until(due, job.ctime.millis().max(due))];
         let time = times.into_iter().find(|time| plan.timing.text_of(*time).as_bytes() == date)?;
-        // Any producer can set attributes. One that can take the key in this queue holds up the schedule anyway.
+        // Check the key and the queue too, because any producer can set the attributes. A producer that can use the key
+        // in this queue can block the schedule anyway.
         let schedule = known_schedule(store, name)?.schedule;
         let has_key = extras.get(KEY)?.get(size_of::<KeyMark>()..) == Some(&schedule.unique()?.key[..]);
         (has_key && store.queues.name_of(job) == Some(schedule.queue())).then(|| (name.to_vec(), time))
     }
 
-    /// A time of a schedule has its job, or was skipped: all nodes hear of it.
+    /// Records that a tick got its job or was skipped, and publishes this to all nodes.
     pub(crate) fn schedule_ran(
         &mut self,
         local: &mut Local,
@@ -292,7 +298,8 @@ impl Schedules {
         let mut values = vec![(field.into(), Some(run.into_bytes().into()))];
         values.extend(end_of_refusal(&local.store, name));
         self.update_schedule(local, name, values, out);
-        // Once a job with the schedule's own key is over, only this record keeps a restart from adding it again.
+        // Persist the run now. Once a job with the schedule's own key has ended, only this record keeps a restarted
+        // node from adding it again.
         if known.schedule.unique().is_some() {
             let now = local.store.now;
             local.policies.store_by(&mut local.store, now);
@@ -319,7 +326,7 @@ impl Schedules {
         self.refused
     }
 
-    /// The job of a schedule was refused. It is tried again until it is added.
+    /// Records that a scheduled job was refused. It is retried until it is added.
     pub(crate) fn schedule_failed(
         &mut self,
         local: &mut Local,
@@ -331,7 +338,7 @@ impl Schedules {
         if self.plans.get_mut(name).is_some_and(|plan| plan.refusal.replace(why) != Some(why)) {
             tracing::warn!(schedule = %name.escape_ascii(), reason = why.reason(), "the job of a schedule was refused");
         }
-        // Only the first node to be refused tells the others, so that different reasons do not take turns.
+        // Only the first node to be refused publishes its reason, so that nodes do not keep overwriting each other's.
         if let Some(due) = self.plans.get(name).and_then(|plan| plan.due)
             && known_schedule(&local.store, name)
                 .is_some_and(|known| told_refusal(&local.store, name, &known).is_none())
@@ -342,14 +349,14 @@ impl Schedules {
     }
 }
 
-/// Why some node could not add the job that is due.
+/// Returns the published reason why some node could not add the due job.
 fn told_refusal<'a>(store: &'a Store, name: &[u8], known: &Known) -> Option<&'a str> {
     let (value, _) = store.queues.policies.schedule(name, REFUSED_FIELD)?;
     let (due, reason) = std::str::from_utf8(value).ok()?.split_once(' ')?;
     (UnixMillis(due.parse().ok()?) > known.settled && !known.is_paused).then_some(reason)
 }
 
-/// The deletion of a schedule's refusal, if it has one.
+/// Returns the change that deletes a schedule's published refusal, if it has one.
 fn end_of_refusal(store: &Store, name: &[u8]) -> Option<FieldValue> {
     store.queues.policies.schedule(name, REFUSED_FIELD).map(|_| (REFUSED_FIELD.into(), None))
 }
@@ -357,7 +364,7 @@ fn end_of_refusal(store: &Store, name: &[u8]) -> Option<FieldValue> {
 fn known_schedule(store: &Store, name: &[u8]) -> Option<Known> {
     let [says, state, run] = SCHEDULE_FIELDS.map(|field| store.queues.policies.schedule(name, field));
     let (says, set_at) = says?;
-    // The time until which all is done; then the last one that had a job, and the job.
+    // The value is `done_until`, followed by the last tick that got a job and that job's ID.
     let mut words = run.and_then(|(run, _)| std::str::from_utf8(run).ok()).unwrap_or_default().split(' ');
     let mut time = || words.next().and_then(|word| word.parse().ok()).map(UnixMillis);
     let (done_until, last) = (time().unwrap_or(UnixMillis(0)), time());
@@ -372,13 +379,14 @@ fn known_schedule(store: &Store, name: &[u8]) -> Option<Known> {
     })
 }
 
-/// How long this node leaves a time to others: those that come before it in the order of the schedule's name.
+/// Returns how long this node waits before it handles a tick itself. The wait grows with the number of nodes ahead of
+/// it in the order for this schedule's name.
 fn patience_with(local: &Local, name: &[u8]) -> Millis {
     let able = local.nodes.reachable().intersection(local.nodes.holders_of_keys());
     let order =
         local.nodes.homes_of(PlaceName::of_schedule(name), able.union(NodeSet::only(NodeIndex::MYSELF)));
     let place = order.iter().position(|node| *node == NodeIndex::MYSELF).unwrap_or(0);
-    // The others leave a leaving node out of the order.
+    // A leaving node goes last, because the other nodes omit it from the order.
     let before = if local.nodes.is_leaving() { order.len() - 1 } else { place };
     let is_refused = before > 0
         && local.store.queues.policies.schedule(name, REFUSED_FIELD).is_some()
