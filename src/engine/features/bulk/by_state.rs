@@ -1,8 +1,8 @@
 //! ENQUEUE IN and CANCEL IN: enqueue or cancel every job that a search finds, on all nodes.
 //!
-//! Each node handles the jobs that it is responsible for, so that none is handled twice, and reports their number at the end.
-//! Enqueueing a dead letter redrives it, as MOVE does. The client gets the sum if all members have reported within a minute,
-//! and none has left a job out. Otherwise it gets the error PARTIAL; work that has begun goes on.
+//! Each node handles only the jobs that it is responsible for, so that none is handled twice, and reports its count at
+//! the end. Enqueueing a dead letter redrives it, as MOVE does. The client gets the sum if all members report within a
+//! minute and none has skipped a job. Otherwise it gets the error PARTIAL, and work that has begun continues.
 
 use std::collections::VecDeque;
 
@@ -24,28 +24,28 @@ use crate::types::{Ctime, JobId, JobSearch, Millis, NodeId, NodeIndex, NodeSet, 
 
 /// How many tasks run at the same time.
 const MOST_TASKS: usize = 100;
-/// How many jobs one piece handles at most.
+/// The most jobs in one batch.
 const MOST_AT_ONCE: usize = 200;
-/// How many slots one piece looks at if it searches for a text.
+/// How many job slots one batch scans in a text search.
 const SLOTS_SEARCHED: usize = 2048;
-/// How long clients and other messages have their turn between two pieces.
+/// The time between two batches, in which clients and other messages are served.
 const PAUSE: Millis = Millis(1);
-/// After this time a piece that waits for spilled bodies asks for them again.
+/// After this time, a batch that waits for spilled bodies requests them again.
 const READ_TIMEOUT: Millis = Millis(10_000);
 /// How long a client waits at most.
 const TIMEOUT: Millis = Millis(60_000);
-/// How much memory the tasks may take that wait for their turn: about 20,000 with short names and texts.
+/// The memory limit for queued tasks. It allows about 20,000 with short names and search texts.
 const MOST_WAITING_BYTES: usize = 4 << 20;
 
-/// Why a node has left jobs out. The numbers travel.
+/// Why a node has skipped jobs. The numbers are part of the bus protocol.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Omission {
     Busy = 0,
     Refused = 1,
     Unreadable = 2,
-    /// A cause that a later version knows.
+    /// A cause that only a later version defines.
     Other = 3,
-    /// Jobs on their way from this node are found by neither side.
+    /// The node is draining, and neither it nor the receiver finds the jobs that are in transit.
     Draining = 4,
 }
 
@@ -67,7 +67,7 @@ impl Omission {
     }
 }
 
-/// What one node, or all that have reported so far, have done.
+/// The result of one node, or the sum of the results reported so far.
 #[derive(Clone, Copy, Debug, Default)]
 struct Tally {
     jobs: u64,
@@ -90,7 +90,7 @@ struct Task {
     order: Order,
     search: JobSearch<'static>,
     scan: JobScan,
-    /// Younger jobs are left alone, so that a redriven job which fails again is not redriven again.
+    /// Jobs created after this time are skipped, so that a redriven job that fails again is not redriven again.
     created_until: Ctime,
     /// The redriven dead letters whose holders may not have confirmed the hand-off yet.
     in_transit: Vec<JobId>,
@@ -111,7 +111,7 @@ impl Task {
 #[derive(Debug, Default)]
 pub(crate) struct BulkOperations {
     tasks: Vec<Task>,
-    /// The tasks beyond [`MOST_TASKS`], oldest first, and their size.
+    /// The tasks that wait because [`MOST_TASKS`] are running, oldest first.
     waiting: VecDeque<Task>,
     waiting_bytes: usize,
     counts: Gather<Operation>,
@@ -132,7 +132,7 @@ impl BulkOperations {
         !self.tasks.is_empty()
     }
 
-    /// Stops waiting for the nodes that have fallen silent since an operation began.
+    /// Stops waiting for the nodes that have stopped answering since an operation began.
     pub(crate) fn give_up_on_silent_nodes(&mut self, local: &mut Local) {
         let silent =
             local.nodes.members().without(local.nodes.trusted()).union(local.nodes.silent_coordinators());
@@ -146,7 +146,8 @@ impl BulkOperations {
 }
 
 impl BulkOperations {
-    /// Starts an operation, now or when it is its turn. `user` is set if that user has limited queues.
+    /// Starts an operation, or queues it behind the user's other operations. `user` is set only for a user who is
+    /// restricted to some queues.
     pub(crate) fn begin_bulk(
         &mut self,
         local: &mut Local,
@@ -187,7 +188,7 @@ impl BulkOperations {
         self.bulk_message(local, replicator, NodeIndex::MYSELF, number, order, &search, out);
     }
 
-    /// Starts an operation that has waited for another one of its user.
+    /// Starts an operation that was queued behind another operation of the same user.
     pub(crate) fn start_waiting_bulk(
         &mut self,
         local: &mut Local,
@@ -204,7 +205,7 @@ impl BulkOperations {
         }
     }
 
-    /// ORDER: a client of this or another node has started an operation.
+    /// Handles ORDER: creates this node's task for an operation that a client started here or on another node.
     pub(crate) fn bulk_message(
         &mut self,
         local: &mut Local,
@@ -240,11 +241,11 @@ impl BulkOperations {
             let done = Tally { jobs: 0, omission: Some(Omission::Busy) };
             return self.report_count(local, asked_by, request, done, out);
         }
-        // What is soon done is done at once.
+        // Run the first batch now, so that a small operation completes in this step.
         self.continue_bulk(local, replicator, out);
     }
 
-    /// Does the next piece of each task whose time has come, and answers those who have waited long enough.
+    /// Runs the next batch of each due task, starts queued tasks, and replies to the operations that have timed out.
     pub(crate) fn continue_bulk(
         &mut self,
         local: &mut Local,
@@ -273,7 +274,7 @@ impl BulkOperations {
         }
     }
 
-    /// The spilled bodies have come that the next piece of a task searches.
+    /// Resumes a task once the spilled bodies that its next batch searches have been read.
     pub(crate) fn resume_bulk(
         &mut self,
         local: &mut Local,
@@ -310,14 +311,14 @@ impl BulkOperations {
         }
     }
 
-    /// A node has left jobs out. Its count follows.
+    /// Records that a node has skipped jobs. Its count arrives in the next message.
     pub(crate) fn incomplete_message(&mut self, number: u64, cause: u64) {
         if let Some(Operation { tally, .. }) = self.counts.merged_mut(number) {
             tally.omission = Some(Omission::from_number(cause));
         }
     }
 
-    /// ORDERDONE: a node has handled so many jobs.
+    /// Handles ORDERDONE: adds a node's count of handled jobs.
     pub(crate) fn count_message(
         &mut self,
         local: &mut Local,
@@ -347,7 +348,8 @@ fn run_piece(
     if task.in_transit.len() >= MOST_IN_TRANSIT {
         return;
     }
-    // A second attempt must not look further than the first.
+    // A text search scans a fixed number of slots, so that its retry after reading bodies scans no further than the
+    // first attempt.
     let slots =
         if task.search.text.is_empty() { local.store.agenda.scan_slots.take() } else { SLOTS_SEARCHED };
     let (sieve, mut scan) = (Sieve::new(local, &task.search, reads), task.scan);
@@ -360,7 +362,7 @@ fn run_piece(
     let mut found = Vec::new();
     if let Some(id) = Criteria::decode(&task.search.text).job_id() {
         scan = JobScan::default();
-        // A worker's log has the ID that the job had before it became a dead letter.
+        // Also try the derived IDs, because a worker's log shows the ID from before the job became a dead letter.
         let ids = [id].into_iter().chain(task.search.dead.then(|| id.later_ids()).into_iter().flatten());
         found.extend(
             ids.filter_map(|id| local.store.jobs.find(&id))
@@ -398,7 +400,8 @@ fn run_piece(
     }
 }
 
-/// False if the job is not one to queue; an error if the queue of a dead letter refuses it.
+/// Enqueues a job, or redrives it if `is_letter`. Returns false if the job is not eligible, and an error if a dead
+/// letter's source queue refuses it.
 fn queue_now(
     local: &mut Local,
     replicator: &mut Replicator,
@@ -424,13 +427,14 @@ fn queue_now(
         | Phase::Leased
         | Phase::Standby
         | Phase::AwaitingFanOut => !is_letter && local.store.queue(index, Cause::Command),
-        // Only ENQUEUE with the job's ID says that its transaction is committed.
+        // A prepared job is committed only by an ENQUEUE that names its ID.
         Phase::Prepared => false,
         Phase::Queued | Phase::Replicating | Phase::HandingOff | Phase::Ended => false,
     })
 }
 
-/// A plain count says that no matching job is left.
+/// Replies to a finished operation. A plain count guarantees that no matching job was skipped; otherwise the reply is
+/// PARTIAL.
 fn answer_count(local: &mut Local, turns: &mut Turns, gathered: Gathered<Operation>, out: &mut Effects) {
     let (Operation { client, user, is_single, tally }, missing) = match gathered {
         Gathered::Complete(operation) => (operation, 0),

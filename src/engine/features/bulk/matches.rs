@@ -1,6 +1,7 @@
-//! MOVE … WHERE: finding the waiting jobs that a filter lets pass, and sending them to the node that moves them.
+//! MOVE … WHERE: finds the waiting jobs that match a filter, and sends them to the node that runs the MOVE.
 //!
-//! Few jobs of a long queue may match, so a node goes through its job table in pieces first, and then takes the matches by age.
+//! Only a few jobs of a long queue may match, so a node first scans its job table in batches, and then takes the
+//! matches oldest first.
 
 use std::cell::Cell;
 use std::collections::BTreeSet;
@@ -14,24 +15,24 @@ use crate::engine::runtime::JobIndex;
 use crate::engine::store::{Job, JobScan, JobTable, Phase, Store};
 use crate::types::{Ctime, Filter, JobId, Millis, NodeId, NodeIndex, NodeSet, UnixMillis};
 
-/// The pause between two pieces.
+/// The time between two batches of a search.
 pub(crate) const SEARCH_PAUSE: Millis = Millis(1);
-/// How often the node that moves asks the others, each of which then goes through all its jobs.
+/// How often the node that runs the MOVE asks the others for matches. Each request makes them scan all their jobs.
 pub(crate) const SEARCH_EVERY: Millis = Millis(1000);
 
-/// The message that asks other nodes for the jobs of a queue that a filter lets pass, or for all jobs of the queue.
+/// Builds the message that asks other nodes for a queue's jobs that match `filter`, or for all its jobs.
 pub(super) fn matches_request(queue: &[u8], filter: Option<&Filter>) -> Message<'static> {
     Message::NeedMatches { queue: queue.into(), filter: filter.map_or(&b""[..], Filter::text).into() }
 }
 
-/// One search.
+/// The state of one search of the job table.
 #[derive(Debug)]
 pub(crate) struct Matches {
-    /// All jobs match if there is none.
+    /// `None` matches all jobs.
     filter: Option<Filter>,
     scan: JobScan,
     found: BTreeSet<(Ctime, JobId)>,
-    /// Whether a job may match whose body cannot be read.
+    /// Whether the filter could not be applied to some job because its body is unreadable.
     pub(super) has_unreadable: bool,
 }
 
@@ -50,12 +51,12 @@ impl Matches {
         self.request(queue)
     }
 
-    /// The message that makes the other nodes search.
+    /// Builds the message that makes the other nodes search.
     pub(super) fn request(&self, queue: &[u8]) -> Message<'static> {
         matches_request(queue, self.filter.as_ref())
     }
 
-    /// Does a piece of the search.
+    /// Scans the next batch of job slots.
     pub(crate) fn search(&mut self, store: &mut Store, queue: &[u8]) {
         let (slots, queue) = (store.agenda.scan_slots.take(), store.queues.find(queue));
         let waits = |job: &Job| Some(job.queue) == queue && job.phase == Phase::Queued;
@@ -75,7 +76,7 @@ impl Matches {
         self.found.extend(found.into_iter().map(|job| jobs[job].order()));
     }
 
-    /// The oldest match that still waits in the queue; none while the search lasts.
+    /// Takes the oldest match that is still queued. Returns `None` until the scan has finished.
     pub(crate) fn next(&mut self, jobs: &JobTable) -> Option<JobIndex> {
         if self.is_searching() {
             return None;
@@ -84,13 +85,13 @@ impl Matches {
         found.find(|job| jobs[*job].phase == Phase::Queued)
     }
 
-    /// A match could not be moved, and is the next one again.
+    /// Puts back a match that could not be moved, so that it is retried next.
     pub(super) fn put_back(&mut self, job: (Ctime, JobId)) {
         self.found.insert(job);
     }
 }
 
-/// Jobs that go to the MOVE of another node.
+/// A transfer of matching jobs to the node that runs a MOVE.
 #[derive(Debug)]
 struct Shipment {
     to: NodeId,
@@ -99,14 +100,14 @@ struct Shipment {
     next_at: UnixMillis,
 }
 
-/// How many jobs one message of a shipment brings.
+/// The most jobs in one message of a shipment.
 const BATCH: usize = 100;
-/// How many shipments a node keeps: enough for a hundred users with all the MOVEs that they may have.
+/// The most concurrent shipments on a node: enough for a hundred users who each run as many MOVEs as they may.
 const MOST_SHIPMENTS: usize = 10_000;
-/// How many of them go on in one iteration.
+/// The most shipments that advance in one event-loop iteration.
 const SHIPMENTS_AT_ONCE: usize = 100;
 
-/// What the MOVEs of other nodes have asked for.
+/// The shipments that other nodes have requested for their MOVEs.
 #[derive(Debug, Default)]
 pub(crate) struct Shipments(Vec<Shipment>);
 
@@ -117,7 +118,7 @@ impl Shipments {
 }
 
 impl Shipments {
-    /// NEEDMATCHES: another node moves jobs by a filter, or all jobs if the filter is empty.
+    /// Handles NEEDMATCHES: starts a shipment of the jobs that match `filter`, or of all jobs if it is empty.
     pub(crate) fn need_matches(&mut self, local: &mut Local, sender: NodeIndex, queue: &[u8], filter: &[u8]) {
         let to = local.nodes.id(sender);
         let is_known = self.0.iter().any(|shipment| shipment.to == to && *shipment.queue == *queue);
@@ -147,7 +148,7 @@ impl Shipments {
     }
 }
 
-/// False when the shipment is over.
+/// Continues a shipment's search, or sends its next batch. Returns false when the shipment has ended.
 fn ship_some(local: &mut Local, shipment: &mut Shipment, out: &mut Effects) -> bool {
     let takers = local.nodes.without_leaving(local.nodes.responsive());
     let to = local.nodes.find_member(&shipment.to).filter(|node| takers.contains(*node));

@@ -1,18 +1,18 @@
-//! MOVE: jobs go to another queue, and dead letters back to where they come from.
+//! MOVE: moves jobs to another queue, or redrives dead letters to their source queue.
 //!
-//! The node that gets the command moves the jobs that wait in its queue, a few at a time, and asks the other nodes for theirs
-//! as if a worker waited here. Each job is handed off to a successor (`replication/handoff.rs`), so an interrupted MOVE can be
-//! repeated. Only jobs that existed at the start are moved: a redriven job that fails again stays a dead letter.
+//! The node that receives the command moves its own waiting jobs in batches, and requests those of other nodes as if a
+//! worker were waiting here. Each job is handed off to a successor (`replication/handoff.rs`), so an interrupted MOVE
+//! can be repeated. Only jobs that existed at the start are moved: a redriven job that fails again stays a dead letter.
 //!
-//! With a filter each node looks through its jobs (`matches.rs`), and the other nodes send only the jobs that match.
+//! With a filter, each node scans its jobs (`matches.rs`), and the other nodes send only the matching ones.
 //!
-//! Dead letters belong to no group, so nothing tells which ones must go first. Before it moves one whose job had a group,
-//! the node therefore collects those of all other nodes, and then moves them oldest first.
+//! Dead letters belong to no group, so nothing enforces their order. Before it moves one whose job had a group, the
+//! node therefore collects the dead letters of all other nodes, and then moves them oldest first.
 //!
-//! A MOVE is complete only if every other node has said that it has sent its jobs. It is partial if one is out of reach in the
-//! end, or if this node begins to leave: a leaving node must not fetch jobs. A dead letter stays if the user that started the
-//! MOVE may not write to its original queue, and that makes the MOVE partial too. So does a body that a filter needs and that cannot
-//! be read.
+//! A MOVE is complete only if every other node has confirmed that it sent its jobs. It is partial if a node is
+//! unreachable at the end, or if this node begins to leave, because a leaving node must not fetch jobs. It is also
+//! partial if it skips a job: a dead letter whose source queue the user may not write to, or a job whose body the
+//! filter needs but cannot read.
 
 use std::collections::BTreeSet;
 
@@ -37,24 +37,26 @@ use crate::types::{
     Ctime, Derivation, EndReason, Extras, JobId, Millis, NodeIndex, NodeSet, Span32, UnixMillis,
 };
 
-/// Jobs per second without RATE.
+/// The default for RATE, in jobs per second.
 const DEFAULT_RATE: u64 = 10_000;
 /// The time between two batches at high rates, and the most jobs of one batch.
 pub(super) const TICK: Millis = Millis(10);
 const LARGEST_BATCH: usize = 500;
-/// How many hand-offs may be unconfirmed before the next ones follow; see [`handoff::is_in_transit`].
+/// The most unconfirmed hand-offs. At this limit, a task waits; see [`handoff::is_in_transit`].
 pub(super) const MOST_IN_TRANSIT: usize = 1000;
 /// How often other nodes are asked for their jobs, and a refused job is tried again.
 const ASK_EVERY: Millis = Millis(50);
-/// After how long without any job the work is done. A node that has just got jobs from others gives none away for five seconds.
+/// A MOVE ends after this long without finding a job. It exceeds the five seconds for which a node that has just
+/// imported jobs exports none.
 const DONE_AFTER: Millis = Millis(8000);
 /// How long a grouped job waits for an earlier job of its group that another node has queued.
 const GROUP_TIMEOUT: Millis = Millis(3000);
-/// What one turn of a task counts against the budget of the iteration, beside its jobs.
+/// The fixed cost of running a task once, which is charged to the iteration's budget in addition to its jobs.
 const TURN_EFFORT: usize = 32;
-/// How many jobs that cannot be moved are passed over in search of one that can.
+/// The most unmovable jobs that are skipped at the head of the queue before the job table is searched instead.
 const MOST_PASSED_OVER: usize = 1000;
-/// A longer name of a queue may not fit into the message by which a node says that it has sent all jobs.
+/// The longest queue name for which a MOVE waits for confirmations. A longer one may not fit in the message with which
+/// a node confirms that it has sent all jobs.
 const LONGEST_CONFIRMED_NAME: usize = 128 * 1024;
 const NANOS_PER_MS: u64 = 1_000_000;
 
@@ -69,12 +71,12 @@ impl Moves {
         self.tasks.iter().filter(|task| task.is_running).map(|task| task.next_at).min()
     }
 
-    /// A node is no member any more, and its row will be freed.
+    /// Forgets a node that is no longer a member, because its index will be reused.
     pub(crate) fn forget_node(&mut self, node: NodeIndex) {
         self.tasks.iter_mut().for_each(|task| task.shipped.remove(node));
     }
 
-    /// This node begins to leave.
+    /// Stops all running MOVEs and marks them as partial, because this node is beginning to leave.
     pub(crate) fn stop_for_drain(&mut self) {
         for task in self.tasks.iter_mut().filter(|task| task.is_running) {
             (task.is_running, task.is_partial) = (false, true);
@@ -86,28 +88,30 @@ impl Moves {
 #[derive(Debug)]
 struct Task {
     from: Box<[u8]>,
-    /// `None`: each job goes back to the queue that it died in.
+    /// The destination. `None` redrives each dead letter to its source queue.
     to: Option<Box<[u8]>>,
     restriction: Option<Box<Restriction>>,
-    /// Whether a job stays because the user may not write to its destination, or another node cannot read its body.
+    /// Whether a job was skipped because the user may not write to its destination, or another node cannot read its
+    /// body.
     has_skipped: bool,
-    /// The search for the jobs that the filter lets pass, if there is a filter.
+    /// The search of the job table, if there is a filter or too many jobs were skipped.
     matches: Option<Matches>,
-    /// Younger jobs stay.
+    /// Jobs created after this time are not moved.
     created_until: Ctime,
     left: u64,
-    /// The time that each job takes at the rate, and when the next job is due, in nanoseconds.
+    /// The interval between two jobs at the requested rate, in nanoseconds. `next_job_at` has the same unit.
     nanos_apart: u64,
     next_job_at: u64,
     moved: u64,
     /// The moved jobs whose holders may not have confirmed the hand-off yet.
     in_transit: Vec<JobId>,
-    /// Why the destination takes no job at the moment.
+    /// Why the destination currently refuses jobs.
     refusal: Option<Refusal>,
     is_running: bool,
     /// Whether it has ended although jobs may be left.
     is_partial: bool,
-    /// The jobs that stay because they are larger than the destination, or its bindings cannot read their bodies.
+    /// The jobs that are skipped because they can never fit in the destination, or its bindings cannot read their
+    /// bodies.
     refused: BTreeSet<JobId>,
     /// The nodes that have sent all their jobs.
     shipped: NodeSet,
@@ -126,7 +130,7 @@ impl UserTask for Task {
     }
 }
 
-/// How far a MOVE has come with collecting the dead letters of the other nodes.
+/// The progress of a MOVE in collecting the other nodes' dead letters.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Collection {
     NotNeededYet,
@@ -135,7 +139,7 @@ enum Collection {
 }
 
 impl Moves {
-    /// MOVE.
+    /// Runs MOVE: starts a task, stops it, or reports its state.
     pub(crate) fn move_jobs(
         &mut self,
         local: &mut Local,
@@ -156,7 +160,7 @@ impl Moves {
                 }
                 local.store.spill.for_filters.forget_failed_reads();
                 let created_until = local.store.close_generation(from);
-                // Without a rate the first batch goes at once.
+                // Without RATE, backdate the start so that the first batch is moved immediately.
                 let (rate, start) = if *rate == 0 {
                     (DEFAULT_RATE, local.store.now - TICK)
                 } else {
@@ -213,7 +217,7 @@ impl Moves {
         Reply::Words(rows.map(|(name, value)| vec![name.into(), value.into()]).collect())
     }
 
-    /// A node has sent all jobs of a queue that this node asked for.
+    /// Records that a node has sent all the jobs of a queue that this node requested.
     pub(crate) fn shipment_ended(
         &mut self,
         store: &mut Store,
@@ -232,7 +236,7 @@ impl Moves {
         }
     }
 
-    /// Moves the jobs whose turn it is. The tasks share one budget, and those that have been due longest go first.
+    /// Runs the next batch of each due task. The tasks share one budget, and those that have been due longest go first.
     pub(crate) fn continue_moves(
         &mut self,
         local: &mut Local,
@@ -258,7 +262,7 @@ impl Moves {
 
 fn move_some(local: &mut Local, replicator: &mut Replicator, task: &mut Task, out: &mut Effects) {
     let now = local.store.now.0.saturating_mul(NANOS_PER_MS);
-    // Time in which there was nothing to move is not made up for.
+    // Limit the rate credit, so that idle time does not cause a burst.
     task.next_job_at = task.next_job_at.max(now.saturating_sub(2 * TICK.0 * NANOS_PER_MS));
     task.next_at = local.store.now + ASK_EVERY;
     task.in_transit.retain(|id| handoff::is_in_transit(local, id));
@@ -316,7 +320,8 @@ fn is_letter_of_group(extras: &Extras<'_>) -> bool {
     extras.get(DEAD_LETTER).is_some() && extras.get(GROUP).is_some()
 }
 
-/// Whether other nodes have yet to send their dead letters. Those that are down, or of an older version, are not waited for.
+/// Requests the other nodes' dead letters if they are being collected, and returns whether some are outstanding. Nodes
+/// that are down or run an older version are not waited for.
 fn is_collecting(local: &mut Local, task: &mut Task, out: &mut Effects) -> bool {
     let Collection::Awaits { nodes, ask_at } = &mut task.collection else { return false };
     let able = local.nodes.responsive().intersection(local.nodes.those_with(Features::EXTENSIONS));
@@ -338,7 +343,7 @@ fn is_collecting(local: &mut Local, task: &mut Task, out: &mut Effects) -> bool 
     true
 }
 
-/// The first job that waits in the queue and may go now, and where to.
+/// Returns the first queued job that may be moved now, and its destination.
 fn next_to_move(store: &mut Store, task: &mut Task) -> Option<(JobIndex, Vec<u8>)> {
     if let Some(matches) = task.matches.as_mut().filter(|matches| matches.is_searching()) {
         matches.search(store, &task.from);
@@ -366,13 +371,13 @@ fn next_to_move(store: &mut Store, task: &mut Task) -> Option<(JobIndex, Vec<u8>
     let mut jobs = queue.created_until(&store.jobs, task.created_until);
     let found = jobs.by_ref().take(MOST_PASSED_OVER).find_map(&mut destination);
     if found.is_none() && !queue.is_purging() && jobs.next().is_some() {
-        // The jobs behind these are found by a search of the job table.
+        // Too many jobs were skipped, so find the rest by a search of the job table.
         task.matches = Some(Matches::new(None));
     }
     found
 }
 
-/// No job is at hand: the search goes on, or other nodes may have more.
+/// Handles a task that has no job to move: continues the search, asks other nodes for more jobs, or ends the task.
 fn ask_for_more_to_move(local: &mut Local, task: &mut Task, out: &mut Effects) {
     let is_purging = local.store.queues.find_queue(&task.from).is_some_and(|(_, queue)| queue.is_purging());
     if is_purging || task.matches.as_ref().is_some_and(Matches::is_searching) {
@@ -384,7 +389,8 @@ fn ask_for_more_to_move(local: &mut Local, task: &mut Task, out: &mut Effects) {
     task.refusal = None;
     let is_quiet = local.nodes.is_alone() || local.store.now.since(task.last_job_at) >= DONE_AFTER;
     let answering = local.nodes.members().without(local.nodes.unresponsive());
-    // Older nodes do not say when they have sent all, and RC1 is not asked for the jobs of a search.
+    // Older nodes do not confirm that they have sent everything, and RC1 nodes are not asked for the matches of a
+    // search.
     let confirming = answering.without(local.nodes.those_known_without(Features::EXTENSIONS));
     if is_quiet && (task.shipped.contains_all(confirming) || task.from.len() > LONGEST_CONFIRMED_NAME) {
         let asked =
@@ -408,7 +414,7 @@ fn ask_for_more_to_move(local: &mut Local, task: &mut Task, out: &mut Effects) {
     if local.store.now.since(task.last_job_at) < SEARCH_EVERY {
         task.next_at = local.store.now + ASK_EVERY;
     } else {
-        // NEEDJOBS brings only jobs that a worker may get, and so none of a paused queue.
+        // Ask for matches too, because NEEDJOBS fetches only deliverable jobs, and so none from a paused queue.
         local.nodes.send_all(local.nodes.responsive(), &matches_request(&task.from, None), out);
     }
 }
@@ -439,12 +445,13 @@ pub(crate) fn move_job(
         home.filter(|_| is_home || (next.extras.get(DEAD_LETTER).is_some() && !to.ends_with(DEAD_SUFFIX)))
     {
         next.retry = next.extras.number(FIRST_RETRY).map(|retry| Span32::new(Millis(retry)));
-        // Elsewhere it may be parked for inspection: it lives no shorter than as a letter, and can still be sent home.
+        // In a queue other than its source, the job may be parked for inspection. It keeps at least the dead letter's
+        // remaining TTL, and can still be redriven later.
         next.ttl = Some(left.max(local.store.queues.policy_named(to).ttl.millis()));
         next.extras.remove(DEAD_LETTER);
         if is_home {
             next.ttl = next.extras.number(FIRST_TTL).map(Millis);
-            // The other bound queues have had their jobs.
+            // Do not fan out again, because the other bound queues have already received their jobs.
             if next.extras.get(STAYED).is_some() {
                 next.extras.set(STAYS, b"");
             }
@@ -465,7 +472,7 @@ pub(crate) fn move_job(
     Ok(())
 }
 
-/// The queue in which a job became a dead letter, if it is one or was one.
+/// Returns the queue in which a job was dead-lettered, if it is or was a dead letter.
 fn died_in<'a>(extras: &'a Extras<'_>) -> Option<&'a [u8]> {
     dead_letter_source(extras).or(extras.get(DIED_IN))
 }

@@ -1,12 +1,12 @@
 //! QPURGE: ends all jobs of a queue that exist now.
 //!
-//! It sets a time in the policy of the queue: jobs that were created until then are over. So it reaches all nodes, those too
-//! that are away or join later, and a job cannot come back with any of them. With WHERE the time has a field of its own, whose
-//! name ends with the filter.
+//! It stores a timestamp in the queue's policy, and all jobs created up to that time count as ended. Policies reach
+//! every node, including those that are down or join later, so no node can bring a purged job back. With WHERE, the
+//! timestamp is stored in a separate field whose name ends with the filter.
 //!
-//! Each node removes its own replicas: a bounded number of queued ones at once, the others in a pass over all jobs. Until that
-//! pass ends, the queue checks each job before delivering it (`store/queue/purging.rs`). If queued jobs are left to the pass, the
-//! client's reply waits for it.
+//! Each node removes its own replicas: a bounded number of queued ones at once, the others in a pass over all jobs.
+//! Until that pass ends, the queue checks each job before delivering it (`store/queue/purging.rs`). If queued jobs are
+//! left to the pass, the client's reply waits for it.
 
 use std::cell::Cell;
 use std::collections::VecDeque;
@@ -22,14 +22,15 @@ use crate::types::{Filter, JobId};
 
 /// How many jobs one step ends at most, and how many queues it releases.
 const MOST_AT_ONCE: usize = 1024;
-/// How many filters one step applies, about. A queue may have thousands of purges, and an old job meets them all.
+/// The approximate limit on filter evaluations in one step. A queue may have thousands of purges, and an old job is
+/// checked against all of them.
 const FILTERS_AT_ONCE: usize = 32 * MOST_AT_ONCE;
 
 /// The passes that end purged jobs. Each has a number; a purge is complete when a pass that began after it has ended.
 #[derive(Debug, Default)]
 pub(crate) struct Purges {
     scan: JobScan,
-    /// The last pass that has begun, and the last one that is needed.
+    /// The number of the last pass that has begun. `needed` is the number of the last pass that must run.
     begun: u64,
     needed: u64,
     /// The queues and clients that wait for the end of a pass, in the order of the passes.
@@ -37,7 +38,7 @@ pub(crate) struct Purges {
     clients: VecDeque<(u64, ClientId)>,
     /// The client whose QPURGE is carried out in this step.
     requester: Option<ClientId>,
-    /// Its filter, which is the only one that this step has to apply.
+    /// The filter of that QPURGE. It is the only one that this step has to apply.
     filter: Option<Box<Filter>>,
     /// How many queued jobs have been looked at since the last round of background work or QPURGE.
     examined: usize,
@@ -64,7 +65,7 @@ impl Purges {
         (self.requester, self.filter, self.examined) = (Some(client), filter, 0);
     }
 
-    /// The queues that a name stands for were purged, here or elsewhere: ends their jobs.
+    /// Ends the jobs of the queues that match `name`, after a purge on this or another node.
     pub(crate) fn queues_were_purged(
         &mut self,
         local: &mut Local,
@@ -75,7 +76,7 @@ impl Purges {
         self.needed = self.begun + 1;
         local.store.agenda.work_by(local.store.now);
         local.store.purge_outcomes(name);
-        // The sweep of policies reports each of many queues later.
+        // If many queues match, the policy sweep reports each of them later, to `queue_was_purged`.
         let mut has_backlog = local.store.queues.needs_sweep(name);
         for queue in if has_backlog { Vec::new() } else { local.store.queues.matching(name) } {
             has_backlog |= self.purge_queue(local, replicator, queue, out);
@@ -88,7 +89,7 @@ impl Purges {
         }
     }
 
-    /// The same for one of the many queues that a wildcard stands for.
+    /// Ends the purged jobs of one of the many queues that match a wildcard purge.
     pub(crate) fn queue_was_purged(
         &mut self,
         local: &mut Local,
@@ -101,13 +102,14 @@ impl Purges {
         }
         local.store.queues.open(queue, local.store.now).end_purge(u64::MAX);
         local.store.signal(queue);
-        // If the pass of the purge is over, none of its jobs is left.
+        // If the purge's pass has finished, no purged jobs remain.
         if self.scan.is_running() || self.needed > self.begun {
             self.purge_queue(local, replicator, queue, out);
         }
     }
 
-    /// Ends the purged jobs that wait in a queue, which are among its oldest. True if some may be left to the pass.
+    /// Ends the purged jobs that wait in a queue, which are among its oldest. Returns true if some may be left to the
+    /// pass.
     fn purge_queue(
         &mut self,
         local: &mut Local,
@@ -142,7 +144,7 @@ impl Purges {
         has_backlog
     }
 
-    /// Goes on with the pass over all jobs, if one is needed.
+    /// Starts or continues the pass over all jobs, if one is needed.
     pub(crate) fn go_on_purging(
         &mut self,
         local: &mut Local,
@@ -155,7 +157,7 @@ impl Purges {
         }
         if self.scan.is_running() {
             for index in self.next_purged(&mut local.store) {
-                // Jobs that wait for their copies together end together.
+                // The job may be gone already: jobs that wait for replication together also end together.
                 let Some(job) = local.store.jobs.get(index) else { continue };
                 if local.store.queues.queue(job.queue).and_then(Queue::purged_next) == Some(index) {
                     local.store.signal(job.queue);
@@ -166,7 +168,7 @@ impl Purges {
         self.release(local, self.begun - u64::from(self.scan.is_running()), out);
     }
 
-    /// The purged jobs in the next piece of the pass.
+    /// Returns the purged jobs in the next batch of the pass.
     fn next_purged(&mut self, store: &mut Store) -> Vec<JobIndex> {
         let (slots, mut found, filters) = (store.agenda.scan_slots.take(), Vec::new(), Cell::new(0));
         self.scan.visit(&store.jobs, slots, |index, job| {
@@ -180,7 +182,7 @@ impl Purges {
         found
     }
 
-    /// Releases the queues and clients that have waited for passes up to this one.
+    /// Releases the queues and clients that wait for passes up to number `ended`.
     fn release(&mut self, local: &mut Local, ended: u64, out: &mut Effects) {
         for _ in 0..MOST_AT_ONCE {
             let Some((_, name)) = self.queues.pop_front_if(|(pass, _)| *pass <= ended) else { break };
@@ -190,7 +192,8 @@ impl Purges {
             }
         }
         while let Some((_, client)) = self.clients.pop_front_if(|(pass, _)| *pass <= ended) {
-            // The reply must tell if the purge cannot be stored, as it does in the step of the command.
+            // Hold the reply until the policy is saved, so that it reports a failure to store the purge, as an
+            // immediate reply would.
             local.store.journal.hold_replies(Hold::Policy);
             local.nodes.must_be_saved();
             local.save_changed_nodes(out);
@@ -208,7 +211,7 @@ pub(crate) fn end_skipped(local: &mut Local, replicator: &mut Replicator, id: Jo
     }
 }
 
-/// QPURGE: ends all jobs of a queue, or of all whose names begin so, that exist now.
+/// Runs QPURGE: ends all existing jobs of a queue, or of all queues that match a prefix pattern.
 pub(crate) fn purge(local: &mut Local, queue: &[u8], filter: Option<&Filter>, out: &mut Effects) -> Reply {
     let until = local.store.close_generation(queue).millis();
     let value: Box<[u8]> = until.0.to_string().into_bytes().into();

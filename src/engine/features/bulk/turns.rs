@@ -1,7 +1,7 @@
-//! Keeps one user's bulk operations from taking all places on the nodes.
+//! Limits each user's concurrent bulk operations, so that one user cannot occupy all task slots of the nodes.
 //!
-//! The other nodes do not learn whose an operation is. So the node of the client starts only a few for each user with limited
-//! queues. The rest wait here, within the memory of their tenant.
+//! Other nodes do not know which user started an operation. The client's node therefore starts only a few at a time for
+//! each user who is restricted to some queues. The rest wait here, and are charged to their tenant's memory.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -44,18 +44,18 @@ struct OfUser {
     waiting_bytes: usize,
 }
 
-/// What becomes of a new operation.
+/// Whether a new operation starts now, is queued, or is refused.
 pub(crate) enum Turn {
     Now(BulkCall),
     Later,
     Refused,
 }
 
-/// The users that have operations.
+/// The running and queued operations of each user.
 #[derive(Debug, Default)]
 pub(super) struct Turns {
     by_user: BTreeMap<UserName, OfUser>,
-    /// An entry for each operation that has ended, and whose place is not passed on yet.
+    /// One entry for each operation that has ended and whose slot has not been reassigned yet.
     ended: VecDeque<UserName>,
 }
 
@@ -83,7 +83,7 @@ impl Turns {
         Turn::Later
     }
 
-    /// One of the user's operations has ended.
+    /// Records that one of the user's operations has ended.
     pub(super) fn end(&mut self, store: &mut Store, user: UserName) {
         match self.by_user.get_mut(&user) {
             Some(own) if own.waiting.is_empty() => self.free_place(&user),
@@ -106,7 +106,7 @@ impl Turns {
         !self.ended.is_empty()
     }
 
-    /// The next operation that takes the place of an ended one, with its user and its deadline.
+    /// Returns the next queued operation that takes over the slot of an ended one, with its user and its deadline.
     pub(super) fn next_call(&mut self, store: &mut Store) -> Option<(BulkCall, UserName, UnixMillis)> {
         loop {
             let user = self.ended.pop_front()?;
@@ -120,7 +120,7 @@ impl Turns {
         }
     }
 
-    /// The memory account was reset.
+    /// Drops the reservations of queued operations, because flushing all jobs has reset the memory accounting.
     pub(super) fn jobs_were_flushed(&mut self) {
         let waiting = self.by_user.values_mut().flat_map(|own| &mut own.waiting);
         waiting.for_each(|waiting| waiting.reservation = Reservation::default());
