@@ -21,12 +21,12 @@ impl Chance {
         mix(self.0)
     }
 
-    /// Uniform below `n`, which is above 0.
+    /// Draws uniformly from `0..n`. `n` must be positive.
     pub fn below(&mut self, n: u64) -> u64 {
         ((u128::from(self.next()) * u128::from(n)) >> 64) as u64
     }
 
-    /// Uniform, both ends included.
+    /// Draws uniformly from `min..=max`.
     pub fn between(&mut self, min: u64, max: u64) -> u64 {
         min + self.below(max - min + 1)
     }
@@ -56,7 +56,7 @@ impl Chance {
     }
 }
 
-/// Makes each bit depend on every other.
+/// Scrambles a word so that each output bit depends on every input bit (the SplitMix64 finalizer).
 pub fn mix(word: u64) -> u64 {
     let word = (word ^ (word >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
     let word = (word ^ (word >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);

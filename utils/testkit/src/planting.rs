@@ -18,7 +18,7 @@ pub struct Change {
     pub new: String,
 }
 
-/// Reads the changes of a planted bug.
+/// Parses the changes in a mutant's file.
 pub fn parse(text: &str) -> Result<Vec<Change>, String> {
     let mut changes = Vec::new();
     for part in text.split("\n@@ ").skip(1) {
@@ -30,7 +30,7 @@ pub fn parse(text: &str) -> Result<Vec<Change>, String> {
     if changes.is_empty() { Err("nothing is changed".to_owned()) } else { Ok(changes) }
 }
 
-/// The changed text of a file of the tree below `root`.
+/// Returns the text of the file below `root` with the change applied.
 pub fn changed(change: &Change, root: &Path) -> Result<String, String> {
     let text = read(&root.join(&change.path))?;
     match text.matches(&change.old).count() {
@@ -39,7 +39,8 @@ pub fn changed(change: &Change, root: &Path) -> Result<String, String> {
     }
 }
 
-/// The function of the planted tree that says which mutant is switched on: the number in `PLANTED`, or 0 for none.
+/// The source of the function that is added to the mutated tree. It returns the active mutant's number from the
+/// environment variable `PLANTED`, or 0 for none.
 const SWITCH: &str = r#"
 pub(crate) fn planted() -> usize {
     static NUMBER: std::sync::LazyLock<usize> =
@@ -48,10 +49,11 @@ pub(crate) fn planted() -> usize {
 }
 "#;
 
-/// Plants all these mutants into the tree below `root`, each behind its number (from 1), so that one build serves all.
+/// Applies all mutants in `files` to the tree below `root`. Each is enabled at run time by its number (from 1), so that
+/// one build serves all.
 ///
-/// A changed function gets a copy of its body with the change, which runs instead of it while the mutant is switched on.
-/// A change that only widens a visibility always applies.
+/// A changed function gets a mutated copy of its body, which runs instead while the mutant is enabled. A change that
+/// only widens a visibility always applies.
 pub fn plant(files: &[String], root: &Path) -> Result<(), String> {
     // The mutated bodies, by file, start of the original body, and mutant.
     let mut bodies: BTreeMap<String, BTreeMap<(usize, usize), String>> = BTreeMap::new();
@@ -84,7 +86,7 @@ fn insert_bodies(text: &mut String, bodies: BTreeMap<(usize, usize), String>) {
     }
 }
 
-/// What stands between the braces of the function that contains `part`, in source that rustfmt has formatted.
+/// Returns the range of the body of the function that contains `part`. The source must be formatted by rustfmt.
 fn body_around(text: &str, part: &str) -> Option<Range<usize>> {
     let at = text.find(part)?;
     text[..at].rmatch_indices("fn ").find_map(|(keyword, _)| {

@@ -1,13 +1,13 @@
-//! A disk in memory with two images: what the system shows, and what survives a power cut.
+//! An in-memory disk with two images: what the operating system shows, and what survives a power cut.
 //!
 //! The fault model:
 //!
-//! * A write, a truncation or a new name is seen at once and durable after a sync. At a power cut each write that
-//!   was not synced is kept, dropped, or kept up to a multiple of 512 bytes, independently of the others; a file
-//!   grows over what was dropped with zeros. Of the changes of names that were not synced a prefix is kept, as
-//!   journaling file systems do it, except that a file without a durable name may be empty.
-//! * Any call may fail, with nothing done or, for writes, with a part done. After a failed sync what was not
-//!   synced is as if it had been (the system has forgotten that it was not), but survives no power cut.
+//! * A write, a truncation or a new name is visible at once, and durable after a sync. At a power cut, each unsynced
+//!   write is independently kept, dropped, or torn at a multiple of 512 bytes, and gaps in a file read as zeros.
+//!   A prefix of the unsynced directory changes is kept, as in journaling file systems, except that a file without
+//!   a durable name may be empty.
+//! * Any call may fail without effect, and a write may be partial. After a failed sync, the unsynced data stays
+//!   visible and counts as clean, but does not survive a power cut.
 //! * The machine may stop at any call.
 
 use std::cell::RefCell;
@@ -17,10 +17,10 @@ use std::rc::Rc;
 
 use disque::aof::FileLayer;
 
-/// What goes wrong at a call.
+/// A fault that is injected into one call.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Fault {
-    /// It fails with this number.
+    /// The call fails with this `errno`.
     Error(i32),
     /// A write writes one byte less than it is asked to, but at least one.
     Short,
@@ -32,7 +32,8 @@ pub const EINTR: i32 = 4;
 pub const EIO: i32 = 5;
 pub const ENOSPC: i32 = 28;
 
-/// `durable` with `pending` on top is `live`, but for what was not durable when a sync failed: that never will be.
+/// A file's contents. `live` equals `durable` plus the `pending` changes, except after a failed sync: the changes that
+/// were pending then stay in `live`, but never become durable.
 #[derive(Clone, Debug, Default)]
 struct Inode {
     live: Vec<u8>,
@@ -60,17 +61,17 @@ struct State {
     pending_names: Vec<Naming>,
     calls: u64,
     faults: BTreeMap<u64, Fault>,
-    /// Every call from here on fails with this, until it is taken back.
+    /// While set, every call fails with this `errno`.
     broken: Option<i32>,
-    /// The same for syncs alone.
+    /// While set, every sync fails with this `errno`.
     sync_error: Option<i32>,
-    /// There is no room: files cannot be made, and of what is written at most a part finds a place.
+    /// The disk is full: files cannot be created, and writes are short or fail.
     full: bool,
     stopped: bool,
     log: Vec<&'static str>,
 }
 
-/// The disk. Clones are the same one.
+/// The simulated disk. Clones share the same state.
 #[derive(Clone, Debug, Default)]
 pub struct SimDisk(Rc<RefCell<State>>);
 
@@ -79,17 +80,17 @@ impl SimDisk {
         SimDisk::default()
     }
 
-    /// Lets the call with this number go wrong; the first is 0.
+    /// Injects a fault into the call with this number, counted from 0.
     pub fn fault_at(&self, call: u64, fault: Fault) {
         self.0.borrow_mut().faults.insert(call, fault);
     }
 
-    /// Lets all calls fail, or none any more.
+    /// Makes all calls fail with `error`, or succeed again for `None`.
     pub fn set_broken(&self, error: Option<i32>) {
         self.0.borrow_mut().broken = error;
     }
 
-    /// Lets all syncs fail, or none any more.
+    /// Makes all syncs fail with `error`, or succeed again for `None`.
     pub fn set_sync_error(&self, error: Option<i32>) {
         self.0.borrow_mut().sync_error = error;
     }
@@ -98,19 +99,19 @@ impl SimDisk {
         self.0.borrow_mut().full = full;
     }
 
-    /// What was to go wrong at certain calls does not.
+    /// Removes the faults that were scheduled for single calls.
     pub fn clear_faults(&self) {
         self.0.borrow_mut().faults.clear();
     }
 
-    /// Nothing goes wrong any more.
+    /// Removes all injected faults.
     pub fn mend(&self) {
         let mut state = self.0.borrow_mut();
         (state.broken, state.sync_error, state.full) = (None, None, false);
         state.faults.clear();
     }
 
-    /// Turns over one bit of a file, for good.
+    /// Flips one bit of a file, in both the live and the durable image.
     pub fn flip(&self, name: &str, bit: u64) {
         let mut state = self.0.borrow_mut();
         let Some(inode) = state.names.get(name).copied() else { return };
@@ -122,12 +123,12 @@ impl SimDisk {
         }
     }
 
-    /// How many calls there were.
+    /// Returns the number of calls so far.
     pub fn calls(&self) -> u64 {
         self.0.borrow().calls
     }
 
-    /// The names of the calls.
+    /// Returns the names of all calls so far, in order.
     pub fn call_log(&self) -> Vec<&'static str> {
         self.0.borrow().log.clone()
     }
@@ -136,7 +137,7 @@ impl SimDisk {
         self.0.borrow().stopped
     }
 
-    /// The process ends, the machine goes on: a disk with all that was written.
+    /// Returns the disk as it is after the process is killed: everything that was written survives.
     pub fn after_kill(&self) -> SimDisk {
         let state = self.0.borrow();
         let disk = SimDisk::new();
@@ -146,7 +147,7 @@ impl SimDisk {
         disk
     }
 
-    /// The power fails: a disk with what was synced and some of the rest.
+    /// Returns the disk as it is after a power cut: what was synced survives, and a random part of the rest.
     pub fn after_power_cut(&self, mut draw: impl FnMut(u64) -> u64) -> SimDisk {
         let state = self.0.borrow();
         let mut names = state.durable_names.clone();
@@ -169,7 +170,7 @@ impl SimDisk {
         disk
     }
 
-    /// A file that has always been there.
+    /// Creates a file that is already durable.
     pub fn put(&self, name: &str, bytes: &[u8]) {
         let mut state = self.0.borrow_mut();
         let inode = Inode { live: bytes.to_vec(), durable: bytes.to_vec(), ..Inode::default() };
@@ -188,7 +189,7 @@ impl SimDisk {
         self.0.borrow().names.keys().cloned().collect()
     }
 
-    /// Counts a call, and lets it go wrong if it is to.
+    /// Counts a call, and applies the fault that is injected for it, if any.
     fn call(&self, name: &'static str) -> io::Result<Option<Fault>> {
         let mut state = self.0.borrow_mut();
         if state.stopped {
@@ -223,7 +224,7 @@ impl Inode {
         }
     }
 
-    /// What was not synced is lost, and the system thinks that it was written.
+    /// Discards the unsynced changes after a failed sync. They stay visible, as if they had been written.
     fn forget(&mut self) {
         self.pending.clear();
     }
@@ -293,7 +294,7 @@ impl FileLayer for SimDisk {
         let fault = self.call("write")?;
         let mut len = if fault == Some(Fault::Short) { (bytes.len() - 1).max(1) } else { bytes.len() };
         if self.0.borrow().full {
-            // The first call fills what is left, the next finds nothing.
+            // Each write stores only half of its bytes, until the rest is small and fails.
             len /= 2;
             if len < 16 {
                 return Err(io::Error::from_raw_os_error(ENOSPC));
@@ -362,7 +363,7 @@ impl FileLayer for SimDisk {
         }
         state.pending_names.clear();
         state.durable_names = state.names.clone();
-        // What has no name any more can only be written to, and is never read again.
+        // Free the contents of unlinked files. They may still be written to, but are never read again.
         let State { inodes, names, .. } = &mut *state;
         let named: std::collections::BTreeSet<usize> = names.values().copied().collect();
         for (number, inode) in inodes.iter_mut().enumerate() {

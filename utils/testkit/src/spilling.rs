@@ -16,7 +16,7 @@ pub struct Spilling {
 
 impl Spilling {
     pub fn start(engine: &mut Engine, now: UnixMillis) -> Spilling {
-        // With a lasting file, SYNC would be answered differently.
+        // Use `Once`, because a permanent AOF would change the reply to SYNC.
         engine.step(now, Input::Control(Control::Persist(Persistence::Once)), &mut Effects::new());
         spill::set_limits(engine, Some(SpillLimits::everything()));
         Spilling::default()

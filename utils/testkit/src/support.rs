@@ -1,4 +1,4 @@
-//! Real servers for tests: started on a free port in a directory of their own, killed when dropped.
+//! Real server processes for tests. Each starts on a free port in its own directory, and is killed when dropped.
 
 use std::collections::VecDeque;
 use std::io::{BufRead as _, BufReader, Read as _, Write as _};
@@ -13,7 +13,7 @@ use std::time::{Duration, Instant};
 use disque::resp::{self, Reply, Value};
 use socket2::SockRef;
 
-/// How long a test waits for what must come; only failing tests wait this long.
+/// The timeout for something that must happen. Only failing tests wait this long.
 pub const PATIENCE: Duration = Duration::from_secs(20);
 
 /// Set in a process that runs a single test; see `run_again`.
@@ -42,7 +42,7 @@ pub fn skip_without(program: &str) {
     println!("SKIPPED: this test needs {program}");
 }
 
-/// A directory that goes away with the test.
+/// A temporary directory that is removed on drop.
 pub struct Scratch(PathBuf);
 
 impl Scratch {
@@ -78,9 +78,9 @@ impl Server {
         Server::start_in(Scratch::new(), args)
     }
 
-    /// The same in a given directory.
+    /// Like `start`, in the given directory.
     pub fn start_in(dir: Scratch, args: &[&str]) -> Server {
-        // Another process may take the port between the choice and the start; then another one is chosen.
+        // Retry, because another process may take the port between its choice and the start.
         for _ in 0..20 {
             let port = free_port();
             let mut child = spawn(dir.path(), port, args);
@@ -116,13 +116,14 @@ impl Drop for Server {
     }
 }
 
-/// A port of the loopback interface that is free, and so is the one 10000 above it for other nodes.
+/// Returns a free loopback port whose bus port, 10000 higher, is free too.
 ///
-/// Both lie below those that the system gives to whoever connects, or asks for any: of these one that is free now may be
-/// somebody's before the server has it, if many tests run. Ports come from blocks that no other test process uses meanwhile.
+/// Both lie below the system's ephemeral range, in which another test could take a free port before the server binds
+/// it. Ports come from blocks that no other test process uses at the same time.
 pub fn free_port() -> u16 {
     static BLOCKS: Mutex<PortBlocks> = Mutex::new(PortBlocks { claims: VecDeque::new(), unused: 0..0 });
-    // A child that another thread is just starting has a copy of the socket, which would go on listening after the drop.
+    // Shut the probe down explicitly. A child that another thread is just starting inherits the socket, which would
+    // keep listening after the drop.
     let stop_listening = |probe: TcpListener| drop(SockRef::from(&probe).shutdown(Shutdown::Both));
     let is_free = |port: u16| TcpListener::bind((Ipv4Addr::LOCALHOST, port)).map(stop_listening).is_ok();
     loop {
@@ -140,10 +141,10 @@ struct PortBlocks {
 }
 
 impl PortBlocks {
-    /// No client port is another node's bus port.
+    /// The range of client ports. It is narrow enough that none is another node's bus port.
     const PORTS: Range<u16> = 12_000..22_000;
     const LEN: u16 = 50;
-    /// The oldest block is released when there are more, so that other processes find some.
+    /// The most blocks that a process keeps. Beyond that, the oldest is released so that other processes find some.
     const MOST: usize = 40;
 
     fn next(&mut self) -> u16 {
@@ -168,7 +169,8 @@ impl PortBlocks {
     }
 }
 
-/// The server that cargo built for this test program. Cargo names it only to tests that it starts itself.
+/// Returns the path of the server that Cargo built for this test program. Cargo sets the variable only for tests that
+/// it starts itself.
 fn server_program() -> PathBuf {
     std::env::var_os("CARGO_BIN_EXE_disque-server").map(PathBuf::from).unwrap_or_else(|| {
         let test = std::env::current_exe().expect("this program has a path");
@@ -188,7 +190,7 @@ fn spawn(dir: &Path, port: u16, args: &[&str]) -> Child {
         .expect("the server program was built")
 }
 
-/// Reads the log until the server says that it is ready; then lets the rest of the log go.
+/// Reads the log until the server reports that it is ready, and then discards the rest in the background.
 fn wait_until_ready(child: &mut Child) -> bool {
     let mut log = BufReader::new(child.stdout.take().expect("the log is piped"));
     let mut line = String::new();
@@ -202,7 +204,7 @@ fn wait_until_ready(child: &mut Child) -> bool {
     false
 }
 
-/// A client connection that speaks bytes and decodes replies with the library.
+/// A client connection that sends raw bytes and decodes replies with the library.
 pub struct Connection {
     pub stream: TcpStream,
     buffer: Vec<u8>,
@@ -251,7 +253,7 @@ impl Connection {
         }
     }
 
-    /// Everything until the server closes the connection.
+    /// Reads all remaining bytes until the server closes the connection.
     pub fn rest(&mut self) -> Vec<u8> {
         let mut rest = std::mem::take(&mut self.buffer);
         let _ = self.stream.read_to_end(&mut rest);
@@ -259,12 +261,12 @@ impl Connection {
     }
 }
 
-/// A request as the bytes of a multi-bulk.
+/// Encodes a request as a RESP array of bulk strings.
 pub fn request<A: AsRef<[u8]>>(args: &[A]) -> Vec<u8> {
     resp::encode_request(args)
 }
 
-/// Decodes one reply of either protocol, if it is complete, into the form in which the server composes replies.
+/// Decodes one RESP2 or RESP3 reply into the server's `Value` type, if it is complete.
 pub fn decode(bytes: &[u8]) -> Option<(Value, usize)> {
     let (reply, len) = resp::decode_reply(bytes).expect("replies are well-formed")?;
     Some((value(reply), len))

@@ -1,4 +1,4 @@
-//! How the nodes of a world are addressed: where others reach them, and where their own connections seem to come from.
+//! The addressing of the simulated nodes: where others reach them, and which source address their connections have.
 
 use std::net::{IpAddr, Ipv4Addr};
 
@@ -10,8 +10,8 @@ pub enum Addresses {
     One,
     /// Nodes are known by one address and connect from another, and answer at both.
     Two,
-    /// Addresses are translated in both directions: nobody answers where connections seem to come from, nor at the address
-    /// that a node has itself.
+    /// NAT in both directions: a node is reachable neither at the source address of its connections nor at its own
+    /// local address.
     Translated,
 }
 
@@ -25,17 +25,17 @@ impl Addresses {
         address(u8::from(self != Addresses::One), node)
     }
 
-    /// Where its own connections seem to come from.
+    /// Returns the source address of a node's connections, as others see it.
     pub fn source(self, node: usize) -> IpAddr {
         address(if self == Addresses::Translated { 2 } else { 0 }, node)
     }
 
-    /// Where the connections of others end, as the node itself sees it.
+    /// Returns the local address at which a node sees incoming connections.
     pub fn local(self, node: usize) -> IpAddr {
         address(u8::from(self == Addresses::Two), node)
     }
 
-    /// Who answers at an address.
+    /// Returns the node that listens at an address.
     pub fn listener(self, ip: IpAddr) -> Option<usize> {
         let IpAddr::V4(ip) = ip else { return None };
         let [10, 0, net, host] = ip.octets() else { return None };

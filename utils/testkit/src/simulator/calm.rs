@@ -231,7 +231,7 @@ impl World {
         true
     }
 
-    /// A node's cluster-wide policies.
+    /// Returns a node's cluster-wide policies.
     fn policies_of(&self, node: usize) -> Option<Vec<String>> {
         let engine = self.nodes[node].engine.as_ref().filter(|_| !self.is_rc1(node))?;
         let rows = engine.nodes_conf().policies.into_iter().filter(|row| row.stamp.is_some());
@@ -257,7 +257,7 @@ impl World {
         self.policies_agree() && (0..self.nodes.len()).all(|node| self.leftovers(node).is_empty())
     }
 
-    /// Jobs at a node that should not be there any more.
+    /// Describes the jobs that a node should no longer have.
     fn leftovers(&mut self, node: usize) -> Vec<String> {
         let (now, jobs) = (self.now, self.jobs_at(node));
         let mut left = Vec::new();

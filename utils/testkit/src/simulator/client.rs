@@ -22,7 +22,7 @@ pub enum Role {
     Drainer,
 }
 
-/// What a client does next.
+/// A client's next action.
 #[derive(Debug)]
 pub enum Act {
     /// Connects to its node.
@@ -49,7 +49,7 @@ enum Asked {
     Other,
 }
 
-/// What a worker means to do with a job.
+/// What a worker plans to do with a job.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Intent {
     Ack,
@@ -57,7 +57,7 @@ enum Intent {
     FastAck,
     Nack,
     Vanish,
-    /// WORKING so many times more, then ACKJOB.
+    /// Send WORKING, repeat it this many times, then send ACKJOB.
     Working(u32),
 }
 
@@ -589,7 +589,7 @@ impl Client {
     }
 }
 
-/// Errors after which copies of the job may exist.
+/// Whether replicas of the job may exist despite this error.
 fn leaves_copies(why: &[u8]) -> bool {
     why.starts_with(b"NOREPL Timeout")
         || why.starts_with(b"NOREPL job removed")

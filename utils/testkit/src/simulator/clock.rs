@@ -1,9 +1,9 @@
-//! A node's clocks, and the one time axis that the server makes of them.
+//! A node's simulated clocks, and the server time (the "axis") that is derived from them.
 //!
-//! World time is the truth, in microseconds from 0. A node's monotonic clock runs a little faster or slower, and
-//! stands still while its machine is suspended. The wall clock is the monotonic one plus what somebody set it to.
-//! The axis is that of `src/net/reactor/clock.rs`: it starts at the wall clock when the process starts, moves with the
-//! monotonic clock and is drawn towards the wall clock by half a millisecond per second.
+//! World time is the simulation's true time, in microseconds from 0. A node's monotonic clock drifts slightly, and
+//! stops while its machine is suspended. The wall clock is the monotonic clock plus an adjustable offset. The server
+//! time works as in `src/net/reactor/clock.rs`: it equals the wall clock when the process starts, advances with the
+//! monotonic clock, and is slewed towards the wall clock by half a millisecond per second.
 
 use disque::types::UnixMillis;
 
@@ -17,18 +17,18 @@ const LONGEST_WAIT: u64 = 864_000 * SECOND;
 
 #[derive(Debug)]
 pub struct NodeClock {
-    /// World time of the last change of pace, and the monotonic clock at it.
+    /// The world time of the last change of the clock's rate. `mono_at_change` is the monotonic time then.
     changed_at: u64,
     mono_at_change: u64,
     drift_ppm: i64,
     suspended: bool,
-    /// Wall clock less monotonic clock.
+    /// The wall clock minus the monotonic clock.
     wall_offset: i64,
-    /// The process's axis: where it stood when the monotonic clock showed `origin`.
+    /// The server time when the monotonic clock showed `origin`.
     base: u64,
     origin: u64,
     next_slew: u64,
-    /// How far somebody has set the wall clock, in all.
+    /// The total size of all jumps of the wall clock.
     set_by: u64,
 }
 
@@ -49,7 +49,7 @@ impl NodeClock {
         clock
     }
 
-    /// A new process reads the wall clock.
+    /// Initializes the server time from the wall clock, as a new process does.
     pub fn start_process(&mut self, now: u64) {
         self.origin = self.mono(now);
         self.base = self.wall(now);
@@ -81,18 +81,18 @@ impl NodeClock {
         self.set_by += micros.unsigned_abs();
     }
 
-    /// How many milliseconds the wall clock is ahead of the process's axis.
+    /// Returns how many milliseconds the wall clock is ahead of the server time.
     pub fn wall_ahead(&mut self, now: u64) -> i64 {
         self.tick(now);
         (self.wall(now) as i64 - (self.base + (self.mono(now) - self.origin)) as i64) / 1000
     }
 
-    /// Whether somebody has set the wall clock: what is on the disk tells wall times.
+    /// Whether the wall clock has ever jumped. This matters because the AOF stores wall times.
     pub fn was_set(&self) -> bool {
         self.set_by > 0
     }
 
-    /// What the server's own clock would show now.
+    /// Applies any due slewing, and returns the server time.
     pub fn tick(&mut self, now: u64) -> UnixMillis {
         let mono = self.mono(now);
         if mono >= self.next_slew {
@@ -106,7 +106,7 @@ impl NodeClock {
         self.axis(mono)
     }
 
-    /// The world time at which the axis shows `at`, as far as is known now; not before `now`.
+    /// Estimates the world time at which the server time reaches `at`. The result is never before `now`.
     pub fn when(&self, now: u64, at: UnixMillis) -> u64 {
         let axis = self.base + (self.mono(now) - self.origin);
         let wait = at.0.saturating_mul(1000).saturating_sub(axis).min(LONGEST_WAIT) as i64;

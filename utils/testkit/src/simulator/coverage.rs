@@ -81,7 +81,8 @@ pub struct Coverage {
     received: BTreeMap<&'static str, u64>,
     marks: BTreeMap<&'static str, u64>,
     faults: BTreeMap<Kind, u64>,
-    /// (fault, state of a job at the node, message on the way to or from it; the last one is "none").
+    /// Counts by fault kind, state of a job on the affected node, and message in transit to or from it. The message
+    /// index after the last one means that none was in transit.
     cells: BTreeMap<(Kind, u8, u8), u64>,
 }
 
@@ -141,12 +142,12 @@ impl Coverage {
         &self.marks
     }
 
-    /// Cells reached, and how many there are. All combinations are counted, also those that cannot happen.
+    /// Returns the number of combinations reached, and the total. The total includes impossible combinations.
     pub fn cells(&self) -> (usize, usize) {
         (self.cells.len(), Kind::ALL.len() * 4 * (MESSAGES.len() + 1))
     }
 
-    /// Everything that was never seen.
+    /// Lists the messages, events and faults that never occurred.
     pub fn missing(&self) -> Vec<String> {
         let mut missing = Vec::new();
         for name in MESSAGES {

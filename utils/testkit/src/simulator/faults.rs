@@ -242,7 +242,7 @@ impl World {
         }
     }
 
-    /// The directions that a fault cuts.
+    /// Returns the directed links that a fault cuts.
     fn cut_ways(&self, fault: &Fault) -> Vec<(usize, usize)> {
         let Fault { a, b, amount, .. } = *fault;
         let hosts = self.nodes.len();
@@ -599,7 +599,7 @@ impl World {
             self.lose_files(node);
         }
         self.start_node(node);
-        // "The job has one copy, so any fault can lose it": the sender of a job that is moving here names the old ID.
+        // "The job has one copy, so any fault can lose it": a node that is transferring a job here names the old ID.
         let others = self.known_elsewhere(node);
         let has_sender = |job: &JobDetails| others.iter().any(|known| known.active.contains(&job.id.text()));
         let is_moving =

@@ -354,7 +354,7 @@ impl World {
         for id in &before.waiting_once {
             let may_be = !before.keeps || before.arriving.contains(id);
             if may_be && after.active.contains(id) && !after.waiting_once.contains(id) {
-                // It was placed here by another node, which has forgotten it.
+                // Exempt a job that another node placed here, because that node has forgotten it.
                 let elsewhere = here.is_none_or(|here| here[..8] != id[2..10]);
                 if elsewhere { self.ledger.excuse(id) } else { self.ledger.import_lost(id) }
             }

@@ -13,7 +13,7 @@ use super::plan::{Fault, Kind, SECOND};
 pub type Nodes = u64;
 pub const ALL_NODES: Nodes = Nodes::MAX;
 
-/// Where a fault is.
+/// The nodes or links that a fault affects.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Scope {
     Nodes(Nodes),
@@ -57,7 +57,7 @@ impl Exemptions {
         *self.0.entry(check).or_default().entry(cause.to_owned()).or_default() += 1;
     }
 
-    /// Counts one under the kind in `faults` that explains most.
+    /// Counts one exemption, under the most significant fault kind in the bit set `faults`.
     pub fn count_fault(&mut self, check: &'static str, faults: u64) {
         self.count(
             check,
@@ -73,8 +73,8 @@ impl Exemptions {
     }
 }
 
-/// How long a fault that has ended may still be felt: suspicions are withdrawn, links opened again, messages that
-/// waited arrive.
+/// How long a fault may still have effects after it ends: suspicions are withdrawn, links reconnect, and delayed
+/// messages arrive.
 pub const AFTERMATH: u64 = 60 * SECOND;
 
 #[derive(Clone, Copy, Debug)]
@@ -89,7 +89,7 @@ struct Span {
 #[derive(Debug, Default)]
 pub struct History {
     spans: Vec<Span>,
-    /// The nodes that have sent or been sent a copy of each job, or exchanged its ID with a client.
+    /// For each job, the nodes that have sent or received a replica of it, or exchanged its ID with a client.
     holders: HashMap<Id, Nodes, FixedState>,
 }
 
@@ -98,7 +98,7 @@ impl History {
         self.spans.push(Span { kind, scope, begin: now, end: u64::MAX });
     }
 
-    /// Ends the oldest such fault that lasts.
+    /// Ends the oldest active fault of this kind and scope.
     pub fn end(&mut self, kind: Kind, scope: Scope, now: u64) {
         let is_it = |span: &&mut Span| span.kind == kind && span.scope == scope && span.end == u64::MAX;
         if let Some(span) = self.spans.iter_mut().find(is_it) {
@@ -110,7 +110,8 @@ impl History {
         *self.holders.entry(id).or_default() |= nodes;
     }
 
-    /// The nodes that these jobs have been at. All, if none of the jobs was seen anywhere, as with real processes.
+    /// Returns the nodes that these jobs have been on. Returns all nodes if none of the jobs was seen, as with real
+    /// processes.
     pub fn holders(&self, ids: impl IntoIterator<Item = Id>) -> Nodes {
         ids.into_iter()
             .filter_map(|id| self.holders.get(&id).copied())
@@ -118,7 +119,7 @@ impl History {
             .unwrap_or(ALL_NODES)
     }
 
-    /// How many of this kind last.
+    /// Returns how many faults of this kind are active.
     pub fn lasting(&self, kind: Kind) -> usize {
         self.spans.iter().filter(|span| span.kind == kind && span.end == u64::MAX).count()
     }
@@ -127,12 +128,13 @@ impl History {
         self.spans.iter_mut().for_each(|span| span.end = span.end.min(now));
     }
 
-    /// The kinds that were active at these nodes, or might still be felt, at some time in between; as bits.
+    /// Returns a bit set of the fault kinds that affected these nodes between `from` and `to`, including their
+    /// aftermath.
     pub fn between(&self, nodes: Nodes, from: u64, to: u64) -> u64 {
         self.felt(nodes, from, to).fold(0, |mask, span| mask | 1 << span.kind as u8)
     }
 
-    /// How many of those faults are of these kinds.
+    /// Counts the faults of these kinds that affected these nodes between `from` and `to`, including their aftermath.
     pub fn count(&self, kinds: &[Kind], nodes: Nodes, from: u64, to: u64) -> usize {
         self.felt(nodes, from, to).filter(|span| kinds.contains(&span.kind)).count()
     }
@@ -145,22 +147,22 @@ impl History {
         self.at(nodes).filter(move |span| span.begin <= to && span.end.saturating_add(AFTERMATH) >= from)
     }
 
-    /// The kind of the fault that lasted all the time in between, if no other fault was active.
+    /// Returns the kind of the fault that was active throughout `from..=to`, if no other fault was active then.
     pub fn only_fault(&self, from: u64, to: u64) -> Option<Kind> {
         let mut active = self.spans.iter().filter(|span| span.begin <= to && span.end >= from);
         let first = active.next().filter(|span| span.begin <= from && span.end >= to)?;
         active.next().is_none().then_some(first.kind)
     }
 
-    /// For how long in all, each fault for itself, something was active in between.
+    /// Returns the summed duration of the faults at these nodes between `from` and `to`. Overlapping faults each count.
     pub fn overlap(&self, nodes: Nodes, from: u64, to: u64) -> u64 {
         let overlap = |span: &Span| span.end.min(to).saturating_sub(span.begin.max(from));
         self.at(nodes).map(overlap).sum()
     }
 
-    /// Whether there was a time in between, this long, in which nothing was active.
+    /// Whether these nodes had a fault-free period of length `len` between `from` and `to`.
     pub fn was_whole_for(&self, nodes: Nodes, len: u64, from: u64, to: u64) -> bool {
-        // Quiet can begin at `from` or where a fault ends.
+        // A fault-free period can begin at `from` or when a fault ends.
         let starts = std::iter::once(from).chain(self.spans.iter().map(|span| span.end));
         starts.filter(|start| (from..to).contains(start)).any(|start| {
             let end = start.saturating_add(len);
@@ -168,7 +170,7 @@ impl History {
         })
     }
 
-    /// One of the kinds in a set, the one that explains most.
+    /// Returns the most significant kind in a bit set: the one that is most likely to explain an anomaly.
     pub fn chief(mask: u64) -> Option<Kind> {
         const ORDER: [Kind; 33] = [
             Kind::Flush,

@@ -1,31 +1,30 @@
-//! The invariant checker. It records what clients were told, and checks what follows from that.
+//! The invariant checker. It records the replies that clients received, and checks what follows from them.
 //!
-//! It sees requests when they are sent and replies when they arrive, and never looks into a node. The simulator adds three
-//! facts that no client can know: when a node sent a reply, from which leases count; when a crash took the last replica of a
-//! job, or the last record of its acknowledgement (a disk that must keep its records takes nothing); and when a draining node
-//! removed a replica while too few nodes were left.
+//! It sees requests when they are sent and replies when they arrive, and never looks into a node. The simulator adds
+//! three facts that no client can know: when a node sent a reply, which is when a lease starts; when a crash destroyed
+//! the last replica of a job, or the last record of its acknowledgement (never reported for a disk that must keep its
+//! records); and when a draining node removed a replica while too few nodes were left.
 //!
-//! A fault exempts a job only if it hits the nodes that the job has been at (`history.rs`). Each exemption is counted.
+//! A fault exempts a job only if it hits the nodes that the job has been on (`history.rs`). Each exemption is counted.
 //!
 //! What is checked:
-//! * nothing is delivered that was not added, or whose add was refused; queue, body and ID are those of the add;
-//! * a job comes with its attributes;
-//! * of the jobs that a worker gets at once, the urgent ones come first;
-//! * a job with KEEP that was acknowledged leaves its trace;
-//! * a job added once has one ID;
-//! * a RETRY 0 job is delivered once at the most, and once unless something excuses its loss;
-//! * no delivery before the delay is over, or after the expiry;
-//! * without a fault, no delivery before the lease has run out, and none after an acknowledgement or FASTACK; after a fault,
-//!   none after an acknowledgement that the cluster had time to spread;
-//! * a confirmed job is delivered until somebody acknowledges it, unless crashes took the last copy, and as many as
-//!   its producer was promised, those included that leaving nodes removed while too few nodes stayed to hold so many;
-//! * no delivery before the pause is over that a worker has asked for, whichever node ends meanwhile;
-//! * a job that was given up comes back as one dead letter, with one ID, or is delivered: one of both;
-//! * who has done a job has the last word: without a fault, its dead letter is not delivered afterwards;
-//! * while the nodes can talk to each other, a key has one job; each time of a schedule has one, also if nodes are killed or paused
-//!   (`names.rs`);
-//! * workers get no more jobs of a limited queue than its rate allows;
-//! * paused means paused.
+//! * Only added jobs are delivered, never refused ones, and with their original queue, body, ID and attributes.
+//! * The jobs of one queue in one reply are in order of priority.
+//! * An acknowledged job with KEEP leaves a completion record.
+//! * A job that was added once has one ID.
+//! * A RETRY 0 job is delivered at most once, and exactly once unless its loss is exempted.
+//! * No job is delivered before its delay has ended, or after it has expired.
+//! * Without a fault, no job is delivered during its lease, or after an acknowledgement or FASTACK. With a fault, none
+//!   is delivered after an acknowledgement that had time to reach all holders.
+//! * A confirmed job is delivered until it is acknowledged, unless crashes destroyed its last replica and as many
+//!   replicas as its producer was guaranteed. Replicas that leaving nodes removed for lack of other nodes count too.
+//! * No job is delivered during the backoff that a worker requested, even if a node stops meanwhile.
+//! * A job that a worker rejected with NACK DEAD either returns as one dead letter with one ID, or is delivered again.
+//! * An acknowledgement overrides a rejection: without a fault, the job's dead letter is not delivered afterwards.
+//! * While the nodes can communicate, a key has one job. Each tick of a schedule has one, even if nodes are killed or
+//!   frozen (`names.rs`).
+//! * Workers get no more jobs of a limited queue than its rate allows.
+//! * A paused queue accepts or delivers no jobs, according to its pause state.
 
 use std::collections::BTreeMap;
 
@@ -46,12 +45,12 @@ pub type Id = [u8; 40];
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Violation {
     pub at: u64,
-    /// Short and always the same for the same kind, for counting and shrinking.
+    /// A short, constant name for the kind of violation, used for counting and shrinking.
     pub kind: &'static str,
     pub text: String,
 }
 
-/// What a producer asks for.
+/// The options of a producer's ADDJOB.
 #[derive(Clone, Debug)]
 pub struct Wish {
     pub queue: u8,
@@ -61,7 +60,7 @@ pub struct Wish {
     pub ttl: u64,
     pub delay: u64,
     pub asynchronous: bool,
-    /// The copies are to be on disks.
+    /// Whether the job has SYNC, so that its replicas must be on disk.
     pub sync: bool,
 }
 
@@ -95,13 +94,14 @@ pub struct Job {
     pub ack_tried: bool,
     /// DELJOB or FASTACK was sent.
     pub cancelled: bool,
-    /// Somebody other than its worker has asked for something that concerns it.
+    /// A client other than its worker has sent a command for the job.
     touched: bool,
     /// When a worker's NACK with DELAY was confirmed, and when that delay ends.
     held: Option<(u64, u64)>,
     /// NACK … DEAD was sent.
     rejected: bool,
-    /// That was before its producer had the answer. The end of a job confirms the job, however few copies it had by then.
+    /// NACK … DEAD was sent before the producer got its reply. Ending a job confirms it, however few replicas it had by
+    /// then.
     rejected_early: bool,
     letters: u32,
     /// When the first answer to a FASTACK was sent.
@@ -109,29 +109,30 @@ pub struct Job {
     pub fate: Fate,
 }
 
-/// What happened to a job that no client can know.
+/// What happened to a job inside the cluster, which clients cannot observe.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Fate {
-    /// How many copies crashes took, and with them what their nodes knew of the other holders.
+    /// How many replicas were lost in crashes, together with their nodes' knowledge of the other holders.
     copies_lost: u32,
     /// How many of them were lost because a disk failed, or was corrupted, emptied or replaced. Only such losses may take the
     /// replicas of a SYNC job.
     disks_lost: u32,
-    /// How many copies leaving nodes removed while too few others were left to hold as many as were promised.
+    /// How many replicas leaving nodes removed while too few nodes remained for the guaranteed number.
     copies_withdrawn: u32,
-    /// One of those that crashes took was the last.
+    /// A crash destroyed the job's last replica.
     gone: bool,
-    /// A crash has taken the acknowledgement from the last node that knew of it.
+    /// A crash erased the acknowledgement on the last node that knew of it.
     ack_forgotten: bool,
     /// A disk did not keep the record of a holder, so an acknowledgement may miss that holder.
     holder_forgotten: bool,
-    /// A disk that failed, was emptied or changed took the acknowledgement from a node, perhaps not the last one.
+    /// A node, not necessarily the last one, lost the acknowledgement because its disk failed, was emptied or was
+    /// replaced.
     ack_disk_lost: bool,
     /// A node has restarted from an AOF that lacked the job's latest state.
     stale: bool,
-    /// Something happened by which an at-most-once job may be lost.
+    /// Something happened that exempts an at-most-once job from the check for loss.
     pub excused: bool,
-    /// Nodes handed it to each other.
+    /// The job was transferred between nodes.
     moved: bool,
 }
 
@@ -154,13 +155,13 @@ impl Job {
         self.wish.retry == Some(0)
     }
 
-    /// How many copies there were when the producer was told the job's ID.
+    /// Returns how many replicas were guaranteed to exist when the producer got the job's ID.
     fn copies_promised(&self) -> u32 {
         self.wish.replicate.filter(|_| !self.wish.asynchronous && !self.rejected_early).map_or(1, u32::from)
     }
 
     fn retry(&self) -> u64 {
-        // The default of ADDJOB: a tenth of the life, between one second and five minutes.
+        // ADDJOB's default is a tenth of the TTL, between one second and five minutes.
         let tenth = self.wish.ttl / SECOND / 10 * SECOND;
         self.wish.retry.unwrap_or(tenth.clamp(SECOND, 300 * SECOND))
     }
@@ -179,17 +180,18 @@ pub struct Counts {
     /// Extra deliveries by cause.
     pub extra: BTreeMap<String, u64>,
     pub lost_beyond: u64,
-    /// ASYNC jobs of which no node had promised a copy.
+    /// Lost ASYNC jobs for which no node had guaranteed a replica.
     pub lost_unconfirmed: u64,
     pub at_most_once: u64,
     pub at_most_once_excused: u64,
     /// RETRY 0 jobs delivered twice, since the record of the first delivery was lost with a disk.
     pub at_most_once_stale: u64,
-    /// Starts from an append-only file, those after which nothing may be missing, and the jobs that they brought back.
+    /// Restarts from an AOF. The next two fields count those that had to restore every job, and the jobs restored.
     pub restarts: u64,
     pub restarts_whole: u64,
     pub restored: u64,
-    /// Copies of jobs with several that were seen when all was well again, and those that no other holder knew of.
+    /// Replicas of replicated jobs that were seen after recovery. The next field counts those that no other holder knew
+    /// of.
     pub copies_seen: u64,
     pub copies_unknown: u64,
     /// Keys, and those that had a second job, by cause.
@@ -205,7 +207,7 @@ pub struct Ledger {
     by_id: HashMap<Id, u32, FixedState>,
     /// The fates of the jobs whose IDs no client has received yet.
     strangers: HashMap<Id, Fate, FixedState>,
-    /// How far wall clocks were set, in all.
+    /// The total size of all jumps of wall clocks.
     pub clocks_set_by: u64,
     pub counts: Counts,
     pub violations: Vec<Violation>,
@@ -220,8 +222,8 @@ pub struct Ledger {
 
 /// Without faults, an acknowledgement reaches all holders within this time, and leases are exact up to it.
 const CALM_SLACK: u64 = SECOND;
-/// An acknowledgement that met no fault for this long is known to all holders: one round of the collection with
-/// its longest period, and what it takes to get links up again.
+/// After this long without a fault, all holders know of an acknowledgement. It covers one round of garbage collection
+/// at its longest interval, plus the time to reconnect links.
 const SPREAD: u64 = 200 * SECOND;
 const MAX_VIOLATIONS: usize = 20;
 
@@ -236,7 +238,7 @@ pub fn body(number: usize, len: usize) -> Vec<u8> {
     body
 }
 
-/// Every third job has its number as an attribute, unless nodes of RC1 may lose it on the way.
+/// Every third job has its number as an attribute, except in clusters with RC1 nodes, which may drop it.
 pub fn has_attribute(number: usize, plan: &Plan) -> bool {
     plan.rc1 == 0 && number.is_multiple_of(3)
 }
@@ -284,12 +286,12 @@ impl Ledger {
         self.history.holders(job.id.into_iter().chain(letter))
     }
 
-    /// The kinds of faults that were felt at those nodes in between, as bits.
+    /// Returns a bit set of the fault kinds that affected the job's nodes between `from` and `to`.
     fn faults(&self, job: &Job, from: u64, to: u64) -> u64 {
         self.history.between(self.holders(job), from, to)
     }
 
-    /// A check has failed. That is a violation unless the job's nodes had these faults.
+    /// Records a failed check: as a violation if `faults` is empty, and otherwise as an exemption.
     fn violate_unless(&mut self, faults: u64, at: u64, kind: &'static str, text: String) {
         if faults == 0 {
             self.violate(at, kind, text)
@@ -298,7 +300,7 @@ impl Ledger {
         }
     }
 
-    /// A producer sends ADDJOB; gives the job's number.
+    /// Records that a producer sends ADDJOB. Returns the job's number.
     pub fn add(&mut self, wish: Wish, now: u64) -> usize {
         self.counts.adds += 1;
         self.counts.operations += 1;
@@ -357,7 +359,7 @@ impl Ledger {
         self.counts.unknown += 1;
     }
 
-    /// One job of a GETJOB reply.
+    /// Records and checks one job of a GETJOB reply. Returns the job's number.
     pub fn delivered(
         &mut self,
         node: usize,
@@ -400,7 +402,7 @@ impl Ledger {
         }
     }
 
-    /// Workers get no more jobs of a limited queue than the rate allows, through all faults.
+    /// Checks that workers get no more jobs of a limited queue than its rate allows, even during faults.
     pub fn judge_rate(&mut self, queue: &[u8], sent: u64, now: u64, plan: &Plan) {
         if queue == queue_name(0)
             && let Err(text) = self.limited.count(sent, &self.history, plan)
@@ -496,7 +498,7 @@ impl Ledger {
         }
         let job = &self.jobs[number];
         if job.outcome == Outcome::Confirmed {
-            // What is left of a life is told as a span, and grows by the time that a copy is on its way.
+            // The remaining TTL is sent as a duration, so a replica's time in transit postpones its expiry.
             let faults = self.faults(job, job.asked_at, sent);
             let end = job.told_at + job.wish.ttl + 3 * SECOND + job.wish.ttl / 50 + self.clocks_set_by;
             if sent > end {
@@ -523,7 +525,7 @@ impl Ledger {
         self.judge_pause(number, node, sent, now);
         let job = &self.jobs[number];
         if job.deliveries == 0 && !job.asked_again {
-            // The producer's time of asking and the node's of hearing it are apart by the latency, in the right direction.
+            // The delay starts when the node receives the request, so network latency can only make the delivery later.
             let slack = SECOND + job.wish.delay / 50 + self.clocks_set_by;
             if sent + slack < job.asked_at + job.wish.delay {
                 let early = (job.asked_at + job.wish.delay - sent) / MS;
@@ -571,7 +573,7 @@ impl Ledger {
         }
     }
 
-    /// Why a job was delivered once more.
+    /// Classifies the cause of a repeated delivery, and checks that it was allowed.
     fn cause(&mut self, number: usize, node: usize, sent: u64, now: u64) -> String {
         let job = &self.jobs[number];
         let faults = self.faults(job, job.asked_at, sent);
@@ -603,7 +605,7 @@ impl Ledger {
         }
         // Lost packets can hold a delivery up until the next one has arrived.
         let (retry, passed) = (job.retry(), sent.abs_diff(job.lease_from));
-        // Clocks may differ by what drift and slewing allow, and the codec of RC1 tells spans in seconds.
+        // Allow for clock drift and slewing, and for RC1's codec, which sends durations in whole seconds.
         let crossed_renewal = job.renewed_late_at.is_some_and(|at| sent <= at + CALM_SLACK / 2);
         if passed + retry / 50 + 20 * MS >= retry || crossed_renewal {
             return "lease ran out".to_owned();
@@ -625,7 +627,7 @@ impl Ledger {
         format!("early, {same}: {}", chief.map_or("no fault".to_owned(), |kind| format!("{kind:?}")))
     }
 
-    /// Ties a job to its ID.
+    /// Associates a job with its ID, and checks that it has only one.
     fn name(&mut self, number: usize, id: &[u8], now: u64) {
         let Ok(id): Result<Id, _> = id.try_into() else {
             return self.violate(now, "malformed ID", text(id));
@@ -646,7 +648,7 @@ impl Ledger {
         }
     }
 
-    /// Whether something that operators did may have made nodes forget that a job is acknowledged.
+    /// Whether an operator's action may have made nodes forget that a job is acknowledged.
     fn operators_forgot(&self, job: &Job, now: u64) -> bool {
         let forgetting = 1 << Kind::NewId as u8 | 1 << Kind::MemoryCritical as u8 | 1 << Kind::Forget as u8;
         // Another cluster cannot know what was acknowledged in this one.
@@ -654,8 +656,7 @@ impl Ledger {
         elsewhere || self.faults(job, job.asked_at, now) & forgetting != 0
     }
 
-    /// Whether a worker was told that this job is acknowledged, neither operators nor disks made nodes forget it, and it
-    /// still lives.
+    /// Whether the job is acknowledged and not expired, and no operator action or disk fault erased that.
     pub fn is_remembered(&self, id: &Id, now: u64) -> bool {
         let job = self.number(id).and_then(|number| self.jobs.get(number));
         self.is_done(id)
@@ -668,20 +669,20 @@ impl Ledger {
         let job = self.number(id).and_then(|number| self.jobs.get(number));
         job.is_some_and(|job| {
             let forgotten = job.fate.ack_forgotten || job.fate.stale || job.fate.copies_lost > 0;
-            // One whose producer waits for copies is taken back with DELJOB when they do not come in time. Spare copies of
-            // one that may be delivered once are never queued, and may stay until they expire.
+            // An unconfirmed job is withdrawn with DELJOB if its replication times out. Spare replicas of an
+            // at-most-once job are never queued, and may stay until they expire.
             let was_added = job.outcome == Outcome::Confirmed && !job.is_at_most_once();
             was_added && job.acked_at != u64::MAX && !job.cancelled && !forgotten
         })
     }
 
-    /// How much longer a job is to live.
+    /// Returns the job's remaining TTL.
     pub fn life_left(&self, id: &Id, now: u64) -> Option<u64> {
         let job = self.jobs.get(self.number(id)?)?;
         Some((job.asked_at + job.wish.ttl).saturating_sub(now))
     }
 
-    /// Whether clocks may take this job's life for over.
+    /// Whether some node's clock may consider this job expired.
     pub fn may_have_expired(&self, id: &Id, now: u64) -> bool {
         let job = self.number(id).and_then(|number| self.jobs.get(number));
         job.is_some_and(|job| {
@@ -735,7 +736,7 @@ impl Ledger {
         }
     }
 
-    /// ENQUEUE or NACK of somebody who does not have the job.
+    /// Records an ENQUEUE or NACK from a client that does not hold the job.
     pub fn asked_for_again(&mut self, id: &[u8], now: u64) {
         self.meddled(id);
         if let Some(job) = self.job_mut(id) {
@@ -749,14 +750,14 @@ impl Ledger {
         if is_late { self.asked_for_again(id, now) } else { self.meddled(id) }
     }
 
-    /// Somebody who does not have the job asks for something about it.
+    /// Records a command for the job from a client that does not hold it.
     pub fn touched_by_stranger(&mut self, id: &[u8]) {
         if let Some(job) = self.job_mut(id) {
             (job.touched, job.held) = (true, None);
         }
     }
 
-    /// The only worker that has had a job was told that it is held back.
+    /// Records a confirmed NACK with DELAY, if its sender is the only worker that has had the job.
     pub fn held_back(&mut self, id: &[u8], sent: u64, until: u64) {
         if let Some(job) = self.job_mut(id)
             && job.deliveries == 1
@@ -795,17 +796,17 @@ impl Ledger {
         }
     }
 
-    /// A reply, or a message that moves jobs, will never arrive; this at-most-once job may be gone.
+    /// Exempts an at-most-once job from the check for loss, because a reply or transfer with it will never arrive.
     pub fn excuse(&mut self, id: &[u8]) {
         self.tell_or_keep(id, Fate { excused: true, ..Fate::default() });
     }
 
-    /// A node hands the job to another one.
+    /// Records that the job was transferred to another node.
     pub fn moved(&mut self, id: &[u8]) {
         self.tell_or_keep(id, Fate { moved: true, ..Fate::default() });
     }
 
-    /// A node lost its copy of this job, and perhaps it was the last one; or what its disk had kept of it.
+    /// Records that a node lost its replica. `last`: no other node has one. `disk`: the synced record was lost too.
     pub fn copy_lost(&mut self, id: &[u8], last: bool, disk: bool) {
         let disks_lost = u32::from(disk);
         self.tell_or_keep(
@@ -814,23 +815,22 @@ impl Ledger {
         );
     }
 
-    /// How many copies the producer of a job was promised; none, if no client was told of the job yet.
+    /// Returns how many replicas the job's producer was guaranteed, or 0 if no client has received its ID yet.
     pub fn copies_promised(&self, id: &[u8]) -> u32 {
         self.number(id).map_or(0, |number| self.jobs[number].copies_promised())
     }
 
-    /// Whether a fault has taken a copy of the job.
+    /// Whether a fault has destroyed a replica of the job.
     pub fn has_lost_a_copy(&self, id: &[u8]) -> bool {
         self.number(id).is_some_and(|number| self.jobs[number].fate.copies_lost > 0)
     }
 
-    /// Whether the copies of a job were promised to be on disks.
+    /// Whether the job's replicas were guaranteed to be on disk.
     pub fn is_on_disks(&self, id: &[u8]) -> bool {
         self.number(id).is_some_and(|number| self.jobs[number].wish.sync)
     }
 
-    /// A leaving node removed its copy, and too few other nodes are left to hold as many as were promised. `disk`: it was on
-    /// its disk, too.
+    /// Records that a leaving node removed its replica while too few nodes remain. `disk`: it was on disk too.
     pub fn copy_withdrawn(&mut self, id: &[u8], disk: bool) {
         if let Some(job) = self.job_mut(id)
             && (disk || !job.wish.sync)
@@ -839,28 +839,28 @@ impl Ledger {
         }
     }
 
-    /// The last node that knew it forgot that this job is done.
+    /// Records that the last node that knew of the job's acknowledgement has lost it.
     pub fn ack_lost(&mut self, id: &[u8]) {
         self.tell_or_keep(id, Fate { ack_forgotten: true, ..Fate::default() });
     }
 
-    /// A node knows fewer holders of the job than before its disk failed or lost power.
+    /// Records that a node knows fewer holders of the job than before its disk failed or lost power.
     pub fn holder_forgotten(&mut self, id: &[u8]) {
         self.tell_or_keep(id, Fate { holder_forgotten: true, ..Fate::default() });
     }
 
-    /// A node lost what its disk had kept of the acknowledgement.
+    /// Records that a node lost the acknowledgement from its disk.
     pub fn ack_disk_lost(&mut self, id: &[u8]) {
         self.tell_or_keep(id, Fate { ack_disk_lost: true, ..Fate::default() });
     }
 
-    /// A node goes on with this job from a state that may not be the last.
+    /// Records that a node has restored the job from a possibly outdated state.
     pub fn is_stale(&mut self, id: &[u8]) {
         self.tell_or_keep(id, Fate { stale: true, ..Fate::default() });
     }
 
-    /// A node ended before a copy that it had confirmed to nobody was safe. It does not count as lost, but there may be no
-    /// other one.
+    /// Records that a node stopped before it had stored a replica that it had not confirmed. This does not count as a
+    /// lost replica, but it may have been the last one.
     pub fn unstored_copy_lost(&mut self, id: &[u8], last: bool) {
         self.tell_or_keep(id, Fate { gone: last, ..Fate::default() });
     }
@@ -882,7 +882,8 @@ impl Ledger {
         }
     }
 
-    /// An operator was told that a queue is paused, or sends the request to open it.
+    /// Records since when a queue's output and input are paused on a node. Call this when a pause is confirmed, and
+    /// with `None` before sending the request to resume.
     pub fn pause(&mut self, node: usize, queue: u8, output: Option<u64>, input: Option<u64>) {
         self.paused_out.remove(&(node, queue));
         self.paused_in.remove(&(node, queue));
@@ -914,35 +915,34 @@ impl Ledger {
         !job.ack_tried && !excused
     }
 
-    /// Whether something may have taken an at-most-once job on its way.
+    /// Whether an at-most-once job may legitimately have been lost in transit.
     fn may_be_lost(&self, job: &Job, now: u64) -> bool {
-        // What a node gets from one that it has forgotten meanwhile it does not take.
+        // A node ignores jobs from a node that it has forgotten meanwhile.
         let forgot = self.faults(job, job.asked_at, now) & (1 << Kind::Forget as u8) != 0;
         job.fate.excused || forgot || self.may_have_no_copy(job)
     }
 
-    /// ASYNC at a node that keeps no copy itself, because it is leaving or short of memory: the client is told an ID
-    /// before anybody has confirmed anything, and the others may refuse or not be reached.
+    /// Whether the job was added with ASYNC on a node that keeps no replica, because it is leaving or short of memory.
+    /// The client then gets an ID before any node has confirmed the job, and the others may refuse it or be
+    /// unreachable.
     fn may_have_no_copy(&self, job: &Job) -> bool {
         let external = 1 << Kind::Leave as u8 | 1 << Kind::MemoryHigh as u8 | 1 << Kind::MemoryCritical as u8;
         job.wish.asynchronous && self.faults(job, job.asked_at, job.told_at) & external != 0
     }
 
-    /// Whether copies of this at-most-once job may stay until it expires: it was delivered, or lost on its way to where
-    /// it was to be queued, or promised to nobody.
+    /// Whether an at-most-once job's replicas may stay until expiry: it was delivered, lost in transit or unconfirmed.
     pub fn may_stay(&self, id: &[u8], now: u64) -> bool {
         self.number(id).map(|number| &self.jobs[number]).is_none_or(|job| {
             job.outcome != Outcome::Confirmed || job.deliveries > 0 || self.may_be_lost(job, now)
         })
     }
 
-    /// Whether a job is gone although fewer copies were lost than its producer was promised; or for no reason, if it may
-    /// be delivered once.
+    /// Whether a loss is a violation: fewer replicas were lost than guaranteed, or a RETRY 0 job has no exemption.
     fn is_broken_promise(&self, job: &Job, now: u64) -> bool {
         if job.is_at_most_once() {
             return !job.fate.excused;
         }
-        // Short of memory, nodes give up copies of which others have more.
+        // Nodes that are short of memory evict replicas of jobs that other nodes hold too.
         let evicted = self.faults(job, job.asked_at, now) & (1 << Kind::MemoryCritical as u8) != 0;
         let lost = if job.wish.sync { job.fate.disks_lost } else { job.fate.copies_lost };
         !evicted && lost + job.fate.copies_withdrawn < job.copies_promised()

@@ -215,7 +215,7 @@ impl Log {
         self.held[queue_for(held.hold)].push_back(held);
     }
 
-    /// Lets the held transfers of jobs go first, as the server does when its disk begins to fail.
+    /// Moves held job transfers to the front and relaxes their holds, as the server does when its disk begins to fail.
     fn release_transfers(&mut self) {
         let (transfers, others): (Vec<_>, Vec<_>) =
             self.held[0].drain(..).partition(|held| OutputHold::is_lifted_by_failure(&held.message));
@@ -345,7 +345,7 @@ impl Log {
         self.watchdog.is_overdue() && self.seen_health.failure().is_none()
     }
 
-    /// Takes over the state of the writer. True if the file became writable, or ceased to be.
+    /// Reads the writer's health. Returns true if the AOF has started or stopped failing.
     pub fn update(&mut self) -> bool {
         if self.progress.health != self.seen_health {
             self.seen_health = self.progress.health.clone();
@@ -376,12 +376,12 @@ impl Log {
         AofProgress { policy: self.policy, written, durable, is_failing: self.failure.is_some() }
     }
 
-    /// The position behind all records so far.
+    /// Returns the position after the last record.
     pub fn position(&self) -> Seq {
         self.journal.seq()
     }
 
-    /// Whether the log is durable up to there. If not, it is synced under any policy.
+    /// Whether the AOF is durable up to `position`. Requests a sync if the policy would never cause one.
     pub fn await_durable(&mut self, position: Seq) -> bool {
         if self.policy == SyncPolicy::No {
             self.sync_wanted = self.sync_wanted.max(position);
@@ -389,7 +389,7 @@ impl Log {
         self.failure.is_none() && self.progress.durable >= position
     }
 
-    /// BGREWRITEAOF.
+    /// Requests a rewrite, as BGREWRITEAOF does.
     pub fn ask_rewrite(&mut self) {
         self.asked = true;
         self.not_before = 0;

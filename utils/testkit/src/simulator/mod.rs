@@ -19,7 +19,7 @@
 //! | `faults.rs` | fault injection |
 //! | `calm.rs`, `quiet.rs` | the recovery phase: the cluster must become idle, and then send few messages |
 //! | `ledger.rs`, `history.rs` | the invariant checker, and the faults that exempt a job from a check |
-//! | `names.rs` | one job for each key, and for each time of a schedule |
+//! | `names.rs` | one job for each key, and for each tick of a schedule |
 //! | `rate.rs` | no more deliveries than a limit allows |
 //! | `plays/` | groups, topics, batches, prepared jobs, purges and replays, each with its checker |
 //! | `views.rs` | what nodes know of jobs, compared with what they knew and with each other |

@@ -16,7 +16,7 @@ pub const QUEUES: [&[u8]; 2] = [b"once", b"ticks"];
 /// How long a key is in use. Its job is only fetched in the recovery phase.
 const KEY_LASTS: u64 = 120 * SECOND;
 
-/// Faults during which two jobs may have one key: the nodes cannot talk to each other, or lose what they know.
+/// The faults during which a key may have two jobs, because nodes cannot communicate or lose their state.
 const EXCUSES_KEYS: [Kind; 27] = [
     Kind::LinkReset,
     Kind::Delay,
@@ -71,7 +71,7 @@ const EXCUSES_TICKS: [Kind; 18] = [
 
 #[derive(Debug, Default)]
 pub struct Names {
-    /// The first job of each, and when it was asked for or seen.
+    /// The first job of each key, and when it was seen. `ticks` holds the same for each tick.
     keys: BTreeMap<u64, (Id, u64)>,
     ticks: BTreeMap<Vec<u8>, (Id, u64)>,
     pub answers: u64,
@@ -83,11 +83,11 @@ pub struct Names {
 /// What the client asks for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Wish {
-    /// That the schedule exists.
+    /// Create the schedule.
     Schedule,
-    /// A job with this key.
+    /// Add a job with this key.
     Key(u64),
-    /// Jobs of the schedule.
+    /// Fetch the schedule's jobs.
     Ticks,
 }
 
@@ -95,7 +95,7 @@ pub fn is_played(plan: &Plan) -> bool {
     plan.rc1 == 0
 }
 
-/// The next request, and how long to wait for its answer.
+/// Draws the next request. Returns its kind and its encoding.
 pub fn request(chance: &mut Chance, now: u64, plan: &Plan) -> (Wish, Vec<u8>) {
     match chance.below(10) {
         // The schedule spreads to all nodes. Setting it again restores it at a node that has lost it.
@@ -109,7 +109,7 @@ pub fn request(chance: &mut Chance, now: u64, plan: &Plan) -> (Wish, Vec<u8>) {
     }
 }
 
-/// Ends the schedule.
+/// Returns the request that deletes the schedule.
 pub fn end() -> Vec<u8> {
     resp::request(&words("CRON DEL beat"))
 }
@@ -146,7 +146,7 @@ impl Names {
             .then(|| format!("key {key} has the jobs {} and {}", text(&first), text(&id)))
     }
 
-    /// A job of the schedule was delivered.
+    /// Checks a delivered job of the schedule. Returns the violation, if there is one.
     pub fn has_tick(
         &mut self,
         due: &[u8],

@@ -25,7 +25,7 @@ pub struct Disk {
     pub nodes_conf: Option<Vec<u8>>,
     /// The node table has changes that could not be saved.
     pub unsaved: bool,
-    /// What `Stored::replacements` said when the table was written.
+    /// The value of `Stored::replacements` when the node table was last written.
     replacements: u64,
     /// How many active faults fill the disk. The next two fields count those that fail syncs, and all calls.
     pub full: u32,
@@ -79,7 +79,7 @@ pub struct Node {
     pub clock: NodeClock,
     pub settings: EngineSettings,
     pub disk: Disk,
-    /// When its append-only file is synced, if it has one.
+    /// The AOF's sync policy. `None` if the node has no AOF.
     pub policy: Option<SyncPolicy>,
     pub log: Option<Log>,
     pub segments: Segments,
@@ -106,7 +106,7 @@ pub struct Node {
     pub next_audit: u64,
     /// What the last audit saw of acknowledgements.
     pub seen: Seen,
-    /// The process ends after so many effects of its next step.
+    /// If set, the process crashes after this many more effects.
     pub dies_after: Option<u32>,
     pub next_id: u64,
     pub effects: Effects,
@@ -157,7 +157,7 @@ impl Node {
         }
     }
 
-    /// Starts a process with what is on the disk.
+    /// Starts a process from the state on the disk.
     pub fn start(&mut self, now: u64) -> Result<(), StartError> {
         let me = self.new_id();
         let conf = match &self.disk.nodes_conf {
@@ -183,7 +183,8 @@ impl Node {
         Ok(())
     }
 
-    /// Appends changed policies to the node table, or replaces it, as the server does with a small one. False if there is no room.
+    /// Appends changed policies to the node table, or replaces it, as the server does with a small one. Returns false
+    /// if the disk is full or hangs.
     pub fn save_nodes(&mut self, changes: &NodesConf) -> bool {
         let (engine, disk) = (self.engine.as_ref().expect("a node that saves runs"), &mut self.disk);
         let replacements = engine.stored().replacements();

@@ -10,7 +10,8 @@ use super::chance::Chance;
 
 pub const MS: u64 = 1_000;
 pub const SECOND: u64 = 1_000 * MS;
-/// How long a byte may be on its way between nodes, which tell the kernel so (src/net/peers/link.rs).
+/// How long data between nodes may stay unacknowledged before the connection is reset. The server sets this as a socket
+/// option (`src/net/peers/link.rs`).
 pub const OLDEST_BYTES: u64 = 30 * SECOND;
 pub const MINUTE: u64 = 60 * SECOND;
 
@@ -22,7 +23,7 @@ pub enum Kind {
     LinkReset,
     /// Packets between two nodes take longer.
     Delay,
-    /// Packets are lost everywhere; TCP repeats them, and what is behind them waits.
+    /// Packets are lost on all links. TCP retransmits them, which delays the data behind them.
     Loss,
     /// Nothing arrives in one direction.
     OneWayCut,
@@ -30,11 +31,11 @@ pub enum Kind {
     PairCut,
     /// A partition splits the cluster into two sides.
     Halves,
-    /// The same, but one node still reaches both sides.
+    /// A partition splits the cluster into two sides, but one node still reaches both.
     Bridge,
     /// The link between two nodes is cut and restored repeatedly.
     Flapping,
-    /// A process ends, and its memory with it; its connections are reset.
+    /// A process crashes and loses its memory. Its connections are closed or reset.
     Crash,
     /// A machine loses power. Its peers are not notified.
     PowerLoss,
@@ -52,9 +53,9 @@ pub enum Kind {
     ClockJump,
     /// A clock runs too fast or too slow.
     Drift,
-    /// A node that was not there joins.
+    /// A new node joins.
     Join,
-    /// A node is told to leave, and later to stay.
+    /// A node starts to drain, and the drain is later cancelled.
     Leave,
     /// A node is forgotten by the others, and met again later.
     Forget,
@@ -76,7 +77,7 @@ pub enum Kind {
     DiskLost,
     /// A process ends, and some bits of its AOF are flipped.
     BitFlip,
-    /// The power fails at some call of the disk, often in the middle of a rewrite.
+    /// The power fails during a disk call, often in the middle of a rewrite.
     DiskStop,
     /// The connections of all clients of a node break.
     ClientsCut,
@@ -123,7 +124,7 @@ impl Kind {
         Kind::Flush,
     ];
 
-    /// Those that need somebody else in the cluster.
+    /// Whether this kind needs more than one node.
     const fn needs_others(self) -> bool {
         matches!(
             self,
@@ -141,12 +142,12 @@ impl Kind {
         )
     }
 
-    /// Those that need a node with an append-only file.
+    /// Whether this kind needs a node with an AOF.
     const fn needs_a_file(self) -> bool {
         matches!(self, Kind::SyncFails | Kind::DiskBroken | Kind::DiskLost | Kind::BitFlip | Kind::DiskStop)
     }
 
-    /// How long it lasts, as a range in microseconds.
+    /// Returns the range of this kind's duration, in microseconds.
     const fn lasts(self) -> (u64, u64) {
         match self {
             Kind::LinkReset | Kind::ClockJump | Kind::ClientsCut | Kind::Flush => (0, 0),
@@ -165,14 +166,14 @@ pub struct Fault {
     pub at: u64,
     pub lasts: u64,
     pub kind: Kind,
-    /// The node it is about, and another one where two are needed.
+    /// The affected node. `b` is the second node, for kinds that need two.
     pub a: usize,
     pub b: usize,
-    /// What else the kind needs: a mask of nodes, an amount.
+    /// A parameter whose meaning depends on the kind, such as a mask of nodes or a delay.
     pub amount: u64,
 }
 
-/// How workers treat jobs: shares of a thousand. What is left over is honest work.
+/// How often workers behave in each unusual way, per thousand jobs. The remaining jobs are acknowledged normally.
 #[derive(Clone, Copy, Debug)]
 pub struct Manners {
     pub vanish: u64,
@@ -183,11 +184,11 @@ pub struct Manners {
     pub working: u64,
     pub working_forever: u64,
     pub fast_ack: u64,
-    /// Requests with IDs that the worker only heard of.
+    /// How often a worker sends a command for a job that it does not hold, or a read-only command.
     pub meddle: u64,
 }
 
-/// What producers ask for.
+/// How often producers use each ADDJOB option, per thousand jobs, and the ranges of the values.
 #[derive(Clone, Copy, Debug)]
 pub struct Wishes {
     pub asynchronous: u64,
@@ -203,12 +204,12 @@ pub struct Wishes {
 #[derive(Clone, Debug)]
 pub struct Plan {
     pub seed: u64,
-    /// Whether nodes with a log move every body to a segment.
+    /// Whether nodes with an AOF spill every body to a segment.
     pub spills: bool,
-    /// Nodes at the beginning, and those that may join later.
+    /// The number of initial nodes. `joiners` more may join later.
     pub nodes: usize,
     pub joiners: usize,
-    /// The first nodes form one cluster, the others another that is merged into it later.
+    /// How many of the last nodes form a second cluster, which is merged into the first later.
     pub second_cluster: usize,
     /// Nodes that speak only the protocol of RC1, as a mask.
     pub rc1: u64,
@@ -227,15 +228,15 @@ pub struct Plan {
     pub think: (u64, u64),
     /// Time a worker needs for a job.
     pub work: (u64, u64),
-    /// How long clients wait for a reply before they give up.
+    /// The clients' timeout for a reply.
     pub patience: u64,
-    /// Whether clients stay with one node.
+    /// How often a client reconnects to the same node after a failure, per thousand.
     pub sticky: u64,
     pub manners: Manners,
     pub wishes: Wishes,
-    /// When each node syncs its append-only file, if it has one.
+    /// Each node's AOF sync policy, or `None` if it has no AOF.
     pub logs: Vec<Option<SyncPolicy>>,
-    /// How long a disk takes for what is asked of it at once, in microseconds.
+    /// The range of the latency of one disk operation, in microseconds.
     pub disk_latency: (u64, u64),
     /// Files smaller than this are not rewritten.
     pub rewrite_min: u64,
@@ -286,7 +287,7 @@ impl Plan {
         plan
     }
 
-    /// The same with a storm of a few minutes, to go through many seeds.
+    /// Shortens the fault phase to a few minutes, so that many seeds can be run.
     pub fn brief(mut self) -> Plan {
         self.storm = self.storm.min(5 * MINUTE);
         let storm = self.storm;
@@ -294,14 +295,14 @@ impl Plan {
         self
     }
 
-    /// So much that a seed has some thousand jobs, whether its storm is short or long.
+    /// Sets the producers' pace so that a run has a few thousand jobs, however long its fault phase is.
     fn draw_load(&mut self, chance: &mut Chance) {
         let jobs = chance.spread(512, 8_500);
         let each = self.storm / jobs * self.producers as u64;
         self.think = (each / 4, each + each * 3 / 4);
     }
 
-    /// All nodes alike, or each as it likes.
+    /// Draws the disk settings, with either one sync policy for all nodes or one for each.
     fn draw_disks(&mut self, chance: &mut Chance) {
         const EACH: [Option<SyncPolicy>; 4] =
             [None, Some(SyncPolicy::Always), Some(SyncPolicy::EverySecond), Some(SyncPolicy::No)];
@@ -316,7 +317,7 @@ impl Plan {
     }
 
     fn draw_faults(&mut self, chance: &mut Chance) {
-        // Each kind is in play or not; those in play have rates of their own.
+        // Each kind is either enabled or not, and each enabled kind gets its own rate.
         let share = chance.pick(&[100, 300, 300, 600]);
         let mut rates = Vec::new();
         for kind in Kind::ALL {
@@ -363,7 +364,7 @@ impl Plan {
 
     fn is_possible(&self, kind: Kind) -> bool {
         match kind {
-            // Drawn apart.
+            // These are drawn separately.
             Kind::Join | Kind::Merge => false,
             Kind::Bridge => self.nodes >= 3,
             kind if kind.needs_a_file() => self.logs[..self.nodes].iter().any(Option::is_some),

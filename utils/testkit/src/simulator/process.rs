@@ -37,7 +37,7 @@ pub struct LocalReply {
     pub bytes: Vec<u8>,
     /// The position in the AOF that the reply waits for.
     pub hold: Option<OutputHold>,
-    /// When its bodies are read; `None` if one cannot be, and the connection is closed instead.
+    /// When its spilled bodies will have been read. `None` if a read fails, and the connection is closed instead.
     pub ready_at: Option<u64>,
     /// The jobs that it delivers.
     pub jobs: Vec<HandedJob>,
@@ -230,7 +230,7 @@ impl World {
         self.plan.rc1 & (1 << node) != 0
     }
 
-    /// The buffer for what this step writes to a connection.
+    /// Returns the index in `out` of this step's buffer for a connection, creating it if needed.
     fn written(&mut self, conn: u64, way: usize) -> usize {
         if let Some(at) = self.out.iter().position(|written| written.conn == conn && written.way == way) {
             return at;
@@ -660,7 +660,7 @@ fn handed_over(message: &Message<'_>) -> Vec<Id> {
     }
 }
 
-/// The jobs that nobody would deliver if this message were lost.
+/// Returns the jobs that would never be delivered if this message were lost.
 fn only_in(message: &Message<'_>) -> Vec<Id> {
     match message {
         Message::YourJobs { jobs } => {

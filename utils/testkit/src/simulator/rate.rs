@@ -1,4 +1,4 @@
-//! In some plans the first queue has a rate, and workers must get no more of its jobs than the manual states.
+//! Checks rate limits. In some plans the first queue has one, and workers must get no more jobs than the manual allows.
 
 use super::history::History;
 use super::plan::{Kind, Plan, SECOND};
@@ -26,12 +26,12 @@ pub fn is_limited(plan: &Plan) -> bool {
         && !plan.faults.iter().any(|fault| forgets.contains(&fault.kind))
 }
 
-/// When jobs of the first queue were delivered lately.
+/// The recent delivery times of the first queue's jobs.
 #[derive(Debug, Default)]
 pub struct Meter(Vec<u64>);
 
 impl Meter {
-    /// Counts a delivery. The error says how many jobs came in which time.
+    /// Records a delivery and checks the rate. The error says how many jobs were delivered in what time.
     pub fn count(&mut self, sent: u64, history: &History, plan: &Plan) -> Result<(), String> {
         if !is_limited(plan) || !(KNOWN_AFTER..=plan.storm).contains(&sent) {
             return Ok(());

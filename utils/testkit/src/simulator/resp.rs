@@ -1,6 +1,6 @@
 //! Replies as a client library sees them. Written for speed and independent of the server's own code.
 
-/// A reply, still in the bytes it came in.
+/// A parsed reply that borrows from its input.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Value<'a> {
     Status(&'a [u8]),

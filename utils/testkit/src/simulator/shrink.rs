@@ -1,11 +1,11 @@
-//! Finds a smaller plan that still fails in the same way. It ends the fault phase at the failure, then removes ever smaller
-//! groups of faults, and then clients.
+//! Finds a smaller plan that still fails in the same way. It ends the fault phase at the failure, then removes ever
+//! smaller groups of faults, and then tries without RC1 nodes, with one queue and without packet loss.
 
 use super::plan::{Plan, SECOND};
 use super::trace::Talk;
 use super::{Outcome, run};
 
-/// How many runs it may take.
+/// The most runs that shrinking may use.
 const TRIES: u32 = 400;
 
 /// Returns the smallest failing plan that it finds.

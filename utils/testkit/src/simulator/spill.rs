@@ -1,6 +1,7 @@
-//! Drives the spilling of bodies as `src/net/storage/spill` does, but moves every body to a segment as soon as possible.
+//! Drives the spilling of bodies as `src/net/storage/spill` does, but moves every body to a segment as soon as
+//! possible.
 //!
-//! A read has its result at once, and delays its reply or link like a slow one.
+//! A read completes immediately, but its reply or link is delayed by the disk's latency.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -21,9 +22,9 @@ use super::world::{Event, Part, World};
 pub struct Segments {
     pub to_write: VecDeque<Arc<NewSegment>>,
     fetches: Vec<Fetch>,
-    /// Segments that were unused when the log had this length.
+    /// Unused segments, and the AOF position that must be durable before they are deleted.
     unused: Option<(Vec<u32>, Seq)>,
-    /// Loading has skipped references, and no rewrite has finished since.
+    /// Whether unused segments must be kept, because loading skipped references and no rewrite has finished since.
     pub are_kept: bool,
     wake_at: u64,
     /// The bodies that the current step could not read. The next two fields name the links and deliveries that fail as a
@@ -31,11 +32,11 @@ pub struct Segments {
     pub failed: Vec<PendingBody>,
     pub broken_links: Vec<LinkId>,
     pub unsent: Vec<HandedJob>,
-    /// When its reads would be over.
+    /// When the current step's reads complete in simulated time.
     pub ready_at: u64,
 }
 
-/// Tells an engine that is about to load of the segments on its disk.
+/// Registers the segments on a disk with an engine that is about to load.
 pub fn register(disk: &SimDisk, engine: &mut Engine) -> Result<(), String> {
     let listed = list_segments(&mut disk.clone(), &Names::new(NAME)).map_err(|error| error.to_string())?;
     listed.into_iter().for_each(|(number, size)| engine.segments_mut().set_size(number, Some(size)));
@@ -76,7 +77,7 @@ impl World {
             self.now + self.disk_chance.spread(self.plan.disk_latency.0, self.plan.disk_latency.1);
     }
 
-    /// After the effects of a step: deals with failed reads, and plans the next work on segments.
+    /// Handles failed reads and schedules the next work on segments. Call this after the effects of a step.
     pub fn after_reads(&mut self, node: usize) {
         let segments = &mut self.nodes[node].segments;
         let (links, failed) =

@@ -29,7 +29,7 @@ impl World {
         latency
     }
 
-    /// Sends bytes on their way.
+    /// Sends bytes on a connection, and schedules their arrival.
     pub fn send(&mut self, conn: u64, way: usize, mut piece: Piece) {
         let Some(state) = self.conns.get(&conn) else { return self.lose(piece) };
         let (hosts, broken) = (state.hosts, state.broken);
@@ -190,12 +190,12 @@ impl World {
             let latency = self.latency(node, to);
             self.at(self.now + latency, Event::Connect { conn });
         } else {
-            // Nobody has this address.
+            // No node has this address.
             self.at(self.now + 2 * SECOND, Event::Gone { conn, end: 0 });
         }
     }
 
-    /// An attempt to connect reaches the other machine, or does not.
+    /// Handles a connection attempt, which succeeds, is refused, or is retried because of a partition.
     pub fn connect(&mut self, conn: u64) {
         let Some(state) = self.conns.get_mut(&conn) else { return };
         let [from, to] = state.hosts;

@@ -1,10 +1,10 @@
-//! What happened, as a hash always and as text when asked for.
+//! The event trace of a run. It is always hashed, and recorded as text on request.
 
 use std::collections::VecDeque;
 
 use super::chance::mix;
 
-/// How many lines of the end are kept for the report of a failure.
+/// How many of the last lines are kept for the report of a failure.
 const KEEP: usize = 120;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -16,7 +16,8 @@ use super::world::World;
 
 pub type IdSet = HashSet<Id, FixedState>;
 
-/// A job that was forgotten is remembered at least for so long, so that a late message does not bring it back.
+/// The minimum time for which a node keeps the tombstone of a removed job, so that a late message does not bring it
+/// back.
 const REMEMBERED: u64 = 50 * SECOND;
 
 /// What a node knows of jobs, or knew when its process ended.
@@ -39,7 +40,7 @@ pub struct Known {
     pub keeps_synced: bool,
 }
 
-/// What an audit saw, for the next one.
+/// What one audit saw, for comparison in the next.
 #[derive(Debug, Default)]
 pub struct Seen {
     at: u64,
@@ -82,7 +83,7 @@ pub fn lives(engine: &Engine) -> Vec<(Id, UnixMillis)> {
     lives
 }
 
-/// How many holders a node knows of each job that is not over.
+/// Returns how many holders a node knows for each unfinished job.
 pub fn holder_counts(engine: &Engine) -> HashMap<Id, usize, FixedState> {
     let mut counts = HashMap::default();
     walk(engine, |record| {
@@ -117,7 +118,7 @@ pub fn parked(engine: &Engine) -> Vec<Id> {
 }
 
 impl World {
-    /// What a node knows, or will know again when it is back.
+    /// Returns what a node knows, or what it knew when its process ended.
     pub fn known_at(&self, node: usize) -> Known {
         let state = &self.nodes[node];
         match (&state.engine, &state.remembers) {
@@ -127,7 +128,7 @@ impl World {
         }
     }
 
-    /// How many jobs a node has that nobody acknowledged, without those whose producers wait for copies.
+    /// Counts a node's unacknowledged jobs, except those that still wait for replication.
     pub fn unfinished_jobs(&self, node: usize) -> u64 {
         let counts = self.nodes[node].engine.as_ref().map(Engine::job_counts);
         counts.map_or(0, |[_, active, queued, _]| active + queued)
@@ -167,7 +168,7 @@ impl World {
             && engine.known_nodes().nodes.iter().any(|line| line.id == peer.header().sender && is_well(line))
     }
 
-    /// Compares what a node knows with what it knew when it was looked at last.
+    /// Compares a node's acknowledgements with those at the previous audit.
     pub fn look_at_acks(&mut self, node: usize) {
         let now = self.now;
         let Some(engine) = &self.nodes[node].engine else { return };
@@ -187,7 +188,7 @@ impl World {
     /// Checks that a node forgets an acknowledgement only when all holders know of it. Skipped during faults that remove
     /// replicas or acknowledgements.
     fn judge_forgotten(&mut self, node: usize, now: u64, before: &IdSet, known: &Known) {
-        // With 85 % in use a few jobs more suffice to have acknowledgements evicted.
+        // With 85 % of memory in use, a few more jobs are enough to cause the eviction of acknowledgements.
         let takes_away =
             [Kind::Forget, Kind::NewId, Kind::Flush, Kind::Merge, Kind::MemoryHigh, Kind::MemoryCritical];
         let judged = self.plan.rc1 == 0
@@ -218,7 +219,7 @@ impl World {
         }
     }
 
-    /// The jobs of which any node says how they ended.
+    /// Returns the jobs for which some node has a completion record.
     pub fn traced(&self) -> IdSet {
         let mut traced = IdSet::default();
         for engine in self.nodes.iter().filter_map(|node| node.engine.as_ref()) {
@@ -231,7 +232,7 @@ impl World {
         traced
     }
 
-    /// Counts copies, and those that none of the other holders knows of.
+    /// Counts replicas, and those that none of the other holders knows of.
     pub fn count_holders(&mut self) {
         let mut holders: HashMap<Id, Vec<(NodeId, Vec<NodeId>)>, FixedState> = HashMap::default();
         for state in &self.nodes {

@@ -1,4 +1,4 @@
-//! Batches: workers get all jobs of an ADDJOBS or none, and all if the producer was told their IDs.
+//! Batches: workers get all jobs of an ADDJOBS or none, and all if the producer received their IDs.
 
 use super::super::chance::Chance;
 use super::{Book, Court, Delivery, Move, Play, TERMS, Verdict};
@@ -27,9 +27,9 @@ impl Play for Batches {
         let (job, first) = (&court.book.jobs[number], &court.book.jobs[number - number % SIZE]);
         let is_whole = job.deliveries.is_empty() == first.deliveries.is_empty();
         let exposure = court.exposure(&[number, number - number % SIZE], None);
-        // A batch that was not confirmed may have had one copy only.
+        // An unconfirmed batch may have had only one replica.
         let may_have_lost = exposure.faults(super::KILLS) + exposure.faults(super::LOSSES) > 0;
-        // A holder that hears too late that a batch was given up has delivered a part of it by then.
+        // A holder that learns too late that a batch was aborted has already delivered part of it.
         let was_given_up_late = job.confirmed_at.is_none() && exposure.faults(super::CUTS) > 0;
         exposure.demand(
             is_whole,

@@ -1,7 +1,7 @@
 //! Groups: no worker gets a job before all earlier jobs of its group are acknowledged.
 //!
-//! Neither kills nor cuts excuse a strict queue, whose tokens must also grow with the order of the jobs. A soft queue is excused by
-//! a cut, and by two kills, which can put all copies of a job out of reach.
+//! Neither crashes nor partitions exempt a strict queue, whose tokens must also increase in job order. A soft queue is
+//! exempted by a partition, and by two crashes, which can make all replicas of a job unreachable.
 
 use super::super::chance::Chance;
 use super::super::plan::{Kind, SECOND};

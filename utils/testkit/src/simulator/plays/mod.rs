@@ -1,7 +1,7 @@
-//! Plays: two clients use one feature on queues of its own, beside the producers and workers of the storm, and a judge holds the
-//! feature to its promise. Each seed has one play.
+//! Feature workloads ("plays"). Two clients use one feature on separate queues, alongside the regular producers and
+//! workers, and a checker verifies the feature's guarantee. Each seed runs one such workload.
 //!
-//! The body of each job is its number in the [`Book`], which notes what the clients were told.
+//! The body of each job is its number in the [`Book`], which records the replies that the clients received.
 
 mod batches;
 mod groups;
@@ -21,10 +21,10 @@ use super::ledger::Id;
 use super::plan::{Kind, Plan};
 use super::resp::Value;
 
-/// What all jobs of plays are added with. No clock jumps as far as their time to live.
+/// The options of every job of a feature workload. The TTL is longer than any clock jump.
 const TERMS: &str = "RETRY 10 TTL 300d";
 
-/// Faults that take away what a node knows, whatever its file promises.
+/// Faults that destroy a node's state, whatever its sync policy.
 const LOSSES: &[Kind] = &[
     Kind::Flush,
     Kind::NewId,
@@ -37,7 +37,7 @@ const LOSSES: &[Kind] = &[
 ];
 /// Faults that end a process.
 const KILLS: &[Kind] = &[Kind::Crash, Kind::PowerLoss, Kind::CrashMidStep, Kind::CrashAgain, Kind::DiskStop];
-/// Faults during which a node that runs does not hear another one, or hears it late.
+/// Faults that block or delay the messages between running nodes.
 const CUTS: &[Kind] = &[
     Kind::Delay,
     Kind::Loss,
@@ -51,40 +51,42 @@ const CUTS: &[Kind] = &[
     Kind::Slow,
 ];
 
-/// The name of a broken promise, and what happened.
+/// The result of a check. An error has the name of the violated guarantee, and a description.
 pub type Verdict = Result<(), (&'static str, String)>;
 
-/// One feature in use.
+/// The workload and the checker for one feature.
 pub trait Play {
     /// The queues from which its workers fetch.
     fn queues(&self) -> &'static [&'static str];
-    /// What the operator tells every node before the first fault.
+    /// Returns the commands that the operator sends to every node before the first fault.
     fn setup(&self) -> &'static [&'static str] {
         &[]
     }
-    /// The next request of a producer.
+    /// Returns a producer's next request.
     fn produce(&self, book: &mut Book, chance: &mut Chance, now: u64) -> Move;
-    /// What the producer does once it has the ID of its job.
+    /// Returns the request that the producer sends once it has its job's ID, if any.
     fn added(&self, _number: usize, _id: &str) -> Option<Move> {
         None
     }
-    /// What a worker does with a job.
+    /// Returns the requests that a worker sends for a delivered job.
     fn work(&self, delivery: &Delivery, _is_calm: bool, _chance: &mut Chance) -> Vec<Move> {
         vec![delivery.ack()]
     }
-    /// What the operator tells a node with these jobs once the cluster is whole after the storm.
+    /// Returns the final commands for a node that has these jobs. The operator sends them once the cluster has
+    /// recovered from the fault phase.
     fn wind_up(&self, _jobs: &[JobDetails]) -> Vec<Move> {
         Vec::new()
     }
-    /// Judges a delivery that is not in the book yet.
+    /// Checks a delivery before it is recorded.
     fn judge(&self, court: &Court<'_>, delivery: &Delivery) -> Verdict;
-    /// Judges one entry of the book when all is at rest.
+    /// Checks one recorded job once the cluster is idle.
     fn judge_at_rest(&self, court: &Court<'_>, number: usize) -> Verdict {
         court.must_be_delivered(number, self.queues()[0])
     }
 }
 
-/// The play of a seed. Nodes of RC1 know none of the features, and two clusters promise nothing about each other's jobs.
+/// Returns the feature workload of a seed. There is none with RC1 nodes, which lack the features, or with two clusters,
+/// which guarantee nothing about each other's jobs.
 pub fn of(plan: &Plan) -> Option<&'static dyn Play> {
     (plan.rc1 == 0 && plan.second_cluster == 0).then_some(match plan.seed % 7 {
         _ if is_durable(plan) && plan.seed % 5 < 4 => &groups::STRICT,
@@ -97,30 +99,30 @@ pub fn of(plan: &Plan) -> Option<&'static dyn Play> {
     })
 }
 
-/// Whether no node forgets anything when it is killed.
+/// Whether every node syncs each write, so that a crash loses nothing.
 fn is_durable(plan: &Plan) -> bool {
     plan.logs.iter().all(|log| *log == Some(SyncPolicy::Always))
 }
 
-/// A request of a play.
+/// A request of a feature workload.
 #[derive(Clone, Debug)]
 pub struct Move {
-    /// Blanks part the arguments; `_` is a blank within an argument.
+    /// The arguments, separated by spaces. `_` stands for a space within an argument.
     pub line: String,
     pub about: About,
 }
 
-/// What the book notes of a request and its reply.
+/// What to record about a request and its reply.
 #[derive(Clone, Debug)]
 pub enum About {
     /// Adds the jobs with these numbers.
     Add(std::ops::Range<usize>),
     Fetch,
-    /// Acknowledges a job of this entry in a queue.
+    /// Acknowledges the job with this number in this queue.
     Ack(usize, String),
     /// Commits the job.
     Commit(usize),
-    /// The order with this number in the book, which is about a whole queue.
+    /// Runs the bulk operation with this number, which applies to a whole queue.
     Order(usize),
     Nothing,
 }
@@ -166,7 +168,7 @@ impl Delivery {
     }
 }
 
-/// What is known of one job that a producer has asked for, or of one order.
+/// The history of one requested job, or of one bulk operation.
 #[derive(Clone, Debug, Default)]
 pub struct Entry {
     asked_at: u64,
@@ -177,7 +179,7 @@ pub struct Entry {
     /// When a worker first sent an acknowledgement, and a producer a commit.
     ack_sent_at: Option<u64>,
     commit_sent_at: Option<u64>,
-    /// The queues whose jobs a node has confirmed as acknowledged, and when.
+    /// The queues in which the job's acknowledgement was confirmed, and when.
     acked: Vec<(String, u64)>,
 }
 
@@ -186,7 +188,7 @@ impl Entry {
         self.deliveries.iter().any(|delivery| delivery.queue == queue)
     }
 
-    /// Whether its client had the answer before the other request was sent.
+    /// Whether this request was confirmed before the other one was sent.
     fn precedes(&self, other: &Entry) -> bool {
         self.confirmed_at.is_some_and(|at| at <= other.asked_at)
     }
@@ -200,7 +202,7 @@ pub struct Book {
 }
 
 impl Book {
-    /// A request that adds so many jobs; `line` gets the number of the first.
+    /// Records `count` new jobs, and returns the request that adds them. `line` gets the number of the first.
     fn add(&mut self, count: usize, now: u64, line: impl FnOnce(usize) -> String) -> Move {
         let first = self.jobs.len();
         self.jobs.resize(first + count, Entry { asked_at: now, ..Entry::default() });
@@ -236,7 +238,7 @@ impl Book {
     }
 }
 
-/// All that a judge knows.
+/// Everything that a checker can examine.
 pub struct Court<'a> {
     pub book: &'a Book,
     pub history: &'a History,
@@ -245,7 +247,7 @@ pub struct Court<'a> {
     pub exemptions: RefCell<Exemptions>,
 }
 
-/// The faults at the nodes of some jobs, from some time until now.
+/// The faults that affected the nodes of some jobs, from `since` until now.
 #[derive(Clone, Copy)]
 struct Exposure<'a> {
     court: &'a Court<'a>,
@@ -254,17 +256,18 @@ struct Exposure<'a> {
 }
 
 impl Exposure<'_> {
-    /// How many such faults could be felt.
+    /// Counts the faults of these kinds, including those whose aftermath reaches into the period.
     fn faults(&self, kinds: &[Kind]) -> usize {
         self.court.history.count(kinds, self.nodes, self.since, self.court.now)
     }
 
-    /// Whether the faults can have taken all copies of a job: two, but for a node that is alone.
+    /// Whether the faults may have destroyed all replicas of a job. A job has two, or one in a single-node cluster.
     fn may_have_lost(&self) -> bool {
         let plan = self.court.plan;
         let kills = if is_durable(plan) { 0 } else { self.faults(KILLS) };
         let losses = kills + self.faults(LOSSES);
-        // A node with a new identity, or one that was emptied, is alone or knows no policy for a moment; for good, if all were emptied.
+        // A node that has a new identity or was flushed is briefly alone or without policies. If that happened to all
+        // nodes, the policies are lost permanently.
         self.faults(&[Kind::NewId, Kind::Flush, Kind::Forget]) > 0
             || self.court.ever(&[Kind::NewId, Kind::Flush]) >= plan.nodes
             || (losses > 0 && losses + self.faults(&[Kind::Leave]) >= plan.nodes.min(2))
@@ -288,12 +291,12 @@ impl Exposure<'_> {
 }
 
 impl Court<'_> {
-    /// How many such faults there were at any node.
+    /// Counts the faults of these kinds on any node since the start.
     fn ever(&self, kinds: &[Kind]) -> usize {
         self.history.count(kinds, ALL_NODES, 0, self.now)
     }
 
-    /// What these entries of the book have been exposed to since the first was asked for.
+    /// Returns the faults that affected these jobs since the first of them was requested.
     fn exposure(&self, numbers: &[usize], delivery: Option<&Delivery>) -> Exposure<'_> {
         let entries = || numbers.iter().map(|number| &self.book.jobs[*number]);
         let deliveries = entries().flat_map(|entry| &entry.deliveries).chain(delivery);
@@ -304,7 +307,7 @@ impl Court<'_> {
 
     fn must_be_delivered(&self, number: usize, queue: &str) -> Verdict {
         let (job, mut exposure) = (&self.book.jobs[number], self.exposure(&[number], None));
-        // The ID of a job that a replay made and lost is known to no client, and neither are its nodes.
+        // If a replay creates a job and loses it, no client learns its ID, so its nodes are unknown.
         if queue == "again" {
             exposure.nodes = ALL_NODES;
         }
@@ -317,7 +320,8 @@ impl Court<'_> {
         )
     }
 
-    /// All deliveries of an entry from one queue are one job. Without a fault, none follows the acknowledgement.
+    /// Checks that all deliveries of an entry from one queue have one ID, and that without a fault none follows the
+    /// acknowledgement.
     fn must_be_one_job(&self, delivery: &Delivery) -> Verdict {
         let Delivery { number, queue, id, sent, .. } = delivery;
         let (job, exposure) = (&self.book.jobs[*number], self.exposure(&[*number], Some(delivery)));

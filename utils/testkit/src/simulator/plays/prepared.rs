@@ -1,6 +1,6 @@
 //! Prepared jobs: workers get the jobs whose transactions were committed, and no others.
 //!
-//! The transactions with even numbers commit. Every third producer dies before it tells the server.
+//! Transactions with even numbers commit. Every third producer crashes before it reports the outcome to the server.
 
 use disque::engine::JobDetails;
 use disque::types::extras::PREPARED;
@@ -10,7 +10,7 @@ use super::{About, Book, Court, Delivery, Move, Play, TERMS, Verdict, demand};
 
 pub struct Prepared;
 
-/// Tells the server how a transaction ended.
+/// Returns the request that reports a transaction's outcome.
 fn outcome(number: usize, id: &str) -> Move {
     match number % 2 {
         0 => Move { line: format!("ENQUEUE {id}"), about: About::Commit(number) },
@@ -37,7 +37,7 @@ impl Play for Prepared {
         answer.into_iter().chain([delivery.ack()]).collect()
     }
 
-    /// The next question about an old job may be an hour away.
+    /// Resolves the undecided jobs directly, because the next status check of an old job may be an hour away.
     fn wind_up(&self, jobs: &[JobDetails]) -> Vec<Move> {
         let number = |job: &JobDetails| {
             String::from_utf8_lossy(job.body.as_ref().expect("it is not over").bytes())

@@ -1,18 +1,18 @@
-//! QPURGE: a purged job stays purged, and a job that was added later stays alive.
+//! QPURGE: a purged job stays purged, and a job that was added later survives.
 //!
-//! A purge goes by the wall clocks, so it says nothing of the jobs that are nearer to it than the clocks are apart.
+//! A purge compares wall-clock times, so it guarantees nothing for jobs that were added within the clock skew of it.
 
 use super::super::chance::Chance;
 use super::super::history::ALL_NODES;
 use super::super::plan::{Kind, SECOND};
 use super::{About, Book, Court, Delivery, Entry, Exposure, LOSSES, Move, Play, TERMS, Verdict};
 
-/// How long a whole cluster needs until each node has compared its policies with each other node.
+/// How long a healthy cluster needs until every pair of nodes has compared its policies.
 const SPREADING: u64 = 40 * SECOND;
 
 pub struct Purge;
 
-/// How far the clocks of two nodes can be apart; `None` once a fault has moved them.
+/// Returns the largest possible skew between two nodes' clocks, or `None` once a fault has changed a clock.
 fn skew(court: &Court<'_>) -> Option<u64> {
     let drift = 2 * court.plan.drift_ppm * court.now / 1_000_000;
     (court.ever(&[Kind::ClockJump, Kind::Drift, Kind::Freeze]) == 0)
@@ -32,7 +32,7 @@ impl Play for Purge {
         book.add(1, now, |number| format!("ADDJOB purged {number} 2000 {TERMS} DELAY {}", number % 2 * 30))
     }
 
-    /// During the storm only a purge ends a job.
+    /// Acknowledges only in the recovery phase, so that during the fault phase only a purge ends a job.
     fn work(&self, delivery: &Delivery, is_calm: bool, _: &mut Chance) -> Vec<Move> {
         is_calm.then(|| delivery.ack()).into_iter().collect()
     }

@@ -1,4 +1,5 @@
-//! REPLAY: however often a replay is stopped and repeated, at whichever nodes, each kept job comes again as one job.
+//! REPLAY: each retained job is replayed as exactly one job, however often and on whichever nodes the replay is stopped
+//! and repeated.
 
 use disque::engine::JobDetails;
 
@@ -40,7 +41,7 @@ impl Play for Replay {
     fn judge_at_rest(&self, court: &Court<'_>, number: usize) -> Verdict {
         let was_kept =
             court.book.jobs[number].acked.iter().any(|(queue, at)| queue == "kept" && *at < court.plan.storm);
-        // A replay ends at the present, which lies before some jobs once a clock was set back.
+        // A replay's range ends at the current time, which excludes some jobs once a clock has been set back.
         let is_in_range = court.ever(&[Kind::ClockJump]) == 0;
         court.must_be_delivered(number, if was_kept && is_in_range { "again" } else { "kept" })
     }

@@ -84,7 +84,7 @@ pub const COMMANDS: &[(&str, Role, &str)] = &[
     ("LOADJOB", Inspect, "LOADJOB x"),
 ];
 
-/// The timeout of a worker that outwaits any failover.
+/// The timeout of a worker that waits longer than any failover takes.
 pub const LONG_WAIT: &str = "25000";
 
 /// Feature, the name in templates, and the arguments. A command gets no two options that share a keyword.
@@ -138,7 +138,7 @@ pub const OPTIONS: &[(&str, &str, &str)] = &[
     ("RANGE", "range", "TO $now-{0|3000}"),
 ];
 
-/// Options that are generated from the day on which the command table has their keyword.
+/// Options that are generated only once the command table has their keyword.
 pub const PLANNED: &[&str] = &["MAXDELIVERIES", "BACKOFF", "PROGRESS"];
 
 /// Keywords that exclude each other.
@@ -177,7 +177,7 @@ pub const POLICIES: &[&str] = &[
     "purged-until $now-{0|2000}",
 ];
 
-/// A feature that is of no use without another one.
+/// Pairs of a feature and another feature that it requires.
 pub const NEEDS: &[(&str, &str)] = &[
     ("REPLAY", "keep-body"),
     ("QREAD", "keep-body"),
@@ -196,5 +196,5 @@ pub const NEEDS: &[(&str, &str)] = &[
     ("CANCEL-KEY", "DEDUP"),
 ];
 
-/// Features that promise fewer than two copies. The fault model has no loss of data together with them.
+/// Features that guarantee fewer than two replicas. They are never combined with faults that lose data.
 pub const SINGLE_COPY: &[&str] = &["REPLICATE-1", "ASYNC", "DELJOB"];

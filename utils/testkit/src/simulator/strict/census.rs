@@ -57,7 +57,7 @@ impl Census {
         self.update(node, now);
     }
 
-    /// The node has lost its jobs.
+    /// Records that the node has lost all its jobs.
     pub fn clear(&mut self, node: usize, now: u64) {
         self.scans += 1;
         self.update(node, now);

@@ -18,12 +18,12 @@ use super::census::Census;
 use super::history::{Call, Reply, text};
 use super::scenario::{Nodes, Scenario};
 
-/// What changes whenever a node's set of jobs does.
+/// A value that changes whenever a node's set of jobs does.
 type Fingerprint = ([u64; 4], u64);
 
 /// A request whose client has no reply yet.
 struct Open {
-    /// Which process of the node got it.
+    /// The number of the node's process that received the request.
     life: u32,
     hold: Option<OutputHold>,
     /// When its bodies are read; `None` if its connection is closed for a failed read.
@@ -37,11 +37,11 @@ pub struct Cluster {
     pub census: Census,
     pub calls: Vec<Call>,
     open: BTreeMap<usize, Open>,
-    /// The nodes whose writes were overdue at the last look.
+    /// The nodes whose writes were overdue at the last check.
     overdue: Nodes,
     /// The calls that have finished since the driver last looked.
     pub finished: Vec<usize>,
-    /// For each node: process, steps and fingerprint at the last look.
+    /// For each node: its process number, step count and fingerprint at the last check.
     looked: Vec<(u32, u64, Fingerprint)>,
 }
 
@@ -104,7 +104,7 @@ impl Cluster {
         let life = self.world.nodes[node].life;
         self.open.insert(index, Open { life, hold: None, ready_at: Some(0), jobs: Vec::new() });
         if result.is_none() {
-            // A refusal of the shell arrives where the operator's replies do.
+            // An error from outside the engine is stored in `operator_reply`.
             self.world.operator_reply = None;
             self.world.request_as(ClientId(FIRST_LOCAL_CLIENT + index as u64), node, &args);
             result = self.world.operator_reply.take().map(|bytes| (now, decode(&bytes)));
@@ -173,16 +173,16 @@ impl Cluster {
         }
     }
 
-    /// Makes the next look at each node a full one, in case two changes have cancelled out in its fingerprint.
+    /// Forces a full scan of each node at the next check, in case two changes have cancelled out in its fingerprint.
     pub fn distrust_fingerprints(&mut self) {
         self.looked.iter_mut().for_each(|looked| looked.2 = Fingerprint::default());
     }
 
-    /// SHUTDOWN: the AOF is written to its end, and what waited for that is sent.
+    /// Runs SHUTDOWN: finishes writing the AOF, and sends the output that waited for it.
     pub fn shut_down(&mut self, node: usize) {
         let life = self.world.nodes[node].life;
         self.world.prepare_to_stop(node);
-        // Each turn is one call of the disk, and a full disk never gets done.
+        // Each iteration makes one disk call. The loop is bounded because a full disk never finishes.
         for _ in 0..8 {
             if self.world.nodes[node].log.as_ref().is_some_and(|log| log.writer_busy || log.writer_has_work())
             {
@@ -198,7 +198,7 @@ fn decode(bytes: &[u8]) -> Reply {
     Reply::of(&resp::parse(bytes).expect("a reply is complete").0)
 }
 
-/// Why the request does not reach the engine, if it does not.
+/// Returns the error with which the request is rejected before it reaches the engine, if any.
 pub fn parse_error(args: &[&[u8]]) -> Option<String> {
     let bytes = resp::request(args);
     let mut reader = RequestReader::new();

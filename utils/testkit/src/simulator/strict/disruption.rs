@@ -1,4 +1,4 @@
-//! Routine operations and faults: which there are, and which were in effect when, at which nodes.
+//! The kinds of routine operations and faults, and a timeline of when and where each was in effect.
 
 use disque::aof::SyncPolicy;
 
@@ -43,14 +43,14 @@ kinds! {
     Rewrite = "rewrite",
     /// kill -9.
     Crash = "crash",
-    /// The same between two effects of one engine step.
+    /// kill -9 between two effects of one engine step.
     CrashMidStep = "crash-mid-step",
     PowerLoss = "power-loss",
     /// All machines lose power at once, with `appendfsync always`.
     Blackout = "blackout",
     /// The node comes back without its AOF.
     DiskLoss = "disk-loss",
-    /// The machine never comes back, and the operator has it forgotten.
+    /// The machine never comes back, and the operator removes it with CLUSTER FORGET.
     NodeLoss = "node-loss",
     /// The nodes named cannot talk to the others.
     Partition = "partition",
@@ -70,7 +70,7 @@ kinds! {
     DiskHang = "disk-hang",
     /// 80 % of `maxmemory` are in use.
     MemoryHigh = "memory-high",
-    /// 97 % are.
+    /// 97 % of `maxmemory` are in use.
     MemoryFull = "memory-full",
     /// Most reads of spilled bodies fail.
     ReadErrors = "read-errors",
@@ -110,7 +110,7 @@ impl Kind {
         }
     }
 
-    /// Whether the fault model has it with this kind of persistence.
+    /// Whether this kind is part of the fault model for this sync policy.
     pub fn applies_to(self, aof: Option<SyncPolicy>) -> bool {
         match self {
             Kind::Blackout => aof == Some(SyncPolicy::Always),
@@ -146,7 +146,7 @@ impl Disruption {
                 outage.saturating_add(3 * SECOND)
             }
             Kind::PacketLoss => 7 * SECOND,
-            // A message that was sent at the end is still late, and so is the timer that it meets.
+            // A message that was sent just before the end is still delayed, and so is the timer that it triggers.
             Kind::Slow => 4 * SECOND,
             Kind::DiskFull | Kind::DiskHang => outage.saturating_add(2 * SECOND),
             _ => 2 * SECOND,
@@ -176,7 +176,7 @@ impl Disruption {
 #[derive(Clone, Debug, Default)]
 pub struct Timeline {
     pub entries: Vec<Disruption>,
-    /// From when on how many members there were that did not leave.
+    /// Each change in the number of members that are not leaving: its time, and the new number.
     pub staying: Vec<(u64, u32)>,
     /// How long a healthy cluster may take to restore missing replicas.
     pub repair_time: u64,
@@ -209,14 +209,16 @@ impl Timeline {
         self.during(from, to).filter(|entry| entry.loses_data && entry.affects(nodes)).count() as u32
     }
 
-    /// How many nodes a majority may have taken for failed during a drain in this time. A drain does not wait for those.
+    /// Returns how many nodes a majority may have considered failed during a drain in this period. A drain does not
+    /// wait for those.
     pub fn failed_during_drains(&self, from: u64, to: u64) -> u32 {
         let drains = self.during(from, to).filter(|entry| entry.kind.drains());
         let cut_off = |drain: &Disruption| {
             let is_long =
                 |fault: &&Disruption| fault.from + self.node_timeout <= fault.recovered().min(drain.until);
             let faults = self.during(drain.from, drain.until).filter(is_long);
-            // "Not counting failed ones or those last known to leave": a node that is cut off cannot say that it stays.
+            // The manual says "not counting failed ones or those last known to leave". A partitioned node cannot
+            // announce that it has cancelled its drain.
             let is_unheard = |earlier: &&Disruption| {
                 let mut cuts = self.during(earlier.until, earlier.until.saturating_add(PROPAGATION));
                 earlier.kind.drains()
@@ -274,12 +276,13 @@ impl Timeline {
         periods
     }
 
-    /// When all nodes know what one of them knew at `at`.
+    /// Returns the time by which all nodes know what one of them knew at `at`.
     pub fn settled(&self, at: u64) -> u64 {
         self.quiet_for(PROPAGATION, at)
     }
 
-    /// When these nodes know what one of them knew at `at`. Disruptions of other nodes do not delay that.
+    /// Returns the time by which these nodes know what one of them knew at `at`. Disruptions of other nodes do not
+    /// delay that.
     pub fn settled_among(&self, nodes: Nodes, mut at: u64) -> u64 {
         loop {
             let in_the_way =
@@ -292,7 +295,7 @@ impl Timeline {
         }
     }
 
-    /// The last time up to `at` at which all replicas had to be there.
+    /// Returns the latest time up to `at` at which repair must have restored all replicas.
     pub fn last_repaired(&self, at: u64) -> u64 {
         self.last_quiet(self.repair_time, at)
     }
@@ -308,7 +311,7 @@ impl Timeline {
         at
     }
 
-    /// The fewest members that did not leave, at any time in between.
+    /// Returns the smallest number of members that were not leaving, between `from` and `to`.
     pub fn fewest_staying(&self, from: u64, to: u64) -> u32 {
         let first = self.staying.iter().rposition(|(at, _)| *at <= from).unwrap_or(0);
         self.staying[first..].iter().filter(|(at, _)| *at <= to).map(|(_, count)| *count).min().unwrap_or(0)

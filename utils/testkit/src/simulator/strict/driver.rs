@@ -1,4 +1,4 @@
-//! Plays a scenario. Then it leaves the cluster alone for repair, lifts all limits, and has workers finish every job.
+//! Runs a scenario. Afterwards it gives the cluster time to repair, lifts all limits, and has workers finish every job.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
@@ -11,13 +11,13 @@ use super::operator::{Operator, Order};
 use super::scenario::{Action, Command, FollowUp, Scenario, Session, nodes_in};
 use super::{MS, SECOND, Violation};
 
-/// How often the operator looks at what is under way.
+/// How often the operator checks the running operations.
 const TICK: u64 = 20 * MS;
-/// Two default leases and a hand-off: after so long with idle workers, a job that is left is stuck.
+/// The time limit for finishing all jobs: two default leases and a hand-off. A job that remains after that is stuck.
 const FINISH_WITHIN: u64 = 700 * SECOND;
 /// Longer than any request's timeout.
 const REPLY_WITHIN: u64 = 90 * SECOND;
-/// More jobs or events than this mean that the cluster makes work for itself without end.
+/// Exceeding these numbers of jobs or events means that the cluster generates work endlessly.
 const MOST_JOBS: usize = 5000;
 const MOST_EVENTS: u64 = 3_000_000;
 
@@ -28,7 +28,7 @@ struct Task {
     node: usize,
     rounds_left: u32,
     follow_up: Option<Following>,
-    /// The request once more, after a lost connection.
+    /// The request to resend after a lost connection.
     repeat: Option<Vec<String>>,
 }
 
@@ -96,7 +96,7 @@ impl Driver {
         let known = self.finish_jobs();
         self.ask_about_results();
         self.run_while(Driver::has_active_clients);
-        // A task that has paused for longer than the workers stayed can have added jobs since.
+        // A MOVE or REPLAY that paused until after the workers had left may have added more jobs.
         if self.cluster.census.live.iter().any(|index| *index >= known) {
             self.finish_jobs();
             self.run_while(Driver::has_active_clients);
@@ -109,7 +109,7 @@ impl Driver {
         !self.agenda.is_empty() || self.waiting.keys().any(may_get_reply)
     }
 
-    /// Whether the run was given up. Its history is then incomplete.
+    /// Whether the run was aborted. Its history is then incomplete.
     pub fn has_failed(&self) -> bool {
         !self.violations.is_empty() || !self.cluster.world.ledger.violations.is_empty()
     }
@@ -191,8 +191,8 @@ impl Driver {
             return self
                 .schedule(self.cluster.now() + if is_joining { MS } else { TICK }, Item::Request(task));
         };
-        // The server holds all clients behind its start barrier. The engine gets the other requests early, and a fetch that finds
-        // no job, which stands for a worker that was blocked before.
+        // The real server holds all clients at its start barrier. Here only a GETJOB that could find a job is held. One
+        // that cannot represents a worker that was already blocked.
         let is_held =
             self.cluster.engine(node).is_some_and(|engine| engine.is_starting() && engine.job_count() > 0);
         if is_held && command.words().next() == Some("GETJOB") {
@@ -284,7 +284,7 @@ impl Driver {
         self.start(self.cluster.now(), node, Session::once(Command::of(line)));
     }
 
-    /// Sends the request that `answer` makes of each earlier call to the same node, without repetitions.
+    /// Derives a request from each earlier call with `answer`, and sends each distinct one to that call's node.
     fn for_each_call(&mut self, answer: impl Fn(&Call) -> Option<String>) {
         let lines: BTreeSet<_> =
             self.cluster.calls.iter().filter_map(|call| Some((call.node, answer(call)?))).collect();
@@ -306,12 +306,12 @@ impl Driver {
         }
     }
 
-    /// Commits the prepared jobs, cancels those that are due in days, and acknowledges all others. Returns how many jobs
-    /// there had been at its last look.
+    /// Commits the prepared jobs, cancels those that are due in days, and acknowledges all others. Returns how many
+    /// jobs the census had at the last check.
     fn finish_jobs(&mut self) -> usize {
         let (start, mut known) = (self.cluster.now(), 0);
         let (mut handled, mut busy_at) = (BTreeSet::new(), start);
-        // A task that has met a full queue pauses.
+        // A MOVE or REPLAY pauses when it meets a full queue, so wait longer for it.
         let has_task = self.cluster.calls.iter().any(|call| ["REPLAY", "MOVE"].contains(&call.name()));
         let idle = if has_task { 5 * SECOND } else { 2 * SECOND };
         while self.cluster.now() < (busy_at + idle).min(start + FINISH_WITHIN) && !self.has_failed() {
@@ -381,7 +381,8 @@ impl Driver {
     }
 }
 
-/// The jobs, with their tokens, for which a call's follow-ups are sent. A reply without jobs has them sent once.
+/// Returns the jobs, with their tokens, for which a call's follow-ups are sent. For a command that neither adds nor
+/// fetches jobs, they are sent once.
 fn jobs_in(call: &Call) -> Vec<(String, i64)> {
     let reply = call.reply().unwrap_or(&Reply::Nil);
     match call.name() {

@@ -10,7 +10,7 @@ use super::catalog::{COMMANDS, CONFLICTS, LONG_WAIT, NEEDS, OPTIONS, PLANNED, PO
 use super::disruption::Kind;
 use super::scenario::{Action, Clause, Command, FollowUp, Nodes, Scenario, Session, Step};
 
-/// The nodes have met by then.
+/// When the configuration is sent, in milliseconds. The nodes have met by then.
 const CONFIGURE_AT: u64 = 2000;
 const LOAD_AT: u64 = 3000;
 const QUEUES: [&str; 3] = ["m.a", "m.b", "n"];
@@ -21,21 +21,21 @@ const MOST_HOSTS: usize = 7;
 pub struct Selection {
     /// No faults, only routine operations.
     pub routine: bool,
-    /// Every run is aimed, not only those with odd seeds.
+    /// Whether every run is targeted (see `is_aimed`), not only those with odd seeds.
     pub aimed: bool,
     /// Every node has an AOF, and moves every body to a segment.
     pub spill: bool,
     /// If given, every run has exactly these features, operations and faults.
     pub only: Option<Vec<String>>,
-    /// Every run has these.
+    /// Features that every run has.
     pub with: Vec<String>,
     pub without: Vec<String>,
     pub most_nodes: Option<usize>,
 }
 
 impl Selection {
-    /// Whether the run has few features and faults, and sends most of its requests at the edges of the faults. Races between a
-    /// request and a fault are more likely then.
+    /// Whether the run is targeted: it has few features and faults, and sends most of its requests near the start or
+    /// end of a fault. This makes races between a request and a fault more likely.
     pub fn is_aimed(&self, seed: u64) -> bool {
         self.aimed || seed % 2 == 1
     }
@@ -149,7 +149,7 @@ struct Generator {
     chance: Chance,
     scenario: Scenario,
     enabled: BTreeSet<&'static str>,
-    /// Of the load, in milliseconds.
+    /// The duration of the load, in milliseconds.
     duration: u64,
     /// In how many of 1,000 commands an enabled option appears.
     option_rate: u64,
@@ -158,14 +158,14 @@ struct Generator {
     has_defaults: bool,
     is_aimed: bool,
     hosts: usize,
-    /// What `<queue>` and `<other>` stand for in the step at hand.
+    /// What `<queue>` and `<other>` stand for in the current step.
     queue: &'static str,
     other: &'static str,
 }
 
 impl Generator {
-    /// Draws the time of a step. A quarter of all steps fall into an operation or a fault, or come just before it. In an aimed
-    /// run, half of them come at one of its edges.
+    /// Draws the time of a step. A quarter of all steps fall during or just before an operation or a fault. In a
+    /// targeted run, half of them fall near its start or end.
     fn time(&mut self) -> u64 {
         let spans = self.scenario.steps.iter().filter_map(|step| match step.action {
             Action::Disrupt { lasts_ms, .. } => Some((step.at_ms, lasts_ms)),
@@ -356,7 +356,7 @@ impl Generator {
                 session.follow_ups.push(next);
             }
         }
-        // The other workers die.
+        // The remaining workers crash without finishing their job.
         if self.chance.permille(920) {
             let command = self.draw(Role::Finish).expect("ACKJOB is always enabled");
             let next = self.follow_up(command, slowest, 120);
@@ -386,7 +386,7 @@ impl Generator {
         session
     }
 
-    /// `elsewhere`: in how many of 1,000 cases it goes to a random node.
+    /// Draws a follow-up's delay and node. It goes to a random node in `elsewhere` of 1,000 cases.
     fn follow_up(&mut self, command: Command, latest_ms: u64, elsewhere: u64) -> FollowUp {
         let node = self.chance.permille(elsewhere).then(|| self.node());
         let after_ms = if self.chance.permille(500) {
@@ -397,7 +397,7 @@ impl Generator {
         FollowUp { after_ms, node, command }
     }
 
-    /// Half of all steps use the first queue.
+    /// Draws the two queues of the next step. At least half of all steps use the first queue.
     fn choose_queues(&mut self) {
         let count = self.queues.len() as u64;
         let first = if self.chance.permille(500) { 0 } else { self.chance.below(count) };

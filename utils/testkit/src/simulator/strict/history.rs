@@ -1,4 +1,5 @@
-//! What a run leaves for the model: requests and replies, the schedule as carried out, and where each job was stored.
+//! The record of a run that the model checks: requests and replies, the executed schedule, and where each job was
+//! stored.
 
 use std::fmt;
 
@@ -17,7 +18,7 @@ pub struct History {
     pub timeline: Timeline,
     pub aof: Option<SyncPolicy>,
     pub end: u64,
-    /// What needs no model: panics, failed audits, a drain that does not finish.
+    /// Violations that were found without the model: panics, failed audits, or a drain that does not finish.
     pub violations: Vec<Violation>,
 }
 
@@ -135,7 +136,7 @@ impl Call {
         self.answered && self.error().is_none()
     }
 
-    /// False if the reply says that nothing was done.
+    /// Whether the command may have taken effect. False only if the reply says that nothing was done.
     pub fn may_have_run(&self) -> bool {
         self.error().is_none_or(|error| {
             error.starts_with("NOREPL Timeout")
@@ -151,7 +152,7 @@ pub fn option<'a>(words: &'a [String], keyword: &str) -> Option<&'a str> {
     words.iter().position(|word| word == keyword).and_then(|at| words.get(at + 1)).map(String::as_str)
 }
 
-/// Which nodes stored a job from some time on. A node that is down counts if its AOF has to keep the job.
+/// Which nodes stored a job from time `at` on. A node that is down counts if its AOF must keep the job.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Sample {
     pub at: u64,
@@ -185,7 +186,7 @@ impl Job {
         self.samples[0].at
     }
 
-    /// When its last copy went; `u64::MAX` if one is left.
+    /// Returns when its last replica was removed, or `u64::MAX` if one remains.
     pub fn gone(&self) -> u64 {
         self.samples.last().filter(|sample| sample.held == 0).map_or(u64::MAX, |sample| sample.at)
     }
@@ -194,13 +195,13 @@ impl Job {
         self.samples.iter().rev().find(|sample| sample.at <= time).copied().unwrap_or_default()
     }
 
-    /// The samples in effect at any time in between.
+    /// Returns the samples that were in effect at any time between `from` and `to`.
     pub fn between(&self, from: u64, to: u64) -> impl Iterator<Item = Sample> {
         let later = self.samples.iter().filter(move |sample| sample.at >= from && sample.at <= to);
         std::iter::once(self.at(from)).chain(later.copied())
     }
 
-    /// Every node that had a copy up to this time.
+    /// Returns every node that had a replica up to `until`.
     pub fn holders(&self, until: u64) -> Nodes {
         self.between(0, until).fold(0, |nodes, sample| nodes | sample.held)
     }
@@ -218,7 +219,7 @@ pub fn is_id(word: &str) -> bool {
     word.len() == 40 && word.starts_with("D-")
 }
 
-/// A duration as commands take it, in microseconds.
+/// Parses a duration in the syntax of commands. Returns microseconds.
 pub fn duration(text: &str) -> u64 {
     let (number, unit) = text.split_at(text.find(|c: char| !c.is_ascii_digit()).unwrap_or(text.len()));
     let unit = match unit {
@@ -237,12 +238,12 @@ pub fn rate_interval(rate: &str) -> Option<u64> {
     Some(duration(unit) / count.parse::<u64>().unwrap_or(1))
 }
 
-/// The simulated time of so many milliseconds since 1970.
+/// Converts Unix milliseconds to simulated time.
 pub fn from_unix_ms(ms: u64) -> u64 {
     ms.saturating_mul(MS).saturating_sub(WALL_AT_START)
 }
 
-/// A time for people, in milliseconds as in scenarios.
+/// Formats a time for display, in milliseconds as in scenarios.
 pub fn ms(time: u64) -> String {
     if time == u64::MAX { "never".to_owned() } else { format!("{:.1}", time as f64 / MS as f64) }
 }

@@ -5,7 +5,7 @@
 //! | --- | --- |
 //! | `catalog.rs`, `generator.rs` | draw a scenario from a seed |
 //! | `scenario.rs` | a scenario and its text form |
-//! | `driver.rs`, `operator.rs`, `cluster.rs` | play it |
+//! | `driver.rs`, `operator.rs`, `cluster.rs` | run it |
 //! | `history.rs`, `census.rs`, `disruption.rs` | record what happens |
 //! | `model/` | check the record |
 //! | `shrink.rs`, `report.rs` | explain a violation |
@@ -61,7 +61,7 @@ impl Outcome {
     }
 }
 
-/// Plays a scenario and checks its history. With `trace_from`, prints all messages between nodes from that time on.
+/// Runs a scenario and checks its history. With `trace_from`, prints all messages between nodes from that time on.
 pub fn run(scenario: &Scenario, trace_from: Option<u64>) -> Outcome {
     let talk = if trace_from.is_some() { Talk::Print } else { Talk::Silent };
     let mut driver = driver::Driver::new(scenario, talk, trace_from.unwrap_or(0));

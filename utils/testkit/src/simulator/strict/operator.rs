@@ -19,7 +19,7 @@ use super::{MS, SECOND, Violation};
 const MAXMEMORY: u64 = 1 << 30;
 /// How long a drain or a join may take in a healthy cluster. A drain may wait for the longest lease.
 const OPERATION_LIMIT: u64 = 360 * SECOND;
-/// A drained node is stopped when it has had no job for so long.
+/// A drained node is stopped once it has had no job for this long.
 const EMPTY_FOR: u64 = 100 * MS;
 
 #[derive(Clone, Copy, Debug)]
@@ -37,14 +37,14 @@ enum Stage {
     /// The node last had a job at this time.
     Draining(u64),
     Joining,
-    /// It is over, and ends when the node runs again.
+    /// The operation has finished, and is complete when the node runs again.
     Starting,
 }
 
 #[derive(Debug)]
 struct Running {
     order: Order,
-    /// Its place in the timeline.
+    /// Its index in the timeline.
     entry: usize,
     stage: Stage,
     id: Option<NodeId>,
@@ -133,7 +133,7 @@ impl Operator {
             let mut losses = entries.iter().filter(|entry| entry.loses_data || entry.kind.drains());
             losses.all(|entry| self.timeline.quiet_for(self.timeline.repair_time, entry.from) < now)
         };
-        // The operator does not start on a node that does not answer.
+        // The operator starts no routine operation while some member does not answer.
         let can_start = !order.kind.is_routine() || nodes_in(self.members).all(|node| cluster.responds(node));
         is_free && can_start && (!order.kind.loses_data(self.aof) || is_repaired())
     }
@@ -183,7 +183,7 @@ impl Operator {
         if loses_data && kind != Kind::CrashMidStep && (kind != Kind::PowerLoss || self.aof.is_none()) {
             cluster.census.clear(node, now);
         }
-        // A rewrite must not be noticeable, so the model is not told of it.
+        // A rewrite must have no visible effect, so it is hidden from the model.
         if kind == Kind::Rewrite {
             self.timeline.entries.pop();
         } else {
@@ -191,7 +191,7 @@ impl Operator {
         }
     }
 
-    /// True when it is over.
+    /// Advances a running operation or fault. Returns true when it is complete.
     fn advance(&mut self, cluster: &mut Cluster, running: &mut Running) -> bool {
         let (now, Order { kind, node, .. }) = (cluster.now(), running.order);
         match running.stage {
@@ -241,7 +241,7 @@ impl Operator {
         false
     }
 
-    /// False if the operator has to wait for nodes that do not answer.
+    /// Ends an operation or fault. Returns false if it must wait for nodes that do not answer.
     fn end(&mut self, cluster: &mut Cluster, running: &Running) -> bool {
         let Order { kind, node, others, .. } = running.order;
         match kind {
@@ -286,13 +286,13 @@ fn is_alone(cluster: &Cluster, node: usize) -> bool {
     cluster.engine(node).is_some_and(|engine| engine.cluster_info().size == 1)
 }
 
-/// Has the node's connections take so many percent of `maxmemory`.
+/// Simulates connections that use `percent` of the node's `maxmemory`.
 fn use_memory(cluster: &mut Cluster, node: usize, percent: u64) {
     cluster.world.step(node, Input::Control(Control::ShellMemory(MAXMEMORY / 100 * percent)));
     cluster.world.set_maxmemory(node, MAXMEMORY);
 }
 
-/// The same in the terms of the simulated network and machines.
+/// Translates a disruption into faults of the simulated network and machines.
 fn faults_of(order: &Order) -> Vec<Fault> {
     let Order { kind, node, others, lasts } = *order;
     let fault = |kind, a, b, amount| Fault { at: 0, lasts, kind, a, b, amount };

@@ -1,6 +1,7 @@
-//! Tests the model: plants one defect at a time into the history of a clean run, and counts how often the model notices.
+//! Tests the model: injects one defect at a time into the history of a clean run, and counts how often the model
+//! detects it.
 //!
-//! The places are chosen without asking the model, so the manual allows some of the planted defects.
+//! The injection points are chosen independently of the model, so the manual allows some of the injected defects.
 
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
@@ -10,9 +11,9 @@ use super::history::{Call, History, Job, Reply, Sample};
 use super::model;
 use super::{MS, SECOND};
 
-/// How long the planted worker waits in vain.
+/// How long the injected worker waits without getting a job.
 const IDLE_TIME: u64 = 5 * SECOND;
-/// How late the planted job returns.
+/// How late the job returns in a `LateReturn`.
 const LATENESS: u64 = 60 * SECOND;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -41,7 +42,7 @@ impl Defect {
         Defect::LateReturn,
     ];
 
-    /// The time at which the defect can be planted into this job's life, if there is one.
+    /// Returns a time at which the defect can be injected into this job's history, if there is one.
     fn place(self, history: &History, job: &Job) -> Option<u64> {
         let waits_at = |at: u64, span: u64| {
             at + span < history.end && job.between(at, at + span).all(|sample| sample.queued != 0)
@@ -179,7 +180,7 @@ fn add_call(history: &mut History, node: usize, words: &[&str], sent: u64, reply
     history.end = history.end.max(finished + SECOND);
 }
 
-/// How often one defect was planted, and how often the model noticed it.
+/// How often one defect was injected, and how often the model detected it.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Score {
     pub planted: u32,
@@ -190,7 +191,7 @@ pub struct Score {
 pub struct Scores(pub BTreeMap<Defect, Score>);
 
 impl Scores {
-    /// Plants each of the defects into up to `jobs` random jobs of a history in which the model finds nothing, one at a time.
+    /// Injects each defect into up to `jobs` random jobs of a clean history, one at a time, and scores the model.
     pub fn add(&mut self, clean: &History, seed: u64, defects: &[Defect], jobs: usize) {
         let mut chance = Chance::new(seed);
         for defect in defects {

@@ -1,4 +1,4 @@
-//! The history of one job for people, and the totals of many runs.
+//! Formats the history of one job for display, and sums the results of many runs.
 
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
@@ -8,7 +8,8 @@ use super::scenario::show_nodes;
 use super::tier::Symptom;
 use super::{Outcome, SECOND, Violation};
 
-/// A violation with all that concerns its job: requests, copies, configuration, operations and faults.
+/// Describes a violation with everything that concerns its job: requests, replicas, configuration, operations and
+/// faults.
 pub fn explain(history: &History, violation: &Violation) -> String {
     let mut jobs: Vec<&Job> =
         history.jobs.iter().filter(|job| Some(&job.body) == violation.body.as_ref()).collect();

@@ -31,7 +31,7 @@ const AOF_WORDS: [(Option<SyncPolicy>, &str); 4] = [
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Scenario {
-    /// Decides node IDs, job IDs, latencies and what a power loss tears.
+    /// Determines node IDs, job IDs, latencies and which writes a power loss tears.
     pub seed: u64,
     /// The nodes at the start. Those that join have the next numbers.
     pub nodes: usize,

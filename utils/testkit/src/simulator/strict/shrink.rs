@@ -1,4 +1,4 @@
-//! Removes from a scenario whatever a violation does not need.
+//! Shrinks a failing scenario by removing everything that the violation does not need.
 
 use super::scenario::{Action, Command, Scenario, Session};
 

@@ -4,7 +4,7 @@
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Symptom {
     LostJob,
-    /// A panic, a failed audit, or work without end.
+    /// A panic, a failed audit, or endless work.
     Panic,
     /// A job, a request or an operation makes no progress although the cluster is healthy.
     Stall,

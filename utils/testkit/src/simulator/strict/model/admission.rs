@@ -1,4 +1,4 @@
-//! The replies to requests, above all to those that add jobs: refusals, limits, keys and chains.
+//! Checks the replies to requests, mainly to those that add jobs: refusals, limits, keys and chains.
 
 use super::super::SECOND;
 use super::super::disruption::{ALL_NODES, Kind, PROPAGATION};
@@ -45,7 +45,7 @@ impl<'a> Model<'a> {
         }
     }
 
-    /// The generator sends only documented syntax, and every request gets a reply.
+    /// Checks that no documented syntax is refused (the generator sends no other), and that every request gets a reply.
     fn check_syntax(&self, call: &Call) {
         let line = call.words.join(" ");
         let is_documented_error = call.name() == "LOADJOB" || (call.name() == "ADDJOBS" && call.has("DEDUP"));
@@ -73,13 +73,13 @@ impl<'a> Model<'a> {
             "MAXLEN" => family.has("MAXLEN"),
             "OOM" => had(&[Kind::MemoryFull]),
             "MISCONF" => had(&[Kind::DiskFull, Kind::DiskHang]),
-            // The shortest timeout is less than a few round trips and fsyncs.
+            // NOREPL can be legitimate, because the shortest timeout is less than a few round trips and fsyncs.
             "NOREPL" => {
                 // "Requests for one key take turns, which counts towards their timeout."
                 let is_ahead = |other: &&Family<'_>| {
                     (other.queue, other.option("DEDUP")) == (family.queue, family.option("DEDUP"))
                         && other.has("DEDUP")
-                        // One that has made a job has used its turn, also if it timed out too.
+                        // A request that created a job has used its turn, even if it timed out too.
                         && (other.id.is_some() || other.body != family.body && !other.jobs.is_empty())
                         && (from..=to).contains(&other.finished)
                 };
@@ -95,12 +95,12 @@ impl<'a> Model<'a> {
             "ERR" if error.contains("RETRY") || error.contains("GROUP") => {
                 family.option("RETRY") == Some("0") || policy("retry").may_be(&["0"]) || family.has("ASYNC")
             }
-            // These are about the job that a chain acknowledges.
+            // The remaining errors concern the job that a chain acknowledges.
             _ => family.source == Source::Chain,
         }
     }
 
-    /// With `overflow reject`, a node does not accept more jobs than `max-length`.
+    /// Checks that with `overflow reject`, a node accepts no more jobs than `max-length`.
     fn check_length(&self, index: usize) {
         let family = &self.families[index];
         let (node, at) = (family.call().node, family.finished);
@@ -147,7 +147,7 @@ impl<'a> Model<'a> {
         self.jobs.iter().find(|job| job.id == id)
     }
 
-    /// THEN adds a job other than the one that it acknowledges, and none after a cancellation.
+    /// Checks that THEN adds a job other than the one that it acknowledges, and none after a cancellation.
     fn check_chain(&self, family: &Family<'a>) {
         let call = family.call();
         let Some(previous) =
@@ -188,7 +188,7 @@ impl<'a> Model<'a> {
         })
     }
 
-    /// While the nodes that hold it can be reached, a key has one job.
+    /// Checks that a key has only one job while the nodes that hold it are reachable.
     fn check_new_key(&self, index: usize) {
         let family = &self.families[index];
         let at = family.finished;
@@ -219,15 +219,15 @@ impl<'a> Model<'a> {
                 .families
                 .iter()
                 .any(|any| any.has("REPLACE") && any.option("DEDUP") == family.option("DEDUP"));
-            // A prepared job has its key from the commit on.
+            // A prepared job holds its key only from its commit on.
             let is_committed = job.effective(&["ENQUEUE"]).any(|call| self.settled(call) <= family.sent);
             let has_key = match (other.has("PREPARED"), family.has("PREPARED")) {
                 (true, _) => is_committed,
                 (false, true) => other.finished < family.sent,
                 (false, false) => true,
             };
-            // THEN passes the key of the acknowledged job on, whatever window covers it. If a fault has left "one job per side",
-            // that adds none to them.
+            // THEN passes on the acknowledged job's key, whatever window covers it. If a fault has left "one job per
+            // side", passing the key on does not increase their number.
             let is_rival = |last: &Tracked<'_>| last.gone() >= family.sent && job.born() < family.sent;
             let passes_key_on = family.source == Source::Chain
                 && self.with_key(family).any(|last| {
@@ -251,7 +251,7 @@ impl<'a> Model<'a> {
         }
     }
 
-    /// A request is answered with another job only while that one, or its window, holds the key.
+    /// Checks that a request is answered with another job only while that job, or its window, holds the key.
     fn check_known_key(&self, family: &Family<'a>) {
         let Some(job) = self.with_key(family).find(|job| family.id == Some(&job.id)) else { return };
         let other = self.family(job);

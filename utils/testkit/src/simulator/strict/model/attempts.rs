@@ -1,4 +1,4 @@
-//! SHOW … HISTORY lists failures that happened, each once, and omits none without a cause.
+//! Checks that SHOW … HISTORY lists only failures that happened, each once, and omits none without a cause.
 
 use super::super::history::{Call, Reply};
 use super::{Model, Tracked};
@@ -79,7 +79,7 @@ impl<'a> Model<'a> {
     }
 }
 
-/// The value behind a name in a list of names and values.
+/// Returns the value that follows `name` in a list of names and values.
 fn field<'r>(reply: &'r Reply, name: &str) -> Option<&'r Reply> {
     reply.items().chunks(2).find(|pair| pair[0].text() == Some(name))?.get(1)
 }

@@ -1,4 +1,5 @@
-//! A barrier is not delivered while an earlier job of its group is unfinished, whatever `group-in-flight` says.
+//! Checks that a barrier is not delivered while an earlier job of its group is unfinished, regardless of
+//! `group-in-flight`.
 
 use disque::aof::SyncPolicy;
 
@@ -29,12 +30,13 @@ impl<'a> Model<'a> {
         }
     }
 
-    /// Such a job is dead-lettered when it expires. A status check inherits nothing from its prepared job.
+    /// Whether the job is a barrier, which is dead-lettered when it expires. The status check of a prepared barrier is
+    /// not one, because it inherits nothing.
     pub(super) fn is_barrier(&self, job: &Tracked<'_>) -> bool {
         self.family(job).has("BARRIER") && job.group.is_some()
     }
 
-    /// Whether the job took its place in a group between its producer's request and the reply.
+    /// Whether the job got its sequence number in a group between its producer's request and the reply.
     fn has_known_place(&self, job: &Tracked<'a>) -> bool {
         let family = self.family(job);
         job.group.is_some()
@@ -44,7 +46,7 @@ impl<'a> Model<'a> {
             && !family.has("PREPARED")
     }
 
-    /// Whether a vote at this time had to reach a holder of the job.
+    /// Whether a group vote at time `at` must have reached a holder of the job.
     fn must_be_seen(&self, job: &Tracked<'a>, at: u64) -> bool {
         let since = self.family(job).sent;
         let is_strict = self.policies.values(&job.queue, "group-order", since, at).must_be(&["strict"]);

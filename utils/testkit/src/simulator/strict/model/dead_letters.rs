@@ -1,11 +1,12 @@
-//! When a job may become a dead letter, and when it must.
+//! Determines when a job may become a dead letter, and when it must.
 
 use super::super::disruption::{Disruption, Kind};
 use super::super::history::{Call, Reply, duration};
 use super::{Model, SKEW, Tracked};
 
 impl<'a> Model<'a> {
-    /// Since when the job may have become a dead letter, if it may by then. Only deliveries to workers count as attempts.
+    /// Returns the earliest time up to `by` at which the job may have become a dead letter. Only deliveries to workers
+    /// count as attempts.
     pub(super) fn dead_letter_cause(&self, job: &Tracked<'a>, by: u64) -> Option<u64> {
         let policy = |field| self.policies.values(&job.queue, field, job.born(), by);
         let rejected = job.effective(&["NACK"]).find(|call| call.has("DEAD")).map(|call| call.sent);
@@ -14,8 +15,8 @@ impl<'a> Model<'a> {
         let exhausted =
             limit.and_then(|limit: usize| job.deliveries.get(limit - 1)).map(|delivery| delivery.at);
         let overflowed = self.may_overflow(&job.queue, job.born(), by, &["dead"]).then(|| job.born());
-        // A job with deliveries left that was delivered in vain gets a dead letter at its expiry.
-        // "If its TTL would end before its next attempt" includes an attempt that fails at the read of its spilled body.
+        // A job that was attempted unsuccessfully and has deliveries left is dead-lettered when it expires. "If its TTL
+        // would end before its next attempt" includes an attempt that fails because its spilled body cannot be read.
         let is_unread = |entry: &Disruption| {
             entry.kind == Kind::ReadErrors && entry.affects(job.holders(job.expires.saturating_sub(SKEW + 1)))
         };
@@ -47,7 +48,7 @@ impl<'a> Model<'a> {
             .min()
     }
 
-    /// The backoff ranges that may apply, as first and longest pause. `None` is the default.
+    /// Returns the backoff ranges that may apply, each as its first and longest delay. `None` is the default.
     pub(super) fn backoffs(&self, job: &Tracked<'a>, from: u64, to: u64) -> Vec<Option<(u64, u64)>> {
         let range =
             |text: &str| text.split_once("..").map(|(first, longest)| (duration(first), duration(longest)));

@@ -1,4 +1,5 @@
-//! When a job may be delivered: after its due time and commit, within its TTL, outside leases and backoff, and not after its end.
+//! Checks that a job is delivered only after its due time and commit, within its TTL, outside leases and backoff, and
+//! not after it has ended.
 
 use disque::aof::SyncPolicy;
 
@@ -10,7 +11,7 @@ use super::families::Source;
 use super::origins::Origin;
 use super::{Delivery, Model, SKEW, Tracked, matches, names, passes};
 
-/// Of a healthy link.
+/// The longest latency of a healthy link.
 const LONGEST_LATENCY: u64 = 30 * super::super::MS;
 
 impl<'a> Model<'a> {
@@ -36,7 +37,8 @@ impl<'a> Model<'a> {
         }
     }
 
-    /// Nodes that cannot reach each other may each make the job of a key or of a schedule's time, with the same ID.
+    /// Whether nodes that could not reach each other may each have created this job, for one key or tick and with the
+    /// same ID.
     fn may_be_made_twice(&self, job: &Tracked<'a>) -> bool {
         let family = self.family(job);
         let is_repeated_chain = family.source == Source::Chain && family.calls.len() > 1;
@@ -67,10 +69,10 @@ impl<'a> Model<'a> {
 
     fn check_eligible(&self, job: &Tracked<'a>, delivery: &Delivery<'a>) {
         let (family, at) = (self.family(job), delivery.at);
-        // "A replica expires later than its source by the latency of the link". Holders make dead letters at different times,
-        // and the sides of a partition their status checks.
+        // "A replica expires later than its source by the latency of the link". Also, holders create dead letters at
+        // different times, and the sides of a partition create status checks at different times.
         let in_transit = u64::from(job.holders(at).count_ones()) * LONGEST_LATENCY;
-        // A link that has been slow since its node started knows no lower latency.
+        // A node that has had a slow link since it started has never measured a lower latency.
         let mut slow = self
             .timeline
             .during(job.born(), job.born())
@@ -182,12 +184,13 @@ impl<'a> Model<'a> {
             let has_fault =
                 self.timeline.has_fault(involved, call.sent, (call.finished + PROPAGATION).min(at));
             let binds_from = if has_fault { settled } else { call.finished + PROPAGATION };
-            // FASTACK is sent once, and promises nothing for a node that does not hear it.
+            // FASTACK is sent only once, and guarantees nothing for a node that does not receive it.
             let may_be_unheard = call.name() == "FASTACK"
                 && !self.timeline.is_quiet(job.admitted(), call.finished + PROPAGATION);
             // A power loss brings back a job whose end was not synced.
             let synced = if self.history.aof == Some(SyncPolicy::No) { at } else { settled + 3 * SECOND };
-            // It also brings back an at-most-once job that had gone to another node, of which the new owner knows nothing.
+            // It also revives an at-most-once job that was transferred to another node, without the new owner's
+            // knowledge.
             let since =
                 if job.retry == 0 && job.holders(at).count_ones() > 1 { job.born() } else { call.sent };
             let is_revived = self.history.aof.is_some() && self.lost_power(involved, since, synced)
@@ -218,8 +221,8 @@ impl<'a> Model<'a> {
         }
     }
 
-    /// An end is final "unless every node that knew of it lost it". Those are the node of the command, and the holders that it
-    /// could reach.
+    /// Whether the end of a job may have been lost. An end is final "unless every node that knew of it lost it". Those
+    /// are the node that ran the command, and the holders that it could reach.
     fn may_be_forgotten(&self, job: &Tracked<'a>, end: &Call, settled: u64) -> bool {
         let has_heard = |node: &usize| {
             let link = 1 << node | 1 << end.node;
@@ -229,7 +232,8 @@ impl<'a> Model<'a> {
         informed.all(|node| self.timeline.may_forget(1 << node, end.sent, settled))
     }
 
-    /// "A power loss revives a holder's unsynced AOF", and with it a source whose dead letter has ended and is forgotten.
+    /// Whether a dead letter may have been created again after it ended and was forgotten. "A power loss revives a
+    /// holder's unsynced AOF", and with it the source job.
     fn is_made_again(&self, job: &Tracked<'a>, at: u64) -> bool {
         let mut sources = job.origins.iter().filter_map(|entry| Some(&self.jobs[entry.source?]));
         job.between(job.born(), at).any(|sample| sample.held == 0)
@@ -247,7 +251,7 @@ impl<'a> Model<'a> {
             .any(|fault| fault.kind == Kind::PowerLoss && fault.loses_data && fault.affects(nodes))
     }
 
-    /// When the lease of a delivery ends, by the renewals up to `by`.
+    /// Returns when a delivery's lease ends, given the renewals up to `by`.
     pub(super) fn lease_end(&self, job: &Tracked<'a>, delivery: &Delivery<'a>, by: u64) -> u64 {
         let mut end = delivery.at + job.lease(delivery);
         for call in
@@ -266,7 +270,8 @@ impl<'a> Model<'a> {
         job.effective(&["NACK"]).any(|call| call.sent <= by && self.settled(call) >= delivery.at)
     }
 
-    /// "A job that its worker has had for two seconds keeps its lease" when one node is lost, unless a command was lost with it.
+    /// Whether the lease must have survived a fault. "A job that its worker has had for two seconds keeps its lease"
+    /// when one node is lost, unless a command was lost with it.
     fn is_lease_known(&self, job: &Tracked<'a>, delivery: &Delivery<'a>, by: u64) -> bool {
         let [fault] = self.timeline.during(job.born(), by).collect::<Vec<_>>()[..] else { return false };
         (fault.kind.is_crash() && fault.kind != Kind::Blackout || fault.kind == Kind::Stall)
@@ -279,14 +284,16 @@ impl<'a> Model<'a> {
         let involved = self.involved(job, second.at);
         let before = format!("n{} delivered it at {}", first.call.node, ms(first.at));
         if job.retry == 0 {
-            // It "holds, except for a power loss without `always`", which takes the record of a delivery or of a transfer.
+            // At-most-once delivery "holds, except for a power loss without `always`", which can erase the record of a
+            // delivery or a transfer.
             let has_moved = job.holders(first.at).count_ones() > 1;
             if !self.lost_power(involved, if has_moved { job.born() } else { first.at }, second.at) {
                 self.blame("at-most-once-job-repeated", job, second, &format!("again; {before}"));
             }
             return;
         }
-        // DELJOB takes away what a node knows of the lease. So does a FASTACK, which "is sent once", if a holder is away.
+        // DELJOB erases what a node knows of the lease. So does a FASTACK, which "is sent once", if a holder is
+        // unreachable.
         let is_unheard =
             |call: &Call| call.sent <= second.at && !self.timeline.is_quiet(call.sent, call.sent);
         let is_deleted =
@@ -340,7 +347,7 @@ impl<'a> Model<'a> {
         }
     }
 
-    /// A token fences the job against earlier workers, and the worker that holds the lease is not turned away.
+    /// Checks that a token fences off earlier workers, and that the worker that holds the lease is not refused.
     fn check_worker_replies(&self, job: &Tracked<'a>, delivery: &Delivery<'a>) {
         let own = job.calls.iter().filter(|call| call.after == Some(delivery.number) && call.answered);
         for call in own.filter(|call| {
@@ -348,7 +355,7 @@ impl<'a> Model<'a> {
         }) {
             let (at, line) = (call.sent, call.words.join(" "));
             let later = job.deliveries.iter().find(|other| other.at > delivery.at && other.at <= at);
-            // After the job's end, THEN can only be told from its own repetition by whether the successor is new.
+            // After the job has ended, only a new successor distinguishes a THEN from a repetition of it.
             let adds_nothing = call.has("THEN")
                 && job.gone() < at
                 && self.families.iter().all(|next| !std::ptr::eq(next.call(), *call) || next.jobs.is_empty());
@@ -419,7 +426,7 @@ impl<'a> Model<'a> {
             || self.policies.values(&job.queue, "working-limit", call.sent, call.sent).may_be_on()
     }
 
-    /// A job is delivered at most `max-deliveries` times, unless its queue is one for dead letters.
+    /// Checks that a job is delivered at most `max-deliveries` times, unless it is in a dead-letter queue.
     fn check_attempts(&self, job: &Tracked<'a>, received: &[&Delivery<'a>]) {
         let Some(last) = received.last() else { return };
         let own_limit = self.family(job).option("MAXDELIVERIES");

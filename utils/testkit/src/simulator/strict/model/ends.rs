@@ -1,4 +1,4 @@
-//! Every confirmed job and each of its descendants ends, for a reason that requests and policies justify.
+//! Checks that every confirmed job and each of its descendants ends, for a reason that requests and policies justify.
 
 use std::collections::BTreeMap;
 
@@ -50,7 +50,8 @@ impl<'a> Model<'a> {
         ends
     }
 
-    /// Whether the producer was told that this family's job exists. A batch is all or nothing, so one delivery confirms it.
+    /// Whether the producer received confirmation that this family's job exists. A batch is atomic, so one delivery
+    /// confirms all its jobs.
     pub(super) fn is_confirmed(&self, index: usize) -> bool {
         let family = &self.families[index];
         let is_delivered =
@@ -117,7 +118,7 @@ impl<'a> Model<'a> {
         self.report(kind, job.gone().min(self.history.end), &job.body, text);
     }
 
-    /// Why the job may be over at time `at`.
+    /// Returns a reason why the job may have ended by time `at`, if there is one.
     pub(super) fn end_of(&self, job: &Tracked<'a>, at: u64) -> Option<&'static str> {
         let named = |names| job.effective(names).any(|call| call.sent <= at);
         // Dead letters "are never dead-lettered again", also those that a topic passes on before any node has shown them.
@@ -158,7 +159,8 @@ impl<'a> Model<'a> {
         })
     }
 
-    /// "Both sides deliver the jobs that they hold", so both can make one dead letter, and the earlier one may never be seen.
+    /// Returns the earliest time at which the job may have been created. "Both sides deliver the jobs that they hold",
+    /// so both can create the same dead letter, and the earlier one may never be seen.
     pub(super) fn first_created(&self, job: &Tracked<'a>) -> u64 {
         let is_split = |entry: &&Entry| {
             entry.origin == Origin::DeadLetter
@@ -169,7 +171,7 @@ impl<'a> Model<'a> {
         job.origins.iter().filter(is_split).map(|entry| entry.from).fold(job.created, u64::min)
     }
 
-    /// Whether a job of the family entered the queue in this time, or met an end there before any node could show it.
+    /// Whether a job of the family entered the queue in this period, or ended there before the census could see it.
     pub(super) fn has_arrived(
         &self,
         family: usize,
@@ -183,7 +185,8 @@ impl<'a> Model<'a> {
                 && routes.must.iter().all(|queue| self.has_landed(family, queue, (from, to), source)))
     }
 
-    /// The same for a moved or replayed job. It waits for room, so a full queue does not explain its absence.
+    /// Like `has_arrived`, for a moved or replayed job. Such a job waits for capacity, so a full queue does not explain
+    /// its absence.
     pub(super) fn has_entered(&self, source: &Tracked<'a>, queue: &str, (from, to): (u64, u64)) -> bool {
         let routes = self.policies.routes(queue, &self.family(source).attributes, from, to);
         let is_in = |queue: &str| {
@@ -213,7 +216,7 @@ impl<'a> Model<'a> {
         let overflows =
             |actions| self.may_overflow(queue, from, to, actions) && self.may_be_full(queue, from, to);
         let limits_apply = !queue.ends_with(".dead") || self.has_own_limit(queue, from, to);
-        // A dead letter does not die again, so `overflow dead` drops it.
+        // A dead letter is not dead-lettered again, so `overflow dead` drops it.
         let is_letter = source.is_some_and(|source| source.dead_from.is_some());
         is_in(queue)
             || (is_letter && self.drops_letters(queue, from, to))
@@ -239,7 +242,8 @@ impl<'a> Model<'a> {
         })
     }
 
-    /// "Two sides of a partition can make one successor in different queues". One in a topic shows only by its bound jobs.
+    /// Whether the job may have merged with a same-ID job that fanned out. "Two sides of a partition can make one
+    /// successor in different queues", and one in a topic is visible only through its bound jobs.
     fn meets_distributed_twin(&self, job: &Tracked<'a>, at: u64) -> bool {
         let is_same_letter = |entry: &Entry| {
             let is_own = |own: &Entry| {
@@ -289,9 +293,11 @@ impl<'a> Model<'a> {
         ["max-length", "max-bytes"].iter().any(|field| self.policies.own(queue, field, from, to).may_be_on())
     }
 
-    /// A wildcard limit does not drop dead letters, and a job that a worker gives back always finds room.
+    /// Whether a queue limit may have dropped the job. A wildcard limit does not drop dead letters, and a job that a
+    /// worker returns is always accepted.
     pub(super) fn is_dropped(&self, job: &Tracked<'a>, at: u64) -> bool {
-        // "The new job is dropped" at its fan-out, unseen. A holder that was stalled makes its replica before it hears of that.
+        // "The new job is dropped" at its fan-out, unseen. A stalled holder creates its replica before it learns of
+        // that.
         let is_late_replica = !job.was_queued()
             && job.origins.iter().any(|entry| entry.fanned_out)
             && self.timeline.has_fault(job.holders(at), job.created, job.born());
@@ -320,7 +326,7 @@ impl<'a> Model<'a> {
     /// Whether the queue had enough jobs between these times to reach one of its limits.
     fn may_be_full(&self, queue: &str, from: u64, to: u64) -> bool {
         let policy = |field| self.policies.values(queue, field, from, to).lowest();
-        // The census shows a job only once it has a replica, but it takes up room from its admission on.
+        // The census sees a job only once it has a replica, but it uses capacity from its admission on.
         let present = || {
             self.jobs.iter().filter(|other| {
                 other.queue == queue
@@ -329,7 +335,7 @@ impl<'a> Model<'a> {
             })
         };
         let (jobs, bytes) = (present().count(), present().map(|other| other.body.len()).sum::<usize>());
-        // A job that found no room is not seen.
+        // Allow for the job that did not fit, which the census never sees.
         let longest = self.families.iter().map(|family| family.body.len()).max().unwrap_or(0);
         policy("max-length").is_some_and(|most| jobs >= most)
             || policy("max-bytes").is_some_and(|most| bytes + longest > most)
@@ -359,7 +365,7 @@ impl<'a> Model<'a> {
         let by_command = self.effective("QPURGE").any(|call| {
             let applies = matches(call.word(1), queue)
                 && passes(call.option("WHERE"), &self.families[family].attributes);
-            // A filter is evaluated by each node when it hears of it.
+            // Each node evaluates a filter only when it receives the purge.
             let latest = if call.has("WHERE") { self.settled(call) } else { call.sent + SKEW };
             applies && call.sent <= at && created <= latest
         });
@@ -376,7 +382,7 @@ impl<'a> Model<'a> {
                 && call.word(2) == job.queue
                 && family.option("DEDUP") == Some(call.word(3));
             let is_in_time = call.sent <= at && job.born().min(job.created) <= self.settled(call);
-            // Holders that missed the end hear of it when the acknowledgement is repeated.
+            // Holders that missed the end learn of it when the acknowledgement is repeated.
             let is_prompt = at <= self.settled(call) + 5 * SECOND || !self.timeline.is_quiet(call.sent, at);
             is_in_time && is_prompt && (by_key || self.selects(call, job))
         })
@@ -434,7 +440,8 @@ impl<'a> Model<'a> {
         })
     }
 
-    /// A prepared job takes its key at the commit, unless another job, or that job's window, has it then.
+    /// Whether a prepared job may have been discarded at its commit, because another job or that job's window held its
+    /// key.
     fn is_discarded_at_commit(&self, job: &Tracked<'a>, at: u64) -> bool {
         let family = self.family(job);
         // "The first to commit runs. The other is discarded", also if a REPLAY at its time could explain it as well.
@@ -514,8 +521,8 @@ impl<'a> Model<'a> {
         })
     }
 
-    /// A descendant is taken back: its source was finished after all, or outlived the hand-off. A status check ends with its
-    /// prepared job's commit.
+    /// Whether a descendant may have been withdrawn, because its source was finished after all or outlived the
+    /// hand-off. A status check ends when its prepared job is committed.
     fn is_withdrawn(&self, job: &Tracked<'a>, at: u64) -> bool {
         job.origins.iter().filter(|entry| entry.origin != Origin::Replay).any(|entry| {
             let Some(source) = entry.source.map(|source| &self.jobs[source]) else { return false };
@@ -540,7 +547,7 @@ impl<'a> Model<'a> {
                         || source.expires <= at.saturating_add(SKEW)
                         || source.effective(&["ENQUEUE"]).any(|call| call.sent <= at)
                 }
-                // A commit cancels the status check, and with it a dead letter that is being made of it.
+                // A commit cancels the status check, and also a dead letter that is being created from it.
                 _ if source.may_be_from(Origin::StatusCheck)
                     && source.gone() + SKEW >= job.created.min(job.born())
                     && self.is_check_resolved(source, at.min(source.gone())) =>

@@ -1,4 +1,5 @@
-//! What producers asked for and were told. A family is one added job with its descendants.
+//! Groups jobs into families, with their producers' requests and replies. A family is one added job with its
+//! descendants.
 
 use super::super::super::clock::WALL_AT_START;
 use super::super::history::{Call, History, Job, duration, from_unix_ms, option};
@@ -6,7 +7,7 @@ use super::super::history::{Call, History, Job, duration, from_unix_ms, option};
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Source {
     Single,
-    /// The job's place in its ADDJOBS.
+    /// The job's position in its ADDJOBS.
     Batch(usize),
     /// ACKJOB … THEN.
     Chain,
@@ -127,7 +128,7 @@ pub fn of(history: &History) -> Vec<Family<'_>> {
     families
 }
 
-/// Adds a job to its family. Each time of a schedule starts a family of its own.
+/// Adds a job to its family. Each tick of a schedule starts a separate family.
 pub fn join<'a>(
     history: &History,
     families: &mut Vec<Family<'a>>,
@@ -162,7 +163,8 @@ pub fn join<'a>(
     Some(at)
 }
 
-/// A date such as `2027-01-15T08:00:04Z` in simulated time. A run ends on the day on which it begins.
+/// Converts a date such as `2027-01-15T08:00:04Z` to simulated time. Only the time of day is read, because a run never
+/// crosses midnight.
 pub(super) fn time_of(date: &str) -> Option<u64> {
     let mut parts = date.get(11..19)?.split(':');
     let seconds = parts.try_fold(0, |seconds, part| Some(seconds * 60 + part.parse::<u64>().ok()?))?;

@@ -1,4 +1,4 @@
-//! The generator's filters. Their words and parentheses are separated by blanks.
+//! Evaluates the generator's filters, whose words and parentheses are separated by spaces.
 
 /// The one field of a `$json` body, which the model treats as one more attribute.
 pub fn body_field(body: &str) -> Option<(String, String)> {

@@ -1,4 +1,4 @@
-//! Which job is next, and when: groups, priorities, limits, and jobs that fall due.
+//! Checks the order and timing of deliveries: groups, priorities, limits, and jobs that become due.
 
 use disque::aof::SyncPolicy;
 
@@ -27,7 +27,7 @@ impl<'a> Model<'a> {
         }
     }
 
-    /// A job is not delivered before the earlier jobs of its group have ended.
+    /// Checks that a job is not delivered before the earlier jobs of its group have ended.
     fn check_group(&self, job: &Tracked<'a>, delivery: &Delivery<'a>) {
         let (family, at) = (self.family(job), delivery.at);
         if job.group.is_none() || !job.is_first_hand() || family.id.is_none() || family.has("PREPARED") {
@@ -80,7 +80,7 @@ impl<'a> Model<'a> {
         }
     }
 
-    /// A node serves the queues of a GETJOB in the order given, and within a queue the higher priority first.
+    /// Checks that a node serves the queues of a GETJOB in the order given, and higher priorities first within a queue.
     fn check_precedence(&self, job: &Tracked<'a>, delivery: &Delivery<'a>) {
         let (call, at) = (delivery.call, delivery.at);
         let since = call.sent.saturating_sub(SECOND);
@@ -129,7 +129,8 @@ impl<'a> Model<'a> {
         }
     }
 
-    /// In any span, workers get what the rate allows in that time and 0.1 seconds more, and one job more.
+    /// Checks the rate limit. In any period, workers may get what the rate allows for that period plus 0.1 seconds, and
+    /// one more job.
     fn check_rate(&self, job: &Tracked<'a>, delivery: &Delivery<'a>) {
         let at = delivery.at;
         let Some(rate) = self.policies.values(&job.queue, "rate", at, at).certain() else { return };
@@ -189,7 +190,8 @@ impl<'a> Model<'a> {
         }
     }
 
-    /// By when a job that is due must be queued: soon after the cluster has healed and its queue takes jobs.
+    /// Returns the time by which a due job must be queued: soon after the cluster has healed and its queue accepts
+    /// jobs.
     pub(super) fn queueing_deadline(&self, job: &Tracked<'a>, mut due: u64) -> u64 {
         loop {
             let deadline = self.timeline.quiet_for(PROMPTLY, due);
@@ -210,7 +212,7 @@ impl<'a> Model<'a> {
         deadline < self.history.end && job.gone() > deadline + SECOND && self.end_of(job, deadline).is_none()
     }
 
-    /// The job is queued between `since` and its deadline, unless a command postpones it.
+    /// Checks that the job is queued between `since` and its deadline, unless a command postpones it.
     fn expect_queued(&self, kind: &'static str, job: &Tracked<'a>, since: u64, due: u64) {
         let deadline = self.queueing_deadline(job, due);
         let was_queued = job.between(since, deadline).any(|sample| sample.queued != 0)
@@ -253,7 +255,7 @@ impl<'a> Model<'a> {
         }
     }
 
-    /// A job that waits for the delay of its NACK comes back when ENQUEUE IN finds it.
+    /// Checks that a job in the backoff of a NACK is queued when ENQUEUE IN selects it.
     fn check_enqueue_in(&self, job: &Tracked<'a>) {
         let is_delayed = |call: &&Call| call.reply() == Some(&Reply::Int(1)) && call.has("DELAY");
         for nack in job.effective(&["NACK"]).filter(is_delayed).filter(|_| job.retry > 0) {

@@ -1,4 +1,4 @@
-//! The faults that may take a job away.
+//! Determines which faults may legitimately lose a job.
 
 use super::super::SECOND;
 use super::super::disruption::{ALL_NODES, Disruption, Kind, PROPAGATION};
@@ -8,7 +8,7 @@ use super::origins::{Entry, Origin};
 use super::{Model, SKEW, Tracked};
 
 impl<'a> Model<'a> {
-    /// The losses that the guarantees allow.
+    /// Returns the reason why the guarantees allow the loss of this job, if they do.
     pub(super) fn end_by_loss(&self, job: &Tracked<'a>) -> Option<&'static str> {
         let (family, gone) = (self.family(job), job.gone());
         if job.retry == 0 {
@@ -36,7 +36,7 @@ impl<'a> Model<'a> {
         if job.origins.iter().any(|entry| entry.fanned_out) && self.members(job.family).any(is_undone) {
             return Some("replaced before its fan-out was recorded");
         }
-        // "A confirmed job is delivered until it is acknowledged": nobody was told of this successor, and its source is back.
+        // "A confirmed job is delivered until it is acknowledged": this one is unconfirmed, and its source is back.
         let is_back = |entry: &Entry| {
             entry
                 .source
@@ -97,7 +97,7 @@ impl<'a> Model<'a> {
             .then_some("ASYNC, in a fault")
     }
 
-    /// The last time at which an at-most-once job changed its place, was due, or was to become a dead letter.
+    /// Returns the last time at which an at-most-once job moved, became due, or was to become a dead letter.
     fn last_activity(&self, job: &Tracked<'a>) -> u64 {
         let commits = job.effective(&["ENQUEUE"]).map(|call| call.sent);
         let changes = job.samples.iter().map(|sample| sample.at).filter(|at| at + SKEW < job.expires);

@@ -1,9 +1,11 @@
-//! The reference model: it reads the history of a run and reports what the documented behaviour cannot explain.
+//! The reference model. It reads the history of a run and reports what the documented behaviour cannot explain.
 //!
-//! Every added job has a body of its own, which its descendants share; together they are a *family*. Each job of a family
-//! needs an origin (`origins.rs`) and an end (`ends.rs`) that follow from requests and replies. Where a guarantee depends
-//! on the absence of a fault, the schedule decides, and only faults at the nodes concerned count. Routine operations are no
-//! faults. The model never uses the engine's own account of why a job ended.
+//! Every added job has a unique body, which its descendants share; together they are a *family*. Each job of a family
+//! needs an origin (`origins.rs`) and an end (`ends.rs`) that follow from requests and replies. Where a guarantee
+//! depends on the absence of a fault, the fault schedule decides, and only faults at the nodes concerned count. Routine
+//! operations do not count as faults. The model never uses the engine's own account of why a job ended.
+//!
+//! Text in quotation marks in the model's comments quotes the documented behaviour.
 
 mod admission;
 mod attempts;
@@ -53,7 +55,7 @@ struct Tracked<'a> {
     family: usize,
     /// The calls that name its ID, in order.
     calls: Vec<&'a Call>,
-    /// Those too whose reply was lost in a crash.
+    /// All deliveries, including those whose reply was lost in a crash.
     deliveries: Vec<Delivery<'a>>,
     /// The ways in which it may have come into its queue.
     origins: Vec<Entry>,
@@ -137,7 +139,7 @@ impl<'a> Model<'a> {
             for index in
                 call.words.iter().filter(|word| is_id(word)).filter_map(|id| by_id.get(id.as_str())).flatten()
             {
-                // A call that was over before anybody asked for the job meant another job.
+                // A call that finished before this job was requested referred to another job with the same ID.
                 if self.jobs[*index].has_twin || call.finished >= self.family(&self.jobs[*index]).sent {
                     self.jobs[*index].calls.push(call);
                 }
@@ -170,8 +172,9 @@ impl<'a> Model<'a> {
         self.jobs.iter_mut().for_each(|job| job.deliveries.sort_by_key(|delivery| delivery.at));
     }
 
-    /// Only the successors of one job share an ID, which derives from that job's: those of THEN, and dead letters or moved jobs
-    /// whose queues differ because "a policy change takes effect on its own side".
+    /// Checks jobs that share an ID. Only the successors of one job may, because their ID derives from that job's:
+    /// those of THEN, and dead letters or moved jobs whose queues differ because "a policy change takes effect on its
+    /// own side".
     fn check_shared_id(&mut self, jobs: &[usize]) {
         let (first, second) = (&self.jobs[jobs[0]], &self.jobs[jobs[1]]);
         // "Each side acts on the policy that it knows", and the node that is cut off may be the one that changes it.
@@ -197,7 +200,7 @@ impl<'a> Model<'a> {
         self.report("id-reused", second.born(), &second.body, text);
     }
 
-    /// Reports each rule once per family.
+    /// Records a violation, at most once per rule and family.
     fn report(&self, kind: &'static str, at: u64, body: &str, text: String) {
         let mut violations = self.violations.borrow_mut();
         let body = Some(body.to_owned()).filter(|body| !body.is_empty());
@@ -227,18 +230,19 @@ impl<'a> Model<'a> {
         self.history.calls.iter().filter(move |call| call.name() == name && call.may_have_run())
     }
 
-    /// When all nodes have done what a call asked for.
+    /// Returns the time by which a call has taken effect on all nodes.
     fn settled(&self, call: &Call) -> u64 {
         self.timeline.settled(call.finished.min(self.history.end))
     }
 }
 
-/// Whether a queue's name, or a prefix with `*`, stands for the queue.
+/// Whether `name`, a queue name or a prefix with `*`, matches the queue.
 pub(super) fn matches(name: &str, queue: &str) -> bool {
     name.strip_suffix('*').map_or(name == queue, |prefix| queue.starts_with(prefix))
 }
 
-/// The same for fetching and binding. A queue that the server derives matches only a pattern that reaches into its suffix.
+/// Like `matches`, for fetching and binding. A derived queue (`.dead`, `.check`) matches only a pattern that extends
+/// into its suffix.
 fn names(name: &str, queue: &str) -> bool {
     let base = queue.strip_suffix(".dead").or(queue.strip_suffix(".check"));
     matches(name, queue) && base.is_none_or(|base| name.len() > base.len() + 2)

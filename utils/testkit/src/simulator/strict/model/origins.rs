@@ -1,5 +1,5 @@
-//! How jobs come into queues: by a producer, or from another job of their family. Each stored job needs such an origin, and
-//! has the properties that its origin gives it.
+//! Determines how each job entered its queue: from a producer, or from another job of its family. Checks that each
+//! stored job has such an origin, and the properties that follow from it.
 
 use super::super::SECOND;
 use super::super::disruption::{ALL_NODES, Kind};
@@ -18,16 +18,16 @@ pub enum Origin {
     StatusCheck,
 }
 
-/// A job may have entered this queue between two times.
+/// One way in which a job may have entered a queue between two times.
 #[derive(Clone, Debug)]
 pub struct Entry {
     pub origin: Origin,
-    /// Through a binding of the queue that it was sent to.
+    /// Whether it arrived through a binding of the queue that it was sent to.
     pub fanned_out: bool,
     pub queue: String,
     pub from: u64,
     pub to: u64,
-    /// The job that it follows from.
+    /// The job that it derives from.
     pub source: Option<usize>,
 }
 
@@ -41,17 +41,17 @@ impl Tracked<'_> {
         !self.origins.is_empty() && self.origins.iter().all(|entry| entry.origin == Origin::Producer)
     }
 
-    /// Whether it is the very job that the producer added.
+    /// Whether it is the job that the producer added, and not a copy in a bound queue.
     pub(super) fn is_root(&self) -> bool {
         self.is_first_hand() && self.origins.iter().all(|entry| !entry.fanned_out)
     }
 
-    /// The same where a topic is bound to itself, and the job may be either.
+    /// Like `is_root`, but also true if a topic is bound to itself and the job may be either.
     pub(super) fn may_be_root(&self) -> bool {
         self.is_first_hand() && self.origins.iter().any(|entry| !entry.fanned_out)
     }
 
-    /// The same where another origin, such as a replay, fits too.
+    /// Like `may_be_root`, but also true if another origin, such as a replay, fits too.
     pub(super) fn may_be_added(&self) -> bool {
         self.origins.iter().any(|entry| entry.origin == Origin::Producer && !entry.fanned_out)
     }
@@ -100,7 +100,7 @@ impl<'a> Model<'a> {
             entries.push(Entry { origin, fanned_out: false, queue: queue.to_owned(), from, to, source });
         };
         if family.calls.iter().any(|call| call.may_have_run()) {
-            // A keyed job is still added when its producer's time is up.
+            // A keyed job may still be added after its producer's request has timed out.
             let to = if family.id.is_some() { family.finished } else { u64::MAX };
             push(Origin::Producer, family.queue, (family.sent, to), None);
         }
@@ -149,7 +149,7 @@ impl<'a> Model<'a> {
         // A job can be distributed, dropped or dead-lettered before any node has shown it.
         let count = entries.len();
         self.add_unseen(index, &mut entries, 0);
-        // So can a job that a replay has made of such a job.
+        // The same holds for a job that a replay creates from such a job.
         self.add_unseen(index, &mut entries, count);
         self.add_fan_out(index, &mut entries, count);
         entries
@@ -219,13 +219,15 @@ impl<'a> Model<'a> {
         queues
     }
 
-    /// topics.md: dead letters fan out "once memory, disk and quotas have room".
+    /// Whether a dead letter may be waiting for a quota. topics.md: dead letters fan out "once memory, disk and quotas
+    /// have room".
     pub(super) fn may_wait_for_room(&self, job: &Tracked<'a>) -> bool {
         let has_quota = |field| self.policies.values(&job.queue, field, 0, job.born()).may_be_on();
         job.dead_from.is_some() && ["tenant-max-jobs", "tenant-max-bytes"].into_iter().any(has_quota)
     }
 
-    /// A job that its node accepted without knowing of a binding is handed off to its own queue, where its successor fans out.
+    /// Whether the job may have been handed off to its own queue, so that its successor fans out. This happens when its
+    /// node accepted it without knowing of a binding.
     pub(super) fn has_entered_topic_again(&self, job: &Tracked<'a>, by: u64) -> bool {
         // "`QPURGE`, `QBIND` and `AT` are as exact as the nodes' clocks agree."
         let family = self.family(job);
@@ -297,7 +299,8 @@ impl<'a> Model<'a> {
         })
     }
 
-    /// The earlier MOVE that has taken the job, to judge by a successor. That is one violation, not a loss and an invention.
+    /// Returns the earlier MOVEs that wrongly took the job, as a successor shows. This is then reported as one
+    /// violation, instead of a lost job and an invented one.
     pub(super) fn late_moves(&self, job: &Tracked<'a>) -> Vec<(&'a Call, &'a str)> {
         let has_successor = |queue: &str| {
             let mut later =
@@ -350,7 +353,7 @@ impl<'a> Model<'a> {
         self.report(kind, job.born(), &job.body, text);
     }
 
-    /// Each origin makes one job.
+    /// Checks that each origin produces only one job.
     fn check_multiplicity(&self, job: &Tracked<'a>) {
         let family = self.family(job);
         let siblings = || {
@@ -375,7 +378,7 @@ impl<'a> Model<'a> {
             };
             allowed += siblings().filter(is_refused).count();
         }
-        // These find their earlier job by a key, which needs all nodes to answer.
+        // These jobs are deduplicated by a key, which works only if all nodes answer.
         let is_keyed =
             job.may_be_from(Origin::Replay) || matches!(family.source, Source::Chain | Source::Schedule);
         let is_unbounded = job.may_be_from(Origin::StatusCheck)
@@ -390,7 +393,7 @@ impl<'a> Model<'a> {
         }
     }
 
-    /// Descendants keep attributes and group.
+    /// Checks that descendants keep their attributes, group and retry time.
     fn check_properties(&self, job: &Tracked<'a>) {
         let family = self.family(job);
         let report = |kind, text: String| {
@@ -406,7 +409,7 @@ impl<'a> Model<'a> {
         let keeps_retry =
             job.origins.iter().all(|entry| matches!(entry.origin, Origin::Producer | Origin::Redrive));
         let is_replayed = self.members(job.family).any(|other| other.may_be_from(Origin::Replay));
-        // A retry time that was the queue's follows the policy when the job is redriven.
+        // A retry time that came from the queue's policy follows the policy when the job is redriven.
         let was_policy = |retry: &u64| {
             let by_ttl = |ttl| (duration(ttl) / 10 / SECOND).clamp(1, 300) * SECOND;
             let is_of = |queue| {
@@ -441,7 +444,8 @@ impl<'a> Model<'a> {
         }
     }
 
-    /// Without an option, the policy of the job's own queue gives TTL and replicas. TTL by default counts from the due time.
+    /// Checks that a job without its own options gets its TTL and replicas from its queue's policy. The default TTL
+    /// counts from the due time.
     fn check_defaults(&self, job: &Tracked<'a>) {
         let family = self.family(job);
         if !job.is_first_hand()

@@ -71,7 +71,7 @@ impl<'a> Values<'a> {
     }
 }
 
-/// What becomes of a job that enters a queue.
+/// Where a job that enters a queue may be routed.
 #[derive(Debug, Default)]
 pub struct Routes<'a> {
     /// The queue may have had no binding.
@@ -120,7 +120,8 @@ impl<'a> Policies<'a> {
         Policies { changes: changes.into(), timed_pauses, timeline: &history.timeline, node: None }
     }
 
-    /// The policies as one node may know them. It learns of a change unless a disruption affects it or the node of the change.
+    /// Returns the policies as one node may know them. It learns of a change promptly unless a disruption affects it or
+    /// the node that made the change.
     pub fn at(&self, node: usize) -> Policies<'a> {
         Policies { node: Some(node), ..self.clone() }
     }
@@ -164,7 +165,7 @@ impl<'a> Policies<'a> {
         Values(values)
     }
 
-    /// The names that stand for a queue, the most specific one first.
+    /// Returns the policy names that match a queue, the most specific first.
     fn names_for(&self, queue: &str) -> Vec<&'a str> {
         let mut names: Vec<&str> =
             self.changes.iter().map(|change| change.name).filter(|name| matches(name, queue)).collect();
@@ -211,7 +212,7 @@ impl<'a> Policies<'a> {
         self.values(queue, "idle-delete", 0, by).set().map(duration).filter(|idle| *idle > 0).min()
     }
 
-    /// Every binding whose name stands for the topic applies.
+    /// Returns where a job that enters `topic` may go. Every binding whose name matches the topic applies.
     pub fn routes(&self, topic: &str, attributes: &[(String, String)], from: u64, to: u64) -> Routes<'a> {
         let mut routes = Routes { may_stay: true, ..Routes::default() };
         for change in self

@@ -1,4 +1,5 @@
-//! Progress: a worker that asks, and a job that it may take, do not coexist for long (docs/guarantees.md, "Progress").
+//! Checks progress: a waiting worker and a job that it may take do not coexist for long (docs/guarantees.md,
+//! "Progress").
 
 use super::super::disruption::{Disruption, Kind};
 use super::super::history::{Call, Sample, ms, rate_interval};
@@ -10,7 +11,7 @@ use super::{Model, Tracked, names};
 const IDLE_BOUND: u64 = 2 * SECOND;
 /// How long a busy worker may pass a job over.
 const BUSY_BOUND: u64 = 6 * SECOND;
-/// A worker is busy while no more time lies between its fetches.
+/// A worker counts as busy while its fetches are at most this far apart.
 const BUSY_GAP: u64 = 400 * MS;
 
 /// A time during which some GETJOB was always waiting at one node.
@@ -40,7 +41,7 @@ fn idle_workers(fetches: &[&Call]) -> Vec<IdleWorker> {
     workers
 }
 
-/// From when to when the census shows the job in some node's queue, without a delivery in between.
+/// Returns the periods in which the census shows the job in some node's queue without a delivery.
 fn queued_times(job: &Tracked<'_>, end: u64) -> Vec<(u64, u64)> {
     let mut times: Vec<(u64, u64)> = Vec::new();
     for (index, &Sample { at: from, queued, .. }) in job.samples.iter().enumerate() {
@@ -78,7 +79,7 @@ impl<'a> Model<'a> {
         }
     }
 
-    /// From when to when the job waited for a worker, whether or not its node lasted.
+    /// Returns the periods in which the job waited for a worker, whether or not its node stayed up.
     fn waiting_times(&self, job: &Tracked<'a>) -> Vec<(u64, u64)> {
         let mut times: Vec<(u64, u64)> = Vec::new();
         // The census shows a stopped node as it was when it stopped, and a frozen one with jobs that others have delivered since.
@@ -114,7 +115,7 @@ impl<'a> Model<'a> {
     /// Whether the job, which began to wait at `since`, was still to be delivered at `to`.
     fn is_pending(&self, job: &Tracked<'a>, since: u64, to: u64) -> bool {
         let policy = self.policies.values(&job.queue, "pause", since, to);
-        // A job that changes its owner while its queue takes no input is suspended.
+        // A job whose owner changes while its queue's input is paused is suspended.
         let may_be_suspended =
             policy.may_be(&["in", "all"]) && job.between(since, to - 1).any(|sample| sample.queued == 0);
         !may_be_suspended
@@ -136,7 +137,7 @@ impl<'a> Model<'a> {
         if !policy("rate").may_be_on() && !policy("in-flight").may_be_on() && job.group.is_none() {
             return true;
         }
-        // A limit or a group explains the wait if another job of the queue had its turn, or is in the way.
+        // A limit or a group explains the wait if another job of the queue was delivered, or blocks this one.
         let others = || {
             self.jobs
                 .iter()
@@ -158,7 +159,8 @@ impl<'a> Model<'a> {
                 || others().filter(|other| other.group == job.group).all(|other| is_waiting(&other)))
     }
 
-    /// How much longer a disruption lets a job wait that these nodes hold. `None` if it may last as long as the disruption.
+    /// Returns the extra wait that a disruption may cause for a job with these holders. `None` if the job may wait for
+    /// the whole disruption.
     fn failover_time(&self, entry: &Disruption, holders: Nodes) -> Option<u64> {
         let has_replica = holders & !entry.nodes != 0;
         match entry.kind {
@@ -172,7 +174,7 @@ impl<'a> Model<'a> {
         }
     }
 
-    /// Once the cluster has healed, an idle worker gets a queued job promptly, whatever faults came before.
+    /// Checks that an idle worker gets a queued job promptly once the cluster has healed, whatever faults came before.
     fn check_idle_worker(&self, job: &Tracked<'a>, waits: (u64, u64), worker: &IdleWorker) {
         for (from, to) in self.timeline.quiet_periods(waits.0.max(worker.from), waits.1.min(worker.to)) {
             if to > from + IDLE_BOUND && self.is_available(job, from, to) {
@@ -181,7 +183,8 @@ impl<'a> Model<'a> {
         }
     }
 
-    /// The same for a job that has left its queue without a delivery or a command, as in a transfer or a crash.
+    /// Like `check_idle_worker`, for a job that has left its queue without a delivery or a command, as in a transfer or
+    /// a crash.
     fn check_forgotten_job(&self, job: &Tracked<'a>, waits: (u64, u64), worker: &IdleWorker) {
         // "The job has one copy, so any fault can lose it", also while its replica is on the way to another node.
         let may_be_lost = job.retry == 0 && !self.timeline.is_quiet(waits.0, waits.1);
@@ -196,7 +199,7 @@ impl<'a> Model<'a> {
         }
     }
 
-    /// While one other node is disrupted, its jobs reach an idle worker within the time of a takeover.
+    /// Checks that while one other node is disrupted, its jobs reach an idle worker within the time of a takeover.
     fn check_failover(&self, job: &Tracked<'a>, waits: (u64, u64), worker: &IdleWorker) {
         let (from, to) = (waits.0.max(worker.from), waits.1.min(worker.to));
         if to <= from + IDLE_BOUND || job.retry == 0 || job.group.is_some() {
@@ -228,7 +231,8 @@ impl<'a> Model<'a> {
         self.report("worker-stays-idle", to, &job.body, text);
     }
 
-    /// Workers for which the job's queue comes first keep fetching, and get only jobs that should come after it.
+    /// Checks for starvation: workers that list the job's queue first keep fetching, but get only jobs that should come
+    /// after it.
     fn check_busy_workers(&self, job: &Tracked<'a>, (from, to): (u64, u64), fetches: &[&Call]) {
         let comes_later = |id: &str| {
             self.jobs

@@ -1,5 +1,6 @@
-//! A confirmed job has the replicas that its producer was promised. Only a loss of data, or a drain that leaves too few nodes,
-//! lowers their number, and repair restores it. During a hand-off a node counts if it has the source or the replacement.
+//! Checks that a confirmed job has the replicas that its producer was guaranteed. Only a loss of data, or a drain that
+//! leaves too few nodes, may lower their number, and repair must restore it. During a hand-off, a node counts if it has
+//! the source or the successor.
 
 use std::collections::BTreeSet;
 
@@ -10,12 +11,12 @@ use super::families::Source;
 use super::origins::{Entry, Origin};
 use super::{Model, Tracked};
 
-/// The replicas of a family.
+/// The numbers of replicas that a family is guaranteed.
 #[derive(Clone, Copy, Debug)]
 struct Promise {
-    /// As many existed when the producer got its reply.
+    /// How many existed when the producer got its reply.
     confirmed: u32,
-    /// Repair makes as many.
+    /// How many repair must create.
     wanted: u32,
 }
 
@@ -55,7 +56,7 @@ impl<'a> Model<'a> {
         }
     }
 
-    /// Whatever its origin, each job has its own replicas once the cluster has had time for repair.
+    /// Checks that each job, whatever its origin, has its own replicas once the cluster has had time for repair.
     fn check_repair(&self, job: &Tracked<'a>) {
         if job.retry == 0
             || job.has_twin
@@ -68,7 +69,7 @@ impl<'a> Model<'a> {
             let at = self.timeline.quiet_for(self.timeline.repair_time, start).saturating_add(1);
             // "A power loss revives a holder's unsynced AOF": that is the replica of a job that has ended.
             let is_revived = job.between(job.born(), at).any(|sample| sample.held == 0);
-            // A holder without room for the successor keeps the source. The successor is checked by itself.
+            // A holder without capacity for the successor keeps the source. The successor is checked separately.
             let follows = |next: &Tracked<'_>| {
                 next.origins.iter().any(|entry| entry.source == Some(job.index))
                     && next.was_queued()
@@ -139,7 +140,7 @@ impl<'a> Model<'a> {
     fn check_confirmation(&self, index: usize, promise: Promise) {
         let family = &self.families[index];
         let holders = self.holders_of_family(index, 0, family.finished);
-        // A job that is over needs no copies, but a dead letter does.
+        // A job that has ended needs no replicas, but its dead letter does.
         let goes_on = self.members(index).any(|job| self.survives(job, family.finished));
         // The adding node shows its own copy only after the reply.
         if goes_on
@@ -155,13 +156,13 @@ impl<'a> Model<'a> {
         }
     }
 
-    /// Whether the job exists at this time and is not on its way out.
+    /// Whether the job exists at this time and is not about to end.
     fn survives(&self, job: &Tracked<'a>, at: u64) -> bool {
         let later = self.timeline.settled(at) + 2 * SECOND;
         let is_ended = |job: &Tracked<'_>| {
             job.effective(&["ACKJOB", "FASTACK", "CANCEL"]).any(|call| call.sent <= later)
         };
-        // The end of a job withdraws what was being made of it.
+        // When a job ends, the successors that are being created from it are withdrawn.
         let mut sources = job.origins.iter().filter_map(|entry| entry.source);
         // "After … a lost connection, the job … may exist": a crash can undo a REPLACE that has had no reply. It can undo
         // a drop too: an end is final "unless every node that knew of it lost it".
@@ -202,7 +203,7 @@ impl<'a> Model<'a> {
             self.timeline.during(at, job.born()).any(|fault| fault.kind.is_crash() && fault.from > at);
         let exists = job.born() <= at + SECOND && !precedes_crash;
         exists
-            // A replica that a power loss revives, or that arrives late, begins another life.
+            // A replica that a power loss revives, or that arrives late, does not count as the job surviving.
             && job.between(at.max(job.born()), later).all(|sample| sample.held != 0)
             && !(job.between(job.born(), at).any(|sample| sample.held == 0) && self.end_of(job, at).is_some())
             && !is_ending
@@ -224,7 +225,8 @@ impl<'a> Model<'a> {
             && sources.any(|source| self.is_discarded(source, at) || self.is_dropped(source, at))
     }
 
-    /// A node whose disk is full "takes no replicas": it has those of bound jobs and dead letters only until its process ends.
+    /// Counts the replicas that were lost because they were never written. A node whose disk is full "takes no
+    /// replicas": it keeps those of bound jobs and dead letters only until its process ends.
     fn unwritten_replicas(&self, index: usize, from: u64, to: u64) -> u32 {
         let is_lost = |full: &&Disruption| {
             let is_unwritten = |job: &Tracked<'_>| {
@@ -248,7 +250,7 @@ impl<'a> Model<'a> {
         self.members(job.family).filter(is_related).collect()
     }
 
-    /// The job, and those that it may follow from.
+    /// Returns the job and the jobs that it may derive from.
     fn ancestors(&self, job: &Tracked<'a>) -> BTreeSet<usize> {
         let (mut found, mut open) = (BTreeSet::new(), vec![job.index]);
         while let Some(index) = open.pop() {
@@ -287,13 +289,13 @@ impl<'a> Model<'a> {
     /// Checks how many nodes have the job, or another one of its lineage. True if it has reported a violation.
     fn check_count(&self, job: &Tracked<'a>, lineage: &[&Tracked<'a>], promise: Promise, at: u64) -> bool {
         let (index, family) = (job.family, self.family(job));
-        // Copies that are on their way count.
+        // Replicas that are in transit count too.
         let samples = lineage.iter().flat_map(|job| job.between(at, at + SECOND));
         let holders = samples.fold(0, |nodes, sample| nodes | sample.held);
         if holders.count_ones() >= promise.wanted || !self.survives(job, at) {
             return false;
         }
-        // `check_repair` looks at such a job once repair has had its time.
+        // `check_repair` checks such a job once repair has had enough time.
         if at < job.born() + SECOND && self.has_lost_its_source(job, at) {
             return false;
         }

@@ -1,4 +1,4 @@
-//! A job that a worker has had returns to its queue in time: when its lease ends, or after a NACK, plus its backoff.
+//! Checks that a delivered job returns to its queue in time: after its lease ends or a NACK, plus its backoff.
 
 use super::super::SECOND;
 use super::super::disruption::PROPAGATION;
@@ -66,7 +66,8 @@ impl<'a> Model<'a> {
             )
     }
 
-    /// When the longest possible backoff is over, after an attempt that has failed at this time by a NACK or a timeout.
+    /// Returns when the longest possible backoff ends, after an attempt that failed at `failed_at` by a NACK or a
+    /// timeout.
     fn after_backoff(&self, job: &Tracked<'a>, failed_at: u64, nack: Option<&Call>) -> u64 {
         // A node that was away plans the backoff when it is back.
         let planned_at = self.timeline.quiet_for(0, failed_at).min(self.history.end);

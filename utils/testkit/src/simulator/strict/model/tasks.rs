@@ -1,4 +1,4 @@
-//! Work that the cluster does in the background, and what it retains of finished jobs.
+//! Checks the cluster's background work (schedules and replays), and the outcomes that it retains.
 
 use super::super::SECOND;
 use super::super::disruption::{ALL_NODES, PROPAGATION};
@@ -25,7 +25,7 @@ impl<'a> Model<'a> {
         }
     }
 
-    /// A schedule that was accepted adds jobs to a queue that takes them.
+    /// Checks that an accepted schedule adds jobs, if its queue accepts them.
     fn check_schedules(&self) {
         for family in
             self.families.iter().filter(|family| family.source == Source::Schedule && family.tick.is_none())
@@ -57,7 +57,7 @@ impl<'a> Model<'a> {
         }
     }
 
-    /// A tick is missed only "if no node can add a tick's job within a minute".
+    /// Checks that each tick gets a job. A tick is missed only "if no node can add a tick's job within a minute".
     fn check_ticks(&self, family: &Family<'a>, every: u64) {
         let (set, begin) = (family.call(), self.settled(family.call()));
         let changes = self.effective("CRON").filter(|call| {
@@ -87,7 +87,7 @@ impl<'a> Model<'a> {
         }
     }
 
-    /// A replay that reports `ended` has replayed every retained job.
+    /// Checks that a replay that reports `ended` has replayed every retained job.
     fn check_replay(&self, start: &'a Call) {
         let related = || {
             self.effective("REPLAY").filter(|call| {
@@ -108,7 +108,7 @@ impl<'a> Model<'a> {
             return;
         }
         let into = start.option("INTO").unwrap_or(start.word(1));
-        // A name that was used before stands for jobs that were replayed then.
+        // A replay with a name that was used before skips the jobs that were replayed then.
         let is_repeated = self
             .effective("REPLAY")
             .filter(|call| start.has("NAME") && call.option("NAME") == start.option("NAME"))
@@ -154,7 +154,7 @@ impl<'a> Model<'a> {
         (is_plain && is_safe && self.settled(ack) <= from && to + SECOND < ack.sent + keep).then_some(ack)
     }
 
-    /// WAITJOB tells the truth, and knows a retained result.
+    /// Checks that WAITJOB reports the true outcome, including a retained result.
     fn check_outcome(&self, job: &Tracked<'a>, call: &Call) {
         let Some(row) = call.reply().and_then(|reply| reply.items().first()) else { return };
         let (state, reason, at) = (row.text_at(1), row.text_at(2), call.finished);

@@ -9,7 +9,7 @@ struct TimedPause<'a> {
     name: &'a str,
     state: &'a str,
     may: (u64, u64),
-    /// Empty if it may have been lost.
+    /// The period in which the pause must hold. Empty if the command may have been lost.
     must: (u64, u64),
 }
 
@@ -22,7 +22,7 @@ impl<'a> TimedPauses<'a> {
         let settled = |call: &Call| history.timeline.settled(call.sent);
         let pauses = calls().filter(|call| is_timed(call)).map(|call| {
             let (name, span) = (call.word(1), duration(call.option("FOR").expect("it is timed")));
-            // A shorter pause wins only if its node has not heard of this one yet.
+            // A shorter pause wins only if its node has not yet received this one.
             let may_end_it = |other: &&Call| {
                 let is_rival = is_timed(other) && other.word(1) == name && other.sent <= settled(call);
                 !std::ptr::eq(*other, call)
