@@ -118,7 +118,7 @@ fn the_default_text_has_every_field_in_its_place() {
         "mem_jobs:0", "mem_job_options:0", "mem_reserved:0", "mem_outcomes:0", "mem_results:5", "mem_retained:0", "mem_tombstones:0",
         "mem_queues:0", "mem_policies:0", "mem_blocked_clients:0", "mem_bus:0", "evicted_results:0",
         "evicted_outcomes:0", "shortened_errors:0", "",
-        "# Jobs", "registered_jobs:10", "",
+        "# Jobs", "registered_jobs:10", "jobs_unmatched:2", "",
         "# Queues", "registered_queues:3", "",
         "# Persistence", "loading:0", "aof_enabled:0", "aof_state:off", "aof_rewrite_in_progress:0",
         "aof_rewrite_scheduled:0", "aof_last_rewrite_time_sec:-1", "aof_current_rewrite_time_sec:-1",
@@ -159,9 +159,9 @@ fn all_adds_the_commands_and_a_name_gives_one_section() {
     let all = info(|_| {}, Some("ALL"));
     assert_eq!(all, format!("{}\r\n{stats}", info(|_| {}, None)));
     assert_eq!(info(|_| {}, Some("everything")), all);
-    assert_eq!(info(|_| {}, Some("JOBS")), "# Jobs\r\nregistered_jobs:10\r\n");
+    assert_eq!(info(|_| {}, Some("JOBS")), "# Jobs\r\nregistered_jobs:10\r\njobs_unmatched:2\r\n");
     assert_eq!(info(|_| {}, Some("keyspace")), "");
-    let two = "# Jobs\r\nregistered_jobs:10\r\n\r\n# Queues\r\nregistered_queues:3\r\n";
+    let two = "# Jobs\r\nregistered_jobs:10\r\njobs_unmatched:2\r\n\r\n# Queues\r\nregistered_queues:3\r\n";
     assert_eq!(info(|_| {}, Some("queues nonsense JOBS jobs")), two);
     assert_eq!(info(|_| {}, Some("")), "");
 }
