@@ -26,6 +26,9 @@ impl Symptom {
             | "dead-letter-dropped"
             | "expired-without-dead-letter"
             | "fan-out-incomplete"
+            | "tick-has-no-job"
+            | "result-lost"
+            | "replay-incomplete"
             | "batch-delivered-in-part" => Symptom::LostJob,
             "panic" | "engine-invariant" | "runaway" => Symptom::Panic,
             "job-stuck"
