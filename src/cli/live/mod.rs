@@ -49,13 +49,14 @@ pub(super) struct Manner {
 
 /// Runs a mode to its end.
 pub(super) fn run(cluster: Cluster, mode: &Mode, manner: Manner) -> io::Result<Exit> {
-    let mut pace = Pace::start(manner.interval.unwrap_or(PERIOD), manner.times)?;
+    // Only the modes that check the timer catch signals, so that one Ctrl-C ends the others.
+    let pace = || Pace::start(manner.interval.unwrap_or(PERIOD), manner.times);
     let outcome = match mode {
-        Mode::Stat => stat::run(cluster, &mut pace, manner.json),
-        Mode::Top => top::run(cluster, &pace),
-        Mode::Watch(queue) => watch::run(cluster, queue, &mut pace, manner.json),
-        Mode::Latency => latency::run(cluster.target, &mut pace, manner.json),
-        Mode::Monitor => monitor::run(cluster.target, &pace),
+        Mode::Stat => stat::run(cluster, &mut pace()?, manner.json),
+        Mode::Top => top::run(cluster, &pace()?),
+        Mode::Watch(queue) => watch::run(cluster, queue, &mut pace()?, manner.json),
+        Mode::Latency => latency::run(cluster.target, &mut pace()?, manner.json),
+        Mode::Monitor => monitor::run(cluster.target, &pace()?),
         Mode::Pipe { patience } => pipe::run(cluster.target, *patience),
     };
     match outcome {
