@@ -22,7 +22,7 @@ fn two_lost_nodes_can_be_removed_one_after_the_other() {
     let [first, second, lost @ ..] = servers;
     let ids = lost.map(|server| text(&server.connect().run("CLUSTER MYID")));
     wait_until("the nodes are seen to be down", || {
-        text(&first.connect().run("CLUSTER NODES")).matches("disconnected").count() == 2
+        text(&first.connect().run("CLUSTER NODES")).matches("fail").count() == 2
     });
     for id in &ids {
         let (code, output) = cluster(&["remove", "-p", &first.port.to_string(), id]);

@@ -46,8 +46,8 @@ pub(super) fn remove(cluster: &Cluster, which: &str) -> Result<Exit, Fault> {
         return Err(Fault::Refused(format!("no node of the cluster of {} is {id}", nodes[0].address())));
     }
     // Skip other failed nodes, which cannot be sent FORGET. Otherwise two failed nodes would block each other's
-    // removal.
-    let is_lost = |member: &Member| member.has("fail") || member.has("noaddr");
+    // removal. A suspicion is enough, because without a majority no node is ever marked as failed.
+    let is_lost = |member: &Member| member.is_failing() || member.has("noaddr");
     if let Some((member, reason)) = missing.iter().find(|(member, _)| member.id != id && !is_lost(member)) {
         return Err(Fault::Unreachable(format!(
             "{} ({}) cannot be told to forget: {reason}. Start it, or wait until it is marked as failed",
