@@ -21,8 +21,10 @@ fn two_lost_nodes_can_be_removed_one_after_the_other() {
     created(&servers);
     let [first, second, lost @ ..] = servers;
     let ids = lost.map(|server| text(&server.connect().run("CLUSTER MYID")));
+    first.connect().run("CONFIG SET cluster-node-timeout 2000");
     wait_until("the nodes are seen to be down", || {
-        text(&first.connect().run("CLUSTER NODES")).matches("fail").count() == 2
+        let nodes = text(&first.connect().run("CLUSTER NODES"));
+        ids.iter().all(|id| nodes.lines().any(|line| line.starts_with(id) && line.contains("fail")))
     });
     for id in &ids {
         let (code, output) = cluster(&["remove", "-p", &first.port.to_string(), id]);
