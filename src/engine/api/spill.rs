@@ -87,7 +87,7 @@ impl SpillLimits {
 }
 
 /// Reads of spilled bodies that the engine needs before it can continue an operation. The driver completes
-/// them, and returns the fetch in [`SpillInput::Resume`].
+/// them, and returns the fetch in `SpillInput::Resume`.
 #[derive(Debug)]
 #[non_exhaustive]
 pub struct Fetch {
