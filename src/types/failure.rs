@@ -8,6 +8,15 @@ use super::{Extras, QueueFigures, UnixMillis, error_text};
 const PATTERN_BYTES: usize = 200;
 /// A number after one of these words names the error, and is therefore part of the pattern.
 const CODE_WORDS: [&[u8]; 4] = [b"http", b"status", b"code", b"errno"];
+/// Exceptions of these classes quote a name from the program, such as a field or a module. Each name is another bug.
+const NAMING_CLASSES: [&[u8]; 6] = [
+    b"AttributeError:",
+    b"ImportError:",
+    b"KeyError:",
+    b"ModuleNotFoundError:",
+    b"NameError:",
+    b"TypeError:",
+];
 
 /// The latest failure of a job.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -39,7 +48,8 @@ impl<'a> LastFailure<'a> {
 
 /// Returns what failures of one cause have in common: the exception's line with `*` in place of its values.
 ///
-/// Values are quoted texts, and words with a digit or an `@`. The exception's class and status codes stay. A pattern is its
+/// Values are quoted texts, and words with a digit or an `@`. The exception's class, status codes, and the names that
+/// [`NAMING_CLASSES`] quote stay. A pattern is its
 /// own pattern, so commands accept both a pattern and an example.
 pub(crate) fn pattern(line: &[u8]) -> Vec<u8> {
     let mut rest = error_text::start_of(line.trim_ascii(), PATTERN_BYTES);
@@ -50,13 +60,19 @@ pub(crate) fn pattern(line: &[u8]) -> Vec<u8> {
     while !rest.is_empty() {
         let follows_word = pattern.last().is_some_and(|byte| is_word_byte(*byte) || *byte == b'*');
         let len = if let Some(len) = quoted_len(rest).filter(|_| !follows_word) {
-            pattern.extend([rest[0], b'*', rest[0]]);
+            let quoted = &rest[1..len - 1];
+            let stays = NAMING_CLASSES.contains(&class) && is_name(quoted);
+            pattern.extend([&rest[..1], if stays { quoted } else { b"*" }, &rest[..1]].concat());
             len
         } else if is_word_byte(rest[0]) {
             let word = first_word(rest);
+            // As in `HTTPError: 503 Server Error`.
+            let is_leading_status =
+                !class.is_empty() && previous_word.is_empty() && matches!(word, [b'4' | b'5', _, _]);
+            let follows_code_word = CODE_WORDS.iter().any(|known| previous_word.eq_ignore_ascii_case(known));
             let is_code = word.len() <= 5
                 && word.iter().all(u8::is_ascii_digit)
-                && CODE_WORDS.iter().any(|known| previous_word.eq_ignore_ascii_case(known));
+                && (is_leading_status || follows_code_word);
             let is_value = !is_code && word.iter().any(|byte| byte.is_ascii_digit() || *byte == b'@');
             pattern.extend(if is_value { b"*" } else { word });
             previous_word = word;
@@ -76,6 +92,10 @@ fn is_class(word: &[u8]) -> bool {
     name.last().is_some_and(u8::is_ascii_alphabetic)
         && name.iter().any(u8::is_ascii_uppercase)
         && name.iter().all(|byte| byte.is_ascii_alphanumeric() || b"._:$".contains(byte))
+}
+
+fn is_name(text: &[u8]) -> bool {
+    text.iter().all(|byte| byte.is_ascii_alphabetic() || b"_.".contains(byte))
 }
 
 fn is_word_byte(byte: u8) -> bool {
@@ -176,7 +196,10 @@ mod tests {
     #[test]
     fn values_are_masked_and_the_class_and_codes_stay() {
         for (line, expected) in [
-            ("KeyError: 'to'", "KeyError: '*'"),
+            ("KeyError: 'vat_id'", "KeyError: 'vat_id'"),
+            ("KeyError: 'user-17'", "KeyError: '*'"),
+            ("ValueError: unknown country 'Narnia'", "ValueError: unknown country '*'"),
+            ("HTTPError: 503 Server Error for order 404", "HTTPError: 503 Server Error for order *"),
             ("S3Error: no object \"a b\" in eu-west-1.", "S3Error: no object \"*\" in *."),
             ("ValueError: alice@example.com can't pay 12.50", "ValueError: * can't pay *"),
             ("Error: connect ECONNREFUSED 10.0.0.7:5432", "Error: connect ECONNREFUSED *:*"),
@@ -206,7 +229,7 @@ mod tests {
     proptest! {
         #![proptest_config(ProptestConfig::with_cases(4096))]
         #[test]
-        fn a_pattern_is_its_own_pattern(line in "(code|Err|[a1 :.'\"*@é-]){0,16}|(code|Err|[a1 :.'\"*@é-]){190}") {
+        fn a_pattern_is_its_own_pattern(line in "(KeyError: )?(code|Err|503|[a1 :.'\"*@é-]){0,16}|(code|Err|[a1 :.'\"*@é-]){190}") {
             let once = pattern(line.as_bytes());
             prop_assert_eq!(String::from_utf8_lossy(&pattern(&once)).into_owned(), String::from_utf8_lossy(&once));
         }
