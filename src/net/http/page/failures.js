@@ -66,13 +66,14 @@ function row(group, now, refresh) {
 }
 
 /**
- * @param {{ now: number, total: number, groups: Group[], lacks_older_nodes: boolean }} list
+ * @param {{ now: number, total: number, silent: number, groups: Group[], lacks_older_nodes: boolean }} list
  * @param {string | null} queue Percent-encoded.
  * @param {() => void} refresh
  */
-export function draw({ now, total, groups, lacks_older_nodes: isPartial }, queue, refresh) {
+export function draw({ now, total, silent, groups, lacks_older_nodes: isPartial }, queue, refresh) {
   setText('failures-title', queue === null ? 'Failures by exception' : `Failures of ${shown(decoded(queue))}`);
-  fill('failures', groups.map((group) => row(group, now, refresh)), 'No job is dead or waiting for a retry.');
+  const emptyText = silent > 0 ? 'The nodes that answered have no failed job. The others may have some.' : 'No job is dead or waiting for a retry.';
+  fill('failures', groups.map((group) => row(group, now, refresh)), emptyText);
   const summary = groups.length < total ? `The ${count(groups.length)} largest of ${counted(total, 'group')}.` : `${counted(total, 'group')}.`;
   setText('failures-shown', `${summary} A * stands for a value that differs.${isPartial ? ' Jobs on nodes of an older release are missing.' : ''}`);
 }
