@@ -9,6 +9,9 @@ const { refuseUnknown } = require('../options.js');
 const { fields } = require('../replies.js');
 const { atMost, sleep } = require('../timing.js');
 
+/** The server keeps the first and the last four failed attempts of a job. */
+const MAX_HISTORY = 5;
+
 /**
  * @typedef {import('../index.d.ts').TaskStatus} TaskStatus
  * @typedef {Record<string, any>} Shown The reply to SHOW.
@@ -112,7 +115,9 @@ function openStatus(shown) {
   if (isRunning) state = 'running';
   else if (shown.state === 'active' && (shown.nacks > 0 || shown.history.length > 0)) state = 'retrying';
   else if (shown.state === 'active' && (shown.delay > 0 || shown['additional-deliveries'] > 0)) state = 'delayed';
-  const attempt = Number(fields(shown.history.at(-1) ?? [])?.attempt ?? 0) + (isRunning ? 1 : 0);
+  // The numbers in a history include snoozes, so they are used only once it may have dropped entries.
+  const failures = shown.history.length < MAX_HISTORY ? shown.history.length : Number(fields(shown.history.at(-1))?.attempt);
+  const attempt = failures + (isRunning ? 1 : 0);
   return { state, progress: shown.progress ?? null, attempt, error: shown['last-error'] ?? null };
 }
 

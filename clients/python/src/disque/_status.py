@@ -25,6 +25,9 @@ _END_STATES: Mapping[str, State] = {
     "expired": "expired",
 }
 
+#: The server keeps the first and the last four failed attempts of a job.
+_MAX_HISTORY = 5
+
 
 @dataclass(frozen=True)
 class Snapshot:
@@ -108,7 +111,9 @@ def _nodes(core: Core) -> Iterator[Address | None]:
 
 def _of_unfinished(fields: Mapping[str, Any]) -> Snapshot:
     earlier = fields["nacks"] + fields["additional-deliveries"]
-    last_failed = to_fields(fields["history"][-1])["attempt"] if fields["history"] else 0
+    # The numbers in a history include snoozes, so they are used only once it may have dropped entries.
+    history = fields["history"]
+    last_failed = len(history) if len(history) < _MAX_HISTORY else to_fields(history[-1])["attempt"]
     state: State = "waiting"
     if fields.get("in-flight"):
         state = "running"
