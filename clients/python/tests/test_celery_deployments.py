@@ -31,8 +31,9 @@ class LoadBalancer(CeleryTest):
             client.nack(client.add("q", node.address, replicate=3), dead=True)
             eventually(lambda client=client: client.length("q.dead"), "it is dead")
         # A dead letter is queued before its replicas are made.
-        first = self.client(self.nodes[0])
-        eventually(lambda: len(first.command("JSCAN", "BUSYLOOP", "QUEUE", "q.dead")[1]) == 3, "the first node has all")
+        scan = ("JSCAN", "BUSYLOOP", "QUEUE", "q.dead", "STATE", "active", "STATE", "queued")
+        clients = [self.client(node) for node in self.nodes]
+        eventually(lambda: all(len(client.command(*scan)[1]) == 3 for client in clients), "every node has all")
         for nodes in (self.nodes, self.nodes[:1]):
             letters = self.client(self.balancer(*nodes)).dead_letters("q")
             self.assertCountEqual([letter.body.decode() for letter in letters], [node.address for node in self.nodes])

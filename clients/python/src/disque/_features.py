@@ -237,7 +237,8 @@ def _replicated_letters(core: Core, queue: str, dead_queue: str) -> Call[dict[st
     """A load balancer may always choose the same node. That has replicas of the dead letters that wait on others."""
     found: dict[str, DeadLetter] = {}
     node = core.pool.topology.members()[0]
-    options: list[Word] = ["COUNT", 1000, "QUEUE", dead_queue, "STATE", "active", "REPLY", "all"]
+    # The node's own dead letters are included, because the balancer may have sent QPEEK to another node.
+    options: list[Word] = ["COUNT", 1000, "QUEUE", dead_queue, "STATE", "active", "STATE", "queued", "REPLY", "all"]
     cursor = None
     while cursor != b"0":
         cursor, rows = yield from core.command(["JSCAN", cursor or 0, *options], repeatable=True, node=node)
