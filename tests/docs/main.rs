@@ -8,14 +8,11 @@
 mod console;
 mod directives;
 mod examples;
-mod facade;
 mod failures;
-mod layers;
 mod length;
 mod links;
 mod monitoring;
 mod pages;
 mod tables;
-mod tidy;
 
 use testkit::support;

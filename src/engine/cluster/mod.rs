@@ -4,7 +4,7 @@
 //! sends heartbeats, opens links, and reports changes to the rest of the engine as [`Event`]s.
 //!
 //! It knows nothing of jobs or queues, and the job code sees the cluster only as sets of nodes and these events.
-//! `router/membership.rs` connects the two, and `tests/docs/layers.rs` enforces the direction of the dependency.
+//! `router/membership.rs` connects the two, and `tests/architecture/layers.rs` enforces the direction of the dependency.
 //!
 //! "RC1" in this folder means Disque 1.0-rc1, whose bus protocol this server also speaks.
 

@@ -44,10 +44,10 @@ fn only_guarded_re_exports_pass() {
 #[test]
 fn the_core_compiles_without_the_facade() {
     // `resp` may use only `types`, which the facade does not cover, so it may have code that the unit tests replace.
-    let skipped = ["src/compat", "src/resp"].map(|room| Path::new(env!("CARGO_MANIFEST_DIR")).join(room));
+    let skipped = ["src/compat", "src/resp"].map(|module| Path::new(env!("CARGO_MANIFEST_DIR")).join(module));
     let mut wrong = Vec::new();
     for (path, text) in
-        sources("").iter().filter(|(path, _)| !skipped.iter().any(|room| path.starts_with(room)))
+        sources("").iter().filter(|(path, _)| !skipped.iter().any(|module| path.starts_with(module)))
     {
         wrong.extend(violations(text).iter().map(|line| format!("{}: {line}", path.display())));
     }

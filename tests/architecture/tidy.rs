@@ -1,11 +1,11 @@
-//! The house rules that a machine can check: which room may use which, how long files and functions are, and what the
-//! pure rooms must not touch.
+//! Checks the top-level modules: which may use which, what the pure ones must not use, and how long their files and
+//! functions may be.
 
 use std::fs;
 use std::path::{Path, PathBuf};
 
-/// Rooms and what they may use of the package; see ARCHITECTURE.md, "Modules".
-const ROOMS: [(&str, &[&str]); 17] = [
+/// The top-level modules, and the modules that each may use; see ARCHITECTURE.md, "Modules".
+const MODULES: [(&str, &[&str]); 17] = [
     ("types", &["types"]),
     ("resp", &["types", "resp"]),
     ("tunnel", &["tunnel"]),
@@ -31,7 +31,7 @@ const ROOMS: [(&str, &[&str]); 17] = [
     ("benchmark", &["types", "resp", "tunnel", "client", "benchmark"]),
 ];
 
-/// Rooms whose results depend on their arguments only, and what would make them depend on more.
+/// The modules whose results depend only on their arguments. They must use nothing in [`IMPURE`].
 const PURE: [&str; 9] = ["compat", "acl", "types", "resp", "bus", "aof", "engine", "command", "admin"];
 const IMPURE: [&str; 10] = [
     "Instant::now",
@@ -49,12 +49,13 @@ const IMPURE: [&str; 10] = [
 const MAX_FILE_LINES: usize = 600;
 const MAX_FUNCTION_LINES: usize = 70;
 
-pub(crate) fn sources(room: &str) -> Vec<(PathBuf, String)> {
+/// Returns the path and text of every Rust file below `src/{module}`.
+pub(crate) fn sources(module: &str) -> Vec<(PathBuf, String)> {
     let mut found = Vec::new();
-    let mut dirs = vec![Path::new(env!("CARGO_MANIFEST_DIR")).join("src").join(room)];
+    let mut dirs = vec![Path::new(env!("CARGO_MANIFEST_DIR")).join("src").join(module)];
     while let Some(dir) = dirs.pop() {
-        for entry in fs::read_dir(&dir).expect("the room exists") {
-            let path = entry.expect("the room can be read").path();
+        for entry in fs::read_dir(&dir).expect("the module exists") {
+            let path = entry.expect("the module can be read").path();
             if path.is_dir() {
                 dirs.push(path);
             } else if path.extension().is_some_and(|extension| extension == "rs") {
@@ -63,7 +64,7 @@ pub(crate) fn sources(room: &str) -> Vec<(PathBuf, String)> {
             }
         }
     }
-    assert!(!found.is_empty(), "{room} has sources");
+    assert!(!found.is_empty(), "{module} has sources");
     found
 }
 
@@ -94,10 +95,10 @@ fn code_after_a_test_item_is_checked() {
 }
 
 #[test]
-fn rooms_use_only_what_lies_below_them() {
+fn a_module_uses_only_the_modules_below_it() {
     let mut wrong = Vec::new();
-    for (room, allowed) in ROOMS {
-        for (path, text) in sources(room) {
+    for (module, allowed) in MODULES {
+        for (path, text) in sources(module) {
             // `facade.rs` checks the re-exports of released items.
             for line in code(&path, &text).iter().filter(|line| !line.starts_with("pub use crate::compat::"))
             {
@@ -114,8 +115,8 @@ fn rooms_use_only_what_lies_below_them() {
     assert!(wrong.is_empty(), "these lines reach upwards:\n{}", wrong.join("\n"));
 }
 
-/// Jobs and queues by all their names.
-const JOB_HALF: [&str; 6] = ["JobId", "JobIndex", "JobTable", "QueueId", "QueueTable", "Engine "];
+/// The types through which code could reach jobs or queues.
+const JOB_TYPES: [&str; 6] = ["JobId", "JobIndex", "JobTable", "QueueId", "QueueTable", "Engine "];
 
 #[test]
 fn the_cluster_layer_knows_neither_jobs_nor_queues() {
@@ -123,7 +124,7 @@ fn the_cluster_layer_knows_neither_jobs_nor_queues() {
     for (path, text) in sources("engine/cluster") {
         for line in code(&path, &text) {
             wrong.extend(
-                JOB_HALF
+                JOB_TYPES
                     .iter()
                     .filter(|word| line.contains(**word))
                     .map(|word| format!("{}: {word}", path.display())),
@@ -134,10 +135,10 @@ fn the_cluster_layer_knows_neither_jobs_nor_queues() {
 }
 
 #[test]
-fn pure_rooms_touch_no_clock_no_file_and_no_hidden_chance() {
+fn pure_modules_use_no_clock_file_or_system_randomness() {
     let mut wrong = Vec::new();
-    for room in PURE {
-        for (path, text) in sources(room) {
+    for module in PURE {
+        for (path, text) in sources(module) {
             for line in code(&path, &text) {
                 wrong.extend(
                     IMPURE
@@ -148,14 +149,14 @@ fn pure_rooms_touch_no_clock_no_file_and_no_hidden_chance() {
             }
         }
     }
-    assert!(wrong.is_empty(), "these rooms must stay pure:\n{}", wrong.join("\n"));
+    assert!(wrong.is_empty(), "these modules must stay pure:\n{}", wrong.join("\n"));
 }
 
 #[test]
-fn only_the_allocator_is_asked_in_another_language() {
-    let unsafe_files: Vec<PathBuf> = ROOMS
+fn only_the_allocator_has_unsafe_code() {
+    let unsafe_files: Vec<PathBuf> = MODULES
         .iter()
-        .flat_map(|(room, _)| sources(room))
+        .flat_map(|(module, _)| sources(module))
         .filter(|(path, text)| code(path, text).iter().any(|line| line.contains("unsafe_code")))
         .map(|(path, _)| path)
         .collect();
@@ -163,10 +164,10 @@ fn only_the_allocator_is_asked_in_another_language() {
 }
 
 #[test]
-fn files_and_functions_can_be_seen_whole() {
+fn files_and_functions_are_within_their_length_limits() {
     let mut wrong = Vec::new();
-    for (room, _) in ROOMS {
-        for (path, text) in sources(room) {
+    for (module, _) in MODULES {
+        for (path, text) in sources(module) {
             let lines = code(&path, &text).len();
             if lines > MAX_FILE_LINES {
                 wrong.push(format!("{}: {lines} lines", path.display()));
@@ -177,7 +178,7 @@ fn files_and_functions_can_be_seen_whole() {
     assert!(wrong.is_empty(), "too long:\n{}", wrong.join("\n"));
 }
 
-/// Functions by their indentation, which `cargo fmt` guarantees: from `fn` to the brace that closes at its column.
+/// Lists the functions that are too long. After `cargo fmt`, a function ends at the first brace with its own indentation.
 fn long_functions(path: &Path, code: &[String]) -> Vec<String> {
     let mut long = Vec::new();
     for (start, line) in code.iter().enumerate() {

@@ -23,6 +23,10 @@ fn lines_of(module: &str) -> Vec<(String, String)> {
     sources(module).into_iter().flat_map(of_file).collect()
 }
 
+fn read(page: &str) -> String {
+    std::fs::read_to_string(Path::new(env!("CARGO_MANIFEST_DIR")).join(page)).expect(page)
+}
+
 fn layer_of(path: &str) -> Option<usize> {
     LAYERS.iter().position(|layer| path.split(['/', ':']).next() == Some(layer))
 }
@@ -145,9 +149,7 @@ fn the_store_sees_neither_the_cluster_nor_a_way_to_send() {
 
 #[test]
 fn every_layer_is_described() {
-    let page =
-        std::fs::read_to_string(Path::new(env!("CARGO_MANIFEST_DIR")).join("docs/internals/engine.md"))
-            .expect("it is there");
+    let page = read("docs/internals/engine.md");
     for (file, _) in lines() {
         let entry = file.split_inclusive('/').next().expect("a path has a part");
         assert!(page.contains(&format!("`{entry}`")), "docs/internals/engine.md does not mention {entry}");
@@ -288,7 +290,7 @@ fn the_rule_that_holds_output_for_the_disk_uses_only_pure_modules() {
 
 #[test]
 fn every_folder_of_net_is_described() {
-    let page = crate::pages::read("ARCHITECTURE.md");
+    let page = read("ARCHITECTURE.md");
     for (folder, allowed) in NET {
         let row = page.lines().find(|line| line.starts_with(&format!("| `{folder}/` |"))).expect(folder);
         let uses = if allowed.is_empty() { "nothing".to_owned() } else { allowed.join(", ") };
