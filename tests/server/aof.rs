@@ -46,7 +46,7 @@ fn shown(client: &mut Connection, id: &str, field: &str) -> Value {
 }
 
 fn recorded(name: &str) -> PathBuf {
-    Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/compat/vectors").join(name)
+    Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/rc1_formats/vectors").join(name)
 }
 
 #[test]

@@ -54,7 +54,7 @@ impl Drop for Dir {
 }
 
 fn recorded(name: &str) -> Vec<u8> {
-    std::fs::read(Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/compat/vectors").join(name))
+    std::fs::read(Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/rc1_formats/vectors").join(name))
         .unwrap_or_else(|error| panic!("{name}: {error}"))
 }
 

@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use disque::types::NodeId;
 
 fn path(name: &str) -> PathBuf {
-    Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/compat/vectors").join(name)
+    Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/rc1_formats/vectors").join(name)
 }
 
 /// A file as it is.
