@@ -6,8 +6,12 @@ use std::path::Path;
 use crate::pages;
 
 /// The files of the server in which the texts of errors stand.
-const ERROR_TEXTS: [&str; 3] =
-    ["src/command/error.rs", "src/command/reply/refusal.rs", "src/net/security/login.rs"];
+const ERROR_TEXTS: [&str; 4] = [
+    "src/command/error.rs",
+    "src/command/reply/refusal.rs",
+    "src/net/security/login.rs",
+    "src/net/server/step.rs",
+];
 
 /// The text in front of the tests of a file.
 fn code_of(path: &Path) -> String {
