@@ -29,7 +29,12 @@
 //! | 19 SYNCJOB   |                              | job                                                   |
 //! | 20 LOSTJOBS  |                              |                                                       |
 //! | 31           |                              | kind: number, 4 bytes length, as many bytes           |
+//! | 32 POLICYDIGESTS |                              | digests, 8 bytes each                                 |
+//! | 33 POLICIES  |                              | for each row: 8 bytes clock, node ID, 1 byte: 1 if it has a value; queue, field and value: names |
+//! | 34 CANCELLED |                              | job IDs                                               |
+//! | 35 ASKFIGURES |                              | request ID, scan position, count: numbers; an optional queue: name |
 //! | 36 HELDBACK  |                              | job ID, backoff: span, totals as in QUEUED            |
+//! | 37 FIGURES   |                              | request ID: number, 1 byte: 1 if there are no more; for each queue its name, the number of its statistics, and those: numbers |
 //! | 40 TRACE     |                              | job ID, time left: span, extras: as a name            |
 //! | 41 ASKEND    |                              | job ID                                                |
 //! | 42 ASKKEY    |                              | hash of the key: 16 bytes, request ID: number, job ID, 1 byte: 1 if the sender adds it |
