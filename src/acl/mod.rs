@@ -1,6 +1,6 @@
 //! Access control lists (ACL): users, their passwords, and their permissions for commands and queues.
 //!
-//! The rules follow the ACL grammar of Redis 7, with queues in place of keys. `touch.rs` lists the
+//! The rules follow the ACL grammar of Redis 7, with queues in place of keys. `needs.rs` lists the
 //! permissions that each request needs, in an exhaustive `match`, so a new request cannot be forgotten.
 //!
 //! The module handles no connections or files. Passwords are stored as SHA-256 hashes, as in Redis, so that
@@ -9,12 +9,12 @@
 
 mod category;
 mod command_set;
+pub(crate) mod needs;
 mod redis;
 mod rules;
 mod stored;
 #[cfg(test)]
 mod tests;
-pub(crate) mod touch;
 mod upgrade;
 mod user;
 mod users;
@@ -24,8 +24,8 @@ pub use crate::compat::acl::{commands_of, needs, shell_needs};
 pub use category::CATEGORIES;
 pub(crate) use category::names_in;
 pub(crate) use command_set::Form;
-pub(crate) use touch::schedule_of;
-pub use touch::{Need, Right};
+pub(crate) use needs::schedule_of;
+pub use needs::{Need, Right};
 pub(crate) use upgrade::migrate_file_users;
 pub use user::{Denied, User};
 pub(crate) use users::without_final_newline;
@@ -34,5 +34,5 @@ pub use users::{LogEntry, Users, Verified};
 /// The functions that take or return the server's internal types. `compat` has their released counterparts.
 pub(crate) mod internal {
     pub use super::category::commands_of;
-    pub use super::touch::{needs, shell_needs};
+    pub use super::needs::{needs, shell_needs};
 }

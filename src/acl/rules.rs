@@ -4,8 +4,8 @@ use std::fmt::Write as _;
 
 use super::category::members;
 use super::command_set::{CommandSet, Form};
+use super::needs::Right;
 use super::redis::is_only_in_redis;
-use super::touch::Right;
 use super::user::{PasswordHash, QueueRule, User, hash};
 use crate::command::internal::{COMMANDS, CommandSpec};
 

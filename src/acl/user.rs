@@ -6,7 +6,7 @@ use std::fmt;
 use sha2::{Digest as _, Sha256};
 
 use super::command_set::{CommandSet, Form};
-use super::touch::{Need, Right, shell_needs};
+use super::needs::{Need, Right, shell_needs};
 use crate::command::internal::{CommandSpec, Runs, ShellCommand};
 use crate::engine::internal::Restriction;
 use crate::types::{Args, JobId, glob};

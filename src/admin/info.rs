@@ -11,9 +11,9 @@ use super::bus_traffic::BusTraffic;
 use super::command_stats::CommandUse;
 use super::conditions::HealthFacts;
 use super::histogram::Histogram;
-use super::reserve::ReserveFacts;
+use super::reserve::ReserveStats;
 use super::traffic::Traffic;
-use crate::types::{Ended, MemoryParts, SpillFacts, UnixMillis};
+use crate::types::{Ended, MemoryParts, SpillStats, UnixMillis};
 
 /// All the data that INFO reports.
 #[derive(Clone, Debug)]
@@ -55,9 +55,9 @@ pub(crate) struct InfoSource<'a> {
     /// How many jobs have matched no binding of their topic, if known.
     pub(crate) unmatched_jobs: Option<u64>,
     /// The bodies on disk, if known.
-    pub(crate) spill: Option<SpillFacts>,
+    pub(crate) spill: Option<SpillStats>,
     /// The disk of the AOF, while that is in use.
-    pub(crate) reserve: Option<ReserveFacts>,
+    pub(crate) reserve: Option<ReserveStats>,
     /// How many seed nodes a new node has not yet contacted, if known.
     pub(crate) unmet_seeds: Option<u16>,
     /// What is wrong with the node, if known.
@@ -379,7 +379,7 @@ fn memory_parts(parts: &MemoryParts, page: &mut Page) {
     page.field("shortened_errors", parts.shortened_errors);
 }
 
-fn spill(facts: &SpillFacts, page: &mut Page) {
+fn spill(facts: &SpillStats, page: &mut Page) {
     page.field("spill_status", facts.state.word());
     page.field("spill_bodies", facts.bodies);
     page.field("spill_live_bytes", facts.live_bytes);

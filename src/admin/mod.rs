@@ -49,5 +49,5 @@ pub(crate) mod internal {
     pub(crate) use super::conditions::{Condition, ConditionCode, Conditions, HealthFacts};
     pub(crate) use super::info::{InfoSource, render};
     pub(crate) use super::metrics::{MetricsSource, node_metrics};
-    pub(crate) use super::reserve::ReserveFacts;
+    pub(crate) use super::reserve::ReserveStats;
 }

@@ -2,7 +2,7 @@
 
 /// The last measurement of the disk that has the append-only file.
 #[derive(Clone, Copy, Debug, Default)]
-pub(crate) struct ReserveFacts {
+pub(crate) struct ReserveStats {
     pub(crate) free_bytes: u64,
     pub(crate) reserve_bytes: u64,
     /// Only the reserve is left, so new jobs are refused.

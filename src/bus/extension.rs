@@ -11,7 +11,7 @@
 //! | 9      | …    | a list of extras, which may be empty |
 
 use super::message::{Durability, Message};
-use crate::types::extras::{ENDED, ENDED_IN, PART_OF, PROGRESS, Tag};
+use crate::types::extras::{BATCH_PART, ENDED, ENDED_IN, PROGRESS, Tag};
 use crate::types::{EndReason, Extras, HybridClock, JobId, Millis, NodeId};
 
 /// The request ID of a KEPT message that carries other messages.
@@ -56,7 +56,7 @@ fn row_of(message: &Message<'_>) -> Option<(JobId, Vec<u8>)> {
         Message::Release { job, delay } => (job, plain(22, delay.0)),
         Message::Released { job } => (job, plain(23, 0)),
         Message::Withdrawn { job, ref others } => {
-            (job, with(24, 0, PART_OF, &others.iter().flat_map(|id| *id.bytes()).collect::<Vec<_>>()))
+            (job, with(24, 0, BATCH_PART, &others.iter().flat_map(|id| *id.bytes()).collect::<Vec<_>>()))
         }
         Message::Shipped { ref queue, is_partial } => (NO_JOB, with(25, is_partial.into(), ENDED_IN, queue)),
         Message::OrderIncomplete { request, cause } => {
@@ -119,7 +119,7 @@ fn parse(job: JobId, row: &[u8]) -> Option<Message<'_>> {
         22 => Message::Release { job, delay: span },
         23 => Message::Released { job },
         24 => {
-            let others = extras.get(PART_OF)?.as_chunks().0.iter().copied().map(JobId::from_bytes);
+            let others = extras.get(BATCH_PART)?.as_chunks().0.iter().copied().map(JobId::from_bytes);
             Message::Withdrawn { job, others: others.collect() }
         }
         25 => Message::Shipped { queue: extras.get(ENDED_IN)?.to_vec().into(), is_partial: number != 0 },

@@ -2,10 +2,10 @@
 //! CANCEL and WAITJOB.
 
 use super::arguments;
+use super::bulk::{self, IN_FORM};
 use super::error::CommandError;
 use super::job::{ID, IDS, KEY_FORM, is_key_form, parse_addjob, queue_and_key};
 use super::options::{self, OptionRow};
-use super::order::{self, IN_FORM};
 use super::spec::{ArgDoc, ArgType, Arity, CommandSpec, Flags, Group, Repeats, Runs};
 use crate::engine::internal::{Attempt, Request};
 use crate::engine::{AddUnique, Fenced, FencedAct, KeyRequest, OnceAdded, Order, Unique, WaitJob};
@@ -107,7 +107,7 @@ fn parse_cancel(args: Args<'_>) -> Result<Request<'_>, CommandError> {
         let (queue, key) = queue_and_key(args);
         return Ok(Request::Key(KeyRequest::Cancel { queue, key }));
     }
-    match order::parse(&args, Order::End)? {
+    match bulk::parse(&args, Order::End)? {
         Some(request) => Ok(request),
         None => Ok(Request::Cancel { ids: arguments::job_ids(args)? }),
     }

@@ -17,6 +17,7 @@
 mod ack;
 mod arguments;
 mod barrier;
+mod bulk;
 mod cluster;
 mod connection;
 mod cron;
@@ -25,7 +26,6 @@ mod introspection;
 mod job;
 mod manual;
 mod options;
-mod order;
 mod pause;
 mod policy;
 mod queue;

@@ -3,10 +3,10 @@
 
 use super::ack::{TOKEN, fenced, token};
 use super::arguments;
+use super::bulk::{self, IN_FORM};
 use super::error::CommandError;
 use super::job::{ID, IDS};
 use super::options::{self, OptionRow};
-use super::order::{self, IN_FORM};
 use super::spec::{ArgDoc, ArgType, Arity, CommandSpec, Flags, Group, Runs};
 use crate::engine::internal::{Attempt, Request};
 use crate::engine::{Failure, Fenced, FencedAct, GetByPattern, GetJob, Global, Order, Wait, With};
@@ -51,7 +51,7 @@ pub(super) const ENQUEUE: CommandSpec = CommandSpec {
 };
 
 fn parse_enqueue(args: Args<'_>) -> Result<Request<'_>, CommandError> {
-    match order::parse(&args, Order::Queue)? {
+    match bulk::parse(&args, Order::Queue)? {
         Some(request) => Ok(request),
         None => Ok(Request::Enqueue { ids: arguments::job_ids(args)? }),
     }

@@ -82,7 +82,7 @@ impl CommandSpec {
     }
 
     /// Whether the command, with these arguments, may add jobs whose bodies the client has sent.
-    pub(crate) fn brings_bodies(&self, args: &Args<'_>) -> bool {
+    pub(crate) fn may_carry_bodies(&self, args: &Args<'_>) -> bool {
         let has_successor = || args.iter().any(|word| word.eq_ignore_ascii_case(b"THEN"));
         matches!(self.name, "addjob" | "addjobs" | "exec") || (self.name == "ackjob" && has_successor())
     }
@@ -106,11 +106,11 @@ impl CommandSpec {
 
     /// Whether it is refused after the append-only file could not be written.
     pub const fn needs_working_aof(&self) -> bool {
-        self.takes_in() || self.flags.has(Flags::NEEDS_AOF)
+        self.adds_data() || self.flags.has(Flags::NEEDS_AOF)
     }
 
     /// Whether the command adds data that the node must store.
-    pub(crate) const fn takes_in(&self) -> bool {
+    pub(crate) const fn adds_data(&self) -> bool {
         self.flags.has(Flags::WRITE) && !self.flags.has(Flags::DRAINS)
     }
 }

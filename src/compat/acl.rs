@@ -2,7 +2,7 @@
 
 use super::command::{CommandSpec, ShellCommand};
 use super::engine::Request;
-use crate::acl::touch::{need_of_move_target, needs_of_cron, needs_of_qconf, needs_of_topic};
+use crate::acl::needs::{need_of_move_target, needs_of_cron, needs_of_qconf, needs_of_topic};
 use crate::acl::{Denied, Need, Right, User, internal};
 use crate::engine::{Global, KeyRequest, OnceAdded, ReplayJobs};
 use crate::types::{Args, JobId};

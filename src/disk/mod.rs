@@ -15,5 +15,5 @@ pub(crate) use access::Access;
 pub(crate) use files::Capacity;
 pub use files::OsFiles;
 pub use lock::{Lock, LockError};
-pub(crate) use segments::{NotWritten, Order, Report, SegmentDisk};
+pub(crate) use segments::{NotWritten, SegmentDisk, SegmentResult, SegmentTask};
 pub use threads::{Clock, Disk, DiskStatus, Event, Wake};

@@ -26,7 +26,7 @@ const MAX_CACHED_READ: usize = 64 << 10;
 
 /// A task for the segment writer thread.
 #[derive(Debug)]
-pub(crate) enum Order {
+pub(crate) enum SegmentTask {
     /// Write a segment, unless that would leave less than `reserve` bytes of free disk space.
     Write {
         segment: Arc<NewSegment>,
@@ -40,13 +40,13 @@ pub(crate) enum Order {
 /// Why a segment was not written.
 #[derive(Debug)]
 pub(crate) enum NotWritten {
-    NoRoom { free: u64, reserve: u64 },
+    NoSpace { free: u64, reserve: u64 },
     Failed(Failure),
 }
 
-/// The result of an [`Order`].
+/// The result of a [`SegmentTask`].
 #[derive(Debug)]
-pub(crate) enum Report {
+pub(crate) enum SegmentResult {
     Written {
         number: u32,
         size: u64,
@@ -94,7 +94,7 @@ struct Shared {
     filled: Condvar,
     open: Mutex<OpenFiles>,
     finished: Mutex<Vec<PendingBody>>,
-    reports: Mutex<Vec<Report>>,
+    reports: Mutex<Vec<SegmentResult>>,
     wake: Wake,
 }
 
@@ -102,7 +102,7 @@ struct Shared {
 /// unfinished segment is only a leftover file.
 pub(crate) struct SegmentDisk {
     shared: Arc<Shared>,
-    orders: Sender<Order>,
+    tasks: Sender<SegmentTask>,
 }
 
 impl SegmentDisk {
@@ -117,8 +117,8 @@ impl SegmentDisk {
             reports: Mutex::default(),
             wake,
         });
-        let (orders, receiver) = channel();
-        let disk = SegmentDisk { shared: Arc::clone(&shared), orders };
+        let (tasks, receiver) = channel();
+        let disk = SegmentDisk { shared: Arc::clone(&shared), tasks };
         for _ in 0..READERS {
             let shared = Arc::clone(&shared);
             thread::Builder::new().name("spill-reader".to_owned()).spawn(move || shared.run_reader())?;
@@ -127,11 +127,11 @@ impl SegmentDisk {
         Ok(disk)
     }
 
-    pub(crate) fn order(&self, order: Order) {
-        self.orders.send(order).expect("the writer runs until its orders end");
+    pub(crate) fn submit(&self, task: SegmentTask) {
+        self.tasks.send(task).expect("the writer runs until its orders end");
     }
 
-    pub(crate) fn reports(&self) -> Vec<Report> {
+    pub(crate) fn reports(&self) -> Vec<SegmentResult> {
         mem::take(&mut self.shared.reports.lock())
     }
 
@@ -228,22 +228,22 @@ impl Shared {
         Ok(file)
     }
 
-    fn run_writer(&self, orders: &Receiver<Order>) {
+    fn run_writer(&self, tasks: &Receiver<SegmentTask>) {
         let mut files = self.files.clone();
-        while let Ok(order) = orders.recv() {
-            let report = match order {
-                Order::Write { segment, reserve } => {
+        while let Ok(task) = tasks.recv() {
+            let report = match task {
+                SegmentTask::Write { segment, reserve } => {
                     let result = match files.capacity().map(|capacity| capacity.free) {
                         Some(free) if free < segment.size() + reserve => {
-                            Err(NotWritten::NoRoom { free, reserve })
+                            Err(NotWritten::NoSpace { free, reserve })
                         }
                         _ => segment.write(&mut files, &self.names).map_err(NotWritten::Failed),
                     };
-                    Report::Written { number: segment.number(), size: segment.size(), result }
+                    SegmentResult::Written { number: segment.number(), size: segment.size(), result }
                 }
-                Order::Delete(numbers) => Report::Freed(self.free(&mut files, numbers, None)),
-                Order::Empty(numbers) => {
-                    Report::Freed(self.free(&mut files, numbers, Some(SEGMENT_HEADER_LEN)))
+                SegmentTask::Delete(numbers) => SegmentResult::Freed(self.free(&mut files, numbers, None)),
+                SegmentTask::Empty(numbers) => {
+                    SegmentResult::Freed(self.free(&mut files, numbers, Some(SEGMENT_HEADER_LEN)))
                 }
             };
             self.reports.lock().push(report);

@@ -16,7 +16,7 @@ use super::local::Local;
 use super::store::disk::DiskBudget;
 use super::store::footprint::Footprint;
 use crate::aof::{NewSegment, Unmoved};
-use crate::types::{SegmentKey, SpillFacts, SpilledBody, UnixMillis};
+use crate::types::{SegmentKey, SpillStats, SpilledBody, UnixMillis};
 
 /// A read-only view of the engine's segments.
 #[derive(Clone, Copy)]
@@ -111,15 +111,15 @@ impl<'a> Segments<'a> {
     }
 
     /// Returns the spill statistics that the engine knows. The driver fills in the rest.
-    pub(crate) fn facts(self) -> SpillFacts {
+    pub(crate) fn facts(self) -> SpillStats {
         let segments = &self.0.store.memory.segments;
         let totals = segments.totals();
-        SpillFacts {
+        SpillStats {
             bodies: totals.bodies,
             live_bytes: totals.live,
             disk_bytes: totals.size,
             segments: segments.len() as u64,
-            ..SpillFacts::default()
+            ..SpillStats::default()
         }
     }
 }

@@ -55,7 +55,7 @@ impl EndReason {
         reason.map_or(0, |reason| reason as u8 + 1)
     }
 
-    pub(crate) fn of_word(word: &[u8]) -> Option<EndReason> {
+    pub(crate) fn from_name(word: &[u8]) -> Option<EndReason> {
         EndReason::ALL.iter().copied().find(|why| why.word().as_bytes() == word)
     }
 

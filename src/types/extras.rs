@@ -190,7 +190,7 @@ pub(crate) const OWNERSHIP: Tag = Tag(41);
 pub(crate) const BODY_OF: Tag = Tag(45);
 /// Only in an owner's report: a checksum of the queue's name, for a job whose ID does not determine its
 /// queue.
-pub(crate) const QUEUE_SUM: Tag = Tag(44);
+pub(crate) const QUEUE_CHECKSUM: Tag = Tag(44);
 /// The name of the job's group.
 pub const GROUP: Tag = Tag(24);
 /// The maximum length of a group name, in bytes.
@@ -235,25 +235,25 @@ pub(crate) const MORE_ATTEMPTS: Tag = Tag(46);
 pub(crate) const POSTPONED: Tag = Tag(48);
 /// The producer's original DELAY, in a prepared job and in a replica that was sent with a shorter remaining
 /// delay.
-pub(crate) const FIRST_DELAY: Tag = Tag(31);
+pub(crate) const ORIGINAL_DELAY: Tag = Tag(31);
 /// In a dead letter: the original job's own RETRY, which a redrive restores.
-pub(crate) const FIRST_RETRY: Tag = Tag(32);
+pub(crate) const ORIGINAL_RETRY: Tag = Tag(32);
 /// In a dead letter: the original job's TTL, if that was longer than its queue's.
-pub(crate) const FIRST_TTL: Tag = Tag(42);
-/// In a dead letter: the original job had [`STAYS`].
-pub(crate) const STAYED: Tag = Tag(43);
+pub(crate) const ORIGINAL_TTL: Tag = Tag(42);
+/// In a dead letter: the original job had [`NO_FAN_OUT`].
+pub(crate) const HAD_NO_FAN_OUT: Tag = Tag(43);
 /// In a dead letter that was moved to a queue other than its original one, and is live there: the original
 /// queue.
-pub(crate) const DIED_IN: Tag = Tag(33);
+pub(crate) const ORIGINAL_QUEUE: Tag = Tag(33);
 /// In a job that was added to a topic: the bound queues that have their own `ttl`, with that TTL.
 pub(crate) const TARGET_TTLS: Tag = Tag(34);
 /// The job was put into a topic on purpose, and does not fan out.
-pub(crate) const STAYS: Tag = Tag(35);
-/// The value of [`STAYS`] in a dead letter that waits for capacity to fan out.
-pub(crate) const FOR_NOW: &[u8] = b"for now";
+pub(crate) const NO_FAN_OUT: Tag = Tag(35);
+/// The value of [`NO_FAN_OUT`] in a dead letter that waits for capacity to fan out.
+pub(crate) const FAN_OUT_DEFERRED: &[u8] = b"for now";
 /// In a job of a batch that is replicated separately: the first job's ID, and the number of jobs in four
 /// bytes.
-pub(crate) const PART_OF: Tag = Tag(50);
+pub(crate) const BATCH_PART: Tag = Tag(50);
 /// The job was prepared, and is committed.
 pub(crate) const COMMITTED: Tag = Tag(36);
 /// In a prepared job with REPLACE: the ID of the job that its commit cancels.
@@ -272,7 +272,7 @@ pub(crate) const DELIVERIES: Tag = Tag(47);
 #[cfg(feature = "server")]
 pub(crate) const HISTORY: Tag = Tag(58);
 /// In a job that waits for disk space to be dead-lettered: the reason for dead-lettering it, in one byte.
-pub(crate) const DYING: Tag = Tag(59);
+pub(crate) const DEAD_LETTER_PENDING: Tag = Tag(59);
 /// The maximum length of the queue name in an outcome, in bytes.
 pub const MAX_ENDED_IN: usize = 4096;
 /// In an outcome: the time of a purge that does not remove it, in eight bytes. Not shown by SHOW.
@@ -425,15 +425,15 @@ impl<'a> Extras<'a> {
             MORE_ATTEMPTS,
             POSTPONED,
             DELIVERIES,
-            FIRST_DELAY,
+            ORIGINAL_DELAY,
             TARGET_TTLS,
-            STAYS,
-            DYING,
+            NO_FAN_OUT,
+            DEAD_LETTER_PENDING,
             COMMITTED,
             REPLACES,
             REPEATABLE,
             PROGRESS,
-            PART_OF,
+            BATCH_PART,
         ] {
             if list.get(tag).is_some() {
                 list.remove(tag);

@@ -30,8 +30,6 @@ mod filter;
 pub(crate) mod glob;
 mod job_id;
 mod job_image;
-#[cfg(feature = "server")]
-mod kept_job;
 pub mod limits;
 #[cfg(feature = "server")]
 mod memory_parts;
@@ -40,6 +38,8 @@ pub(crate) mod ownership;
 pub(crate) mod policy;
 #[cfg(any(feature = "server", feature = "tools"))]
 pub(crate) mod quoting;
+#[cfg(feature = "server")]
+mod retained_job;
 mod search;
 mod spelling;
 mod spilled;
@@ -69,13 +69,13 @@ pub use filter::{Filter, FilterError};
 pub use job_id::{JobId, JobIdError};
 pub use job_image::{Form, ImageError, JobImage};
 #[cfg(feature = "server")]
-pub(crate) use kept_job::{KeptJob, inline_retained_body, spill_retained_body};
-#[cfg(feature = "server")]
 pub(crate) use memory_parts::MemoryParts;
 pub use node::{NodeId, NodeIndex, NodeSet};
 pub use policy::{HybridClock, PolicyRow, Stamp};
+#[cfg(feature = "server")]
+pub(crate) use retained_job::{RetainedJob, inline_retained_body, spill_retained_body};
 pub use search::{FoundJob, JobSearch, Piece, Place};
 pub(crate) use spelling::nearest;
 pub use spilled::{PendingBody, ReadFailure, SpilledBody};
-pub(crate) use spilled::{SegmentKey, SpillFacts, SpillState};
+pub(crate) use spilled::{SegmentKey, SpillState, SpillStats};
 pub use time::{Ctime, DurationError, Millis, Span32, UnixMillis, parse_instant};

@@ -179,7 +179,7 @@ impl SpillState {
 
 /// What INFO, the metrics and the dashboard show of spilled bodies.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) struct SpillFacts {
+pub(crate) struct SpillStats {
     pub(crate) state: SpillState,
     pub(crate) bodies: u64,
     pub(crate) live_bytes: u64,

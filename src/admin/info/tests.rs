@@ -87,7 +87,7 @@ fn info(edit: impl FnOnce(&mut InfoSource<'_>), section: Option<&str>) -> String
         unmatched_jobs: Some(2),
         unmet_seeds: Some(0),
         health: Some(Default::default()),
-        spill: Some(SpillFacts::default()),
+        spill: Some(SpillStats::default()),
         reserve: None,
     };
     edit(&mut source);
@@ -292,7 +292,7 @@ fn the_table_of_the_manual_explains_exactly_what_is_printed_in_its_order() {
         |source| {
             source.jobs = Some(JobCounts::default());
             source.aof.state = AofState::On;
-            source.reserve = Some(ReserveFacts::default());
+            source.reserve = Some(ReserveStats::default());
         },
         None,
     ));

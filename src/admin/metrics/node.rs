@@ -4,7 +4,7 @@ use super::text::Samples;
 use super::{Metric, MetricKind, MetricsSource, family};
 use crate::admin::conditions::ConditionCode;
 use crate::admin::info::AofState;
-use crate::types::{SpillFacts, SpillState};
+use crate::types::{SpillState, SpillStats};
 
 pub(super) struct Family {
     pub(super) metric: Metric,
@@ -279,7 +279,7 @@ pub(super) const FAMILIES: &[Family] = &[
         |source, out| out.int(source.info.health.unwrap_or_default().under_replicated_jobs)),
 ];
 
-fn spill(source: &MetricsSource<'_>) -> SpillFacts {
+fn spill(source: &MetricsSource<'_>) -> SpillStats {
     source.info.spill.unwrap_or_default()
 }
 

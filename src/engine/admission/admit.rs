@@ -20,7 +20,7 @@ use crate::engine::replication::{Replicator, create};
 use crate::engine::runtime::{JobIndex, QueueId};
 use crate::engine::store::queue::capacity::Capacity;
 use crate::engine::store::{Draft, Phase, Store, Usage};
-use crate::types::extras::{BARRIER, FIRST_DELAY, GROUP, PREPARED};
+use crate::types::extras::{BARRIER, GROUP, ORIGINAL_DELAY, PREPARED};
 use crate::types::{BodyArg, Ctime, Extras, JobId, Millis, NodeSet, Span32, limits};
 
 /// A request for a job, as admission takes it.
@@ -163,7 +163,7 @@ fn resolve_delay(store: &Store, job: &mut AddJob<'_>) {
     if !job.extras.is_empty() && job.extras.get(PREPARED).is_some() {
         // The commit needs the original delay, and a later replica gets the time to the next status check in
         // the delay field.
-        job.extras.set(FIRST_DELAY, &job.delay.millis().0.to_le_bytes());
+        job.extras.set(ORIGINAL_DELAY, &job.delay.millis().0.to_le_bytes());
     }
 }
 

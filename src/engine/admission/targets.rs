@@ -12,7 +12,7 @@ use crate::engine::local::Local;
 use crate::engine::runtime::JobIndex;
 use crate::engine::store::policy::map::{Bindings, QueuePolicy};
 use crate::engine::store::{Job, Store, Usage, is_derived};
-use crate::types::extras::{FOR_NOW, GROUP, MAX_TARGETS, Pairs, STAYS, TARGET_TTLS, TARGETS};
+use crate::types::extras::{FAN_OUT_DEFERRED, GROUP, MAX_TARGETS, NO_FAN_OUT, Pairs, TARGET_TTLS, TARGETS};
 use crate::types::value::Value as _;
 use crate::types::{JsonBody, Millis, Span32, UnixMillis};
 
@@ -50,14 +50,14 @@ pub(super) fn add_targets(
     content: Content,
     terms: &mut Terms,
 ) -> Result<Option<UnixMillis>, Refusal> {
-    if !policy.is_topic() || job.extras.get(STAYS).is_some() {
+    if !policy.is_topic() || job.extras.get(NO_FAN_OUT).is_some() {
         return Ok(None);
     }
     // A status check that is redriven or replayed is still one.
     let is_check = matches!(origin, Origin::Move | Origin::Replay) && is_derived(&job.extras);
     let (given_origin, origin) = (origin, if is_check { Origin::StatusCheck } else { origin });
     if followed_bindings(&local.store, job.queue, origin).next().is_none() {
-        job.extras.set(STAYS, b"");
+        job.extras.set(NO_FAN_OUT, b"");
         return Ok(None);
     }
     if !may_fan_out(&mut local.store, job, given_origin, content)? {
@@ -137,7 +137,7 @@ fn may_fan_out(
     };
     match check_room_to_fan_out(store, job.queue, source) {
         Err(_) if origin == Origin::DeadLetter => {
-            job.extras.set(STAYS, FOR_NOW);
+            job.extras.set(NO_FAN_OUT, FAN_OUT_DEFERRED);
             job.delay = Span32::new(FAN_OUT_TIMEOUT);
             Ok(false)
         }

@@ -20,8 +20,8 @@ use crate::engine::runtime::JobIndex;
 use crate::engine::store::derived::DEAD_SUFFIX;
 use crate::engine::store::{Draft, Due, Job, JobFlags, Phase, Store, successor_of};
 use crate::types::extras::{
-    self, DEAD_LETTER, DIED_IN, DYING, FIRST_RETRY, FIRST_TTL, FOR_NOW, PREPARED, Pairs, STAYED, STAYS,
-    TARGETS,
+    self, DEAD_LETTER, DEAD_LETTER_PENDING, FAN_OUT_DEFERRED, HAD_NO_FAN_OUT, NO_FAN_OUT, ORIGINAL_QUEUE,
+    ORIGINAL_RETRY, ORIGINAL_TTL, PREPARED, Pairs, TARGETS,
 };
 use crate::types::ownership::Stage;
 use crate::types::value::Value as _;
@@ -98,7 +98,7 @@ pub(super) fn dead_letter(
         let letter = admit_dead_letter(local, replicator, index, why);
         replicator.hand_off(local, index, letter, EndReason::Dead, out);
     } else {
-        local.store.change_extras(index, |jobs| jobs.set_extra(index, DYING, &[why as u8]));
+        local.store.change_extras(index, |jobs| jobs.set_extra(index, DEAD_LETTER_PENDING, &[why as u8]));
         let pause = Millis(1000 + local.rt.rng.next_u64() % MAX_JITTER.0);
         local.store.begin_hand_off(index, pause);
     }
@@ -112,7 +112,7 @@ pub(super) fn retry_dead_letter(
     index: JobIndex,
     out: &mut Effects,
 ) -> bool {
-    let why = local.store.jobs.extras_at(index).get(DYING);
+    let why = local.store.jobs.extras_at(index).get(DEAD_LETTER_PENDING);
     let why = DeadLetterReason::ALL.into_iter().find(|death| why == Some(&[*death as u8]));
     why.is_some_and(|why| dead_letter(local, replicator, index, why, out))
 }
@@ -131,8 +131,8 @@ pub(super) fn dead_letter_expired(
 ) -> bool {
     let job = &local.store.jobs[index];
     let extras = local.store.jobs.extras_at(index);
-    let is_expected =
-        local.store.queues.policy(job.queue).dead_letters_expired(extras) || extras.get(DYING).is_some();
+    let is_expected = local.store.queues.policy(job.queue).dead_letters_expired(extras)
+        || extras.get(DEAD_LETTER_PENDING).is_some();
     let is_limited = retry::retry_rules(&local.store, index).max_deliveries > 0;
     // A topic job never fails at a worker. Its `nacks` field has another meaning.
     let has_failed = local.store.jobs.failures(index) > 0 && job.phase != Phase::AwaitingFanOut;
@@ -167,7 +167,7 @@ pub(super) fn dead_letter_expired(
 /// Whether a job is a dead letter that had no capacity to fan out, and was never delivered.
 pub(super) fn is_dead_letter_awaiting_fan_out(store: &Store, index: JobIndex) -> bool {
     let job = &store.jobs[index];
-    store.jobs.extras_at(index).get(STAYS) == Some(FOR_NOW)
+    store.jobs.extras_at(index).get(NO_FAN_OUT) == Some(FAN_OUT_DEFERRED)
         && job.nacks() == 0
         && !job.flags.contains(JobFlags::DELIVERED)
 }
@@ -182,7 +182,7 @@ pub(super) fn retry_dead_letter_fan_out(
 ) -> bool {
     let job = &local.store.jobs[index];
     let (waited, left) = (local.store.now.since(job.ctime.millis()), job.expires_at().since(local.store.now));
-    if local.store.jobs.extras(job).get(STAYS) != Some(FOR_NOW) {
+    if local.store.jobs.extras(job).get(NO_FAN_OUT) != Some(FAN_OUT_DEFERRED) {
         return false;
     }
     let topic = local.store.queues.name(job.queue).to_vec();
@@ -255,19 +255,19 @@ fn admit_dead_letter(
     }
     let mut extras = store.jobs.extras(job).for_another_job();
     extras.set(DEAD_LETTER, &metadata);
-    [DIED_IN, FIRST_TTL, STAYED].into_iter().for_each(|tag| extras.remove(tag));
+    [ORIGINAL_QUEUE, ORIGINAL_TTL, HAD_NO_FAN_OUT].into_iter().for_each(|tag| extras.remove(tag));
     let is_bound_in_topic = job.flags.contains(JobFlags::BOUND) && store.queues.policy(job.queue).is_topic();
-    if is_bound_in_topic || store.jobs.extras(job).get(STAYS).is_some() {
-        extras.set(STAYED, b"");
+    if is_bound_in_topic || store.jobs.extras(job).get(NO_FAN_OUT).is_some() {
+        extras.set(HAD_NO_FAN_OUT, b"");
     }
     let ttl = job.expires_at().since(job.ctime.millis() + store.jobs.first_delay(index));
     // Allow a margin of 1 %, because the creation time may come from another node's clock.
     if ttl.0 > policy.ttl.millis().0 + policy.ttl.millis().0 / 100 {
-        extras.set(FIRST_TTL, &ttl.0.to_le_bytes());
+        extras.set(ORIGINAL_TTL, &ttl.0.to_le_bytes());
     }
     let retry = retry_for_workers(store, job);
     if retry != policy.retry.unwrap_or_else(|| default_retry(policy.ttl.millis())) {
-        extras.set(FIRST_RETRY, &retry.millis().0.to_le_bytes());
+        extras.set(ORIGINAL_RETRY, &retry.millis().0.to_le_bytes());
     }
     let id = successor_of(&job.id, Derivation::DeadLetter);
     tracing::debug!(job = %job.id, letter = %id, reason = why.word(), "a job became a dead letter");

@@ -23,7 +23,7 @@ use crate::engine::replication::{Replicator, cancel};
 use crate::engine::runtime::JobIndex;
 use crate::engine::store::derived::{CHECK_SUFFIX, CHECKED_JOB};
 use crate::engine::store::{Cause, Change, Due, JobFlags, Phase};
-use crate::types::extras::{ATTRIBUTES, FIRST_DELAY, PREPARED, set_attribute};
+use crate::types::extras::{ATTRIBUTES, ORIGINAL_DELAY, PREPARED, set_attribute};
 use crate::types::ownership::Stage;
 use crate::types::{Derivation, EndReason, ExpBackoff, Extras, JobId, Millis, UnixMillis};
 
@@ -83,7 +83,7 @@ pub(super) fn commit_prepared(
     }
     local.store.commit(index);
     let job = &local.store.jobs[index];
-    let delay = Millis(local.store.jobs.extras(job).number(FIRST_DELAY).unwrap_or(0));
+    let delay = Millis(local.store.jobs.extras(job).number(ORIGINAL_DELAY).unwrap_or(0));
     let left = Millis(delay.0.saturating_sub(local.store.now.since(job.ctime.millis()).0));
     if left > Millis(0) {
         // The announcement tells the other holders that the job is no longer prepared.

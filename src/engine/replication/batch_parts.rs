@@ -15,7 +15,7 @@ use crate::engine::api::{Effects, Hold, Outgoing};
 use crate::engine::local::Local;
 use crate::engine::runtime::JobIndex;
 use crate::engine::store::{JobFlags, Phase, Reservation, Store};
-use crate::types::extras::PART_OF;
+use crate::types::extras::BATCH_PART;
 use crate::types::{Extras, JobId, JobImage, Millis, NodeIndex, NodeSet, UnixMillis};
 
 /// How long an incomplete batch is kept after its last part, and a withdrawal for holders that were out of reach.
@@ -106,14 +106,14 @@ pub(super) fn mark(local: &mut Local, jobs: &[JobIndex]) {
     if part_of(local.store.jobs.extras(&local.store.jobs[jobs[0]])).is_none() && all_keep_batches_whole(local)
     {
         let value = [&local.store.jobs[jobs[0]].id.bytes()[..], &(jobs.len() as u32).to_le_bytes()].concat();
-        jobs.iter().for_each(|index| local.store.jobs.set_extra(*index, PART_OF, &value));
+        jobs.iter().for_each(|index| local.store.jobs.set_extra(*index, BATCH_PART, &value));
     }
 }
 
 pub(super) fn unmark(store: &mut Store, index: JobIndex) {
     if part_of(store.jobs.extras_at(index)).is_some() {
         let mut extras = store.jobs.extras_at(index).clone();
-        extras.remove(PART_OF);
+        extras.remove(BATCH_PART);
         store.jobs.set_extras(index, extras);
     }
 }
@@ -125,7 +125,7 @@ pub(super) fn all_keep_batches_whole(local: &Local) -> bool {
 /// The first job of the batch that these extras name, and its size.
 #[inline]
 pub(super) fn part_of(extras: &Extras<'_>) -> Option<(JobId, usize)> {
-    let (id, len) = extras.get(PART_OF)?.split_first_chunk()?;
+    let (id, len) = extras.get(BATCH_PART)?.split_first_chunk()?;
     Some((JobId::from_bytes(*id), u32::from_le_bytes(len.try_into().ok()?) as usize))
 }
 
@@ -150,7 +150,7 @@ impl Replicator {
     ) {
         let Some((first, len)) = part_of(&image.extras) else { return };
         let mut image = image.to_static();
-        image.extras.remove(PART_OF);
+        image.extras.remove(BATCH_PART);
         let (bytes, until) = (size_of::<JobImage<'_>>() + image.body.len(), local.store.now + KEPT_FOR);
         let parts = self.batch_parts.incomplete.entry(first).or_default();
         parts.until = until;

@@ -11,7 +11,7 @@ use crate::engine::local::Local;
 use crate::engine::runtime::JobIndex;
 use crate::engine::store::Phase;
 use crate::engine::store::memory::bodies::SHARED_FROM;
-use crate::types::extras::{KEY, PART_OF};
+use crate::types::extras::{BATCH_PART, KEY};
 use crate::types::{JobId, JobImage, NodeIndex, NodeSet};
 
 /// The job that a replica for this node can name in place of its body. `has_replica`: the node has confirmed one.
@@ -24,7 +24,7 @@ pub(super) fn choose(
     let (job, extras) = (&local.store.jobs[index], local.store.jobs.extras_at(index));
     let is_worth_it = job.body().len() >= SHARED_FROM || job.body().spilled().is_some();
     if !is_worth_it
-        || extras.get(PART_OF).is_some()
+        || extras.get(BATCH_PART).is_some()
         || !local.nodes.those_with(Features::BODY_REFERENCES).contains(node)
     {
         return None;

@@ -7,8 +7,8 @@ use crate::engine::local::Local;
 use crate::engine::runtime::{JobIndex, QueueId};
 use crate::engine::store::{JobFlags, Phase, Store};
 use crate::types::extras::{
-    BodyReference, DELIVERIES, FIRST_DELAY, HISTORY, KEY, LAST_ERROR, MORE_ATTEMPTS, OWNERSHIP, POSTPONED,
-    PROGRESS, QUEUE_SUM, TIMEOUTS, TOKEN, Tag,
+    BodyReference, DELIVERIES, HISTORY, KEY, LAST_ERROR, MORE_ATTEMPTS, ORIGINAL_DELAY, OWNERSHIP, POSTPONED,
+    PROGRESS, QUEUE_CHECKSUM, TIMEOUTS, TOKEN, Tag,
 };
 use crate::types::ownership::{Ownership, Version};
 use crate::types::{Extras, JobId, NodeIndex, NodeSet, Span32};
@@ -57,8 +57,8 @@ pub(super) fn report_of(local: &Local, index: JobIndex) -> JobReport {
     for (tag, value) in local.store.jobs.extras(job).iter().filter(|(tag, _)| CHANGING.contains(tag)) {
         extras.set(tag, value);
     }
-    if let Some(sum) = queue_sum(&local.store, index).filter(|_| job.is_owned()) {
-        extras.set(QUEUE_SUM, &sum);
+    if let Some(sum) = queue_checksum(&local.store, index).filter(|_| job.is_owned()) {
+        extras.set(QUEUE_CHECKSUM, &sum);
     }
     JobReport {
         job: job.id,
@@ -70,7 +70,7 @@ pub(super) fn report_of(local: &Local, index: JobIndex) -> JobReport {
 }
 
 /// A checksum of the queue's name, if the job may be a successor: two sides of a partition can make one in different queues.
-pub(super) fn queue_sum(store: &Store, index: JobIndex) -> Option<[u8; 4]> {
+pub(super) fn queue_checksum(store: &Store, index: JobIndex) -> Option<[u8; 4]> {
     let job = &store.jobs[index];
     let may_differ = job.id.may_be_derived()
         && !job.is_at_most_once()
@@ -126,13 +126,13 @@ pub(super) fn image_naming(
     let (queue, extras) = (local.store.queues.name_of(job).unwrap_or_default(), local.store.jobs.extras(job));
     // The receiver sees only what is left of the delay, but needs all of it to tell when half of the job's life is over.
     let is_long = job.delay().millis().0 > job.expires_at().since(job.ctime.millis()).0 / 100;
-    let with_delay = delay != job.delay() && is_long && extras.get(FIRST_DELAY).is_none();
+    let with_delay = delay != job.delay() && is_long && extras.get(ORIGINAL_DELAY).is_none();
     if !with_delay && !with_report && body_of.is_none() {
         return out.add_image(fields, queue, job.body(), nodes, extras);
     }
     let mut extras = extras.clone();
     if with_delay {
-        extras.set(FIRST_DELAY, &job.delay().millis().0.to_le_bytes());
+        extras.set(ORIGINAL_DELAY, &job.delay().millis().0.to_le_bytes());
     }
     if with_report {
         extras.set(OWNERSHIP, &report_of(local, index).to_bytes(local.store.now));

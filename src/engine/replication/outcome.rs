@@ -37,7 +37,7 @@ pub(crate) fn outcome_message(store: &mut Store, id: JobId, left: Millis, extras
             // The sender may know no more of the job than its ID.
             store.jobs.note_key(index, &mut extras, store.now);
             store.note_queue(index, &mut extras);
-            let why = extras.get(ENDED).and_then(EndReason::of_word);
+            let why = extras.get(ENDED).and_then(EndReason::from_name);
             // The record of a job that is over has no body any more.
             if let Some(why) = why.filter(|_| store.jobs[index].phase != Phase::Ended) {
                 store.note_kept(index, why, &mut extras);
@@ -74,7 +74,7 @@ pub(crate) fn ask_for_end(local: &mut Local, id: JobId, out: &mut Effects) {
 /// Why a job has ended, if this node knows that it has.
 pub(super) fn known_end(store: &Store, id: &JobId) -> Option<EndReason> {
     let ended = store.jobs.by_id(id).filter(|job| job.phase == Phase::Ended);
-    let recorded = || EndReason::of_word(store.outcomes.get(id)?.extras.get(ENDED)?);
+    let recorded = || EndReason::from_name(store.outcomes.get(id)?.extras.get(ENDED)?);
     ended
         .and_then(Job::end_reason)
         .or_else(recorded)

@@ -5,14 +5,14 @@ use super::Store;
 use super::job_table::JobTable;
 use super::queue::Queue;
 use crate::engine::runtime::JobIndex;
-use crate::types::extras::{ENDED_IN, FIRST_DELAY};
+use crate::types::extras::{ENDED_IN, ORIGINAL_DELAY};
 use crate::types::{ArgList, JobId, Millis, UnixMillis};
 
 impl JobTable {
     /// Returns the delay that the producer specified. The `delay` field of a replica created later holds only the
     /// remainder.
     pub(crate) fn first_delay(&self, index: JobIndex) -> Millis {
-        self.extras_at(index).number(FIRST_DELAY).map_or(self[index].delay().millis(), Millis)
+        self.extras_at(index).number(ORIGINAL_DELAY).map_or(self[index].delay().millis(), Millis)
     }
 
     /// Returns the time at which the longest-waiting job of `queue` began to wait. A job's delay does not count as

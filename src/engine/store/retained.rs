@@ -9,7 +9,7 @@ use crate::engine::runtime::JobIndex;
 use crate::types::extras::{
     ATTRIBUTES, BARRIER, GROUP, KEPT, KEY, KEY_MARK_LEN, PLACE, PREPARED, PRIORITY, SPILLED,
 };
-use crate::types::{Ctime, EndReason, Extras, JobId, KeptJob};
+use crate::types::{Ctime, EndReason, Extras, JobId, RetainedJob};
 
 /// The maximum lengths of a retained body and of its queue's name. With both and a result, an outcome still fits into a
 /// record.
@@ -31,18 +31,18 @@ pub(crate) struct RetainedIndex(BTreeMap<Box<[u8]>, BTreeSet<(Ctime, JobId)>>);
 
 impl RetainedIndex {
     pub(crate) fn insert(&mut self, outcome: &Extras<'_>, id: JobId) {
-        if let Some(kept) = outcome.get(KEPT).and_then(KeptJob::read) {
-            self.0.entry(kept.queue.into()).or_default().insert((kept.created, id));
+        if let Some(retained) = outcome.get(KEPT).and_then(RetainedJob::read) {
+            self.0.entry(retained.queue.into()).or_default().insert((retained.created, id));
         }
     }
 
     pub(crate) fn remove(&mut self, outcome: &Extras<'_>, id: JobId) {
-        if let Some(kept) = outcome.get(KEPT).and_then(KeptJob::read)
-            && let Some(places) = self.0.get_mut(kept.queue)
+        if let Some(retained) = outcome.get(KEPT).and_then(RetainedJob::read)
+            && let Some(places) = self.0.get_mut(retained.queue)
         {
-            places.remove(&(kept.created, id));
+            places.remove(&(retained.created, id));
             if places.is_empty() {
-                self.0.remove(kept.queue);
+                self.0.remove(retained.queue);
             }
         }
     }
@@ -91,14 +91,14 @@ impl Store {
         for (tag, value) in extras.iter().filter(|(tag, _)| [GROUP, PLACE, PRIORITY, BARRIER].contains(tag)) {
             ordering.set(tag, value);
         }
-        let kept = KeptJob {
+        let retained = RetainedJob {
             created: job.ctime,
             queue,
             attributes,
             body: job.body().bytes().unwrap_or_default(),
             ordering: ordering.bytes(),
         };
-        outcome.set(KEPT, &kept.write());
+        outcome.set(KEPT, &retained.write());
         if let Some(at) = job.body().spilled() {
             outcome.set(SPILLED, &at.to_bytes());
         }

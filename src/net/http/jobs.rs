@@ -127,7 +127,7 @@ async fn successor(
 ) -> Result<Option<Replicas>, Response> {
     let may_have_successor = |replicas: &Replicas| {
         replicas.best().is_none_or(|job| match job.job.extras.get(ENDED) {
-            Some(reason) => matches!(EndReason::of_word(reason), Some(EndReason::Dead | EndReason::Moved)),
+            Some(reason) => matches!(EndReason::from_name(reason), Some(EndReason::Dead | EndReason::Moved)),
             None => json::state(job).0 == "done",
         })
     };
@@ -167,8 +167,9 @@ pub(super) async fn batch(request: &Request, caller: &Caller, app: &App) -> Resu
         .ok_or_else(|| Response::text(404, "this job waits for no batch\n"))?;
     let states = app.states(&members, caller).await?;
     let count = |is_counted: fn(&FoundJob<'_>) -> bool| states.values().filter(|job| is_counted(job)).count();
-    let succeeded =
-        count(|job| job.job.extras.get(ENDED).and_then(EndReason::of_word) == Some(EndReason::Acknowledged));
+    let succeeded = count(|job| {
+        job.job.extras.get(ENDED).and_then(EndReason::from_name) == Some(EndReason::Acknowledged)
+    });
     let failed = count(|job| job.job.extras.get(ENDED).is_some()) - succeeded;
     let unfinished = count(|job| json::state(job).0 != "done");
     Ok(json!({

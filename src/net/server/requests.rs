@@ -101,7 +101,7 @@ impl Server {
     fn must_pause(&self, args: &Args<'_>) -> bool {
         let is_paused = self.connections.paused_until().is_some();
         let waits =
-            |spec: &CommandSpec| if is_paused { spec.waits_for_pause() } else { spec.brings_bodies(args) };
+            |spec: &CommandSpec| if is_paused { spec.waits_for_pause() } else { spec.may_carry_bodies(args) };
         self.is_starting() || command::internal::resolve(self.security.commands(), args).is_ok_and(waits)
     }
 

@@ -5,7 +5,7 @@ use std::path::Path;
 use super::Telemetry;
 use crate::admin::internal::HealthFacts;
 use crate::admin::internal::InfoSource;
-use crate::admin::internal::ReserveFacts;
+use crate::admin::internal::ReserveStats;
 use crate::admin::{
     self, AofFacts, BusFacts, ClientFacts, ClusterFacts, CpuFacts, JobCounts, Loading, MemoryFacts,
     NameFacts, ServerFacts,
@@ -16,7 +16,7 @@ use crate::engine::EvictionPolicy;
 use crate::engine::internal::Engine;
 use crate::net::process;
 use crate::resp::Value;
-use crate::types::{Args, SpillFacts, UnixMillis};
+use crate::types::{Args, SpillStats, UnixMillis};
 
 /// The allocator name in INFO. The standard library uses the platform's allocator.
 const ALLOCATOR: &str = "libc";
@@ -27,8 +27,8 @@ pub(in crate::net) struct OwnerStats<'a> {
     pub(in crate::net) bus: BusFacts<'a>,
     pub(in crate::net) loading: Option<Loading>,
     pub(in crate::net) aof: AofFacts,
-    pub(in crate::net) spill: SpillFacts,
-    pub(in crate::net) reserve: Option<ReserveFacts>,
+    pub(in crate::net) spill: SpillStats,
+    pub(in crate::net) reserve: Option<ReserveStats>,
 }
 
 impl Telemetry {

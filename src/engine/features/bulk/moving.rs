@@ -31,7 +31,8 @@ use crate::engine::runtime::JobIndex;
 use crate::engine::store::derived::{DEAD_SUFFIX, dead_letter_source};
 use crate::engine::store::{Phase, Store, successor_of};
 use crate::types::extras::{
-    DEAD_LETTER, DIED_IN, FIRST_RETRY, FIRST_TTL, GROUP, HISTORY, LAST_ERROR, STAYED, STAYS,
+    DEAD_LETTER, GROUP, HAD_NO_FAN_OUT, HISTORY, LAST_ERROR, NO_FAN_OUT, ORIGINAL_QUEUE, ORIGINAL_RETRY,
+    ORIGINAL_TTL,
 };
 use crate::types::{
     Ctime, Derivation, EndReason, Extras, JobId, Millis, NodeIndex, NodeSet, Span32, UnixMillis,
@@ -444,22 +445,22 @@ pub(crate) fn move_job(
     if let Some(home) =
         home.filter(|_| is_home || (next.extras.get(DEAD_LETTER).is_some() && !to.ends_with(DEAD_SUFFIX)))
     {
-        next.retry = next.extras.number(FIRST_RETRY).map(|retry| Span32::new(Millis(retry)));
+        next.retry = next.extras.number(ORIGINAL_RETRY).map(|retry| Span32::new(Millis(retry)));
         // In a queue other than its source, the job may be parked for inspection. It keeps at least the dead letter's
         // remaining TTL, and can still be redriven later.
         next.ttl = Some(left.max(local.store.queues.policy_named(to).ttl.millis()));
         next.extras.remove(DEAD_LETTER);
         if is_home {
-            next.ttl = next.extras.number(FIRST_TTL).map(Millis);
+            next.ttl = next.extras.number(ORIGINAL_TTL).map(Millis);
             // Do not fan out again, because the other bound queues have already received their jobs.
-            if next.extras.get(STAYED).is_some() {
-                next.extras.set(STAYS, b"");
+            if next.extras.get(HAD_NO_FAN_OUT).is_some() {
+                next.extras.set(NO_FAN_OUT, b"");
             }
-            [LAST_ERROR, HISTORY, FIRST_RETRY, FIRST_TTL, STAYED, DIED_IN]
+            [LAST_ERROR, HISTORY, ORIGINAL_RETRY, ORIGINAL_TTL, HAD_NO_FAN_OUT, ORIGINAL_QUEUE]
                 .into_iter()
                 .for_each(|tag| next.extras.remove(tag));
         } else {
-            next.extras.set(DIED_IN, &home);
+            next.extras.set(ORIGINAL_QUEUE, &home);
         }
     }
     let successor = admit::admit(
@@ -474,5 +475,5 @@ pub(crate) fn move_job(
 
 /// Returns the queue in which a job was dead-lettered, if it is or was a dead letter.
 fn died_in<'a>(extras: &'a Extras<'_>) -> Option<&'a [u8]> {
-    dead_letter_source(extras).or(extras.get(DIED_IN))
+    dead_letter_source(extras).or(extras.get(ORIGINAL_QUEUE))
 }

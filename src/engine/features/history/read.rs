@@ -18,7 +18,7 @@ use crate::engine::runtime::{Gather, Gathered, WaitsFor};
 use crate::engine::store::spill::for_filters::PARSED_AT_ONCE;
 use crate::engine::store::{BodyReads, Store};
 use crate::types::extras::{KEPT, Pairs};
-use crate::types::{Ctime, Filter, JobId, KeptJob, Millis, NodeIndex, NodeSet, SpilledBody, UnixMillis};
+use crate::types::{Ctime, Filter, JobId, Millis, NodeIndex, NodeSet, RetainedJob, SpilledBody, UnixMillis};
 
 /// How long other nodes may take to answer.
 const ANSWER_TIMEOUT: Millis = Millis(1000);
@@ -95,9 +95,9 @@ impl Reading {
         for (id, bytes) in jobs {
             if let Ok(boundary) = bytes.as_slice().try_into() {
                 last = Ctime(u64::from_le_bytes(boundary));
-            } else if let Some(kept) = KeptJob::read(&bytes) {
-                last = kept.created;
-                self.rows.insert((kept.created, id), bytes);
+            } else if let Some(retained) = RetainedJob::read(&bytes) {
+                last = retained.created;
+                self.rows.insert((retained.created, id), bytes);
             }
         }
         if !whole {
@@ -262,7 +262,9 @@ fn read_local(store: &Store, range: &RetainedRange, max_examined: usize, reads: 
     let (reads_body, mut body_bytes) = (filter.as_ref().is_some_and(Filter::reads_body), 0);
     for (examined, (id, outcome)) in outcomes.enumerate() {
         let extras = &outcome.extras;
-        let Some((kept, job)) = extras.get(KEPT).and_then(|kept| Some((kept, KeptJob::read(kept)?))) else {
+        let Some((retained, job)) =
+            extras.get(KEPT).and_then(|retained| Some((retained, RetainedJob::read(retained)?)))
+        else {
             continue;
         };
         // Jobs that were created at the same instant stay together.
@@ -275,7 +277,7 @@ fn read_local(store: &Store, range: &RetainedRange, max_examined: usize, reads: 
             continue;
         }
         let inline = reads_body.then(|| reads.outcome(id, extras));
-        let job = inline.as_ref().and_then(|extras| KeptJob::read(extras.get(KEPT)?)).unwrap_or(job);
+        let job = inline.as_ref().and_then(|extras| RetainedJob::read(extras.get(KEPT)?)).unwrap_or(job);
         if reads_body {
             body_bytes += SpilledBody::of(extras).map_or(job.body.len(), |at| at.len as usize);
         }
@@ -285,7 +287,7 @@ fn read_local(store: &Store, range: &RetainedRange, max_examined: usize, reads: 
         if jobs.len() as u32 > count || bytes > ANSWER_BYTES {
             return (jobs, false);
         }
-        bytes += kept.len() + SpilledBody::of(extras).map_or(0, |at| at.len as usize);
+        bytes += retained.len() + SpilledBody::of(extras).map_or(0, |at| at.len as usize);
         jobs.push((id, reads.outcome(id, extras).get(KEPT).unwrap_or_default().to_vec()));
     }
     (jobs, true)
@@ -335,8 +337,8 @@ fn answer(
 }
 
 fn reply_row(((created, id), bytes): (&(Ctime, JobId), &Vec<u8>)) -> Option<Vec<Vec<u8>>> {
-    let kept = KeptJob::read(bytes)?;
-    let pairs = Pairs::new(kept.attributes).flat_map(|(name, value)| [name.to_vec(), value.to_vec()]);
-    let head = [id.text().to_vec(), created.0.to_string().into_bytes(), kept.body.to_vec()];
+    let retained = RetainedJob::read(bytes)?;
+    let pairs = Pairs::new(retained.attributes).flat_map(|(name, value)| [name.to_vec(), value.to_vec()]);
+    let head = [id.text().to_vec(), created.0.to_string().into_bytes(), retained.body.to_vec()];
     Some(head.into_iter().chain(pairs).collect())
 }

@@ -20,7 +20,7 @@ use crate::engine::replication::Replicator;
 use crate::engine::runtime::effort::Effort;
 use crate::engine::store::retained::REPLAY_KEY_PREFIX;
 use crate::types::extras::{ATTRIBUTES, GROUP, PLACE};
-use crate::types::{BodyArg, Ctime, Extras, Filter, JobId, KeptJob, Millis, UnixMillis};
+use crate::types::{BodyArg, Ctime, Extras, Filter, JobId, Millis, RetainedJob, UnixMillis};
 
 /// How many jobs are read and added at a time.
 const PAGE_SIZE: u32 = 500;
@@ -135,15 +135,15 @@ impl Task {
         let Stage::Adding(adding) = &mut self.stage else { return None };
         let (id, bytes) = adding.lanes.get_mut(lane)?.pop()?;
         adding.busy += 1;
-        let kept = KeptJob::read(&bytes).expect("a reading takes only rows that it can read");
-        let mut extras = Extras::parse(kept.ordering).unwrap_or_default().to_static();
+        let retained = RetainedJob::read(&bytes).expect("a reading takes only rows that it can read");
+        let mut extras = Extras::parse(retained.ordering).unwrap_or_default().to_static();
         extras.remove(PLACE);
-        if !kept.attributes.is_empty() {
-            extras.set(ATTRIBUTES, kept.attributes);
+        if !retained.attributes.is_empty() {
+            extras.set(ATTRIBUTES, retained.attributes);
         }
         let prefix = if self.into == self.queue { REPLAY_KEY_PREFIX } else { b"replay " };
         let key = [prefix, &self.name, b" ", &id.text()].concat().into();
-        let body = BodyArg::Owned(kept.body.to_vec());
+        let body = BodyArg::Owned(retained.body.to_vec());
         let job = AddJob { timeout: REPLICATION_TIMEOUT, ..AddJob::plain(&self.into, body, extras) };
         let once_added = Some(OnceAdded::Replayed { task: self.number << LANE_BITS | lane as u64 });
         Some(AddUnique {
@@ -338,8 +338,9 @@ impl Replays {
 fn lanes_of(rows: RetainedRows) -> Vec<Vec<(JobId, Vec<u8>)>> {
     let (mut lanes, mut by_group) = (Vec::<Vec<_>>::new(), BTreeMap::new());
     for ((_, id), bytes) in rows {
-        let ordering =
-            KeptJob::read(&bytes).and_then(|kept| Extras::parse(kept.ordering)).unwrap_or_default();
+        let ordering = RetainedJob::read(&bytes)
+            .and_then(|retained| Extras::parse(retained.ordering))
+            .unwrap_or_default();
         let lane = ordering
             .get(GROUP)
             .map_or(lanes.len(), |group| *by_group.entry(group.to_vec()).or_insert(lanes.len()));

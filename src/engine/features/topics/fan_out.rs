@@ -28,8 +28,8 @@ use crate::engine::replication::{Replicator, ownership};
 use crate::engine::runtime::{Event, JobIndex};
 use crate::engine::store::memory::bodies::SHARED_FROM;
 use crate::engine::store::{Cause, Due, Job, JobFlags, JobScan, Phase, Store, is_derived};
-use crate::types::extras::FIRST_DELAY;
-use crate::types::extras::{Pairs, STAYS, TARGET_TTLS, TARGETS};
+use crate::types::extras::ORIGINAL_DELAY;
+use crate::types::extras::{NO_FAN_OUT, Pairs, TARGET_TTLS, TARGETS};
 use crate::types::value::Value as _;
 use crate::types::{Body, BodyArg, Derivation, EndReason, JobId, Millis, NodeIndex, Span32, UnixMillis};
 
@@ -214,7 +214,7 @@ fn make_bound_jobs(
     // The bound jobs inherit the creation time, so their age must exclude the delay, as the parent's does.
     let delay = local.store.jobs.first_delay(index);
     if delay > Millis(0) {
-        extras.set(FIRST_DELAY, &delay.0.to_le_bytes());
+        extras.set(ORIGINAL_DELAY, &delay.0.to_le_bytes());
     }
     let body = match job.body().to_body() {
         Some(Body::Small(bytes)) if bytes.len() >= SHARED_FROM => Body::Shared(Arc::new(bytes.into())),
@@ -285,7 +285,7 @@ pub(crate) fn has_missed_binding(store: &Store, job: &Job) -> bool {
         return false;
     }
     let (extras, name) = (store.jobs.extras(job), store.queues.name(job.queue));
-    let is_exempt = extras.get(TARGETS).or(extras.get(STAYS)).is_some() || is_derived(extras);
+    let is_exempt = extras.get(TARGETS).or(extras.get(NO_FAN_OUT)).is_some() || is_derived(extras);
     !is_exempt
         && store.queues.policies.first_binding(name).is_some_and(|stamp| {
             let (bound, created) = (UnixMillis(stamp.clock.0 >> 16), job.ctime.millis());

@@ -14,7 +14,7 @@ use crate::engine::local::Local;
 use crate::engine::replication::images::{ownership_of, report_of};
 use crate::engine::runtime::{Event, JobIndex};
 use crate::engine::store::{Phase, Store, Todo};
-use crate::types::extras::{FOR_NOW, KEY, STAYS, TARGETS};
+use crate::types::extras::{FAN_OUT_DEFERRED, KEY, NO_FAN_OUT, TARGETS};
 use crate::types::ownership::Stage;
 use crate::types::{JobId, Millis, NodeIndex, NodeSet, UnixMillis};
 
@@ -317,7 +317,7 @@ impl Replicator {
         // The timer of a dead letter that waits in a topic looks for room to fan out.
         let is_timed = stage == Stage::Dequeued
             || !job.has_announcing_owner()
-            || local.store.jobs.extras(job).get(STAYS) == Some(FOR_NOW);
+            || local.store.jobs.extras(job).get(NO_FAN_OUT) == Some(FAN_OUT_DEFERRED);
         let (stage, counts) = match stage {
             _ if job.phase.is_parked() => (stage, Counts::NONE),
             // The command may come from the worker that has the job.

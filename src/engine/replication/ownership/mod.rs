@@ -14,7 +14,7 @@ pub(super) mod takeover;
 pub(crate) mod transfer;
 
 use super::ends::collect;
-use super::images::{ownership_of, queue_sum, report_of};
+use super::images::{ownership_of, queue_checksum, report_of};
 use super::{Replicator, cancel, copy, legacy, repair};
 use crate::bus::Counts;
 use crate::bus::internal::{JobReport, Message};
@@ -23,7 +23,7 @@ use crate::engine::local::Local;
 use crate::engine::replication::send;
 use crate::engine::runtime::{Event, JobIndex};
 use crate::engine::store::{Change, Job, Phase, Store};
-use crate::types::extras::{PROGRESS, QUEUE_SUM, TOKEN};
+use crate::types::extras::{PROGRESS, QUEUE_CHECKSUM, TOKEN};
 use crate::types::ownership::{Ownership, Stage, Version};
 use crate::types::{JobId, NodeIndex, NodeSet, UnixMillis};
 use rules::{Merge, Role};
@@ -383,12 +383,12 @@ fn note_arrival(store: &mut Store, from: NodeIndex, index: JobIndex) {
 
 /// Whether this node follows an owner that has the job in another queue.
 fn is_in_other_queue(local: &Local, index: JobIndex, told: &JobReport) -> bool {
-    told.extras.get(QUEUE_SUM).is_some_and(|theirs| {
+    told.extras.get(QUEUE_CHECKSUM).is_some_and(|theirs| {
         let job = &local.store.jobs[index];
         job.phase != Phase::Replicating
             && job.owner().is_some_and(|owner| owner != NodeIndex::MYSELF)
             && ownership_of(local, index).version == told.record.version
-            && queue_sum(&local.store, index).is_some_and(|own| own != theirs)
+            && queue_checksum(&local.store, index).is_some_and(|own| own != theirs)
     })
 }
 

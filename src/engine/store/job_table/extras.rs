@@ -20,8 +20,8 @@ use crate::engine::store::sharded::{Hashed, ShardedTable};
 use crate::engine::store::slot_map::SlotMap;
 use crate::engine::store::tag_set::TagSet;
 use crate::types::extras::{
-    BACKOFF, COMMITTED, DEAD_LETTER, FIRST_DELAY, GROUP, KEEP, KEY, MAX_DELIVERIES, PLACE, PREPARED,
-    PRIORITY, STAYS, TARGET_TTLS, TARGETS, TIMEOUTS, Tag,
+    BACKOFF, COMMITTED, DEAD_LETTER, GROUP, KEEP, KEY, MAX_DELIVERIES, NO_FAN_OUT, ORIGINAL_DELAY, PLACE,
+    PREPARED, PRIORITY, TARGET_TTLS, TARGETS, TIMEOUTS, Tag,
 };
 use crate::types::extras::{HISTORY, LAST_ERROR};
 use crate::types::{Extras, KeyMark};
@@ -70,10 +70,10 @@ const COMMON: TagSet = TagSet::new(&[
     TIMEOUTS,
     TARGETS,
     TARGET_TTLS,
-    STAYS,
+    NO_FAN_OUT,
     PREPARED,
     COMMITTED,
-    FIRST_DELAY,
+    ORIGINAL_DELAY,
 ]);
 /// The tags by which a job is indexed or counted.
 const INDEXED: [Tag; 6] = [GROUP, PLACE, KEY, DEAD_LETTER, LAST_ERROR, HISTORY];

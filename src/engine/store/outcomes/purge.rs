@@ -15,7 +15,7 @@ use crate::engine::store::Store;
 use crate::engine::store::agenda::Agenda;
 use crate::engine::store::policy::map::QueuePolicy;
 use crate::types::extras::{ENDED_AT, ENDED_IN, KEPT, RESULT, SPILLED, SURVIVES_PURGE, WINDOW};
-use crate::types::{EndReason, Extras, JobId, KeptJob, Millis, UnixMillis};
+use crate::types::{EndReason, Extras, JobId, Millis, RetainedJob, UnixMillis};
 
 /// How many outcomes one batch of the scan visits.
 const BATCH_SIZE: usize = 1000;
@@ -133,12 +133,12 @@ impl Store {
 }
 
 fn queue_of<'a>(outcome: &'a Extras<'_>) -> Option<&'a [u8]> {
-    let retained = || outcome.get(KEPT).and_then(KeptJob::read).map(|job| job.queue);
+    let retained = || outcome.get(KEPT).and_then(RetainedJob::read).map(|job| job.queue);
     outcome.get(ENDED_IN).or_else(retained)
 }
 
 fn is_purged(outcome: &Extras<'_>, policy: &Policy) -> bool {
-    if let Some(job) = outcome.get(KEPT).and_then(KeptJob::read) {
+    if let Some(job) = outcome.get(KEPT).and_then(RetainedJob::read) {
         return policy.has_purged(job.created, |filter| job.passes(Some(filter)));
     }
     let time = |tag| outcome.number(tag).map(UnixMillis);

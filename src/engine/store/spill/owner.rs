@@ -11,7 +11,7 @@ use crate::engine::store::job_table::JobTable;
 use crate::engine::store::journal::Change;
 use crate::engine::store::phase::Phase;
 use crate::types::extras::{KEPT, SPILLED};
-use crate::types::{Extras, JobId, KeptJob, SpilledBody, spill_retained_body};
+use crate::types::{Extras, JobId, RetainedJob, SpilledBody, spill_retained_body};
 
 /// Identifies the owner of a body. A slot may be reused for another job, which is harmless because a body is compared
 /// before it is replaced by a reference.
@@ -34,8 +34,8 @@ pub(super) fn body_of_job(job: &Job) -> Option<BodySource<'_>> {
 }
 
 pub(super) fn body_of_outcome<'a>(extras: &'a Extras<'_>) -> Option<BodySource<'a>> {
-    let kept = KeptJob::read(extras.get(KEPT)?)?;
-    Some(SpilledBody::of(extras).map_or(BodySource::Bytes(kept.body), BodySource::Spilled))
+    let retained = RetainedJob::read(extras.get(KEPT)?)?;
+    Some(SpilledBody::of(extras).map_or(BodySource::Bytes(retained.body), BodySource::Spilled))
 }
 
 impl Owner {

@@ -305,7 +305,7 @@ impl Storage {
         if !spec.needs_working_aof() {
             return None;
         }
-        self.aof_failure().or_else(|| self.lack_of_space().filter(|_| spec.takes_in()))
+        self.aof_failure().or_else(|| self.lack_of_space().filter(|_| spec.adds_data()))
     }
 
     /// Whether the last rewrite of the AOF has failed.

@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use super::OpenFile;
 use super::gauge::{self, Ballast, BallastChange, Gauge, Reading};
-use crate::admin::internal::ReserveFacts;
+use crate::admin::internal::ReserveStats;
 use crate::aof::{Failure, Seq, SyncPolicy};
 use crate::command::internal::DISK_LOW;
 use crate::disk::{Capacity, OsFiles};
@@ -269,10 +269,10 @@ impl Storage {
     }
 
     /// Returns the disk reserve's statistics for INFO and the metrics.
-    pub(in crate::net) fn reserve_facts(&self) -> Option<ReserveFacts> {
+    pub(in crate::net) fn reserve_facts(&self) -> Option<ReserveStats> {
         let space = &self.aof.file.as_ref()?.space;
         let is_low = self.lack_of_space().is_some();
-        Some(ReserveFacts { free_bytes: space.free?, reserve_bytes: space.reserve, is_low })
+        Some(ReserveStats { free_bytes: space.free?, reserve_bytes: space.reserve, is_low })
     }
 
     /// How much of the disk must stay free.

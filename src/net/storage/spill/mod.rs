@@ -21,12 +21,12 @@ use super::aof::AofError;
 use crate::aof::{Names, list_segments};
 use crate::command::internal::refusal_text;
 use crate::config::Configuration;
-use crate::disk::{OsFiles, Report, SegmentDisk};
+use crate::disk::{OsFiles, SegmentDisk, SegmentResult};
 use crate::engine::internal::{Engine, Refusal};
 use crate::net::allocator::Slack;
 use crate::net::log_limit::LogLimit;
 use crate::net::process::resident_bytes;
-use crate::types::{SpillFacts, SpillState, UnixMillis};
+use crate::types::{SpillState, SpillStats, UnixMillis};
 use links::WaitingMessages;
 use reads::Reads;
 use reclaim::Reclaim;
@@ -123,17 +123,17 @@ impl Storage {
         let mut failed = Vec::new();
         for report in self.spill.disk.as_ref().map(SegmentDisk::reports).unwrap_or_default() {
             match report {
-                Report::Written { number, size, result: Ok(unmoved) } => {
+                SegmentResult::Written { number, size, result: Ok(unmoved) } => {
                     // Trim the heap each time another `maxmemory` bytes of bodies were written.
                     if self.spill.writes.written(number, size, unmoved) % config.maxmemory.0.max(1) < size {
                         slack.give_back_gaps(resident_bytes(), engine.memory_use().total());
                     }
                 }
-                Report::Written { number, result: Err(why), .. } => {
+                SegmentResult::Written { number, result: Err(why), .. } => {
                     self.segment_failed(why, now);
                     failed.push(number);
                 }
-                Report::Freed(sizes) => self.segments_freed(&sizes, engine, now),
+                SegmentResult::Freed(sizes) => self.segments_freed(&sizes, engine, now),
             }
         }
         failed
@@ -166,8 +166,8 @@ impl Storage {
         }
     }
 
-    pub(in crate::net) fn spill_facts(&self, engine: &Engine, config: &Configuration) -> SpillFacts {
-        let mut facts = SpillFacts {
+    pub(in crate::net) fn spill_facts(&self, engine: &Engine, config: &Configuration) -> SpillStats {
+        let mut facts = SpillStats {
             state: self.spill_state(engine, config),
             max_bytes: config.spill_max_bytes.0,
             written_bytes: self.spill.writes.written_bytes,

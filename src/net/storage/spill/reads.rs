@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use crate::engine::internal::{Effect, Effects, Engine, Fetch};
 use crate::net::log_limit::Said;
 use crate::net::storage::Storage;
-use crate::types::{PendingBody, ReadFailure, SpillFacts, UnixMillis};
+use crate::types::{PendingBody, ReadFailure, SpillStats, UnixMillis};
 
 /// Replica repair pauses while the threads have more than this many bytes to read.
 const BEHIND_BYTES: usize = 2 << 20;
@@ -38,7 +38,7 @@ impl Reads {
         self.has_news.then_some(UnixMillis(0))
     }
 
-    pub(super) fn add_facts(&self, facts: &mut SpillFacts) {
+    pub(super) fn add_facts(&self, facts: &mut SpillStats) {
         (facts.reads, facts.cached_reads, facts.pending_reads) =
             (self.total, self.cached, self.pending.values().sum());
         (facts.read_errors, facts.corrupt_bodies) = (self.errors, self.corrupt);

@@ -1,7 +1,7 @@
 //! Deletes the segments that nothing refers to any more, once the AOF records that released them are durable.
 
 use crate::aof::Seq;
-use crate::disk::Order;
+use crate::disk::SegmentTask;
 use crate::engine::internal::Engine;
 use crate::net::storage::Storage;
 use crate::types::{Millis, UnixMillis};
@@ -45,23 +45,24 @@ impl Storage {
             return;
         };
         let is_idle = |number: &u32| !self.spill.reads.needs(*number);
-        let order = if file.must_empty_segments() {
-            Order::Empty(engine.segments().finished().filter(is_idle).collect())
+        let task = if file.must_empty_segments() {
+            SegmentTask::Empty(engine.segments().finished().filter(is_idle).collect())
         } else {
             let (numbers, position) =
                 reclaim.unused.get_or_insert_with(|| (engine.segments().unused().collect(), file.position()));
             if !file.await_durable(*position) {
                 return;
             }
-            let order = Order::Delete(numbers.iter().copied().filter(is_idle).collect());
+            let task = SegmentTask::Delete(numbers.iter().copied().filter(is_idle).collect());
             reclaim.unused = None;
-            order
+            task
         };
-        if let (Order::Delete(numbers) | Order::Empty(numbers), Some(disk)) = (&order, &self.spill.disk)
+        if let (SegmentTask::Delete(numbers) | SegmentTask::Empty(numbers), Some(disk)) =
+            (&task, &self.spill.disk)
             && !numbers.is_empty()
         {
             reclaim.in_progress = numbers.len();
-            disk.order(order);
+            disk.submit(task);
         }
     }
 

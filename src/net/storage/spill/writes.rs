@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use crate::aof::{Failure, NewSegment, Unmoved};
 use crate::config::Configuration;
-use crate::disk::{NotWritten, Order};
+use crate::disk::{NotWritten, SegmentTask};
 use crate::engine::internal::{Engine, SpillLimits};
 use crate::net::log_limit::Said;
 use crate::net::reactor::Reactor;
@@ -67,7 +67,7 @@ impl Storage {
                 if segment.is_compaction() { 0 } else { self.disk_reserve().saturating_sub(segment.size()) };
             self.spill.writes.in_progress += 1;
             match self.spill.start_disk(reactor.waker()) {
-                Ok(disk) => disk.order(Order::Write { segment, reserve }),
+                Ok(disk) => disk.submit(SegmentTask::Write { segment, reserve }),
                 Err(error) => {
                     self.segment_failed(NotWritten::Failed(Failure::new("thread", &error)), reactor.now());
                     failed.push(segment.number());
@@ -87,10 +87,10 @@ impl Storage {
         let writes = &mut self.spill.writes;
         writes.in_progress -= 1;
         writes.failure =
-            Some(if let NotWritten::NoRoom { .. } = why { SpillState::DiskFull } else { SpillState::Error });
+            Some(if let NotWritten::NoSpace { .. } = why { SpillState::DiskFull } else { SpillState::Error });
         match why {
             _ if self.spill.log.due(Said::SegmentNotWritten, now).is_none() => {}
-            NotWritten::NoRoom { free, reserve } => tracing::error!(
+            NotWritten::NoSpace { free, reserve } => tracing::error!(
                 free = size_text(free),
                 reserved = size_text(reserve),
                 "bodies stay in memory: the rest of the disk is reserved for the append-only file"

@@ -6,7 +6,7 @@ use super::{Ctime, Extras, Filter, JsonBody, SpilledBody};
 /// A retained job. It is encoded as the creation time and four length-prefixed byte strings. Versions before
 /// 0.3 wrote and read only the first three strings.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct KeptJob<'a> {
+pub(crate) struct RetainedJob<'a> {
     pub(crate) created: Ctime,
     pub(crate) queue: &'a [u8],
     pub(crate) attributes: &'a [u8],
@@ -16,7 +16,7 @@ pub(crate) struct KeptJob<'a> {
     pub(crate) ordering: &'a [u8],
 }
 
-impl<'a> KeptJob<'a> {
+impl<'a> RetainedJob<'a> {
     pub(crate) fn write(&self) -> Vec<u8> {
         let mut bytes = self.created.0.to_le_bytes().to_vec();
         for text in [self.queue, self.attributes, self.body, self.ordering] {
@@ -26,7 +26,7 @@ impl<'a> KeptJob<'a> {
         bytes
     }
 
-    pub(crate) fn read(bytes: &'a [u8]) -> Option<KeptJob<'a>> {
+    pub(crate) fn read(bytes: &'a [u8]) -> Option<RetainedJob<'a>> {
         let (created, mut rest) = bytes.split_first_chunk()?;
         let mut text = || {
             let (len, mut tail) = rest.split_first_chunk()?;
@@ -35,7 +35,7 @@ impl<'a> KeptJob<'a> {
             Some(text)
         };
         let created = Ctime(u64::from_le_bytes(*created));
-        Some(KeptJob {
+        Some(RetainedJob {
             created,
             queue: text()?,
             attributes: text()?,
@@ -55,8 +55,8 @@ impl<'a> KeptJob<'a> {
 /// Returns the outcome with `body` stored in its retained job, and without a reference to a spilled body.
 pub(crate) fn inline_retained_body(outcome: &Extras<'_>, body: &[u8]) -> Extras<'static> {
     let outcome = outcome.without(SPILLED);
-    match outcome.get(KEPT).and_then(KeptJob::read) {
-        Some(kept) => outcome.with(KEPT, &KeptJob { body, ..kept }.write()),
+    match outcome.get(KEPT).and_then(RetainedJob::read) {
+        Some(kept) => outcome.with(KEPT, &RetainedJob { body, ..kept }.write()),
         None => outcome.to_static(),
     }
 }
