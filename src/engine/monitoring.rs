@@ -103,7 +103,7 @@ impl Monitoring<'_> {
     /// Returns the names of the members that report being too full to accept replicas.
     pub(crate) fn full_peers(self) -> Vec<String> {
         let nodes = &self.0.nodes;
-        nodes.those_with(Features::FULL).iter().map(|node| nodes.name(node)).collect()
+        nodes.members_with(Features::FULL).iter().map(|node| nodes.name(node)).collect()
     }
 
     /// Whether the lease of this delivery is still running.

@@ -182,7 +182,7 @@ pub(crate) fn validate(local: &Local, job: &AddJob<'_>) -> Result<(), Refusal> {
 /// Whether a job with the default replication would be refused, at once or by its timeout, for lack of nodes that take a replica.
 pub(crate) fn lacks_nodes(local: &Local) -> bool {
     let (nodes, minimum) = (&local.nodes, local.rt.settings.default_replicate_min);
-    let unable = nodes.exited(local.store.now).union(nodes.those_with(Features::FULL));
+    let unable = nodes.exited(local.store.now).union(nodes.members_with(Features::FULL));
     let replicas = nodes.reachable().without(unable).len() + u32::from(!nodes.is_leaving());
     replicas < u32::from(nodes.default_replicate().min(minimum))
 }
@@ -320,7 +320,7 @@ fn check_replicas(
         return Ok(());
     }
     let reachable = u64::from(local.nodes.reachable().len());
-    let disks = || local.nodes.those_maybe_with(DISKS).intersection(local.nodes.reachable()).len();
+    let disks = || local.nodes.members_maybe_with(DISKS).intersection(local.nodes.reachable()).len();
     match needed <= reachable {
         true if on_disk && needed > u64::from(disks()) => Err(Refusal::NotEnoughDisks),
         true => Ok(()),

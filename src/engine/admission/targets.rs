@@ -232,5 +232,5 @@ fn can_all_read_targets(local: &Local, bytes: usize) -> bool {
 }
 
 pub(crate) fn has_earlier_releases(local: &Local) -> bool {
-    !local.nodes.those_known_without(Features::LARGE_POLICIES).is_empty()
+    !local.nodes.members_known_without(Features::LARGE_POLICIES).is_empty()
 }

@@ -8,7 +8,7 @@
 //!   member answers its pings, and otherwise for `cluster-restart-hold`, since the others may be gone for good.
 
 use super::gossip::without_address;
-use super::{Cluster, Event, Turn};
+use super::{Cluster, Event, StepContext};
 use crate::bus::{Gossip, NodeFlags};
 use crate::types::limits::DEFAULT_RESTART_HOLD;
 use crate::types::{Millis, NodeId, NodeIndex, UnixMillis};
@@ -76,9 +76,9 @@ impl Cluster {
     }
 
     /// Re-evaluates whether this node is removed, and whether its restart hold is over.
-    pub(super) fn review_acceptance(&mut self, turn: &Turn<'_>) {
+    pub(super) fn review_acceptance(&mut self, step: &StepContext<'_>) {
         self.review_removal();
-        self.review_hold(turn);
+        self.review_hold(step);
     }
 
     fn review_removal(&mut self) {
@@ -94,11 +94,12 @@ impl Cluster {
         }
     }
 
-    fn review_hold(&mut self, turn: &Turn<'_>) {
+    fn review_hold(&mut self, step: &StepContext<'_>) {
         let Some(hold) = &mut self.acceptance.hold else { return };
         let rows = || self.table.members().iter().map(|node| &self.table[node]);
-        let is_accepted = rows().any(|row| row.heard.is_some() && row.answers() && !row.has_forgotten_me);
-        let waited = turn.now.since(hold.since);
+        let is_accepted =
+            rows().any(|row| row.ping_received.is_some() && row.answers() && !row.has_forgotten_me);
+        let waited = step.now.since(hold.since);
         let has_timed_out =
             waited >= self.acceptance.max_hold && !rows().any(|row| row.answers() && !row.pfail);
         if is_accepted || self.table.is_alone() {
@@ -121,6 +122,6 @@ impl Cluster {
             return;
         }
         self.acceptance.hold = None;
-        self.seeds.retry_soon(turn.now);
+        self.seeds.retry_soon(step.now);
     }
 }

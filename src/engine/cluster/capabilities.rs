@@ -9,41 +9,41 @@ use crate::types::NodeSet;
 
 impl Cluster {
     /// Returns the members that understand the HELDBACK message, which announces a job's backoff.
-    pub(crate) fn those_with_backoff(&self) -> NodeSet {
-        self.those_with(Features::BATCH.and(Features::SKIPS))
+    pub(crate) fn members_with_backoff(&self) -> NodeSet {
+        self.members_with(Features::BATCH.and(Features::SKIPS))
     }
 
     /// Returns the other members that have a link up and can be sent a request (they announced `SKIPS`).
     pub(crate) fn responsive(&self) -> NodeSet {
-        self.those_with(Features::SKIPS).intersection(self.linked())
+        self.members_with(Features::SKIPS).intersection(self.linked())
     }
 
     /// Returns the responsive members that are not lagging, and so are expected to answer in time.
-    pub(crate) fn prompt(&self) -> NodeSet {
+    pub(crate) fn timely(&self) -> NodeSet {
         self.responsive().without(self.lagging())
     }
 
     /// Returns the other members that have no link, are suspected, or have failed.
     pub(crate) fn unresponsive(&self) -> NodeSet {
         let unlinked = self.members().without(self.linked());
-        self.out_of_reach().fold(unlinked, |nodes, node| nodes.union(NodeSet::only(node)))
+        self.suspected_or_failed().fold(unlinked, |nodes, node| nodes.union(NodeSet::only(node)))
     }
 
     /// Returns the members that support jobs with keys.
     pub(crate) fn holders_of_keys(&self) -> NodeSet {
-        self.those_with(KEYS)
+        self.members_with(KEYS)
     }
 
     /// Returns the members that have not yet announced their features on their current link.
-    pub(crate) fn silent_nodes(&self) -> NodeSet {
-        self.those_maybe_with(Features::EXTRAS).without(self.those_with(Features::EXTRAS))
+    pub(crate) fn members_with_unknown_features(&self) -> NodeSet {
+        self.members_maybe_with(Features::EXTRAS).without(self.members_with(Features::EXTRAS))
     }
 
     /// Whether any member lacks some of `features`, or lacked them when it last announced its features.
     pub(crate) fn has_member_without(&self, features: Features) -> bool {
         let lacks = |node| self.table[node].last_features.is_some_and(|known| !known.contains(features));
         self.members().iter().any(lacks)
-            || !self.those_known_without(features).union(self.those_of_rc1()).is_empty()
+            || !self.members_known_without(features).union(self.rc1_members()).is_empty()
     }
 
     /// Sends `message` to each of `nodes` that has the features which the message needs.
@@ -59,7 +59,7 @@ impl Cluster {
 
     /// Returns those of `nodes` that have the features which `message` needs.
     pub(crate) fn able_to_read(&self, nodes: NodeSet, message: &Message<'_>) -> NodeSet {
-        message.needs().map_or(nodes, |features| nodes.intersection(self.those_with(features)))
+        message.needs().map_or(nodes, |features| nodes.intersection(self.members_with(features)))
     }
 
     /// Returns the smallest number of members that is more than half of the cluster.

@@ -5,7 +5,7 @@ use std::net::IpAddr;
 use super::handshake::Origin;
 use super::node_table::{Address, Node, Standing};
 use super::seeds::Seeds;
-use super::{Cluster, Event, Turn};
+use super::{Cluster, Event, StepContext};
 use crate::engine::api::Refusal;
 use crate::types::{NodeId, NodeIndex, UnixMillis};
 
@@ -16,30 +16,34 @@ impl Cluster {
         ip: IpAddr,
         port: u16,
         bus_port: u16,
-        turn: &mut Turn<'_>,
+        step: &mut StepContext<'_>,
     ) -> Result<(), Refusal> {
         let Some(address) = Address::new(ip, port, Some(bus_port)) else { return Ok(()) };
-        self.invite(address, Origin::Operator, turn)
+        self.invite(address, Origin::Operator, step)
     }
 
     /// Runs CLUSTER LEAVING: sets the flag and pings the linked members, so that they learn of it at once.
-    pub(in crate::engine) fn set_leaving(&mut self, leaving: bool, turn: &mut Turn<'_>) {
+    pub(in crate::engine) fn set_leaving(&mut self, leaving: bool, step: &mut StepContext<'_>) {
         self.leaving = leaving;
         self.unsaved = true;
         // Disque 1.0-rc1 waits for the next regular ping, which may take half the node timeout.
         for node in self.table.linked().iter() {
-            self.ping(node, turn);
+            self.ping(node, step);
         }
     }
 
     /// Runs CLUSTER FORGET: removes a node and bans it from rejoining through gossip, or cancels the handshake that
     /// is listed under `id`.
-    pub(in crate::engine) fn forget(&mut self, id: NodeId, turn: &mut Turn<'_>) -> Result<(), Refusal> {
+    pub(in crate::engine) fn forget(
+        &mut self,
+        id: NodeId,
+        step: &mut StepContext<'_>,
+    ) -> Result<(), Refusal> {
         if id == self.me() {
             return Err(Refusal::ForgetMyself);
         }
         if let Some(at) = self.handshakes.iter().position(|handshake| handshake.name == id) {
-            self.drop_handshake(at, turn);
+            self.drop_handshake(at, step);
             return Ok(());
         }
         let row = self.table.find(&id);
@@ -47,24 +51,24 @@ impl Cluster {
             return Err(Refusal::UnknownNode(id));
         };
         tracing::info!("node {} is forgotten", self.table[node].name());
-        self.close_link(node, turn);
+        self.close_link(node, step);
         self.drop_reports_of(node);
         self.table.update(node, |row| *row = Node::new(id, Standing::Forgotten, None, UnixMillis::NEVER));
-        self.forgotten.remember(id, turn.now);
+        self.forgotten.remember(id, step.now);
         self.seeds.stop_counting();
         self.unsaved = true;
         self.events.push(Event::Forgotten(node));
-        self.review_lag(turn);
-        self.review_acceptance(turn);
+        self.review_lag(step);
+        self.review_acceptance(step);
         Ok(())
     }
 
     /// Forgets a non-member that jobs name as a holder, after a member has reported it as forgotten.
     ///
     /// Does nothing if `id` is a member: only an operator removes members.
-    pub(in crate::engine) fn forget_stranger(&mut self, id: NodeId, turn: &mut Turn<'_>) {
-        if self.table.find(&id).is_some_and(|node| self.is_stranger(node)) {
-            _ = self.forget(id, turn);
+    pub(in crate::engine) fn forget_non_member(&mut self, id: NodeId, step: &mut StepContext<'_>) {
+        if self.table.find(&id).is_some_and(|node| self.is_non_member(node)) {
+            _ = self.forget(id, step);
         }
     }
 
@@ -77,19 +81,19 @@ impl Cluster {
     /// the next start.
     ///
     /// No job may still refer to another node. `me` is this node's new ID, if it gets one.
-    pub(in crate::engine) fn reset(&mut self, me: Option<NodeId>, turn: &mut Turn<'_>) {
+    pub(in crate::engine) fn reset(&mut self, me: Option<NodeId>, step: &mut StepContext<'_>) {
         while !self.handshakes.is_empty() {
-            self.drop_handshake(0, turn);
+            self.drop_handshake(0, step);
         }
         let rows: Vec<NodeIndex> = self.table.iter().map(|(node, _)| node).collect();
         for node in rows {
-            self.close_link(node, turn);
+            self.close_link(node, step);
             self.table.remove(node);
         }
         self.forgotten.clear();
         self.seeds = Seeds::none();
-        self.review_lag(turn);
-        self.review_acceptance(turn);
+        self.review_lag(step);
+        self.review_acceptance(step);
         if let Some(me) = me {
             self.table.rename_me(me);
         }

@@ -10,7 +10,7 @@
 
 use rand::Rng as _;
 
-use super::{Cluster, Event, Turn};
+use super::{Cluster, Event, StepContext};
 use crate::bus::internal::Message;
 use crate::types::{Millis, NodeId, NodeIndex, NodeSet, UnixMillis, limits};
 
@@ -24,8 +24,8 @@ const CONNECT_BACK_TIMEOUT: Millis = Millis(5000);
 const ADDRESS_PROBE_TIMEOUT: Millis = Millis(1000);
 
 /// Returns how long a ping may go unanswered before the node's alternate address is tried.
-pub(super) fn probe_timeout(turn: &Turn<'_>) -> Millis {
-    ADDRESS_PROBE_TIMEOUT.min(Millis(turn.settings.node_timeout.0 / 2))
+pub(super) fn probe_timeout(step: &StepContext<'_>) -> Millis {
+    ADDRESS_PROBE_TIMEOUT.min(Millis(step.settings.node_timeout.0 / 2))
 }
 
 /// Formats a duration for the log.
@@ -38,75 +38,75 @@ fn seconds(span: Millis) -> String {
 }
 
 /// Returns how long a failure report stays valid.
-fn report_lifetime(turn: &Turn<'_>) -> Millis {
-    Millis(turn.settings.node_timeout.0.saturating_mul(2))
+fn report_lifetime(step: &StepContext<'_>) -> Millis {
+    Millis(step.settings.node_timeout.0.saturating_mul(2))
 }
 
 impl Cluster {
     /// Sends the pings that are due, closes broken links, and suspects silent members. Runs on every tick.
-    pub(super) fn watch_nodes(&mut self, turn: &mut Turn<'_>) {
-        if self.random_ping_at <= turn.now {
-            self.random_ping_at = turn.now + RANDOM_PING_INTERVAL;
-            self.ping_random_member(turn);
+    pub(super) fn watch_nodes(&mut self, step: &mut StepContext<'_>) {
+        if self.random_ping_at <= step.now {
+            self.random_ping_at = step.now + RANDOM_PING_INTERVAL;
+            self.ping_random_member(step);
         }
         for node in self.table.members().iter() {
-            self.watch(node, turn);
+            self.watch(node, step);
         }
         self.end_ping_round();
-        self.review_lag(turn);
+        self.review_lag(step);
     }
 
     /// Pings a member if a ping is due. If a ping is outstanding, tries the alternate address, closes the link or
     /// suspects the member, depending on how long the ping has waited.
-    fn watch(&mut self, node: NodeIndex, turn: &mut Turn<'_>) {
+    fn watch(&mut self, node: NodeIndex, step: &mut StepContext<'_>) {
         let row = &self.table[node];
-        let timeout = turn.settings.node_timeout;
-        let ping_age = row.ping_sent.map(|ping| turn.now.since(ping));
+        let timeout = step.settings.node_timeout;
+        let ping_age = row.ping_sent.map(|ping| step.now.since(ping));
         if ping_age.is_none() {
             let (watched, interval) = self.watched;
             let interval = if watched.contains(node) { interval } else { self.ping_interval() };
-            let quiet = row.pong_received.is_none_or(|pong| turn.now.since(pong) > Millis(timeout.0 / 2))
-                || row.last_exchange().is_none_or(|at| turn.now.since(at) >= interval)
+            let quiet = row.pong_received.is_none_or(|pong| step.now.since(pong) > Millis(timeout.0 / 2))
+                || row.last_exchange().is_none_or(|at| step.now.since(at) >= interval)
                 || self.lag.wants_ping(node);
             if quiet {
-                self.ping(node, turn);
+                self.ping(node, step);
             }
             return;
         }
         if let Some(alternate_address) = row.alternate_address
-            && ping_age > Some(probe_timeout(turn))
-            && row.link.is_some_and(|link| turn.now.since(link.opened) > probe_timeout(turn))
+            && ping_age > Some(probe_timeout(step))
+            && row.link.is_some_and(|link| step.now.since(link.opened) > probe_timeout(step))
         {
-            return self.move_node(node, alternate_address, turn);
+            return self.move_node(node, alternate_address, step);
         }
         // A node that has lost its address to another one will not restart there, so nothing is gained by waiting for it.
-        let is_replaced = row.address.is_none() && row.absence.has_exited(turn.now);
+        let is_replaced = row.address.is_none() && row.absence.has_exited(step.now);
         let suspect = (ping_age > Some(timeout) || is_replaced) && !row.pfail && !row.fail;
-        if self.should_close_link(node, turn) {
-            self.close_link(node, turn);
+        if self.should_close_link(node, step) {
+            self.close_link(node, step);
         }
 
         if suspect {
             self.table.update(node, |row| row.pfail = true);
-            self.mark_away(node, turn.now);
+            self.mark_away(node, step.now);
             let row = &self.table[node];
-            let silence = row.away_since.map_or(timeout, |since| turn.now.since(since));
+            let silence = row.away_since.map_or(timeout, |since| step.now.since(since));
             tracing::warn!(
                 "node {} does not answer since {}{}",
                 row.name(),
                 seconds(silence),
                 self.refusal_log_suffix()
             );
-            self.seeds.retry_soon(turn.now);
+            self.seeds.retry_soon(step.now);
             self.events.push(Event::Suspected(node));
-            self.fail_if_majority_agrees(node, turn);
+            self.fail_if_majority_agrees(node, step);
             if self.table[node].pfail {
                 // Heartbeats carry the suspicion, and the node's jobs wait until a majority shares it.
                 self.table
                     .linked()
                     .without(NodeSet::only(node))
                     .iter()
-                    .for_each(|other| self.ping(other, turn));
+                    .for_each(|other| self.ping(other, step));
             }
         }
     }
@@ -114,12 +114,12 @@ impl Cluster {
     /// Detects that other nodes answer, but that none of them treats this node as a member, and logs each change.
     ///
     /// PONGs alone do not show membership, since non-members get them too. Only a ping from the peer does.
-    pub(super) fn detect_refusal(&mut self, turn: &Turn<'_>) {
-        let timeout = turn.settings.node_timeout;
+    pub(super) fn detect_refusal(&mut self, step: &StepContext<'_>) {
+        let timeout = step.settings.node_timeout;
         let (mut answering, mut accepting) = (0, 0);
         for node in self.table.members().iter() {
             let row = &self.table[node];
-            let answers = row.pong_received.is_some_and(|pong| turn.now.since(pong) <= timeout);
+            let answers = row.pong_received.is_some_and(|pong| step.now.since(pong) <= timeout);
             let Some(link) = row.link.filter(|link| link.answered && answers && !row.pfail) else { continue };
             answering += 1;
             // Members ping each other twice per node timeout, and connect back to a new member at once. The limits
@@ -129,8 +129,8 @@ impl Cluster {
             } else {
                 Millis(timeout.0 * 2).max(Millis(CONNECT_BACK_TIMEOUT.0 * 2))
             };
-            let since = row.heard.unwrap_or_default().max(link.opened);
-            accepting += u64::from(turn.now.since(since) <= limit);
+            let since = row.ping_received.unwrap_or_default().max(link.opened);
+            accepting += u64::from(step.now.since(since) <= limit);
         }
         let refused = answering > 0 && accepting == 0;
         if refused == std::mem::replace(&mut self.refused, refused) {
@@ -148,7 +148,7 @@ impl Cluster {
             tracing::warn!(
                 "this node is no member of the cluster: others answer, but do not call back; it takes no jobs. \
                 They have a full node table, were told to forget it, or cannot reach its port for nodes, {}",
-                turn.settings.bus_port
+                step.settings.bus_port
             );
         }
     }
@@ -178,11 +178,11 @@ impl Cluster {
 
     /// Pings the longest-silent of a few randomly drawn members. Called once a second, so that this node has recent
     /// information well before the node timeout.
-    fn ping_random_member(&mut self, turn: &mut Turn<'_>) {
+    fn ping_random_member(&mut self, step: &mut StepContext<'_>) {
         let total = self.known();
         let mut oldest: Option<NodeIndex> = None;
         for _ in 0..PING_DRAWS {
-            let Some(node) = self.nth_member(turn.chance.next_u64() % total) else { continue };
+            let Some(node) = self.nth_member(step.rng.next_u64() % total) else { continue };
             let row = &self.table[node];
             if row.link_up().is_none() || row.ping_sent.is_some() || self.watched.0.contains(node) {
                 continue;
@@ -193,7 +193,7 @@ impl Cluster {
             }
         }
         if let Some(node) = oldest {
-            self.ping(node, turn);
+            self.ping(node, step);
         }
     }
 
@@ -208,8 +208,8 @@ impl Cluster {
 
     /// Handles a PONG on this node's link to a member: clears PFAIL and FAIL, and reports the member as back if it
     /// was away.
-    pub(super) fn pong(&mut self, node: NodeIndex, turn: &mut Turn<'_>) {
-        let now = turn.now;
+    pub(super) fn pong(&mut self, node: NodeIndex, step: &mut StepContext<'_>) {
+        let now = step.now;
         let is_late = self.measure_round_trip(node, now);
         let (first, pfail, fail) = self.table.update(node, |row| {
             let before = (row.link.is_some_and(|link| !link.answered), row.pfail, row.fail);
@@ -236,11 +236,11 @@ impl Cluster {
             self.events.push(Event::Back(node));
         }
         if self.lagging().contains(node) {
-            self.review_lag(turn);
+            self.review_lag(step);
         }
         // A late answer does not show that the node answers in time again.
         if is_late {
-            self.ping(node, turn);
+            self.ping(node, step);
         }
     }
 
@@ -251,10 +251,10 @@ impl Cluster {
         source: NodeIndex,
         node: NodeIndex,
         failing: bool,
-        turn: &mut Turn<'_>,
+        step: &mut StepContext<'_>,
     ) {
-        let now = turn.now;
-        let lifetime = report_lifetime(turn);
+        let now = step.now;
+        let lifetime = report_lifetime(step);
         let is_fresh = |at| now.since(at) <= lifetime;
         if !failing && self.table[node].reports.is_empty() {
             return;
@@ -266,21 +266,21 @@ impl Cluster {
             }
         });
         if failing {
-            self.fail_if_majority_agrees(node, turn);
+            self.fail_if_majority_agrees(node, step);
         }
     }
 
     /// Marks a node as failed if this node suspects it and a majority does.
     ///
     /// Members that have failed before do not count: they cannot vote, and replaced nodes stay members until they are removed.
-    fn fail_if_majority_agrees(&mut self, node: NodeIndex, turn: &mut Turn<'_>) {
+    fn fail_if_majority_agrees(&mut self, node: NodeIndex, step: &mut StepContext<'_>) {
         let row = &self.table[node];
         if !row.pfail || row.fail {
             return;
         }
-        let lifetime = report_lifetime(turn);
+        let lifetime = report_lifetime(step);
         let counts = |(reporter, at): &&(NodeIndex, UnixMillis)| {
-            turn.now.since(*at) <= lifetime && !self.table[*reporter].fail
+            step.now.since(*at) <= lifetime && !self.table[*reporter].fail
         };
         let votes = 1 + row.reports.iter().filter(counts).count() as u32;
         if votes <= self.alive().len() / 2 {
@@ -292,7 +292,7 @@ impl Cluster {
             row.name()
         );
         self.set_fail(node);
-        self.send_all(self.table.linked(), &Message::Fail { node: id }, turn.out);
+        self.send_all(self.table.linked(), &Message::Fail { node: id }, step.out);
     }
 
     fn set_fail(&mut self, node: NodeIndex) {
@@ -305,27 +305,32 @@ impl Cluster {
     }
 
     /// Handles a FAIL message, in which `sender` says that a majority considers node `id` failed.
-    pub(in crate::engine) fn fail_message(&mut self, sender: NodeIndex, id: NodeId, turn: &mut Turn<'_>) {
+    pub(in crate::engine) fn fail_message(
+        &mut self,
+        sender: NodeIndex,
+        id: NodeId,
+        step: &mut StepContext<'_>,
+    ) {
         let Some(node) = self.table.find_member(&id) else { return };
         let row = &self.table[node];
         if row.fail {
             return;
         }
-        let recent = Millis(turn.settings.node_timeout.0 / 2);
+        let recent = Millis(step.settings.node_timeout.0 / 2);
         let answers =
-            row.link_up().is_some() && row.pong_received.is_some_and(|pong| turn.now.since(pong) <= recent);
+            row.link_up().is_some() && row.pong_received.is_some_and(|pong| step.now.since(pong) <= recent);
         let is_ping_pending = row.ping_sent.is_some();
         if answers && !row.pfail {
             let (name, by) = (row.name(), self.table[sender].name());
             tracing::info!("node {name} answers, although node {by} says that it has failed");
-            self.record_report(sender, node, true, turn);
+            self.record_report(sender, node, true, step);
         } else {
             let (name, by) = (row.name(), self.table[sender].name());
             tracing::warn!("node {name} has failed, says node {by}; its jobs get new replicas");
             self.set_fail(node);
         }
         if !is_ping_pending {
-            self.ping(node, turn);
+            self.ping(node, step);
         }
     }
 
@@ -343,12 +348,12 @@ impl Cluster {
     }
 
     /// Returns the suspected members, followed by the failed ones.
-    pub(in crate::engine) fn out_of_reach(&self) -> impl Iterator<Item = NodeIndex> {
+    pub(in crate::engine) fn suspected_or_failed(&self) -> impl Iterator<Item = NodeIndex> {
         self.suspects().chain(self.table.members().iter().filter(|node| self.table[*node].fail))
     }
 
     /// Returns this node and the members whose latest report says that they cannot reach `suspect` either.
-    pub(in crate::engine) fn cut_off_from(&self, suspect: NodeIndex) -> NodeSet {
+    pub(in crate::engine) fn unable_to_reach(&self, suspect: NodeIndex) -> NodeSet {
         let reporters = self.table[suspect].reports.iter().map(|(reporter, _)| NodeSet::only(*reporter));
         reporters
             .fold(NodeSet::only(NodeIndex::MYSELF), NodeSet::union)

@@ -12,7 +12,7 @@ use super::failure::probe_timeout;
 use super::handshake::Origin;
 use super::links::Owner;
 use super::node_table::{Address, Dial};
-use super::{Cluster, Event, Turn};
+use super::{Cluster, Event, StepContext};
 use crate::bus::internal::Message;
 use crate::bus::{Features, Gossip, Header, NodeFlags};
 use crate::engine::api::effect::SendTo;
@@ -47,7 +47,7 @@ impl Cluster {
         header: &Header,
         heartbeat: Heartbeat,
         gossip: &[Gossip],
-        turn: &mut Turn<'_>,
+        step: &mut StepContext<'_>,
     ) {
         let owner = match via {
             Via::Peer { .. } => None,
@@ -57,15 +57,15 @@ impl Cluster {
             },
         };
         if header.sender == self.me() {
-            return self.on_own_id(via, owner, heartbeat, turn);
+            return self.on_own_id(via, owner, heartbeat, step);
         }
         if heartbeat != Heartbeat::Pong {
-            self.answer(via, header, heartbeat, turn);
+            self.answer(via, header, heartbeat, step);
         }
         match owner {
-            Some(Owner::Handshake(at)) if !self.complete_handshake(at, header, turn) => return,
+            Some(Owner::Handshake(at)) if !self.complete_handshake(at, header, step) => return,
             Some(Owner::Node(node)) if self.table.id(node) != header.sender => {
-                return self.on_answer_from_other_node(node, header, turn);
+                return self.on_answer_from_other_node(node, header, step);
             }
             _ => {}
         }
@@ -79,26 +79,26 @@ impl Cluster {
             heartbeat == Heartbeat::Pong && self.table[sender].link.is_some_and(|link| !link.answered);
         match via {
             Via::Peer { from, .. } if heartbeat != Heartbeat::Pong => {
-                self.on_member_ping(sender, header, from, turn)
+                self.on_member_ping(sender, header, from, step)
             }
             Via::Own(_) if heartbeat == Heartbeat::Pong => {
                 self.read_removal_notice(sender, gossip);
-                self.on_member_pong(sender, header, turn)
+                self.on_member_pong(sender, header, step)
             }
             _ => {}
         }
         if heartbeat == Heartbeat::Meet {
             self.events.push(Event::MeetsAgain(sender));
         }
-        self.learn_from_header(sender, header, turn);
+        self.learn_from_header(sender, header, step);
         if answers_first && matches!(via, Via::Own(_)) {
             self.events.push(Event::Answers(sender));
         }
-        self.review_acceptance(turn);
+        self.review_acceptance(step);
         // Ignore the gossip of a member that has forgotten this node: it describes a cluster that this node has
         // left.
         if !self.table[sender].has_forgotten_me {
-            self.apply_gossip(sender, gossip, turn);
+            self.apply_gossip(sender, gossip, step);
         }
     }
 
@@ -109,10 +109,10 @@ impl Cluster {
         to: SendTo,
         heartbeat: Heartbeat,
         features: Option<Features>,
-        turn: &mut Turn<'_>,
+        step: &mut StepContext<'_>,
     ) {
-        let gossip = self.gossip(turn);
-        self.send_heartbeat(to, heartbeat, gossip, features, turn);
+        let gossip = self.gossip(step);
+        self.send_heartbeat(to, heartbeat, gossip, features, step);
     }
 
     fn send_heartbeat(
@@ -121,7 +121,7 @@ impl Cluster {
         heartbeat: Heartbeat,
         mut gossip: Vec<Gossip>,
         features: Option<Features>,
-        turn: &mut Turn<'_>,
+        step: &mut StepContext<'_>,
     ) {
         if features.is_none() {
             // Leave out nodes with a non-default bus port. A receiver without features would dial the default port.
@@ -133,28 +133,34 @@ impl Cluster {
             Heartbeat::Meet => Message::Meet { gossip },
         };
         self.messages_sent += 1;
-        turn.out.push(Effect::Send { to, message: Outgoing::Other(Box::new(message)) });
+        step.out.push(Effect::Send { to, message: Outgoing::Other(Box::new(message)) });
     }
 
     /// Handles a heartbeat that carries this node's own ID: either this node has connected to itself, or another
     /// node uses the same ID.
-    fn on_own_id(&mut self, via: Via, owner: Option<Owner>, heartbeat: Heartbeat, turn: &mut Turn<'_>) {
+    fn on_own_id(
+        &mut self,
+        via: Via,
+        owner: Option<Owner>,
+        heartbeat: Heartbeat,
+        step: &mut StepContext<'_>,
+    ) {
         match owner {
             Some(Owner::Handshake(at)) => {
-                let handshake = self.drop_handshake(at, turn);
+                let handshake = self.drop_handshake(at, step);
                 let me = self.me();
                 self.seeds.met(handshake.address, me);
                 tracing::debug!("{} is an address of this node itself", handshake.address.client());
             }
-            Some(Owner::Node(node)) => self.lose_address(node, turn),
+            Some(Owner::Node(node)) => self.lose_address(node, step),
             None => {
                 // If this is the accepting end of a handshake with this node itself, the PONG ends that handshake.
                 if let Via::Peer { link, .. } = via
                     && heartbeat != Heartbeat::Pong
                 {
-                    self.send_with_gossip(SendTo::Peer(link), Heartbeat::Pong, None, turn);
+                    self.send_with_gossip(SendTo::Peer(link), Heartbeat::Pong, None, step);
                 }
-                if self.handshakes.is_empty() && self.warnings.own_id.is_due(turn.now) {
+                if self.handshakes.is_empty() && self.warnings.own_id.is_due(step.now) {
                     let from =
                         if let Via::Peer { from, .. } = via { from.to_string() } else { String::new() };
                     tracing::warn!(
@@ -167,28 +173,28 @@ impl Cluster {
     }
 
     /// Answers a PING or MEET with a PONG. A MEET from a non-member also begins a handshake with it.
-    fn answer(&mut self, via: Via, header: &Header, heartbeat: Heartbeat, turn: &mut Turn<'_>) {
+    fn answer(&mut self, via: Via, header: &Header, heartbeat: Heartbeat, step: &mut StepContext<'_>) {
         let to = match via {
             Via::Own(link) => SendTo::Own(link),
             Via::Peer { link, from, to } => {
-                self.learn_own_ip(to, heartbeat, turn);
+                self.learn_own_ip(to, heartbeat, step);
                 if heartbeat == Heartbeat::Meet && self.table.find_member(&header.sender).is_none() {
-                    self.on_meet_from_non_member(header, from, turn);
+                    self.on_meet_from_non_member(header, from, step);
                 }
                 SendTo::Peer(link)
             }
         };
-        let mut gossip = self.gossip(turn);
-        gossip.extend(header.features.and_then(|_| self.removal_notice(header.sender, turn.now)));
-        self.send_heartbeat(to, Heartbeat::Pong, gossip, header.features, turn);
+        let mut gossip = self.gossip(step);
+        gossip.extend(header.features.and_then(|_| self.removal_notice(header.sender, step.now)));
+        self.send_heartbeat(to, Heartbeat::Pong, gossip, header.features, step);
     }
 
-    fn on_meet_from_non_member(&mut self, header: &Header, from: IpAddr, turn: &mut Turn<'_>) {
+    fn on_meet_from_non_member(&mut self, header: &Header, from: IpAddr, step: &mut StepContext<'_>) {
         let Some(address) = Address::announced(header, from) else { return };
         // A MEET lifts the sender's ban, even if this node was told to forget it.
         self.unsaved |= self.forgotten.unban(&header.sender);
         // If the handshake is refused for lack of capacity, the sender will repeat its MEET.
-        let _ = self.invite(address, Origin::Stranger, turn);
+        let _ = self.invite(address, Origin::Stranger, step);
     }
 
     /// Learns this node's IP address from `to`, the local address of an incoming link, which is the only place to
@@ -196,12 +202,12 @@ impl Cluster {
     ///
     /// The known address is replaced on a MEET, or when no peer has used it for a node timeout: the machine's
     /// address may change while the process runs.
-    fn learn_own_ip(&mut self, to: IpAddr, heartbeat: Heartbeat, turn: &Turn<'_>) {
+    fn learn_own_ip(&mut self, to: IpAddr, heartbeat: Heartbeat, step: &StepContext<'_>) {
         let to = to.to_canonical();
-        let is_unused = turn.now.since(self.ip_used) > turn.settings.node_timeout;
+        let is_unused = step.now.since(self.ip_used) > step.settings.node_timeout;
         let may_replace = heartbeat == Heartbeat::Meet || self.ip.is_none() || is_unused;
         if self.ip == Some(to) || may_replace {
-            self.ip_used = turn.now;
+            self.ip_used = step.now;
         }
         if may_replace && !to.is_unspecified() && self.ip != Some(to) {
             self.ip = Some(to);
@@ -211,24 +217,24 @@ impl Cluster {
 
     /// Handles an answer from a different node at the address of member `node`. If the sender is a member too,
     /// records that it was seen there: nodes that restart together may swap addresses.
-    fn on_answer_from_other_node(&mut self, node: NodeIndex, header: &Header, turn: &mut Turn<'_>) {
+    fn on_answer_from_other_node(&mut self, node: NodeIndex, header: &Header, step: &mut StepContext<'_>) {
         let address = self.table[node].address;
-        self.lose_address(node, turn);
+        self.lose_address(node, step);
         if let (Some(other), Some(address)) = (self.table.find_member(&header.sender), address) {
-            self.seen_at(other, Address::announced(header, address.ip).unwrap_or(address), turn);
+            self.seen_at(other, Address::announced(header, address.ip).unwrap_or(address), step);
         }
     }
 
     /// Drops a member's address because another node answers there, and switches to the alternate address, if any.
-    fn lose_address(&mut self, node: NodeIndex, turn: &mut Turn<'_>) {
+    fn lose_address(&mut self, node: NodeIndex, step: &mut StepContext<'_>) {
         tracing::warn!(
             "another node answers at the address of node {}; it is looked for",
             self.table[node].name()
         );
-        self.mark_away(node, turn.now);
+        self.mark_away(node, step.now);
         let alternate_address = self.table.update(node, |row| row.alternate_address.take());
-        self.close_link(node, turn);
-        let now = turn.now;
+        self.close_link(node, step);
+        let now = step.now;
         self.table.update(node, |row| {
             row.address = alternate_address;
             row.answered_at = None;
@@ -238,32 +244,32 @@ impl Cluster {
                 row.absence.note_refusal(now);
             }
         });
-        self.seeds.retry_soon(turn.now);
+        self.seeds.retry_soon(step.now);
         self.unsaved = true;
     }
 
     /// Handles a PING or MEET on a link that the member opened, which proves that the member knows this node.
-    fn on_member_ping(&mut self, node: NodeIndex, header: &Header, from: IpAddr, turn: &mut Turn<'_>) {
-        let (now, address) = (turn.now, Address::announced(header, from));
+    fn on_member_ping(&mut self, node: NodeIndex, header: &Header, from: IpAddr, step: &mut StepContext<'_>) {
+        let (now, address) = (step.now, Address::announced(header, from));
         self.table.update(node, |row| {
             row.needs_meet = false;
-            row.heard = Some(now);
+            row.ping_received = Some(now);
             row.is_translated = row.answers() && address != row.address;
         });
         if let Some(address) = address {
-            self.seen_at(node, address, turn);
+            self.seen_at(node, address, step);
         }
     }
 
     /// Handles a PONG on this node's link to a member, which confirms the address that was dialed.
-    fn on_member_pong(&mut self, node: NodeIndex, header: &Header, turn: &mut Turn<'_>) {
+    fn on_member_pong(&mut self, node: NodeIndex, header: &Header, step: &mut StepContext<'_>) {
         self.learn_client_port(node, header);
         let row = &self.table[node];
         // An address that the member announces explicitly, on a link that has reached it, can be trusted.
         let announced = header.ip.and_then(|ip| Address::announced(header, ip));
         if let Some(alternate_address) = row.alternate_address
             && row.answered_at != Some(alternate_address)
-            && self.warnings.two_addresses.is_due(turn.now)
+            && self.warnings.two_addresses.is_due(step.now)
         {
             let (node, from) = (row.name(), alternate_address.ip);
             tracing::warn!(
@@ -282,12 +288,12 @@ impl Cluster {
             tracing::info!("node {} has moved there from {}", self.table[node].name(), before.client());
         }
         self.unsaved |= address != before;
-        self.pong(node, turn);
+        self.pong(node, step);
         if let Some(address) = announced
             && self.table[node].address != Some(address)
-            && self.may_probe_address(node, turn)
+            && self.may_probe_address(node, step)
         {
-            self.move_node(node, address, turn);
+            self.move_node(node, address, step);
         }
     }
 
@@ -310,39 +316,39 @@ impl Cluster {
     /// pinged first, and dropped only if it stays silent. This probe runs at most once per node timeout: behind
     /// NAT, every connection comes from a different address, and two nodes would otherwise trigger each other's
     /// probes for ever.
-    pub(super) fn seen_at(&mut self, node: NodeIndex, address: Address, turn: &mut Turn<'_>) {
+    pub(super) fn seen_at(&mut self, node: NodeIndex, address: Address, step: &mut StepContext<'_>) {
         let row = &self.table[node];
         if row.address == Some(address) {
-            return self.reconnect_now(node, turn);
+            return self.reconnect_now(node, step);
         }
         let answers = row.link.is_some_and(|link| link.up && link.answered)
-            && row.ping_sent.is_none_or(|ping| turn.now.since(ping) <= probe_timeout(turn));
+            && row.ping_sent.is_none_or(|ping| step.now.since(ping) <= probe_timeout(step));
         if !answers {
             // Give a connection to the known address that was just opened time to succeed.
             let is_connecting = row
                 .link
-                .is_some_and(|link| !link.answered && turn.now.since(link.opened) <= probe_timeout(turn));
+                .is_some_and(|link| !link.answered && step.now.since(link.opened) <= probe_timeout(step));
             if is_connecting {
                 return self.table.update(node, |row| row.alternate_address = Some(address));
             }
-            return self.move_node(node, address, turn);
+            return self.move_node(node, address, step);
         }
         let is_ping_pending = row.ping_sent.is_some();
-        if !self.may_probe_address(node, turn) {
+        if !self.may_probe_address(node, step) {
             return;
         }
         self.table.update(node, |row| row.alternate_address = Some(address));
         if !is_ping_pending {
-            self.ping(node, turn);
+            self.ping(node, step);
         }
     }
 
     /// Whether a member's address may be probed now. If so, records the probe, which limits probes to one per node
     /// timeout.
-    fn may_probe_address(&mut self, node: NodeIndex, turn: &Turn<'_>) -> bool {
-        let now = turn.now;
+    fn may_probe_address(&mut self, node: NodeIndex, step: &StepContext<'_>) -> bool {
+        let now = step.now;
         self.table.update(node, |row| {
-            let may = row.probed_at.is_none_or(|at| now.since(at) >= turn.settings.node_timeout);
+            let may = row.probed_at.is_none_or(|at| now.since(at) >= step.settings.node_timeout);
             if may {
                 row.probed_at = Some(now);
             }
@@ -352,11 +358,11 @@ impl Cluster {
 
     /// Reconnects to a member at `address`. Keeps the previous address as the alternate, since the new one may be a
     /// source address that accepts no connections.
-    pub(super) fn move_node(&mut self, node: NodeIndex, address: Address, turn: &mut Turn<'_>) {
+    pub(super) fn move_node(&mut self, node: NodeIndex, address: Address, step: &mut StepContext<'_>) {
         let before = self.table[node].address;
         self.table.update(node, |row| row.alternate_address = None);
-        self.close_link(node, turn);
-        let now = turn.now;
+        self.close_link(node, step);
+        let now = step.now;
         self.table.update(node, |row| {
             row.address = Some(address);
             row.alternate_address = before;
@@ -366,7 +372,7 @@ impl Cluster {
     }
 
     /// Updates a member's leaving flag and features from its header.
-    fn learn_from_header(&mut self, node: NodeIndex, header: &Header, turn: &mut Turn<'_>) {
+    fn learn_from_header(&mut self, node: NodeIndex, header: &Header, step: &mut StepContext<'_>) {
         let row = &self.table[node];
         if row.leaving != header.leaving {
             self.table.update(node, |row| row.leaving = header.leaving);
@@ -379,27 +385,27 @@ impl Cluster {
             }
             self.unsaved = true;
         }
-        self.learn_features(node, header.features, turn);
+        self.learn_features(node, header.features, step);
     }
 
-    fn learn_features(&mut self, node: NodeIndex, features: Option<Features>, turn: &mut Turn<'_>) {
+    fn learn_features(&mut self, node: NodeIndex, features: Option<Features>, step: &mut StepContext<'_>) {
         if self.table[node].features == features {
             return;
         }
         self.table.update(node, |row| (row.features, row.last_features) = (features, features));
         if let Some(link) = self.table.link_up(node) {
-            turn.out.push(Effect::PeerFeatures { link, features });
+            step.out.push(Effect::PeerFeatures { link, features });
             let members = self.table.members();
             if features.is_some() && members.iter().any(|node| self.table[node].has_unusual_port()) {
                 // The first heartbeat left out members with a non-default bus port. Send them now.
-                self.ping(node, turn);
+                self.ping(node, step);
             }
         }
     }
 
     /// Applies a member's gossip: records its failure reports, and begins handshakes with nodes that are unknown
     /// here.
-    fn apply_gossip(&mut self, source: NodeIndex, gossip: &[Gossip], turn: &mut Turn<'_>) {
+    fn apply_gossip(&mut self, source: NodeIndex, gossip: &[Gossip], step: &mut StepContext<'_>) {
         for about in gossip.iter().take(MAX_GOSSIP_ENTRIES) {
             let address = about.ip.and_then(|ip| Address::new(ip, about.port, about.bus_port));
             let is_lost = about.flags.has(NodeFlags::NOADDR);
@@ -409,18 +415,18 @@ impl Cluster {
             match (self.table.find_member(&about.node), address) {
                 (Some(node), address) => {
                     let failing = about.flags.has(NodeFlags::PFAIL) || about.flags.has(NodeFlags::FAIL);
-                    self.record_report(source, node, failing, turn);
-                    self.search_at_gossiped_address(node, about, address, turn);
+                    self.record_report(source, node, failing, step);
+                    self.search_at_gossiped_address(node, about, address, step);
                 }
                 (None, _)
                     if about.flags.has(NodeFlags::HANDSHAKE)
-                        || self.forgotten.contains(&about.node, turn.now) => {}
+                        || self.forgotten.contains(&about.node, step.now) => {}
                 (None, address) => {
                     let address = address.filter(|_| !is_lost);
-                    self.unmet.note(about, address.is_some(), turn);
+                    self.unmet.note(about, address.is_some(), step);
                     if let Some(address) = address {
                         // If there is no capacity now, later gossip will mention the node again.
-                        let _ = self.invite(address, Origin::Gossip, turn);
+                        let _ = self.invite(address, Origin::Gossip, step);
                     }
                 }
             }
@@ -434,7 +440,7 @@ impl Cluster {
         node: NodeIndex,
         about: &Gossip,
         address: Option<Address>,
-        turn: &mut Turn<'_>,
+        step: &mut StepContext<'_>,
     ) {
         let row = &self.table[node];
         if !row.pfail && !row.fail && row.address.is_some() {
@@ -449,7 +455,7 @@ impl Cluster {
         if let Some(address) = address
             && !row.address.is_some_and(is_same)
         {
-            let _ = self.begin_handshake(address, Origin::Search, turn);
+            let _ = self.begin_handshake(address, Origin::Search, step);
         }
     }
 
@@ -458,9 +464,9 @@ impl Cluster {
     /// Draws nodes at random as RC1 does, with two differences: unreachable nodes are always included, and need no
     /// link to be included. A majority on a failure then forms sooner, and each side of a network partition learns
     /// which nodes belong to it.
-    fn gossip(&mut self, turn: &mut Turn<'_>) -> Vec<Gossip> {
+    fn gossip(&mut self, step: &mut StepContext<'_>) -> Vec<Gossip> {
         let mut chosen = NodeSet::EMPTY;
-        self.out_of_reach().take(MAX_SUSPECTS).for_each(|node| chosen.insert(node));
+        self.suspected_or_failed().take(MAX_SUSPECTS).for_each(|node| chosen.insert(node));
         let total = self.known();
         let mut available = total.saturating_sub(2);
         let wanted = MIN_GOSSIP.max(total / 10).min(available);
@@ -469,7 +475,7 @@ impl Cluster {
             if drawn == wanted || available == 0 {
                 break;
             }
-            let position = turn.chance.next_u64() % total;
+            let position = step.rng.next_u64() % total;
             let Some(node) = self.nth_member(position) else {
                 // Position 0 is this node, and the last positions are handshakes.
                 available -= u64::from(position != 0);
@@ -492,7 +498,7 @@ impl Cluster {
         chosen
             .iter()
             .map(|node| self.gossip_about(node))
-            .chain(self.unmet_suspects(turn.now).take(MAX_SUSPECTS))
+            .chain(self.unmet_suspects(step.now).take(MAX_SUSPECTS))
             .collect()
     }
 

@@ -9,7 +9,7 @@ use rand::Rng as _;
 
 use super::gossip::Heartbeat;
 use super::node_table::{Address, Dial, Link, Node, Standing};
-use super::{Cluster, Turn};
+use super::{Cluster, StepContext};
 use crate::bus::Header;
 use crate::engine::api::{Effect, Refusal};
 use crate::types::{Millis, NodeId, NodeSet, UnixMillis};
@@ -68,15 +68,15 @@ impl Cluster {
         &mut self,
         address: Address,
         origin: Origin,
-        turn: &mut Turn<'_>,
+        step: &mut StepContext<'_>,
     ) -> Result<(), Refusal> {
         if self.table.is_full() {
-            if self.warnings.table_full.is_due(turn.now) {
+            if self.warnings.table_full.is_due(step.now) {
                 tracing::warn!(ip = %address.ip, port = address.port, "the node table is full; another node cannot join");
             }
             return Err(Refusal::TooManyNodes);
         }
-        self.begin_handshake(address, origin, turn)
+        self.begin_handshake(address, origin, step)
     }
 
     /// Begins a handshake. If one with `address` is already in progress, only raises its origin to `origin`.
@@ -84,7 +84,7 @@ impl Cluster {
         &mut self,
         address: Address,
         origin: Origin,
-        turn: &mut Turn<'_>,
+        step: &mut StepContext<'_>,
     ) -> Result<(), Refusal> {
         let handshakes = &mut self.handshakes;
         if let Some(known) = handshakes.iter_mut().find(|other| other.address == address) {
@@ -92,14 +92,14 @@ impl Cluster {
             return Ok(());
         }
         if handshakes.iter().filter(|other| other.origin == origin).count() >= MAX_PER_ORIGIN {
-            if self.warnings.handshakes.is_due(turn.now) {
+            if self.warnings.handshakes.is_due(step.now) {
                 tracing::warn!(ip = %address.ip, port = address.port, ?origin, "too many handshakes, no more for now");
             }
             return Err(Refusal::TooManyHandshakes);
         }
         let mut name = [0; 20];
-        turn.chance.fill_bytes(&mut name);
-        let now = turn.now;
+        step.rng.fill_bytes(&mut name);
+        let now = step.now;
         self.wake(now);
         self.handshakes.push(Handshake {
             name: NodeId::from_bytes(name),
@@ -122,22 +122,22 @@ impl Cluster {
     }
 
     /// Removes the handshake at index `at` and closes its link.
-    pub(super) fn drop_handshake(&mut self, at: usize, turn: &mut Turn<'_>) -> Handshake {
+    pub(super) fn drop_handshake(&mut self, at: usize, step: &mut StepContext<'_>) -> Handshake {
         let handshake = self.handshakes.remove(at);
         if let Some(link) = handshake.link {
-            turn.out.push(Effect::CloseLink { link: link.id });
+            step.out.push(Effect::CloseLink { link: link.id });
         }
         handshake
     }
 
     /// Removes the handshakes that have timed out.
-    pub(super) fn drop_old_handshakes(&mut self, turn: &mut Turn<'_>) {
-        let timeout = turn.settings.node_timeout.max(MIN_HANDSHAKE_TIMEOUT);
+    pub(super) fn drop_old_handshakes(&mut self, step: &mut StepContext<'_>) {
+        let timeout = step.settings.node_timeout.max(MIN_HANDSHAKE_TIMEOUT);
         let mut at = 0;
         while let Some(handshake) = self.handshakes.get(at) {
-            if turn.now.since(handshake.began) > timeout {
-                let gone = self.drop_handshake(at, turn);
-                self.log_handshake_timeout(&gone, turn.now);
+            if step.now.since(handshake.began) > timeout {
+                let gone = self.drop_handshake(at, step);
+                self.log_handshake_timeout(&gone, step.now);
             } else {
                 at += 1;
             }
@@ -163,40 +163,45 @@ impl Cluster {
 
     /// Completes the handshake at index `at`, whose link has been answered. Returns true if the sender has become a
     /// member, and false if the handshake was dropped without adding one.
-    pub(super) fn complete_handshake(&mut self, at: usize, header: &Header, turn: &mut Turn<'_>) -> bool {
+    pub(super) fn complete_handshake(
+        &mut self,
+        at: usize,
+        header: &Header,
+        step: &mut StepContext<'_>,
+    ) -> bool {
         let Handshake { address, origin, .. } = self.handshakes[at];
         let id = header.sender;
         self.seeds.met(address, id);
         if let Some(known) = self.table.find_member(&id) {
-            self.drop_handshake(at, turn);
+            self.drop_handshake(at, step);
             if let Some(address) = Address::announced(header, address.ip) {
-                self.seen_at(known, address, turn);
+                self.seen_at(known, address, step);
             }
             return false;
         }
         if origin == Origin::Search {
-            self.drop_handshake(at, turn);
+            self.drop_handshake(at, step);
             return false;
         }
         let is_wanted = matches!(origin, Origin::Operator | Origin::Stranger);
-        if self.forgotten.contains(&id, turn.now) && !is_wanted {
+        if self.forgotten.contains(&id, step.now) && !is_wanted {
             tracing::debug!(node = %id, "a forgotten node stays forgotten");
-            self.drop_handshake(at, turn);
+            self.drop_handshake(at, step);
             return false;
         }
-        self.admit(at, id, turn)
+        self.admit(at, id, step)
     }
 
     /// Makes the peer of a handshake a member. Returns false if the node table is full.
-    fn admit(&mut self, at: usize, id: NodeId, turn: &mut Turn<'_>) -> bool {
-        let now = turn.now;
+    fn admit(&mut self, at: usize, id: NodeId, step: &mut StepContext<'_>) -> bool {
+        let now = step.now;
         let row = match self.table.find(&id) {
             Some(row) => row,
             None => match self.table.insert(Node::new(id, Standing::NonMember, None, now)) {
                 Some(row) => row,
                 None => {
                     tracing::warn!(node = %id, "the node table is full; another node cannot join");
-                    self.drop_handshake(at, turn);
+                    self.drop_handshake(at, step);
                     return false;
                 }
             },

@@ -11,7 +11,7 @@
 //! the node must also answer one of those, or some seconds must pass.
 
 use super::links::TICK;
-use super::{Cluster, Turn};
+use super::{Cluster, StepContext};
 use crate::bus::Features;
 use crate::bus::internal::Message;
 use crate::engine::api::Effects;
@@ -268,12 +268,12 @@ impl Cluster {
         &mut self,
         sender: NodeIndex,
         ids: &[NodeId],
-        turn: &mut Turn<'_>,
+        step: &mut StepContext<'_>,
     ) {
         let nodes = self.members().filter(|node| ids.contains(&self.id(node)));
-        self.table.update(sender, |row| row.lag.report = (nodes, turn.now));
+        self.table.update(sender, |row| row.lag.report = (nodes, step.now));
         self.ping_soon(nodes);
-        self.review_lag(turn);
+        self.review_lag(step);
     }
 
     /// The pings of this tick are sent.
@@ -282,9 +282,9 @@ impl Cluster {
     }
 
     /// Brings the states of all members up to date.
-    pub(super) fn review_lag(&mut self, turn: &mut Turn<'_>) {
+    pub(super) fn review_lag(&mut self, step: &mut StepContext<'_>) {
         let (now, members, timeout) =
-            (turn.now, self.members(), self.takeover_timeout(turn.settings.node_timeout));
+            (step.now, self.members(), self.takeover_timeout(step.settings.node_timeout));
         let speakers = std::mem::take(&mut self.lag.speakers);
         for node in members.iter() {
             let (owes_since, lag) = self.table.lag_mut(node);
@@ -299,11 +299,11 @@ impl Cluster {
         self.lag.lagging = members.filter(|node| self.table[node].lag.is_lagging);
         self.lag.avoided =
             members.filter(|node| now < self.table[node].lag.avoided_until).union(self.lag.lagging);
-        self.lag.full = self.those_with(Features::FULL);
+        self.lag.full = self.members_with(Features::FULL);
         self.lag.is_common = !self.has_member_without(Features::SILENCE);
         self.lag.silent = members.filter(|node| self.silent_since(node, timeout, now).is_some());
         self.find_down_members(timeout, now);
-        self.report_silence(now, turn.out);
+        self.report_silence(now, step.out);
     }
 
     /// A member that still sends messages is not down: its pings may wait behind a large transfer.
@@ -311,7 +311,7 @@ impl Cluster {
         let down = self.lag.silent.filter(|node| {
             let voters = self.alive();
             let votes = 1 + self.reporters_of_silence(node).intersection(voters).len();
-            now.since(self.table[node].lag.spoke_at.max(self.table[node].heard.unwrap_or_default()))
+            now.since(self.table[node].lag.spoke_at.max(self.table[node].ping_received.unwrap_or_default()))
                 >= timeout
                 && votes > voters.len() / 2
         });

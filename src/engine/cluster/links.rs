@@ -12,7 +12,7 @@ use rand::Rng as _;
 
 use super::gossip::Heartbeat;
 use super::node_table::{Address, Dial, Link};
-use super::{Cluster, Turn};
+use super::{Cluster, StepContext};
 use crate::engine::api::Effect;
 use crate::engine::api::effect::SendTo;
 use crate::engine::api::input::LinkId;
@@ -52,16 +52,16 @@ impl Cluster {
         Some(Owner::Handshake(at))
     }
 
-    fn new_link(&mut self, address: Address, turn: &mut Turn<'_>) -> Link {
+    fn new_link(&mut self, address: Address, step: &mut StepContext<'_>) -> Link {
         let id = LinkId(self.next_link);
         self.next_link += 1;
-        turn.out.push(Effect::OpenLink { link: id, address: address.bus() });
-        Link { id, opened: turn.now, up: false, answered: false }
+        step.out.push(Effect::OpenLink { link: id, address: address.bus() });
+        Link { id, opened: step.now, up: false, answered: false }
     }
 }
 
 impl Cluster {
-    pub(in crate::engine) fn link_opened(&mut self, link: LinkId, turn: &mut Turn<'_>) {
+    pub(in crate::engine) fn link_opened(&mut self, link: LinkId, step: &mut StepContext<'_>) {
         match self.owner(link) {
             None => {}
             Some(Owner::Node(node)) => {
@@ -70,30 +70,30 @@ impl Cluster {
                     row.features
                 });
                 if features.is_some() {
-                    turn.out.push(Effect::PeerFeatures { link, features });
+                    step.out.push(Effect::PeerFeatures { link, features });
                 }
-                self.ping(node, turn);
+                self.ping(node, step);
             }
             Some(Owner::Handshake(at)) => {
                 let handshake = &mut self.handshakes[at];
                 handshake.link = handshake.link.map(|link| Link { up: true, ..link });
-                self.greet(at, turn);
+                self.greet(at, step);
             }
         }
     }
 
-    pub(in crate::engine) fn link_closed(&mut self, link: LinkId, turn: &mut Turn<'_>) {
+    pub(in crate::engine) fn link_closed(&mut self, link: LinkId, step: &mut StepContext<'_>) {
         match self.owner(link) {
             None => {}
             Some(Owner::Node(node)) => {
                 if self.table[node].link.is_some_and(|link| link.answered) {
-                    self.mark_away(node, turn.now);
+                    self.mark_away(node, step.now);
                     tracing::info!("lost the connection to node {}", self.table[node].name());
                 }
-                self.redial(node, turn);
+                self.redial(node, step);
             }
             Some(Owner::Handshake(at)) => {
-                let dial = next_dial(self.handshakes[at].dial, false, turn);
+                let dial = next_dial(self.handshakes[at].dial, false, step);
                 let handshake = &mut self.handshakes[at];
                 handshake.link = None;
                 handshake.dial = dial;
@@ -102,30 +102,30 @@ impl Cluster {
     }
 
     /// Runs the periodic membership work: seeds, handshakes, failure detection and reconnection.
-    pub(in crate::engine) fn tick(&mut self, turn: &mut Turn<'_>) {
-        if turn.now.since(self.tick_at) > STALL_THRESHOLD {
-            self.restart_ping_clocks(turn.now);
+    pub(in crate::engine) fn tick(&mut self, step: &mut StepContext<'_>) {
+        if step.now.since(self.tick_at) > STALL_THRESHOLD {
+            self.restart_ping_clocks(step.now);
         }
-        self.try_seeds(turn);
-        self.drop_old_handshakes(turn);
-        self.watch_nodes(turn);
-        self.detect_refusal(turn);
-        self.review_acceptance(turn);
-        self.open_links(turn);
-        self.repeat_greetings(turn);
+        self.try_seeds(step);
+        self.drop_old_handshakes(step);
+        self.watch_nodes(step);
+        self.detect_refusal(step);
+        self.review_acceptance(step);
+        self.open_links(step);
+        self.repeat_greetings(step);
         // Set this last. The steps above call `wake` to get links opened, and those links are open by now.
-        self.tick_at = turn.now + TICK;
+        self.tick_at = step.now + TICK;
     }
 
-    fn open_links(&mut self, turn: &mut Turn<'_>) {
-        let now = turn.now;
+    fn open_links(&mut self, step: &mut StepContext<'_>) {
+        let now = step.now;
         for node in self.table.members().iter() {
             let row = &self.table[node];
             if let Some(address) = row.address
                 && row.link.is_none()
                 && row.dial.at <= now
             {
-                let link = self.new_link(address, turn);
+                let link = self.new_link(address, step);
                 self.table.update(node, |row| {
                     row.link = Some(link);
                     // Start the ping timeout now, so that a link which never comes up also leads to a suspicion.
@@ -136,21 +136,21 @@ impl Cluster {
         for at in 0..self.handshakes.len() {
             let handshake = &self.handshakes[at];
             if handshake.link.is_none() && handshake.dial.at <= now {
-                self.handshakes[at].link = Some(self.new_link(handshake.address, turn));
+                self.handshakes[at].link = Some(self.new_link(handshake.address, step));
             }
         }
     }
 
-    fn repeat_greetings(&mut self, turn: &mut Turn<'_>) {
+    fn repeat_greetings(&mut self, step: &mut StepContext<'_>) {
         for at in 0..self.handshakes.len() {
             let handshake = &self.handshakes[at];
             match handshake.link {
-                Some(link) if link.up && turn.now.since(handshake.greeted) >= GREETING_INTERVAL => {
-                    self.greet(at, turn);
+                Some(link) if link.up && step.now.since(handshake.greeted) >= GREETING_INTERVAL => {
+                    self.greet(at, step);
                 }
-                Some(link) if !link.up && turn.now.since(link.opened) > CONNECT_TIMEOUT => {
-                    turn.out.push(Effect::CloseLink { link: link.id });
-                    self.link_closed(link.id, turn);
+                Some(link) if !link.up && step.now.since(link.opened) > CONNECT_TIMEOUT => {
+                    step.out.push(Effect::CloseLink { link: link.id });
+                    self.link_closed(link.id, step);
                 }
                 _ => {}
             }
@@ -158,50 +158,50 @@ impl Cluster {
     }
 
     /// Sends MEET or PING on the link of a handshake. The link must be up.
-    fn greet(&mut self, at: usize, turn: &mut Turn<'_>) {
+    fn greet(&mut self, at: usize, step: &mut StepContext<'_>) {
         let handshake = &mut self.handshakes[at];
-        handshake.greeted = turn.now;
+        handshake.greeted = step.now;
         let greeting = handshake.greeting();
         if let Some(link) = handshake.link {
-            self.send_with_gossip(SendTo::Own(link.id), greeting, None, turn);
+            self.send_with_gossip(SendTo::Own(link.id), greeting, None, step);
         }
     }
 
     /// Pings a member if its link is up. The timeout keeps running from the oldest unanswered ping.
-    pub(super) fn ping(&mut self, node: NodeIndex, turn: &mut Turn<'_>) {
+    pub(super) fn ping(&mut self, node: NodeIndex, step: &mut StepContext<'_>) {
         let Some(link) = self.table.link_up(node) else { return };
-        let now = turn.now;
+        let now = step.now;
         let (needs_meet, features) = self.table.update(node, |row| {
             row.ping_sent.get_or_insert(now);
             (row.needs_meet, row.features)
         });
         let greeting = if needs_meet { Heartbeat::Meet } else { Heartbeat::Ping };
-        self.send_with_gossip(SendTo::Own(link), greeting, features, turn);
+        self.send_with_gossip(SendTo::Own(link), greeting, features, step);
     }
 
     /// Whether a member's link should be closed: connecting has timed out, or the link is silent and may be broken
     /// although the node is alive.
-    pub(super) fn should_close_link(&self, node: NodeIndex, turn: &Turn<'_>) -> bool {
+    pub(super) fn should_close_link(&self, node: NodeIndex, step: &StepContext<'_>) -> bool {
         let row = &self.table[node];
         let Some(link) = row.link else { return false };
-        let age = turn.now.since(link.opened);
+        let age = step.now.since(link.opened);
         if !link.up {
             return age > CONNECT_TIMEOUT;
         }
-        let timeout = turn.settings.node_timeout;
+        let timeout = step.settings.node_timeout;
         let silent = row.ping_sent.is_some_and(|ping| {
-            turn.now.since(ping) > Millis(timeout.0 / 2) && row.pong_received.is_none_or(|pong| pong < ping)
+            step.now.since(ping) > Millis(timeout.0 / 2) && row.pong_received.is_none_or(|pong| pong < ping)
         });
         silent && age > timeout
     }
 
     /// Reconnects to a member without waiting for the backoff. Call this when the member has proved to be alive.
-    pub(super) fn reconnect_now(&mut self, node: NodeIndex, turn: &mut Turn<'_>) {
-        let now = turn.now;
+    pub(super) fn reconnect_now(&mut self, node: NodeIndex, step: &mut StepContext<'_>) {
+        let now = step.now;
         self.table.update(node, |row| row.absence.note_heartbeat());
         match self.table[node].link {
             Some(link) if link.up || now.since(link.opened) < SLOW_CONNECTION => return,
-            Some(_) => self.close_link(node, turn),
+            Some(_) => self.close_link(node, step),
             None => {}
         }
         self.table.update(node, |row| row.dial = Dial::now(now));
@@ -209,19 +209,19 @@ impl Cluster {
     }
 
     /// Closes a member's link, if it has one, and schedules the next connection attempt.
-    pub(super) fn close_link(&mut self, node: NodeIndex, turn: &mut Turn<'_>) {
+    pub(super) fn close_link(&mut self, node: NodeIndex, step: &mut StepContext<'_>) {
         if let Some(link) = self.table[node].link {
-            turn.out.push(Effect::CloseLink { link: link.id });
-            self.redial(node, turn);
+            step.out.push(Effect::CloseLink { link: link.id });
+            self.redial(node, step);
         }
     }
 
     /// Clears a member's closed link and schedules the next attempt. Also clears its features, since the member may
     /// come back as another version.
-    fn redial(&mut self, node: NodeIndex, turn: &mut Turn<'_>) {
+    fn redial(&mut self, node: NodeIndex, step: &mut StepContext<'_>) {
         let row = &self.table[node];
         let answered = row.link.is_some_and(|link| link.answered);
-        let dial = next_dial(row.dial, answered, turn);
+        let dial = next_dial(row.dial, answered, step);
         self.table.update(node, |row| {
             if !answered && let Some(alternate_address) = row.alternate_address {
                 // Alternate between the two addresses until the node answers at one of them.
@@ -236,14 +236,14 @@ impl Cluster {
 }
 
 /// Schedules the next connection attempt. `answered` says whether a PONG arrived on the link that has closed.
-fn next_dial(dial: Dial, answered: bool, turn: &mut Turn<'_>) -> Dial {
+fn next_dial(dial: Dial, answered: bool, step: &mut StepContext<'_>) -> Dial {
     let failures = if answered { 0 } else { dial.failures.saturating_add(1) };
     let doublings = failures.saturating_sub(QUICK_RETRIES);
     // Quick retries have no jitter: RC1 has none either, and tests rely on 100 ms.
     let delay = if doublings == 0 {
         REDIAL.delay(doublings)
     } else {
-        REDIAL.jittered(doublings, turn.chance.next_u64())
+        REDIAL.jittered(doublings, step.rng.next_u64())
     };
-    Dial { at: turn.now + delay, failures }
+    Dial { at: step.now + delay, failures }
 }

@@ -68,10 +68,10 @@ pub(in crate::engine) enum Event {
 
 /// The context of one engine step, as the membership code needs it: the time, the settings, the random number
 /// generator, and the list that collects effects.
-pub(in crate::engine) struct Turn<'a> {
+pub(in crate::engine) struct StepContext<'a> {
     pub(in crate::engine) now: UnixMillis,
     pub(in crate::engine) settings: &'a EngineSettings,
-    pub(in crate::engine) chance: &'a mut StdRng,
+    pub(in crate::engine) rng: &'a mut StdRng,
     pub(in crate::engine) out: &'a mut Effects,
 }
 
@@ -251,8 +251,8 @@ impl Cluster {
     }
 
     /// Returns the linked members that are known to treat this node as a member too.
-    pub(in crate::engine) fn acquainted(&self) -> NodeSet {
-        self.table.acquainted()
+    pub(in crate::engine) fn mutual_members(&self) -> NodeSet {
+        self.table.mutual_members()
     }
 
     /// Returns the other members that can take replicas, now or as soon as their link is up.
@@ -266,23 +266,23 @@ impl Cluster {
     }
 
     /// Returns the members that have announced all of `features`.
-    pub(in crate::engine) fn those_with(&self, features: Features) -> NodeSet {
-        self.table.those_with(features)
+    pub(in crate::engine) fn members_with(&self, features: Features) -> NodeSet {
+        self.table.members_with(features)
     }
 
     /// Returns the members that have announced all of `features`, or whose features are not known yet.
-    pub(in crate::engine) fn those_maybe_with(&self, features: Features) -> NodeSet {
-        self.table.those_maybe_with(features)
+    pub(in crate::engine) fn members_maybe_with(&self, features: Features) -> NodeSet {
+        self.table.members_maybe_with(features)
     }
 
     /// Returns the members that have announced their features on their current link, and lack some of `features`.
-    pub(in crate::engine) fn those_known_without(&self, features: Features) -> NodeSet {
-        self.table.members().without(self.table.those_maybe_with(features))
+    pub(in crate::engine) fn members_known_without(&self, features: Features) -> NodeSet {
+        self.table.members().without(self.table.members_maybe_with(features))
     }
 
     /// Returns the members that speak only RC1's protocol, or did when they last answered.
-    pub(in crate::engine) fn those_of_rc1(&self) -> NodeSet {
-        self.table.those_of_rc1()
+    pub(in crate::engine) fn rc1_members(&self) -> NodeSet {
+        self.table.rc1_members()
     }
 
     /// Finds another member by its ID. Returns `None` for this node's own ID.
@@ -309,9 +309,9 @@ impl Cluster {
     }
 
     /// Returns the non-members that jobs name as holders.
-    pub(in crate::engine) fn strangers(&self) -> NodeSet {
-        let strangers = self.table.iter().filter(|(_, row)| row.standing == Standing::NonMember);
-        strangers.fold(NodeSet::EMPTY, |set, (node, _)| set.union(NodeSet::only(node)))
+    pub(in crate::engine) fn non_members(&self) -> NodeSet {
+        let non_members = self.table.iter().filter(|(_, row)| row.standing == Standing::NonMember);
+        non_members.fold(NodeSet::EMPTY, |set, (node, _)| set.union(NodeSet::only(node)))
     }
 
     /// Whether a row is in use, by this node, a member, a non-member holder or a forgotten node.
@@ -417,7 +417,7 @@ impl Cluster {
     }
 
     /// Whether a row belongs to a non-member that jobs name as a holder.
-    pub(in crate::engine) fn is_stranger(&self, node: NodeIndex) -> bool {
+    pub(in crate::engine) fn is_non_member(&self, node: NodeIndex) -> bool {
         self.table.get(node).is_some_and(|row| row.standing == Standing::NonMember)
     }
 
@@ -463,12 +463,12 @@ impl Cluster {
     }
 
     /// Marks `nodes.conf` as out of date.
-    pub(in crate::engine) fn must_be_saved(&mut self) {
+    pub(in crate::engine) fn mark_unsaved(&mut self) {
         self.unsaved = true;
     }
 
     /// Counts a received bus message of any kind.
-    pub(in crate::engine) fn received(&mut self) {
+    pub(in crate::engine) fn count_received(&mut self) {
         self.messages_received += 1;
     }
 }

@@ -110,7 +110,7 @@ pub(super) struct Node {
     /// The address at which the node last answered.
     pub(super) answered_at: Option<Address>,
     /// When the node last sent PING or MEET on a link of its own, which shows that it treats this node as a member.
-    pub(super) heard: Option<UnixMillis>,
+    pub(super) ping_received: Option<UnixMillis>,
     /// Whether the node answers at `address` but connects from a different one, as happens behind NAT.
     pub(super) is_translated: bool,
     /// Since when the node has been unreachable, if it is.
@@ -152,7 +152,7 @@ impl Node {
             alternate_address: None,
             probed_at: None,
             answered_at: address,
-            heard: None,
+            ping_received: None,
             is_translated: false,
             away_since: None,
             leaving: false,
@@ -180,7 +180,7 @@ impl Node {
     /// Returns when messages last passed in both directions. A PING from the node counts too, since a node pings
     /// again only after it has received its PONG.
     pub(super) fn last_exchange(&self) -> Option<UnixMillis> {
-        self.pong_received.max(self.heard)
+        self.pong_received.max(self.ping_received)
     }
 
     /// Whether the node's bus port differs from the default, which RC1 assumes.
@@ -277,7 +277,7 @@ pub(super) struct NodeTable {
     /// The number of members, including this node. Cached because ADDJOB reads it.
     size: u16,
     linked: NodeSet,
-    acquainted: NodeSet,
+    mutual_members: NodeSet,
     reachable: NodeSet,
     trusted: NodeSet,
     extended: NodeSet,
@@ -295,7 +295,7 @@ impl NodeTable {
             members: NodeSet::EMPTY,
             size: 1,
             linked: NodeSet::EMPTY,
-            acquainted: NodeSet::EMPTY,
+            mutual_members: NodeSet::EMPTY,
             reachable: NodeSet::EMPTY,
             trusted: NodeSet::EMPTY,
             extended: NodeSet::EMPTY,
@@ -325,8 +325,8 @@ impl NodeTable {
 
     /// Returns the linked members that are known to treat this node as a member too. Any other node would ignore
     /// the jobs that this node sends it.
-    pub(super) fn acquainted(&self) -> NodeSet {
-        self.acquainted
+    pub(super) fn mutual_members(&self) -> NodeSet {
+        self.mutual_members
     }
 
     /// Returns the other members that can take replicas, now or as soon as their link is up.
@@ -345,19 +345,19 @@ impl NodeTable {
     }
 
     /// Returns the members that have announced all of `features`.
-    pub(super) fn those_with(&self, features: Features) -> NodeSet {
+    pub(super) fn members_with(&self, features: Features) -> NodeSet {
         let able = self.members.iter().filter(|node| self[*node].knows(features));
         able.fold(NodeSet::EMPTY, |set, node| set.union(NodeSet::only(node)))
     }
 
     /// Returns the members that have announced all of `features`, or whose features are not known yet.
-    pub(super) fn those_maybe_with(&self, features: Features) -> NodeSet {
+    pub(super) fn members_maybe_with(&self, features: Features) -> NodeSet {
         let unknown = self.members.iter().filter(|node| !self[*node].has_announced_features());
-        unknown.fold(self.those_with(features), |set, node| set.union(NodeSet::only(node)))
+        unknown.fold(self.members_with(features), |set, node| set.union(NodeSet::only(node)))
     }
 
     /// Returns the members that speak only RC1's protocol, or did when they last answered.
-    pub(super) fn those_of_rc1(&self) -> NodeSet {
+    pub(super) fn rc1_members(&self) -> NodeSet {
         let old = self.members.iter().filter(|node| self[*node].speaks_rc1());
         old.fold(NodeSet::EMPTY, |set, node| set.union(NodeSet::only(node)))
     }
@@ -500,7 +500,7 @@ impl NodeTable {
         self.members.set(node, member);
         self.size = 1 + self.members.len() as u16;
         self.linked.set(node, linked);
-        self.acquainted.set(node, linked && row.is_some_and(|row| !row.needs_meet));
+        self.mutual_members.set(node, linked && row.is_some_and(|row| !row.needs_meet));
         self.reachable.set(node, reachable);
         self.trusted.set(node, member && row.is_some_and(|row| !row.pfail && !row.fail));
         self.extended.set(node, extended);
@@ -520,7 +520,14 @@ impl NodeTable {
             }
         }
         let sets = |table: &NodeTable| {
-            [table.members, table.linked, table.acquainted, table.reachable, table.trusted, table.extended]
+            [
+                table.members,
+                table.linked,
+                table.mutual_members,
+                table.reachable,
+                table.trusted,
+                table.extended,
+            ]
         };
         if sets(&rebuilt) != sets(self) || self.by_id.len() != self.iter().count() {
             return Err(format!("sets of nodes: {:?} kept, {:?} exist", sets(self), sets(&rebuilt)));

@@ -8,8 +8,8 @@ use crate::types::{NodeId, NodeIndex, NodeSet, UnixMillis};
 
 impl Cluster {
     /// Asks every member whether it has forgotten each non-member holder.
-    pub(crate) fn ask_about_strangers(&mut self, out: &mut Effects) {
-        for node in self.strangers().iter() {
+    pub(crate) fn ask_about_non_members(&mut self, out: &mut Effects) {
+        for node in self.non_members().iter() {
             let request = Message::AskForgotten { node: self.id(node) };
             self.send_if_supported(self.members(), &request, out);
         }

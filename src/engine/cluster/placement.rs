@@ -9,22 +9,22 @@ use crate::types::{NodeId, NodeIndex, NodeSet};
 
 /// The hash of a name for which a coordinator is selected.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct PlaceName(u64);
+pub(crate) struct RendezvousKey(u64);
 
-impl PlaceName {
+impl RendezvousKey {
     /// Hashes the name of a queue.
-    pub(crate) fn of_queue(queue: &[u8]) -> PlaceName {
-        PlaceName(hash(FNV_START, queue))
+    pub(crate) fn of_queue(queue: &[u8]) -> RendezvousKey {
+        RendezvousKey(hash(FNV_START, queue))
     }
 
     /// Hashes a name that is scoped to a queue: a key or a group.
-    pub(crate) fn within_queue(queue: &[u8], name: &[u8]) -> PlaceName {
-        PlaceName(hash(hash(hash(FNV_START, queue), b"\0"), name))
+    pub(crate) fn within_queue(queue: &[u8], name: &[u8]) -> RendezvousKey {
+        RendezvousKey(hash(hash(hash(FNV_START, queue), b"\0"), name))
     }
 
     /// Hashes the name of a schedule.
-    pub(crate) fn of_schedule(name: &[u8]) -> PlaceName {
-        PlaceName(hash(hash(FNV_START, b"schedule\0"), name))
+    pub(crate) fn of_schedule(name: &[u8]) -> RendezvousKey {
+        RendezvousKey(hash(hash(FNV_START, b"schedule\0"), name))
     }
 
     /// Returns a node's rendezvous weight for this name. The highest weight ranks first.
@@ -47,25 +47,25 @@ fn hash(start: u64, bytes: &[u8]) -> u64 {
 
 impl Cluster {
     /// Returns the coordinator of `name`: the highest-ranked of `nodes`, which may include this node.
-    pub(crate) fn home_of(&self, name: PlaceName, nodes: NodeSet) -> Option<NodeIndex> {
+    pub(crate) fn coordinator_of(&self, name: RendezvousKey, nodes: NodeSet) -> Option<NodeIndex> {
         nodes.iter().max_by_key(|node| self.rank(name, *node))
     }
 
     /// Returns `nodes`, which may include this node, sorted by their rank for `name`, coordinator first.
-    pub(crate) fn homes_of(&self, name: PlaceName, nodes: NodeSet) -> Vec<NodeIndex> {
+    pub(crate) fn ranked(&self, name: RendezvousKey, nodes: NodeSet) -> Vec<NodeIndex> {
         let mut order: Vec<NodeIndex> = nodes.iter().collect();
         order.sort_by_cached_key(|node| std::cmp::Reverse(self.rank(name, *node)));
         order
     }
 
     /// Returns the `count` highest-ranked of `nodes` for `name`.
-    pub(crate) fn nearest_to(&self, name: PlaceName, nodes: NodeSet, count: usize) -> NodeSet {
+    pub(crate) fn top_ranked(&self, name: RendezvousKey, nodes: NodeSet, count: usize) -> NodeSet {
         let mut nearest = NodeSet::EMPTY;
-        self.homes_of(name, nodes).into_iter().take(count).for_each(|node| nearest.insert(node));
+        self.ranked(name, nodes).into_iter().take(count).for_each(|node| nearest.insert(node));
         nearest
     }
 
-    fn rank(&self, name: PlaceName, node: NodeIndex) -> (u64, NodeId) {
+    fn rank(&self, name: RendezvousKey, node: NodeIndex) -> (u64, NodeId) {
         let id = self.id(node);
         (name.weight(id), id)
     }
@@ -85,7 +85,7 @@ mod tests {
     fn shares(nodes: &[NodeId]) -> Vec<usize> {
         let mut shares = vec![0; nodes.len()];
         for number in 0..10_000 {
-            let name = PlaceName::within_queue(b"mails", format!("order-{number}").as_bytes());
+            let name = RendezvousKey::within_queue(b"mails", format!("order-{number}").as_bytes());
             let coordinator = (0..nodes.len()).max_by_key(|node| name.weight(nodes[*node]));
             shares[coordinator.expect("there are nodes")] += 1;
         }
@@ -102,7 +102,7 @@ mod tests {
 
     #[test]
     fn a_name_has_the_same_weight_in_every_version() {
-        assert_eq!(PlaceName::of_queue(b"mails").weight(node(1)), 0x75bd_b0d2_bdc0_ee9d);
-        assert_eq!(PlaceName::within_queue(b"mails", b"order-17").weight(node(1)), 0xd186_1b93_7428_550e);
+        assert_eq!(RendezvousKey::of_queue(b"mails").weight(node(1)), 0x75bd_b0d2_bdc0_ee9d);
+        assert_eq!(RendezvousKey::within_queue(b"mails", b"order-17").weight(node(1)), 0xd186_1b93_7428_550e);
     }
 }

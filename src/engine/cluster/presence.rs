@@ -2,7 +2,7 @@
 //! decide when to take them over.
 
 use super::links::Owner;
-use super::{Cluster, Turn};
+use super::{Cluster, StepContext};
 use crate::engine::api::input::LinkId;
 use crate::types::{Millis, NodeIndex, NodeSet, UnixMillis};
 
@@ -48,11 +48,11 @@ impl Absence {
 
 impl Cluster {
     /// Handles a refused connection: nothing listens at the link's address.
-    pub(in crate::engine) fn link_refused(&mut self, link: LinkId, turn: &mut Turn<'_>) {
+    pub(in crate::engine) fn link_refused(&mut self, link: LinkId, step: &mut StepContext<'_>) {
         if let Some(Owner::Node(node)) = self.owner(link) {
-            self.table.update(node, |row| row.absence.note_refusal(turn.now));
+            self.table.update(node, |row| row.absence.note_refusal(step.now));
         }
-        self.link_closed(link, turn);
+        self.link_closed(link, step);
     }
 
     /// Handles STOPPING, which says that a member has announced all its leases and will deliver no more jobs.
@@ -119,7 +119,7 @@ impl Cluster {
     /// `timeout`. Such a member has forgotten this node.
     pub(in crate::engine) fn ignoring_since(&self, node: NodeIndex, timeout: Millis) -> Option<UnixMillis> {
         let row = self.table.get(node)?;
-        let since = row.heard.unwrap_or_default().max(row.link.filter(|link| link.answered)?.opened);
+        let since = row.ping_received.unwrap_or_default().max(row.link.filter(|link| link.answered)?.opened);
         (row.pong_received?.since(since) > timeout).then_some(since)
     }
 

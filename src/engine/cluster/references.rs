@@ -65,7 +65,7 @@ impl Cluster {
     /// Frees the rows of the non-members that no job refers to. Call this when a pass has visited all jobs.
     pub(crate) fn release_unused_rows(&mut self, now: UnixMillis) {
         self.references.removing = NodeSet::EMPTY;
-        for node in self.strangers().iter() {
+        for node in self.non_members().iter() {
             if self.references.referred.contains(node) {
                 self.references.check_at.get_or_insert(now + NON_MEMBER_CHECK_INTERVAL);
             } else {
@@ -78,7 +78,7 @@ impl Cluster {
     /// for a forgotten node, and for a non-member when no row is available.
     pub(crate) fn holder_row(&mut self, id: NodeId, now: UnixMillis) -> Option<NodeIndex> {
         let row = self.row_of(id, now)?;
-        if self.is_stranger(row) {
+        if self.is_non_member(row) {
             self.references.referred.insert(row);
             self.references.check_at.get_or_insert(now + NON_MEMBER_CHECK_INTERVAL);
         }

@@ -13,7 +13,7 @@ use std::net::SocketAddr;
 
 use super::handshake::Origin;
 use super::node_table::Address;
-use super::{Cluster, Turn};
+use super::{Cluster, StepContext};
 use crate::bus::NodeLine;
 use crate::engine::api::input::UnresolvedSeeds;
 use crate::types::{ExpBackoff, Millis, NodeId, UnixMillis};
@@ -114,7 +114,7 @@ impl Seeds {
 
 impl Cluster {
     /// Replaces the seed addresses, and schedules an immediate attempt.
-    pub(in crate::engine) fn meet_seeds(&mut self, seeds: Vec<SocketAddr>, turn: &Turn<'_>) {
+    pub(in crate::engine) fn meet_seeds(&mut self, seeds: Vec<SocketAddr>, step: &StepContext<'_>) {
         let mut list: Vec<Seed> = Vec::new();
         for seed in seeds {
             let Some(address) = Address::new(seed.ip(), seed.port(), None) else {
@@ -128,7 +128,7 @@ impl Cluster {
                 list.push(Seed { address, met });
             }
         }
-        (self.seeds.list, self.seeds.next_try, self.seeds.tries) = (list, turn.now, 0);
+        (self.seeds.list, self.seeds.next_try, self.seeds.tries) = (list, step.now, 0);
         self.seeds.count_unmet();
     }
 
@@ -151,11 +151,11 @@ impl Cluster {
     }
 
     /// Begins a handshake with every unsettled seed, if an attempt is due.
-    pub(super) fn try_seeds(&mut self, turn: &mut Turn<'_>) {
-        if self.seeds.next_try > turn.now {
+    pub(super) fn try_seeds(&mut self, step: &mut StepContext<'_>) {
+        if self.seeds.next_try > step.now {
             return;
         }
-        let is_open = |seed: &&Seed| !self.is_settled(seed, turn.now);
+        let is_open = |seed: &&Seed| !self.is_settled(seed, step.now);
         let open: Vec<Address> = self.seeds.list.iter().filter(is_open).map(|seed| seed.address).collect();
         let misses = self.misses_members();
         let former = self.seeds.former.iter().filter(|seed| misses && self.ip != Some(seed.address.ip));
@@ -170,15 +170,15 @@ impl Cluster {
         let origin =
             if self.table.is_full() || self.holds_back_shared_jobs() { Origin::Search } else { Origin::Seed };
         for address in open {
-            let _ = self.begin_handshake(address, origin, turn);
+            let _ = self.begin_handshake(address, origin, step);
         }
         for address in former {
-            let _ = self.begin_handshake(address, Origin::Search, turn);
+            let _ = self.begin_handshake(address, Origin::Search, step);
         }
         let seeds = &mut self.seeds;
-        let delay = RETRY.jittered(seeds.tries, turn.chance.next_u64());
+        let delay = RETRY.jittered(seeds.tries, step.rng.next_u64());
         seeds.tries = seeds.tries.saturating_add(1);
-        seeds.next_try = turn.now + delay;
+        seeds.next_try = step.now + delay;
     }
 
     /// Whether a seed needs no handshake: it is this node or a forgotten one, its node already answers, or a

@@ -3,7 +3,7 @@
 //! A node that joins during a partition cannot meet them, yet they may hold jobs. And a node that joins after another has died
 //! counts towards the majority that must agree on the failure, so it has to vote on a node that it has never met.
 
-use super::{Cluster, Turn};
+use super::{Cluster, StepContext};
 use crate::bus::{Gossip, NodeFlags};
 use crate::types::{Millis, NodeId, UnixMillis};
 
@@ -37,16 +37,16 @@ pub(super) struct Unmet(Vec<Mention>);
 
 impl Unmet {
     /// Notes what a member says about a node that this one does not know.
-    pub(super) fn note(&mut self, about: &Gossip, has_address: bool, turn: &Turn<'_>) {
-        self.0.retain(|mention| mention.expires_at > turn.now);
+    pub(super) fn note(&mut self, about: &Gossip, has_address: bool, step: &StepContext<'_>) {
+        self.0.retain(|mention| mention.expires_at > step.now);
         let earlier =
             self.0.iter().position(|mention| mention.node == about.node).map(|at| self.0.remove(at));
         if self.0.len() < MAX_UNMET {
-            let timeout = turn.settings.node_timeout;
+            let timeout = step.settings.node_timeout;
             self.0.push(Mention {
                 node: about.node,
-                first_at: earlier.map_or(turn.now, |mention| mention.first_at),
-                expires_at: turn.now + MENTION_LIFETIME + timeout + timeout,
+                first_at: earlier.map_or(step.now, |mention| mention.first_at),
+                expires_at: step.now + MENTION_LIFETIME + timeout + timeout,
                 has_address,
                 is_suspected: about.flags.has(NodeFlags::PFAIL) || about.flags.has(NodeFlags::FAIL),
             });

@@ -19,7 +19,7 @@ use super::Delivery;
 use crate::bus::Matching;
 use crate::bus::internal::Message;
 use crate::engine::api::Effects;
-use crate::engine::cluster::placement::PlaceName;
+use crate::engine::cluster::placement::RendezvousKey;
 use crate::engine::local::Local;
 use crate::engine::local::coordinators::Side;
 use crate::engine::runtime::QueueId;
@@ -330,7 +330,7 @@ pub(crate) fn permit_unused(store: &mut Store, from: NodeId, queue: &[u8]) {
 }
 
 fn suspects(local: &Local) -> NodeSet {
-    local.nodes.out_of_reach().fold(NodeSet::EMPTY, |nodes, node| nodes.union(NodeSet::only(node)))
+    local.nodes.suspected_or_failed().fold(NodeSet::EMPTY, |nodes, node| nodes.union(NodeSet::only(node)))
 }
 
 /// When the nodes that can be a queue's home last changed.
@@ -351,7 +351,7 @@ fn budget_of(local: &Local, name: QueueId) -> Result<Budget, UnixMillis> {
     let lost = suspects(local).union(local.nodes.silent_coordinators());
     let better_homes = lost.iter().filter(|node| !is_home_among(local, name, NodeSet::only(*node)));
     let mut here =
-        better_homes.fold(side, |side, home| side.intersection(local.nodes.cut_off_from(home))).len();
+        better_homes.fold(side, |side, home| side.intersection(local.nodes.unable_to_reach(home))).len();
     let is_new = !queue.and_then(Queue::limiter).is_some_and(|limiter| limiter.allocator.has_given());
     let needs_pace = is_new || pace_record_id(&local.store, name).is_some();
     let mut waits_until = UnixMillis(0);
@@ -382,6 +382,7 @@ fn budget_of(local: &Local, name: QueueId) -> Result<Budget, UnixMillis> {
 
 /// Whether this node was the home of a queue when these others could be reached.
 fn is_home_among(local: &Local, name: QueueId, others: NodeSet) -> bool {
-    let name = PlaceName::of_queue(local.store.queues.name(name));
-    local.nodes.home_of(name, others.union(NodeSet::only(NodeIndex::MYSELF))) == Some(NodeIndex::MYSELF)
+    let name = RendezvousKey::of_queue(local.store.queues.name(name));
+    local.nodes.coordinator_of(name, others.union(NodeSet::only(NodeIndex::MYSELF)))
+        == Some(NodeIndex::MYSELF)
 }

@@ -209,7 +209,7 @@ impl Pattern {
         if self.asked_at + ASK_EVERY <= local.store.now {
             self.asked_at = local.store.now;
             self.names.clear();
-            let able = local.nodes.those_with(Features::KEYS);
+            let able = local.nodes.members_with(Features::KEYS);
             local.nodes.send_all(able, &Message::AskNames { prefix: prefix.to_vec().into() }, out);
         }
     }

@@ -401,12 +401,12 @@ pub(super) fn send_result(
 }
 
 fn peers(local: &Local) -> NodeSet {
-    local.nodes.responsive().intersection(local.nodes.those_with(Features::EXTENSIONS))
+    local.nodes.responsive().intersection(local.nodes.members_with(Features::EXTENSIONS))
 }
 
 /// The members that take forwarded commands when they can be reached.
 fn possible_peers(local: &Local) -> NodeSet {
-    local.nodes.members().intersection(local.nodes.those_maybe_with(Features::EXTENSIONS))
+    local.nodes.members().intersection(local.nodes.members_maybe_with(Features::EXTENSIONS))
 }
 
 /// Whether only another node can check a token of this job.

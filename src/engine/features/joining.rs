@@ -231,7 +231,7 @@ impl Wait {
             return !local.nodes.is_meeting();
         }
         // Older versions cannot be probed.
-        self.synced.contains_all(maybe_up.intersection(local.nodes.those_maybe_with(Features::EXTENSIONS)))
+        self.synced.contains_all(maybe_up.intersection(local.nodes.members_maybe_with(Features::EXTENSIONS)))
             && (!self.is_new_member || local.nodes.reachable().len() >= self.reached_by_peers)
     }
 

@@ -373,7 +373,7 @@ fn claim_for(store: &Store, request: &WaitJob<'_>, payer: Option<&[u8]>) -> Clai
 /// Whether a node that may hold the job is unreachable: one that has not been declared failed yet, or the one that
 /// added the job.
 fn may_have_unreachable_holder(local: &Local, id: &JobId) -> bool {
-    let away = local.nodes.members().without(local.nodes.acquainted()).union(local.nodes.unresponsive());
+    let away = local.nodes.members().without(local.nodes.mutual_members()).union(local.nodes.unresponsive());
     away.iter().any(|node| local.nodes.alive().contains(node) || id.is_from(&local.nodes.id(node)))
 }
 

@@ -6,7 +6,7 @@
 use super::Local;
 use crate::bus::Features;
 use crate::engine::cluster::Cluster;
-use crate::engine::cluster::placement::PlaceName;
+use crate::engine::cluster::placement::RendezvousKey;
 use crate::engine::runtime::{Event, Lifecycle, QueueId};
 use crate::engine::store::JobFlags;
 use crate::types::{Millis, NodeId, NodeIndex, NodeSet, UnixMillis};
@@ -92,8 +92,8 @@ impl Coordinators {
 impl Local {
     /// Returns the coordinator of a queue, or `None` if this node is leaving and reaches no other.
     pub(crate) fn coordinator(&self, name: QueueId) -> Option<NodeId> {
-        let name = PlaceName::of_queue(self.store.queues.name(name));
-        self.nodes.home_of(name, self.coordinators.possible_places()).map(|node| self.nodes.id(node))
+        let name = RendezvousKey::of_queue(self.store.queues.name(name));
+        self.nodes.coordinator_of(name, self.coordinators.possible_places()).map(|node| self.nodes.id(node))
     }
 
     /// Recomputes which nodes can coordinate, and emits `CoordinatorsChanged` if its inputs have changed.
@@ -101,10 +101,10 @@ impl Local {
     pub(super) fn update_coordinators(&mut self) {
         let others = self
             .nodes
-            .acquainted()
+            .mutual_members()
             .intersection(self.nodes.reachable())
             .without(self.nodes.silent_coordinators());
-        self.coordinators.legacy = self.nodes.those_known_without(Features::MATCHES);
+        self.coordinators.legacy = self.nodes.members_known_without(Features::MATCHES);
         // A node's features change only together with its link, so they need not be part of the comparison.
         let inputs = (others.intersection(self.nodes.extended()), !self.nodes.is_leaving());
         if inputs != self.coordinators.inputs {
@@ -116,7 +116,7 @@ impl Local {
                 self.nodes.loss_is_mutual_at(nodes.without(inputs.0), now, self.rt.settings.node_timeout);
             sides.push(Side { nodes, until: now, loss_is_mutual_at });
             self.coordinators.eligible =
-                (inputs.0.intersection(self.nodes.those_with(Features::MATCHES)), inputs.1);
+                (inputs.0.intersection(self.nodes.members_with(Features::MATCHES)), inputs.1);
             self.store.emit(Event::Lifecycle(Lifecycle::CoordinatorsChanged));
         }
         // A forgotten node has no share of any limit, and its row will be freed.

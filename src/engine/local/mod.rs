@@ -8,7 +8,7 @@ pub(crate) mod users;
 
 use crate::bus::NodesConf;
 use crate::engine::api::Effects;
-use crate::engine::cluster::{Cluster, Turn};
+use crate::engine::cluster::{Cluster, StepContext};
 use crate::engine::runtime::{Event, JobIndex, Lifecycle, Runtime};
 use crate::engine::store::membership::Membership;
 use crate::engine::store::restore::Restoring;
@@ -53,10 +53,10 @@ impl Local {
     pub(crate) fn in_cluster<T>(
         &mut self,
         out: &mut Effects,
-        act: impl FnOnce(&mut Cluster, &mut Turn<'_>) -> T,
+        act: impl FnOnce(&mut Cluster, &mut StepContext<'_>) -> T,
     ) -> T {
-        let Runtime { settings, rng: chance, .. } = &mut self.rt;
-        let result = act(&mut self.nodes, &mut Turn { now: self.store.now, settings, chance, out });
+        let Runtime { settings, rng, .. } = &mut self.rt;
+        let result = act(&mut self.nodes, &mut StepContext { now: self.store.now, settings, rng, out });
         self.store.membership = membership_in(&self.nodes);
         self.update_coordinators();
         result
@@ -82,7 +82,7 @@ impl Local {
     /// Calls [`Cluster::holder_row`], and schedules the check that a non-member's row needs.
     pub(crate) fn holder_row(&mut self, id: NodeId) -> Option<NodeIndex> {
         let row = self.nodes.holder_row(id, self.store.now)?;
-        if self.nodes.is_stranger(row) {
+        if self.nodes.is_non_member(row) {
             self.store.agenda.work_by(self.nodes.references.next_check().unwrap_or(UnixMillis::NEVER));
         }
         Some(row)

@@ -195,7 +195,7 @@ impl Policies {
         if let Some(file) = change.file {
             self.users.file = file;
             self.users.map.mark_all_unsaved();
-            nodes.must_be_saved();
+            nodes.mark_unsaved();
         }
         rows
     }

@@ -94,7 +94,7 @@ impl BatchParts {
 
     /// A node answers on a new link, and may have missed withdrawals.
     pub(super) fn repeat_withdrawals(&self, local: &mut Local, node: NodeIndex, out: &mut Effects) {
-        let to = NodeSet::only(node).intersection(local.nodes.those_with(Features::EXTENSIONS));
+        let to = NodeSet::only(node).intersection(local.nodes.members_with(Features::EXTENSIONS));
         for withdrawal in &self.withdrawn {
             local.nodes.send_all(withdrawal.holders.intersection(to), &withdrawal.message, out);
         }
@@ -119,7 +119,7 @@ pub(super) fn unmark(store: &mut Store, index: JobIndex) {
 }
 
 pub(super) fn all_keep_batches_whole(local: &Local) -> bool {
-    local.nodes.those_known_without(Features::EXTENSIONS).is_empty()
+    local.nodes.members_known_without(Features::EXTENSIONS).is_empty()
 }
 
 /// The first job of the batch that these extras name, and its size.

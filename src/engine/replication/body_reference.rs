@@ -25,7 +25,7 @@ pub(super) fn choose(
     let is_worth_it = job.body().len() >= SHARED_FROM || job.body().spilled().is_some();
     if !is_worth_it
         || extras.get(BATCH_PART).is_some()
-        || !local.nodes.those_with(Features::BODY_REFERENCES).contains(node)
+        || !local.nodes.members_with(Features::BODY_REFERENCES).contains(node)
     {
         return None;
     }

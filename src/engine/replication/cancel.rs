@@ -34,7 +34,7 @@ impl Replicator {
         }
         local.store.note_removed(id, Some(EndReason::Purged));
         let job = &local.store.jobs[index];
-        let able = local.nodes.those_with(Features::SKIPS).union(NodeSet::only(NodeIndex::MYSELF));
+        let able = local.nodes.members_with(Features::SKIPS).union(NodeSet::only(NodeIndex::MYSELF));
         if !able.contains_all(job.holders()) && !job.is_at_most_once() {
             local.store.acknowledge(index, EndReason::Purged);
             collect::collect(local, index, out);

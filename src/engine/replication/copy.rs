@@ -244,7 +244,7 @@ impl Replicator {
         if phase == Phase::Ended {
             return collect::tell_of_end(local, sender, index, out);
         }
-        if job.waits_for_disks() && !local.nodes.those_with(DISKS).contains(sender) {
+        if job.waits_for_disks() && !local.nodes.members_with(DISKS).contains(sender) {
             return local.store.add_holders(index, NodeSet::only(sender));
         }
         local.store.confirm_replicas(index, NodeSet::only(sender));

@@ -135,7 +135,7 @@ fn send_to(local: &mut Local, index: JobIndex, receivers: NodeSet, round: Round,
     let (confirmed, delay) =
         (local.store.jobs[index].replicas().confirmed(), delay_for_copies(&local.store, index));
     let moves_from_disk = !round.is_first && local.nodes.is_leaving() && local.store.journal.has_file();
-    let disks = if moves_from_disk { local.nodes.those_with(DISKS) } else { NodeSet::EMPTY };
+    let disks = if moves_from_disk { local.nodes.members_with(DISKS) } else { NodeSet::EMPTY };
     let receivers = receivers.intersection(takers_of(local, index));
     let informed = if needs_report(local, index) {
         receivers.intersection(local.nodes.current())

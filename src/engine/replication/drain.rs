@@ -346,7 +346,7 @@ fn possible_holders(local: &Local, index: JobIndex) -> NodeSet {
 fn copies_needed(local: &Local, index: JobIndex) -> u32 {
     let job = &local.store.jobs[index];
     let wanted = u32::from(job.replicate()).max(1);
-    if !job.holders().intersection(local.nodes.those_of_rc1()).is_empty() {
+    if !job.holders().intersection(local.nodes.rc1_members()).is_empty() {
         return wanted;
     }
     // A node that restarts, or that only a minority cannot reach, takes jobs again soon. One that has failed counts no longer.

@@ -24,7 +24,7 @@ pub(super) fn takers_of(local: &Local, index: JobIndex) -> NodeSet {
     if local.store.jobs.extras_at(index).is_empty() {
         linked
     } else {
-        linked.without(local.nodes.silent_nodes())
+        linked.without(local.nodes.members_with_unknown_features())
     }
 }
 

@@ -22,7 +22,7 @@ pub(super) fn tell_outcome(local: &mut Local, nodes: NodeSet, id: JobId, out: &m
         extras.remove(KEPT);
         extras.remove(SPILLED);
     }
-    let nodes = nodes.intersection(local.nodes.those_with(TELLS_OUTCOMES));
+    let nodes = nodes.intersection(local.nodes.members_with(TELLS_OUTCOMES));
     local.nodes.send_all(nodes, &Message::Trace { job: id, left, extras }, out);
 }
 
@@ -67,7 +67,7 @@ pub(crate) fn ask_end(local: &mut Local, sender: NodeIndex, id: JobId, out: &mut
 
 /// Asks all other nodes how a job ended, or whether it is known at all.
 pub(crate) fn ask_for_end(local: &mut Local, id: JobId, out: &mut Effects) {
-    let nodes = local.nodes.members().intersection(local.nodes.those_with(TELLS_OUTCOMES));
+    let nodes = local.nodes.members().intersection(local.nodes.members_with(TELLS_OUTCOMES));
     local.nodes.send_all(nodes, &Message::AskEnd { job: id }, out);
 }
 

@@ -10,7 +10,7 @@ use crate::bus::Features;
 use crate::bus::internal::Message;
 use crate::engine::api::spill::Purpose;
 use crate::engine::api::{Effects, Hold};
-use crate::engine::cluster::placement::PlaceName;
+use crate::engine::cluster::placement::RendezvousKey;
 use crate::engine::local::Local;
 use crate::engine::runtime::Event;
 use crate::engine::store::{BodyReads, MemoryLevel, Store};
@@ -51,7 +51,7 @@ impl Replicator {
 
     /// How many outcomes a leaving node still has to hand over. None if no member could ever take them.
     pub(crate) fn outcomes_to_hand_over(&self, local: &Local) -> usize {
-        if !local.nodes.is_leaving() || local.nodes.those_maybe_with(Features::EXTENSIONS).is_empty() {
+        if !local.nodes.is_leaving() || local.nodes.members_maybe_with(Features::EXTENSIONS).is_empty() {
             return 0;
         }
         let transfer = &self.outcome_transfer;
@@ -67,7 +67,7 @@ impl Replicator {
 
     /// Offers the next outcomes, and repeats offers that were not answered.
     pub(super) fn hand_over_outcomes(&mut self, local: &mut Local, out: &mut Effects) {
-        let takers = drain::takers(local).intersection(local.nodes.those_with(Features::EXTENSIONS));
+        let takers = drain::takers(local).intersection(local.nodes.members_with(Features::EXTENSIONS));
         if takers.is_empty() {
             return;
         }
@@ -86,8 +86,9 @@ impl Replicator {
             if offer.silent.contains_all(lacking) {
                 offer.silent = NodeSet::EMPTY;
             }
-            let Some(node) =
-                local.nodes.home_of(PlaceName::of_queue(id.bytes()), lacking.without(offer.silent))
+            let Some(node) = local
+                .nodes
+                .coordinator_of(RendezvousKey::of_queue(id.bytes()), lacking.without(offer.silent))
             else {
                 return false;
             };

@@ -4,7 +4,7 @@ use rand::Rng as _;
 
 use crate::bus::Features;
 use crate::engine::api::Replication;
-use crate::engine::cluster::placement::PlaceName;
+use crate::engine::cluster::placement::RendezvousKey;
 use crate::engine::local::Local;
 use crate::engine::runtime::JobIndex;
 use crate::engine::store::Store;
@@ -16,9 +16,9 @@ pub(super) fn choose_holders(local: &mut Local, index: JobIndex, nodes: NodeSet,
     let job = &local.store.jobs[index];
     let able = nodes.intersection(local.nodes.holders_of_keys());
     let Some(key) = local.store.jobs.extras(job).get(KEY) else { return choose(local, able, wanted) };
-    let place =
-        PlaceName::within_queue(local.store.queues.name(job.queue), &key[KEY_MARK_LEN.min(key.len())..]);
-    local.nodes.nearest_to(place, able, wanted as usize)
+    let rendezvous_key =
+        RendezvousKey::within_queue(local.store.queues.name(job.queue), &key[KEY_MARK_LEN.min(key.len())..]);
+    local.nodes.top_ranked(rendezvous_key, able, wanted as usize)
 }
 
 /// Whether only nodes can hold the job that know what its key is for, or what else it has.
@@ -32,15 +32,15 @@ pub(super) fn needs_able_holders(store: &Store, index: JobIndex) -> bool {
 
 /// The other nodes that can be asked for a copy now.
 pub(crate) fn candidates(local: &Local, replication: Replication) -> NodeSet {
-    let mut reachable = local.nodes.reachable().intersection(local.nodes.acquainted());
+    let mut reachable = local.nodes.reachable().intersection(local.nodes.mutual_members());
     let extended = local.nodes.extended();
     if !extended.contains_all(reachable) {
         // One that is just back has not said yet what it understands: the attributes of a job would not get there.
-        let old = local.nodes.those_known_without(Features::BATCH);
+        let old = local.nodes.members_known_without(Features::BATCH);
         reachable = reachable.intersection(extended.union(old));
     }
     match replication {
-        Replication::OnDisk => reachable.intersection(local.nodes.those_with(DISKS)),
+        Replication::OnDisk => reachable.intersection(local.nodes.members_with(DISKS)),
         Replication::Sync | Replication::Async => reachable,
     }
 }
@@ -74,7 +74,7 @@ pub(super) fn choose_like_this_node(local: &mut Local, nodes: NodeSet, wanted: u
     if !local.store.journal.has_file() || nodes.len() <= wanted {
         return choose(local, nodes, wanted);
     }
-    let with_disks = choose(local, nodes.intersection(local.nodes.those_with(DISKS)), wanted);
+    let with_disks = choose(local, nodes.intersection(local.nodes.members_with(DISKS)), wanted);
     let others = choose(local, nodes.without(with_disks), wanted - with_disks.len());
     with_disks.union(others)
 }

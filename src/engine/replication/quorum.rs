@@ -12,13 +12,13 @@ pub(crate) const QUORUM_TIMEOUT: Millis = Millis(500);
 
 /// The other nodes that this node asks now. Every version that knows keys knows groups.
 pub(crate) fn voters(local: &Local) -> NodeSet {
-    local.nodes.acquainted().intersection(local.nodes.those_with(Features::KEYS))
+    local.nodes.mutual_members().intersection(local.nodes.members_with(Features::KEYS))
 }
 
 /// Whether enough other nodes have answered a question that was first asked at `since`.
 pub(crate) fn is_quorum(local: &Local, answered: NodeSet, since: UnixMillis, order: GroupOrder) -> bool {
     let members = local.nodes.members();
-    let silent = members.without(answered).without(local.nodes.those_known_without(Features::KEYS));
+    let silent = members.without(answered).without(local.nodes.members_known_without(Features::KEYS));
     let expected = silent
         .intersection(local.nodes.linked())
         .intersection(local.nodes.alive())

@@ -55,7 +55,7 @@ impl Replicator {
     fn ask_about_losses(&mut self, local: &mut Local, node: NodeIndex, out: &mut Effects) {
         let asks = local.nodes.references.take_unanswered(node)
             || self.recovery.ask_until.is_some_and(|until| local.store.now < until);
-        if asks && local.nodes.those_with(Features::LOSSES).contains(node) {
+        if asks && local.nodes.members_with(Features::LOSSES).contains(node) {
             local.nodes.send(node, Outgoing::Other(Box::new(Message::LostJobs)), out);
         }
     }

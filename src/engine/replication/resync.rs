@@ -137,7 +137,7 @@ impl Replicator {
     /// Goes on with the pass under way, or begins the next.
     pub(super) fn continue_resync(&mut self, local: &mut Local, out: &mut Effects) {
         if local.nodes.references.take_due_check(local.store.now) {
-            local.nodes.ask_about_strangers(out);
+            local.nodes.ask_about_non_members(out);
             self.begin_resync(&mut local.store);
         }
         if self.resync.go_on_at.is_none_or(|at| at > local.store.now) {

@@ -25,7 +25,7 @@ impl Engine {
     /// members.
     pub(crate) fn message(&mut self, via: Via, header: &Header, message: Message<'_>, out: &mut Effects) {
         let Engine { local, replicator, delivery, searches, features } = self;
-        local.nodes.received();
+        local.nodes.count_received();
         if let Message::Ping { .. } | Message::Pong { .. } | Message::Meet { .. } = message {
             return self.heartbeat_message(via, header, &message, out);
         }
@@ -33,7 +33,7 @@ impl Engine {
         match message {
             Message::Ping { .. } | Message::Pong { .. } | Message::Meet { .. } => {}
             Message::Fail { node } => {
-                self.in_cluster(out, |nodes, turn| nodes.fail_message(sender, node, turn))
+                self.in_cluster(out, |nodes, step| nodes.fail_message(sender, node, step))
             }
             Message::ReplJob { job, no_reply: false } => {
                 replicator.repl_job(local, sender, job, Confirm::Kept, out)
@@ -86,7 +86,7 @@ impl Engine {
             Message::Pong { gossip } => (Heartbeat::Pong, gossip),
             _ => return,
         };
-        self.in_cluster(out, |nodes, turn| nodes.heartbeat(via, header, heartbeat, gossip, turn));
+        self.in_cluster(out, |nodes, step| nodes.heartbeat(via, header, heartbeat, gossip, step));
         if let Message::Pong { .. } = message
             && let Some(sender) = self.local.nodes.sender(&header.sender)
         {
@@ -97,7 +97,7 @@ impl Engine {
     /// Handles consecutive notices of one frame, with the same effects as one step for each.
     #[inline(never)]
     pub(super) fn notices(&mut self, sender: &NodeId, notices: &[(JobId, Notice)], out: &mut Effects) {
-        notices.iter().for_each(|_| self.local.nodes.received());
+        notices.iter().for_each(|_| self.local.nodes.count_received());
         let Some(sender) = self.local.nodes.sender(sender) else { return };
         // Prefetch the jobs. In a separate loop, the cache misses of the lookups overlap.
         for (job, _) in notices {
@@ -185,10 +185,10 @@ impl Engine {
                 local.nodes.ask_forgotten_message(sender, node, local.store.now, out)
             }
             Message::Silent { nodes: silent } => {
-                self.in_cluster(out, |nodes, turn| nodes.silent_message(sender, &silent, turn))
+                self.in_cluster(out, |nodes, step| nodes.silent_message(sender, &silent, step))
             }
             Message::Forgotten { node } => {
-                self.in_cluster(out, |nodes, turn| nodes.forget_stranger(node, turn))
+                self.in_cluster(out, |nodes, step| nodes.forget_non_member(node, step))
             }
             Message::Outcome { job, left, extras } => {
                 outcome_transfer::outcome_offered(local, sender, job, left, &extras, out)

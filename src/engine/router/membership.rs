@@ -7,7 +7,7 @@ use crate::bus::{Features, Header};
 use crate::engine::api::reply::ClusterInfo;
 use crate::engine::api::request::ClusterRequest;
 use crate::engine::api::{ClientId, Effects, Refusal, Reply};
-use crate::engine::cluster::{self, Cluster, Turn};
+use crate::engine::cluster::{self, Cluster, StepContext};
 use crate::engine::internal::Engine;
 use crate::engine::replication::replica::has_room_for_replicas;
 use crate::engine::runtime::Lifecycle;
@@ -18,7 +18,7 @@ impl Engine {
     pub(super) fn in_cluster<T>(
         &mut self,
         out: &mut Effects,
-        act: impl FnOnce(&mut Cluster, &mut Turn<'_>) -> T,
+        act: impl FnOnce(&mut Cluster, &mut StepContext<'_>) -> T,
     ) -> T {
         let was_alone = self.local.nodes.is_alone();
         let result = self.local.in_cluster(out, act);
@@ -45,7 +45,7 @@ impl Engine {
     /// Runs the timers of the membership layer, if any is due.
     pub(crate) fn tick_nodes(&mut self, out: &mut Effects) {
         if self.local.nodes.next_deadline().is_some_and(|at| at <= self.local.store.now) {
-            self.in_cluster(out, |nodes, turn| nodes.tick(turn));
+            self.in_cluster(out, |nodes, step| nodes.tick(step));
         }
     }
 
@@ -57,22 +57,22 @@ impl Engine {
                 Reply::Nodes(Box::new(self.local.nodes.nodes_shown(&self.local.rt.settings)))
             }
             ClusterRequest::Meet { ip, port, bus_port } => {
-                done(self.in_cluster(out, |nodes, turn| nodes.meet(ip, port, bus_port, turn)))
+                done(self.in_cluster(out, |nodes, step| nodes.meet(ip, port, bus_port, step)))
             }
             ClusterRequest::MyId => Reply::NodeId(self.local.nodes.me()),
             ClusterRequest::Info => Reply::ClusterInfo(Box::new(self.cluster_info())),
             ClusterRequest::SaveConfig => {
-                self.local.nodes.must_be_saved();
+                self.local.nodes.mark_unsaved();
                 Reply::Ok
             }
-            ClusterRequest::Forget { id } => done(self.in_cluster(out, |nodes, turn| nodes.forget(id, turn))),
+            ClusterRequest::Forget { id } => done(self.in_cluster(out, |nodes, step| nodes.forget(id, step))),
             ClusterRequest::Reset { hard } => {
                 self.reset(hard, out);
                 Reply::Ok
             }
             ClusterRequest::IsLeaving => Reply::Leaving(self.local.nodes.is_leaving()),
             ClusterRequest::SetLeaving(leaving) => {
-                self.in_cluster(out, |nodes, turn| nodes.set_leaving(leaving, turn));
+                self.in_cluster(out, |nodes, step| nodes.set_leaving(leaving, step));
                 if leaving {
                     tracing::info!(
                         "this node is leaving: it gives its {} jobs to the others",
@@ -96,7 +96,7 @@ impl Engine {
             self.local.rt.ids.fill_bytes(&mut bytes);
             NodeId::from_bytes(bytes)
         });
-        self.in_cluster(out, |nodes, turn| nodes.reset(me, turn));
+        self.in_cluster(out, |nodes, step| nodes.reset(me, step));
         self.replicator.reset_repair(&mut self.local);
     }
 

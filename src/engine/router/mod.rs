@@ -200,14 +200,14 @@ impl Engine {
             Input::Request { client, request } => self.request(client, request, out),
             Input::ClientGone { client } => self.client_gone(client, out),
             Input::NotReached { jobs } => jobs.iter().for_each(|job| self.local.store.take_back(job)),
-            Input::LinkUp { link } => self.in_cluster(out, |nodes, turn| nodes.link_opened(link, turn)),
-            Input::LinkDown { link } => self.in_cluster(out, |nodes, turn| nodes.link_closed(link, turn)),
-            Input::LinkRefused { link } => self.in_cluster(out, |nodes, turn| nodes.link_refused(link, turn)),
+            Input::LinkUp { link } => self.in_cluster(out, |nodes, step| nodes.link_opened(link, step)),
+            Input::LinkDown { link } => self.in_cluster(out, |nodes, step| nodes.link_closed(link, step)),
+            Input::LinkRefused { link } => self.in_cluster(out, |nodes, step| nodes.link_refused(link, step)),
             Input::Message { via, header, message } => self.message(via, header, message, out),
             Input::Notices { .. } => unreachable!("a step sees to them itself"),
             Input::Spill(input) => self.spill_input(input, out),
             Input::Control(Control::Seeds(seeds)) => {
-                self.in_cluster(out, |nodes, turn| nodes.meet_seeds(seeds, turn))
+                self.in_cluster(out, |nodes, step| nodes.meet_seeds(seeds, step))
             }
             Input::Control(Control::UnresolvedSeeds(unresolved)) => {
                 self.local.nodes.set_unresolved_seeds(unresolved);

@@ -8,7 +8,7 @@ use crate::bus::internal::Message;
 use crate::bus::{KeyAnswer, KeyStage};
 use crate::engine::api::{Effects, Outgoing};
 use crate::engine::cluster::capabilities::KEYS;
-use crate::engine::cluster::placement::PlaceName;
+use crate::engine::cluster::placement::RendezvousKey;
 use crate::engine::local::Local;
 use crate::engine::replication::Replicator;
 use crate::types::extras::PREPARED;
@@ -40,7 +40,7 @@ impl Searches {
         // A leaving node still holds jobs, and may be adding one.
         let answering = local.nodes.members().without(local.nodes.unresponsive());
         let others =
-            local.nodes.reachable().union(answering).intersection(local.nodes.those_maybe_with(KEYS));
+            local.nodes.reachable().union(answering).intersection(local.nodes.members_maybe_with(KEYS));
         let rest = others.without(search.asked);
         let able = rest.intersection(local.nodes.linked()).intersection(local.nodes.holders_of_keys());
         if able.is_empty() {
@@ -52,9 +52,12 @@ impl Searches {
             local.nodes.note_timeout(missing, search.began, local.store.now);
             return self.key_is_free(local, replicator, key, out);
         }
-        let place = PlaceName::within_queue(&search.queue, &search.key);
-        let asked =
-            if search.asked.is_empty() { local.nodes.nearest_to(place, able, FIRST_ASKED) } else { able };
+        let rendezvous_key = RendezvousKey::within_queue(&search.queue, &search.key);
+        let asked = if search.asked.is_empty() {
+            local.nodes.top_ranked(rendezvous_key, able, FIRST_ASKED)
+        } else {
+            able
+        };
 
         let search = self.by_key.get_mut(&key).expect("it was there a moment ago");
         search.asked = search.asked.union(asked);
@@ -113,8 +116,8 @@ impl Searches {
             SearchStage::Asking => {
                 let has_answered = search.asked.contains(other) && !search.silent.contains(other);
                 let both = NodeSet::only(other).union(NodeSet::only(NodeIndex::MYSELF));
-                let place = PlaceName::within_queue(&search.queue, &search.key);
-                has_answered || local.nodes.home_of(place, both) == Some(NodeIndex::MYSELF)
+                let rendezvous_key = RendezvousKey::within_queue(&search.queue, &search.key);
+                has_answered || local.nodes.coordinator_of(rendezvous_key, both) == Some(NodeIndex::MYSELF)
             }
         }
     }

@@ -156,7 +156,7 @@ impl Searches {
         if search.waiters.front().is_some_and(|waiter| matches!(waiter.operation, KeyOperation::Add(_))) {
             return self.create_for_key(local, replicator, key, out);
         }
-        let may_hold_it = local.nodes.members().intersection(local.nodes.those_maybe_with(KEYS));
+        let may_hold_it = local.nodes.members().intersection(local.nodes.members_maybe_with(KEYS));
         let (silent, replaced) =
             (may_hold_it.without(search.asked.without(search.timed_out)).len(), search.replaced);
         match self.pop_front(local, key) {

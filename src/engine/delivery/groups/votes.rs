@@ -300,7 +300,7 @@ fn ask_voters(local: &mut Local, motion: Motion, out: &mut Effects) {
     let mut voters = quorum::voters(local);
     if motion.in_flight == BARRIER_MOTION {
         // An older node that has joined since would name no job under this limit.
-        let older = voters.without(local.nodes.those_with(Features::QUEUE_CONTROLS));
+        let older = voters.without(local.nodes.members_with(Features::QUEUE_CONTROLS));
         quorum::say_of_groups(
             local,
             older,

@@ -8,7 +8,7 @@
 use crate::bus::internal::Message;
 use crate::bus::{Features, MAX_JOBS, Matching};
 use crate::engine::api::{Effects, Outgoing};
-use crate::engine::cluster::placement::PlaceName;
+use crate::engine::cluster::placement::RendezvousKey;
 use crate::engine::delivery::Delivery;
 use crate::engine::local::Local;
 use crate::engine::runtime::QueueId;
@@ -361,7 +361,7 @@ impl Delivery {
             self.call_for_poll(local, to, name, jobs, out);
             return true;
         }
-        let able = local.nodes.those_with(Features::BATCH_POLLS);
+        let able = local.nodes.members_with(Features::BATCH_POLLS);
         let Some(node) = local.nodes.find_member(&to).filter(|node| able.contains(*node)) else {
             return self.say_about(local, to, name, Matching::Poll, out);
         };
@@ -462,6 +462,6 @@ fn has_batch_polls(local: &Local) -> bool {
 /// The node that hears a word too when it is repeated for the nth time: all others in turn, in the order of the name.
 fn further_place(local: &Local, name: QueueId, nth: usize) -> Option<NodeId> {
     let nodes = Some(local.coordinators.possible_places()).filter(|nodes| nth > 0 && nodes.len() > 1)?;
-    let order = local.nodes.homes_of(PlaceName::of_queue(local.store.queues.name(name)), nodes);
+    let order = local.nodes.ranked(RendezvousKey::of_queue(local.store.queues.name(name)), nodes);
     Some(local.nodes.id(order[1 + (nth - 1) % (order.len() - 1)]))
 }

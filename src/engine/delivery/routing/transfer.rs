@@ -86,7 +86,8 @@ impl Delivery {
         out: &mut Effects,
     ) {
         // RC1 takes them out first, and loses them if there is no link.
-        let may_lose_extras = local.store.jobs.extras_bytes() > 0 && local.nodes.silent_nodes().contains(to);
+        let may_lose_extras =
+            local.store.jobs.extras_bytes() > 0 && local.nodes.members_with_unknown_features().contains(to);
         if local.nodes.link_up(to).is_none() || may_lose_extras {
             return;
         }

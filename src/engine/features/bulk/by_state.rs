@@ -179,7 +179,7 @@ impl BulkOperations {
         (call, user, deadline): (BulkCall, Option<UserName>, UnixMillis),
         out: &mut Effects,
     ) {
-        let (BulkCall { client, order, search }, asked) = (call, local.nodes.prompt());
+        let (BulkCall { client, order, search }, asked) = (call, local.nodes.timely());
         let is_single = Criteria::decode(&search.text).job_id().is_some();
         let operation = Operation { client, user, is_single, tally: Tally::default() };
         let number = self.counts.begin(operation, local.nodes.members(), asked, deadline);

@@ -325,7 +325,7 @@ fn is_letter_of_group(extras: &Extras<'_>) -> bool {
 /// that are down or run an older version are not waited for.
 fn is_collecting(local: &mut Local, task: &mut Task, out: &mut Effects) -> bool {
     let Collection::Awaits { nodes, ask_at } = &mut task.collection else { return false };
-    let able = local.nodes.responsive().intersection(local.nodes.those_with(Features::EXTENSIONS));
+    let able = local.nodes.responsive().intersection(local.nodes.members_with(Features::EXTENSIONS));
     *nodes = nodes.intersection(able).intersection(local.nodes.reachable());
     task.last_job_at = local.store.now;
     if nodes.is_empty() {
@@ -392,7 +392,7 @@ fn ask_for_more_to_move(local: &mut Local, task: &mut Task, out: &mut Effects) {
     let answering = local.nodes.members().without(local.nodes.unresponsive());
     // Older nodes do not confirm that they have sent everything, and RC1 nodes are not asked for the matches of a
     // search.
-    let confirming = answering.without(local.nodes.those_known_without(Features::EXTENSIONS));
+    let confirming = answering.without(local.nodes.members_known_without(Features::EXTENSIONS));
     if is_quiet && (task.shipped.contains_all(confirming) || task.from.len() > LONGEST_CONFIRMED_NAME) {
         let asked =
             if task.matches.is_some() { answering.intersection(local.nodes.responsive()) } else { answering };

@@ -195,7 +195,7 @@ impl Purges {
             // Hold the reply until the policy is saved, so that it reports a failure to store the purge, as an
             // immediate reply would.
             local.store.journal.hold_replies(Hold::Policy);
-            local.nodes.must_be_saved();
+            local.nodes.mark_unsaved();
             local.save_changed_nodes(out);
             local.rt.blocked.answer(client, Reply::Ok, out);
         }

@@ -123,7 +123,7 @@ impl Deletions {
 }
 
 fn can_all_confirm(local: &Local) -> bool {
-    let able = local.nodes.responsive().intersection(local.nodes.those_with(Features::LARGE_POLICIES));
+    let able = local.nodes.responsive().intersection(local.nodes.members_with(Features::LARGE_POLICIES));
     able.contains_all(local.nodes.members())
 }
 

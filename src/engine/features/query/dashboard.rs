@@ -65,14 +65,14 @@ const FIRST_OUTCOME: u64 = 1 << 62;
 
 /// Returns the nodes that can be asked, including this one, and the number of members that cannot.
 pub(crate) fn nodes_to_ask(local: &Local) -> (Vec<NodeId>, u64) {
-    let able = local.nodes.prompt();
+    let able = local.nodes.timely();
     let silent = local.nodes.members().without(able).len();
     (able.iter().chain([NodeIndex::MYSELF]).map(|node| local.nodes.id(node)).collect(), u64::from(silent))
 }
 
 /// Returns the index of the node `id`, which may be this one, if it can be asked.
 pub(crate) fn answering_row(local: &Local, id: &NodeId) -> Option<NodeIndex> {
-    local.nodes.prompt().iter().chain([NodeIndex::MYSELF]).find(|node| local.nodes.id(*node) == *id)
+    local.nodes.timely().iter().chain([NodeIndex::MYSELF]).find(|node| local.nodes.id(*node) == *id)
 }
 
 /// A request for a page: its ID, the cursor and the search.
@@ -178,7 +178,7 @@ fn piece_of_queues(store: &Store, first: u64) -> Piece<'static> {
 fn piece_of_tallies(local: &Local, cursor: u64) -> Piece<'static> {
     let mut tallies: BTreeMap<u32, QueueFigures> = BTreeMap::new();
     let mut dead: BTreeMap<&[u8], u64> = BTreeMap::new();
-    let reachable = local.nodes.prompt();
+    let reachable = local.nodes.timely();
     let next = local.store.jobs.scan(cursor, JOBS, |_, job| {
         let part = part_of(&local.store, job);
         let letter = dead_letter_source(local.store.jobs.extras(job));

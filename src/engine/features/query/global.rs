@@ -88,7 +88,7 @@ impl Questions {
             Global::Queue(queue) => (GlobalAbout::Queue, Some(queue), 0, 1),
             Global::Scan { cursor, count } => (GlobalAbout::Scan { cursor }, None, cursor, count),
         };
-        let (asked, deadline) = (local.nodes.prompt(), local.store.now + PATIENCE);
+        let (asked, deadline) = (local.nodes.timely(), local.store.now + PATIENCE);
         let merged = Question {
             client,
             asked_at: local.store.now,

@@ -101,7 +101,7 @@ impl Pages {
     }
 
     fn look_up(&mut self, local: &mut Local, mut lookup: Lookup, out: &mut Effects) {
-        let asked = local.nodes.prompt();
+        let asked = local.nodes.timely();
         let first = if asked.is_empty() { 0 } else { lookup.unasked.len().saturating_sub(JOBS_AT_ONCE) };
         let jobs: BTreeSet<JobId> = lookup.unasked.drain(first..).collect();
         lookup.owed = asked.iter().map(|node| (node, jobs.len())).collect();

@@ -56,7 +56,7 @@ impl<'a> Sieve<'a> {
             criteria,
             states: JobStates::from_bits(search.states),
             queue: queue.map(|name| local.store.queues.find(name).unwrap_or(QueueId::NONE)),
-            reachable: local.nodes.prompt(),
+            reachable: local.nodes.timely(),
             needle: (!criteria.contains.is_empty()).then(|| Needle::new(criteria.contains)),
             filter: (!criteria.filter.is_empty()).then(|| Filter::parse(criteria.filter)),
             attributes: [criteria.find, criteria.contains].map(split),

@@ -17,7 +17,7 @@ use crate::engine::api::policy::binding::Binding;
 use crate::engine::api::schedule::definition::{Missed, Schedule};
 use crate::engine::api::schedule::timing::Timing;
 use crate::engine::api::{AddUnique, Effects, OnceAdded, Refusal, Unique};
-use crate::engine::cluster::placement::PlaceName;
+use crate::engine::cluster::placement::RendezvousKey;
 use crate::engine::features::qconf::publish;
 use crate::engine::local::Local;
 use crate::engine::local::policies::FieldValue;
@@ -384,7 +384,7 @@ fn known_schedule(store: &Store, name: &[u8]) -> Option<Known> {
 fn patience_with(local: &Local, name: &[u8]) -> Millis {
     let able = local.nodes.reachable().intersection(local.nodes.holders_of_keys());
     let order =
-        local.nodes.homes_of(PlaceName::of_schedule(name), able.union(NodeSet::only(NodeIndex::MYSELF)));
+        local.nodes.ranked(RendezvousKey::of_schedule(name), able.union(NodeSet::only(NodeIndex::MYSELF)));
     let place = order.iter().position(|node| *node == NodeIndex::MYSELF).unwrap_or(0);
     // A leaving node goes last, because the other nodes omit it from the order.
     let before = if local.nodes.is_leaving() { order.len() - 1 } else { place };

@@ -124,7 +124,7 @@ pub(super) fn announce(
     }
     let is_held = phase != Phase::Suspended && phase.is_held()
         || stage == Stage::Delayed && extras.get(COMMITTED).is_some();
-    let able = if is_held { nodes.intersection(local.nodes.those_with_backoff()) } else { NodeSet::EMPTY };
+    let able = if is_held { nodes.intersection(local.nodes.members_with_backoff()) } else { NodeSet::EMPTY };
     local.nodes.send_all(able, &Message::HeldBack { job: id, pause: left, totals }, out);
     let nodes = nodes.without(able);
     if phase == Phase::Queued || counts != Counts::NONE {
@@ -182,7 +182,7 @@ pub(super) fn hand_over(
     };
     if !job.is_at_most_once() {
         send::tell(local, to, id, Notice::Enqueue { delay }, out);
-    } else if local.nodes.those_with(Features::EXTENSIONS).contains(to) {
+    } else if local.nodes.members_with(Features::EXTENSIONS).contains(to) {
         // The stub sends RELEASE.
     } else if local.nodes.extended().contains(to) && job.phase != Phase::Queued {
         send::tell(local, to, id, Notice::Enqueue { delay }, out);

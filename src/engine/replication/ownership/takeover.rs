@@ -155,7 +155,7 @@ impl Takeovers {
         let (now, is_reliable) =
             (local.store.now, |owner| local.nodes.members().without(local.nodes.legacy()).contains(owner));
         let since = match job.owner() {
-            Some(NodeIndex::MYSELF) if job.holders().intersection(local.nodes.strangers()).is_empty() => {
+            Some(NodeIndex::MYSELF) if job.holders().intersection(local.nodes.non_members()).is_empty() => {
                 return Some(now);
             }
             Some(NodeIndex::MYSELF) => return Some(now.max(self.awaits_strangers_until)),

@@ -30,7 +30,7 @@ pub(crate) fn send_to_queue(local: &mut Local, jobs: &[JobIndex], to: NodeIndex,
         send_removed_bindings(local, *first, to, out);
     }
     let is_current = local.nodes.current().contains(to);
-    let reserves = local.nodes.those_with(Features::EXTENSIONS).contains(to);
+    let reserves = local.nodes.members_with(Features::EXTENSIONS).contains(to);
     let (once, others): (Vec<JobIndex>, _) =
         jobs.iter().partition(|index| reserves && local.store.jobs[**index].is_at_most_once());
     once.into_iter().for_each(|index| reserve_at(local, index, to, out));
@@ -73,7 +73,7 @@ fn send_removed_bindings(local: &mut Local, index: JobIndex, to: NodeIndex, out:
     let queues = &local.store.queues;
     if queues.policies.is_empty()
         || local.policies.agreeing.contains(to)
-        || !local.nodes.those_with(Features::SKIPS).contains(to)
+        || !local.nodes.members_with(Features::SKIPS).contains(to)
         || local.store.policy_of(index).is_topic()
     {
         return;
@@ -143,7 +143,7 @@ pub(in crate::engine::replication) fn hand_over(
     {
         return false;
     }
-    if is_at_most_once && !local.nodes.those_with(Features::EXTENSIONS).contains(to) {
+    if is_at_most_once && !local.nodes.members_with(Features::EXTENSIONS).contains(to) {
         local.store.drop_record(index);
         return true;
     }
