@@ -109,6 +109,6 @@ impl Monitoring<'_> {
     /// Whether the lease of this delivery is still running.
     #[inline]
     pub(crate) fn is_leased(self, handed: &HandedJob) -> bool {
-        self.0.store.jobs.still_handed(handed).is_some()
+        self.0.store.jobs.find_in_flight(handed).is_some()
     }
 }

@@ -144,8 +144,8 @@ impl SegmentsMut<'_> {
     }
 
     /// Sets how much may still be appended to the AOF, and how much a compaction may write.
-    pub(crate) fn set_disk_space(self, budget: DiskBudget, compaction_room: u64) {
-        (self.0.store.disk.budget, self.0.spiller.compaction_room) = (budget, Some(compaction_room));
+    pub(crate) fn set_disk_space(self, budget: DiskBudget, compaction_budget: u64) {
+        (self.0.store.disk.budget, self.0.spiller.compaction_budget) = (budget, Some(compaction_budget));
     }
 
     /// Before loading: records that all jobs with bodies in this segment have ended.

@@ -57,7 +57,7 @@ impl<'a> Stored<'a> {
 
     /// Whether there is capacity for these users. Removing or disabling a user is always possible.
     pub fn has_room_for_users(self, users: &UserRules) -> bool {
-        self.0.policies.users.has_room_for(users)
+        self.0.policies.users.has_capacity_for(users)
     }
 }
 
@@ -72,8 +72,8 @@ pub(crate) struct RowWalk {
 impl RowWalk {
     /// Visits the next batch. Returns false if it was the last.
     pub(crate) fn go_on(&mut self, Stored(local): Stored<'_>, mut visit: impl FnMut(RowRef<'_>)) -> bool {
-        local.store.queues.policies.visit_piece(&mut self.policies, &mut visit)
-            || local.policies.users.visit_piece(&mut self.users, &mut visit)
+        local.store.queues.policies.visit_batch(&mut self.policies, &mut visit)
+            || local.policies.users.visit_batch(&mut self.users, &mut visit)
             || local.policies.users.visit_file_batch(&mut self.users_in_file, &mut visit)
     }
 }

@@ -242,7 +242,7 @@ fn facts_of(store: &Store, id: QueueId, queue: &Queue) -> QueueFacts {
         pause: store.queues.policy(id).pause,
         ended: queue.ended(),
         holdups: queue.holdups(),
-        comings: queue.comings(),
+        comings: queue.arrivals(),
     }
 }
 
@@ -262,14 +262,14 @@ pub(crate) struct PolicyView<'a>(&'a Local);
 
 impl PolicyView<'_> {
     pub(crate) fn has_tenant(&self, name: &[u8]) -> bool {
-        !self.0.store.queues.policies.told(name).tenants.is_empty()
+        !self.0.store.queues.policies.policy_of(name).tenants.is_empty()
     }
 
     /// Whether a user that is restricted to some queues stays within its share of the policy map with this
     /// request. `is_own` identifies the user's queue names.
     pub(crate) fn is_within_share(&self, request: &Request<'_>, is_own: impl Fn(&[u8]) -> bool) -> bool {
         if let Request::QPurge { queue, filter: Some(filter) } = request
-            && !self.has_room_for_purge(queue, filter)
+            && !self.has_capacity_for_purge(queue, filter)
         {
             return false;
         }
@@ -283,24 +283,24 @@ impl PolicyView<'_> {
                     .is_ok()
             };
             policies.has_share_for(stored.bytes, is_own)
-                && policies.told(stored.name).tenants.iter().all(|name| fits(name))
+                && policies.policy_of(stored.name).tenants.iter().all(|name| fits(name))
         })
     }
 
     /// Whether the filter of a purge fits its tenants' quotas, since each filter stays stored. A purge
     /// without a filter replaces the stored filters, and needs no capacity.
-    fn has_room_for_purge(&self, queue: &[u8], filter: &Filter) -> bool {
+    fn has_capacity_for_purge(&self, queue: &[u8], filter: &Filter) -> bool {
         let cost = Cost::settings(PolicyMap::heap_bytes_for(queue.len() + filter.text().len()));
         let fits = |tenant: &[u8]| {
             self.0.store.tenants.check(&self.0.store.queues, tenant, Purpose::Note, cost).is_ok()
         };
-        self.0.store.queues.policies.told(queue).tenants.iter().all(|name| fits(name))
+        self.0.store.queues.policies.policy_of(queue).tenants.iter().all(|name| fits(name))
     }
 
     /// Whether a new binding would let `idle-delete` remove the queue with its jobs.
     pub(crate) fn exposes_to_idle_delete(&self, topic: &[u8], queue: &[u8]) -> bool {
         let policies = &self.0.store.queues.policies;
-        !policies.told(queue).idle_delete.is_zero() && !policies.is_bound(topic, queue)
+        !policies.policy_of(queue).idle_delete.is_zero() && !policies.is_bound(topic, queue)
     }
 
     /// The queue of the schedule with this name.

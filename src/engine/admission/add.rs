@@ -96,7 +96,7 @@ pub(crate) fn add_jobs(
     }
     let ids = jobs.iter().map(|index| local.store.jobs[*index].id).collect();
     for index in jobs {
-        replicator.begin(local, index, draft.replicate, draft.kept_here, out);
+        replicator.begin(local, index, draft.replicate, draft.is_stored_locally, out);
     }
     out.reply(client, Reply::JobIds(ids));
 }

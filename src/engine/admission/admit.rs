@@ -73,12 +73,12 @@ pub(crate) fn admit(
     let policy = local.store.queues.policy_by_name(name, job.queue);
     let spilled = source.and_then(|source| local.store.jobs[source].body().spilled());
     let mut terms = terms(local, &job, &policy, source);
-    let kept_here = origin.replaces_source()
+    let is_stored_locally = origin.replaces_source()
         || matches!(origin, Origin::Successor(_)) && !local.nodes.is_leaving()
         || !create::keeps_no_copies(local, terms.replicate);
     if source.is_none() {
         check_options(local, &job, &terms)?;
-        check_cluster(local, &job, &policy, &terms, kept_here)?;
+        check_cluster(local, &job, &policy, &terms, is_stored_locally)?;
     }
     let stored = spilled.map(|at| Usage { jobs: 1, bytes: at.len.into() }).or(batch);
     if policy.says_more && origin.obeys_limits() {
@@ -115,7 +115,7 @@ pub(crate) fn admit(
         holders: parent.map_or(NodeSet::EMPTY, |source| local.store.jobs[source].holders()),
         queue,
         ctime: ctime.max(later),
-        reserves_room: (has_limit || needs_room) && job.delay.is_zero(),
+        reserves_capacity: (has_limit || needs_room) && job.delay.is_zero(),
         body: if let Some(at) = spilled { JobBody::Spilled(at) } else { job.body.into() },
         extras: job.extras,
         ttl: terms.ttl,
@@ -125,7 +125,7 @@ pub(crate) fn admit(
         replicate_min: terms.replicate_min,
         replication: job.replication,
         timeout: job.timeout,
-        kept_here: kept_here || (needs_room && !local.nodes.is_leaving()),
+        is_stored_locally: is_stored_locally || (needs_room && !local.nodes.is_leaving()),
     })
 }
 
@@ -290,7 +290,7 @@ fn check_cluster(
     job: &AddJob<'_>,
     policy: &Policy,
     terms: &Terms,
-    kept_here: bool,
+    is_stored_locally: bool,
 ) -> Result<(), Refusal> {
     if is_strictly_ordered(job, policy)
         && local.nodes.reachable().len() + 1 < u32::from(local.nodes.majority())
@@ -300,7 +300,7 @@ fn check_cluster(
     if local.nodes.is_refused() {
         return Err(Refusal::NoMember);
     }
-    check_replicas(local, u64::from(terms.replicate_min), job.replication, !kept_here)
+    check_replicas(local, u64::from(terms.replicate_min), job.replication, !is_stored_locally)
 }
 
 /// Checks that `replicate` replicas can be created, now or once restarting nodes are back. `external` means

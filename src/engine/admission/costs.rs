@@ -6,7 +6,7 @@ use crate::engine::api::{AddJob, Policy, Refusal};
 use crate::engine::runtime::JobIndex;
 use crate::engine::store::derived::predecessor_of;
 use crate::engine::store::heap::block_bytes;
-use crate::engine::store::memory::bodies::SHARED_FROM;
+use crate::engine::store::memory::bodies::MIN_SHARED_LEN;
 use crate::engine::store::memory::reservations::{fan_out_bytes, growth_at_end, inherited_bytes};
 use crate::engine::store::policy::map::bindings::Bindings;
 use crate::engine::store::tenants::record_bytes;
@@ -42,7 +42,7 @@ fn check_full_node(
     if store.is_short_of_memory() && !store.free_memory() {
         let replaced = origin.replaced(source).ok_or(Refusal::OutOfMemory)?;
         let freed = freed_by_end(store, replaced);
-        if !store.make_room_for_successor(bytes.saturating_sub(freed)) {
+        if !store.reclaim_for_successor(bytes.saturating_sub(freed)) {
             return Err(Refusal::OutOfMemory);
         }
     }
@@ -150,10 +150,11 @@ pub(crate) fn check_room_to_fan_out(store: &Store, topic: &[u8], source: JobInde
     if !store.disk.allows_successor(logged_by_fan_out(store, topic, source)) {
         return Err(Refusal::DiskLow);
     }
-    let records = Cost::records(copies * (record + if body < SHARED_FROM { block_bytes(body) } else { 0 }));
+    let records =
+        Cost::records(copies * (record + if body < MIN_SHARED_LEN { block_bytes(body) } else { 0 }));
     // A tenant pays for each bound job's body and attributes, but only once that job exists.
     let cost = Cost { jobs: 1, payload: 1, ..records };
-    store.check_room(Purpose::Note, &store.queues.policy_named(topic), cost)
+    store.check_capacity(Purpose::Note, &store.queues.policy_named(topic), cost)
 }
 
 /// Estimates the AOF bytes of a fan-out. Each bound job counts three times: in the log, in the next snapshot,

@@ -83,7 +83,7 @@ pub(super) fn add_targets(
             continue;
         }
         // The policy map is usually smaller than the queue table, and so more often in the CPU cache.
-        let bound = local.store.queues.policies.told(queue);
+        let bound = local.store.queues.policies.policy_of(queue);
         purged_until = purged_until.max(Some(bound.last_purge()));
         let has_own_ttl = job.ttl.is_none()
             && bound.ttl != policy.ttl

@@ -525,7 +525,7 @@ impl Delivery {
             }
             let queue =
                 local.store.queues.queue_mut(name).filter(|queue| !queue.line.is_empty() && queue.has_next());
-            let Some(key) = queue.and_then(|queue| queue.line.pop_place()) else {
+            let Some(key) = queue.and_then(|queue| queue.line.pop_entry()) else {
                 if is_watched && self.call_pattern_worker(local, name, out) {
                     continue;
                 }

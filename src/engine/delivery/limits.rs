@@ -70,7 +70,7 @@ impl Delivery {
         let home = local.coordinator(name).unwrap_or(me);
         let in_flight = local.store.queues.in_flight(name);
         let Some(queue) = local.store.queues.queue_mut(name) else { return };
-        let wanted = (queue.may_go() as u32).min(queue.line.len() + others);
+        let wanted = (queue.transferable_count() as u32).min(queue.line.len() + others);
         let Some(limiter) = queue.limiter_mut() else { return };
         let transferred = limiter.transferred_leases(now, |id| {
             let job = local.store.jobs.by_id(id);
@@ -142,7 +142,7 @@ impl Delivery {
             };
             limiter.reset_backoff();
             let has_given = limiter.allocator.has_given();
-            for given in limiter.allocator.under_way() {
+            for given in limiter.allocator.unconfirmed() {
                 self.tell_permits(local, name, given, out);
             }
             if has_given || local.coordinator(name) == Some(local.nodes.me()) {
@@ -158,20 +158,20 @@ impl Delivery {
         let Some(queue) = local.store.queues.queue_mut(name) else { return };
         // A node that has just joined may not know the limit yet. The other node asks again until both have the same policy.
         let Some(limiter) = queue.limiter_mut() else { return };
-        limiter.allocator.hear(from, ask, local.store.now);
+        limiter.allocator.record_request(from, ask, local.store.now);
         // It may not have come.
-        if let Some(given) = limiter.allocator.under_way_to(from) {
+        if let Some(given) = limiter.allocator.unconfirmed_for(from) {
             self.tell_permits(local, name, given, out);
         }
         self.give_permits(local, name, out);
         let store = &mut local.store;
         store.queues.watch_idle(name, store.now);
-        let is_wanting = store
+        let has_demand_from = store
             .queues
             .queue(name)
             .and_then(Queue::limiter)
-            .is_some_and(|limiter| limiter.allocator.is_wanting(from));
-        if is_wanting
+            .is_some_and(|limiter| limiter.allocator.has_demand_from(from));
+        if has_demand_from
             && let Some(node) = local.nodes.find_member(&from)
             && store.queues.name(name).len() <= extras::MAX_ENDED_IN
         {

@@ -368,10 +368,9 @@ impl Delivery {
     ) -> bool {
         let store = &mut local.store;
         store.queues.update_prefixes(name, &store.jobs);
-        let is_wanted = store
-            .queues
-            .queue(name)
-            .is_some_and(|queue| (queue.line.len() as usize) < queue.may_go().min(WORKERS_PER_HELD_QUEUE));
+        let is_wanted = store.queues.queue(name).is_some_and(|queue| {
+            (queue.line.len() as usize) < queue.transferable_count().min(WORKERS_PER_HELD_QUEUE)
+        });
         if !is_wanted {
             return false;
         }

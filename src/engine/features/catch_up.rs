@@ -103,7 +103,7 @@ fn send_ends(local: &mut Local, node: NodeIndex, pass: &mut Pass, out: &mut Effe
     }
     let is_missed = |job: &Job| {
         job.phase == Phase::Ended
-            && (job.is_dummy() || job.holders().contains(node))
+            && (job.is_ack_placeholder() || job.holders().contains(node))
             && !job.replicas().acknowledged().contains(node)
     };
     let missed =

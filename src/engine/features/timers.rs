@@ -103,7 +103,7 @@ pub(crate) fn expire(local: &mut Local, replicator: &mut Replicator, index: JobI
         }
         // Leave a tombstone. By the clocks of holders that do not know of the end, the job may still be live, and they
         // may replicate it here.
-        return local.store.bury(index);
+        return local.store.remove_with_tombstone(index);
     }
     let is_responsible = is_counted_here(local, index);
     let is_dead = dead_letter::dead_letter_expired(local, replicator, index, is_responsible, out);
@@ -147,7 +147,7 @@ fn on_active_timer(local: &mut Local, replicator: &mut Replicator, index: JobInd
         Phase::BackingOff | Phase::HandingOff | Phase::Suspended => Cause::Released,
         // A legacy holder may have continued the job, and objects only when it is asked.
         Phase::Standby if !is_at_most_once && !holders.intersection(local.nodes.legacy()).is_empty() => {
-            local.store.doubt_ownership(index, Stage::Dequeued, now);
+            local.store.mark_ownership_uncertain(index, Stage::Dequeued, now);
             return replicator.watch(local, index);
         }
         // DEQUEUE has removed the job, so the end of the pause must not put it back. A dead letter is exempt, because

@@ -389,5 +389,5 @@ fn end_of(store: &Store, id: JobId) -> JobEnd {
         return JobEnd::Ended(outcome.extras.clone());
     }
     let Some(index) = store.jobs.find(&id) else { return JobEnd::Unknown };
-    store.jobs.ended_unseen(index).map_or(JobEnd::Open, JobEnd::Ended)
+    store.jobs.implied_outcome(index).map_or(JobEnd::Open, JobEnd::Ended)
 }

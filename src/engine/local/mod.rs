@@ -117,10 +117,10 @@ impl Local {
     pub(crate) fn do_store_work(&mut self, out: &mut Effects) {
         self.store.report_losses();
         self.store.expire_outcomes();
-        self.store.go_on_purging_outcomes();
-        self.store.go_on_counting();
+        self.store.continue_purging_outcomes();
+        self.store.continue_tenant_scan();
         self.policies.end_timed_pauses(&mut self.store);
-        self.store.go_on_sweeping();
+        self.store.continue_sweep();
         self.store.fetch_bodies_for_filters(out);
         self.save_changed_nodes(out);
     }

@@ -131,8 +131,8 @@ impl Policies {
     }
 
     /// Sets a queue's pause state on this node only, until the state is set again.
-    pub(crate) fn pause_here(&mut self, store: &mut Store, name: &[u8], state: PauseState) {
-        if store.queues.policies.pause_here(name, state) {
+    pub(crate) fn set_local_pause(&mut self, store: &mut Store, name: &[u8], state: PauseState) {
+        if store.queues.policies.set_local_pause(name, state) {
             self.changed(store, name);
         }
     }

@@ -26,11 +26,11 @@ impl Local {
         let Local { store, nodes, policies, restoring, .. } = self;
         match record {
             Record::Pause { queue, input, output } if !policies.keeps_pauses => {
-                policies.pause_here(store, &queue, PauseState { input, output });
+                policies.set_local_pause(store, &queue, PauseState { input, output });
             }
             Record::Flushed if !policies.keeps_pauses => {
                 restoring.restore(store, nodes, Record::Flushed);
-                store.queues.policies.forget_pauses_here();
+                store.queues.policies.clear_local_pauses();
             }
             record => restoring.restore(store, nodes, record),
         }

@@ -49,8 +49,8 @@ impl UserRows {
     }
 
     /// Visits the next batch of users. Returns false if it was the last.
-    pub(crate) fn visit_piece(&self, cursor: &mut Cursor, visit: &mut impl FnMut(RowRef<'_>)) -> bool {
-        self.map.visit_piece(cursor, visit)
+    pub(crate) fn visit_batch(&self, cursor: &mut Cursor, visit: &mut impl FnMut(RowRef<'_>)) -> bool {
+        self.map.visit_batch(cursor, visit)
     }
 
     /// Visits the next batch of the ACL file's users, starting after the name in `after`. Returns false if it
@@ -120,7 +120,7 @@ impl UserRows {
 
     /// Whether the map has capacity for these users. A full map still accepts changes to existing users, up
     /// to a reserve. Removing or disabling a user is always possible.
-    pub(crate) fn has_room_for(&self, users: &UserRules) -> bool {
+    pub(crate) fn has_capacity_for(&self, users: &UserRules) -> bool {
         let map = &self.map;
         let old_len = |name: &[u8]| {
             map.value(name, PolicyRow::USER)
@@ -135,8 +135,8 @@ impl UserRows {
         };
         let growing = users.iter().filter(|(name, rules)| !switches_off(name, rules));
         let bytes = growing.map(|(name, rules)| map.growth(name, PolicyRow::USER, rules)).sum();
-        map.has_room_for(bytes)
-            || (users.keys().all(|name| old_len(name).is_some()) && map.has_urgent_room_for(bytes))
+        map.has_capacity_for(bytes)
+            || (users.keys().all(|name| old_len(name).is_some()) && map.has_urgent_capacity_for(bytes))
     }
 }
 

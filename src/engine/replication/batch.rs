@@ -69,14 +69,17 @@ impl Replicator {
             if replication == Replication::OnDisk {
                 local.store.jobs.marks(*index).flags_mut().insert(JobFlags::ON_DISK);
             }
-            local.store.await_copies(*index);
+            local.store.await_replicas(*index);
             self.pending.insert(*index, &local.store.jobs[*index], waiting);
             local.store.set_due(*index, Due::Never);
         }
         let ids = jobs.iter().map(|index| local.store.jobs[*index].id).collect();
         self.batches.by_number.insert(number, Batch { client, jobs: jobs.clone(), ids, ready: 0, waiting });
         // Jobs of a group differ in their places, for which the common message has no room.
-        if replication == Replication::Sync && bytes <= TOGETHER && !local.store.jobs.lacks_place(jobs[0]) {
+        if replication == Replication::Sync
+            && bytes <= TOGETHER
+            && !local.store.jobs.lacks_sequence_number(jobs[0])
+        {
             send_together(local, &jobs, out);
             copy::plan_next_try(local, jobs[0], waiting);
             return self.look_at_batch(local, number, out);
@@ -128,7 +131,7 @@ impl Replicator {
         let is_ready = |index: &JobIndex| {
             let is_enough =
                 is_late && local.store.jobs[*index].replicas().confirmed().len() >= batch.waiting.fewest;
-            (is_enough || self.has_copies(local, *index)) && !local.store.jobs.lacks_place(*index)
+            (is_enough || self.has_copies(local, *index)) && !local.store.jobs.lacks_sequence_number(*index)
         };
         let ready =
             batch.ready + batch.jobs[batch.ready..].iter().take_while(|index| is_ready(index)).count();

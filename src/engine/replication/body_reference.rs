@@ -10,7 +10,7 @@ use crate::engine::api::Effects;
 use crate::engine::local::Local;
 use crate::engine::runtime::JobIndex;
 use crate::engine::store::Phase;
-use crate::engine::store::memory::bodies::SHARED_FROM;
+use crate::engine::store::memory::bodies::MIN_SHARED_LEN;
 use crate::types::extras::{BATCH_PART, KEY};
 use crate::types::{JobId, JobImage, NodeIndex, NodeSet};
 
@@ -22,7 +22,7 @@ pub(super) fn choose(
     has_replica: bool,
 ) -> Option<JobId> {
     let (job, extras) = (&local.store.jobs[index], local.store.jobs.extras_at(index));
-    let is_worth_it = job.body().len() >= SHARED_FROM || job.body().spilled().is_some();
+    let is_worth_it = job.body().len() >= MIN_SHARED_LEN || job.body().spilled().is_some();
     if !is_worth_it
         || extras.get(BATCH_PART).is_some()
         || !local.nodes.members_with(Features::BODY_REFERENCES).contains(node)
@@ -60,7 +60,7 @@ pub(crate) fn send_again(local: &mut Local, node: NodeIndex, id: JobId, lacking:
     let job = &local.store.jobs[index];
     if job.phase != Phase::Ended && !job.is_stub() && job.holders().contains(node) {
         local.rt.sent_bodies.forget(job.body(), node, lacking);
-        local.store.jobs.doubt(index, NodeSet::only(node));
+        local.store.jobs.reset_confirmation(index, NodeSet::only(node));
         distribute::send_copy_again(local, index, node, out);
     }
 }

@@ -71,7 +71,7 @@ impl Replicator {
             fewest,
             settles_at: deadline,
             full: NodeSet::EMPTY,
-            reserves_room: true,
+            reserves_capacity: true,
         };
         self.begin_copying(local, index, waiting, out);
     }
@@ -83,12 +83,12 @@ impl Replicator {
         waiting: Waiting,
         out: &mut Effects,
     ) {
-        local.store.await_copies(index);
+        local.store.await_replicas(index);
         self.pending.insert(index, &local.store.jobs[index], waiting);
         if let Then::Reply(client) = waiting.then {
             local.rt.blocked.insert(client, WaitsFor::Replicas(index));
         }
-        if local.store.jobs.lacks_place(index) {
+        if local.store.jobs.lacks_sequence_number(index) {
             return self.wait_for_place(local, index, waiting);
         }
         let job = &local.store.jobs[index];
@@ -146,7 +146,7 @@ impl Replicator {
         out: &mut Effects,
     ) {
         let waiting = self.pending.of(index);
-        if local.store.jobs.lacks_place(index) {
+        if local.store.jobs.lacks_sequence_number(index) {
             return;
         }
         if let Then::Batch(number) = waiting.then {
@@ -185,7 +185,7 @@ impl Replicator {
             return;
         }
         let waiting = self.pending.of(index);
-        if local.store.jobs.lacks_place(index) {
+        if local.store.jobs.lacks_sequence_number(index) {
             return self.go_on_waiting_for_place(local, index, waiting, out);
         }
         if let Then::Batch(batch) = waiting.then {
@@ -316,7 +316,7 @@ impl Replicator {
 /// does not know who got the job since.
 #[cold]
 fn answer_late_holder(local: &mut Local, holder: NodeIndex, id: JobId, out: &mut Effects) {
-    if !local.nodes.current().contains(holder) || !id.is_at_least_once() || local.store.is_over(&id) {
+    if !local.nodes.current().contains(holder) || !id.is_at_least_once() || local.store.has_ended(&id) {
         return collect::answer_for_the_gone(local, holder, id, out);
     }
     let members = local.nodes.members().union(NodeSet::only(NodeIndex::MYSELF));
@@ -334,7 +334,14 @@ fn answer_late_holder(local: &mut Local, holder: NodeIndex, id: JobId, out: &mut
 pub(super) fn wait_terms(store: &Store, then: Then, draft: &Draft) -> Waiting {
     let settles_at = store.now + SETTLING;
     let (deadline, fewest) = (replication_deadline(store, draft.timeout), u32::from(draft.replicate_min));
-    Waiting { then, deadline, fewest, settles_at, full: NodeSet::EMPTY, reserves_room: draft.reserves_room }
+    Waiting {
+        then,
+        deadline,
+        fewest,
+        settles_at,
+        full: NodeSet::EMPTY,
+        reserves_capacity: draft.reserves_capacity,
+    }
 }
 
 /// When a producer with this timeout gets NOREPL; never for 0.

@@ -16,7 +16,7 @@ impl Replicator {
     /// Inlined, since a draft is large: ADDJOB fills it in, and moves nothing.
     #[inline(always)]
     pub(crate) fn create(&mut self, local: &mut Local, draft: Draft, then: Then, out: &mut Effects) -> JobId {
-        let Draft { replicate, replication, kept_here, .. } = draft;
+        let Draft { replicate, replication, is_stored_locally, .. } = draft;
         let waiting = (needs_others(local, &draft) && replication != Replication::Async)
             .then(|| copy::wait_terms(&local.store, then, &draft));
         let index = local.make(draft);
@@ -28,7 +28,7 @@ impl Replicator {
         if replication == Replication::OnDisk {
             local.store.journal.hold_replies(Hold::Disk);
         }
-        self.begin(local, index, replicate, kept_here, out);
+        self.begin(local, index, replicate, is_stored_locally, out);
         created(local, then, id, out);
         id
     }
@@ -40,10 +40,10 @@ impl Replicator {
         local: &mut Local,
         index: JobIndex,
         replicate: u16,
-        kept_here: bool,
+        is_stored_locally: bool,
         out: &mut Effects,
     ) {
-        if kept_here {
+        if is_stored_locally {
             local.store.start(index);
             if replicate > 1 {
                 self.copy_in_background(local, index, out);
@@ -68,13 +68,13 @@ impl Replicator {
         // Another node has created the same job, or has taken this one over meanwhile.
         let rival = local.store.jobs[index].is_contested().then(|| ownership_of(local, index));
         local.store.activate(index);
-        if local.store.jobs[index].lacks_copies() {
+        if local.store.jobs[index].lacks_replicas() {
             self.verify_copies_later(local, index);
         }
         match rival {
             None => local.store.start(index),
             Some(record) => {
-                local.store.doubt_ownership(index, record.stage, record.due);
+                local.store.mark_ownership_uncertain(index, record.stage, record.due);
                 self.watch(local, index);
             }
         }
@@ -116,7 +116,7 @@ impl Replicator {
 #[inline(always)]
 pub(crate) fn needs_others(local: &Local, draft: &Draft) -> bool {
     draft.replicate > 1
-        || !draft.kept_here
+        || !draft.is_stored_locally
         || (!draft.extras.is_empty() && !local.nodes.is_alone() && draft.extras.get(GROUP).is_some())
 }
 

@@ -191,6 +191,6 @@ pub(super) fn delay_for_copies(store: &Store, index: JobIndex) -> Span32 {
         return Span32::ZERO;
     }
     let is_first = matches!(job.stage(), Stage::Delayed | Stage::Prepared);
-    let beyond = if is_first { Millis(0) } else { job.patience() };
+    let beyond = if is_first { Millis(0) } else { job.holder_timeout() };
     Span32::new(Millis(job.requeue_at().since(store.now).0.saturating_sub(beyond.0)))
 }

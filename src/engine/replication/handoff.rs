@@ -86,7 +86,7 @@ impl Replicator {
         successor: Draft,
         out: &mut Effects,
     ) -> JobIndex {
-        debug_assert!(successor.kept_here);
+        debug_assert!(successor.is_stored_locally);
         let replicate = successor.replicate;
         let index = local.make(successor);
         self.begin(local, index, replicate, true, out);
@@ -140,7 +140,7 @@ pub(super) fn send_successor_ahead(
     let mut notify = Notify::default();
     if nodes.is_empty()
         || job.is_at_most_once()
-        || job.is_dummy()
+        || job.is_ack_placeholder()
         || !job.end_reason().is_none_or(has_successor)
     {
         return notify;
@@ -151,7 +151,7 @@ pub(super) fn send_successor_ahead(
         let (legacy, confirmed) =
             (nodes.intersection(local.nodes.legacy()), local.store.jobs[next].replicas().confirmed());
         if is_repeated || !legacy.is_empty() || !confirmed.contains_all(nodes) {
-            local.store.jobs.doubt(next, nodes);
+            local.store.jobs.reset_confirmation(next, nodes);
             // This node may have heard of some holders of the job only after it made the successor.
             local.store.add_holders(next, nodes);
             let missing = u32::from(local.store.jobs[next].replicate())
@@ -176,7 +176,7 @@ fn send_bound_jobs_ahead(local: &mut Local, index: JobIndex, nodes: NodeSet, out
     let (jobs, new) = store.outcomes.topic_successors.bound(&store.jobs, &{ store.jobs[index].id }, nodes);
     let mut lacking = NodeSet::EMPTY;
     for bound in jobs {
-        local.store.jobs.doubt(bound, new);
+        local.store.jobs.reset_confirmation(bound, new);
         let job = &local.store.jobs[bound];
         let confirmed = job.replicas().confirmed().intersection(local.nodes.alive());
         if confirmed.len() < u32::from(job.replicate()) && !confirmed.contains_all(nodes) {

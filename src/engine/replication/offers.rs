@@ -32,7 +32,7 @@ impl Replicator {
             && queue.policy().pause == PauseState::NONE
             && queue.traffic_mut(now).demand.promise(waiting, now)
         {
-            queue.traffic_mut(now).demand.told = place;
+            queue.traffic_mut(now).demand.reported_to = place;
             local.store.jobs.marks(index).flags_mut().insert(JobFlags::OFFERED);
         }
     }

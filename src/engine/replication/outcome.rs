@@ -40,7 +40,7 @@ pub(crate) fn outcome_message(store: &mut Store, id: JobId, left: Millis, extras
             let why = extras.get(ENDED).and_then(EndReason::from_name);
             // The record of a job that is over has no body any more.
             if let Some(why) = why.filter(|_| store.jobs[index].phase != Phase::Ended) {
-                store.note_kept(index, why, &mut extras);
+                store.note_retained(index, why, &mut extras);
             }
             store.jobs.keep_of(index, store.now).unwrap_or(left)
         }
@@ -60,7 +60,7 @@ pub(crate) fn ask_end(local: &mut Local, sender: NodeIndex, id: JobId, out: &mut
         return tell_outcome(local, NodeSet::only(sender), id, out);
     }
     let Some(index) = local.store.jobs.find(&id) else { return };
-    let extras = local.store.jobs.ended_unseen(index).unwrap_or(Extras::NONE);
+    let extras = local.store.jobs.implied_outcome(index).unwrap_or(Extras::NONE);
     let message = Message::Trace { job: id, left: SHORT_KEEP, extras };
     local.nodes.send(sender, Outgoing::Other(Box::new(message)), out);
 }

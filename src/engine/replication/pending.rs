@@ -19,7 +19,7 @@ pub(crate) struct Waiting {
     /// The nodes that have said that they have no room, and are not waited for.
     pub(crate) full: NodeSet,
     /// Whether the job counts against the length limit of its queue meanwhile.
-    pub(crate) reserves_room: bool,
+    pub(crate) reserves_capacity: bool,
 }
 
 /// All jobs that wait for copies, and their clients.
@@ -60,7 +60,7 @@ impl Pending {
 
     /// A job waits, from now on or on other terms.
     pub(crate) fn insert(&mut self, index: JobIndex, job: &Job, waiting: Waiting) {
-        if self.by_job.insert(index, waiting).is_none() && waiting.reserves_room {
+        if self.by_job.insert(index, waiting).is_none() && waiting.reserves_capacity {
             self.reserved.entry(job.queue).or_default().add(job);
         }
     }
@@ -72,7 +72,7 @@ impl Pending {
 
     pub(crate) fn remove(&mut self, index: JobIndex, job: &Job) -> Then {
         let Some(waiting) = self.by_job.remove(index) else { return Then::Nothing };
-        if waiting.reserves_room
+        if waiting.reserves_capacity
             && let Some(usage) = self.reserved.get_mut(&job.queue)
         {
             usage.remove(job);

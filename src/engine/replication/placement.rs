@@ -27,7 +27,7 @@ pub(super) fn needs_able_holders(store: &Store, index: JobIndex) -> bool {
     job.has_extras()
         && (store.jobs.extras(job).get(KEY).is_some()
             || store.jobs.member(index).is_some()
-            || store.jobs.stands_apart(index))
+            || store.jobs.is_prepared_or_topic_job(index))
 }
 
 /// The other nodes that can be asked for a copy now.

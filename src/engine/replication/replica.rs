@@ -108,7 +108,7 @@ impl Replicator {
         others: NodeSet,
     ) -> JobIndex {
         let report = report_in(&local.store, &image);
-        let index = local.store.take_copy_of(image, name, others, sender);
+        let index = local.store.insert_replica(image, name, others, sender);
         let is_current = report.is_some() || local.nodes.current().contains(sender);
         local.store.begin_as_replica(index, Some(sender), is_current);
         match report {
@@ -303,7 +303,7 @@ fn takes_successor(local: &mut Local, image: &JobImage<'_>, name: Option<QueueId
         && !local.nodes.is_leaving()
         && !store.queues.policy_by_name(name, &image.queue).pause.input
         && !store.disk.fails
-        && store.make_room_for_successor(bytes)
+        && store.reclaim_for_successor(bytes)
         && store.disk.take_for_successor(2 * bytes)
 }
 

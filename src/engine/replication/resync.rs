@@ -172,10 +172,10 @@ impl Replicator {
             let named = job.named_nodes();
             referred = referred.union(named);
             // It was taken with fewer copies than it should have, while nodes were away.
-            let lacks_copies = !events.back.is_empty() && repair::needs_repair(local, job);
+            let lacks_replicas = !events.back.is_empty() && repair::needs_repair(local, job);
             !named.intersection(nodes).is_empty()
-                || lacks_copies
-                || job.is_dummy() && !nodes.is_empty()
+                || lacks_replicas
+                || job.is_ack_placeholder() && !nodes.is_empty()
                 || !events.doubted_holders(job).is_empty()
         });
         self.resync.scan = scan;
@@ -218,8 +218,8 @@ fn attend_to(local: &mut Local, index: JobIndex, events: Events, out: &mut Effec
     if job.phase == Phase::Ended {
         let (back, reason) = (job.holders().intersection(events.back), job.end_reason());
         local.store.jobs.marks(index).flags_mut().remove(JobFlags::NUMBERED);
-        local.store.jobs.doubt(index, events.lost);
-        local.store.jobs.doubt_end(index, back);
+        local.store.jobs.reset_confirmation(index, events.lost);
+        local.store.jobs.reconfirm_end(index, back);
         if local.store.jobs[index].holders() != before {
             // The forgotten node may be back before long, under whatever name, with its copy.
             local.store.note_removed(id, reason);
@@ -228,7 +228,7 @@ fn attend_to(local: &mut Local, index: JobIndex, events: Events, out: &mut Effec
     }
     if job.phase == Phase::Replicating {
         // They may have lost a replica that they confirmed, and the next attempt asks them again.
-        local.store.jobs.doubt(index, events.back.union(events.lost));
+        local.store.jobs.reset_confirmation(index, events.back.union(events.lost));
     } else {
         let peers =
             job.named_nodes().intersection(events.back.union(events.lost)).union(events.doubted_holders(job));

@@ -99,7 +99,7 @@ impl Replicator {
         out: &mut Effects,
     ) {
         // The answer may be meant for an earlier process of this node: later questions must differ from its question.
-        local.store.group_clock.hear(clock.max(question));
+        local.store.group_clock.observe(clock.max(question));
         local.nodes.note_answer(sender);
         self.places.answered.insert(local.nodes.id(sender), question);
         self.place_jobs(local, out);
@@ -110,7 +110,7 @@ impl Replicator {
         for order in [GroupOrder::Soft, GroupOrder::Strict] {
             while let Some(&Unplaced { job, question, since }) = self.places.jobs[order as usize].front() {
                 let index = local.store.jobs.find(&job).filter(|index| {
-                    self.pending.is_waited_for(*index) && local.store.jobs.lacks_place(*index)
+                    self.pending.is_waited_for(*index) && local.store.jobs.lacks_sequence_number(*index)
                 });
                 if index.is_some() {
                     let answered = self.nodes_that_answered(local, question);
@@ -121,7 +121,7 @@ impl Replicator {
                 }
                 self.places.jobs[order as usize].pop_front();
                 if let Some(index) = index {
-                    local.store.give_place(index);
+                    local.store.assign_sequence_number(index);
                     local.store.jobs.marks(index).flags_mut().set_tries(0);
                     self.begin_copying(local, index, self.pending.of(index), out);
                 }

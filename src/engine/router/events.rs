@@ -239,7 +239,7 @@ impl Engine {
                 features.bulk.resume_bulk(local, replicator, (asked_by, request), &reads, out);
             }
             Purpose::Probe => local.store.spill.suspects.finish_probes(&fetch.bodies),
-            Purpose::Filters => local.store.bodies_for_filters_came(fetch.bodies),
+            Purpose::Filters => local.store.on_filter_bodies_fetched(fetch.bodies),
             Purpose::Body { id, to } => {
                 let Some(node) = find(&to) else { return };
                 unreadable::send_body(local, id, node, &reads, out);

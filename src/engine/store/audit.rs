@@ -66,7 +66,7 @@ impl Store {
         if !job.is_owned() && !is_at_rest && !waits {
             return Err(format!("job {} is {:?} at a node that does not own it", job.id, job.phase));
         }
-        let keeps_nothing = !job.holders().contains(NodeIndex::MYSELF) && !waits && !job.is_dummy();
+        let keeps_nothing = !job.holders().contains(NodeIndex::MYSELF) && !waits && !job.is_ack_placeholder();
         if keeps_nothing {
             return Err(format!("job {} is held here, but not by its own list", job.id));
         }

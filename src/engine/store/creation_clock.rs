@@ -63,7 +63,7 @@ impl CreationClock {
             }
             None => (UnixMillis(0), restored.get(name)),
         };
-        first_after(purged_until.max(policies.told(name).last_purge()))
+        first_after(purged_until.max(policies.policy_of(name).last_purge()))
             .max(restored.copied().unwrap_or_default())
     }
 

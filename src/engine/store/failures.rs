@@ -146,7 +146,7 @@ impl Store {
         let more = text.len().saturating_sub(self.jobs.extras_at(index).get(tag).map_or(0, <[u8]>::len));
         let policy =
             || self.queues.policy_by_name(None, self.queues.name_of(&self.jobs[index]).unwrap_or_default());
-        more == 0 || self.check_room(Purpose::Note, &policy(), Cost::records(more)).is_ok()
+        more == 0 || self.check_capacity(Purpose::Note, &policy(), Cost::records(more)).is_ok()
     }
 
     /// Copies the delivery count and last error that the job's owner sent, and merges the other failure data.

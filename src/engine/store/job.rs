@@ -20,7 +20,7 @@ use crate::types::{Ctime, JobId, Millis, NodeIndex, NodeSet, Span32, UnixMillis}
 
 /// The minimum time that a holder waits for another node to act on a job. RC1 has no shorter RETRY, and a timeout that
 /// fires before a reply can arrive would deliver a waiting job repeatedly.
-pub(crate) const SHORTEST_PATIENCE: Millis = Millis(1000);
+pub(crate) const MIN_HOLDER_TIMEOUT: Millis = Millis(1000);
 
 /// This node's record of one job.
 ///
@@ -96,7 +96,7 @@ impl Job {
 
     /// Whether fewer nodes have confirmed their replica than the producer requested. Always false for an at-most-once
     /// job, which is never replicated again.
-    pub(crate) fn lacks_copies(&self) -> bool {
+    pub(crate) fn lacks_replicas(&self) -> bool {
         self.phase != Phase::Ended
             && !self.is_at_most_once()
             && self.replicas().confirmed().len() < u32::from(self.replicate())
@@ -150,14 +150,14 @@ impl Job {
     }
 
     /// Returns how long a holder waits for another node to act on the job: the retry time, but for a replicated job at
-    /// least [`SHORTEST_PATIENCE`].
-    pub(crate) fn patience(&self) -> Millis {
+    /// least [`MIN_HOLDER_TIMEOUT`].
+    pub(crate) fn holder_timeout(&self) -> Millis {
         let retry = self.retry().millis();
-        if self.is_shared() { retry.max(SHORTEST_PATIENCE) } else { retry }
+        if self.is_shared() { retry.max(MIN_HOLDER_TIMEOUT) } else { retry }
     }
 
     /// Whether the record is only a placeholder for the acknowledgement of a job that this node does not hold.
-    pub(crate) fn is_dummy(&self) -> bool {
+    pub(crate) fn is_ack_placeholder(&self) -> bool {
         self.queue == QueueId::NONE && self.holders().is_empty()
     }
 

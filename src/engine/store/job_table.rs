@@ -156,7 +156,7 @@ impl JobTable {
             return Err(Box::new((JobIndex(named), job)));
         }
         self.profiles.retain(&job.profile);
-        let slot = if place == SlotChoice::Named && self.slab.has_room_at(named) {
+        let slot = if place == SlotChoice::Named && self.slab.can_insert_at(named) {
             self.slab.insert_at(named, job);
             named
         } else {

@@ -230,7 +230,7 @@ impl Store {
                     _ => log.add(&record, Hold::Policy),
                 });
             }
-            if (change != Change::Standing || !is_update) && (job.is_shared() || job.is_dummy()) {
+            if (change != Change::Standing || !is_update) && (job.is_shared() || job.is_ack_placeholder()) {
                 self.owner_record(rows, job, is_update)
                     .iter()
                     .for_each(|record| log.add_owner(record, Hold::No));
@@ -307,7 +307,7 @@ impl Store {
                 let next = self.jobs.scan(u64::from(cursor as u32), slots, |_, job| {
                     if job.phase != Phase::Replicating {
                         self.with_record(rows, job, &mut nodes, |record| emit(&Entry::Record(record)));
-                        if job.is_shared() || job.is_dummy() {
+                        if job.is_shared() || job.is_ack_placeholder() {
                             self.owner_record(rows, job, false)
                                 .into_iter()
                                 .for_each(|owner| emit(&Entry::Owner(owner)));

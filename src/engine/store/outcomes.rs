@@ -94,7 +94,7 @@ pub(crate) struct Outcomes {
     queue_bytes: BTreeMap<Box<[u8]>, u64>,
     keys: KeyIndex,
     /// The index of the outcomes that retain their job.
-    pub(crate) kept: RetainedIndex,
+    pub(crate) retained: RetainedIndex,
     /// The jobs whose end clients wait for. They get an outcome even without KEEP.
     watchers: BTreeSet<(JobId, ClientId)>,
 }
@@ -105,7 +105,7 @@ fn queue_entry_bytes(queue: &[u8]) -> usize {
 }
 
 fn key_of(id: &JobId) -> Key {
-    (rows::place_of(id), *id)
+    (rows::position_of(id), *id)
 }
 
 impl Outcomes {
@@ -135,7 +135,7 @@ impl Outcomes {
         }
         let due = self.expiry.insert(&id, &outcome, now);
         self.keys.insert(&outcome.extras, id);
-        self.kept.insert(&outcome.extras, id);
+        self.retained.insert(&outcome.extras, id);
         self.bytes += self.index_bytes() - before;
         self.count(&outcome, |sum, bytes| *sum += bytes);
         self.purging.count_added();
@@ -148,7 +148,7 @@ impl Outcomes {
         let before = self.index_bytes();
         self.expiry.remove(id, &outcome);
         self.keys.remove(&outcome.extras, *id);
-        self.kept.remove(&outcome.extras, *id);
+        self.retained.remove(&outcome.extras, *id);
         self.bytes -= before - self.index_bytes();
         self.count(&outcome, |sum, bytes| *sum -= bytes);
         if let Some(queue) = outcome.queue()
@@ -178,7 +178,7 @@ impl Outcomes {
 
     /// Bytes of the keys, and of the tree that each queue with retained jobs has.
     fn index_bytes(&self) -> usize {
-        self.keys.bytes() + self.kept.queue_count() * (tree_bytes::<(Ctime, JobId)>(0) + 128)
+        self.keys.bytes() + self.retained.queue_count() * (tree_bytes::<(Ctime, JobId)>(0) + 128)
     }
 
     /// The queues with outcomes whose names begin with `prefix`, and the bytes of those outcomes.
@@ -272,7 +272,7 @@ impl Outcomes {
 
 impl JobTable {
     /// Builds an outcome from the record of an ended job that has left none. Returns `None` if the job has not ended.
-    pub(crate) fn ended_unseen(&self, index: JobIndex) -> Option<Extras<'static>> {
+    pub(crate) fn implied_outcome(&self, index: JobIndex) -> Option<Extras<'static>> {
         let job = Some(&self[index]).filter(|job| job.phase == Phase::Ended)?;
         let mut extras = Extras::NONE;
         extras.set(ENDED, job.end_reason().unwrap_or(EndReason::Acknowledged).word().as_bytes());
@@ -350,7 +350,7 @@ impl Store {
         if why == EndReason::Purged
             && !is_waited_for
             && self.jobs.window_left(index, self.now).is_none()
-            && !self.has_room_for_purged_outcomes()
+            && !self.has_memory_for_purged_outcomes()
         {
             return;
         }
@@ -359,7 +359,7 @@ impl Store {
         self.jobs.note_key(index, &mut outcome, self.now);
         self.note_queue(index, &mut outcome);
         if keep.is_some() {
-            self.note_kept(index, why, &mut outcome);
+            self.note_retained(index, why, &mut outcome);
         }
         self.keep_outcome(id, self.now + keep.unwrap_or(SHORT_KEEP), outcome);
     }
@@ -396,7 +396,7 @@ impl Store {
             more.set(RESULT, result);
             (until, extras) = (until.max(known.until), more);
         }
-        self.make_room_for_outcome(&mut extras);
+        self.reclaim_for_outcome(&mut extras);
         // The result is charged twice: for the log and for the next AOF base. It is not charged while the log cannot be
         // written.
         if extras
@@ -482,7 +482,7 @@ impl Store {
     }
 
     /// Whether this node knows that the job has ended.
-    pub(crate) fn is_over(&self, id: &JobId) -> bool {
+    pub(crate) fn has_ended(&self, id: &JobId) -> bool {
         match self.jobs.find(id) {
             Some(index) => self.jobs[index].phase == Phase::Ended,
             None => self.was_removed(id),

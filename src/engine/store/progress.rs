@@ -26,7 +26,7 @@ impl Store {
             return;
         }
         let more = text.len().saturating_sub(before.len());
-        let fits = more == 0 || text.len() <= MAX_PROGRESS && self.has_room_for_progress(index, more);
+        let fits = more == 0 || text.len() <= MAX_PROGRESS && self.has_capacity_for_progress(index, more);
         let extras = self.jobs.extras_at(index);
         let extras = if fits && !text.is_empty() {
             extras.with(PROGRESS, text)
@@ -36,8 +36,8 @@ impl Store {
         self.change_extras(index, |jobs| jobs.set_extras(index, extras));
     }
 
-    fn has_room_for_progress(&mut self, index: JobIndex, bytes: usize) -> bool {
-        self.check_room(Purpose::Progress, &self.policy_of(index), Cost::payload(bytes)).is_ok()
+    fn has_capacity_for_progress(&mut self, index: JobIndex, bytes: usize) -> bool {
+        self.check_capacity(Purpose::Progress, &self.policy_of(index), Cost::payload(bytes)).is_ok()
             && self.disk.take_for_text(bytes)
     }
 }

@@ -192,7 +192,7 @@ impl Queue {
     /// be summed over nodes.
     pub(crate) fn throughput(&self) -> (u64, u64) {
         let again = self.rare.as_ref().map_or(0, |rare| rare.queued_again);
-        (self.comings().added + again, self.jobs_out.saturating_sub(self.moved().went))
+        (self.arrivals().added + again, self.jobs_out.saturating_sub(self.moved().went))
     }
 
     /// How long its jobs have waited and run, if any was timed.
@@ -215,7 +215,7 @@ impl Queue {
     }
 
     /// Returns how many jobs were added, and how many returned after a NACK or a timeout.
-    pub(crate) fn comings(&self) -> Comings {
+    pub(crate) fn arrivals(&self) -> Comings {
         let Some(rare) = &self.rare else { return Comings { added: self.jobs_in, ..Comings::default() } };
         let added = self.jobs_in.saturating_sub(rare.queued_again + rare.moved_in) + rare.passed_on;
         Comings { added, nacked: rare.nacked, timed_out: rare.timed_out }
@@ -274,8 +274,8 @@ impl Queue {
     }
 
     /// How many jobs may be transferred to other nodes.
-    pub(crate) fn may_go(&self) -> usize {
-        self.discipline.as_ref().map_or(self.lanes.len(), |discipline| discipline.may_go())
+    pub(crate) fn transferable_count(&self) -> usize {
+        self.discipline.as_ref().map_or(self.lanes.len(), |discipline| discipline.transferable_count())
     }
 
     /// Names what keeps the waiting jobs from workers. Returns `none` if nothing does, or if no worker wants them.
@@ -284,7 +284,7 @@ impl Queue {
             0 => "none",
             _ if self.policy.pause.output => "pause",
             _ if self.purged_next().is_some() => "none",
-            _ if self.may_go() == 0 => "groups",
+            _ if self.transferable_count() == 0 => "groups",
             _ if self.holdups().over_limits > 0 => "limits",
             _ => "none",
         }
@@ -295,7 +295,11 @@ impl Queue {
         self.discipline.as_ref().map_or(Holdups::default(), |discipline| Holdups {
             groups: discipline.groups.count() as u64,
             behind_groups: discipline.behind_groups() as u64,
-            over_limits: if self.lacks_permit() && !self.line.is_empty() { self.may_go() as u64 } else { 0 },
+            over_limits: if self.lacks_permit() && !self.line.is_empty() {
+                self.transferable_count() as u64
+            } else {
+                0
+            },
         })
     }
 

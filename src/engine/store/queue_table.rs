@@ -304,7 +304,7 @@ impl QueueTable {
     #[cold]
     fn create_queue(&mut self, id: QueueId, now: UnixMillis) {
         let name = entry(&self.entries, id).name.bytes();
-        let policy = self.policies.told(name);
+        let policy = self.policies.policy_of(name);
         self.scan_order.insert(id, name);
         self.entry_mut(id).queue = Some(Box::new(Queue::new(policy, now)));
         self.queues += 1;
@@ -317,14 +317,14 @@ impl QueueTable {
     pub(crate) fn policy(&self, id: QueueId) -> QueuePolicy {
         match self.queue(id) {
             Some(queue) if self.sweep.is_none() => queue.policy.clone(),
-            _ => self.policies.told(self.name(id)),
+            _ => self.policies.policy_of(self.name(id)),
         }
     }
 
     /// Updates the queue's policy from the policy map. Returns the previous policy, or `None` if the queue does not
     /// exist.
     pub(super) fn follow_policy(&mut self, id: QueueId, jobs: &JobTable) -> Option<QueuePolicy> {
-        let policy = self.policies.told(entry(&self.entries, id).name.bytes());
+        let policy = self.policies.policy_of(entry(&self.entries, id).name.bytes());
         let queue = self.queue_mut(id)?;
         let before = queue.policy.clone();
         queue.set_policy(policy, jobs);

@@ -60,7 +60,7 @@ impl JobTable {
     }
 
     /// Discards the confirmations of `nodes`, which stay holders.
-    pub(crate) fn doubt(&mut self, index: JobIndex, nodes: NodeSet) {
+    pub(crate) fn reset_confirmation(&mut self, index: JobIndex, nodes: NodeSet) {
         let mut job = self.edit(index);
         job.set_confirmed(job.replicas().confirmed.without(nodes));
     }
@@ -77,7 +77,7 @@ impl JobTable {
 
     /// Handles the return of the holders `back` of an ended job. One that has not confirmed the end may have replicated
     /// the job to nodes that had, so those must confirm again. Returns them.
-    pub(crate) fn doubt_end(&mut self, index: JobIndex, back: NodeSet) -> NodeSet {
+    pub(crate) fn reconfirm_end(&mut self, index: JobIndex, back: NodeSet) -> NodeSet {
         if self[index].replicas().confirmed.contains_all(back) {
             NodeSet::EMPTY
         } else {
@@ -90,7 +90,7 @@ impl JobTable {
     pub(crate) fn remove_holders(&mut self, index: JobIndex, nodes: NodeSet) {
         let mut job = self.edit(index);
         job.set_holders(job.holders().without(nodes));
-        self.doubt(index, nodes);
+        self.reset_confirmation(index, nodes);
     }
 
     /// Sets the holders and confirmations from an AOF record.

@@ -67,7 +67,7 @@ impl RetainedIndex {
 
 impl Store {
     /// Copies a job into its outcome, if its queue retains bodies.
-    pub(crate) fn note_kept(&self, index: JobIndex, why: EndReason, outcome: &mut Extras<'static>) {
+    pub(crate) fn note_retained(&self, index: JobIndex, why: EndReason, outcome: &mut Extras<'static>) {
         let job = &self.jobs[index];
         // An uncommitted job is not retained, because a replay would deliver it. A fanned-out job always qualifies,
         // because replicas learn of a topic job's commit only through its fan-out.

@@ -23,7 +23,7 @@ impl LogicalClock {
         self.0
     }
 
-    pub(crate) fn hear(&mut self, clock: u64) {
+    pub(crate) fn observe(&mut self, clock: u64) {
         self.0 = self.0.max(clock.min(LATEST));
     }
 }
@@ -31,7 +31,7 @@ impl LogicalClock {
 impl JobTable {
     /// Whether the job names a group but has no sequence number yet.
     #[inline]
-    pub(crate) fn lacks_place(&self, index: JobIndex) -> bool {
+    pub(crate) fn lacks_sequence_number(&self, index: JobIndex) -> bool {
         let extras = self.extras_at(index);
         !extras.is_empty() && extras.get(GROUP).is_some() && extras.get(PLACE).is_none()
     }
@@ -41,7 +41,7 @@ impl Outcomes {
     pub(crate) fn last_turn(&self, outcome: &JobId) -> LastTurn {
         self.get(outcome).map_or(LastTurn::default(), |outcome| {
             let number = |tag| outcome.extras.number(tag).unwrap_or(0);
-            LastTurn { place: number(PLACE), token: number(TOKEN), until: outcome.until }
+            LastTurn { sequence_number: number(PLACE), token: number(TOKEN), until: outcome.until }
         })
     }
 }
@@ -49,15 +49,16 @@ impl Outcomes {
 impl Store {
     /// Returns a number greater than all sequence numbers and tokens that this node knows.
     pub(crate) fn next_group_number(&mut self) -> u64 {
-        self.group_clock.hear(self.jobs.groups().last_place().max(self.now.0.saturating_mul(1000)));
+        self.group_clock
+            .observe(self.jobs.groups().last_sequence_number().max(self.now.0.saturating_mul(1000)));
         self.group_clock.0 += 1;
         self.group_clock.get()
     }
 
     /// Gives a job a sequence number after all jobs of its group that this node knows of.
-    pub(crate) fn give_place(&mut self, index: JobIndex) {
-        let place = self.next_group_number();
-        self.jobs.set_extra(index, PLACE, &place.to_le_bytes());
+    pub(crate) fn assign_sequence_number(&mut self, index: JobIndex) {
+        let sequence_number = self.next_group_number();
+        self.jobs.set_extra(index, PLACE, &sequence_number.to_le_bytes());
         self.add_group_placeholders(index);
     }
 
@@ -67,7 +68,7 @@ impl Store {
         let job = &self.jobs[index];
         let extras = self.jobs.extras_at(index);
         let Some(targets) = extras.get(TARGETS) else { return };
-        let (Some(group), Some(place)) = (extras.get(GROUP), extras.number(PLACE)) else { return };
+        let (Some(group), Some(sequence_number)) = (extras.get(GROUP), extras.number(PLACE)) else { return };
         let (id, targets, group) = (job.id, targets.to_vec(), group.to_vec());
         self.remove_group_placeholders(index);
         // A list from another node may name a queue twice. In a topic that is bound to itself, the job is already a
@@ -77,7 +78,7 @@ impl Store {
         for (queue, _) in Pairs::new(&targets).filter(|(queue, _)| seen.insert(*queue)) {
             let queue = self.queues.intern(queue);
             self.queues.retain(queue);
-            let position = self.jobs.groups().group(queue, &group).position(place, &id);
+            let position = self.jobs.groups().group(queue, &group).position(sequence_number, &id);
             self.jobs.groups_mut().add_placeholder(position.of(index));
         }
     }
@@ -92,7 +93,7 @@ impl Store {
 /// The last delivery in a strict group that this node has voted for.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct LastTurn {
-    pub(crate) place: u64,
+    pub(crate) sequence_number: u64,
     pub(crate) token: u64,
     pub(crate) until: UnixMillis,
 }

@@ -181,7 +181,7 @@ impl Tenants {
         all.filter(|(_, max)| *max > 0)
     }
 
-    /// Checks a cost against one tenant's limits, for [`Store::check_room`]. A category refuses only requests that add
+    /// Checks a cost against one tenant's limits, for [`Store::check_capacity`]. A category refuses only requests that add
     /// to it.
     pub(crate) fn check(
         &self,
@@ -269,7 +269,7 @@ impl Tenants {
         if !self.exist() || outcome.get(RESULT).is_none() {
             return;
         }
-        let Some(policy) = outcome.get(ENDED_IN).map(|queue| queues.policies.told(queue)) else {
+        let Some(policy) = outcome.get(ENDED_IN).map(|queue| queues.policies.policy_of(queue)) else {
             return;
         };
         // A result that begins within the margin is stored whole, so that a small quota admits one of any size.
@@ -289,7 +289,7 @@ impl Tenants {
         if self.exist()
             && let Some(queue) = outcome.queue()
         {
-            let (policy, usage) = (policies.told(queue), Cost::payload(outcome.bytes()));
+            let (policy, usage) = (policies.policy_of(queue), Cost::payload(outcome.bytes()));
             self.each(&policy, |tenant| change(&mut tenant.usage, usage));
         }
     }
@@ -379,11 +379,11 @@ impl Store {
             }
         }
         tenants.unwatched_below = if tenants.by_name.is_empty() { QueueId::NONE.0 } else { 0 };
-        self.go_on_counting();
+        self.continue_tenant_scan();
     }
 
     /// Runs one batch of the scan for a new tenant.
-    pub(crate) fn go_on_counting(&mut self) {
+    pub(crate) fn continue_tenant_scan(&mut self) {
         let Some(name) = self.tenants.uncounted.pop_first() else { return };
         let Some((name, mut tenant)) = self.tenants.by_name.remove_entry(&name) else { return };
         let slots = self.agenda.scan_slots.take();

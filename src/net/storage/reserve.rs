@@ -94,7 +94,7 @@ impl Usage {
     }
 
     /// Returns how much a compaction may write without using the space needed for a base.
-    pub(super) fn compaction_room(&self) -> u64 {
+    pub(super) fn compaction_budget(&self) -> u64 {
         self.disk.free.saturating_sub(self.jobs.base + self.margin()) / 2
     }
 

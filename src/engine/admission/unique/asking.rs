@@ -150,7 +150,7 @@ impl Searches {
                 let delay = YIELD_DELAY.0 + local.rt.rng.next_u64() % (2 * YIELD_DELAY.0);
                 return self.schedule_search(local, key, local.store.now + Millis(delay));
             }
-            KeyAnswer::Known(id, stage) if stage == KeyStage::Over || !local.store.is_over(&id) => {
+            KeyAnswer::Known(id, stage) if stage == KeyStage::Over || !local.store.has_ended(&id) => {
                 let is_prepared = job.is_some_and(|job| job.extras.get(PREPARED).is_some());
                 let known = Known { id, stage, is_prepared };
                 if self.resolves(key, known) {

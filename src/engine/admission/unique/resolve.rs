@@ -372,7 +372,7 @@ impl Searches {
     fn abandon_front(&mut self, local: &mut Local, key: KeyMark) -> (Option<ClientId>, KeyOperation) {
         let search = &self.by_key[&key];
         let store = &mut local.store;
-        if let Some((job, how)) = search.replaced.filter(|job| !store.is_over(job)).zip(search.suspension) {
+        if let Some((job, how)) = search.replaced.filter(|job| !store.has_ended(job)).zip(search.suspension) {
             store.emit(Event::ResumeSuspended(job, how));
         }
         self.pop_front(local, key)
@@ -461,7 +461,7 @@ pub(crate) fn claim_key_here(
     let replaced = match other {
         Some(Known { id, stage: KeyStage::Waits, .. }) => Some(id),
         Some(_) => return false,
-        None => JobId::parse(replaced).ok().filter(|id| !local.store.is_over(id)),
+        None => JobId::parse(replaced).ok().filter(|id| !local.store.has_ended(id)),
     };
     if let Some(id) = replaced {
         replicator.cancel(local, &[id], out);

@@ -28,7 +28,7 @@ impl Waiters {
         };
         queue
             .line
-            .places()
+            .entries()
             .take(PLACES_EXAMINED)
             .filter(blocks)
             .map(|key| self.batch_size(key, queue) - 1)

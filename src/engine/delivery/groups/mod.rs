@@ -109,7 +109,7 @@ fn last_token_of(store: &Store, index: JobIndex) -> u64 {
     let Some(group) = extras.get(GROUP).filter(|_| is_remembered) else { return known };
     // The job's own token does not survive a restart.
     let last = store.outcomes.last_turn(&group_record_id(store.queues.name(job.queue), group));
-    if extras.number(PLACE) == Some(last.place) { known.max(last.token) } else { known }
+    if extras.number(PLACE) == Some(last.sequence_number) { known.max(last.token) } else { known }
 }
 
 /// Whether a job waits because its last worker has sent NACK. A renewal that was sent just before must not lease the job again.

@@ -50,7 +50,7 @@ impl Delivery {
         motion: &Motion,
         out: &mut Effects,
     ) -> Ballot {
-        local.store.group_clock.hear(motion.token);
+        local.store.group_clock.observe(motion.token);
         let mut ahead = Vec::new();
         let verdict = if is_taken(local, asker, motion.job, out) {
             Verdict::Taken
@@ -148,7 +148,7 @@ fn restart_later_vote(store: &mut Store, position: Member, motion: &Motion, of_b
 /// Whether the job is over, or a worker of this node has it. Tells the asking node which of the two.
 fn is_taken(local: &mut Local, asker: NodeIndex, id: JobId, out: &mut Effects) -> bool {
     let index = local.store.jobs.find(&id);
-    let is_taken = local.store.is_over(&id)
+    let is_taken = local.store.has_ended(&id)
         || index.is_some_and(|index| local.store.jobs[index].is_leased(local.store.now));
     if is_taken && let Some(index) = ownership::live_job(local, asker, id, out) {
         local.store.add_holders(index, NodeSet::only(asker));
@@ -183,7 +183,7 @@ fn agree(store: &mut Store, motion: &Motion) -> Verdict {
     let of_job = index.and_then(|index| store.jobs.extras_at(index).number(TOKEN));
     let highest = last.token.max(of_job.unwrap_or(0));
     if motion.token <= highest {
-        store.group_clock.hear(highest);
+        store.group_clock.observe(highest);
         return Verdict::LowToken;
     }
     if let Some(index) = index {
@@ -191,10 +191,14 @@ fn agree(store: &mut Store, motion: &Motion) -> Verdict {
     }
     let Some(outcome) = outcome else { return Verdict::Open };
     let mut extras = Extras::NONE;
-    extras.set(PLACE, &last.place.max(motion.place).to_le_bytes());
+    extras.set(PLACE, &last.sequence_number.max(motion.place).to_le_bytes());
     extras.set(TOKEN, &motion.token.to_le_bytes());
     store.put_outcome(outcome, last.until.max(store.now + motion.remember), extras);
     store.journal.hold_replies(Hold::Policy);
     // With several jobs in flight, a job that failed comes again behind later ones.
-    if motion.place < last.place && motion.in_flight == 1 { Verdict::Overtaken } else { Verdict::Open }
+    if motion.place < last.sequence_number && motion.in_flight == 1 {
+        Verdict::Overtaken
+    } else {
+        Verdict::Open
+    }
 }

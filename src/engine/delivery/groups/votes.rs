@@ -139,7 +139,7 @@ impl Delivery {
     }
 
     fn begin_vote(&mut self, local: &mut Local, index: JobIndex, attempt: Attempt, out: &mut Effects) {
-        local.store.group_clock.hear(last_token_of(&local.store, index));
+        local.store.group_clock.observe(last_token_of(&local.store, index));
         let token = local.store.next_group_number();
         let job = &local.store.jobs[index];
         let policy = local.store.queues.policy(job.queue);
@@ -155,7 +155,7 @@ impl Delivery {
             queue: local.store.queues.name(job.queue).into(),
             group: local.store.jobs.extras(job).get(GROUP).unwrap_or_default().into(),
             job: job.id,
-            place: local.store.jobs.member(index).expect("only members of groups are heads").place,
+            place: local.store.jobs.member(index).expect("only members of groups are heads").sequence_number,
             token,
             // In an ordered group every job is a barrier, and must also wait for a later job that a worker has.
             in_flight: if is_barrier && policy.group_in_flight != 1 {
@@ -198,7 +198,7 @@ impl Delivery {
         out: &mut Effects,
     ) {
         let Ballot { token, clock, verdict, ahead } = ballot;
-        local.store.group_clock.hear(clock);
+        local.store.group_clock.observe(clock);
         local.nodes.note_answer(voter);
         let Some((mut vote, head)) = self.take_vote(&mut local.store, token) else { return };
         if head.stage != Stage::Asked(token) {

@@ -145,7 +145,7 @@ impl Delivery {
             return;
         };
         let queue = local.store.queues.open(id, now);
-        let len = queue.may_go();
+        let len = queue.transferable_count();
         // RC1 asks for clients that may be gone. What was imported is not passed on to it, or jobs would be passed around
         // among nodes that all ask.
         let imports = queue.traffic.as_ref().is_some_and(|traffic| traffic.import_rate(now) > 0);

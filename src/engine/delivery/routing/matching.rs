@@ -13,7 +13,7 @@ use crate::engine::delivery::Delivery;
 use crate::engine::local::Local;
 use crate::engine::runtime::QueueId;
 use crate::engine::store::Queue;
-use crate::engine::store::queue::demand::{Owed, Say, Stand};
+use crate::engine::store::queue::demand::{DeferredCall, DemandMessage, QueueLoad};
 use crate::engine::store::queue::limiter::Limiter;
 use crate::engine::store::queue::line::WaiterKey;
 use crate::types::{JobId, Millis, NodeId, NodeIndex, NodeSet};
@@ -95,27 +95,27 @@ impl Delivery {
             self.tell_askers(local, name, out);
         }
         let Some(queue) = local.store.queues.queue_mut(name) else { return };
-        let waiting = queue.line.waiting_for_long().saturating_sub(queue.open_votes());
+        let waiting = queue.line.blocking_count().saturating_sub(queue.open_votes());
         let extra = if waiting > 0 { self.waiters.extra_demand(queue) } else { 0 };
-        let mut stand = Stand { jobs: queue.may_go() as u32, waiting, extra };
+        let mut load = QueueLoad { jobs: queue.transferable_count() as u32, waiting, extra };
         if queue.policy().pause.output {
-            stand = Stand { jobs: 0, waiting: 0, extra: 0 };
+            load = QueueLoad { jobs: 0, waiting: 0, extra: 0 };
         }
         let demand = &mut queue.traffic_mut(now).demand;
         demand.fetch_time = self.routing.fetch_time;
-        if let Some(Owed { from, node, jobs, is_poll }) = demand.next_owed(stand) {
+        if let Some(DeferredCall { from, node, jobs, is_poll }) = demand.next_deferred_call(load) {
             // It comes back here, for the next one or the rest.
             return self.called_for_jobs(local, from, name, node, jobs, is_poll, out);
         }
         let rank = if demand.is_repeat_due(now) { demand.repeat() } else { 0 };
-        let look = loop {
+        let review_at = loop {
             let demand =
                 &mut local.store.queues.queue_mut(name).expect("it was found above").traffic_mut(now).demand;
-            let (say, look) = demand.look(stand, now);
-            let Some(say) = say else { break look };
-            self.tell_coordinator(local, name, say, rank, out);
+            let (message, review_at) = demand.review(load, now);
+            let Some(message) = message else { break review_at };
+            self.tell_coordinator(local, name, message, rank, out);
         };
-        if let Some(at) = look {
+        if let Some(at) = review_at {
             self.look_by(&mut local.store, name, at);
         }
     }
@@ -125,14 +125,14 @@ impl Delivery {
         &mut self,
         local: &mut Local,
         name: QueueId,
-        say: Say,
+        message: DemandMessage,
         rank: usize,
         out: &mut Effects,
     ) {
-        let word = match say {
-            Say::Seek { jobs, in_all } => Matching::Seek { jobs, in_all },
-            Say::Withdraw(jobs) => Matching::Withdraw { jobs },
-            Say::Offer(jobs) => Matching::Offer { jobs },
+        let word = match message {
+            DemandMessage::Seek { jobs, in_all } => Matching::Seek { jobs, in_all },
+            DemandMessage::Withdraw(jobs) => Matching::Withdraw { jobs },
+            DemandMessage::Offer(jobs) => Matching::Offer { jobs },
         };
         let (home, now) = (local.coordinator(name), local.store.now);
         let is_silent = home.is_some_and(|home| !local.coordinators.takes_part(&local.nodes, &home, now));
@@ -140,7 +140,7 @@ impl Delivery {
             self.say_about(local, place, name, word, out);
         }
         if let Some(queue) = local.store.queues.queue_mut(name) {
-            queue.traffic_mut(now).demand.told = home;
+            queue.traffic_mut(now).demand.reported_to = home;
         }
     }
 
@@ -294,8 +294,8 @@ impl Delivery {
     ) {
         let now = local.store.now;
         let Some(queue) = local.store.queues.queue_mut(name) else { return };
-        let len = queue.may_go() as u32;
-        if len == 0 && queue.traffic_mut(now).demand.owe(Owed { from, node, jobs, is_poll }) {
+        let len = queue.transferable_count() as u32;
+        if len == 0 && queue.traffic_mut(now).demand.defer_call(DeferredCall { from, node, jobs, is_poll }) {
             return;
         }
         // One that is just back may not have said yet that it understands all that comes with a job.
@@ -391,7 +391,7 @@ impl Delivery {
             return;
         };
         if traffic.demand.repeats_late(local.store.now) {
-            traffic.demand.begin_anew();
+            traffic.demand.reset_reports();
             self.balance(local, name, out);
         }
     }
@@ -405,7 +405,7 @@ impl Delivery {
             return local.store.agenda.work_by(local.store.now);
         };
         if let Some(traffic) = local.store.queues.queue_mut(name).and_then(|queue| queue.traffic.as_mut()) {
-            traffic.demand.begin_anew();
+            traffic.demand.reset_reports();
             self.balance(local, name, out);
         }
     }
@@ -423,7 +423,7 @@ impl Delivery {
                     .queue_mut(name)
                     .and_then(Queue::limiter_mut)
                     .into_iter()
-                    .for_each(Limiter::doubt_home);
+                    .for_each(Limiter::reset_coordinator);
                 local.store.agenda.ready.push(name);
             }
             let queue = local.store.queues.queue(name).expect("it was found above");
@@ -431,11 +431,11 @@ impl Delivery {
             if !known && queue.is_empty() && queue.line.is_empty() {
                 continue;
             }
-            let told = queue.traffic.as_ref().and_then(|traffic| traffic.demand.told);
-            if told.is_none() || told != local.coordinator(name) {
+            let reported_to = queue.traffic.as_ref().and_then(|traffic| traffic.demand.reported_to);
+            if reported_to.is_none() || reported_to != local.coordinator(name) {
                 let now = local.store.now;
                 let queue = local.store.queues.queue_mut(name).expect("it was found above");
-                queue.traffic_mut(now).demand.begin_anew();
+                queue.traffic_mut(now).demand.reset_reports();
             }
             // Also if the coordinator is the same: a node that was alone meanwhile has stopped repeating its words.
             self.balance(local, name, out);

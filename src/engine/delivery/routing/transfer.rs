@@ -38,7 +38,7 @@ impl Delivery {
             let queue = local.store.queues.queue_mut(name).expect("a queue that asks others stays");
             let traffic = queue.traffic.as_mut().expect("a queue that asks others has traffic");
             traffic.ask_at = None;
-            if queue.line.waiting_for_long() > 0 {
+            if queue.line.blocking_count() > 0 {
                 self.keep_asking(local, name, out);
             }
             self.balance(local, name, out);
@@ -111,8 +111,8 @@ impl Delivery {
         let traffic = queue.traffic_mut(now);
         traffic.add_provider(from, now);
         traffic.count_import(now);
-        traffic.pulls.job_came();
-        if let Some(took) = traffic.demand.job_came(created, now) {
+        traffic.pulls.on_job_imported();
+        if let Some(took) = traffic.demand.on_job_imported(created, now) {
             self.routing.note_fetch(took);
         }
         self.routing.totals.came += 1;

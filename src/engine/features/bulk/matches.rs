@@ -170,7 +170,8 @@ fn ship_some(local: &mut Local, shipment: &mut Shipment, out: &mut Effects) -> b
         }
         return shipment.matches.is_searching();
     }
-    let jobs: Vec<JobIndex> = jobs.into_iter().filter(|job| local.store.take_out_of_turn(*job)).collect();
+    let jobs: Vec<JobIndex> =
+        jobs.into_iter().filter(|job| local.store.take_specific_for_node(*job)).collect();
     transfer::send_to_queue(local, &jobs, to, out);
     shipment.next_at = local.store.now + TICK;
     true

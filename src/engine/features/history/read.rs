@@ -258,7 +258,7 @@ fn read_local(store: &Store, range: &RetainedRange, max_examined: usize, reads: 
     let &RetainedRange { ref queue, from, to, count, ref filter } = range;
     let policy = store.queues.policy_named(queue);
     let (mut jobs, mut bytes, mut last) = (Vec::new(), 0, from);
-    let outcomes = store.outcomes.get_each(store.outcomes.kept.range(queue, from, to));
+    let outcomes = store.outcomes.get_each(store.outcomes.retained.range(queue, from, to));
     let (reads_body, mut body_bytes) = (filter.as_ref().is_some_and(Filter::reads_body), 0);
     for (examined, (id, outcome)) in outcomes.enumerate() {
         let extras = &outcome.extras;

@@ -129,7 +129,7 @@ pub(crate) fn pause(
     out: &mut Effects,
 ) -> Reply {
     let Some(state) = change else {
-        return Reply::Pause(local.store.queues.policies.told(name).pause);
+        return Reply::Pause(local.store.queues.policies.policy_of(name).pause);
     };
     if broadcast {
         // A resumed queue needs no value of its own, unless a pattern would pause it.
@@ -142,14 +142,14 @@ pub(crate) fn pause(
         }
         publish::change_policy(local, name, vec![(field.name().as_bytes().into(), value)], out);
     } else {
-        local.policies.pause_here(&mut local.store, name, state);
+        local.policies.set_local_pause(&mut local.store, name, state);
     }
     if state == PauseState::NONE {
         let ended = end_of_timed_pauses(&local.store, name);
         publish::change_policy(local, name, ended, out);
     }
     local.policies.at_once();
-    Reply::Pause(local.store.queues.policies.told(name).pause)
+    Reply::Pause(local.store.queues.policies.policy_of(name).pause)
 }
 
 /// Handles PAUSE … FOR. An existing pause that ends later is kept, so that workers which report the same limit do not
@@ -162,14 +162,14 @@ pub(crate) fn pause_for(
     out: &mut Effects,
 ) -> Reply {
     let (policies, end) = (&local.store.queues.policies, local.store.now + span);
-    if !policies.has_urgent_room_for(timed_growth(local, name, state, span)) {
+    if !policies.has_urgent_capacity_for(timed_growth(local, name, state, span)) {
         return Reply::Refused(Refusal::PoliciesFull);
     }
     let fields = timed_pause_fields(state, local.nodes.me())
         .filter(|field| policies.pause_end(name, field) < Some(end));
     let values = fields.map(|field| (field, Some(end.show().into()))).collect();
     publish::change_policy(local, name, values, out);
-    Reply::Pause(local.store.queues.policies.told(name).pause)
+    Reply::Pause(local.store.queues.policies.policy_of(name).pause)
 }
 
 fn timed_growth(local: &Local, name: &[u8], state: PauseState, span: Millis) -> usize {
@@ -189,8 +189,8 @@ fn end_of_timed_pauses(store: &Store, name: &[u8]) -> Vec<FieldValue> {
 fn has_room(store: &Store, name: &[u8], values: &[(PolicyField, Box<[u8]>)]) -> bool {
     let (policies, bytes) = (&store.queues.policies, growth(store, name, values));
     resumes(values)
-        || policies.has_room_for(bytes)
-        || (are_urgent(store, name, values) && policies.has_urgent_room_for(bytes))
+        || policies.has_capacity_for(bytes)
+        || (are_urgent(store, name, values) && policies.has_urgent_capacity_for(bytes))
 }
 
 fn are_urgent(store: &Store, name: &[u8], values: &[(PolicyField, Box<[u8]>)]) -> bool {
@@ -210,7 +210,7 @@ pub(crate) fn check_memory(local: &Local, request: &Request<'_>) -> Result<(), R
     };
     match local.store.check_node(Purpose::Settings, stored.cost()) {
         Err(_) if is_urgent && stored.bytes <= SMALL => Ok(()),
-        Err(_) if !local.store.queues.policies.has_room_for(stored.bytes) => Err(Refusal::PoliciesFull),
+        Err(_) if !local.store.queues.policies.has_capacity_for(stored.bytes) => Err(Refusal::PoliciesFull),
         room => room,
     }
 }
@@ -316,5 +316,5 @@ impl Source {
 /// Whether to record the deletion of a value that this node lacks. A joining node does, because it may still receive
 /// the value.
 pub(super) fn deletes_unknown_values(local: &Local, name: &[u8]) -> bool {
-    local.rt.is_joining && local.store.queues.policies.has_room_for(name.len())
+    local.rt.is_joining && local.store.queues.policies.has_capacity_for(name.len())
 }

@@ -64,12 +64,12 @@ impl Transfers {
                 rows.push(row.into_row());
             }
         };
-        let has_more = local.store.queues.policies.visit_piece(&mut transfer.policies, &mut take)
+        let has_more = local.store.queues.policies.visit_batch(&mut transfer.policies, &mut take)
             || local
                 .policies
                 .users
                 .shared()
-                .is_some_and(|users| users.visit_piece(&mut transfer.users, &mut take));
+                .is_some_and(|users| users.visit_batch(&mut transfer.users, &mut take));
         let mut rows = rows.into_iter();
         while rows.len() > 0 {
             let message = Message::Policies { rows: rows.by_ref().take(ROWS).collect() };

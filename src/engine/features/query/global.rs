@@ -16,7 +16,7 @@ use crate::engine::api::request::Global;
 use crate::engine::api::{ClientId, Effects, Outgoing, Reply};
 use crate::engine::local::Local;
 use crate::engine::runtime::{Gather, Gathered, QueueId, WaitsFor};
-use crate::engine::store::queue_table::scan_order::scan_place;
+use crate::engine::store::queue_table::scan_order::scan_position;
 use crate::engine::store::{Queue, Store};
 use crate::types::{Millis, NodeId, NodeIndex, QueueFigures, UnixMillis};
 
@@ -230,10 +230,10 @@ impl Question {
     fn take(&mut self, queues: Vec<QueueFigures>, whole: bool) {
         self.answered += 1;
         if !whole && let Some(last) = queues.last() {
-            self.scanned = self.scanned.min(scan_place(&last.name));
+            self.scanned = self.scanned.min(scan_position(&last.name));
         }
         for queue in queues {
-            let place = (scan_place(&queue.name), queue.name.clone());
+            let place = (scan_position(&queue.name), queue.name.clone());
             match self.queues.get_mut(&place) {
                 Some(known) => known.add(&queue),
                 None => drop(self.queues.insert(place, queue)),

@@ -79,7 +79,7 @@ pub(crate) fn queue_stat(local: &Local, name: &[u8]) -> Reply {
         oldest: local.store.jobs.oldest_in(queue).map_or(Millis(0), |created| local.store.now.since(created)),
         in_flight: u64::from(local.store.queues.in_flight(id)),
         ended: queue.ended(),
-        comings: queue.comings(),
+        comings: queue.arrivals(),
         moved: queue.moved(),
         held_by: queue.held_by(),
         groups: queue.holdups().groups,

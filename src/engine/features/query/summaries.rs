@@ -63,7 +63,7 @@ pub(super) fn page_of_activity(store: &Store, first: usize) -> Piece<'static> {
     let end = first.saturating_add(QUEUES).min(store.queues.slots());
     let rows = (first..end).filter_map(|slot| {
         let (id, queue) = store.queues.slot(slot)?;
-        let failed = queue.comings().nacked + queue.comings().timed_out;
+        let failed = queue.arrivals().nacked + queue.arrivals().timed_out;
         let activity = Activity::new(failed, queue.timing().map(|timing| &timing.durations));
         (activity != Activity::default()).then(|| activity.to_row(store.queues.name(id)))
     });

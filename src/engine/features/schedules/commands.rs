@@ -72,7 +72,7 @@ impl Schedules {
             return Reply::Refused(refusal);
         }
         if schedules::known_schedule(&local.store, name).is_none_or(|known| known.schedule != *schedule) {
-            if !local.store.queues.policies.has_room_for(name.len() + schedule.bytes().len()) {
+            if !local.store.queues.policies.has_capacity_for(name.len() + schedule.bytes().len()) {
                 return Reply::Refused(Refusal::PoliciesFull);
             }
             let [says, ..] = SCHEDULE_FIELDS;

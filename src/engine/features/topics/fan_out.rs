@@ -26,7 +26,7 @@ use crate::engine::local::Local;
 use crate::engine::replication::ends::collect;
 use crate::engine::replication::{Replicator, ownership};
 use crate::engine::runtime::{Event, JobIndex};
-use crate::engine::store::memory::bodies::SHARED_FROM;
+use crate::engine::store::memory::bodies::MIN_SHARED_LEN;
 use crate::engine::store::{Cause, Due, Job, JobFlags, JobScan, Phase, Store, is_derived};
 use crate::types::extras::ORIGINAL_DELAY;
 use crate::types::extras::{NO_FAN_OUT, Pairs, TARGET_TTLS, TARGETS};
@@ -126,9 +126,10 @@ pub(crate) fn fan_out(local: &mut Local, replicator: &mut Replicator, index: Job
             withdraw(local, job, out);
             continue;
         }
-        let (holders, lacks_copies) = (local.store.jobs[job].holders(), local.store.jobs[job].lacks_copies());
+        let (holders, lacks_replicas) =
+            (local.store.jobs[job].holders(), local.store.jobs[job].lacks_replicas());
         local.store.queue(job, Cause::First);
-        if lacks_copies {
+        if lacks_replicas {
             replicator.verify_copies_later(local, job);
         }
         // The parent may have been sent to more nodes than it needed. The report makes a node that refused the parent
@@ -217,7 +218,7 @@ fn make_bound_jobs(
         extras.set(ORIGINAL_DELAY, &delay.0.to_le_bytes());
     }
     let body = match job.body().to_body() {
-        Some(Body::Small(bytes)) if bytes.len() >= SHARED_FROM => Body::Shared(Arc::new(bytes.into())),
+        Some(Body::Small(bytes)) if bytes.len() >= MIN_SHARED_LEN => Body::Shared(Arc::new(bytes.into())),
         body => body.unwrap_or_else(|| Body::copied(b"")),
     };
     let (confirmed, left) = (job.replicas().confirmed(), job.expires_at().since(local.store.now));

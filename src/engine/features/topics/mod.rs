@@ -100,7 +100,7 @@ fn check_room(local: &Local, topic: &[u8], queue: &[u8], values: &[FieldValue]) 
     if !policies.is_bound(topic, queue) && (queue.len() > MAX_QUEUE_NAME || bytes > max_binding_bytes(local))
     {
         Err(Refusal::TooManyBindings)
-    } else if !policies.has_room_for(growth(&local.store, topic, values)) {
+    } else if !policies.has_capacity_for(growth(&local.store, topic, values)) {
         Err(Refusal::PoliciesFull)
     } else {
         Ok(())

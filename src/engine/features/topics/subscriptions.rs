@@ -84,7 +84,7 @@ impl Subscriptions {
         // rarely for the new time.
         checks.retain(|(at, name)| {
             names.contains(&**name)
-                && *at <= store.now + check_interval(policies.told(name).idle_delete.millis())
+                && *at <= store.now + check_interval(policies.policy_of(name).idle_delete.millis())
         });
         let watched: BTreeSet<Box<[u8]>> = checks.iter().map(|(_, name)| name.clone()).collect();
         for name in names.into_iter().filter(|name| !watched.contains(*name)) {

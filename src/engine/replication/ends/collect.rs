@@ -26,13 +26,14 @@ pub(in crate::engine::replication) fn delete_everywhere(
     out: &mut Effects,
 ) {
     let job = &local.store.jobs[index];
-    let (id, holders, is_known_elsewhere) = (job.id, job.holders(), job.is_shared() || job.is_dummy());
+    let (id, holders, is_known_elsewhere) =
+        (job.id, job.holders(), job.is_shared() || job.is_ack_placeholder());
     if job.phase != Phase::Ended {
         // Nobody confirms this, so a link that breaks may take it along.
         local.nodes.references.note_unanswered(holders);
     }
     send::tell_all(local, holders, id, Notice::DelJob, out);
-    if is_known_elsewhere { local.store.bury(index) } else { local.store.drop_record(index) }
+    if is_known_elsewhere { local.store.remove_with_tombstone(index) } else { local.store.drop_record(index) }
 }
 
 /// An ended job's next attempt to collect, unless something happens before.
@@ -50,7 +51,7 @@ pub(crate) fn on_timer(local: &mut Local, index: JobIndex, out: &mut Effects) {
     }
     // The timers of a large backlog would flood a node that is catching up, which gets its ends at its own pace.
     let awaited = job.holders().without(job.replicas().acknowledged());
-    if !job.is_dummy() && !awaited.is_empty() && local.rt.catching_up.contains_all(awaited) {
+    if !job.is_ack_placeholder() && !awaited.is_empty() && local.rt.catching_up.contains_all(awaited) {
         return collect_later(local, index);
     }
     let tries = job.flags.tries();
@@ -64,11 +65,11 @@ pub(crate) fn collect(local: &mut Local, index: JobIndex, out: &mut Effects) {
         return delete_everywhere(local, index, out);
     }
     let job = &local.store.jobs[index];
-    if local.store.disk.fails && job.is_dummy() && job.id.is_from(&local.nodes.me()) {
+    if local.store.disk.fails && job.is_ack_placeholder() && job.id.is_from(&local.nodes.me()) {
         // The file may still have the job as active. Other nodes would take it for gone, and confirm that to its worker.
         return collect_later(local, index);
     }
-    let asked = if job.is_dummy() { local.nodes.members() } else { job.holders() };
+    let asked = if job.is_ack_placeholder() { local.nodes.members() } else { job.holders() };
     ask(local, index, asked.without(job.replicas().acknowledged()), out);
     collect_later(local, index);
 }
@@ -85,7 +86,7 @@ pub(crate) fn ask(local: &mut Local, index: JobIndex, nodes: NodeSet, out: &mut 
         digest,
         number: None,
         has_successor: false,
-        is_uncounted: job.is_dummy(),
+        is_uncounted: job.is_ack_placeholder(),
         age: job.age_of_fan_out(local.store.now),
         sent_at: None,
     };
@@ -147,7 +148,7 @@ pub(crate) fn knows_all_members(local: &Local) -> bool {
 pub(super) fn is_collected(local: &Local, index: JobIndex) -> bool {
     let job = &local.store.jobs[index];
     // A job that nobody knows is not looked for any more when everybody has said so. A failing node may know it.
-    if job.is_dummy() {
+    if job.is_ack_placeholder() {
         return knows_all_members(local) && job.replicas().acknowledged().contains_all(local.nodes.members());
     }
     job.replicas().acknowledged().contains_all(job.holders())
@@ -164,11 +165,11 @@ pub(crate) fn got_ack(local: &mut Local, sender: NodeIndex, id: JobId, known: bo
         return;
     };
     let job = &local.store.jobs[index];
-    if job.is_dummy() && known {
-        return local.store.bury(index);
+    if job.is_ack_placeholder() && known {
+        return local.store.remove_with_tombstone(index);
     }
     if job.end_reason() == Some(EndReason::Distributed)
-        && !job.is_dummy()
+        && !job.is_ack_placeholder()
         && local.nodes.current().contains(sender)
     {
         // A holder that has made its replicas of the bound jobs usually confirms with STORED.
@@ -177,7 +178,7 @@ pub(crate) fn got_ack(local: &mut Local, sender: NodeIndex, id: JobId, known: bo
     let job = &local.store.jobs[index];
     if known {
         local.store.add_holders(index, NodeSet::only(sender));
-    } else if !job.is_dummy() && !job.replicas().acknowledged().contains(sender) {
+    } else if !job.is_ack_placeholder() && !job.replicas().acknowledged().contains(sender) {
         resync::suspect_unknown_holders(local, index);
     }
     local.store.jobs.confirm_end(index, NodeSet::only(sender));
@@ -188,13 +189,13 @@ pub(crate) fn got_ack(local: &mut Local, sender: NodeIndex, id: JobId, known: bo
 
 /// Tells one node, which does not seem to know, that the job is over.
 pub(crate) fn tell_of_end(local: &mut Local, node: NodeIndex, index: JobIndex, out: &mut Effects) {
-    if !local.store.jobs[index].is_dummy() {
+    if !local.store.jobs[index].is_ack_placeholder() {
         local.store.add_holders(index, NodeSet::only(node));
     }
     local.store.jobs.marks(index).flags_mut().remove(JobFlags::NUMBERED);
     let is_repeated = local.store.jobs[index].flags.tries() > 0;
     let again =
-        if is_repeated { local.store.jobs.doubt_end(index, NodeSet::only(node)) } else { NodeSet::EMPTY };
+        if is_repeated { local.store.jobs.reconfirm_end(index, NodeSet::only(node)) } else { NodeSet::EMPTY };
     ask(local, index, again.union(NodeSet::only(node)), out);
 }
 

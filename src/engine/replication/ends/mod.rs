@@ -158,7 +158,7 @@ impl Replicator {
             match local.store.jobs[index].phase {
                 Phase::Replicating => self.give_up(local, index, Refusal::GoneBeforeReplicated, out),
                 // A holder that has not heard of the end must not bring the job back.
-                Phase::Ended => local.store.bury(index),
+                Phase::Ended => local.store.remove_with_tombstone(index),
                 _ => {
                     let job = &local.store.jobs[index];
                     // They go on with the job after its retry time, as they would if this node fell silent.

@@ -184,7 +184,7 @@ impl Numbering {
             }
             if is_settled {
                 send::tell_all(local, local.store.jobs[index].holders().without(to), id, Notice::DelJob, out);
-                local.store.bury(index);
+                local.store.remove_with_tombstone(index);
             } else if is_here {
                 local.store.jobs.marks(index).flags_mut().remove(JobFlags::NUMBERED);
             }

@@ -118,7 +118,8 @@ impl Replicator {
         {
             revise(&mut local.store, id, why, is_holder);
         }
-        let Some(index) = found.filter(|index| !is_holder || !local.store.jobs[*index].is_dummy()) else {
+        let Some(index) = found.filter(|index| !is_holder || !local.store.jobs[*index].is_ack_placeholder())
+        else {
             // The sender knows the holders, and collects.
             found.into_iter().for_each(|dummy| local.store.drop_record(dummy));
             self.end_of_unknown(local, sender, id, end, out);
@@ -201,7 +202,7 @@ impl Replicator {
         let new_owner = job
             .owner()
             .filter(|owner| job.phase != Phase::Ended && ![sender, NodeIndex::MYSELF].contains(owner));
-        local.store.bury(index);
+        local.store.remove_with_tombstone(index);
         self.bids.settle(&mut local.store, &id);
         if let Some(owner) = new_owner.filter(|owner| local.nodes.current().contains(*owner)) {
             local.nodes.references.note_unanswered(NodeSet::only(owner));
@@ -219,7 +220,7 @@ pub(in crate::engine::replication) fn confirm(
     out: &mut Effects,
 ) {
     let job = &local.store.jobs[index];
-    let (id, holders, is_dummy) = (job.id, job.holders(), job.is_dummy());
+    let (id, holders, is_ack_placeholder) = (job.id, job.holders(), job.is_ack_placeholder());
     if digest != 0 && digest != collect::digest_of(local, holders) {
         // On a new link that cannot be said yet. The sender repeats the end.
         if !local.nodes.extended().contains(sender) {
@@ -233,9 +234,9 @@ pub(in crate::engine::replication) fn confirm(
         );
     }
     // A dummy of ours proves nothing: it must not make the sender stop looking.
-    send::tell(local, sender, id, Notice::GotAck { known: !is_dummy }, out);
+    send::tell(local, sender, id, Notice::GotAck { known: !is_ack_placeholder }, out);
     // A sender that knows only of the end leaves the rest to this node.
-    if digest == 0 && !is_dummy {
+    if digest == 0 && !is_ack_placeholder {
         local.store.jobs.confirm_end(index, NodeSet::only(sender));
         collect::collect(local, index, out);
     }

@@ -118,9 +118,9 @@ impl Replicator {
         }
         // Whatever lease this node knew of is over if the job has been queued again.
         let due = if counts == Counts::NONE {
-            next_silence(&local.store, index, job.patience())
+            next_silence(&local.store, index, job.holder_timeout())
         } else {
-            now + job.patience()
+            now + job.holder_timeout()
         };
         self.leave_to(local, sender, index, Stage::Waiting, due);
         count(&mut local.store, index, counts, totals);
@@ -136,7 +136,8 @@ impl Replicator {
         out: &mut Effects,
     ) {
         if let Some(index) = holder_speaks(local, sender, id, out) {
-            let due = next_silence(&local.store, index, lease.unwrap_or(local.store.jobs[index].patience()));
+            let due =
+                next_silence(&local.store, index, lease.unwrap_or(local.store.jobs[index].holder_timeout()));
             self.leave_to(
                 local,
                 sender,
@@ -190,7 +191,7 @@ impl Replicator {
                 index,
                 None,
                 Stage::Waiting,
-                next_silence(&local.store, index, local.store.jobs[index].patience()),
+                next_silence(&local.store, index, local.store.jobs[index].holder_timeout()),
             );
             self.watch(local, index);
         }
@@ -234,7 +235,7 @@ impl Replicator {
             !job.is_owned() && !job.is_stub() && job.phase != Phase::Ended && job.holders().contains(sender)
         };
         match local.store.jobs.find(&id).filter(is_reserved) {
-            Some(index) if delay == Millis(0) && !local.store.jobs.stands_apart(index) => {
+            Some(index) if delay == Millis(0) && !local.store.jobs.is_prepared_or_topic_job(index) => {
                 _ = self.import_from_legacy(local, sender, index, out)
             }
             Some(index) => self.take_from_legacy(local, index, delay),

@@ -64,7 +64,7 @@ impl Replicator {
             Message::LacksReplicas { job } => self.repair_soon(local, &job),
             Message::Ended { job, reason } => self.reason_message(local, job, reason, out),
             Message::Pause { queue, input, output } => {
-                local.policies.pause_here(&mut local.store, &queue, PauseState { input, output })
+                local.policies.set_local_pause(&mut local.store, &queue, PauseState { input, output })
             }
             other => return Some(other),
         }
@@ -111,8 +111,11 @@ pub(super) fn announce(
     }
     let (id, stage, left) = (job.id, job.stage(), job.requeue_at().since(store.now));
     let totals = Totals { nacks: job.nacks(), additional_deliveries: job.additional_deliveries() };
-    let (phase, is_long, attempts) =
-        (job.phase, left > job.patience() && !job.is_at_most_once(), store.jobs.earlier_attempts(index));
+    let (phase, is_long, attempts) = (
+        job.phase,
+        left > job.holder_timeout() && !job.is_at_most_once(),
+        store.jobs.earlier_attempts(index),
+    );
     let (extras, queued) = (store.jobs.extras(job).clone(), Notice::Queued { counts, totals: Some(totals) });
     let mut failures = Extras::NONE;
     extras

@@ -363,7 +363,7 @@ fn doubt_silent_holders(local: &mut Local, index: JobIndex, silent: NodeSet) {
     if job.term() == 0 {
         // The former owner has had the job, and legacy nodes answer a bid only to object.
         let exempt = job.owner().map_or(NodeSet::EMPTY, NodeSet::only).union(local.nodes.legacy());
-        local.store.jobs.doubt(index, silent.without(exempt));
+        local.store.jobs.reset_confirmation(index, silent.without(exempt));
     }
 }
 

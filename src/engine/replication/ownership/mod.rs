@@ -151,7 +151,7 @@ impl Replicator {
                 let Ownership { version, stage, .. } = told.record;
                 if version.owner == local.nodes.me()
                     && stage == Stage::Waiting
-                    && local.store.is_over(&told.job)
+                    && local.store.has_ended(&told.job)
                 {
                     local.store.emit(Event::TransferVoid(told.job));
                 }
@@ -242,7 +242,7 @@ impl Replicator {
             Merge::Doubt if local.store.jobs[index].is_at_most_once() => {}
             Merge::Doubt => {
                 let job = &local.store.jobs[index];
-                local.store.doubt_ownership(index, job.stage(), job.requeue_at());
+                local.store.mark_ownership_uncertain(index, job.stage(), job.requeue_at());
                 self.record_changed(local, sender, index);
             }
             Merge::Follow
@@ -257,7 +257,8 @@ impl Replicator {
             }
             Merge::Assume => {
                 follow(local, index, told);
-                local.store.jobs.doubt(index, local.store.jobs[index].holders().without(confirmed));
+                let unconfirmed = local.store.jobs[index].holders().without(confirmed);
+                local.store.jobs.reset_confirmation(index, unconfirmed);
                 self.take_transfer(local, sender, index, record);
             }
         }
@@ -330,7 +331,7 @@ impl Replicator {
                 index,
                 None,
                 job.stage(),
-                job.requeue_at().max(local.store.now + job.patience()),
+                job.requeue_at().max(local.store.now + job.holder_timeout()),
             );
             self.watch(local, index);
         }
@@ -363,7 +364,7 @@ impl Replicator {
         if is_owner && transfer::repeat_with_job(local, index, sender, out) {
             return;
         }
-        local.store.jobs.doubt(index, NodeSet::only(sender));
+        local.store.jobs.reset_confirmation(index, NodeSet::only(sender));
         if is_owner
             && local.store.jobs[index].has_announcing_owner()
             && local.nodes.current().contains(sender)

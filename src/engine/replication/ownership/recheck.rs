@@ -26,7 +26,7 @@ pub(super) struct Recheck {
 
 impl Recheck {
     /// Does the next piece if it is due. Returns those of the `watched` nodes that may still own replicas.
-    pub(super) fn go_on(&mut self, local: &mut Local, watched: NodeSet, patience: Millis) -> NodeSet {
+    pub(super) fn go_on(&mut self, local: &mut Local, watched: NodeSet, holder_timeout: Millis) -> NodeSet {
         let store = &mut local.store;
         let now = store.now;
         if store.jobs.len() == 0 {
@@ -35,7 +35,7 @@ impl Recheck {
         }
         if self.next_at > now
             || !self.scan.is_running()
-                && now.since(self.began_at) < patience.clamp(SHORTEST_PAUSE, LONGEST_PAUSE)
+                && now.since(self.began_at) < holder_timeout.clamp(SHORTEST_PAUSE, LONGEST_PAUSE)
         {
             return watched;
         }

@@ -60,7 +60,7 @@ impl Replicator {
         }
         for index in owned {
             let job = &local.store.jobs[index];
-            local.store.doubt_ownership(index, job.stage(), job.requeue_at());
+            local.store.mark_ownership_uncertain(index, job.stage(), job.requeue_at());
             self.watch(local, index);
         }
     }

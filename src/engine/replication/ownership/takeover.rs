@@ -14,7 +14,7 @@ use super::transfer;
 use crate::engine::api::Effects;
 use crate::engine::local::Local;
 use crate::engine::runtime::{JobIndex, QueueId};
-use crate::engine::store::job::SHORTEST_PATIENCE;
+use crate::engine::store::job::MIN_HOLDER_TIMEOUT;
 use crate::engine::store::{Job, JobScan, Phase, Store, Todo};
 use crate::types::ownership::{Stage, Version};
 use crate::types::{Ctime, JobId, Millis, NodeIndex, NodeSet, UnixMillis};
@@ -42,7 +42,7 @@ pub(crate) struct Takeovers {
     pub(crate) is_fast: bool,
     watched: NodeSet,
     /// The shortest retry time among the replicas of each watched node.
-    patience: [Millis; NodeSet::CAPACITY as usize],
+    holder_timeouts: [Millis; NodeSet::CAPACITY as usize],
     /// The watched nodes whose replicas have timers or are listed; and those among them that are gone.
     absent: NodeSet,
     gone: NodeSet,
@@ -68,7 +68,7 @@ impl Default for Takeovers {
         Takeovers {
             is_fast: true,
             watched: NodeSet::EMPTY,
-            patience: [Millis(0); NodeSet::CAPACITY as usize],
+            holder_timeouts: [Millis(0); NodeSet::CAPACITY as usize],
             absent: NodeSet::EMPTY,
             gone: NodeSet::EMPTY,
             late: NodeSet::EMPTY,
@@ -125,19 +125,20 @@ impl Takeovers {
     }
 
     #[inline]
-    fn note_owner(&mut self, store: &mut Store, owner: NodeIndex, patience: Millis) {
+    fn note_owner(&mut self, store: &mut Store, owner: NodeIndex, holder_timeout: Millis) {
         self.recheck.seen.insert(owner);
-        let known = &mut self.patience[usize::from(owner.0)];
-        if !self.watched.contains(owner) || patience < *known {
-            *known = patience;
+        let known = &mut self.holder_timeouts[usize::from(owner.0)];
+        if !self.watched.contains(owner) || holder_timeout < *known {
+            *known = holder_timeout;
             self.watched.insert(owner);
             store.agenda.work_by(self.look_at);
         }
     }
 
     fn silent_since(&self, local: &Local, node: NodeIndex) -> Option<UnixMillis> {
-        let patience = self.patience[usize::from(node.0)].0.saturating_sub(PING_INTERVAL.0 + WARNING_TIME.0);
-        let silent = local.nodes.silent_since(node, Millis(patience).max(SHORTEST_SILENCE), local.store.now);
+        let timeout =
+            self.holder_timeouts[usize::from(node.0)].0.saturating_sub(PING_INTERVAL.0 + WARNING_TIME.0);
+        let silent = local.nodes.silent_since(node, Millis(timeout).max(SHORTEST_SILENCE), local.store.now);
         silent.or_else(|| local.nodes.ignoring_since(node, local.rt.settings.node_timeout.max(RECALL_AFTER)))
     }
 
@@ -169,11 +170,11 @@ impl Takeovers {
         // Late enough to hear that the owner has queued the job.
         let grace = match job.stage() {
             Stage::Waiting | Stage::Dequeued => Millis(0),
-            Stage::Leased | Stage::BackingOff | Stage::HandingOff => SHORTEST_PATIENCE,
-            Stage::Delayed | Stage::Prepared => job.patience(),
+            Stage::Leased | Stage::BackingOff | Stage::HandingOff => MIN_HOLDER_TIMEOUT,
+            Stage::Delayed | Stage::Prepared => job.holder_timeout(),
         };
         let jitter = (job.id.words()[1] ^ u64::from(u32::from_le_bytes(local.nodes.me().prefix()))) % JITTER;
-        let at = (job.requeue_at() + grace).max(since + job.patience());
+        let at = (job.requeue_at() + grace).max(since + job.holder_timeout());
         Some(if at.is_never() { at } else { at + Millis(jitter) - WARNING_TIME })
     }
 
@@ -211,8 +212,12 @@ impl Takeovers {
     /// Starts a pass if an owner has fallen silent or is gone.
     fn look_at_owners(&mut self, local: &mut Local) {
         let (now, mut absent, mut gone) = (local.store.now, NodeSet::EMPTY, NodeSet::EMPTY);
-        let shortest =
-            self.watched.iter().map(|node| self.patience[usize::from(node.0)]).min().unwrap_or(PING_INTERVAL);
+        let shortest = self
+            .watched
+            .iter()
+            .map(|node| self.holder_timeouts[usize::from(node.0)])
+            .min()
+            .unwrap_or(PING_INTERVAL);
         self.watched = self.recheck.go_on(local, self.watched, shortest);
         let reliable = local.nodes.members().without(local.nodes.legacy());
         let mut late = NodeSet::EMPTY;
@@ -260,8 +265,8 @@ impl Replicator {
         if let Some(owner) =
             job.owner().filter(|owner| job.has_announcing_owner() && *owner != NodeIndex::MYSELF)
         {
-            let (id, patience) = (job.id, job.patience());
-            self.takeovers.note_owner(&mut local.store, owner, patience);
+            let (id, holder_timeout) = (job.id, job.holder_timeout());
+            self.takeovers.note_owner(&mut local.store, owner, holder_timeout);
             if !self.takeovers.absent.union(self.takeovers.late).contains(owner) && !self.bids.is_wanted(&id)
             {
                 return;

@@ -198,11 +198,11 @@ impl Replicator {
         out: &mut Effects,
     ) -> bool {
         let (id, is_at_most_once) = (local.store.jobs[index].id, local.store.jobs[index].is_at_most_once());
-        let lacks_copies = local.store.jobs[index].lacks_copies();
+        let lacks_replicas = local.store.jobs[index].lacks_replicas();
         let (job, queue) = (&local.store.jobs[index], local.store.jobs[index].queue);
         // The new owner takes it for a job that has changed its queue, and a legacy one for a new job.
         let is_counted_here = job.delay().is_zero()
-            && !local.store.jobs.stands_apart(index)
+            && !local.store.jobs.is_prepared_or_topic_job(index)
             && local.nodes.current().contains_all(job.holders());
         local.store.queues.open(queue, local.store.now);
         if !hand_to_any(local, index, out) {
@@ -212,7 +212,7 @@ impl Replicator {
             local.store.queues.open(queue, local.store.now).count_passed_on();
         }
         if !is_at_most_once {
-            if lacks_copies {
+            if lacks_replicas {
                 legacy::ask_for_repair(local, index, out);
             }
             copy::give_up_replica(local, index, out);

@@ -1,6 +1,6 @@
 //! The index of each group's unfinished jobs on this node, in the order in which workers must process them.
 //!
-//! A job's `place` is its sequence number within its group. The job stays in the index until it ends, whether it is
+//! Each job has a sequence number within its group. The job stays in the index until it ends, whether it is
 //! queued here, leased to a worker, or queued on another node.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -28,7 +28,7 @@ pub(crate) struct GroupId {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Member {
     pub(crate) group: GroupId,
-    pub(crate) place: u64,
+    pub(crate) sequence_number: u64,
     /// A tie-breaker from the random bytes of the job's ID, because two nodes can assign the same sequence number at
     /// once.
     tie: u64,
@@ -43,14 +43,14 @@ impl Member {
 
     /// Returns the member's sort key within its group.
     pub(crate) fn position(self) -> Position {
-        (self.place, self.tie, self.job)
+        (self.sequence_number, self.tie, self.job)
     }
 }
 
 impl GroupId {
     /// The member at a position.
-    pub(crate) fn member_at(self, (place, tie, job): Position) -> Member {
-        Member { group: self, place, tie, job }
+    pub(crate) fn member_at(self, (sequence_number, tie, job): Position) -> Member {
+        Member { group: self, sequence_number, tie, job }
     }
 
     pub(crate) fn hash(self) -> u32 {
@@ -59,9 +59,9 @@ impl GroupId {
 
     /// Returns a search key for a job's position in the group, whether or not this node holds the job. Earlier jobs
     /// compare less than the key, and the job itself does not.
-    pub(crate) fn position(self, place: u64, id: &JobId) -> Member {
+    pub(crate) fn position(self, sequence_number: u64, id: &JobId) -> Member {
         let tie = u64::from_be_bytes(*id.bytes()[4..].first_chunk().expect("an ID has 24 bytes"));
-        Member { group: self, place, tie, job: JobIndex(0) }
+        Member { group: self, sequence_number, tie, job: JobIndex(0) }
     }
 }
 
@@ -96,7 +96,7 @@ pub(crate) struct GroupIndex {
     changed: VecDeque<GroupId>,
     /// For each topic job, the members that stand in for the jobs that its fan-out will create.
     placeholders: BTreeMap<JobIndex, Vec<Member>>,
-    last_place: u64,
+    last_sequence_number: u64,
 }
 
 impl GroupIndex {
@@ -109,7 +109,7 @@ impl GroupIndex {
             last_begun: 0,
             changed: VecDeque::new(),
             placeholders: BTreeMap::new(),
-            last_place: 0,
+            last_sequence_number: 0,
         }
     }
 
@@ -121,17 +121,17 @@ impl GroupIndex {
     /// Returns the group membership of a job with these extras. A dead letter is not a member, but keeps its sequence
     /// number in case it is replayed.
     pub(super) fn member(&self, job: &Job, index: JobIndex, extras: &Extras<'_>) -> Option<Member> {
-        let (mut name, mut place) = (None, None);
+        let (mut name, mut sequence_number) = (None, None);
         for (tag, value) in extras.iter() {
             match tag {
                 GROUP => name = name.or(Some(value)),
-                PLACE => place = place.or(Some(value)),
+                PLACE => sequence_number = sequence_number.or(Some(value)),
                 DEAD_LETTER => return None,
                 _ => {}
             }
         }
-        let place = u64::from_le_bytes(place?.try_into().ok()?);
-        Some(self.group(job.queue, name?).position(place, &job.id).of(index))
+        let sequence_number = u64::from_le_bytes(sequence_number?.try_into().ok()?);
+        Some(self.group(job.queue, name?).position(sequence_number, &job.id).of(index))
     }
 
     /// Updates a job's membership after its extras have changed.
@@ -162,7 +162,7 @@ impl GroupIndex {
                 self.groups.insert(Group { id, members: MemberSet::One(new.position()) });
             }
         }
-        self.last_place = self.last_place.max(new.place);
+        self.last_sequence_number = self.last_sequence_number.max(new.sequence_number);
     }
 
     fn remove(&mut self, old: Member) {
@@ -209,8 +209,8 @@ impl GroupIndex {
     }
 
     /// The highest sequence number that this node has seen.
-    pub(crate) fn last_place(&self) -> u64 {
-        self.last_place
+    pub(crate) fn last_sequence_number(&self) -> u64 {
+        self.last_sequence_number
     }
 
     /// Whether the group has members. If it has none, its queue may no longer exist.
@@ -227,7 +227,7 @@ impl GroupIndex {
     /// Returns the jobs of the group, from `position` on, that this node has released to workers.
     pub(crate) fn begun_from(&self, position: Member) -> impl Iterator<Item = JobIndex> {
         // Jobs are usually released in sequence, in which case the tree need not be searched.
-        let later = (position.place <= self.last_begun).then(|| self.begun.range(position..));
+        let later = (position.sequence_number <= self.last_begun).then(|| self.begun.range(position..));
         later
             .into_iter()
             .flatten()
@@ -237,7 +237,7 @@ impl GroupIndex {
 
     /// Records that the job is released to the workers of this node.
     pub(crate) fn begin(&mut self, member: Member) {
-        self.last_begun = self.last_begun.max(member.place);
+        self.last_begun = self.last_begun.max(member.sequence_number);
         self.begun.insert(member);
     }
 

@@ -108,7 +108,7 @@ impl Slab {
     }
 
     /// Whether the slot is free, and its page either is in range or can be added without leaving a large gap.
-    pub(super) fn has_room_at(&self, slot: u32) -> bool {
+    pub(super) fn can_insert_at(&self, slot: u32) -> bool {
         let (page, offset) = ((slot >> PAGE_BITS) as usize, slot as usize % PAGE_SLOTS);
         match self.usage.get(page) {
             Some(usage) => usage.is_free(offset),
@@ -116,7 +116,7 @@ impl Slab {
         }
     }
 
-    /// Puts a job into `slot`, for which [`Slab::has_room_at`] must be true.
+    /// Puts a job into `slot`, for which [`Slab::can_insert_at`] must be true.
     pub(super) fn insert_at(&mut self, slot: u32, job: Job) {
         let (page, offset) = ((slot >> PAGE_BITS) as usize, slot as usize % PAGE_SLOTS);
         while self.pages.len() <= page {
@@ -388,10 +388,10 @@ mod tests {
     fn a_slot_far_from_all_others_is_not_taken_and_a_taken_one_not_again() {
         let mut slab = Slab::new();
         let far = (MAX_PAGE_GAP * PAGE_SLOTS) as u32;
-        assert!(slab.has_room_at(far - 1) && !slab.has_room_at(far) && !slab.has_room_at(u32::MAX));
+        assert!(slab.can_insert_at(far - 1) && !slab.can_insert_at(far) && !slab.can_insert_at(u32::MAX));
         slab.insert_at(far - 1, sample(1, 1));
         slab.audit().unwrap();
-        assert!(!slab.has_room_at(far - 1) && slab.has_room_at(far) && slab.has_room_at(0));
+        assert!(!slab.can_insert_at(far - 1) && slab.can_insert_at(far) && slab.can_insert_at(0));
         assert_eq!((slab.len(), slab.insert(sample(2, 1))), (1, far - 1024), "a page that is there has room");
         slab.remove(far - 1);
         slab.remove(far - 1024);
@@ -403,7 +403,7 @@ mod tests {
         fn jobs_are_put_into_the_slots_that_are_asked_for(slots in prop::collection::vec(0..5000u32, 1..300)) {
             let (mut slab, mut model) = (Slab::new(), BTreeSet::new());
             for (n, slot) in slots.into_iter().enumerate() {
-                prop_assert_eq!(slab.has_room_at(slot), !model.contains(&slot));
+                prop_assert_eq!(slab.can_insert_at(slot), !model.contains(&slot));
                 if model.remove(&slot) {
                     slab.remove(slot);
                 } else if n % 3 == 0 {

@@ -45,9 +45,9 @@ pub(crate) struct Draft {
     pub(crate) timeout: Millis,
     /// Whether this node keeps one of the replicas. A node that is leaving or low on memory places all of them on other
     /// nodes.
-    pub(crate) kept_here: bool,
+    pub(crate) is_stored_locally: bool,
     /// Whether the job counts against the length limit of its queue while it waits for its replicas.
-    pub(crate) reserves_room: bool,
+    pub(crate) reserves_capacity: bool,
 }
 
 impl Store {
@@ -56,7 +56,8 @@ impl Store {
     pub(crate) fn make(&mut self, draft: Draft, ids: &mut StdRng) -> JobIndex {
         let expires_at = self.now + draft.ttl;
         let ctime = draft.ctime.unwrap_or_else(|| self.new_ctime(draft.queue));
-        let confirmed = if draft.kept_here { NodeSet::only(NodeIndex::MYSELF) } else { NodeSet::EMPTY };
+        let confirmed =
+            if draft.is_stored_locally { NodeSet::only(NodeIndex::MYSELF) } else { NodeSet::EMPTY };
         let (slot, id, others) = match draft.id {
             Some(id) => (None, id, draft.holders),
             None => {
@@ -118,7 +119,7 @@ impl Store {
     }
 
     /// Makes a new job wait for its replicas. It is not delivered before it has them.
-    pub(crate) fn await_copies(&mut self, index: JobIndex) {
+    pub(crate) fn await_replicas(&mut self, index: JobIndex) {
         self.set_state(index, Phase::Replicating);
     }
 
@@ -136,7 +137,7 @@ impl Store {
     ///
     /// This node and `others` are recorded as confirmed holders, and `sender` as the owner. `name` is the job's queue,
     /// if the caller has already resolved it.
-    pub(crate) fn take_copy_of(
+    pub(crate) fn insert_replica(
         &mut self,
         image: JobImage<'_>,
         name: Option<QueueId>,

@@ -10,7 +10,7 @@ use crate::engine::api::Effects;
 use crate::engine::api::input::HandedJob;
 use crate::engine::runtime::{JobIndex, QueueId};
 use crate::engine::store::Store;
-use crate::engine::store::job::{JobFlags, SHORTEST_PATIENCE};
+use crate::engine::store::job::{JobFlags, MIN_HOLDER_TIMEOUT};
 use crate::engine::store::job_table::JobTable;
 use crate::engine::store::journal::Change;
 use crate::engine::store::lifecycle::ownership::Todo;
@@ -29,7 +29,7 @@ const MAX_SKIPPED_PER_FETCH: usize = 10_000;
 
 impl JobTable {
     /// Finds the job of a delivery, unless the job has ended or been requeued since.
-    pub(crate) fn still_handed(&self, handed: &HandedJob) -> Option<JobIndex> {
+    pub(crate) fn find_in_flight(&self, handed: &HandedJob) -> Option<JobIndex> {
         self.find(&handed.id).filter(|index| {
             let job = &self[*index];
             job.is_in_flight()
@@ -57,7 +57,7 @@ impl Store {
 
     /// Dequeues a specific job for another node, regardless of its position. Returns false if the job must stay here
     /// for now.
-    pub(crate) fn take_out_of_turn(&mut self, job: JobIndex) -> bool {
+    pub(crate) fn take_specific_for_node(&mut self, job: JobIndex) -> bool {
         self.take_out_of_queue(job)
             && !self.suspend_if_unrecordable(job)
             && !self.set_aside_if_expired(job)
@@ -160,7 +160,7 @@ impl Store {
     /// if it outlasts the retry time, or if the delivery counts against a limit.
     #[inline]
     fn plan_lease_announcement(&mut self, index: JobIndex, lease: Option<Millis>, is_counted: bool) {
-        if is_counted || lease.is_some_and(|lease| lease > self.jobs[index].patience()) {
+        if is_counted || lease.is_some_and(|lease| lease > self.jobs[index].holder_timeout()) {
             return self.announce(index, Counts::NONE);
         }
         self.next_step(index);
@@ -171,9 +171,9 @@ impl Store {
     /// Extends the lease of a job whose reply is still waiting for the disk, so that the worker has the full retry time
     /// from when it receives the job.
     pub(crate) fn renew_unsent(&mut self, handed: &HandedJob) {
-        let Some(index) = self.jobs.still_handed(handed) else { return };
+        let Some(index) = self.jobs.find_in_flight(handed) else { return };
         let job = &self.jobs[index];
-        let lease = job.retry().millis().max(SHORTEST_PATIENCE);
+        let lease = job.retry().millis().max(MIN_HOLDER_TIMEOUT);
         if !job.is_at_most_once() && job.requeue_at() < self.now + lease {
             self.set_due(index, Due::Leased(Some(lease)));
             self.plan_lease_announcement(index, None, false);
@@ -181,7 +181,7 @@ impl Store {
     }
 
     fn undo_delivery(&mut self, handed: &HandedJob) -> Option<JobIndex> {
-        let index = self.jobs.still_handed(handed)?;
+        let index = self.jobs.find_in_flight(handed)?;
         if self.jobs[index].is_at_most_once() {
             self.jobs.job_mut(index).flags.remove(JobFlags::DELIVERED);
         } else {
@@ -199,7 +199,7 @@ impl Store {
     }
 
     fn back_off_unreadable(&mut self, index: JobIndex) {
-        self.set_due(index, Due::HeldBack(READ_FAILURE_BACKOFF));
+        self.set_due(index, Due::Backoff(READ_FAILURE_BACKOFF));
         self.journal.mark_changed(index, Change::Standing);
         self.announce(index, Counts::NONE);
     }

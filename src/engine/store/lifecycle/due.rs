@@ -25,7 +25,7 @@ pub(crate) enum Due {
     /// The job is first queued after the given time.
     In(Millis),
     /// A worker has returned the job, which is requeued after the given backoff.
-    HeldBack(Millis),
+    Backoff(Millis),
     /// The job waits for its successor. After the given time, the owner checks whether the successor exists.
     HandOff(Millis),
     /// The job waits for its paused queue to resume.
@@ -48,7 +48,7 @@ impl Due {
             Due::Renewed(_) => Some(Phase::Leased),
             Due::Delayed | Due::In(_) => Some(Phase::Delayed),
             Due::Dequeued(_) | Due::Never => Some(Phase::Standby),
-            Due::HeldBack(_) => Some(Phase::BackingOff),
+            Due::Backoff(_) => Some(Phase::BackingOff),
             Due::HandOff(_) => Some(Phase::HandingOff),
             Due::Suspended => Some(Phase::Suspended),
         }
@@ -89,9 +89,7 @@ impl Store {
             Due::Renewed(lease) if job.requeue_at().is_never() || has_no_delay && lease.is_some() => retry,
             // The later of the two: a delayed job keeps its delay.
             Due::Renewed(_) => retry.max(job.requeue_at()),
-            Due::In(span) | Due::HeldBack(span) | Due::HandOff(span) | Due::Dequeued(Some(span)) => {
-                now + span
-            }
+            Due::In(span) | Due::Backoff(span) | Due::HandOff(span) | Due::Dequeued(Some(span)) => now + span,
             // After a restart the job is due, so the pause is checked again.
             Due::Suspended => now,
             Due::Dequeued(None) => job.requeue_at(),

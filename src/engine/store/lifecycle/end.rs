@@ -44,7 +44,7 @@ impl Store {
 
     /// Removes the record of an ended job, and leaves a short-lived tombstone.
     #[inline]
-    pub(crate) fn bury(&mut self, index: JobIndex) {
+    pub(crate) fn remove_with_tombstone(&mut self, index: JobIndex) {
         let job = &self.jobs[index];
         let reason = if job.phase == Phase::Ended { job.end_reason() } else { None };
         self.note_removed(job.id, reason);

@@ -41,7 +41,7 @@ impl JobTable {
     }
 
     /// Whether the job is a prepared job or a topic job. Neither goes to its queue when it is due.
-    pub(crate) fn stands_apart(&self, index: JobIndex) -> bool {
+    pub(crate) fn is_prepared_or_topic_job(&self, index: JobIndex) -> bool {
         Phase::at_rest(self.extras(&self[index])).is_parked()
     }
 }
@@ -108,7 +108,7 @@ impl Store {
         let counts = self.count_queueing(index, cause);
         self.clear_progress(index);
         self.journal.mark_changed(index, Change::Standing);
-        self.set_due(index, Due::HeldBack(pause));
+        self.set_due(index, Due::Backoff(pause));
         self.announce(index, counts);
         true
     }

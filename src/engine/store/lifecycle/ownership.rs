@@ -125,7 +125,7 @@ impl Job {
     /// since.
     pub(crate) fn transferred_at(&self) -> Option<UnixMillis> {
         let is_transferred = self.term() > 0 && self.step() == 0 && !self.is_at_most_once();
-        (is_transferred && self.stage() == Stage::Waiting).then(|| self.requeue_at() - self.patience())
+        (is_transferred && self.stage() == Stage::Waiting).then(|| self.requeue_at() - self.holder_timeout())
     }
 
     /// Returns what an unfinished job is waiting for at its owner.
@@ -400,7 +400,7 @@ impl Store {
             Stage::Waiting if !is_parked => self.queue_arrival(index),
             Stage::Waiting | Stage::Dequeued if is_parked => self.set_due(index, Due::In(Default::default())),
             Stage::Delayed | Stage::Prepared | Stage::Waiting => self.set_due(index, Due::In(left)),
-            Stage::BackingOff => self.set_due(index, Due::HeldBack(left)),
+            Stage::BackingOff => self.set_due(index, Due::Backoff(left)),
             Stage::HandingOff => self.set_due(index, Due::HandOff(left)),
             Stage::Dequeued => self.wake_in_time(index),
             Stage::Leased => {
@@ -438,7 +438,7 @@ impl Store {
 
     /// Marks the job's ownership as uncertain: this node may be the owner, but must bid before it continues from
     /// `stage`.
-    pub(crate) fn doubt_ownership(&mut self, index: JobIndex, stage: Stage, due: UnixMillis) {
+    pub(crate) fn mark_ownership_uncertain(&mut self, index: JobIndex, stage: Stage, due: UnixMillis) {
         let (stage, now) = (self.step_down(index, stage), self.now);
         let mut job = self.jobs.edit(index);
         job.set_owner(Some(NodeIndex::MYSELF), true);
@@ -505,7 +505,7 @@ impl Store {
     /// Marks a job as contested after a restart. The AOF has the last step of this node's term, but another holder may
     /// have begun a later term.
     pub(in crate::engine::store) fn contest_restored(&mut self, index: JobIndex, stage: Stage) {
-        self.doubt_ownership(index, stage, self.jobs[index].requeue_at());
+        self.mark_ownership_uncertain(index, stage, self.jobs[index].requeue_at());
         let mut job = self.jobs.edit(index);
         job.set_version(job.term(), Version::RESTORED_STEP);
     }
@@ -518,7 +518,7 @@ fn note_stage(job: &mut JobMut<'_>, stage: Stage, due: UnixMillis, now: UnixMill
     job.ownership.set_stage(stage);
     let at = match stage {
         Stage::Waiting if job.is_at_most_once() => UnixMillis::NEVER,
-        Stage::Waiting => now + job.patience(),
+        Stage::Waiting => now + job.holder_timeout(),
         _ => due,
     };
     job.set_requeue_at(at);

@@ -19,7 +19,7 @@ use crate::engine::store::sharded::{Hashed, ShardedTable};
 use crate::types::extras::{BodyReference, KEY};
 
 /// A body of at least this length is shared by the jobs derived from one source.
-pub(crate) const SHARED_FROM: usize = 64;
+pub(crate) const MIN_SHARED_LEN: usize = 64;
 /// How many recent replicas are remembered for deduplication. The replicas of one fan-out arrive close together.
 const MAX_RECENT_REPLICAS: usize = 4096;
 
@@ -127,5 +127,5 @@ impl Store {
 /// longest time to live.
 #[inline]
 pub(super) fn may_be_derived(job: &Job) -> bool {
-    job.id.ttl_minutes() | 1 == u16::MAX && job.body().len() >= SHARED_FROM
+    job.id.ttl_minutes() | 1 == u16::MAX && job.body().len() >= MIN_SHARED_LEN
 }

@@ -126,7 +126,7 @@ impl Claim {
     pub(crate) fn add(&mut self, store: &Store, queue: Option<&[u8]>, cost: Cost) {
         self.total.gain(cost);
         if let Some(queue) = queue.filter(|_| store.tenants.exist()) {
-            self.share(&store.queues.policies.told(queue), cost);
+            self.share(&store.queues.policies.policy_of(queue), cost);
         }
     }
 
@@ -168,7 +168,12 @@ impl Memory {
 
 impl Store {
     /// Checks that `cost` fits the limits of this node and of the tenants of a queue with `policy`.
-    pub(crate) fn check_room(&self, purpose: Purpose, policy: &Policy, cost: Cost) -> Result<(), Refusal> {
+    pub(crate) fn check_capacity(
+        &self,
+        purpose: Purpose,
+        policy: &Policy,
+        cost: Cost,
+    ) -> Result<(), Refusal> {
         self.check_node(purpose, cost)?;
         policy.tenants.iter().try_for_each(|tenant| self.tenants.check(&self.queues, tenant, purpose, cost))
     }

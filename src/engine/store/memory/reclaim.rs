@@ -60,7 +60,7 @@ impl Store {
 
     /// Makes space for a successor that needs `growth` more bytes than the job that it replaces, and returns whether
     /// the successor is allowed. It may use the headroom above `maxmemory`.
-    pub(crate) fn make_room_for_successor(&mut self, growth: usize) -> bool {
+    pub(crate) fn reclaim_for_successor(&mut self, growth: usize) -> bool {
         self.reclaim_memory(growth);
         (growth == 0 && self.memory.evicts) || self.check_node(Purpose::Jobs, Cost::payload(growth)).is_ok()
     }

@@ -3,7 +3,7 @@
 //! A node cannot refuse the end of a job or its fan-out. A job whose outcome is retained, or that will become one job
 //! per bound queue, is therefore accounted at its future size, so that producers are refused in time.
 
-use super::bodies::{SHARED_FROM, may_be_derived};
+use super::bodies::{MIN_SHARED_LEN, may_be_derived};
 use crate::engine::runtime::JobIndex;
 use crate::engine::store::Store;
 use crate::engine::store::heap::block_bytes;
@@ -69,7 +69,7 @@ pub(crate) fn fan_out_bytes(
     body: usize,
     keeps_body: impl Fn(&[u8]) -> Option<bool>,
 ) -> usize {
-    let copied = if body < SHARED_FROM { block_bytes(body) } else { 0 };
+    let copied = if body < MIN_SHARED_LEN { block_bytes(body) } else { 0 };
     let (each, shared) = (Job::FIXED_BYTES + copied + inherited_bytes(extras), body - copied.min(body));
     let of_queue = |(queue, _)| {
         each + keeps_body(queue).map_or(0, |keeps| growth_at_end(queue, extras, keeps.then_some(shared)))

@@ -66,7 +66,7 @@ impl Store {
 
     /// Reclaims memory for a new outcome, and drops its result if [`Store::refuses_results`] applies. Such an outcome
     /// cannot be refused, because it comes from a peer that has already accepted the acknowledgement.
-    pub(super) fn make_room_for_outcome(&mut self, outcome: &mut Extras<'static>) {
+    pub(super) fn reclaim_for_outcome(&mut self, outcome: &mut Extras<'static>) {
         self.reclaim_memory(outcome.bytes().len());
         if outcome.get(RESULT).is_some_and(|result| self.refuses_results(result.len())) {
             self.mark_evicted(outcome);

@@ -54,9 +54,10 @@ impl Store {
     /// Starts purging the outcomes of the queues that `name` matches, after a purge on any node.
     pub(crate) fn purge_outcomes(&mut self, name: &[u8]) {
         let prefix = name.strip_suffix(b"*").unwrap_or(name);
-        if self.outcomes.bytes_by_queue(prefix).next().is_some() || self.outcomes.kept.has_prefix(prefix) {
+        if self.outcomes.bytes_by_queue(prefix).next().is_some() || self.outcomes.retained.has_prefix(prefix)
+        {
             self.outcomes.purging.begin(&mut self.agenda, self.now);
-            self.go_on_purging_outcomes();
+            self.continue_purging_outcomes();
         }
     }
 
@@ -67,7 +68,7 @@ impl Store {
         }
     }
 
-    pub(crate) fn go_on_purging_outcomes(&mut self) {
+    pub(crate) fn continue_purging_outcomes(&mut self) {
         let Some(cursor) = self.outcomes.purging.cursor else { return };
         let mut policies: BTreeMap<&[u8], QueuePolicy> = BTreeMap::new();
         let count = BATCH_SIZE + self.outcomes.purging.added;
@@ -126,7 +127,7 @@ impl Store {
 
     /// Whether there is enough memory for a purged job to leave the outcome that its KEEP requests. Without this limit,
     /// QPURGE could not free memory on a node full of small jobs.
-    pub(super) fn has_room_for_purged_outcomes(&self) -> bool {
+    pub(super) fn has_memory_for_purged_outcomes(&self) -> bool {
         let max = self.memory.limit;
         max == 0 || self.used_memory() <= (max / 2).max(self.memory.headroom())
     }

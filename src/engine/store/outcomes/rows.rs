@@ -14,12 +14,12 @@ struct Row(JobId, Outcome);
 
 impl Hashed for Row {
     fn hash(&self) -> u32 {
-        hash_of(place_of(&self.0))
+        hash_of(position_of(&self.0))
     }
 }
 
 /// Returns the position of a job's outcome in a scan.
-pub(super) fn place_of(id: &JobId) -> u64 {
+pub(super) fn position_of(id: &JobId) -> u64 {
     let [_, _, _, _, random @ ..] = id.bytes();
     u64::from_be_bytes(*random.first_chunk().expect("20 bytes are left"))
 }
@@ -43,7 +43,7 @@ impl Rows {
         if self.len() == 0 {
             return None;
         }
-        self.0.find(hash_of(place_of(id)), |row| row.0 == *id).map(|row| &row.1)
+        self.0.find(hash_of(position_of(id)), |row| row.0 == *id).map(|row| &row.1)
     }
 
     /// Looks up the rows of `ids`, skipping missing ones. The lookups are batched so that their cache misses overlap.
@@ -65,7 +65,7 @@ impl Rows {
     }
 
     pub(super) fn remove(&mut self, id: &JobId) -> Option<Outcome> {
-        self.0.remove(hash_of(place_of(id)), |row| row.0 == *id).map(|row| row.1)
+        self.0.remove(hash_of(position_of(id)), |row| row.0 == *id).map(|row| row.1)
     }
 
     /// Iterates over all outcomes in no particular order.
@@ -81,7 +81,7 @@ impl Rows {
             let (depth, rows) = self.0.shard_with(hash_of(from))?;
             next = (from | u64::MAX >> depth).checked_add(1);
             let mut rows: Vec<_> =
-                rows.map(|row| (place_of(&row.0), row)).filter(|(place, _)| *place >= from).collect();
+                rows.map(|row| (position_of(&row.0), row)).filter(|(place, _)| *place >= from).collect();
             rows.sort_unstable_by_key(|(place, row)| (*place, &row.0));
             Some(rows)
         });
@@ -104,7 +104,7 @@ mod tests {
             let (mut rows, mut model) = (Rows::default(), BTreeSet::new());
             for (number, id) in ids.into_iter().map(JobId::from_bytes).enumerate() {
                 rows.insert(id, Outcome { until: UnixMillis(0), extras: Extras::NONE });
-                model.insert((place_of(&id), id));
+                model.insert((position_of(&id), id));
                 if number % 3 == 2 && let Some((_, id)) = model.pop_first() {
                     prop_assert!(rows.remove(&id).is_some() && rows.get(&id).is_none());
                 }

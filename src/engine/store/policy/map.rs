@@ -113,10 +113,10 @@ impl PolicyMap {
         }
         let (entries, key) = self.entries_for(name, field);
         let entry = entries.entry(key.into()).or_default();
-        let was_paused_here = **field == *PAUSE && entry.pause_here.take().is_some();
+        let had_local_pause = **field == *PAUSE && entry.local_pause.take().is_some();
         let old = entry.set(field, register, !split(name).1);
         let is_topic = entry.binding_bytes() > 0;
-        self.space.count_pause(name, was_paused_here, false);
+        self.space.count_pause(name, had_local_pause, false);
         let digest = &mut self.digests[part_of(name, field)];
         *digest = digest.wrapping_add(new_digest);
         if let Some(old) = old {
@@ -204,7 +204,7 @@ impl PolicyMap {
     }
 
     /// Applies PAUSE on this node only. Returns false if that changes nothing.
-    pub(crate) fn pause_here(&mut self, name: &[u8], state: PauseState) -> bool {
+    pub(crate) fn set_local_pause(&mut self, name: &[u8], state: PauseState) -> bool {
         let old = self.replace_local_pause(name, None);
         let new = (self.untimed_pause(name) != state).then_some(state);
         if new.is_some() {
@@ -216,9 +216,10 @@ impl PolicyMap {
         old != new
     }
 
-    /// Whether [`PolicyMap::pause_here`] would store a pause where there is none.
+    /// Whether [`PolicyMap::set_local_pause`] would store a pause where there is none.
     pub(crate) fn needs_local_pause(&self, name: &[u8], state: PauseState) -> bool {
-        self.entry(name).is_none_or(|entry| entry.pause_here.is_none()) && self.told(name).pause != state
+        self.entry(name).is_none_or(|entry| entry.local_pause.is_none())
+            && self.policy_of(name).pause != state
     }
 
     /// Sets or clears the local pause of `name`, and returns the previous one.
@@ -229,7 +230,7 @@ impl PolicyMap {
             return None;
         }
         let entry = entries.entry(text.into()).or_default();
-        let old = std::mem::replace(&mut entry.pause_here, pause);
+        let old = std::mem::replace(&mut entry.local_pause, pause);
         if entry.is_empty() {
             entries.remove(text);
         }
@@ -326,7 +327,7 @@ impl PolicyMap {
     /// may only write to the queue.
     pub(crate) fn queues_deleted_if_idle(&self) -> impl Iterator<Item = &[u8]> {
         let applies = |(queue, topic): &&(Name, Name)| {
-            !self.told(queue).idle_delete.is_zero() && !self.is_bound_by_writer(topic, queue)
+            !self.policy_of(queue).idle_delete.is_zero() && !self.is_bound_by_writer(topic, queue)
         };
         self.bound.iter().filter(applies).map(|(queue, _)| &**queue)
     }
@@ -358,11 +359,11 @@ impl PolicyMap {
     }
 
     /// Removes all local pauses.
-    pub(crate) fn forget_pauses_here(&mut self) {
+    pub(crate) fn clear_local_pauses(&mut self) {
         self.space.forget_pauses();
         for entries in [&mut self.queues, &mut self.prefixes] {
             entries.retain(|_, entry| {
-                entry.pause_here = None;
+                entry.local_pause = None;
                 entry.resolved.take();
                 !entry.is_empty()
             });
@@ -387,7 +388,7 @@ fn rows_of_entry<'a>(
 ) -> impl Iterator<Item = RowRef<'a>> + use<'a> {
     let registers =
         entry.registers_after(after).map(|(field, it)| (field, it.value.as_deref(), Some(it.stamp)));
-    let pause = entry.pause_here.map(|pause| (PAUSE, Some(pause.word().as_bytes()), None));
+    let pause = entry.local_pause.map(|pause| (PAUSE, Some(pause.word().as_bytes()), None));
     registers.chain(pause).map(move |(field, value, stamp)| RowRef {
         queue: name.clone(),
         field,
@@ -461,13 +462,13 @@ mod tests {
     fn a_policy_is_resolved_once_until_it_changes() {
         let mut map = PolicyMap::new(&[]);
         set(&mut map, "news.a", "bind/q", Some("kind = a"));
-        let first = map.told(b"news.a");
+        let first = map.policy_of(b"news.a");
         set(&mut map, "other*", "retry", Some("5s"));
-        assert!(std::ptr::eq::<Policy>(&*first, &*map.told(b"news.a")));
+        assert!(std::ptr::eq::<Policy>(&*first, &*map.policy_of(b"news.a")));
         set(&mut map, "news*", "max-length", Some("5"));
-        assert_eq!((map.told(b"news.a").max_length, map.told(b"news.a").is_topic()), (5, true));
+        assert_eq!((map.policy_of(b"news.a").max_length, map.policy_of(b"news.a").is_topic()), (5, true));
         set(&mut map, "news.a", "bind/q", None);
-        assert!(std::ptr::eq::<Policy>(&*map.told(b"news.a"), &*map.told(b"news.b")));
+        assert!(std::ptr::eq::<Policy>(&*map.policy_of(b"news.a"), &*map.policy_of(b"news.b")));
         assert_eq!((map.bound_queues().count(), map.first_binding(b"news.a")), (0, None));
     }
 
@@ -480,7 +481,7 @@ mod tests {
         }
         let tests = |created: u64| {
             let count = std::cell::Cell::new(0);
-            map.told(b"q").has_purged(crate::types::Ctime::at(UnixMillis(created)), |_| {
+            map.policy_of(b"q").has_purged(crate::types::Ctime::at(UnixMillis(created)), |_| {
                 count.replace(count.get() + 1) > 500
             });
             count.get()

@@ -19,7 +19,7 @@ use map::{PolicyMap, QueuePolicy};
 impl QueueTable {
     /// Returns the policy of a queue that may not exist. `id` is the result of looking up `name`.
     pub(crate) fn policy_by_name(&self, id: Option<QueueId>, name: &[u8]) -> QueuePolicy {
-        id.map_or_else(|| self.policies.told(name), |id| self.policy(id))
+        id.map_or_else(|| self.policies.policy_of(name), |id| self.policy(id))
     }
 
     /// [`Store::is_purged`] for a caller that applies the filters itself.
@@ -67,7 +67,7 @@ impl Store {
         if let Some(end) = self.queues.policies.next_pause_end() {
             self.agenda.work_by(end);
         }
-        if !name.ends_with(b"*") && self.queues.policies.told(name).pause != PauseState::NONE {
+        if !name.ends_with(b"*") && self.queues.policies.policy_of(name).pause != PauseState::NONE {
             // Create the paused queue, so that QSTAT and QSCAN show it.
             let id = self.queues.intern(name);
             self.queues.open(id, self.now);
@@ -84,7 +84,7 @@ impl Store {
     /// Emits an event for each purge among `rows`, which were just set on this or another node.
     pub(crate) fn note_purges(&mut self, rows: &[PolicyRow]) {
         for row in rows.iter().filter(|row| is_of_purge(&row.field) && row.value.is_some()) {
-            self.creation.date_jobs_after(self.queues.policies.told(&row.queue).last_purge(), self.now);
+            self.creation.date_jobs_after(self.queues.policies.policy_of(&row.queue).last_purge(), self.now);
             self.emit(Event::Purged(row.queue.clone()));
         }
     }

@@ -45,7 +45,7 @@ impl QueueTable {
 }
 
 impl Store {
-    pub(crate) fn go_on_sweeping(&mut self) {
+    pub(crate) fn continue_sweep(&mut self) {
         for _ in 0..SLOTS_AT_ONCE {
             let Some(sweep) = &mut self.queues.sweep else { return };
             if sweep.left == 0 {
@@ -64,7 +64,7 @@ impl Store {
     pub(crate) fn finish_sweep(&mut self, prefix: &[u8]) {
         let signalled = self.agenda.ready.len();
         while self.queues.is_sweeping(prefix) {
-            self.go_on_sweeping();
+            self.continue_sweep();
         }
         self.agenda.ready[signalled..]
             .iter()

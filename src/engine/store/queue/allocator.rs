@@ -46,12 +46,12 @@ struct Account {
 }
 
 impl Account {
-    fn under_way(&self) -> u32 {
+    fn unconfirmed(&self) -> u32 {
         u32::try_from(self.given - self.request.received).unwrap_or(u32::MAX)
     }
 
     fn is_open(&self) -> bool {
-        self.request.wanted > self.under_way()
+        self.request.wanted > self.unconfirmed()
     }
 }
 
@@ -90,7 +90,7 @@ pub(crate) struct Allocator {
 
 impl Allocator {
     /// Records a node's request.
-    pub(crate) fn hear(&mut self, node: NodeId, request: Ask, now: UnixMillis) {
+    pub(crate) fn record_request(&mut self, node: NodeId, request: Ask, now: UnixMillis) {
         if request.received > MAX_RECEIVED {
             return;
         }
@@ -103,14 +103,14 @@ impl Allocator {
     }
 
     /// Returns the grant to `node` if the node has not confirmed receiving all of it.
-    pub(crate) fn under_way_to(&self, node: NodeId) -> Option<Given> {
-        let account = self.accounts.get(&node).filter(|account| account.under_way() > 0)?;
+    pub(crate) fn unconfirmed_for(&self, node: NodeId) -> Option<Given> {
+        let account = self.accounts.get(&node).filter(|account| account.unconfirmed() > 0)?;
         Some(Given { node, round: account.request.round, total: account.given })
     }
 
     /// Returns all grants that their nodes have not fully confirmed.
-    pub(crate) fn under_way(&self) -> Vec<Given> {
-        self.accounts.keys().filter_map(|node| self.under_way_to(*node)).collect()
+    pub(crate) fn unconfirmed(&self) -> Vec<Given> {
+        self.accounts.keys().filter_map(|node| self.unconfirmed_for(*node)).collect()
     }
 
     /// Whether any node wants permits that it has not been given.
@@ -121,7 +121,7 @@ impl Allocator {
     /// Refunds a node's last permit, which it has not used, so that it does not count against the rate. Does nothing if
     /// another permit was granted since.
     pub(crate) fn refund(&mut self, node: NodeId) {
-        if self.last == Some(node) && self.under_way_to(node).is_none() && self.last_cost > 0 {
+        if self.last == Some(node) && self.unconfirmed_for(node).is_none() && self.last_cost > 0 {
             self.refunded = self.next_due;
             self.next_due = self.next_due.saturating_sub(std::mem::take(&mut self.last_cost));
         }
@@ -154,7 +154,7 @@ impl Allocator {
 
     /// Permits that count as jobs in flight.
     pub(crate) fn used(&self) -> u32 {
-        let used = |account: &Account| account.request.used.saturating_add(account.under_way());
+        let used = |account: &Account| account.request.used.saturating_add(account.unconfirmed());
         self.accounts.values().map(used).fold(0, u32::saturating_add)
     }
 
@@ -199,7 +199,7 @@ impl Allocator {
     }
 
     /// Whether a node wants permits that it has not been given.
-    pub(crate) fn is_wanting(&self, node: NodeId) -> bool {
+    pub(crate) fn has_demand_from(&self, node: NodeId) -> bool {
         self.accounts.get(&node).is_some_and(Account::is_open)
     }
 
@@ -291,8 +291,8 @@ mod tests {
                     node.ask.wanted = node.workers;
                     node.asks.push_back((now + latency, node.ask));
                     while node.asks.front().is_some_and(|(due, _)| *due <= now) {
-                        allocator.hear(id(at), node.asks.pop_front().expect("it is there").1, UnixMillis(0));
-                        let again = allocator.under_way_to(id(at));
+                        allocator.record_request(id(at), node.asks.pop_front().expect("it is there").1, UnixMillis(0));
+                        let again = allocator.unconfirmed_for(id(at));
                         node.answers.extend(again.map(|given| (now + latency, given.total)));
                     }
                 }
@@ -335,7 +335,7 @@ mod tests {
                 let due = allocator.next_at(budget).map_or(0, |at| at.0);
                 now = (now + 2).max(due + 1);
                 ask.wanted = 100;
-                allocator.hear(id(0), ask, UnixMillis(0));
+                allocator.record_request(id(0), ask, UnixMillis(0));
                 ask.received += allocator
                     .give(budget, UnixMillis(now))
                     .first()

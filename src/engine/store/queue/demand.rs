@@ -67,7 +67,7 @@ impl RateMeter {
 
 /// A message from a node to the queue coordinator.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Say {
+pub(crate) enum DemandMessage {
     /// The node wants `jobs` more jobs. With `in_all` the number is a total, because the node wanted none before.
     Seek { jobs: u32, in_all: bool },
     /// The node wants this many fewer jobs.
@@ -78,7 +78,7 @@ pub(crate) enum Say {
 
 /// A coordinator's call for jobs that is deferred until the jobs have their replicas.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Owed {
+pub(crate) struct DeferredCall {
     /// The coordinator.
     pub(crate) from: NodeId,
     pub(crate) node: NodeId,
@@ -88,7 +88,7 @@ pub(crate) struct Owed {
 
 /// The current load of a queue on this node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Stand {
+pub(crate) struct QueueLoad {
     /// The number of queued jobs.
     pub(crate) jobs: u32,
     /// The number of clients that wait for a job, with any timeout.
@@ -107,7 +107,7 @@ pub(crate) struct Demand {
     /// How many of the offered jobs are still waiting for their replicas, and cannot be transferred yet.
     promised: u32,
     /// The deferred calls for those jobs.
-    owed: VecDeque<Owed>,
+    deferred_calls: VecDeque<DeferredCall>,
     sent_at: UnixMillis,
     /// The number of clients that are waiting or have just left and are expected back, and when the first of them left.
     expected: u32,
@@ -115,7 +115,7 @@ pub(crate) struct Demand {
     /// How often the last message was repeated without success.
     repeats: u8,
     /// The node to which the last message was sent.
-    pub(crate) told: Option<NodeId>,
+    pub(crate) reported_to: Option<NodeId>,
     /// The rates at which local workers take jobs, and at which jobs are added here.
     taken: RateMeter,
     added: RateMeter,
@@ -136,12 +136,12 @@ impl Demand {
             asked: 0,
             offered: 0,
             promised: 0,
-            owed: VecDeque::new(),
+            deferred_calls: VecDeque::new(),
             sent_at: UnixMillis(0),
             expected: 0,
             left_at: None,
             repeats: 0,
-            told: None,
+            reported_to: None,
             taken: RateMeter::new(now),
             added: RateMeter::new(now),
             imported_at: UnixMillis(0),
@@ -164,7 +164,7 @@ impl Demand {
 
     /// Records that a job came from another node. If it was requested, returns the fetch time. That counts from the
     /// job's creation at the earliest, because there was nothing to fetch before.
-    pub(crate) fn job_came(&mut self, created: UnixMillis, now: UnixMillis) -> Option<Millis> {
+    pub(crate) fn on_job_imported(&mut self, created: UnixMillis, now: UnixMillis) -> Option<Millis> {
         let was_asked_for = self.asked > 0;
         self.asked = self.asked.saturating_sub(1);
         self.repeats = 0;
@@ -224,70 +224,74 @@ impl Demand {
     }
 
     /// Defers a call for jobs that are still waiting for their replicas. Returns false if too few such jobs remain.
-    pub(crate) fn owe(&mut self, owed: Owed) -> bool {
-        let before: u32 = self.owed.iter().map(|owed| owed.jobs).sum();
-        let can_be = before.saturating_add(owed.jobs) <= self.promised;
+    pub(crate) fn defer_call(&mut self, call: DeferredCall) -> bool {
+        let before: u32 = self.deferred_calls.iter().map(|call| call.jobs).sum();
+        let can_be = before.saturating_add(call.jobs) <= self.promised;
         if can_be {
-            self.owed.push_back(owed);
+            self.deferred_calls.push_back(call);
         }
         can_be
     }
 
     /// Takes the next deferred call that can be answered now, with or without a job.
-    pub(crate) fn next_owed(&mut self, stand: Stand) -> Option<Owed> {
-        let has_answer = self.promised == 0 || stand.jobs > 0 && stand.waiting == 0;
-        if has_answer { self.owed.pop_front() } else { None }
+    pub(crate) fn next_deferred_call(&mut self, load: QueueLoad) -> Option<DeferredCall> {
+        let has_answer = self.promised == 0 || load.jobs > 0 && load.waiting == 0;
+        if has_answer { self.deferred_calls.pop_front() } else { None }
     }
 
     /// Returns how many jobs to request from other nodes for `workers` workers.
-    fn wanted(&self, workers: u32, stand: Stand, now: UnixMillis) -> u32 {
+    fn wanted(&self, workers: u32, load: QueueLoad, now: UnixMillis) -> u32 {
         let imports = now.since(self.imported_at) < PREFETCH_WINDOW;
         // Prefetch for two fetch times, because the next request is sent when half of the jobs are left.
         let ahead = if imports { self.taken.within(Millis(2 * (self.fetch_time.0 + 1)), now) } else { 0 };
-        (workers + ahead.max(stand.extra)).saturating_sub(stand.jobs)
+        (workers + ahead.max(load.extra)).saturating_sub(load.jobs)
     }
 
     /// How many jobs wait that no worker of this node takes soon.
-    fn surplus(&self, stand: Stand, now: UnixMillis) -> u32 {
-        if stand.waiting > 0 {
+    fn surplus(&self, load: QueueLoad, now: UnixMillis) -> u32 {
+        if load.waiting > 0 {
             0
         } else {
-            stand.jobs.saturating_sub(self.taken.within(LOCAL_DELIVERY_WINDOW, now))
+            load.jobs.saturating_sub(self.taken.within(LOCAL_DELIVERY_WINDOW, now))
         }
     }
 
     /// Re-evaluates supply and demand after a change. Returns the message to send, if any, and when to evaluate again.
-    pub(crate) fn look(&mut self, stand: Stand, now: UnixMillis) -> (Option<Say>, Option<UnixMillis>) {
-        self.note_workers(stand.waiting, now);
-        let (wanted, surplus) = (self.wanted(stand.waiting, stand, now), self.surplus(stand, now));
-        let still_wanted = self.wanted(self.expected, stand, now);
-        let say = if wanted > self.asked {
+    pub(crate) fn review(
+        &mut self,
+        load: QueueLoad,
+        now: UnixMillis,
+    ) -> (Option<DemandMessage>, Option<UnixMillis>) {
+        self.note_workers(load.waiting, now);
+        let (wanted, surplus) = (self.wanted(load.waiting, load, now), self.surplus(load, now));
+        let still_wanted = self.wanted(self.expected, load, now);
+        let message = if wanted > self.asked {
             let more = wanted - self.asked;
-            let is_served = stand.waiting > 0 && stand.waiting <= self.added.within(LOCAL_SUPPLY_WINDOW, now);
+            let is_served = load.waiting > 0 && load.waiting <= self.added.within(LOCAL_SUPPLY_WINDOW, now);
             if is_served {
                 return (None, Some(now + LOCAL_SUPPLY_WINDOW + Millis(1)));
             }
             // Prefetched jobs are requested in batches, not one by one.
-            let seek = Say::Seek { jobs: more, in_all: self.asked == 0 };
-            (stand.waiting > self.asked || more > wanted / 2).then_some(seek)
+            let seek = DemandMessage::Seek { jobs: more, in_all: self.asked == 0 };
+            (load.waiting > self.asked || more > wanted / 2).then_some(seek)
         } else if self.asked > 2 * still_wanted {
-            Some(Say::Withdraw(self.asked - still_wanted))
+            Some(DemandMessage::Withdraw(self.asked - still_wanted))
         } else if surplus > 0 && surplus >= 2 * self.offered {
-            Some(Say::Offer(surplus))
-        } else if stand.jobs == 0 && self.offered > 0 && self.promised == 0 {
-            Some(Say::Offer(0))
+            Some(DemandMessage::Offer(surplus))
+        } else if load.jobs == 0 && self.offered > 0 && self.promised == 0 {
+            Some(DemandMessage::Offer(0))
         } else {
             None
         };
-        match say {
-            Some(Say::Seek { .. }) => self.asked = wanted,
-            Some(Say::Withdraw(_)) => self.asked = still_wanted,
-            Some(Say::Offer(jobs)) => self.offered = jobs,
+        match message {
+            Some(DemandMessage::Seek { .. }) => self.asked = wanted,
+            Some(DemandMessage::Withdraw(_)) => self.asked = still_wanted,
+            Some(DemandMessage::Offer(jobs)) => self.offered = jobs,
             None => {}
         }
-        if matches!(say, Some(Say::Seek { .. } | Say::Offer(1..))) {
+        if matches!(message, Some(DemandMessage::Seek { .. } | DemandMessage::Offer(1..))) {
             self.sent_at = now;
-        } else if say.is_some() && !self.is_known() {
+        } else if message.is_some() && !self.is_known() {
             // The next worker or job does not inherit the backoff.
             self.repeats = 0;
         }
@@ -296,11 +300,11 @@ impl Demand {
         } else {
             // Check again in case the expected worker does not come. A worker that waits behind a limit needs no timer,
             // because its departure is signalled.
-            (stand.jobs > 0 && stand.waiting == 0).then(|| now + LOCAL_DELIVERY_WINDOW)
+            (load.jobs > 0 && load.waiting == 0).then(|| now + LOCAL_DELIVERY_WINDOW)
         };
         // A worker that has left may not come back either.
         let grace_end = self.left_at.map(|at| at + self.worker_grace_period());
-        (say, next.map(|at| grace_end.map_or(at, |grace_end| grace_end.min(at))))
+        (message, next.map(|at| grace_end.map_or(at, |grace_end| grace_end.min(at))))
     }
 
     fn next_repeat(&self) -> UnixMillis {
@@ -327,8 +331,8 @@ impl Demand {
     }
 
     /// Resets what was reported, because another node has become the coordinator.
-    pub(crate) fn begin_anew(&mut self) {
-        (self.asked, self.offered, self.repeats, self.told) = (0, 0, 0, None);
+    pub(crate) fn reset_reports(&mut self) {
+        (self.asked, self.offered, self.repeats, self.reported_to) = (0, 0, 0, None);
     }
 
     /// Whether other nodes believe that this node seeks or offers jobs.
@@ -343,8 +347,8 @@ mod tests {
 
     const NOW: UnixMillis = UnixMillis(1_800_000_000_000);
 
-    fn look(demand: &mut Demand, jobs: u32, waiting: u32, after: u64) -> Option<Say> {
-        demand.look(Stand { jobs, waiting, extra: 0 }, NOW + Millis(after)).0
+    fn review(demand: &mut Demand, jobs: u32, waiting: u32, after: u64) -> Option<DemandMessage> {
+        demand.review(QueueLoad { jobs, waiting, extra: 0 }, NOW + Millis(after)).0
     }
 
     /// Otherwise a worker that waits on many queues would request and withdraw in each of them for every job.
@@ -353,22 +357,25 @@ mod tests {
         for (fetch_time, worker_grace_period) in [(0, 5), (20, 80), (200, 200)] {
             let mut demand = Demand::new(NOW);
             demand.fetch_time = Millis(fetch_time);
-            assert_eq!(look(&mut demand, 0, 1, 0), Some(Say::Seek { jobs: 1, in_all: true }));
-            assert_eq!(look(&mut demand, 0, 0, 100), None);
-            assert_eq!(look(&mut demand, 0, 1, 101), None, "it is back, and what was said holds");
-            assert_eq!(look(&mut demand, 0, 0, 200), None);
-            let (say, next) =
-                demand.look(Stand { jobs: 0, waiting: 0, extra: 0 }, NOW + Millis(199 + worker_grace_period));
-            assert_eq!((say, next), (None, Some(NOW + Millis(200 + worker_grace_period))));
-            assert_eq!(look(&mut demand, 0, 0, 200 + worker_grace_period), Some(Say::Withdraw(1)));
+            assert_eq!(review(&mut demand, 0, 1, 0), Some(DemandMessage::Seek { jobs: 1, in_all: true }));
+            assert_eq!(review(&mut demand, 0, 0, 100), None);
+            assert_eq!(review(&mut demand, 0, 1, 101), None, "it is back, and what was said holds");
+            assert_eq!(review(&mut demand, 0, 0, 200), None);
+            let (message, next) = demand
+                .review(QueueLoad { jobs: 0, waiting: 0, extra: 0 }, NOW + Millis(199 + worker_grace_period));
+            assert_eq!((message, next), (None, Some(NOW + Millis(200 + worker_grace_period))));
+            assert_eq!(
+                review(&mut demand, 0, 0, 200 + worker_grace_period),
+                Some(DemandMessage::Withdraw(1))
+            );
         }
     }
 
     #[test]
     fn the_fetch_time_starts_no_earlier_than_the_job() {
         let mut demand = Demand::new(NOW);
-        assert_eq!(demand.job_came(NOW, NOW), None, "nobody had asked");
-        look(&mut demand, 0, 1, 0);
-        assert_eq!(demand.job_came(NOW + Millis(900), NOW + Millis(903)), Some(Millis(3)));
+        assert_eq!(demand.on_job_imported(NOW, NOW), None, "nobody had asked");
+        review(&mut demand, 0, 1, 0);
+        assert_eq!(demand.on_job_imported(NOW + Millis(900), NOW + Millis(903)), Some(Millis(3)));
     }
 }

@@ -186,7 +186,7 @@ impl Discipline {
     pub(super) fn has_next(&self, taker: Taker) -> bool {
         let needs_no_vote =
             taker == Taker::Node || self.groups.first_granted().is_some() || self.is_lane_open();
-        self.may_go() > 0 && needs_no_vote && self.is_permitted(taker)
+        self.transferable_count() > 0 && needs_no_vote && self.is_permitted(taker)
     }
 
     /// Whether a worker may have a job without a group. Such jobs do not wait for a vote that has begun.
@@ -228,7 +228,7 @@ impl Discipline {
     }
 
     /// How many jobs may be transferred to other nodes.
-    pub(super) fn may_go(&self) -> usize {
+    pub(super) fn transferable_count(&self) -> usize {
         if self.purging.as_ref().is_some_and(|purging| purging.obstacle.is_some()) {
             return 0;
         }
@@ -237,7 +237,7 @@ impl Discipline {
 
     /// How many jobs wait for their turn in their groups.
     pub(super) fn behind_groups(&self) -> usize {
-        self.groups.by_age.len() - self.groups.may_go(self.rules)
+        self.groups.by_age.len() - self.groups.transferable_count(self.rules)
     }
 
     /// Whether the limits allow `taker` to take a job. Transfers between nodes need no permit.

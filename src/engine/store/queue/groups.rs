@@ -144,7 +144,7 @@ impl Groups {
     }
 
     /// How many jobs could be delivered now, or after a vote that has not started yet.
-    pub(super) fn may_go(&self, rules: Rules) -> usize {
+    pub(super) fn transferable_count(&self, rules: Rules) -> usize {
         if rules.group_in_flight == 0 {
             self.by_age.len() - self.barriers + self.stages.due_barriers - self.stages.asked
         } else {

@@ -203,7 +203,7 @@ impl Limiter {
     }
 
     /// Starts a new round with the next request, because the coordinator may have changed or lost its state.
-    pub(crate) fn doubt_home(&mut self) {
+    pub(crate) fn reset_coordinator(&mut self) {
         self.coordinator = None;
     }
 

@@ -34,7 +34,7 @@ impl Line {
     }
 
     /// The number of blocking clients.
-    pub(crate) fn waiting_for_long(&self) -> u32 {
+    pub(crate) fn blocking_count(&self) -> u32 {
         self.waiting - (self.polling & !WATCHED)
     }
 
@@ -73,12 +73,12 @@ impl Line {
     }
 
     /// Returns the entries in order. Some may be stale.
-    pub(crate) fn places(&self) -> impl Iterator<Item = WaiterKey> {
+    pub(crate) fn entries(&self) -> impl Iterator<Item = WaiterKey> {
         self.places.iter().flat_map(|places| places.iter().copied())
     }
 
     /// Takes the first entry, which may be stale.
-    pub(crate) fn pop_place(&mut self) -> Option<WaiterKey> {
+    pub(crate) fn pop_entry(&mut self) -> Option<WaiterKey> {
         self.places.as_mut()?.pop_front()
     }
 }

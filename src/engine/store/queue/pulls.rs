@@ -48,7 +48,7 @@ impl Pulls {
         std::mem::take(&mut self.taken)
     }
 
-    pub(crate) fn job_came(&mut self) {
+    pub(crate) fn on_job_imported(&mut self) {
         self.unanswered = 0;
     }
 

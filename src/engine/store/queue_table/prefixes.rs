@@ -205,7 +205,7 @@ impl QueueTable {
 
 /// Returns the creation time of a queue's oldest job, or `NO_JOB` if workers of this prefix can get no job from it.
 fn age_for(prefix: &[u8], name: &[u8], queue: &Queue, jobs: &JobTable) -> Ctime {
-    let is_open = queue.may_go() > 0 && !is_hidden_from(prefix, name, queue, jobs);
+    let is_open = queue.transferable_count() > 0 && !is_hidden_from(prefix, name, queue, jobs);
     is_open.then(|| queue.oldest(jobs)).flatten().map_or(NO_JOB, |job| jobs[job].ctime)
 }
 

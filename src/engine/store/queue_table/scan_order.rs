@@ -30,13 +30,13 @@ impl ScanOrder {
 
     pub(super) fn insert(&mut self, id: QueueId, name: &[u8]) {
         if self.covers(id) {
-            self.queues.insert((scan_place(name), id));
+            self.queues.insert((scan_position(name), id));
         }
     }
 
     pub(super) fn remove(&mut self, id: QueueId, name: &[u8]) {
         if self.covers(id) {
-            self.queues.remove(&(scan_place(name), id));
+            self.queues.remove(&(scan_position(name), id));
         }
     }
 
@@ -52,7 +52,7 @@ impl QueueTable {
             let from = self.scan_order.indexed_slots;
             let end = (from + slots).min(self.slots());
             for slot in from..end {
-                let entry = self.slot(slot).map(|(id, _)| (scan_place(self.name(id)), id));
+                let entry = self.slot(slot).map(|(id, _)| (scan_position(self.name(id)), id));
                 self.scan_order.queues.extend(entry);
             }
             (self.scan_order.indexed_slots, self.scan_order.is_complete) = (end, end == self.slots());
@@ -72,6 +72,6 @@ impl QueueTable {
 }
 
 /// Returns a queue's position in the scan order, which is never 0 or `u64::MAX`.
-pub(crate) fn scan_place(name: &[u8]) -> u64 {
+pub(crate) fn scan_position(name: &[u8]) -> u64 {
     fold(0, name).clamp(1, u64::MAX - 1)
 }

@@ -199,7 +199,7 @@ impl Store {
     }
 
     /// Stores the bodies of a completed fetch in the cache.
-    pub(crate) fn bodies_for_filters_came(&mut self, reads: Vec<PendingBody>) {
+    pub(crate) fn on_filter_bodies_fetched(&mut self, reads: Vec<PendingBody>) {
         for read in &reads {
             // Wake a waiting fan-out now. By its next timer, the body could have been evicted again.
             let waits = |job: &Job| {

@@ -67,7 +67,7 @@ pub(crate) struct Spiller {
     has_hit_limit: bool,
     last_compaction: UnixMillis,
     /// How much one compaction may write before it frees anything. `None` means no limit.
-    pub(crate) compaction_room: Option<u64>,
+    pub(crate) compaction_budget: Option<u64>,
     /// Whether the driver has a backlog of reads, in which case background work should add none.
     pub(crate) are_reads_behind: bool,
     /// Dead letters and moved jobs that were sent with spilled bodies, and the jobs that they replace.
@@ -207,7 +207,8 @@ impl Spiller {
         let mut noted = store.spill.arrivals.take();
         let (collector, arrivals) = if compacts {
             if !self.compacting.is_searching() {
-                self.compacting.begin(store.memory.segments.sparse(self.compaction_room.unwrap_or(u64::MAX)));
+                self.compacting
+                    .begin(store.memory.segments.sparse(self.compaction_budget.unwrap_or(u64::MAX)));
             }
             self.last_compaction = store.now;
             (&mut self.compacting, None)

@@ -187,7 +187,7 @@ impl OpenFile {
         self.space.measure_at = now + if urgency == Level::Low { PERIOD_WHEN_LOW } else { PERIOD };
         self.space.measure_from = Seq(self.journal.seq().0.saturating_add(usage.unmeasured_bytes()));
         let budget = if self.once { DiskBudget::UNLIMITED } else { usage.budget(level) };
-        engine.segments_mut().set_disk_space(budget, usage.compaction_room());
+        engine.segments_mut().set_disk_space(budget, usage.compaction_budget());
         if self.rewrites.running().is_none() {
             // A new log helps against a limit on the size of files even if no record is dead.
             let is_useful = usage.is_rewrite_useful(urgency) || self.cannot_grow();

@@ -25,7 +25,7 @@ pub(super) struct Entry {
     /// How many of the fields have a value.
     values: usize,
     /// The local pause, set by PAUSE without BCAST. It overrides the `pause` field until that field is set again.
-    pub(super) pause_here: Option<PauseState>,
+    pub(super) local_pause: Option<PauseState>,
     parsed: Option<Box<Parsed>>,
     /// The cached policy of the queues for which this is the most specific entry.
     pub(super) resolved: OnceLock<QueuePolicy>,
@@ -116,11 +116,11 @@ impl Entry {
 
     /// Whether the entry has anything other than tombstones.
     pub(super) fn has_effect(&self) -> bool {
-        self.values > 0 || self.pause_here.is_some()
+        self.values > 0 || self.local_pause.is_some()
     }
 
     pub(super) fn is_empty(&self) -> bool {
-        self.fields.is_empty() && self.pause_here.is_none()
+        self.fields.is_empty() && self.local_pause.is_none()
     }
 
     /// Applies the entry's values to `policy`. Fields and values that only a later version understands are ignored.
@@ -134,7 +134,7 @@ impl Entry {
         policy.add_purges(self.parsed.iter().flat_map(|parsed| parsed.purges.values().cloned()));
         // A purge by pattern applies to every matching queue, even one that has an earlier purge of its own.
         policy.purged_until = policy.purged_until.max(purged);
-        if let Some(pause) = self.pause_here {
+        if let Some(pause) = self.local_pause {
             policy.pause = pause;
         }
     }

@@ -83,7 +83,7 @@ impl Match<'_> {
 impl PolicyMap {
     /// The policy of a queue.
     #[inline]
-    pub(crate) fn told(&self, queue: &[u8]) -> QueuePolicy {
+    pub(crate) fn policy_of(&self, queue: &[u8]) -> QueuePolicy {
         // ADDJOB calls this for each job whose queue does not exist yet, and most clusters have no policies.
         if self.queues.is_empty() && self.prefixes.is_empty() {
             return QueuePolicy(None);
@@ -181,7 +181,7 @@ impl PolicyMap {
                 {
                     *explained = (value.into(), Source::SetFor(found.name()));
                 }
-                if let (PolicyField::Pause, Some(pause)) = (field, found.entry.pause_here) {
+                if let (PolicyField::Pause, Some(pause)) = (field, found.entry.local_pause) {
                     *explained = (pause.word().into(), Source::PausedHere(found.name()));
                 }
             }

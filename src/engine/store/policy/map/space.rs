@@ -55,7 +55,7 @@ impl Space {
 
     fn add_entry(&mut self, name: &[u8], entry: &Entry) {
         entry.registers().for_each(|(field, register)| self.add(name, field, register));
-        self.count_pause(name, false, entry.pause_here.is_some());
+        self.count_pause(name, false, entry.local_pause.is_some());
     }
 
     /// The size of everything except tombstones.
@@ -128,12 +128,12 @@ impl PolicyMap {
     }
 
     /// Whether `bytes` of new values fit into the map.
-    pub(crate) fn has_room_for(&self, bytes: usize) -> bool {
+    pub(crate) fn has_capacity_for(&self, bytes: usize) -> bool {
         bytes == 0 || (self.space.values + bytes <= MAX_BYTES && self.space.deletions <= MAX_DELETED_BYTES)
     }
 
     /// Whether `bytes` fit under the higher limit for pauses and for longer values that replace existing ones.
-    pub(crate) fn has_urgent_room_for(&self, bytes: usize) -> bool {
+    pub(crate) fn has_urgent_capacity_for(&self, bytes: usize) -> bool {
         bytes == 0 || self.space.values + bytes <= MAX_BYTES_IF_URGENT
     }
 

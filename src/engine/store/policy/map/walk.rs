@@ -20,7 +20,7 @@ pub(crate) struct Cursor {
 
 impl PolicyMap {
     /// Visits the next batch of rows. Returns false if no batch follows.
-    pub(crate) fn visit_piece(&self, cursor: &mut Cursor, visit: &mut impl FnMut(RowRef<'_>)) -> bool {
+    pub(crate) fn visit_batch(&self, cursor: &mut Cursor, visit: &mut impl FnMut(RowRef<'_>)) -> bool {
         let mut visited = 0;
         while let Some((entries, name_of)) = self.tables().get(cursor.table) {
             let after = cursor.after.take();
@@ -62,9 +62,9 @@ mod tests {
         let rows: Vec<_> =
             ["a", "b", "c*"].into_iter().flat_map(bindings).chain([row("a", "cron".into())]).collect();
         let mut map = PolicyMap::new(&rows);
-        map.pause_here(b"a", PauseState { input: true, output: false });
+        map.set_local_pause(b"a", PauseState { input: true, output: false });
         let (mut cursor, mut seen, mut batches) = (Cursor::default(), Vec::new(), 1);
-        while map.visit_piece(&mut cursor, &mut |row| seen.push(row.into_row())) {
+        while map.visit_batch(&mut cursor, &mut |row| seen.push(row.into_row())) {
             batches += 1;
         }
         assert_eq!((batches, seen.len()), (7, rows.len() + 1));
