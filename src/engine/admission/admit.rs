@@ -75,7 +75,7 @@ pub(crate) fn admit(
     let mut terms = terms(local, &job, &policy, source);
     let is_stored_locally = origin.replaces_source()
         || matches!(origin, Origin::Successor(_)) && !local.nodes.is_leaving()
-        || !create::keeps_no_copies(local, terms.replicate);
+        || !create::keeps_no_replica(local, terms.replicate);
     if source.is_none() {
         check_options(local, &job, &terms)?;
         check_cluster(local, &job, &policy, &terms, is_stored_locally)?;

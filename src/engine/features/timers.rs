@@ -77,7 +77,7 @@ pub(crate) fn on_timer(local: &mut Local, replicator: &mut Replicator, index: Jo
         return expire(local, replicator, index, out);
     }
     match job.state() {
-        JobState::WaitReplication => replicator.go_on_copying(local, index, out),
+        JobState::WaitReplication => replicator.continue_replication(local, index, out),
         JobState::Active if local.store.is_purged(job) => replicator.end_purged(local, index, out),
         JobState::Active if !job.is_owned() => replicator.on_replica_timer(local, index, out),
         JobState::Active => on_active_timer(local, replicator, index, out),
@@ -94,12 +94,12 @@ pub(crate) fn on_timer(local: &mut Local, replicator: &mut Replicator, index: Jo
 /// notified.
 pub(crate) fn expire(local: &mut Local, replicator: &mut Replicator, index: JobIndex, out: &mut Effects) {
     if local.store.jobs[index].phase == Phase::Replicating {
-        return replicator.give_up(local, index, Refusal::GoneBeforeReplicated, out);
+        return replicator.fail_replication(local, index, Refusal::GoneBeforeReplicated, out);
     }
     if local.store.jobs[index].phase == Phase::Ended {
         let job = &local.store.jobs[index];
         if job.flags.contains(JobFlags::DONE) || job.end_reason() == Some(EndReason::Moved) {
-            handoff::refuse_late_letter(local, &{ local.store.jobs[index].id });
+            handoff::refuse_late_dead_letter(local, &{ local.store.jobs[index].id });
         }
         // Leave a tombstone. By the clocks of holders that do not know of the end, the job may still be live, and they
         // may replicate it here.

@@ -86,7 +86,7 @@ impl Replicator {
         }
         batch_parts::mark(local, &jobs);
         for index in jobs {
-            self.wait_for_copies(local, index, waiting, replication, out);
+            self.wait_for_replicas(local, index, waiting, replication, out);
             // If no other node can be asked, the first job settles the whole batch.
             if !self.batches.by_number.contains_key(&number) {
                 break;
@@ -111,7 +111,7 @@ impl Replicator {
     }
 
     /// One of the jobs has its copies. It waits for the others.
-    pub(super) fn part_has_copies(
+    pub(super) fn on_part_replicated(
         &mut self,
         local: &mut Local,
         number: u64,
@@ -131,7 +131,8 @@ impl Replicator {
         let is_ready = |index: &JobIndex| {
             let is_enough =
                 is_late && local.store.jobs[*index].replicas().confirmed().len() >= batch.waiting.fewest;
-            (is_enough || self.has_copies(local, *index)) && !local.store.jobs.lacks_sequence_number(*index)
+            (is_enough || self.has_enough_replicas(local, *index))
+                && !local.store.jobs.lacks_sequence_number(*index)
         };
         let ready =
             batch.ready + batch.jobs[batch.ready..].iter().take_while(|index| is_ready(index)).count();
@@ -150,7 +151,7 @@ impl Replicator {
         for index in jobs {
             batch_parts::unmark(&mut local.store, index);
             self.end_waiting(local, index);
-            self.set_free(local, index, out);
+            self.finish_replication(local, index, out);
         }
         local.rt.blocked.answer(client, Reply::JobIds(ids), out);
     }
@@ -252,7 +253,7 @@ impl Replicator {
     ) {
         local.store.reclaim_memory(0);
         let name = local.store.queues.find(&first.queue);
-        if !replica::takes_copies(local, first, name) {
+        if !replica::accepts_replicas(local, first, name) {
             replica::spare_producer(local, sender, first);
             return others.iter().for_each(|job| replica::spare_producer(local, sender, &job.image(first)));
         }
@@ -266,7 +267,7 @@ impl Replicator {
         for job in std::iter::once(&first_body).chain(others) {
             let is_new = local.store.jobs.find(&job.id).is_none() && !local.store.was_removed(&job.id);
             if is_new && !purged {
-                self.keep_copy(local, sender, job.image(first), Some(name), holders);
+                self.keep_replica(local, sender, job.image(first), Some(name), holders);
                 kept.push(job.id);
             } else {
                 self.repl_job(local, sender, job.image(first), Confirm::Kept, out);
@@ -297,7 +298,7 @@ fn send_together(local: &mut Local, jobs: &[JobIndex], out: &mut Effects) {
     if receivers.is_empty() {
         return;
     }
-    let image = image_of(local, *first, distribute::delay_for_copies(&local.store, *first), false, out);
+    let image = image_of(local, *first, distribute::delay_for_replicas(&local.store, *first), false, out);
     let siblings = out.add_siblings(others.iter().map(|index| {
         let job = &local.store.jobs[*index];
         (job.id, job.ctime, job.body())

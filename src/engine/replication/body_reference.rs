@@ -61,6 +61,6 @@ pub(crate) fn send_again(local: &mut Local, node: NodeIndex, id: JobId, lacking:
     if job.phase != Phase::Ended && !job.is_stub() && job.holders().contains(node) {
         local.rt.sent_bodies.forget(job.body(), node, lacking);
         local.store.jobs.reset_confirmation(index, NodeSet::only(node));
-        distribute::send_copy_again(local, index, node, out);
+        distribute::resend_replica(local, index, node, out);
     }
 }

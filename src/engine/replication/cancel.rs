@@ -23,14 +23,14 @@ impl Replicator {
         let job = &local.store.jobs[index];
         let id = job.id;
         if job.phase == Phase::Replicating {
-            return self.give_up(local, index, Refusal::GoneBeforeReplicated, out);
+            return self.fail_replication(local, index, Refusal::GoneBeforeReplicated, out);
         }
         if let Some(until) = awaits_fan_out_until(&local.store, job) {
             return local.store.wake_by(index, until);
         }
         if job.is_in_flight() {
             local.store.tombstones.cancelled.insert(id, local.store.now);
-            tell_cancelled(local, &[id], out);
+            broadcast_cancelled(local, &[id], out);
         }
         local.store.note_removed(id, Some(EndReason::Purged));
         let job = &local.store.jobs[index];
@@ -57,7 +57,7 @@ impl Replicator {
         local.store.journal.hold_replies(Hold::Policy);
         local.store.tombstones.cancel(ids, local.store.now);
         // First, so that the holders know why the jobs end.
-        tell_cancelled(local, ids, out);
+        broadcast_cancelled(local, ids, out);
 
         ids.iter().map(|id| i64::from(self.end_by_id(local, *id, EndReason::Cancelled, out))).sum()
     }
@@ -71,7 +71,7 @@ impl Replicator {
             && local.store.jobs[index].phase == Phase::Replicating
             && local.store.jobs[index].is_at_most_once()
         {
-            self.give_up(local, index, Refusal::GoneBeforeReplicated, out);
+            self.fail_replication(local, index, Refusal::GoneBeforeReplicated, out);
         }
     }
 }
@@ -87,16 +87,16 @@ fn awaits_fan_out_until(store: &Store, job: &Job) -> Option<UnixMillis> {
 /// A running job ends when its attempt does, at whichever node owns it then.
 pub(crate) fn forbid_retry(local: &mut Local, id: JobId, out: &mut Effects) {
     local.store.tombstones.cancel(&[id], local.store.now);
-    tell_cancelled(local, &[id], out);
+    broadcast_cancelled(local, &[id], out);
 }
 
 /// Tells all nodes that these jobs are cancelled, since their workers may ask any of them.
-fn tell_cancelled(local: &mut Local, ids: &[JobId], out: &mut Effects) {
+fn broadcast_cancelled(local: &mut Local, ids: &[JobId], out: &mut Effects) {
     local.nodes.send_if_supported(local.nodes.members(), &Message::Cancelled { jobs: ids.to_vec() }, out);
 }
 
 /// A node sends a job of a queue that was purged after the job was created: it is over, and the sender shall know.
 pub(crate) fn refuse_purged(local: &mut Local, sender: NodeIndex, id: JobId, out: &mut Effects) {
     local.store.note_removed(id, Some(EndReason::Purged));
-    collect::answer_for_the_gone(local, sender, id, out);
+    collect::answer_for_removed_job(local, sender, id, out);
 }

@@ -87,7 +87,7 @@ impl Census {
     }
 
     /// Does the next step if it is due. While the repair scan `is_resyncing`, holders may still turn out to lack their replicas.
-    pub(super) fn go_on(&mut self, local: &mut Local, is_resyncing: bool) {
+    pub(super) fn advance(&mut self, local: &mut Local, is_resyncing: bool) {
         let (now, nodes) = (local.store.now, Nodes::of(local));
         if local.store.jobs.len() == 0 || local.nodes.is_alone() {
             *self = Census { nodes, ..Census::default() };

@@ -4,7 +4,7 @@
 //! While a client waits for the copies of its job, the job is in state `WaitReplication`, and its requeue time is
 //! when more is done about it: there is one clock per job.
 
-use super::distribute::{Demand, Resend, replication_of, send_copies};
+use super::distribute::{Demand, Resend, replication_of, send_replicas};
 use super::ends::collect;
 use super::ownership::{self, transfer};
 use super::pending::{Then, Waiting};
@@ -45,7 +45,7 @@ pub(crate) enum Confirm {
 
 impl Replicator {
     /// The client waits until the job, which is new in the table, has its copies: `fewest` if there are no nodes for more.
-    pub(super) fn wait_for_copies(
+    pub(super) fn wait_for_replicas(
         &mut self,
         local: &mut Local,
         index: JobIndex,
@@ -56,7 +56,7 @@ impl Replicator {
         if replication == Replication::OnDisk {
             local.store.jobs.marks(index).flags_mut().insert(JobFlags::ON_DISK);
         }
-        self.begin_copying(local, index, waiting, out);
+        self.begin_replication(local, index, waiting, out);
     }
 
     /// Finds other nodes for a job that was added without waiting to a node that keeps no copies. The job stays here
@@ -73,10 +73,10 @@ impl Replicator {
             full: NodeSet::EMPTY,
             reserves_capacity: true,
         };
-        self.begin_copying(local, index, waiting, out);
+        self.begin_replication(local, index, waiting, out);
     }
 
-    pub(super) fn begin_copying(
+    pub(super) fn begin_replication(
         &mut self,
         local: &mut Local,
         index: JobIndex,
@@ -89,18 +89,18 @@ impl Replicator {
             local.rt.blocked.insert(client, WaitsFor::Replicas(index));
         }
         if local.store.jobs.lacks_sequence_number(index) {
-            return self.wait_for_place(local, index, waiting);
+            return self.wait_for_sequence_number(local, index, waiting);
         }
         let job = &local.store.jobs[index];
         let wanted = u32::from(job.replicate()).saturating_sub(job.holders().len());
         // The holders of the job from which this one follows are the first to be asked.
         let resend = if job.is_shared() { Resend::Unconfirmed } else { Resend::No };
         if resend == Resend::No && !placement::needs_able_holders(&local.store, index) {
-            self.offer_by_copy(local, index);
+            self.offer_by_replica(local, index);
         }
-        let needed = needed_copies(local, index, waiting, local.store.jobs[index].holders());
-        send_copies(local, index, Demand { wanted, needed }, resend, NodeSet::EMPTY, out);
-        if self.has_copies(local, index) {
+        let needed = needed_replicas(local, index, waiting, local.store.jobs[index].holders());
+        send_replicas(local, index, Demand { wanted, needed }, resend, NodeSet::EMPTY, out);
+        if self.has_enough_replicas(local, index) {
             self.replicated(local, index, out);
         } else {
             plan_next_try(local, index, waiting);
@@ -119,7 +119,7 @@ impl Replicator {
 
     /// Whether a job that waits for copies has as many as its producer asked for, or all that can be made now, if that
     /// is enough for the producer.
-    pub(super) fn has_copies(&self, local: &Local, index: JobIndex) -> bool {
+    pub(super) fn has_enough_replicas(&self, local: &Local, index: JobIndex) -> bool {
         let job = &local.store.jobs[index];
         let copies = job.replicas().confirmed().len();
         if copies >= u32::from(job.replicate()) {
@@ -138,7 +138,7 @@ impl Replicator {
     }
 
     /// A node has no room for a job that waits for copies. Only a job that may settle for fewer does without it.
-    pub(super) fn copy_refused(
+    pub(super) fn on_replica_refused(
         &mut self,
         local: &mut Local,
         sender: NodeIndex,
@@ -157,13 +157,13 @@ impl Replicator {
         let mut job = local.store.jobs.marks(index);
         let tries = job.flags.tries().max(2);
         job.flags_mut().set_tries(tries);
-        if self.has_copies(local, index) {
+        if self.has_enough_replicas(local, index) {
             self.replicated(local, index, out);
         }
     }
 
     /// A node can be talked to again: jobs that wait for copies may get them there.
-    pub(super) fn hurry_copies(&mut self, store: &mut Store) {
+    pub(super) fn retry_replication_now(&mut self, store: &mut Store) {
         for index in self.pending.jobs() {
             let mut job = store.jobs.marks(index);
             job.flags_mut().set_tries(1);
@@ -172,21 +172,28 @@ impl Replicator {
     }
 
     /// Copies for a job whose producer does not wait.
-    pub(super) fn copy_in_background(&mut self, local: &mut Local, index: JobIndex, out: &mut Effects) {
+    pub(super) fn replicate_in_background(&mut self, local: &mut Local, index: JobIndex, out: &mut Effects) {
         let wanted = u32::from(local.store.jobs[index].replicate())
             .saturating_sub(local.store.jobs[index].holders().len());
-        send_copies(local, index, Demand { wanted, needed: wanted.min(1) }, Resend::No, NodeSet::EMPTY, out);
-        self.verify_copies_later(local, index);
+        send_replicas(
+            local,
+            index,
+            Demand { wanted, needed: wanted.min(1) },
+            Resend::No,
+            NodeSet::EMPTY,
+            out,
+        );
+        self.verify_replicas_later(local, index);
     }
 
     /// The time of a job whose client waits has come: more nodes, or the end.
-    pub(crate) fn go_on_copying(&mut self, local: &mut Local, index: JobIndex, out: &mut Effects) {
+    pub(crate) fn continue_replication(&mut self, local: &mut Local, index: JobIndex, out: &mut Effects) {
         if local.store.jobs[index].requeue_at() > local.store.now {
             return;
         }
         let waiting = self.pending.of(index);
         if local.store.jobs.lacks_sequence_number(index) {
-            return self.go_on_waiting_for_place(local, index, waiting, out);
+            return self.continue_waiting_for_sequence_number(local, index, waiting, out);
         }
         if let Then::Batch(batch) = waiting.then {
             self.hurry_batch(local, batch);
@@ -197,7 +204,7 @@ impl Replicator {
         let is_late = waiting.deadline <= local.store.now;
         let is_enough = waiting.then == Then::Nothing
             || local.store.jobs[index].replicas().confirmed().len() >= waiting.fewest;
-        if is_late && is_enough || self.has_copies(local, index) {
+        if is_late && is_enough || self.has_enough_replicas(local, index) {
             return self.replicated(local, index, out);
         }
         if is_late && let Then::HasKey(key) = waiting.then {
@@ -205,12 +212,12 @@ impl Replicator {
             return self.replicated(local, index, out);
         }
         if is_late {
-            return self.give_up(local, index, Refusal::NotReplicated, out);
+            return self.fail_replication(local, index, Refusal::NotReplicated, out);
         }
         let missing = u32::from(local.store.jobs[index].replicate())
             .saturating_sub(local.store.jobs[index].holders().len());
-        let needed = needed_copies(local, index, waiting, local.store.jobs[index].replicas().confirmed());
-        send_copies(
+        let needed = needed_replicas(local, index, waiting, local.store.jobs[index].replicas().confirmed());
+        send_replicas(
             local,
             index,
             Demand { wanted: missing.max(1), needed },
@@ -222,7 +229,13 @@ impl Replicator {
     }
 
     /// The job will not come into being: its client is told, and those who may have a copy.
-    pub(crate) fn give_up(&mut self, local: &mut Local, index: JobIndex, why: Refusal, out: &mut Effects) {
+    pub(crate) fn fail_replication(
+        &mut self,
+        local: &mut Local,
+        index: JobIndex,
+        why: Refusal,
+        out: &mut Effects,
+    ) {
         let then = self.end_waiting(local, index);
         self.not_created(local, then, why, out);
         collect::delete_everywhere(local, index, out);
@@ -242,20 +255,20 @@ impl Replicator {
         let job = &local.store.jobs[index];
         let phase = job.phase;
         if phase == Phase::Ended {
-            return collect::tell_of_end(local, sender, index, out);
+            return collect::send_end_to(local, sender, index, out);
         }
         if job.waits_for_disks() && !local.nodes.members_with(DISKS).contains(sender) {
             return local.store.add_holders(index, NodeSet::only(sender));
         }
         local.store.confirm_replicas(index, NodeSet::only(sender));
         if phase == Phase::Replicating {
-            if self.has_copies(local, index) {
+            if self.has_enough_replicas(local, index) {
                 self.replicated(local, index, out);
             }
         } else if transfer::awaits_reservation(&local.store, index) {
             transfer::hand_over(local, index, sender, out);
         } else if local.nodes.is_leaving() {
-            self.copied_elsewhere(local, index, out);
+            self.on_replicated_elsewhere(local, index, out);
         }
     }
 
@@ -264,22 +277,22 @@ impl Replicator {
     pub(crate) fn replicated(&mut self, local: &mut Local, index: JobIndex, out: &mut Effects) {
         if replication_of(&local.store, index) == Replication::OnDisk {
             if !local.store.journal.has_file() {
-                return self.give_up(local, index, Refusal::NoFile, out);
+                return self.fail_replication(local, index, Refusal::NoFile, out);
             }
             local.store.journal.hold_replies(Hold::Disk);
         }
         let then = self.end_waiting(local, index);
         if let Then::Batch(batch) = then {
-            return self.part_has_copies(local, batch, index, out);
+            return self.on_part_replicated(local, batch, index, out);
         }
         let id = local.store.jobs[index].id;
-        self.set_free(local, index, out);
+        self.finish_replication(local, index, out);
         create::created(local, then, id, out);
     }
 
     /// The job can be delivered: here, or, if this node keeps no copy, elsewhere.
     #[inline]
-    pub(super) fn set_free(&mut self, local: &mut Local, index: JobIndex, out: &mut Effects) {
+    pub(super) fn finish_replication(&mut self, local: &mut Local, index: JobIndex, out: &mut Effects) {
         let keeps = local.store.jobs[index].holders().contains(NodeIndex::MYSELF);
         if !keeps {
             if self.hand_on_new(local, index, out) {
@@ -288,7 +301,7 @@ impl Replicator {
             // If nobody can take it, it is better here than nowhere.
             become_holder(local, index, out);
         }
-        self.come_into_being(local, index);
+        self.activate_new_job(local, index);
     }
 
     /// HOLDERS: these nodes may hold the job too. No nodes: the sender does not know the job.
@@ -317,7 +330,7 @@ impl Replicator {
 #[cold]
 fn answer_late_holder(local: &mut Local, holder: NodeIndex, id: JobId, out: &mut Effects) {
     if !local.nodes.current().contains(holder) || !id.is_at_least_once() || local.store.has_ended(&id) {
-        return collect::answer_for_the_gone(local, holder, id, out);
+        return collect::answer_for_removed_job(local, holder, id, out);
     }
     let members = local.nodes.members().union(NodeSet::only(NodeIndex::MYSELF));
     let nodes: Vec<NodeId> = members.iter().map(|node| local.nodes.id(node)).collect();
@@ -351,7 +364,7 @@ pub(crate) fn replication_deadline(store: &Store, timeout: Millis) -> UnixMillis
 
 /// How many replicas a job needs beside those at these nodes before its producer can be answered.
 #[inline]
-fn needed_copies(local: &Local, index: JobIndex, waiting: Waiting, counted: NodeSet) -> u32 {
+fn needed_replicas(local: &Local, index: JobIndex, waiting: Waiting, counted: NodeSet) -> u32 {
     let job = &local.store.jobs[index];
     let fewest = if job.waits_for_disks() { job.replicate().into() } else { waiting.fewest };
     fewest.saturating_sub(counted.len())
@@ -401,7 +414,7 @@ fn keep_after_all(local: &mut Local, index: JobIndex, waiting: Waiting, out: &mu
     if !may_wait_for_ever || job.holders().contains(NodeIndex::MYSELF) {
         return;
     }
-    if local.nodes.reachable().is_empty() || !create::keeps_no_copies(local, u16::from(job.replicate())) {
+    if local.nodes.reachable().is_empty() || !create::keeps_no_replica(local, u16::from(job.replicate())) {
         become_holder(local, index, out);
     }
 }

@@ -22,7 +22,7 @@ impl Replicator {
         let index = local.make(draft);
         let id = local.store.jobs[index].id;
         if let Some(waiting) = waiting {
-            self.wait_for_copies(local, index, waiting, replication, out);
+            self.wait_for_replicas(local, index, waiting, replication, out);
             return id;
         }
         if replication == Replication::OnDisk {
@@ -46,7 +46,7 @@ impl Replicator {
         if is_stored_locally {
             local.store.start(index);
             if replicate > 1 {
-                self.copy_in_background(local, index, out);
+                self.replicate_in_background(local, index, out);
             }
         } else {
             self.place_elsewhere(local, index, out);
@@ -64,12 +64,12 @@ impl Replicator {
     }
 
     /// A job has its copies: it exists from now on, and this node holds one of them.
-    pub(super) fn come_into_being(&mut self, local: &mut Local, index: JobIndex) {
+    pub(super) fn activate_new_job(&mut self, local: &mut Local, index: JobIndex) {
         // Another node has created the same job, or has taken this one over meanwhile.
         let rival = local.store.jobs[index].is_contested().then(|| ownership_of(local, index));
         local.store.activate(index);
         if local.store.jobs[index].lacks_replicas() {
-            self.verify_copies_later(local, index);
+            self.verify_replicas_later(local, index);
         }
         match rival {
             None => local.store.start(index),
@@ -133,7 +133,7 @@ pub(crate) fn created(local: &mut Local, then: Then, id: JobId, out: &mut Effect
 
 /// Whether this node keeps no copy of a new job, only asks others to: when it leaves, and when it is short of memory
 /// while there are enough others. Too few others do not make it refuse jobs for which it has room.
-pub(crate) fn keeps_no_copies(local: &Local, replicate: u16) -> bool {
+pub(crate) fn keeps_no_replica(local: &Local, replicate: u16) -> bool {
     let others = local.nodes.reachable();
     let enough_others = !others.is_empty() && u32::from(replicate) <= others.len();
     local.nodes.is_leaving() || (enough_others && local.store.memory_level() >= MemoryLevel::High)

@@ -25,8 +25,8 @@ pub(super) enum Resend {
 ///
 /// Acknowledgements of RC1 compare how many holders there are and not who they are. New holders must therefore make
 /// themselves known to those that speak only its dialect, which one that speaks only that itself does not do.
-pub(super) fn copy_to_more(local: &mut Local, index: JobIndex, missing: u32, out: &mut Effects) {
-    send_copies(
+pub(super) fn add_replicas(local: &mut Local, index: JobIndex, missing: u32, out: &mut Effects) {
+    send_replicas(
         local,
         index,
         Demand { wanted: missing, needed: missing },
@@ -37,9 +37,9 @@ pub(super) fn copy_to_more(local: &mut Local, index: JobIndex, missing: u32, out
 }
 
 /// The same, and all other holders must confirm their copies again.
-pub(super) fn verify_and_copy_to_more(local: &mut Local, index: JobIndex, missing: u32, out: &mut Effects) {
+pub(super) fn verify_and_add_replicas(local: &mut Local, index: JobIndex, missing: u32, out: &mut Effects) {
     let doubted = local.store.jobs.reset_confirmations(index);
-    send_copies(
+    send_replicas(
         local,
         index,
         Demand { wanted: missing, needed: missing },
@@ -55,11 +55,11 @@ fn resend_of_existing(local: &Local, index: JobIndex) -> Resend {
 
 /// Sends a job that exists to the holders that have not confirmed it.
 pub(crate) fn send_to_unconfirmed(local: &mut Local, index: JobIndex, out: &mut Effects) {
-    copy_to_more(local, index, 0, out);
+    add_replicas(local, index, 0, out);
 }
 
 /// A holder could not use its copy.
-pub(super) fn send_copy_again(local: &mut Local, index: JobIndex, node: NodeIndex, out: &mut Effects) {
+pub(super) fn resend_replica(local: &mut Local, index: JobIndex, node: NodeIndex, out: &mut Effects) {
     let round = Round { is_first: false, has_late_holder: false, doubted: NodeSet::EMPTY };
     send_to(local, index, NodeSet::only(node), round, out);
 }
@@ -73,7 +73,7 @@ pub(super) struct Demand {
 
 /// Asks so many more nodes to keep a copy, as far as there are any, and tells all holders about them. `doubted` are as in
 /// [`Round`].
-pub(super) fn send_copies(
+pub(super) fn send_replicas(
     local: &mut Local,
     index: JobIndex,
     Demand { wanted, needed }: Demand,
@@ -89,7 +89,7 @@ pub(super) fn send_copies(
     };
     let unasked = candidates.without(local.store.jobs[index].holders());
     let free = placement::prefer_healthy(local, unasked, wanted, needed);
-    let offered_to = offers::told_by_copy(local, index).intersection(free);
+    let offered_to = offers::notified_by_replica(local, index).intersection(free);
     let chosen = match offered_to.is_empty() || wanted == 0 {
         _ if let Some(holders) = batch_parts::holders_of_first(&local.store, index) => {
             holders.intersection(unasked)
@@ -133,7 +133,7 @@ struct Round {
 fn send_to(local: &mut Local, index: JobIndex, receivers: NodeSet, round: Round, out: &mut Effects) {
     let (replication, late_holder) = (replication_of(&local.store, index), round.has_late_holder);
     let (confirmed, delay) =
-        (local.store.jobs[index].replicas().confirmed(), delay_for_copies(&local.store, index));
+        (local.store.jobs[index].replicas().confirmed(), delay_for_replicas(&local.store, index));
     let moves_from_disk = !round.is_first && local.nodes.is_leaving() && local.store.journal.has_file();
     let disks = if moves_from_disk { local.nodes.members_with(DISKS) } else { NodeSet::EMPTY };
     let receivers = receivers.intersection(takers_of(local, index));
@@ -178,7 +178,7 @@ pub(super) fn replication_of(store: &Store, index: JobIndex) -> Replication {
 
 /// What the holder of a new copy is told as DELAY: RC1's safety net is delay and retry after reception, so for a
 /// job that was queued already it is nothing, and else what is left.
-pub(super) fn delay_for_copies(store: &Store, index: JobIndex) -> Span32 {
+pub(super) fn delay_for_replicas(store: &Store, index: JobIndex) -> Span32 {
     let job = &store.jobs[index];
     if job.phase == Phase::Replicating {
         return job.delay();

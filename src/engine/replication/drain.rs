@@ -91,7 +91,7 @@ impl Drain {
     }
 
     /// How many more jobs and bytes may be sent.
-    fn room(&self, store: &Store) -> (usize, usize) {
+    fn free_window(&self, store: &Store) -> (usize, usize) {
         let bytes: usize = self.under_way.iter().map(|job| job.bytes).sum();
         (WINDOW_JOBS.saturating_sub(self.under_way.len()), window_bytes(store).saturating_sub(bytes))
     }
@@ -160,7 +160,7 @@ impl Replicator {
     }
 
     fn drain_some(&mut self, local: &mut Local, out: &mut Effects) {
-        let (jobs, bytes) = self.drain.room(&local.store);
+        let (jobs, bytes) = self.drain.free_window(&local.store);
         if jobs == 0 || bytes == 0 {
             return;
         }
@@ -212,8 +212,8 @@ impl Replicator {
                     collect::delete_everywhere(local, index, out)
                 }
             }
-            Phase::Leased if job.is_at_most_once() => self.copy_elsewhere(local, index, out),
-            Phase::Leased if has_copies_elsewhere(local, index) => {}
+            Phase::Leased if job.is_at_most_once() => self.replicate_elsewhere(local, index, out),
+            Phase::Leased if has_replicas_elsewhere(local, index) => {}
             // The job could not leave before the file says so, and this node must not seem empty meanwhile.
             _ if local.store.disk.fails && job.is_at_most_once() => {}
             Phase::Leased
@@ -223,15 +223,15 @@ impl Replicator {
             | Phase::BackingOff
             | Phase::Suspended
             | Phase::Prepared
-            | Phase::AwaitingFanOut => self.copy_elsewhere(local, index, out),
+            | Phase::AwaitingFanOut => self.replicate_elsewhere(local, index, out),
         }
     }
 
     /// Has all other holders confirm their copies, and asks more nodes if they are too few. Only the node that made a
     /// copy knows whether it was confirmed then, and a holder may have left since: what this node believes is not enough.
-    fn copy_elsewhere(&mut self, local: &mut Local, index: JobIndex, out: &mut Effects) {
+    fn replicate_elsewhere(&mut self, local: &mut Local, index: JobIndex, out: &mut Effects) {
         let possible = possible_holders(local, index);
-        let stays = copies_needed(local, index) > possible.len();
+        let stays = replicas_needed(local, index) > possible.len();
         if possible.is_empty()
             || stays && local.store.jobs[index].replicas().confirmed().contains_all(possible)
         {
@@ -239,25 +239,25 @@ impl Replicator {
         }
         let takers = takers(local);
         let holders = local.store.jobs[index].holders().intersection(takers).len();
-        let missing = copies_needed(local, index).saturating_sub(holders);
-        distribute::verify_and_copy_to_more(local, index, missing, out);
-        self.note_under_way(&mut local.store, index);
+        let missing = replicas_needed(local, index).saturating_sub(holders);
+        distribute::verify_and_add_replicas(local, index, missing, out);
+        self.note_unconfirmed_job(&mut local.store, index);
     }
 
-    fn note_under_way(&mut self, store: &mut Store, index: JobIndex) {
+    fn note_unconfirmed_job(&mut self, store: &mut Store, index: JobIndex) {
         let job = &store.jobs[index];
         let under_way = UnderWay { job: job.id, bytes: job.body().len(), since: store.now };
         self.drain.under_way.push_back(under_way);
     }
 
     /// A node has confirmed its copy of a job that this leaving node holds.
-    pub(super) fn copied_elsewhere(&mut self, local: &mut Local, index: JobIndex, out: &mut Effects) {
+    pub(super) fn on_replicated_elsewhere(&mut self, local: &mut Local, index: JobIndex, out: &mut Effects) {
         let state = local.store.jobs[index].state();
         // Before the others know that this node leaves, they may count on it.
         if self.drain.starts_at > local.store.now {
             return;
         }
-        if matches!(state, JobState::Active | JobState::Queued) && has_copies_elsewhere(local, index) {
+        if matches!(state, JobState::Active | JobState::Queued) && has_replicas_elsewhere(local, index) {
             self.hand_over(local, index, out);
         }
     }
@@ -333,7 +333,7 @@ pub(super) fn takers(local: &Local) -> NodeSet {
 /// The others that hold a copy, or can be asked for one.
 fn possible_holders(local: &Local, index: JobIndex) -> NodeSet {
     let able = takers(local);
-    // See `copy_to_more`.
+    // See `add_replicas`.
     let news = if legacy::rc1_holders(local, index).is_empty() {
         able
     } else {
@@ -343,7 +343,7 @@ fn possible_holders(local: &Local, index: JobIndex) -> NodeSet {
 }
 
 /// How many copies there must be elsewhere before this node removes its own.
-fn copies_needed(local: &Local, index: JobIndex) -> u32 {
+fn replicas_needed(local: &Local, index: JobIndex) -> u32 {
     let job = &local.store.jobs[index];
     let wanted = u32::from(job.replicate()).max(1);
     if !job.holders().intersection(local.nodes.rc1_members()).is_empty() {
@@ -361,10 +361,10 @@ fn copies_needed(local: &Local, index: JobIndex) -> u32 {
     wanted.min(possible_holders(local, index).union(expected_back).len()).max(1)
 }
 
-fn copies_elsewhere(local: &Local, index: JobIndex) -> u32 {
+fn replicas_elsewhere(local: &Local, index: JobIndex) -> u32 {
     local.store.jobs[index].replicas().confirmed().intersection(takers(local)).len()
 }
 
-fn has_copies_elsewhere(local: &Local, index: JobIndex) -> bool {
-    copies_elsewhere(local, index) >= copies_needed(local, index)
+fn has_replicas_elsewhere(local: &Local, index: JobIndex) -> bool {
+    replicas_elsewhere(local, index) >= replicas_needed(local, index)
 }

@@ -32,7 +32,7 @@ const MOST_QUEUES_TRIED: usize = 256;
 
 impl Replicator {
     /// A worker has done a job. If it was given up meanwhile, its dead letter is withdrawn, unless somebody has that already.
-    pub(super) fn withdraw_letter(&mut self, local: &mut Local, job: &JobId, out: &mut Effects) {
+    pub(super) fn withdraw_dead_letter(&mut self, local: &mut Local, job: &JobId, out: &mut Effects) {
         if !local.store.jobs.has_dead_letters() {
             return;
         }
@@ -157,7 +157,7 @@ pub(super) fn send_successor_ahead(
             let missing = u32::from(local.store.jobs[next].replicate())
                 .saturating_sub(local.store.jobs[next].holders().len());
             unreadable::note_source(local, next, id);
-            distribute::copy_to_more(local, next, missing, out);
+            distribute::add_replicas(local, next, missing, out);
             // A legacy node drops the source even if it has refused the successor, so it must confirm that first.
             let unconfirmed_legacy = legacy.intersection(local.nodes.reachable()).without(confirmed);
             notify.not_yet = nodes.without(takers_of(local, next)).union(unconfirmed_legacy);
@@ -182,7 +182,7 @@ fn send_bound_jobs_ahead(local: &mut Local, index: JobIndex, nodes: NodeSet, out
         if confirmed.len() < u32::from(job.replicate()) && !confirmed.contains_all(nodes) {
             lacking = lacking.union(nodes.without(confirmed));
             local.store.add_holders(bound, nodes);
-            distribute::copy_to_more(local, bound, 0, out);
+            distribute::add_replicas(local, bound, 0, out);
         }
     }
     if !lacking.intersection(new).is_empty() {
@@ -271,7 +271,7 @@ pub(crate) fn follow_successor(local: &mut Local, index: JobIndex, out: &mut Eff
 
 /// A job of which this node keeps no record is done or moved. A dead letter of it that arrives later is refused.
 #[cold]
-pub(crate) fn refuse_late_letter(local: &mut Local, job: &JobId) {
+pub(crate) fn refuse_late_dead_letter(local: &mut Local, job: &JobId) {
     local.store.tombstones.removed.insert(successor_of(job, Derivation::DeadLetter), local.store.now);
 }
 

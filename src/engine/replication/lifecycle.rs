@@ -14,7 +14,7 @@ use crate::engine::store::{Phase, Store, Usage};
 use crate::types::{NodeIndex, UnixMillis};
 
 impl Replicator {
-    pub(crate) fn replication_hears(&mut self, local: &mut Local, event: &Lifecycle, out: &mut Effects) {
+    pub(crate) fn on_lifecycle(&mut self, local: &mut Local, event: &Lifecycle, out: &mut Effects) {
         match *event {
             Lifecycle::NodeBack(node) => self.peer_is_back(&mut local.store, node),
             Lifecycle::NodeAnswers(node) => {
@@ -108,13 +108,13 @@ impl Replicator {
     }
 
     pub(crate) fn do_replication_work(&mut self, local: &mut Local, out: &mut Effects) {
-        self.numbering.go_on(local, out);
+        self.numbering.advance(local, out);
         self.time_out_bids(local, out);
         self.continue_takeovers(local, out);
         self.continue_resigning(local);
         let was_resyncing = self.resync.follows_node_change();
         self.continue_resync(local, out);
-        self.census.go_on(local, was_resyncing);
+        self.census.advance(local, was_resyncing);
         self.continue_repairs(local, out);
         self.continue_drain(local, out);
         self.ask_for_clocks(local, out);

@@ -10,7 +10,7 @@ use crate::types::{NodeIndex, NodeSet};
 impl Replicator {
     /// A new job waits for its copies. If nobody here waits for it, one of them goes to the coordinator of its queue,
     /// which then knows about the job without a further message.
-    pub(super) fn offer_by_copy(&mut self, local: &mut Local, index: JobIndex) {
+    pub(super) fn offer_by_replica(&mut self, local: &mut Local, index: JobIndex) {
         let (now, job) = (local.store.now, &local.store.jobs[index]);
         if !local.coordinators.can_poll(&local.nodes)
             || job.is_at_most_once()
@@ -39,7 +39,7 @@ impl Replicator {
 }
 
 /// The node that learns by its copy that the job waits for a worker.
-pub(super) fn told_by_copy(local: &Local, index: JobIndex) -> NodeSet {
+pub(super) fn notified_by_replica(local: &Local, index: JobIndex) -> NodeSet {
     let job = &local.store.jobs[index];
     if !job.flags.contains(JobFlags::OFFERED) {
         return NodeSet::EMPTY;
@@ -61,7 +61,7 @@ pub(super) fn settle_offer(store: &mut Store, index: JobIndex) {
 }
 
 /// A copy has come that says that nobody waits for the job where it was added.
-pub(super) fn copy_is_offer(local: &mut Local, sender: NodeIndex, index: JobIndex) {
+pub(super) fn treat_replica_as_offer(local: &mut Local, sender: NodeIndex, index: JobIndex) {
     let (me, mut job) = (local.nodes.me(), local.store.jobs.marks(index));
     job.flags_mut().remove(JobFlags::OFFERED);
     let name = job.queue;

@@ -14,7 +14,7 @@ use crate::types::{EndReason, Extras, JobId, Millis, NodeIndex, NodeSet};
 const TELLS_OUTCOMES: Features = Features::BATCH.and(Features::SKIPS);
 
 /// Tells some nodes how a job ended, if that is known. Nodes of older versions are not told: they keep no outcomes.
-pub(super) fn tell_outcome(local: &mut Local, nodes: NodeSet, id: JobId, out: &mut Effects) {
+pub(super) fn announce_outcome(local: &mut Local, nodes: NodeSet, id: JobId, out: &mut Effects) {
     let Some(outcome) = local.store.outcomes.get(&id) else { return };
     let (left, mut extras) = (outcome.until.since(local.store.now), outcome.extras.clone());
     if extras.get(KEPT).is_some() {
@@ -57,7 +57,7 @@ pub(crate) fn outcome_message(store: &mut Store, id: JobId, left: Millis, extras
 /// ASKEND: another node has clients that wait for the end of a job.
 pub(crate) fn ask_end(local: &mut Local, sender: NodeIndex, id: JobId, out: &mut Effects) {
     if local.store.outcomes.get(&id).is_some() {
-        return tell_outcome(local, NodeSet::only(sender), id, out);
+        return announce_outcome(local, NodeSet::only(sender), id, out);
     }
     let Some(index) = local.store.jobs.find(&id) else { return };
     let extras = local.store.jobs.implied_outcome(index).unwrap_or(Extras::NONE);

@@ -40,7 +40,7 @@ pub(crate) fn note_timeouts(local: &mut Local, answered: NodeSet, asked_at: Unix
     }
 }
 
-pub(crate) fn say_of_groups(local: &mut Local, nodes: NodeSet, word: &GroupWord, out: &mut Effects) {
+pub(crate) fn send_group_message(local: &mut Local, nodes: NodeSet, word: &GroupWord, out: &mut Effects) {
     for node in nodes.iter() {
         local.nodes.send(node, Outgoing::Other(Box::new(Message::Group(Box::new(word.clone())))), out);
     }

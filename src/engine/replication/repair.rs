@@ -131,7 +131,7 @@ impl Replicator {
     }
 
     /// Looks later whether the copies of a new job exist, for which its producer did not wait.
-    pub(crate) fn verify_copies_later(&mut self, local: &mut Local, index: JobIndex) {
+    pub(crate) fn verify_replicas_later(&mut self, local: &mut Local, index: JobIndex) {
         // Those that were asked have had their chance by then.
         local.store.jobs.marks(index).flags_mut().set_tries(1);
         self.repairs.list(local, index, VERIFY_AFTER);
@@ -180,7 +180,7 @@ impl Replicator {
         let lacking = job.holders().without(job.replicas().confirmed()).intersection(local.nodes.reachable());
         let others = if tries == 0 { missing.saturating_sub(lacking.len()) } else { missing };
         local.store.jobs.marks(index).flags_mut().set_tries(tries + 1);
-        distribute::copy_to_more(local, index, others, out);
+        distribute::add_replicas(local, index, others, out);
         self.repairs.note_sent(&local.store, index);
         self.repairs.list(local, index, RETRY.delay(tries));
         true

@@ -32,10 +32,10 @@ impl Replicator {
         local.store.reclaim_memory(0);
         // Without a confirmation, the other node asks somebody else.
         let name = local.store.queues.find(&image.queue);
-        let is_taken = takes_copies(local, &image, name)
+        let is_taken = accepts_replicas(local, &image, name)
             || takes_successor(local, &image, name)
             || is_requested(local, sender, &image)
-            || needs_no_room(local, &image);
+            || needs_no_capacity(local, &image);
         if !is_taken || (confirm == Confirm::OnDisk && !local.store.journal.has_file()) {
             return spare_producer(local, sender, &image);
         }
@@ -65,17 +65,17 @@ impl Replicator {
         match known {
             Some(index) => self.merge_image(local, sender, index, &image, out),
             None if local.store.was_removed(&id) => {
-                return collect::answer_for_the_gone(local, sender, id, out);
+                return collect::answer_for_removed_job(local, sender, id, out);
             }
             None if body_reference::is_unresolved(local, sender, &image, out) => return,
             None => {
                 let others = local.rows_of(&image.nodes);
-                let index = self.keep_copy(local, sender, image, name, others);
+                let index = self.keep_replica(local, sender, image, name, others);
                 self.recall_takers(local, index);
                 if !id.is_from(&local.nodes.id(sender)) || local.store.jobs[index].owner() != Some(sender) {
-                    introduce_myself(local, sender, index, out);
+                    announce_new_replica(local, sender, index, out);
                 } else if is_offer {
-                    offers::copy_is_offer(local, sender, index);
+                    offers::treat_replica_as_offer(local, sender, index);
                 }
             }
         }
@@ -87,19 +87,19 @@ impl Replicator {
         // The sender would deliver the job between its last confirmation and the end. A legacy one expects that order.
         let is_end_first = ended.is_some() && local.nodes.current().contains(sender);
         if let Some(index) = ended.filter(|_| is_end_first) {
-            collect::tell_of_end(local, sender, index, out);
+            collect::send_end_to(local, sender, index, out);
         }
         if confirm != Confirm::No {
-            send::tell(local, sender, id, Notice::GotJob, out);
+            send::send_notice(local, sender, id, Notice::GotJob, out);
         }
         if let Some(index) = ended.filter(|_| !is_end_first) {
-            collect::tell_of_end(local, sender, index, out);
+            collect::send_end_to(local, sender, index, out);
         }
     }
 
     /// Keeps a replica of a job that is new here, and that these other nodes hold. Without a report, its sender is its first owner.
     #[inline]
-    pub(super) fn keep_copy(
+    pub(super) fn keep_replica(
         &mut self,
         local: &mut Local,
         sender: NodeIndex,
@@ -186,11 +186,11 @@ impl Replicator {
         }
         let index = match local.store.jobs.find(&id) {
             None if local.store.was_removed(&id) => {
-                return collect::answer_for_the_gone(local, sender, id, out);
+                return collect::answer_for_removed_job(local, sender, id, out);
             }
             None => {
                 let others = local.rows_of(&image.nodes).union(NodeSet::only(sender));
-                let index = self.keep_copy(local, sender, image, name, others);
+                let index = self.keep_replica(local, sender, image, name, others);
                 self.recall_takers(local, index);
                 index
             }
@@ -198,7 +198,7 @@ impl Replicator {
                 self.merge_image(local, sender, index, &image, out);
                 let job = &local.store.jobs[index];
                 if job.phase == Phase::Ended {
-                    return collect::tell_of_end(local, sender, index, out);
+                    return collect::send_end_to(local, sender, index, out);
                 }
                 if image.nacks < job.nacks() && job.is_held() {
                     // A late NACK has asked for a pause while this message waited for the sender's disk.
@@ -211,7 +211,7 @@ impl Replicator {
             && !local.store.jobs[index].is_at_most_once()
         {
             // Only RC1 has not noted this holder when it sent the job.
-            legacy::make_myself_known(local, index, local.store.jobs[index].holders(), out);
+            legacy::announce_as_holder(local, index, local.store.jobs[index].holders(), out);
             let others = local.store.jobs[index].holders().without(NodeSet::only(sender));
             local.nodes.send_if_supported(
                 others,
@@ -228,13 +228,13 @@ fn report_in(store: &Store, image: &JobImage<'_>) -> Option<JobReport> {
 }
 
 /// The creator of a job tells all holders whom it chose. A node that makes copies later may not reach all, or be no owner.
-fn introduce_myself(local: &mut Local, sender: NodeIndex, index: JobIndex, out: &mut Effects) {
+fn announce_new_replica(local: &mut Local, sender: NodeIndex, index: JobIndex, out: &mut Effects) {
     let job = &local.store.jobs[index];
     let (id, others) = (job.id, job.holders().without(NodeSet::only(sender)));
     let owner = job.owner().map_or(NodeSet::EMPTY, NodeSet::only).intersection(others);
-    legacy::make_myself_known(local, index, others, out);
+    legacy::announce_as_holder(local, index, others, out);
     if id.is_at_least_once() {
-        send::tell_all(local, owner.intersection(local.nodes.current()), id, Notice::GotJob, out);
+        send::send_notice_to_all(local, owner.intersection(local.nodes.current()), id, Notice::GotJob, out);
     }
 }
 
@@ -250,7 +250,7 @@ fn is_requested(local: &Local, sender: NodeIndex, image: &JobImage<'_>) -> bool 
 
 /// Whether the replica is here already, and stays.
 #[cold]
-fn needs_no_room(local: &Local, image: &JobImage<'_>) -> bool {
+fn needs_no_capacity(local: &Local, image: &JobImage<'_>) -> bool {
     !local.store.disk.fails
         && !local.nodes.is_leaving()
         && image.id.is_at_least_once()
@@ -275,7 +275,7 @@ pub(super) fn spare_producer(local: &mut Local, sender: NodeIndex, image: &JobIm
 
 /// Whether copies of such jobs are kept here.
 #[inline]
-pub(super) fn takes_copies(local: &Local, image: &JobImage<'_>, name: Option<QueueId>) -> bool {
+pub(super) fn accepts_replicas(local: &Local, image: &JobImage<'_>, name: Option<QueueId>) -> bool {
     // A dead letter takes the place of its job, and so needs no more memory.
     let takes_letter = || {
         image.extras.get(DEAD_LETTER).is_some()
@@ -285,7 +285,7 @@ pub(super) fn takes_copies(local: &Local, image: &JobImage<'_>, name: Option<Que
     };
     // A pause keeps new jobs out. It must not hold up repair, a drain, a hand-off or a status check.
     let is_new = || image.state == JobState::WaitReplication as u8 && !is_derived(&image.extras);
-    (has_room_for_replicas(&local.store) || takes_letter())
+    (has_capacity_for_replicas(&local.store) || takes_letter())
         && !local.nodes.is_leaving()
         && image.expires_at > local.store.now
         && !(local.store.queues.policy_by_name(name, &image.queue).pause.input && is_new())
@@ -309,6 +309,6 @@ fn takes_successor(local: &mut Local, image: &JobImage<'_>, name: Option<QueueId
 
 /// Whether memory and disk allow for the replicas of new jobs.
 #[inline]
-pub(crate) fn has_room_for_replicas(store: &Store) -> bool {
+pub(crate) fn has_capacity_for_replicas(store: &Store) -> bool {
     store.memory_level() < MemoryLevel::High && !store.disk.fails && !store.disk.budget.is_low
 }

@@ -43,7 +43,7 @@ impl Events {
     };
 
     /// The holders that are to be asked whether they have this job.
-    fn doubted_holders(self, job: &Job) -> NodeSet {
+    fn holders_to_verify(self, job: &Job) -> NodeSet {
         let doubted = self
             .doubted
             .filter(|(_, from, to)| (*from..=*to).contains(&job.ctime) && job.phase != Phase::Ended);
@@ -65,7 +65,7 @@ pub(crate) struct Resync {
     /// What the next pass is about.
     next: Events,
     /// When it goes on, if there is anything to do.
-    go_on_at: Option<UnixMillis>,
+    continue_at: Option<UnixMillis>,
 }
 
 /// How long the doubts about fan-outs are gathered for one pass.
@@ -75,7 +75,7 @@ const HANDSHAKE: Millis = Millis(500);
 
 impl Resync {
     pub(crate) fn next_deadline(&self) -> Option<UnixMillis> {
-        self.go_on_at
+        self.continue_at
     }
 
     /// Whether a pass is running or planned because something has happened to a node.
@@ -89,14 +89,14 @@ impl Replicator {
     pub(super) fn peer_is_back(&mut self, store: &mut Store, node: NodeIndex) {
         self.resync.next.back.insert(node);
         self.begin_resync(store);
-        self.hurry_copies(store);
+        self.retry_replication_now(store);
     }
 
     /// A member introduces itself as strangers do: it had forgotten this node, with all that this node said meanwhile.
     pub(super) fn member_meets_again(&mut self, store: &mut Store, node: NodeIndex) {
         self.resync.next.back.insert(node);
         // Before its handshake is over it would not listen.
-        let at = *self.resync.go_on_at.get_or_insert(store.now + HANDSHAKE);
+        let at = *self.resync.continue_at.get_or_insert(store.now + HANDSHAKE);
         store.agenda.work_by(at);
     }
 
@@ -123,13 +123,13 @@ impl Replicator {
         let (nodes, from, to) = self.resync.next.doubted.unwrap_or((NodeSet::EMPTY, created, created));
         self.resync.next.doubted =
             Some((nodes.union(NodeSet::only(node)), from.min(created), to.max(created)));
-        let at = *self.resync.go_on_at.get_or_insert(store.now + GATHERING);
+        let at = *self.resync.continue_at.get_or_insert(store.now + GATHERING);
         store.agenda.work_by(at);
     }
 
     fn begin_resync(&mut self, store: &mut Store) {
-        if self.resync.go_on_at.is_none() {
-            self.resync.go_on_at = Some(store.now);
+        if self.resync.continue_at.is_none() {
+            self.resync.continue_at = Some(store.now);
             store.agenda.work_by(store.now);
         }
     }
@@ -140,16 +140,16 @@ impl Replicator {
             local.nodes.ask_about_non_members(out);
             self.begin_resync(&mut local.store);
         }
-        if self.resync.go_on_at.is_none_or(|at| at > local.store.now) {
+        if self.resync.continue_at.is_none_or(|at| at > local.store.now) {
             return;
         }
         let events = match self.resync.running {
             Some(events) => events,
             None => self.begin_pass(local),
         };
-        let rest = self.go_through_jobs(local, events, out);
+        let rest = self.scan_batch(local, events, out);
         let busy = self.resync.running.is_some() || self.resync.next != Events::NONE;
-        self.resync.go_on_at = busy.then(|| local.store.now + rest);
+        self.resync.continue_at = busy.then(|| local.store.now + rest);
     }
 
     fn begin_pass(&mut self, local: &mut Local) -> Events {
@@ -164,7 +164,7 @@ impl Replicator {
     }
 
     /// Looks at some jobs. How long to rest afterwards.
-    fn go_through_jobs(&mut self, local: &mut Local, events: Events, out: &mut Effects) -> Millis {
+    fn scan_batch(&mut self, local: &mut Local, events: Events, out: &mut Effects) -> Millis {
         let (nodes, slots, mut referred) =
             (events.nodes(), local.store.agenda.scan_slots.take(), NodeSet::EMPTY);
         let mut scan = self.resync.scan;
@@ -176,12 +176,12 @@ impl Replicator {
             !named.intersection(nodes).is_empty()
                 || lacks_replicas
                 || job.is_ack_placeholder() && !nodes.is_empty()
-                || !events.doubted_holders(job).is_empty()
+                || !events.holders_to_verify(job).is_empty()
         });
         self.resync.scan = scan;
         local.nodes.references.note(referred);
         for index in &found {
-            attend_to(local, *index, events, out);
+            resync_job(local, *index, events, out);
         }
         if !self.resync.scan.is_running() {
             self.end_pass(local, events);
@@ -203,7 +203,7 @@ impl Replicator {
 }
 
 /// Does for one job what the events ask for.
-fn attend_to(local: &mut Local, index: JobIndex, events: Events, out: &mut Effects) {
+fn resync_job(local: &mut Local, index: JobIndex, events: Events, out: &mut Effects) {
     let (id, before) = (local.store.jobs[index].id, local.store.jobs[index].holders());
     // It may have given a replica to a node that the others could not reach.
     if !before.intersection(events.forgotten).is_empty() {
@@ -230,8 +230,10 @@ fn attend_to(local: &mut Local, index: JobIndex, events: Events, out: &mut Effec
         // They may have lost a replica that they confirmed, and the next attempt asks them again.
         local.store.jobs.reset_confirmation(index, events.back.union(events.lost));
     } else {
-        let peers =
-            job.named_nodes().intersection(events.back.union(events.lost)).union(events.doubted_holders(job));
+        let peers = job
+            .named_nodes()
+            .intersection(events.back.union(events.lost))
+            .union(events.holders_to_verify(job));
         ownership::report(local, peers, index);
         remind_legacy(local, index, peers.intersection(local.nodes.legacy()), out);
         repair::check_replicas(local, index);
@@ -243,7 +245,7 @@ fn remind_legacy(local: &mut Local, index: JobIndex, nodes: NodeSet, out: &mut E
     if nodes.is_empty() || local.store.jobs[index].is_at_most_once() {
         return;
     }
-    legacy::make_myself_known(local, index, nodes, out);
+    legacy::announce_as_holder(local, index, nodes, out);
     legacy::announce(local, nodes, index, Counts::NONE, out);
     let job = &local.store.jobs[index];
     if !matches!(job.phase, Phase::Queued | Phase::Leased) {

@@ -17,13 +17,19 @@ pub(crate) fn flush_outbox(local: &mut Local, out: &mut Effects) {
 }
 
 /// Tells one node something about a job.
-pub(crate) fn tell(local: &mut Local, node: NodeIndex, job: JobId, notice: Notice, out: &mut Effects) {
+pub(crate) fn send_notice(local: &mut Local, node: NodeIndex, job: JobId, notice: Notice, out: &mut Effects) {
     local.nodes.send(node, Outgoing::Notice { job, notice }, out);
 }
 
 /// Tells several nodes something about a job; this node is not among them even if it is in the set.
-pub(crate) fn tell_all(local: &mut Local, nodes: NodeSet, job: JobId, notice: Notice, out: &mut Effects) {
+pub(crate) fn send_notice_to_all(
+    local: &mut Local,
+    nodes: NodeSet,
+    job: JobId,
+    notice: Notice,
+    out: &mut Effects,
+) {
     for node in nodes.intersection(local.nodes.linked()).iter() {
-        tell(local, node, job, notice, out);
+        send_notice(local, node, job, notice, out);
     }
 }

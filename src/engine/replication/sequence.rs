@@ -44,7 +44,7 @@ impl Places {
 
 impl Replicator {
     /// A new job waits for its place before it waits for its copies.
-    pub(super) fn wait_for_place(&mut self, local: &mut Local, index: JobIndex, waiting: Waiting) {
+    pub(super) fn wait_for_sequence_number(&mut self, local: &mut Local, index: JobIndex, waiting: Waiting) {
         let question = local.store.next_group_number();
         let job = &local.store.jobs[index];
         let order = local.store.queues.policy(job.queue).group_order;
@@ -56,7 +56,7 @@ impl Replicator {
     }
 
     /// The timer of a job without a place has fired.
-    pub(super) fn go_on_waiting_for_place(
+    pub(super) fn continue_waiting_for_sequence_number(
         &mut self,
         local: &mut Local,
         index: JobIndex,
@@ -65,7 +65,7 @@ impl Replicator {
     ) {
         if waiting.deadline <= local.store.now {
             let Then::HasKey(key) = waiting.then else {
-                return self.give_up(local, index, Refusal::NotReplicated, out);
+                return self.fail_replication(local, index, Refusal::NotReplicated, out);
             };
             // Other producers of the key may know the job's ID, so the job must come into being some time.
             local.store.emit(Event::KeyedJobLate { key, job: local.store.jobs[index].id });
@@ -80,17 +80,17 @@ impl Replicator {
         if self.places.ask_at.is_none_or(|at| at > local.store.now) {
             return;
         }
-        self.place_jobs(local, out);
+        self.assign_sequence_numbers(local, out);
         if self.places.jobs.iter().all(VecDeque::is_empty) {
             self.places = Places::default();
             return;
         }
         self.places.ask_at = Some(local.store.now + ASK_EVERY);
         let question = local.store.next_group_number();
-        quorum::say_of_groups(local, quorum::voters(local), &GroupWord::AskClock { question }, out);
+        quorum::send_group_message(local, quorum::voters(local), &GroupWord::AskClock { question }, out);
     }
 
-    pub(crate) fn clock_was_told(
+    pub(crate) fn on_clock_received(
         &mut self,
         local: &mut Local,
         sender: NodeIndex,
@@ -102,11 +102,11 @@ impl Replicator {
         local.store.group_clock.observe(clock.max(question));
         local.nodes.note_answer(sender);
         self.places.answered.insert(local.nodes.id(sender), question);
-        self.place_jobs(local, out);
+        self.assign_sequence_numbers(local, out);
     }
 
     /// Gives places to the jobs for which enough nodes have answered, and has these jobs copied.
-    fn place_jobs(&mut self, local: &mut Local, out: &mut Effects) {
+    fn assign_sequence_numbers(&mut self, local: &mut Local, out: &mut Effects) {
         for order in [GroupOrder::Soft, GroupOrder::Strict] {
             while let Some(&Unplaced { job, question, since }) = self.places.jobs[order as usize].front() {
                 let index = local.store.jobs.find(&job).filter(|index| {
@@ -123,7 +123,7 @@ impl Replicator {
                 if let Some(index) = index {
                     local.store.assign_sequence_number(index);
                     local.store.jobs.marks(index).flags_mut().set_tries(0);
-                    self.begin_copying(local, index, self.pending.of(index), out);
+                    self.begin_replication(local, index, self.pending.of(index), out);
                 }
             }
         }

@@ -145,7 +145,7 @@ pub(crate) fn send_body(local: &mut Local, id: JobId, node: NodeIndex, reads: &B
         let image = image_of(
             local,
             index,
-            distribute::delay_for_copies(&local.store, index),
+            distribute::delay_for_replicas(&local.store, index),
             local.nodes.current().contains(node),
             out,
         );

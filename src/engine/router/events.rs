@@ -132,7 +132,7 @@ impl Engine {
 
     /// Passes a lifecycle event to every component, lowest layer first.
     pub(crate) fn broadcast(&mut self, event: &Lifecycle, out: &mut Effects) {
-        self.replicator.replication_hears(&mut self.local, event, out);
+        self.replicator.on_lifecycle(&mut self.local, event, out);
         self.delivery.delivery_hears(&mut self.local, event, out);
         self.searches.on_lifecycle(event);
         self.features.features_hear(&mut self.local, event, out);

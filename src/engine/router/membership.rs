@@ -9,7 +9,7 @@ use crate::engine::api::request::ClusterRequest;
 use crate::engine::api::{ClientId, Effects, Refusal, Reply};
 use crate::engine::cluster::{self, Cluster, StepContext};
 use crate::engine::internal::Engine;
-use crate::engine::replication::replica::has_room_for_replicas;
+use crate::engine::replication::replica::has_capacity_for_replicas;
 use crate::engine::runtime::Lifecycle;
 use crate::types::{NodeId, UnixMillis};
 
@@ -103,7 +103,8 @@ impl Engine {
     /// Returns the header for the frames that the driver sends.
     pub fn header(&self) -> Header {
         let features = if self.local.store.journal.has_file() { Features::ALL } else { Features::OURS };
-        let state = if has_room_for_replicas(&self.local.store) { Features::NONE } else { Features::FULL };
+        let state =
+            if has_capacity_for_replicas(&self.local.store) { Features::NONE } else { Features::FULL };
         self.local.nodes.header(&self.local.rt.settings, features.and(state))
     }
 

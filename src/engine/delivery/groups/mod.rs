@@ -66,7 +66,7 @@ impl Delivery {
         match word {
             GroupWord::AskClock { question } => {
                 let clock = local.store.next_group_number();
-                quorum::say_of_groups(
+                quorum::send_group_message(
                     local,
                     NodeSet::only(sender),
                     &GroupWord::Clock { question, clock },
@@ -74,11 +74,11 @@ impl Delivery {
                 );
             }
             GroupWord::Clock { question, clock } => {
-                replicator.clock_was_told(local, sender, question, clock, out)
+                replicator.on_clock_received(local, sender, question, clock, out)
             }
             GroupWord::AskTurn(motion) => {
                 let ballot = self.vote_on(local, sender, &motion, out);
-                quorum::say_of_groups(local, NodeSet::only(sender), &GroupWord::Turn(ballot), out);
+                quorum::send_group_message(local, NodeSet::only(sender), &GroupWord::Turn(ballot), out);
             }
             GroupWord::Turn(ballot) => self.count_ballot(local, sender, ballot, out),
             GroupWord::AskAgain { token } => self.drop_vote(&mut local.store, token),

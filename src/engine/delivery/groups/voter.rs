@@ -121,7 +121,7 @@ impl Delivery {
             if node == local.nodes.me() {
                 self.drop_vote(&mut local.store, token);
             } else if let Some(node) = local.nodes.find_member(&node) {
-                quorum::say_of_groups(local, NodeSet::only(node), &GroupWord::AskAgain { token }, out);
+                quorum::send_group_message(local, NodeSet::only(node), &GroupWord::AskAgain { token }, out);
             }
         }
     }

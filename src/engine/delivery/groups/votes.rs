@@ -301,7 +301,7 @@ fn ask_voters(local: &mut Local, motion: Motion, out: &mut Effects) {
     if motion.in_flight == BARRIER_MOTION {
         // An older node that has joined since would name no job under this limit.
         let older = voters.without(local.nodes.members_with(Features::QUEUE_CONTROLS));
-        quorum::say_of_groups(
+        quorum::send_group_message(
             local,
             older,
             &GroupWord::AskTurn(Motion { in_flight: 1, ..motion.clone() }),
@@ -309,7 +309,7 @@ fn ask_voters(local: &mut Local, motion: Motion, out: &mut Effects) {
         );
         voters = voters.without(older);
     }
-    quorum::say_of_groups(local, voters, &GroupWord::AskTurn(motion), out);
+    quorum::send_group_message(local, voters, &GroupWord::AskTurn(motion), out);
 }
 
 fn fresh_attempt(local: &Local, renewals: u8) -> Attempt {

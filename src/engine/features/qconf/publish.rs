@@ -22,7 +22,7 @@ pub(crate) fn change_policy(local: &mut Local, name: &[u8], values: Vec<FieldVal
     let rows = local.policies.set_policy(&mut local.store, name, values);
     let notified = send_rows(local, &rows, out);
     if rows.iter().any(|row| *row.field == *PolicyField::Pause.name().as_bytes()) && !name.ends_with(b"*") {
-        legacy::tell_pause(local, local.nodes.members().without(notified), name, out);
+        legacy::send_pause(local, local.nodes.members().without(notified), name, out);
     }
     note_deletions(&mut local.store);
 }

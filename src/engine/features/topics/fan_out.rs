@@ -130,7 +130,7 @@ pub(crate) fn fan_out(local: &mut Local, replicator: &mut Replicator, index: Job
             (local.store.jobs[job].holders(), local.store.jobs[job].lacks_replicas());
         local.store.queue(job, Cause::First);
         if lacks_replicas {
-            replicator.verify_copies_later(local, job);
+            replicator.verify_replicas_later(local, job);
         }
         // The parent may have been sent to more nodes than it needed. The report makes a node that refused the parent
         // say so now.

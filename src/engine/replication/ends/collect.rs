@@ -32,7 +32,7 @@ pub(in crate::engine::replication) fn delete_everywhere(
         // Nobody confirms this, so a link that breaks may take it along.
         local.nodes.references.note_unanswered(holders);
     }
-    send::tell_all(local, holders, id, Notice::DelJob, out);
+    send::send_notice_to_all(local, holders, id, Notice::DelJob, out);
     if is_known_elsewhere { local.store.remove_with_tombstone(index) } else { local.store.drop_record(index) }
 }
 
@@ -91,12 +91,12 @@ pub(crate) fn ask(local: &mut Local, index: JobIndex, nodes: NodeSet, out: &mut 
         sent_at: None,
     };
     // First, on the same link: who confirms the end knows the result.
-    outcome::tell_outcome(local, nodes, id, out);
+    outcome::announce_outcome(local, nodes, id, out);
     for node in nodes.intersection(local.nodes.current()).iter() {
         let end = End { has_successor: notify.must_keep_source.contains(node), ..end };
         local.nodes.send(node, Outgoing::End { job: id, end }, out);
     }
-    legacy::tell_end(local, nodes.intersection(local.nodes.legacy()), index, digest, out);
+    legacy::send_end(local, nodes.intersection(local.nodes.legacy()), index, digest, out);
 }
 
 /// Tells those of these nodes that speak the protocol that a job is over, which this node does not hold.
@@ -122,7 +122,7 @@ pub(in crate::engine::replication) fn notify(
 }
 
 /// Tells all nodes once that a worker has done an at-most-once job. Its dead letter may be at any of them.
-pub(super) fn tell_once(local: &mut Local, id: JobId, out: &mut Effects) {
+pub(super) fn broadcast_at_most_once_ack(local: &mut Local, id: JobId, out: &mut Effects) {
     let reason = Some(EndReason::Acknowledged);
     let end = End {
         reason,
@@ -133,11 +133,11 @@ pub(super) fn tell_once(local: &mut Local, id: JobId, out: &mut Effects) {
         age: 0,
         sent_at: None,
     };
-    outcome::tell_outcome(local, local.nodes.members(), id, out);
+    outcome::announce_outcome(local, local.nodes.members(), id, out);
     for node in local.nodes.current().iter() {
         local.nodes.send(node, Outgoing::End { job: id, end }, out);
     }
-    legacy::tell_done_once(local, local.nodes.members().without(local.nodes.current()), id, out);
+    legacy::send_at_most_once_ack(local, local.nodes.members().without(local.nodes.current()), id, out);
 }
 
 /// Whether a job that no member has exists nowhere.
@@ -188,7 +188,7 @@ pub(crate) fn got_ack(local: &mut Local, sender: NodeIndex, id: JobId, known: bo
 }
 
 /// Tells one node, which does not seem to know, that the job is over.
-pub(crate) fn tell_of_end(local: &mut Local, node: NodeIndex, index: JobIndex, out: &mut Effects) {
+pub(crate) fn send_end_to(local: &mut Local, node: NodeIndex, index: JobIndex, out: &mut Effects) {
     if !local.store.jobs[index].is_ack_placeholder() {
         local.store.add_holders(index, NodeSet::only(node));
     }
@@ -200,7 +200,7 @@ pub(crate) fn tell_of_end(local: &mut Local, node: NodeIndex, index: JobIndex, o
 }
 
 /// A node talks about a job that is unknown here; if it was forgotten a moment ago, it is over.
-pub(crate) fn answer_for_the_gone(local: &mut Local, sender: NodeIndex, id: JobId, out: &mut Effects) {
+pub(crate) fn answer_for_removed_job(local: &mut Local, sender: NodeIndex, id: JobId, out: &mut Effects) {
     if !local.store.was_removed(&id) {
         return;
     }
@@ -208,6 +208,6 @@ pub(crate) fn answer_for_the_gone(local: &mut Local, sender: NodeIndex, id: JobI
     if local.nodes.current().contains(sender) {
         notify(local, NodeSet::only(sender), id, known_end(&local.store, &id), out);
     } else {
-        legacy::tell_gone(local, sender, id, out);
+        legacy::send_end_of_removed_job(local, sender, id, out);
     }
 }

@@ -53,7 +53,7 @@ impl Replicator {
         result: Option<&[u8]>,
         out: &mut Effects,
     ) -> bool {
-        self.withdraw_letter(local, &id, out);
+        self.withdraw_dead_letter(local, &id, out);
         if let Some(result) = result {
             set_result(local, id, result);
         }
@@ -113,7 +113,7 @@ impl Replicator {
         let mut count = 0;
         local.store.journal.hold_replies_to_ends();
         for id in job_ids(ids) {
-            self.withdraw_letter(local, &id, out);
+            self.withdraw_dead_letter(local, &id, out);
             let found = local.store.jobs.find(&id);
             if found
                 .map(|index| &local.store.jobs[index])
@@ -121,7 +121,7 @@ impl Replicator {
             {
                 // It may have a dead letter at other nodes, and DELJOB does not say that a worker has done it.
                 collect::notify(local, local.nodes.members(), id, Some(EndReason::Acknowledged), out);
-                legacy::tell_reason(local, local.nodes.legacy(), id, EndReason::Acknowledged, out);
+                legacy::send_reason(local, local.nodes.legacy(), id, EndReason::Acknowledged, out);
             }
             count += i64::from(found.is_some());
             match found {
@@ -130,7 +130,7 @@ impl Replicator {
                     _ = self.end_known(local, index, EndReason::Acknowledged, out)
                 }
                 Some(index) if local.store.jobs[index].phase == Phase::Replicating => {
-                    self.give_up(local, index, Refusal::GoneBeforeReplicated, out)
+                    self.fail_replication(local, index, Refusal::GoneBeforeReplicated, out)
                 }
                 Some(index) => {
                     local.store.count_end(index, EndReason::Acknowledged);
@@ -141,7 +141,7 @@ impl Replicator {
                     // A replica of it may be on its way here.
                     let why = known_end(&local.store, &id).unwrap_or(EndReason::Acknowledged);
                     local.store.note_removed(id, Some(why));
-                    send::tell_all(local, local.nodes.members(), id, Notice::DelJob, out);
+                    send::send_notice_to_all(local, local.nodes.members(), id, Notice::DelJob, out);
                 }
             }
         }
@@ -156,7 +156,7 @@ impl Replicator {
             let Some(index) = local.store.jobs.find(&id) else { continue };
             count += 1;
             match local.store.jobs[index].phase {
-                Phase::Replicating => self.give_up(local, index, Refusal::GoneBeforeReplicated, out),
+                Phase::Replicating => self.fail_replication(local, index, Refusal::GoneBeforeReplicated, out),
                 // A holder that has not heard of the end must not bring the job back.
                 Phase::Ended => local.store.remove_with_tombstone(index),
                 _ => {
@@ -195,9 +195,9 @@ fn end_unknown(local: &mut Local, id: JobId, why: EndReason, out: &mut Effects) 
     // and would then deliver one that is cancelled.
     if !id.is_at_least_once() && why == EndReason::Acknowledged {
         if !local.nodes.extended().is_empty() {
-            handoff::refuse_late_letter(local, &id);
+            handoff::refuse_late_dead_letter(local, &id);
         }
-        return collect::tell_once(local, id, out);
+        return collect::broadcast_at_most_once_ack(local, id, out);
     }
     // Also if the job was removed here a moment ago: that does not prove that all holders know of its end.
     if local.nodes.is_alone() && collect::knows_all_members(local) {

@@ -133,7 +133,7 @@ impl Numbering {
         self.confirming.request(local, now);
     }
 
-    pub(in crate::engine::replication) fn go_on(&mut self, local: &mut Local, out: &mut Effects) {
+    pub(in crate::engine::replication) fn advance(&mut self, local: &mut Local, out: &mut Effects) {
         let now = local.store.now;
         if self.confirming.take_turn(now) {
             for (node, peer) in &mut self.peers {
@@ -183,7 +183,13 @@ impl Numbering {
                 }
             }
             if is_settled {
-                send::tell_all(local, local.store.jobs[index].holders().without(to), id, Notice::DelJob, out);
+                send::send_notice_to_all(
+                    local,
+                    local.store.jobs[index].holders().without(to),
+                    id,
+                    Notice::DelJob,
+                    out,
+                );
                 local.store.remove_with_tombstone(index);
             } else if is_here {
                 local.store.jobs.marks(index).flags_mut().remove(JobFlags::NUMBERED);
@@ -205,7 +211,7 @@ impl Replicator {
         }
         job.flags_mut().insert(JobFlags::NUMBERED);
         // First, on the same link: who confirms the end knows the result.
-        outcome::tell_outcome(local, to, id, out);
+        outcome::announce_outcome(local, to, id, out);
         let digest = collect::digest_of(local, holders);
         for node in to.iter() {
             let peer = self.numbering.peers.entry(node.0).or_default();

@@ -51,7 +51,7 @@ fn awaits_owner(local: &Local, sender: NodeIndex, id: &JobId) -> bool {
 }
 
 /// Another holder has collected an end of its own, which may have reached the others before this node's fan-out did.
-fn doubt_fan_out(local: &mut Local, index: JobIndex) {
+fn mark_fan_out_uncertain(local: &mut Local, index: JobIndex) {
     let job = &local.store.jobs[index];
     if job.end_reason() == Some(EndReason::Distributed) && job.owner() == Some(NodeIndex::MYSELF) {
         let (unconfirmed, created) = (job.holders().without(job.replicas().acknowledged()), job.ctime);
@@ -108,7 +108,7 @@ impl Replicator {
         let (is_done, is_holder) = (end.reason == Some(EndReason::Acknowledged), end.digest != 0);
         local.store.journal.hold_replies(Hold::Policy);
         if is_done {
-            self.withdraw_letter(local, &id, out);
+            self.withdraw_dead_letter(local, &id, out);
         } else if end.reason == Some(EndReason::Cancelled) {
             self.note_cancelled(local, &id, out);
         }
@@ -128,7 +128,7 @@ impl Replicator {
         if local.store.jobs[index].phase == Phase::Replicating {
             self.ended_while_replicating(local, index, is_done, out);
             if local.store.jobs.find(&id) != Some(index) {
-                send::tell(local, sender, id, Notice::GotAck { known: true }, out);
+                send::send_notice(local, sender, id, Notice::GotAck { known: true }, out);
                 return Taken::Answered;
             }
         }
@@ -162,12 +162,12 @@ impl Replicator {
         let reason = known_end(&local.store, &id).or(end.reason);
         local.store.note_removed(id, reason);
         if end.reason == Some(EndReason::Acknowledged) && !id.is_at_least_once() {
-            handoff::refuse_late_letter(local, &id);
+            handoff::refuse_late_dead_letter(local, &id);
         }
         if end.digest != 0 {
             self.name_possible_takers(local, sender, id, out);
         }
-        send::tell(local, sender, id, Notice::GotAck { known: false }, out);
+        send::send_notice(local, sender, id, Notice::GotAck { known: false }, out);
     }
 
     /// DELJOB: the job is to be forgotten, whatever its state.
@@ -185,9 +185,9 @@ impl Replicator {
         match job.phase {
             Phase::Replicating => {
                 local.store.tombstones.removed.insert(id, local.store.now);
-                return self.give_up(local, index, Refusal::GoneBeforeReplicated, out);
+                return self.fail_replication(local, index, Refusal::GoneBeforeReplicated, out);
             }
-            Phase::Ended => doubt_fan_out(local, index),
+            Phase::Ended => mark_fan_out_uncertain(local, index),
             // A client has ended it at a node that does not hold it.
             _ if local.store.tombstones.cancelled.contains(&id, local.store.now) => {
                 local.store.record_outcome(index, EndReason::Cancelled)
@@ -234,7 +234,7 @@ pub(in crate::engine::replication) fn confirm(
         );
     }
     // A dummy of ours proves nothing: it must not make the sender stop looking.
-    send::tell(local, sender, id, Notice::GotAck { known: !is_ack_placeholder }, out);
+    send::send_notice(local, sender, id, Notice::GotAck { known: !is_ack_placeholder }, out);
     // A sender that knows only of the end leaves the rest to this node.
     if digest == 0 && !is_ack_placeholder {
         local.store.jobs.confirm_end(index, NodeSet::only(sender));

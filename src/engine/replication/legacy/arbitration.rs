@@ -21,14 +21,14 @@ use crate::types::{JobId, Millis, NodeIndex, NodeSet, UnixMillis};
 /// WILLQUEUE: a holder is about to queue the job.
 pub(super) fn will_queue(local: &mut Local, sender: NodeIndex, id: JobId, out: &mut Effects) {
     if local.store.jobs.find(&id).is_none() {
-        return super::super::ends::collect::answer_for_the_gone(local, sender, id, out);
+        return super::super::ends::collect::answer_for_removed_job(local, sender, id, out);
     }
-    let Some(index) = holder_speaks(local, sender, id, out) else { return };
+    let Some(index) = job_of_holder_message(local, sender, id, out) else { return };
     let job = &local.store.jobs[index];
     match job.phase {
         // Nobody may deliver a job before it has its replicas. The sender would take WORKING for the commit of a prepared one.
         Phase::Replicating if ownership_of(local, index).stage == Stage::Prepared => {}
-        Phase::Replicating => send::tell(local, sender, id, Notice::Working, out),
+        Phase::Replicating => send::send_notice(local, sender, id, Notice::Working, out),
         // The other holders are about to ask too.
         Phase::Queued => {
             let nodes = job.holders().intersection(local.nodes.legacy()).union(NodeSet::only(sender));
@@ -39,7 +39,12 @@ pub(super) fn will_queue(local: &mut Local, sender: NodeIndex, id: JobId, out: &
 }
 
 /// The job of which a node speaks as a holder, unless it is over. That node must hear of the job's end.
-fn holder_speaks(local: &mut Local, sender: NodeIndex, id: JobId, out: &mut Effects) -> Option<JobIndex> {
+fn job_of_holder_message(
+    local: &mut Local,
+    sender: NodeIndex,
+    id: JobId,
+    out: &mut Effects,
+) -> Option<JobIndex> {
     live_job(local, sender, id, out).inspect(|index| local.store.add_holders(*index, NodeSet::only(sender)))
 }
 
@@ -106,7 +111,7 @@ impl Replicator {
         if local.store.jobs.find(&id).is_some_and(is_outdated) {
             return;
         }
-        let Some(index) = holder_speaks(local, sender, id, out) else { return };
+        let Some(index) = job_of_holder_message(local, sender, id, out) else { return };
         let (job, now) = (&local.store.jobs[index], local.store.now);
         let wins = compare_for_job(id, local.nodes.me(), local.nodes.id(sender)) != Ordering::Less;
         // Without a count it only says that it has queued the job some time ago.
@@ -135,7 +140,7 @@ impl Replicator {
         lease: Option<Millis>,
         out: &mut Effects,
     ) {
-        if let Some(index) = holder_speaks(local, sender, id, out) {
+        if let Some(index) = job_of_holder_message(local, sender, id, out) {
             let due =
                 next_silence(&local.store, index, lease.unwrap_or(local.store.jobs[index].holder_timeout()));
             self.leave_to(
@@ -149,7 +154,7 @@ impl Replicator {
     }
 
     /// HELDBACK: no node queues the job before `pause` is over.
-    pub(super) fn held_back(
+    pub(super) fn on_backoff_message(
         &mut self,
         local: &mut Local,
         sender: NodeIndex,
@@ -158,7 +163,7 @@ impl Replicator {
         totals: Totals,
         out: &mut Effects,
     ) {
-        let Some(index) = holder_speaks(local, sender, id, out) else { return };
+        let Some(index) = job_of_holder_message(local, sender, id, out) else { return };
         let (job, due) = (&local.store.jobs[index], local.store.now + pause);
         let is_known =
             totals.nacks <= job.nacks() && totals.additional_deliveries <= job.additional_deliveries();
@@ -200,7 +205,7 @@ impl Replicator {
     /// ENQUEUE: a node that keeps no copy itself asks this one to queue the job after a delay.
     pub(super) fn enqueue_here(&mut self, local: &mut Local, id: JobId, delay: Millis) {
         if let Some(index) =
-            local.store.jobs.find(&id).filter(|index| can_be_handed_here(&local.store, *index))
+            local.store.jobs.find(&id).filter(|index| can_accept_transfer(&local.store, *index))
         {
             self.take_from_legacy(local, index, delay);
         }
@@ -257,7 +262,7 @@ impl Replicator {
         } else {
             local.store.add_holders(index, NodeSet::only(sender));
         }
-        if !can_be_handed_here(&local.store, index) {
+        if !can_accept_transfer(&local.store, index) {
             if local.store.jobs[index].is_leased(local.store.now) {
                 announce(local, NodeSet::only(sender), index, Counts::NONE, out);
             }
@@ -290,7 +295,7 @@ impl Replicator {
     }
 }
 
-fn can_be_handed_here(store: &Store, index: JobIndex) -> bool {
+fn can_accept_transfer(store: &Store, index: JobIndex) -> bool {
     let job = &store.jobs[index];
     let is_running = job.is_leased(store.now) || job.is_in_flight() && job.is_at_most_once();
     !matches!(job.phase, Phase::Replicating | Phase::Queued | Phase::Ended) && !is_running

@@ -14,7 +14,7 @@ use crate::types::extras::TARGETS;
 use crate::types::{Derivation, EndReason, JobId, NodeIndex, NodeSet};
 
 /// Tells these nodes that a job is over, and wants to hear that they know.
-pub(in crate::engine::replication) fn tell_end(
+pub(in crate::engine::replication) fn send_end(
     local: &mut Local,
     nodes: NodeSet,
     index: JobIndex,
@@ -27,12 +27,12 @@ pub(in crate::engine::replication) fn tell_end(
     let job = &local.store.jobs[index];
     let (id, nodes_known, done) = (job.id, job.holders().len(), job.flags.contains(JobFlags::DONE));
     if let Some(why @ (EndReason::Dropped | EndReason::Unanswered)) = job.end_reason() {
-        tell_reason(local, nodes, id, why, out);
+        send_reason(local, nodes, id, why, out);
     }
-    send::tell_all(local, nodes, id, Notice::SetAck { nodes_known, digest, done }, out);
+    send::send_notice_to_all(local, nodes, id, Notice::SetAck { nodes_known, digest, done }, out);
 }
 
-pub(in crate::engine::replication) fn tell_reason(
+pub(in crate::engine::replication) fn send_reason(
     local: &mut Local,
     nodes: NodeSet,
     job: JobId,
@@ -43,25 +43,31 @@ pub(in crate::engine::replication) fn tell_reason(
 }
 
 /// A worker has done an at-most-once job that this node does not know. Only SETACK says so.
-pub(in crate::engine::replication) fn tell_done_once(
+pub(in crate::engine::replication) fn send_at_most_once_ack(
     local: &mut Local,
     nodes: NodeSet,
     id: JobId,
     out: &mut Effects,
 ) {
     let extended = nodes.intersection(local.nodes.extended());
-    send::tell_all(local, extended, id, Notice::SetAck { nodes_known: 0, digest: 0, done: true }, out);
-    send::tell_all(local, nodes.without(extended), id, Notice::DelJob, out);
+    send::send_notice_to_all(
+        local,
+        extended,
+        id,
+        Notice::SetAck { nodes_known: 0, digest: 0, done: true },
+        out,
+    );
+    send::send_notice_to_all(local, nodes.without(extended), id, Notice::DelJob, out);
 }
 
 /// A job is over of which this node has no record any more.
-pub(in crate::engine::replication) fn tell_gone(
+pub(in crate::engine::replication) fn send_end_of_removed_job(
     local: &mut Local,
     node: NodeIndex,
     id: JobId,
     out: &mut Effects,
 ) {
-    send::tell(local, node, id, Notice::SetAck { nodes_known: 0, digest: 0, done: false }, out);
+    send::send_notice(local, node, id, Notice::SetAck { nodes_known: 0, digest: 0, done: false }, out);
 }
 
 /// The most likely reason for a SETACK.
@@ -87,7 +93,7 @@ impl Replicator {
     /// ENDED.
     pub(super) fn reason_message(&mut self, local: &mut Local, id: JobId, why: EndReason, out: &mut Effects) {
         if why == EndReason::Acknowledged {
-            return self.withdraw_letter(local, &id, out);
+            return self.withdraw_dead_letter(local, &id, out);
         }
         if let Some(index) =
             local.store.jobs.find(&id).filter(|index| local.store.jobs[*index].phase != Phase::Replicating)
@@ -125,7 +131,7 @@ impl Replicator {
         if !is_holder || digest != 0 && local.nodes.extended().contains(sender) {
             receive::confirm(local, sender, index, digest, out);
         } else if local.store.jobs[index].holders().len() <= nodes_known {
-            send::tell(local, sender, id, Notice::GotAck { known: true }, out);
+            send::send_notice(local, sender, id, Notice::GotAck { known: true }, out);
         } else {
             collect::collect(local, index, out);
         }

@@ -19,7 +19,7 @@ use crate::types::extras::{COMMITTED, DELIVERIES, LAST_ERROR, PROGRESS, TIMEOUTS
 use crate::types::ownership::{Ownership, Stage};
 use crate::types::{Extras, JobId, Millis, NodeIndex, NodeSet, Span32};
 pub(crate) use ends::reason_of;
-pub(super) use ends::{tell_done_once, tell_end, tell_gone, tell_reason};
+pub(super) use ends::{send_at_most_once_ack, send_end, send_end_of_removed_job, send_reason};
 
 impl Replicator {
     /// Takes in a message that only legacy nodes send. Returns any other.
@@ -33,7 +33,7 @@ impl Replicator {
         match message {
             Message::Notice { job, notice } => self.legacy_notice(local, sender, job, notice, out),
             Message::HeldBack { job, pause, totals } => {
-                self.held_back(local, sender, job, pause, totals, out)
+                self.on_backoff_message(local, sender, job, pause, totals, out)
             }
             Message::Lease { job, left } => self.leased_elsewhere(local, sender, job, Some(left), out),
             Message::InTransit { job } => self.in_transit(local, job),
@@ -131,10 +131,10 @@ pub(super) fn announce(
     local.nodes.send_all(able, &Message::HeldBack { job: id, pause: left, totals }, out);
     let nodes = nodes.without(able);
     if phase == Phase::Queued || counts != Counts::NONE {
-        send::tell_all(local, nodes, id, queued, out);
+        send::send_notice_to_all(local, nodes, id, queued, out);
     }
     if stage == Stage::Leased || (is_held || phase == Phase::Suspended) && counts == Counts::NONE {
-        send::tell_all(local, nodes, id, Notice::Working, out);
+        send::send_notice_to_all(local, nodes, id, Notice::Working, out);
     }
     if stage == Stage::Leased && is_long {
         local.nodes.send_if_supported(nodes, &Message::Lease { job: id, left }, out);
@@ -150,7 +150,7 @@ pub(super) fn announce(
 
 /// A bid. They object if they have the job, and never consent.
 pub(super) fn warn(local: &mut Local, nodes: NodeSet, id: JobId, out: &mut Effects) {
-    send::tell_all(local, nodes, id, Notice::WillQueue, out);
+    send::send_notice_to_all(local, nodes, id, Notice::WillQueue, out);
 }
 
 /// Tells a node that this one has no replica. False if it cannot be told now.
@@ -160,7 +160,7 @@ pub(super) fn disown(local: &mut Local, node: NodeIndex, id: JobId, out: &mut Ef
 }
 
 /// Tells nodes that know no policies how a queue is paused.
-pub(crate) fn tell_pause(local: &mut Local, nodes: NodeSet, queue: &[u8], out: &mut Effects) {
+pub(crate) fn send_pause(local: &mut Local, nodes: NodeSet, queue: &[u8], out: &mut Effects) {
     let PauseState { input, output } = local.store.queues.policies.untimed_pause(queue);
     local.nodes.send_all(nodes, &Message::Pause { queue: queue.to_vec().into(), input, output }, out);
 }
@@ -184,11 +184,11 @@ pub(super) fn hand_over(
         _ => Span32::new(left.max(Millis(1))),
     };
     if !job.is_at_most_once() {
-        send::tell(local, to, id, Notice::Enqueue { delay }, out);
+        send::send_notice(local, to, id, Notice::Enqueue { delay }, out);
     } else if local.nodes.members_with(Features::EXTENSIONS).contains(to) {
         // The stub sends RELEASE.
     } else if local.nodes.extended().contains(to) && job.phase != Phase::Queued {
-        send::tell(local, to, id, Notice::Enqueue { delay }, out);
+        send::send_notice(local, to, id, Notice::Enqueue { delay }, out);
     } else if delay.is_zero() {
         // RC1 refuses to queue a copy of an at-most-once job, but queues one that it imports, and that at once.
         let mark = out.images_mark();
@@ -218,7 +218,7 @@ pub(super) fn ask_for_repair(local: &mut Local, index: JobIndex, out: &mut Effec
 }
 
 /// Tells holders among these nodes that speak only RC1's dialect that this one is a holder: WILLQUEUE does so.
-pub(super) fn make_myself_known(local: &mut Local, index: JobIndex, to: NodeSet, out: &mut Effects) {
+pub(super) fn announce_as_holder(local: &mut Local, index: JobIndex, to: NodeSet, out: &mut Effects) {
     let job = &local.store.jobs[index];
     if !job.is_at_most_once() {
         warn(local, rc1_holders(local, index).intersection(to), job.id, out);

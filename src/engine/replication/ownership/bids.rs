@@ -58,7 +58,7 @@ impl Bids {
     }
 
     /// How many more bids may be opened.
-    pub(super) fn room(&self, now: UnixMillis) -> usize {
+    pub(super) fn free_window(&self, now: UnixMillis) -> usize {
         (if now < self.silent_until { WINDOW_IN_SILENCE } else { WINDOW }).saturating_sub(self.open.len())
     }
 
@@ -281,7 +281,7 @@ impl Replicator {
                 Some(index) => {
                     self.bids.silent_until = now + Millis(2 * WARNING_TIME.0);
                     let awaited = self.bids.open.get(&id).map_or(NodeSet::EMPTY, |bid| bid.awaited);
-                    doubt_silent_holders(local, index, awaited);
+                    reset_silent_confirmations(local, index, awaited);
                     if self.bids.is_wanted(&id) {
                         local.nodes.note_timeout(awaited, at - WARNING_TIME, now);
                     }
@@ -358,7 +358,7 @@ impl Replicator {
 
 /// Stops counting the replicas of the holders that have not answered a bid, so that repair asks them. A replica only lists the
 /// nodes that were asked to store the job. If its first owner was lost at that moment, they may never have received it.
-fn doubt_silent_holders(local: &mut Local, index: JobIndex, silent: NodeSet) {
+fn reset_silent_confirmations(local: &mut Local, index: JobIndex, silent: NodeSet) {
     let job = &local.store.jobs[index];
     if job.term() == 0 {
         // The former owner has had the job, and legacy nodes answer a bid only to object.

@@ -95,7 +95,7 @@ pub(crate) fn live_job(
 ) -> Option<JobIndex> {
     match local.store.jobs.find(&id) {
         Some(index) if local.store.jobs[index].phase == Phase::Ended => {
-            collect::tell_of_end(local, sender, index, out)
+            collect::send_end_to(local, sender, index, out)
         }
         Some(index) => return Some(index),
         None => disown(local, sender, id, out),
@@ -106,7 +106,7 @@ pub(crate) fn live_job(
 /// Tells a node that a job is not here: it is over, or this node has no replica of it.
 pub(crate) fn disown(local: &mut Local, node: NodeIndex, id: JobId, out: &mut Effects) {
     if local.store.was_removed(&id) {
-        return collect::answer_for_the_gone(local, node, id, out);
+        return collect::answer_for_removed_job(local, node, id, out);
     }
     // That counts as consent to any bid, so a transfer that is still on its way here is void.
     local.store.tombstones.disowned.insert(id, local.store.now);
@@ -354,7 +354,7 @@ impl Replicator {
             && self.pending.is_waited_for(index)
             && !job.replicas().confirmed().contains(sender)
         {
-            return self.copy_refused(local, sender, index, out);
+            return self.on_replica_refused(local, sender, index, out);
         }
         let is_owner = job.owner() == Some(sender);
         if job.is_at_most_once() && is_owner {

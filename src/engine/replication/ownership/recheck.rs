@@ -26,7 +26,7 @@ pub(super) struct Recheck {
 
 impl Recheck {
     /// Does the next piece if it is due. Returns those of the `watched` nodes that may still own replicas.
-    pub(super) fn go_on(&mut self, local: &mut Local, watched: NodeSet, holder_timeout: Millis) -> NodeSet {
+    pub(super) fn advance(&mut self, local: &mut Local, watched: NodeSet, holder_timeout: Millis) -> NodeSet {
         let store = &mut local.store;
         let now = store.now;
         if store.jobs.len() == 0 {

@@ -57,7 +57,7 @@ pub(crate) struct Takeovers {
     /// The others, and from when on. They go newest first, so that two holders meet in the middle.
     second: Vec<JobIndex>,
     second_at: UnixMillis,
-    go_on_at: UnixMillis,
+    continue_at: UnixMillis,
     recheck: Recheck,
     /// Until then no restored job is resumed that a node outside the cluster holds too.
     awaits_strangers_until: UnixMillis,
@@ -79,7 +79,7 @@ impl Default for Takeovers {
             last_queue: QueueId::NONE,
             second: Vec::new(),
             second_at: UnixMillis(0),
-            go_on_at: UnixMillis(0),
+            continue_at: UnixMillis(0),
             recheck: Recheck::default(),
             awaits_strangers_until: UnixMillis(0),
         }
@@ -89,8 +89,8 @@ impl Default for Takeovers {
 impl Takeovers {
     pub(in crate::engine::replication) fn next_deadline(&self) -> Option<UnixMillis> {
         let is_busy = self.needs_scan || self.scan.is_running() || !self.first.is_empty();
-        let second = (!self.second.is_empty()).then_some(self.second_at.max(self.go_on_at));
-        [(!self.watched.is_empty()).then_some(self.look_at), is_busy.then_some(self.go_on_at), second]
+        let second = (!self.second.is_empty()).then_some(self.second_at.max(self.continue_at));
+        [(!self.watched.is_empty()).then_some(self.look_at), is_busy.then_some(self.continue_at), second]
             .into_iter()
             .flatten()
             .min()
@@ -104,7 +104,7 @@ impl Takeovers {
     /// All replicas are looked at again.
     pub(in crate::engine::replication) fn scan_all(&mut self, store: &mut Store) {
         self.needs_scan |= store.jobs.len() > 0;
-        store.agenda.work_by(self.go_on_at);
+        store.agenda.work_by(self.continue_at);
     }
 
     /// The append-only file is loaded.
@@ -191,7 +191,7 @@ impl Takeovers {
             }
             self.second.push(index);
         }
-        local.store.agenda.work_by(self.go_on_at);
+        local.store.agenda.work_by(self.continue_at);
     }
 
     /// The next listed job: the queues take turns.
@@ -218,7 +218,7 @@ impl Takeovers {
             .map(|node| self.holder_timeouts[usize::from(node.0)])
             .min()
             .unwrap_or(PING_INTERVAL);
-        self.watched = self.recheck.go_on(local, self.watched, shortest);
+        self.watched = self.recheck.advance(local, self.watched, shortest);
         let reliable = local.nodes.members().without(local.nodes.legacy());
         let mut late = NodeSet::EMPTY;
         for node in self.watched.iter() {
@@ -315,7 +315,7 @@ impl Replicator {
         if !self.takeovers.watched.is_empty() && self.takeovers.look_at <= now {
             self.takeovers.look_at_owners(local);
         }
-        if self.takeovers.go_on_at > now {
+        if self.takeovers.continue_at > now {
             return;
         }
         if !self.takeovers.scan.is_running() && std::mem::take(&mut self.takeovers.needs_scan) {
@@ -333,14 +333,17 @@ impl Replicator {
         }
         // Before the start barrier opens, the links on which objections would come may not be up.
         let is_held_back = local.nodes.holds_back_shared_jobs();
-        let room =
-            if local.rt.is_joining || is_held_back { 0 } else { self.bids.room(now).min(BIDS_AT_ONCE) };
+        let room = if local.rt.is_joining || is_held_back {
+            0
+        } else {
+            self.bids.free_window(now).min(BIDS_AT_ONCE)
+        };
         for _ in 0..room {
             let Some(index) = self.takeovers.pop(now) else { break };
             self.bid_if_due(local, index, out);
         }
         if room == 0 && !self.takeovers.scan.is_running() {
-            self.takeovers.go_on_at =
+            self.takeovers.continue_at =
                 now + if is_held_back && !local.rt.is_joining { TICK } else { Millis(1) };
         }
         if self.takeovers.second.is_empty() {

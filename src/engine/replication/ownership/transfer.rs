@@ -114,7 +114,7 @@ pub(in crate::engine::replication) fn awaits_reservation(store: &Store, index: J
 }
 
 /// Whether an at-most-once job could expire while its term is on the way. Neither node would make its dead letter then.
-fn is_about_to_die(store: &Store, index: JobIndex) -> bool {
+fn may_expire_in_transit(store: &Store, index: JobIndex) -> bool {
     let job = &store.jobs[index];
     let margin = WARNING_TIME.min(Millis(job.expires_at().since(job.ctime.millis()).0 / 10));
     job.expires_at() <= store.now + margin
@@ -133,7 +133,7 @@ pub(in crate::engine::replication) fn hand_over(
     let job = &local.store.jobs[index];
     let (id, is_at_most_once, is_new) = (job.id, job.is_at_most_once(), job.phase == Phase::Replicating);
     // While the disk fails, messages do not wait for it, and a restart could find the job here again.
-    if is_at_most_once && (local.store.disk.fails || is_about_to_die(&local.store, index)) {
+    if is_at_most_once && (local.store.disk.fails || may_expire_in_transit(&local.store, index)) {
         return false;
     }
     send_removed_bindings(local, index, to, out);
