@@ -90,7 +90,7 @@ impl Engine {
                 self.delivery_message(sender, message, out);
             }
         }
-        self.delivery.release_lines(&mut self.local);
+        self.delivery.release_waiters(&mut self.local);
         self.deliver_events(out);
         self.plan_work();
     }

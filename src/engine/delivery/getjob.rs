@@ -20,7 +20,7 @@ use crate::engine::runtime::{QueueId, WaitsFor};
 use crate::engine::store::queue::line::WaiterKey;
 use crate::engine::store::{Queue, Reservation};
 use crate::types::{Millis, UnixMillis};
-use claims::{LINE_BYTES, claim_for, intern_if_room, reserve_lines};
+use claims::{LINE_BYTES, claim_for, intern_if_capacity, reserve_lines};
 
 #[derive(Debug)]
 struct Waiter {
@@ -136,7 +136,7 @@ impl Delivery {
             self.wait_for_permit(local, client, queue, request, out);
         } else {
             let mark = out.rows_mark();
-            self.take_in_turn(local, &visited, request.count, request.lease, out);
+            self.take_round_robin(local, &visited, request.count, request.lease, out);
             let rows = out.rows_since(mark);
             if !local.coordinators.old_members().is_empty() {
                 self.ask_for_empty_queues(local, request, out);
@@ -237,7 +237,7 @@ impl Delivery {
             if found.is_some_and(|(_, queue)| queue.has_next()) {
                 continue;
             }
-            let Some(id) = intern_if_room(&mut local.store, name) else { continue };
+            let Some(id) = intern_if_capacity(&mut local.store, name) else { continue };
             local.store.queues.open(id, local.store.now);
             self.need(local, id, Need::Clients, out);
         }
@@ -245,7 +245,7 @@ impl Delivery {
 
     /// Takes one job from each of these queues in turn. Inlined, so that GETJOB pays nothing for patterns.
     #[inline(always)]
-    pub(super) fn take_in_turn(
+    pub(super) fn take_round_robin(
         &mut self,
         local: &mut Local,
         queues: &[QueueId],
@@ -479,7 +479,7 @@ impl Delivery {
                 let known: Vec<QueueId> =
                     queues.iter().filter_map(|name| local.store.queues.find(name)).collect();
                 let mark = out.rows_mark();
-                self.take_in_turn(local, &known, count, lease, out);
+                self.take_round_robin(local, &known, count, lease, out);
                 match out.rows_since(mark) {
                     rows if rows.is_empty() => self.block(
                         local,
@@ -501,7 +501,7 @@ impl Delivery {
     }
 
     /// Sends everybody who waits for a job to another node.
-    pub(super) fn send_waiters_away(&mut self, local: &mut Local, out: &mut Effects) {
+    pub(super) fn redirect_waiters(&mut self, local: &mut Local, out: &mut Effects) {
         for slot in 0..self.waiters.slots.len() as u32 {
             if self.waiters.slots[slot as usize].waiter.is_some() {
                 let waiter = self.unblock(local, slot);
@@ -510,7 +510,7 @@ impl Delivery {
         }
     }
 
-    pub(crate) fn serve_line(&mut self, local: &mut Local, name: QueueId, out: &mut Effects) {
+    pub(crate) fn serve_waiters(&mut self, local: &mut Local, name: QueueId, out: &mut Effects) {
         while let Some(queue) = local.store.queues.queue(name).filter(|queue| queue.line.has_listeners()) {
             let is_watched = queue.line.is_watched();
             if local.rt.is_joining {
@@ -521,7 +521,7 @@ impl Delivery {
                 return;
             }
             if !queue.has_next() || queue.has_groups() {
-                self.clear_the_way(local, name, out);
+                self.prepare_queue_head(local, name, out);
             }
             let queue =
                 local.store.queues.queue_mut(name).filter(|queue| !queue.line.is_empty() && queue.has_next());
@@ -539,7 +539,7 @@ impl Delivery {
             match local.store.queues.queue(name).filter(|_| waiter.count > 1) {
                 Some(queue) => {
                     let share = batches::share(queue, waiter.count, local.store.now);
-                    self.take_in_turn(local, &[name], share, waiter.lease, out);
+                    self.take_round_robin(local, &[name], share, waiter.lease, out);
                 }
                 None => _ = self.hand_out(local, name, 1, waiter.lease, out),
             }
@@ -556,7 +556,7 @@ impl Delivery {
     }
 
     /// Removes purged jobs from the front of a queue, and calls the votes that its waiting clients need.
-    fn clear_the_way(&mut self, local: &mut Local, name: QueueId, out: &mut Effects) {
+    fn prepare_queue_head(&mut self, local: &mut Local, name: QueueId, out: &mut Effects) {
         if local.store.queues.queue(name).is_some_and(Queue::is_purging) {
             local.store.skip_purged(name);
         }

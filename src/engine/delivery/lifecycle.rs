@@ -12,12 +12,12 @@ use crate::engine::store::Store;
 use crate::types::{Millis, UnixMillis};
 
 impl Delivery {
-    pub(crate) fn delivery_hears(&mut self, local: &mut Local, event: &Lifecycle, out: &mut Effects) {
+    pub(crate) fn on_lifecycle(&mut self, local: &mut Local, event: &Lifecycle, out: &mut Effects) {
         match *event {
             Lifecycle::CoordinatorsChanged => self.routing.review_coordinators(!local.nodes.is_alone()),
             Lifecycle::CatchingUp(nodes) => self.routing.greet(nodes),
             Lifecycle::NodeForgotten(node) => self.routing.forget_node(node),
-            Lifecycle::Leaving(true) => self.send_waiters_away(local, out),
+            Lifecycle::Leaving(true) => self.redirect_waiters(local, out),
             Lifecycle::Flushed => {
                 self.waiters = Waiters::default();
                 self.grouping = Grouping::default();
@@ -59,17 +59,17 @@ impl Delivery {
     pub(crate) fn do_delivery_work(&mut self, local: &mut Local, out: &mut Effects) {
         self.move_coordinators(local, out);
         self.greet_returned(local, out);
-        self.ask_again(local, out);
+        self.review_due_queues(local, out);
         self.review_limits(local, out);
-        self.look_at_due_votes(local, out);
+        self.review_due_votes(local, out);
         self.recheck_refusals(local, out);
-        self.patterns.attend_to_due(local, out);
+        self.patterns.review_due_prefixes(local, out);
     }
 
     /// Whether this node has said something to itself, as the coordinator of a queue, that it has not taken in yet.
     #[inline]
-    pub(crate) fn has_own_words(&self) -> bool {
-        self.routing.has_own_words()
+    pub(crate) fn has_messages_to_self(&self) -> bool {
+        self.routing.has_messages_to_self()
     }
 
     /// Jobs that came from other nodes and went there, and the messages that it took.
@@ -78,7 +78,7 @@ impl Delivery {
     }
 
     /// Serves the workers that the start barrier has held back, if it is open.
-    pub(crate) fn release_lines(&mut self, local: &mut Local) {
+    pub(crate) fn release_waiters(&mut self, local: &mut Local) {
         let store = &mut local.store;
         if !local.rt.is_joining {
             // A queue may be gone by now, if its workers have left.

@@ -46,7 +46,7 @@ const REVIEWED_SLOTS: usize = 256;
 impl Delivery {
     /// Something has changed at a queue, or its time has come: sees to it that workers get what the limits allow.
     #[inline]
-    pub(crate) fn see_to_limits(&mut self, local: &mut Local, name: QueueId, out: &mut Effects) {
+    pub(crate) fn apply_limits(&mut self, local: &mut Local, name: QueueId, out: &mut Effects) {
         if local.store.queues.queue(name).is_some_and(|queue| queue.limiter().is_some()) {
             self.give_permits(local, name, out);
             self.ask_for_permits(local, name, 0, out);
@@ -67,7 +67,7 @@ impl Delivery {
         out: &mut Effects,
     ) {
         let (now, me) = (local.store.now, local.nodes.me());
-        let home = local.coordinator(name).unwrap_or(me);
+        let coordinator = local.coordinator(name).unwrap_or(me);
         let in_flight = local.store.queues.in_flight(name);
         let Some(queue) = local.store.queues.queue_mut(name) else { return };
         let wanted = (queue.transferable_count() as u32).min(queue.line.len() + others);
@@ -79,32 +79,32 @@ impl Delivery {
         });
         let rest = limiter.rests_until(now).filter(|_| wanted > 0);
         let usable = if rest.is_some() { 0 } else { wanted };
-        let ask = limiter.next_ask(home, usable, in_flight + transferred, now);
+        let ask = limiter.next_ask(coordinator, usable, in_flight + transferred, now);
         let has_unused = limiter.take_unused();
         // Nothing that a node asks of itself can be lost.
         let again = limiter
             .repeat_at(usable > 0)
-            .filter(|_| home != me)
+            .filter(|_| coordinator != me)
             .map(|at| if at > now { at } else { now + ASK_AGAIN });
         if let Some(at) =
             [rest, again, (transferred > 0).then_some(now + LOOK_AT_LEASES)].into_iter().flatten().min()
         {
-            self.look_at_limits_by(&mut local.store, name, at);
+            self.review_limits_by(&mut local.store, name, at);
         }
         if let Some(ask) = ask {
-            if home == me {
+            if coordinator == me {
                 self.permits_asked(local, me, name, ask, out);
             } else {
                 repeat_pace(
                     local,
                     name,
-                    local.nodes.find_member(&home).map_or(NodeSet::EMPTY, NodeSet::only),
+                    local.nodes.find_member(&coordinator).map_or(NodeSet::EMPTY, NodeSet::only),
                     out,
                 );
                 let Ask { round, received, used, wanted } = ask;
-                self.say_about(
+                self.send_match(
                     local,
-                    home,
+                    coordinator,
                     name,
                     Matching::AskPermits { round, received, used, wanted },
                     out,
@@ -113,7 +113,7 @@ impl Delivery {
         }
         if has_unused {
             let queue = local.store.queues.name(name).to_vec();
-            match local.nodes.find_member(&home).filter(|_| home != me) {
+            match local.nodes.find_member(&coordinator).filter(|_| coordinator != me) {
                 Some(node) if queue.len() <= extras::MAX_ENDED_IN => local.nodes.send_if_supported(
                     NodeSet::only(node),
                     &Message::PermitUnused { queue: queue.into() },
@@ -143,7 +143,7 @@ impl Delivery {
             limiter.reset_backoff();
             let has_given = limiter.allocator.has_given();
             for given in limiter.allocator.unconfirmed() {
-                self.tell_permits(local, name, given, out);
+                self.send_permits(local, name, given, out);
             }
             if has_given || local.coordinator(name) == Some(local.nodes.me()) {
                 repeat_pace(local, name, local.nodes.members(), out);
@@ -161,7 +161,7 @@ impl Delivery {
         limiter.allocator.record_request(from, ask, local.store.now);
         // It may not have come.
         if let Some(given) = limiter.allocator.unconfirmed_for(from) {
-            self.tell_permits(local, name, given, out);
+            self.send_permits(local, name, given, out);
         }
         self.give_permits(local, name, out);
         let store = &mut local.store;
@@ -192,13 +192,13 @@ impl Delivery {
     /// Gives the permits that are wanted and allowed, if this node is the queue's home.
     fn give_permits(&mut self, local: &mut Local, name: QueueId, out: &mut Effects) {
         let (now, me) = (local.store.now, local.nodes.me());
-        if local.coordinator(name).is_some_and(|home| home != me) {
+        if local.coordinator(name).is_some_and(|coordinator| coordinator != me) {
             let Some(limiter) = local.store.queues.queue_mut(name).and_then(Queue::limiter_mut) else {
                 return;
             };
             limiter.allocator.resign(now - SETTLING);
             if limiter.allocator.has_accounts() {
-                self.look_at_limits_by(&mut local.store, name, now + SETTLING);
+                self.review_limits_by(&mut local.store, name, now + SETTLING);
             }
             return;
         }
@@ -238,22 +238,22 @@ impl Delivery {
         if let Some(id) = record.filter(|_| !given.is_empty()) {
             record_pace(local, id, busy_until, out);
         }
-        given.into_iter().for_each(|given| self.tell_permits(local, name, given, out));
+        given.into_iter().for_each(|given| self.send_permits(local, name, given, out));
         if let Some(at) = next {
-            self.look_at_limits_by(&mut local.store, name, at.max(now + Millis(1)));
+            self.review_limits_by(&mut local.store, name, at.max(now + Millis(1)));
         }
     }
 
-    fn tell_permits(&mut self, local: &mut Local, name: QueueId, given: Given, out: &mut Effects) {
+    fn send_permits(&mut self, local: &mut Local, name: QueueId, given: Given, out: &mut Effects) {
         if given.node == local.nodes.me() {
-            return permits_came(&mut local.store, name, given);
+            return on_permits_received(&mut local.store, name, given);
         }
         let Given { node, round, total } = given;
-        self.say_about(local, node, name, Matching::Permits { round, total }, out);
+        self.send_match(local, node, name, Matching::Permits { round, total }, out);
     }
 
     /// What nodes say to each other about permits.
-    pub(super) fn hear_of_permits(
+    pub(super) fn receive_permit_message(
         &mut self,
         local: &mut Local,
         from: NodeId,
@@ -266,17 +266,17 @@ impl Delivery {
                 self.permits_asked(local, from, name, Ask { round, received, used, wanted }, out);
             }
             Matching::Permits { round, total } => {
-                permits_came(&mut local.store, name, Given { node: local.nodes.me(), round, total });
+                on_permits_received(&mut local.store, name, Given { node: local.nodes.me(), round, total });
             }
             _ => {}
         }
     }
 
-    fn look_at_limits_by(&mut self, store: &mut Store, name: QueueId, at: UnixMillis) {
+    fn review_limits_by(&mut self, store: &mut Store, name: QueueId, at: UnixMillis) {
         let now = store.now;
         if let Some(queue) = store.queues.queue_mut(name) {
             queue.traffic_mut(now);
-            self.look_by(store, name, at);
+            self.review_queue_by(store, name, at);
         }
     }
 }
@@ -312,7 +312,7 @@ fn repeat_pace(local: &mut Local, name: QueueId, nodes: NodeSet, out: &mut Effec
     }
 }
 
-fn permits_came(store: &mut Store, name: QueueId, given: Given) {
+fn on_permits_received(store: &mut Store, name: QueueId, given: Given) {
     if let Some(limiter) = store.queues.queue_mut(name).and_then(Queue::limiter_mut) {
         limiter.take(given);
         store.agenda.ready.push(name);
@@ -349,9 +349,11 @@ fn budget_of(local: &Local, name: QueueId) -> Result<Budget, UnixMillis> {
     let all = members.len() + 1
         - retired.filter(|node| !side.union(suspects(local)).contains(*node)).count() as u32;
     let lost = suspects(local).union(local.nodes.silent_coordinators());
-    let better_homes = lost.iter().filter(|node| !is_home_among(local, name, NodeSet::only(*node)));
-    let mut here =
-        better_homes.fold(side, |side, home| side.intersection(local.nodes.unable_to_reach(home))).len();
+    let better_coordinators =
+        lost.iter().filter(|node| !is_coordinator_among(local, name, NodeSet::only(*node)));
+    let mut here = better_coordinators
+        .fold(side, |side, coordinator| side.intersection(local.nodes.unable_to_reach(coordinator)))
+        .len();
     let is_new = !queue.and_then(Queue::limiter).is_some_and(|limiter| limiter.allocator.has_given());
     let needs_pace = is_new || pace_record_id(&local.store, name).is_some();
     let mut waits_until = UnixMillis(0);
@@ -364,7 +366,7 @@ fn budget_of(local: &Local, name: QueueId) -> Result<Budget, UnixMillis> {
         let has_lost_some = !side.union(leaving).union(exited).contains_all(*nodes);
         // The home before may not know yet of a node that has come.
         let has_gained_some = !nodes.contains_all(local.coordinators.peers());
-        if has_lost_some && !is_home_among(local, name, *nodes) {
+        if has_lost_some && !is_coordinator_among(local, name, *nodes) {
             waits_until = waits_until.max(*loss_is_mutual_at);
         }
         if limits.limits_in_flight() || needs_pace && has_gained_some {
@@ -381,7 +383,7 @@ fn budget_of(local: &Local, name: QueueId) -> Result<Budget, UnixMillis> {
 }
 
 /// Whether this node was the home of a queue when these others could be reached.
-fn is_home_among(local: &Local, name: QueueId, others: NodeSet) -> bool {
+fn is_coordinator_among(local: &Local, name: QueueId, others: NodeSet) -> bool {
     let name = RendezvousKey::of_queue(local.store.queues.name(name));
     local.nodes.coordinator_of(name, others.union(NodeSet::only(NodeIndex::MYSELF)))
         == Some(NodeIndex::MYSELF)

@@ -114,7 +114,11 @@ impl Patterns {
         if is_new || slots == usize::MAX {
             let is_indexed = store.queues.index_prefix(prefix, &store.jobs, slots);
             self.get(prefix).is_indexed = is_indexed;
-            self.attend_by(store, prefix, store.now + if is_indexed { INDEX_LIFETIME } else { Millis(0) });
+            self.review_prefix_by(
+                store,
+                prefix,
+                store.now + if is_indexed { INDEX_LIFETIME } else { Millis(0) },
+            );
         }
         let pattern = self.get(prefix);
         pattern.used_at = store.now;
@@ -125,7 +129,7 @@ impl Patterns {
         self.by_prefix.get_mut(prefix).expect("the prefix is in use")
     }
 
-    fn attend_by(&mut self, store: &mut Store, prefix: &[u8], at: UnixMillis) {
+    fn review_prefix_by(&mut self, store: &mut Store, prefix: &[u8], at: UnixMillis) {
         let pattern = self.get(prefix);
         if pattern.due.is_none_or(|due| at < due) {
             if let Some(before) = pattern.due.replace(at) {
@@ -148,7 +152,7 @@ impl Patterns {
     }
 
     /// Continues indexes, asks other nodes on behalf of waiting workers, and forgets unused prefixes.
-    pub(super) fn attend_to_due(&mut self, local: &mut Local, out: &mut Effects) {
+    pub(super) fn review_due_prefixes(&mut self, local: &mut Local, out: &mut Effects) {
         let now = local.store.now;
         for _ in 0..PREFIXES_PER_ROUND {
             if self.next_deadline().is_none_or(|at| at > now) {
@@ -159,7 +163,7 @@ impl Patterns {
             pattern.due = None;
             if !pattern.is_indexed {
                 pattern.is_indexed = local.store.queues.index_prefix(&prefix, &local.store.jobs, INDEX_SLOTS);
-                return self.attend_by(&mut local.store, &prefix, now);
+                return self.review_prefix_by(&mut local.store, &prefix, now);
             }
             for node in std::mem::take(&mut pattern.askers) {
                 local
@@ -172,9 +176,9 @@ impl Patterns {
             if !pattern.waiters.is_empty() {
                 pattern.ask_other_nodes(local, &prefix, out);
                 let next = pattern.asked_at + ASK_EVERY;
-                self.attend_by(&mut local.store, &prefix, next);
+                self.review_prefix_by(&mut local.store, &prefix, next);
             } else if expiry > now {
-                self.attend_by(&mut local.store, &prefix, expiry);
+                self.review_prefix_by(&mut local.store, &prefix, expiry);
             } else {
                 local.store.release(std::mem::take(&mut pattern.reservation));
                 self.by_prefix.remove(&prefix);
@@ -328,7 +332,7 @@ impl Delivery {
                 held.push(queue);
             }
         }
-        self.take_in_turn(local, &served, wanted, wait.lease, out);
+        self.take_round_robin(local, &served, wanted, wait.lease, out);
         served.into_iter().for_each(|queue| local.store.queues.update_prefixes(queue, &local.store.jobs));
         Ok(held)
     }
@@ -354,7 +358,7 @@ impl Delivery {
         let ask_at = pattern.asked_at + ASK_EVERY;
         let key = self.wait_in_lines(local, client, queues, until, wait, out);
         self.patterns.get(&prefix).waiters.insert(ticket, key);
-        self.patterns.attend_by(&mut local.store, &prefix, ask_at);
+        self.patterns.review_prefix_by(&mut local.store, &prefix, ask_at);
         local.store.queues.want_prefix(&prefix, UnixMillis::NEVER);
     }
 

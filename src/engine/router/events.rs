@@ -25,7 +25,7 @@ impl Engine {
             || !self.local.store.agenda.events.is_empty()
             || !self.local.rt.outbox.is_empty()
             || self.local.store.jobs.groups().has_changed()
-            || self.delivery.has_own_words()
+            || self.delivery.has_messages_to_self()
             || self.searches.has_ready()
         {
             self.settle_all(out);
@@ -46,9 +46,9 @@ impl Engine {
                 // A queue is listed once for each of its jobs that was delivered or queued, so skip
                 // consecutive duplicates.
                 if self.local.store.agenda.ready.get(served) != Some(&name) {
-                    self.delivery.serve_line(&mut self.local, name, out);
+                    self.delivery.serve_waiters(&mut self.local, name, out);
                     overflow::make_room(&mut self.local, &mut self.replicator, name, out);
-                    self.delivery.see_to_limits(&mut self.local, name, out);
+                    self.delivery.apply_limits(&mut self.local, name, out);
                     self.delivery.balance(&mut self.local, name, out);
                 }
             }
@@ -56,7 +56,7 @@ impl Engine {
             if self.local.store.agenda.events.is_empty()
                 && self.local.rt.outbox.is_empty()
                 && !self.local.store.jobs.groups().has_changed()
-                && !self.delivery.hear_myself(&mut self.local, out)
+                && !self.delivery.receive_messages_to_self(&mut self.local, out)
                 && !self.searches.start_ready_searches(&mut self.local, &mut self.replicator, out)
             {
                 return;
@@ -119,7 +119,7 @@ impl Engine {
             Event::UniqueJobSettled { origin, result } => {
                 features.unique_job_settled(local, replicator, searches, (origin, result), out)
             }
-            Event::Offered(queue) => delivery.bring_together(local, queue, out),
+            Event::Offered(queue) => delivery.match_supply_and_demand(local, queue, out),
             Event::JobEnded(job) => features.end_waits.job_has_ended(local, job, out),
             Event::JobIsOpen(job) => features.end_waits.job_is_open(&mut local.store, job),
             Event::Purged(name) => features.purges.queues_were_purged(local, replicator, &name, out),
@@ -133,7 +133,7 @@ impl Engine {
     /// Passes a lifecycle event to every component, lowest layer first.
     pub(crate) fn broadcast(&mut self, event: &Lifecycle, out: &mut Effects) {
         self.replicator.on_lifecycle(&mut self.local, event, out);
-        self.delivery.delivery_hears(&mut self.local, event, out);
+        self.delivery.on_lifecycle(&mut self.local, event, out);
         self.searches.on_lifecycle(event);
         self.features.features_hear(&mut self.local, event, out);
     }

@@ -71,7 +71,7 @@ fn claim_for_waiter(store: &Store, queue: Option<&[u8]>, text_bytes: usize, line
 }
 
 /// The ID of a queue that a worker names, unless the name is new and there is no room for it. A queue must follow.
-pub(crate) fn intern_if_room(store: &mut Store, name: &[u8]) -> Option<QueueId> {
+pub(crate) fn intern_if_capacity(store: &mut Store, name: &[u8]) -> Option<QueueId> {
     store.queues.find(name).or_else(|| {
         store
             .check_capacity(Purpose::Wait, &store.queues.policies.policy_of(name), Cost::queue(name))

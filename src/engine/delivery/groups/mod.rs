@@ -88,7 +88,7 @@ impl Delivery {
     /// Jobs of groups have come or ended in this step: other jobs may be next now.
     pub(crate) fn follow_groups(&mut self, local: &mut Local, out: &mut Effects) {
         while let Some(group) = local.store.jobs.groups_mut().pop_changed() {
-            self.tell_the_refused(local, group, out);
+            self.notify_refused_nodes(local, group, out);
             if local.store.jobs.groups().has_members(group)
                 && let Some(queue) = local.store.queues.queue_mut(group.queue)
             {

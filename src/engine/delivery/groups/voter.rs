@@ -103,13 +103,13 @@ impl Delivery {
                 return;
             };
             self.grouping.rechecks.remove(&(at, group));
-            self.tell_the_refused(local, group, out);
+            self.notify_refused_nodes(local, group, out);
             self.watch_leases(&mut local.store, group);
         }
     }
 
     /// A group has changed: the nodes whose jobs have fewer jobs ahead than they were told shall ask again.
-    pub(super) fn tell_the_refused(&mut self, local: &mut Local, group: GroupId, out: &mut Effects) {
+    pub(super) fn notify_refused_nodes(&mut self, local: &mut Local, group: GroupId, out: &mut Effects) {
         let Some(askers) = self.grouping.refused.remove(&group) else { return };
         let (waiting, freed): (Vec<Asker>, _) = askers.into_iter().partition(|asker| {
             ahead_of(&local.store, asker.position, asker.is_barrier).nth(asker.ahead - 1).is_some()

@@ -255,7 +255,7 @@ impl Delivery {
         }
     }
 
-    pub(crate) fn look_at_due_votes(&mut self, local: &mut Local, out: &mut Effects) {
+    pub(crate) fn review_due_votes(&mut self, local: &mut Local, out: &mut Effects) {
         for _ in 0..AT_ONCE {
             let Some(token) = self.grouping.votes.next_due(local.store.now) else { return };
             let Some((vote, head)) = self.take_vote(&mut local.store, token) else { continue };

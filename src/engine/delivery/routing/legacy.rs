@@ -109,7 +109,7 @@ impl Delivery {
             at = at.min(traffic.providers_asked.next(PROVIDERS_PAUSE));
         }
         // Strictly later than the pause allows.
-        self.look_by(&mut local.store, name, at.max(now) + Millis(1));
+        self.review_queue_by(&mut local.store, name, at.max(now) + Millis(1));
     }
 
     /// Asks the older ones of these nodes for the queue in a slot, if it has waiting clients.
@@ -162,7 +162,7 @@ impl Delivery {
     }
 
     /// If jobs wait here that nobody here takes, tells nodes that have asked for some: one node for each job.
-    pub(super) fn tell_askers(&mut self, local: &mut Local, name: QueueId, out: &mut Effects) {
+    pub(super) fn notify_askers(&mut self, local: &mut Local, name: QueueId, out: &mut Effects) {
         let (now, linked) = (local.store.now, local.nodes.linked());
         let Some(queue) = local.store.queues.queue_mut(name) else { return };
         if !queue.has_next_for(Taker::Node) || !queue.line.is_empty() {
@@ -179,7 +179,7 @@ impl Delivery {
         });
         if traffic.has_askers() {
             // Those who are told may need it no more.
-            self.look_by(&mut local.store, name, now + NEXT_OFFER);
+            self.review_queue_by(&mut local.store, name, now + NEXT_OFFER);
         }
         let queue = local.store.queues.name(name).to_vec().into();
         local.nodes.send_all(told, &Message::HaveJobs { queue }, out);

@@ -64,7 +64,7 @@ impl Routing {
     }
 
     /// Whether this node has said something to itself.
-    pub(crate) fn has_own_words(&self) -> bool {
+    pub(crate) fn has_messages_to_self(&self) -> bool {
         !self.own.is_empty()
     }
 
@@ -92,7 +92,7 @@ impl Delivery {
         let now = local.store.now;
         let Some(queue) = local.store.queues.queue_mut(name) else { return };
         if queue.traffic.as_ref().is_some_and(|traffic| traffic.has_askers()) {
-            self.tell_askers(local, name, out);
+            self.notify_askers(local, name, out);
         }
         let Some(queue) = local.store.queues.queue_mut(name) else { return };
         let waiting = queue.line.blocking_count().saturating_sub(queue.open_votes());
@@ -113,15 +113,15 @@ impl Delivery {
                 &mut local.store.queues.queue_mut(name).expect("it was found above").traffic_mut(now).demand;
             let (message, review_at) = demand.review(load, now);
             let Some(message) = message else { break review_at };
-            self.tell_coordinator(local, name, message, rank, out);
+            self.send_to_coordinator(local, name, message, rank, out);
         };
         if let Some(at) = review_at {
-            self.look_by(&mut local.store, name, at);
+            self.review_queue_by(&mut local.store, name, at);
         }
     }
 
     /// Says something to the coordinator of a queue; if that is silent or it was said before in vain, to one of the next nodes as well.
-    fn tell_coordinator(
+    fn send_to_coordinator(
         &mut self,
         local: &mut Local,
         name: QueueId,
@@ -134,18 +134,21 @@ impl Delivery {
             DemandMessage::Withdraw(jobs) => Matching::Withdraw { jobs },
             DemandMessage::Offer(jobs) => Matching::Offer { jobs },
         };
-        let (home, now) = (local.coordinator(name), local.store.now);
-        let is_silent = home.is_some_and(|home| !local.coordinators.takes_part(&local.nodes, &home, now));
-        for place in home.into_iter().chain(further_place(local, name, rank.max(is_silent.into()))) {
-            self.say_about(local, place, name, word, out);
+        let (coordinator, now) = (local.coordinator(name), local.store.now);
+        let is_silent = coordinator
+            .is_some_and(|coordinator| !local.coordinators.takes_part(&local.nodes, &coordinator, now));
+        for place in
+            coordinator.into_iter().chain(fallback_coordinator(local, name, rank.max(is_silent.into())))
+        {
+            self.send_match(local, place, name, word, out);
         }
         if let Some(queue) = local.store.queues.queue_mut(name) {
-            queue.traffic_mut(now).demand.reported_to = home;
+            queue.traffic_mut(now).demand.reported_to = coordinator;
         }
     }
 
     /// Says something about a queue to a node, which may be this one. False if it cannot be reached.
-    pub(crate) fn say_about(
+    pub(crate) fn send_match(
         &mut self,
         local: &mut Local,
         to: NodeId,
@@ -174,27 +177,34 @@ impl Delivery {
     ) {
         let name = local.store.queues.intern(queue);
         local.store.queues.open(name, local.store.now);
-        self.hear(local, local.nodes.id(sender), name, word, out);
+        self.receive_match(local, local.nodes.id(sender), name, word, out);
     }
 
     /// Takes in what this node has said to itself. False if that was nothing.
-    pub(crate) fn hear_myself(&mut self, local: &mut Local, out: &mut Effects) -> bool {
+    pub(crate) fn receive_messages_to_self(&mut self, local: &mut Local, out: &mut Effects) -> bool {
         if self.routing.own.is_empty() {
             return false;
         }
         let me = local.nodes.me();
         for (name, word) in std::mem::take(&mut self.routing.own) {
-            self.hear(local, me, name, word, out);
+            self.receive_match(local, me, name, word, out);
         }
         true
     }
 
-    fn hear(&mut self, local: &mut Local, from: NodeId, name: QueueId, word: Matching, out: &mut Effects) {
+    fn receive_match(
+        &mut self,
+        local: &mut Local,
+        from: NodeId,
+        name: QueueId,
+        word: Matching,
+        out: &mut Effects,
+    ) {
         let now = local.store.now;
         let Some(queue) = local.store.queues.queue_mut(name) else { return };
         queue.touch(now);
         if let Matching::AskPermits { .. } | Matching::Permits { .. } = word {
-            return self.hear_of_permits(local, from, name, word, out);
+            return self.receive_permit_message(local, from, name, word, out);
         }
         let directory = &mut queue.traffic_mut(now).demand.directory;
         match word {
@@ -217,11 +227,11 @@ impl Delivery {
             Matching::Nothing => return self.nothing_for_poll(local, name, out),
             Matching::AskPermits { .. } | Matching::Permits { .. } => unreachable!("they were heard above"),
         }
-        self.bring_together(local, name, out);
+        self.match_supply_and_demand(local, name, out);
     }
 
     /// Calls for the jobs that workers elsewhere wait for.
-    pub(crate) fn bring_together(&mut self, local: &mut Local, name: QueueId, out: &mut Effects) {
+    pub(crate) fn match_supply_and_demand(&mut self, local: &mut Local, name: QueueId, out: &mut Effects) {
         let now = local.store.now;
         while let Some(queue) = local.store.queues.queue_mut(name)
             && let Some(pair) = queue
@@ -231,7 +241,7 @@ impl Delivery {
                 .next_pair(now, |node| local.coordinators.takes_part(&local.nodes, node, now))
         {
             let call = Matching::Call { node: pair.seeker, jobs: pair.jobs, is_poll: false };
-            if !self.say_about(local, pair.holder, name, call, out) {
+            if !self.send_match(local, pair.holder, name, call, out) {
                 let queue = local.store.queues.queue_mut(name).expect("it was there a moment ago");
                 let directory = &mut queue.traffic_mut(now).demand.directory;
                 // It says again what it has when it can be reached.
@@ -272,13 +282,13 @@ impl Delivery {
                     *holder != node && local.coordinators.takes_part(&local.nodes, holder, now)
                 })
         {
-            if self.say_about(local, holder, name, Matching::Call { node, jobs, is_poll: true }, out) {
+            if self.send_match(local, holder, name, Matching::Call { node, jobs, is_poll: true }, out) {
                 return;
             }
             let queue = local.store.queues.queue_mut(name).expect("it was there a moment ago");
             queue.traffic_mut(now).demand.directory.offer(holder, 0, now);
         }
-        self.say_about(local, node, name, Matching::Nothing, out);
+        self.send_match(local, node, name, Matching::Nothing, out);
     }
 
     /// The coordinator calls for jobs that this node has offered.
@@ -316,7 +326,7 @@ impl Delivery {
         // One job answers a poll.
         let is_unanswered = if is_poll { going == 0 } else { going < jobs };
         if is_unanswered && node != local.nodes.me() && (is_able || is_poll) {
-            self.say_about(local, from, name, Matching::Missing { node, jobs: jobs - going, is_poll }, out);
+            self.send_match(local, from, name, Matching::Missing { node, jobs: jobs - going, is_poll }, out);
         }
         local.store.agenda.ready.push(name);
     }
@@ -355,7 +365,7 @@ impl Delivery {
         out: &mut Effects,
     ) -> bool {
         if jobs == 1 || !has_batch_polls(local) {
-            return self.say_about(local, to, name, Matching::Poll, out);
+            return self.send_match(local, to, name, Matching::Poll, out);
         }
         if to == local.nodes.me() {
             self.call_for_poll(local, to, name, jobs, out);
@@ -363,7 +373,7 @@ impl Delivery {
         }
         let able = local.nodes.members_with(Features::BATCH_POLLS);
         let Some(node) = local.nodes.find_member(&to).filter(|node| able.contains(*node)) else {
-            return self.say_about(local, to, name, Matching::Poll, out);
+            return self.send_match(local, to, name, Matching::Poll, out);
         };
         let queue = local.store.queues.name(name).to_vec().into();
         self.routing.totals.messages += 1;
@@ -448,7 +458,7 @@ impl Delivery {
         let Some((nodes, from)) = self.routing.returned else { return };
         let end = (from + QUEUE_SLOTS).min(local.store.queues.slots());
         for slot in from..end {
-            self.ask_the_returned(local, slot, nodes, out);
+            self.ask_returned_members(local, slot, nodes, out);
         }
         self.routing.returned = (end < local.store.queues.slots()).then_some((nodes, end));
     }
@@ -460,7 +470,7 @@ fn has_batch_polls(local: &Local) -> bool {
 }
 
 /// The node that hears a word too when it is repeated for the nth time: all others in turn, in the order of the name.
-fn further_place(local: &Local, name: QueueId, nth: usize) -> Option<NodeId> {
+fn fallback_coordinator(local: &Local, name: QueueId, nth: usize) -> Option<NodeId> {
     let nodes = Some(local.coordinators.possible_places()).filter(|nodes| nth > 0 && nodes.len() > 1)?;
     let order = local.nodes.ranked(RendezvousKey::of_queue(local.store.queues.name(name)), nodes);
     Some(local.nodes.id(order[1 + (nth - 1) % (order.len() - 1)]))

@@ -6,7 +6,7 @@ use crate::bus::internal::Message;
 use crate::engine::api::Effects;
 use crate::engine::api::request::GetJob;
 use crate::engine::delivery::Delivery;
-use crate::engine::delivery::getjob::claims::intern_if_room;
+use crate::engine::delivery::getjob::claims::intern_if_capacity;
 use crate::engine::local::Local;
 use crate::engine::runtime::QueueId;
 use crate::engine::store::queue::discipline::Taker;
@@ -106,6 +106,6 @@ impl Delivery {
 fn empty_queue(store: &mut Store, name: &[u8]) -> Option<QueueId> {
     match store.queues.find_queue(name) {
         Some((name, queue)) => queue.is_empty().then_some(name),
-        None => intern_if_room(store, name),
+        None => intern_if_capacity(store, name),
     }
 }

@@ -15,7 +15,7 @@ pub(crate) const ASKING_PER_ADVANCE: usize = 100;
 
 impl Delivery {
     /// Has a queue with traffic reviewed by this time.
-    pub(crate) fn look_by(&mut self, store: &mut Store, name: QueueId, at: UnixMillis) {
+    pub(crate) fn review_queue_by(&mut self, store: &mut Store, name: QueueId, at: UnixMillis) {
         let traffic = store.queues.queue_mut(name).and_then(|queue| queue.traffic.as_mut());
         let Some(traffic) = traffic.filter(|traffic| traffic.ask_at.is_none_or(|before| at < before)) else {
             return;
@@ -28,7 +28,7 @@ impl Delivery {
     }
 
     /// Looks at the queues whose time has come.
-    pub(crate) fn ask_again(&mut self, local: &mut Local, out: &mut Effects) {
+    pub(crate) fn review_due_queues(&mut self, local: &mut Local, out: &mut Effects) {
         for _ in 0..ASKING_PER_ADVANCE {
             let Some(&(at, name)) = self.asking.first() else { return };
             if at > local.store.now {
@@ -50,7 +50,7 @@ impl Delivery {
 
     /// Members can be talked to, again or for the first time, and do not know who waits here: the queue in a slot asks
     /// them if it has waiting clients.
-    pub(super) fn ask_the_returned(
+    pub(super) fn ask_returned_members(
         &mut self,
         local: &mut Local,
         slot: usize,
