@@ -111,7 +111,7 @@ impl<'a> Segments<'a> {
     }
 
     /// Returns the spill statistics that the engine knows. The driver fills in the rest.
-    pub(crate) fn facts(self) -> SpillStats {
+    pub(crate) fn stats(self) -> SpillStats {
         let segments = &self.0.store.memory.segments;
         let totals = segments.totals();
         SpillStats {

@@ -71,7 +71,11 @@ pub(crate) struct RowWalk {
 
 impl RowWalk {
     /// Visits the next batch. Returns false if it was the last.
-    pub(crate) fn go_on(&mut self, Stored(local): Stored<'_>, mut visit: impl FnMut(RowRef<'_>)) -> bool {
+    pub(crate) fn next_batch(
+        &mut self,
+        Stored(local): Stored<'_>,
+        mut visit: impl FnMut(RowRef<'_>),
+    ) -> bool {
         local.store.queues.policies.visit_batch(&mut self.policies, &mut visit)
             || local.policies.users.visit_batch(&mut self.users, &mut visit)
             || local.policies.users.visit_file_batch(&mut self.users_in_file, &mut visit)

@@ -10,7 +10,7 @@ use std::num::NonZeroU16;
 use super::costs::{check_memory_for, check_node, check_tenants_for_records, purpose_for_tenants};
 use super::origin::Origin;
 use super::targets::Content;
-use super::{room, routes, targets};
+use super::{capacity, routes, targets};
 use crate::bus::Features;
 use crate::engine::api::policy::values::{GroupOrder, Overflow, Rate};
 use crate::engine::api::{AddJob, JobBody, Policy, Refusal, Replication};
@@ -95,9 +95,9 @@ pub(crate) fn admit(
         false => None,
     };
     // A job that re-enters its own queue takes over the capacity that its source used.
-    let needs_room = origin.waits_for_room()
+    let needs_room = origin.waits_for_capacity()
         && source.is_none_or(|source| Some(local.store.jobs[source].queue) != name)
-        && room::check_room(&local.store, replicator, &job, usage_of(&job, stored).bytes)?;
+        && capacity::check_queue_capacity(&local.store, replicator, &job, usage_of(&job, stored).bytes)?;
     if policy.says_more {
         charge(&mut local.store, &job, &policy, origin, source, (batch, queues_per_job))?;
         policy.add_keep(&mut job.extras);

@@ -139,7 +139,7 @@ pub(super) fn check_tenants_for_records(
 /// Checks that a job derived from `source` can fan out in `topic` now. No producer has reserved capacity for
 /// that.
 #[cold]
-pub(crate) fn check_room_to_fan_out(store: &Store, topic: &[u8], source: JobIndex) -> Result<(), Refusal> {
+pub(crate) fn check_fan_out_capacity(store: &Store, topic: &[u8], source: JobIndex) -> Result<(), Refusal> {
     let copies = bindings_of(store, topic);
     if copies <= 1 {
         return Ok(());

@@ -3,10 +3,10 @@
 
 pub(crate) mod add;
 pub(crate) mod admit;
+pub(crate) mod capacity;
 pub(crate) mod costs;
 pub(crate) mod origin;
 pub(crate) mod owned;
-pub(crate) mod room;
 mod routes;
 pub(crate) mod targets;
 pub(crate) mod unique;

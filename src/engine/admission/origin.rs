@@ -65,7 +65,7 @@ impl Origin {
 
     /// Whether the job waits for capacity in a full queue, regardless of the queue's `overflow` policy.
     #[inline]
-    pub(crate) const fn waits_for_room(self) -> bool {
+    pub(crate) const fn waits_for_capacity(self) -> bool {
         match self {
             Origin::Replay | Origin::Move => true,
             Origin::Client

@@ -4,7 +4,7 @@
 use std::collections::BTreeSet;
 
 use super::admit::{Terms, default_retry, default_ttl, is_strictly_ordered};
-use super::costs::{check_room_to_fan_out, logged_by_fan_out};
+use super::costs::{check_fan_out_capacity, logged_by_fan_out};
 use super::origin::Origin;
 use crate::bus::Features;
 use crate::engine::api::{AddJob, PolicyField, Refusal};
@@ -135,7 +135,7 @@ fn may_fan_out(
     let (Origin::Move | Origin::DeadLetter, Content::Source(source)) = (origin, content) else {
         return Ok(true);
     };
-    match check_room_to_fan_out(store, job.queue, source) {
+    match check_fan_out_capacity(store, job.queue, source) {
         Err(_) if origin == Origin::DeadLetter => {
             job.extras.set(NO_FAN_OUT, FAN_OUT_DEFERRED);
             job.delay = Span32::new(FAN_OUT_TIMEOUT);
@@ -173,7 +173,7 @@ fn bound_queues<'a>(
     let body = match content {
         Content::Source(source) if store.jobs[source].body().spilled().is_some() => {
             // A dead letter or a status check cannot wait for the disk, so it lists every queue that may
-            // match. `unwanted_by` narrows the list later.
+            // match. `unmatched_targets` narrows the list later.
             store
                 .spill
                 .for_filters
@@ -203,7 +203,7 @@ fn followed_bindings<'a>(
 /// entered its topic.
 ///
 /// Returns `None` until that body has been fetched. If it cannot be read, every listed queue gets the job.
-pub(crate) fn unwanted_by(store: &Store, job: &Job) -> Option<BTreeSet<Box<[u8]>>> {
+pub(crate) fn unmatched_targets(store: &Store, job: &Job) -> Option<BTreeSet<Box<[u8]>>> {
     let (topic, extras) = (store.queues.name(job.queue), store.jobs.extras(job));
     if !is_derived(extras) || !routes_by_body(store, topic) {
         return Some(BTreeSet::new());

@@ -17,7 +17,7 @@ use crate::types::{ArgList, BodyArg, Extras, Filter, JobId, JobSearch, Millis, N
 
 pub use fenced::{Fenced, FencedAct};
 pub use restriction::Restriction;
-pub(crate) use restriction::Sight;
+pub(crate) use restriction::WaitRestriction;
 pub use scans::{JScan, JScanReply, QScan, ScanBudget};
 pub use states::{ActiveJob, JobState, JobStates};
 pub use topics::{Binder, GetByPattern, ReadKept, ReplayJobs, TopicRequest};
@@ -40,7 +40,7 @@ pub enum Request<'a> {
     /// GETJOB … FROM PATTERN.
     GetByPattern(Box<GetByPattern<'a>>),
     /// WAITJOB, with the ACL restrictions of its client.
-    WaitJob(WaitJob<'a>, Sight),
+    WaitJob(WaitJob<'a>, WaitRestriction),
     /// ACKJOB, NACK or WORKING with TOKEN, the text of WORKING's PROGRESS, and whether a NACK counts.
     Fenced(Box<Fenced<'a>>, Option<Box<[u8]>>, Attempt),
     /// ACKJOB: acknowledges jobs. All lists of IDs hold only well-shaped ones.

@@ -101,9 +101,9 @@ pub struct Fetch {
 #[derive(Debug)]
 pub(crate) enum Purpose {
     /// A page of the dashboard or of FIND.
-    Page { asked_by: NodeId, question: u64, cursor: u64, search: Option<JobSearch<'static>> },
+    Page { asked_by: NodeId, request_id: u64, cursor: u64, search: Option<JobSearch<'static>> },
     /// A round of QREAD or REPLAY.
-    Retained { asked_by: NodeId, question: u64, range: RetainedRange },
+    Retained { asked_by: NodeId, request_id: u64, range: RetainedRange },
     /// The next batch of ENQUEUE IN or CANCEL IN.
     Bulk { asked_by: NodeId, request: u64 },
     /// The cache of bodies for filters.

@@ -9,7 +9,7 @@ use super::retry;
 use super::schedules::health;
 use crate::bus::Counts;
 use crate::engine::admission::admit::{self, Spec, default_retry};
-use crate::engine::admission::costs::check_room_to_fan_out;
+use crate::engine::admission::costs::check_fan_out_capacity;
 use crate::engine::admission::origin::Origin;
 use crate::engine::api::policy::values::DeadQueue;
 use crate::engine::api::{AddJob, Effects};
@@ -186,7 +186,7 @@ pub(super) fn retry_dead_letter_fan_out(
         return false;
     }
     let topic = local.store.queues.name(job.queue).to_vec();
-    if check_room_to_fan_out(&local.store, &topic, index).is_err() {
+    if check_fan_out_capacity(&local.store, &topic, index).is_err() {
         // Jitter spreads the attempts of a burst of dead letters, so that the workers stay busy.
         let pause = Millis(1000 + local.rt.rng.next_u64() % waited.0.clamp(1, MAX_JITTER.0));
         let waits = waited < MAX_FAN_OUT_WAIT && pause < left;

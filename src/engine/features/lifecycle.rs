@@ -11,7 +11,7 @@ use crate::engine::runtime::Lifecycle;
 use crate::types::UnixMillis;
 
 impl FeatureSet {
-    pub(crate) fn features_hear(&mut self, local: &mut Local, event: &Lifecycle, out: &mut Effects) {
+    pub(crate) fn on_lifecycle(&mut self, local: &mut Local, event: &Lifecycle, out: &mut Effects) {
         match *event {
             Lifecycle::NodeForgotten(node) => {
                 self.questions.forget_node(node, local.store.now);
@@ -24,7 +24,7 @@ impl FeatureSet {
             }
             Lifecycle::PolicyChanged => {
                 self.subscriptions.subscriptions_have_changed(&mut local.store);
-                self.resumption.look_for_suspended_jobs(&mut local.store);
+                self.resumption.scan_for_suspended_jobs(&mut local.store);
             }
             Lifecycle::Restored => {
                 self.schedules.load_schedules(&mut local.store);
@@ -86,20 +86,20 @@ impl FeatureSet {
         searches: &mut Searches,
         out: &mut Effects,
     ) {
-        self.purges.go_on_purging(local, replicator, out);
+        self.purges.continue_purging(local, replicator, out);
         self.resumption.resume_suspended_jobs(&mut local.store);
         self.missed_bindings.hand_off_missed_jobs(local, replicator, out);
         self.end_waits.poll_for_due_ends(local, out);
         self.schedules.run_schedules(local, replicator, searches, out);
         self.moves.continue_moves(local, replicator, out);
-        self.shipments.go_on_shipping(local, out);
+        self.shipments.continue_shipping(local, out);
         if !local.rt.is_joining {
             self.replays.continue_replays(local, replicator, searches, &mut self.readings, out);
         }
         for page in self.readings.continue_reads(local, out) {
             self.replays.replay_page(local, replicator, searches, page, out);
         }
-        self.questions.continue_questions(local, out);
+        self.questions.continue_requests(local, out);
         self.pages.time_out_pages(local, out);
         self.forwards.time_out_forwards(local, out);
         for (client, request) in self.joining.continue_joining(local, out) {

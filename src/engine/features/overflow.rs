@@ -19,7 +19,12 @@ const MAX_PER_CALL: usize = 1000;
 
 /// Ends jobs until the queue is within its capacity.
 #[inline]
-pub(crate) fn make_room(local: &mut Local, replicator: &mut Replicator, name: QueueId, out: &mut Effects) {
+pub(crate) fn enforce_capacity(
+    local: &mut Local,
+    replicator: &mut Replicator,
+    name: QueueId,
+    out: &mut Effects,
+) {
     if local.store.queues.queue(name).is_some_and(|queue| queue.has_excess()) {
         end_excess(local, replicator, name, out);
     }

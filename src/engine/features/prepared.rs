@@ -13,7 +13,7 @@ use super::topics::fan_out;
 use crate::bus::Counts;
 use crate::engine::admission::add;
 use crate::engine::admission::admit::{self, Spec};
-use crate::engine::admission::costs::check_room_to_fan_out;
+use crate::engine::admission::costs::check_fan_out_capacity;
 use crate::engine::admission::origin::Origin;
 use crate::engine::admission::unique::resolve;
 use crate::engine::api::{AddJob, Effects, Hold};
@@ -123,7 +123,7 @@ pub(crate) fn check_on_prepared(
         return;
     }
     let checks = [local.store.queues.name(job.queue), CHECK_SUFFIX].concat();
-    if check_due.is_some() && check_room_to_fan_out(&local.store, &checks, index).is_err() {
+    if check_due.is_some() && check_fan_out_capacity(&local.store, &checks, index).is_err() {
         return local.store.set_due(index, Due::In(next_at.since(local.store.now).min(Millis(1000))));
     }
     local.store.set_due(index, Due::In(next_at.since(local.store.now)));

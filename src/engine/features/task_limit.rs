@@ -17,7 +17,10 @@ pub(super) trait UserTask {
 }
 
 /// Evicts the oldest ended task if a new one needs its place. Returns false if the user has too many running tasks.
-pub(super) fn make_room<T: UserTask>(tasks: &mut Vec<T>, restriction: Option<&Restriction>) -> bool {
+pub(super) fn make_space_for_task<T: UserTask>(
+    tasks: &mut Vec<T>,
+    restriction: Option<&Restriction>,
+) -> bool {
     let user = restriction.map(|restriction| &restriction.user);
     let is_own = |task: &T| task.restriction().map(|restriction| &restriction.user) == user;
     let is_at_limit = tasks.iter().filter(|task| is_own(task)).count() >= MAX_PER_USER;

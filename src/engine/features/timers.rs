@@ -32,7 +32,7 @@ impl Resumption {
 
 impl Resumption {
     /// Starts the scan, because a pause or a disk failure may have ended.
-    pub(crate) fn look_for_suspended_jobs(&mut self, store: &mut Store) {
+    pub(crate) fn scan_for_suspended_jobs(&mut self, store: &mut Store) {
         if store.jobs.count_in(Phase::Suspended) > 0 {
             self.scan = JobScan::START;
             store.agenda.work_by(store.now);

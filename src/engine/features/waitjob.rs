@@ -9,7 +9,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
 
 use crate::engine::api::reply::JobEnd;
-use crate::engine::api::request::{Sight, WaitJob};
+use crate::engine::api::request::{WaitJob, WaitRestriction};
 use crate::engine::api::{ClientId, Effects, Refusal, Reply};
 use crate::engine::local::Local;
 use crate::engine::replication::outcome;
@@ -131,7 +131,7 @@ impl EndWaits {
         local: &mut Local,
         client: ClientId,
         request: &WaitJob<'_>,
-        Sight { hidden, payer }: &Sight,
+        WaitRestriction { hidden, payer }: &WaitRestriction,
         out: &mut Effects,
     ) {
         let reservation = match local.store.reserve(claim_for(&local.store, request, payer.as_deref())) {

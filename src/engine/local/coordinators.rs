@@ -50,7 +50,7 @@ impl Coordinators {
     }
 
     /// Whether a node, which may be this one, is reachable, answers its pings and is not leaving.
-    pub(crate) fn takes_part(&self, nodes: &Cluster, node: &NodeId, now: UnixMillis) -> bool {
+    pub(crate) fn is_available(&self, nodes: &Cluster, node: &NodeId, now: UnixMillis) -> bool {
         let (others, myself) = self.eligible;
         if *node == nodes.me() {
             myself
@@ -67,7 +67,7 @@ impl Coordinators {
     }
 
     /// The nodes that can be coordinators.
-    pub(crate) fn possible_places(&self) -> NodeSet {
+    pub(crate) fn candidates(&self) -> NodeSet {
         let (others, myself) = self.eligible;
         if myself { self.side() } else { others }
     }
@@ -93,7 +93,7 @@ impl Local {
     /// Returns the coordinator of a queue, or `None` if this node is leaving and reaches no other.
     pub(crate) fn coordinator(&self, name: QueueId) -> Option<NodeId> {
         let name = RendezvousKey::of_queue(self.store.queues.name(name));
-        self.nodes.coordinator_of(name, self.coordinators.possible_places()).map(|node| self.nodes.id(node))
+        self.nodes.coordinator_of(name, self.coordinators.candidates()).map(|node| self.nodes.id(node))
     }
 
     /// Recomputes which nodes can coordinate, and emits `CoordinatorsChanged` if its inputs have changed.

@@ -21,7 +21,7 @@ impl Local {
         }
     }
 
-    /// Returns the details of a job. A spilled body is left out, and `JobTable::show_bodies` requests it.
+    /// Returns the details of a job. A spilled body is left out, and `JobTable::request_bodies_for_reply` requests it.
     pub(crate) fn job_details(&self, job: &Job) -> JobDetails {
         let queue = self.store.queues.name_of(job);
         let next_requeue = time_to_requeue(job, self.store.now);

@@ -53,7 +53,7 @@ impl Policies {
     /// Schedules a save and applies the new policy, after the values for `name` have changed in the map.
     pub(crate) fn changed(&mut self, store: &mut Store, name: &[u8]) {
         self.agreeing = NodeSet::EMPTY;
-        self.store_soon(store);
+        self.save_soon(store);
         store.policy_changed(name);
     }
 
@@ -63,7 +63,7 @@ impl Policies {
 
     /// Makes a pending save due now. Call this before replying OK to a change, so that a restart cannot lose
     /// it.
-    pub(crate) fn at_once(&mut self) {
+    pub(crate) fn save_now(&mut self) {
         self.due = self.due.map(|_| UnixMillis(0));
     }
 
@@ -76,7 +76,7 @@ impl Policies {
     ) -> Vec<PolicyRow> {
         let rows = self.set_rows(store, name, values);
         self.changed(store, name);
-        self.at_once();
+        self.save_now();
         store.note_purges(&rows);
         rows
     }
@@ -92,18 +92,18 @@ impl Policies {
         let only_last_run = values.iter().all(|(field, _)| **field == *run);
         let rows = self.set_rows(store, name, values);
         if only_last_run {
-            self.store_by(store, store.now + RUNS_SAVE_DELAY);
+            self.save_by(store, store.now + RUNS_SAVE_DELAY);
         } else {
-            self.store_soon(store);
-            self.at_once();
+            self.save_soon(store);
+            self.save_now();
         }
         rows
     }
 
     /// Schedules a save and emits `ScheduleChanged`, after a row of a schedule was received from another
     /// node.
-    pub(crate) fn schedule_was_told(&mut self, store: &mut Store, name: &[u8]) {
-        self.store_by(store, store.now + RUNS_SAVE_DELAY);
+    pub(crate) fn on_schedule_received(&mut self, store: &mut Store, name: &[u8]) {
+        self.save_by(store, store.now + RUNS_SAVE_DELAY);
         store.emit(Event::ScheduleChanged(name.into()));
     }
 
@@ -120,11 +120,11 @@ impl Policies {
     }
 
     /// Schedules a save for the earliest time that [`SAVE_INTERVAL`] allows.
-    pub(super) fn store_soon(&mut self, store: &mut Store) {
-        self.store_by(store, self.last_save + SAVE_INTERVAL);
+    pub(super) fn save_soon(&mut self, store: &mut Store) {
+        self.save_by(store, self.last_save + SAVE_INTERVAL);
     }
 
-    pub(crate) fn store_by(&mut self, store: &mut Store, at: UnixMillis) {
+    pub(crate) fn save_by(&mut self, store: &mut Store, at: UnixMillis) {
         let has_many = store.queues.policies.unsaved_rows() >= MAX_UNSAVED_ROWS;
         let due = self.set_save_deadline(if has_many { store.now } else { at });
         store.agenda.work_by(due);
@@ -153,7 +153,7 @@ impl Policies {
     /// Clears all policies on this node. In a cluster, the other nodes send them again.
     pub(crate) fn forget(&mut self, store: &mut Store) {
         if !store.queues.policies.is_empty() {
-            self.store_soon(store);
+            self.save_soon(store);
         }
         store.clear_policies();
     }
@@ -171,7 +171,7 @@ impl Policies {
     }
 
     /// Drops the tombstones that every node has received by now, at most once an hour.
-    pub(crate) fn tidy(&mut self, store: &mut Store) {
+    pub(crate) fn drop_old_tombstones(&mut self, store: &mut Store) {
         if self.next_cleanup <= store.now {
             store.queues.policies.drop_old_deletions(store.now);
             self.next_cleanup = store.now + TOMBSTONE_CLEANUP_INTERVAL;
@@ -185,7 +185,7 @@ pub(crate) type FieldValue = (Box<[u8]>, Option<Box<[u8]>>);
 impl Local {
     /// Saves any unsaved policy changes now. Call this before replying OK, so that a restart cannot lose the
     /// change.
-    pub(crate) fn store_policies(&mut self, out: &mut Effects) {
+    pub(crate) fn save_policies(&mut self, out: &mut Effects) {
         if self.policies.due.is_some() {
             self.save_nodes(out);
         }

@@ -43,7 +43,7 @@ impl Local {
         store.agenda.work_by(self.nodes.references.next_check().unwrap_or(UnixMillis::NEVER));
         if !std::mem::replace(&mut policies.keeps_pauses, true) {
             store.queues.policies.mark_all_unsaved();
-            policies.store_soon(store);
+            policies.save_soon(store);
         }
         self.restoring.finish(store, &self.nodes, requeueing)
     }

@@ -163,7 +163,7 @@ impl Policies {
 
     /// Applies a user's row if it is newer than this node's. It is saved in the same step, so that a restart
     /// cannot revive a removed user.
-    pub(crate) fn take_user(&mut self, row: &PolicyRow) {
+    pub(crate) fn apply_user_row(&mut self, row: &PolicyRow) {
         if self.users.map.insert(row) {
             self.users.version += 1;
             self.users.changed.insert(row.queue.clone());
@@ -191,7 +191,7 @@ impl Policies {
         let set = change.set.into_iter().map(|(name, rules)| row(name, Some(rules), Some(stamp)));
         let removed = change.removed.into_iter().map(|name| row(name, None, Some(stamp)));
         let rows: Vec<PolicyRow> = set.chain(removed).collect();
-        rows.iter().for_each(|row| self.take_user(row));
+        rows.iter().for_each(|row| self.apply_user_row(row));
         if let Some(file) = change.file {
             self.users.file = file;
             self.users.map.mark_all_unsaved();

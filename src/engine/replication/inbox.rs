@@ -34,7 +34,7 @@ impl Replicator {
                         .find(&id)
                         .is_none_or(|index| local.store.jobs[index].phase == Phase::Ended)
                     {
-                        local.store.emit(Event::TransferVoid(id));
+                        local.store.emit(Event::TransferredJobEnded(id));
                     }
                 }
             }

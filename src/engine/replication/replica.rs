@@ -269,7 +269,7 @@ pub(super) fn spare_producer(local: &mut Local, sender: NodeIndex, image: &JobIm
         && local.nodes.current().contains(sender)
         && local.store.jobs.find(&image.id).is_none()
     {
-        local.rt.outbox.lack(sender, image.id);
+        local.rt.outbox.report_missing(sender, image.id);
     }
 }
 

@@ -47,7 +47,7 @@ impl Engine {
                 // consecutive duplicates.
                 if self.local.store.agenda.ready.get(served) != Some(&name) {
                     self.delivery.serve_waiters(&mut self.local, name, out);
-                    overflow::make_room(&mut self.local, &mut self.replicator, name, out);
+                    overflow::enforce_capacity(&mut self.local, &mut self.replicator, name, out);
                     self.delivery.apply_limits(&mut self.local, name, out);
                     self.delivery.balance(&mut self.local, name, out);
                 }
@@ -76,7 +76,7 @@ impl Engine {
         let Engine { local, replicator, delivery, searches, features } = self;
         match event {
             Event::Lifecycle(event) => self.broadcast(&event, out),
-            Event::ParkedJobDue(job) => parked_job_due(local, replicator, &job, out),
+            Event::HeldJobDue(job) => parked_job_due(local, replicator, &job, out),
             Event::PreparedJobResolved { job, queue, created, first, was_owner } => {
                 prepared::withdraw_status_checks(
                     local,
@@ -94,9 +94,9 @@ impl Engine {
             Event::JobArrived { queue, created, from } => {
                 delivery.job_arrived(&mut local.store, queue, created, from)
             }
-            Event::ManyDeletions => features.deletions.collect(local, out),
+            Event::TooManyTombstones => features.deletions.collect(local, out),
             Event::PeerHasPolicies => delivery.repeat_lease_reports(&mut local.store),
-            Event::TransferVoid(job) => delivery.seek_again(local, &job, out),
+            Event::TransferredJobEnded(job) => delivery.seek_again(local, &job, out),
             Event::Acquired(_)
             | Event::KeyClaimed { .. }
             | Event::SuspendForKey { .. }
@@ -135,7 +135,7 @@ impl Engine {
         self.replicator.on_lifecycle(&mut self.local, event, out);
         self.delivery.on_lifecycle(&mut self.local, event, out);
         self.searches.on_lifecycle(event);
-        self.features.features_hear(&mut self.local, event, out);
+        self.features.on_lifecycle(&mut self.local, event, out);
     }
 
     /// Unblocks a client that has disconnected, and notifies the component that it was waiting for.
@@ -218,21 +218,23 @@ impl Engine {
             if *id == local.nodes.me() { Some(NodeIndex::MYSELF) } else { local.nodes.find_member(id) }
         };
         match fetch.purpose {
-            Purpose::Page { asked_by, question, cursor, search } => {
+            Purpose::Page { asked_by, request_id, cursor, search } => {
                 let Some(node) = find(&asked_by) else { return };
                 if let Some(page) =
-                    dashboard::answer_page(local, node, (question, cursor, search.as_ref()), &reads, out)
+                    dashboard::answer_page(local, node, (request_id, cursor, search.as_ref()), &reads, out)
                 {
-                    features.pages.page_arrived(local, node, question, &page, out);
+                    features.pages.page_arrived(local, node, request_id, &page, out);
                 }
             }
-            Purpose::Retained { asked_by, question, range } => match find(&asked_by) {
+            Purpose::Retained { asked_by, request_id, range } => match find(&asked_by) {
                 Some(NodeIndex::MYSELF) => {
-                    if let Some(page) = features.readings.answer_myself(local, question, range, &reads, out) {
+                    if let Some(page) =
+                        features.readings.answer_locally(local, request_id, range, &reads, out)
+                    {
                         features.replays.replay_page(local, replicator, searches, page, out);
                     }
                 }
-                Some(node) => read::answer_node(local, node, question, range, &reads, out),
+                Some(node) => read::answer_node(local, node, request_id, range, &reads, out),
                 None => {}
             },
             Purpose::Bulk { asked_by, request } => {

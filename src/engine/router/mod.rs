@@ -1,9 +1,9 @@
 //! [`Engine`], which dispatches each input to the component that handles it, and finishes each step.
 
-mod claims;
 mod events;
 mod inbox;
 mod membership;
+mod memory_check;
 
 use crate::bus::NodesConf;
 use crate::engine::Seed;
@@ -73,7 +73,7 @@ impl Engine {
                 add::add_job(&mut self.local, &mut self.replicator, client, request, out);
             }
             Input::Request { client, ref request }
-                if let Some(refusal) = claims::refusal_of(&mut self.local, request) =>
+                if let Some(refusal) = memory_check::refusal_of(&mut self.local, request) =>
             {
                 out.reply(client, Reply::Refused(refusal));
             }
@@ -216,7 +216,7 @@ impl Engine {
                 }
             }
             Input::Control(Control::Shutdown) => {
-                self.local.store_policies(out);
+                self.local.save_policies(out);
                 ownership::announce_stop(&mut self.local, out)
             }
             Input::Control(Control::Stalled(time)) => {
@@ -244,7 +244,7 @@ impl Engine {
             Input::Control(Control::RecordsLost) => self.replicator.records_were_lost(&mut self.local, out),
             Input::Control(Control::DiskFailing(fails)) => {
                 self.local.store.disk.fails = fails;
-                self.features.resumption.look_for_suspended_jobs(&mut self.local.store);
+                self.features.resumption.scan_for_suspended_jobs(&mut self.local.store);
             }
             Input::Control(Control::WallClock { ahead }) => self.local.store.journal.set_wall_clock(ahead),
         }
@@ -258,8 +258,14 @@ impl Engine {
                 return features.add(local, replicator, searches, client, request, out);
             }
             Request::Key(request) => return self.searches.ask_about_key(&mut self.local, client, &request),
-            Request::WaitJob(request, sight) => {
-                return self.features.end_waits.wait_job(&mut self.local, client, &request, &sight, out);
+            Request::WaitJob(request, restriction) => {
+                return self.features.end_waits.wait_job(
+                    &mut self.local,
+                    client,
+                    &request,
+                    &restriction,
+                    out,
+                );
             }
             Request::FastAck { ids } => self.replicator.fast_ack_jobs(&mut self.local, ids, out),
             Request::DelJob { ids } => self.replicator.delete_jobs(&mut self.local, ids, out),
@@ -308,7 +314,7 @@ impl Engine {
             | Request::QScan { .. }
             | Request::JScan { .. } => {
                 let reply = self.query(request, out);
-                self.local.store.jobs.show_bodies(&reply, out);
+                self.local.store.jobs.request_bodies_for_reply(&reply, out);
                 reply
             }
         };

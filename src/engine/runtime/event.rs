@@ -13,7 +13,7 @@ pub(crate) enum Event {
     /// An event that every component receives.
     Lifecycle(Lifecycle),
     /// A prepared job, or a job that waits to fan out, is due.
-    ParkedJobDue(JobId),
+    HeldJobDue(JobId),
     /// A prepared job was committed or has ended. `first` is the time from `created` to its first status
     /// check.
     PreparedJobResolved { job: JobId, queue: Box<[u8]>, created: UnixMillis, first: Millis, was_owner: bool },
@@ -32,7 +32,7 @@ pub(crate) enum Event {
     /// A job was transferred from the queue of another node.
     JobArrived { queue: QueueId, created: UnixMillis, from: NodeIndex },
     /// A job that another node has sent for this node's workers has already ended.
-    TransferVoid(JobId),
+    TransferredJobEnded(JobId),
     /// A job has come from another node into a queue that is a topic.
     ImportedIntoTopic(JobId),
     /// The job for a deduplication key is created and replicated.
@@ -54,7 +54,7 @@ pub(crate) enum Event {
     /// A node that waits at its startup barrier has been sent all policies.
     PeerHasPolicies,
     /// The policy map has so many tombstones that some should be dropped early.
-    ManyDeletions,
+    TooManyTombstones,
     /// A holder may not have created its replicas when a job with this creation time fanned out.
     FanOutUnconfirmed { node: NodeIndex, created: Ctime },
     /// A request for a unique job, for which a replay or a schedule waits, has succeeded or failed.

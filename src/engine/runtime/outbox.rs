@@ -42,7 +42,7 @@ impl Outbox {
         }
     }
 
-    pub(crate) fn lack(&mut self, node: NodeIndex, job: JobId) {
+    pub(crate) fn report_missing(&mut self, node: NodeIndex, job: JobId) {
         let messages = self.0.entry(node.0).or_default();
         match messages.last_mut() {
             Some(Message::LackJobs { jobs }) if jobs.len() < MAX_JOBS_PER_MESSAGE => jobs.push(job),

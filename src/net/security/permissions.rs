@@ -149,13 +149,14 @@ impl Security {
             Request::Show { id, .. } => {
                 *id = id.filter(|id| user.may_read(engine.queue_of(id).unwrap_or(b"*")))
             }
-            Request::WaitJob(wait, sight) if !user.may_read(b"*") => {
+            Request::WaitJob(wait, restriction) if !user.may_read(b"*") => {
                 let ids = wait.ids.iter().filter_map(|id| JobId::parse(id).ok());
                 // A job whose holder is out of reach may be the user's own, and must not be reported as unknown.
-                sight.hidden.extend(ids.filter(|id| {
+                restriction.hidden.extend(ids.filter(|id| {
                     self.lookups.queue_of(id, engine).is_none() && !self.lookups.may_be_out_of_reach(id)
                 }));
-                sight.payer = user.patterns().find(|name| engine.policies().has_tenant(name)).map(Into::into);
+                restriction.payer =
+                    user.patterns().find(|name| engine.policies().has_tenant(name)).map(Into::into);
             }
             Request::Topic(TopicRequest::Bind { queue, .. }, binder) if !user.may_read(queue) => {
                 *binder = Binder::Writer;

@@ -139,7 +139,7 @@ impl NodesSaver {
 
     fn continue_compaction(&mut self, engine: &Engine) {
         if let Some(Compaction { walk, rows, is_complete: is_complete @ false, .. }) = &mut self.compaction {
-            *is_complete = !walk.go_on(engine.stored(), |row| NodesConf::write_row(rows, &row));
+            *is_complete = !walk.next_batch(engine.stored(), |row| NodesConf::write_row(rows, &row));
         }
     }
 

@@ -99,7 +99,7 @@ impl Searches {
                         Some(image) => Reply::Job(Box::new(show::details_of_image(&local.store, image))),
                         None => local.show(Some(id)),
                     };
-                    local.store.jobs.show_bodies(&reply, out);
+                    local.store.jobs.request_bodies_for_reply(&reply, out);
                     answer_key(client, reply, out);
                 }
                 KeyOperation::Cancel => {

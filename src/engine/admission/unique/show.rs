@@ -10,7 +10,7 @@ use crate::types::{Body, BodyArg, JobId, JobImage, Span32};
 /// Builds the image of a job or its outcome, for a client of another node.
 pub(super) fn image_for_show(local: &Local, id: JobId, out: &mut Effects) -> Option<JobImage<'static>> {
     let Reply::Job(details) = local.show(Some(id)) else { return None };
-    local.store.jobs.show_body(&details, out);
+    local.store.jobs.request_body_for_details(&details, out);
     Some(JobImage {
         id,
         state: details.state as u8,

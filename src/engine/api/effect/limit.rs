@@ -88,7 +88,7 @@ impl Effects {
     }
 
     /// Returns the budget for a reply that is built incrementally.
-    pub(crate) fn reply_room(&self) -> ReplyBudget {
+    pub(crate) fn reply_budget(&self) -> ReplyBudget {
         ReplyBudget(Some(self.reply_size.limit))
     }
 

@@ -115,7 +115,7 @@ impl Effects {
     }
 
     /// Requests the spilled body of a job whose details are in a reply or message.
-    pub(crate) fn show_body(&mut self, id: JobId, at: SpilledBody) {
+    pub(crate) fn request_body_for_details(&mut self, id: JobId, at: SpilledBody) {
         let index = self.add_read(&id, at);
         self.spilled.get_or_insert_default().shown.insert(id, index);
     }

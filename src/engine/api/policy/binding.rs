@@ -45,6 +45,6 @@ pub(crate) const BIND: &[u8] = b"bind/";
 const BOUND_BY_WRITER: &[u8] = b"bound-by-writer/";
 
 /// Whether a policy field is a binding, or marks one as made by a writer.
-pub(crate) fn is_of_binding(field: &[u8]) -> bool {
+pub(crate) fn is_binding_field(field: &[u8]) -> bool {
     field.starts_with(BIND) || field.starts_with(BOUND_BY_WRITER)
 }

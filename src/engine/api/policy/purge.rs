@@ -21,7 +21,7 @@ pub(crate) const PURGED_WHERE: &[u8] = b"purged-until where ";
 pub(crate) const PURGED_WHERE_TEXT: &[u8] = b"purged-until where-text ";
 
 /// Whether a field holds the time of a purge, with a filter or without.
-pub(crate) fn is_of_purge(field: &[u8]) -> bool {
+pub(crate) fn is_purge_field(field: &[u8]) -> bool {
     field.starts_with(PolicyField::PurgedUntil.name().as_bytes())
 }
 

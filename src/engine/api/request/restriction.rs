@@ -21,7 +21,7 @@ impl Restriction {
 
 /// The ACL restrictions on a WAITJOB from a user that may use only some queues.
 #[derive(Debug, Default)]
-pub struct Sight {
+pub struct WaitRestriction {
     /// The jobs that the user may not see. They are treated as if no node knew them.
     pub(crate) hidden: BTreeSet<JobId>,
     /// A name within the user's tenant. That tenant is charged for waiting on jobs whose queue is unknown.

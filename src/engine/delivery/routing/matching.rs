@@ -136,7 +136,7 @@ impl Delivery {
         };
         let (coordinator, now) = (local.coordinator(name), local.store.now);
         let is_silent = coordinator
-            .is_some_and(|coordinator| !local.coordinators.takes_part(&local.nodes, &coordinator, now));
+            .is_some_and(|coordinator| !local.coordinators.is_available(&local.nodes, &coordinator, now));
         for place in
             coordinator.into_iter().chain(fallback_coordinator(local, name, rank.max(is_silent.into())))
         {
@@ -238,7 +238,7 @@ impl Delivery {
                 .traffic_mut(now)
                 .demand
                 .directory
-                .next_pair(now, |node| local.coordinators.takes_part(&local.nodes, node, now))
+                .next_pair(now, |node| local.coordinators.is_available(&local.nodes, node, now))
         {
             let call = Matching::Call { node: pair.seeker, jobs: pair.jobs, is_poll: false };
             if !self.send_match(local, pair.holder, name, call, out) {
@@ -279,7 +279,7 @@ impl Delivery {
         while let Some(queue) = local.store.queues.queue_mut(name)
             && let Some((holder, jobs)) =
                 queue.traffic_mut(now).demand.directory.take_for_poll(wanted, now, |holder| {
-                    *holder != node && local.coordinators.takes_part(&local.nodes, holder, now)
+                    *holder != node && local.coordinators.is_available(&local.nodes, holder, now)
                 })
         {
             if self.send_match(local, holder, name, Matching::Call { node, jobs, is_poll: true }, out) {
@@ -309,7 +309,7 @@ impl Delivery {
             return;
         }
         // One that is just back may not have said yet that it understands all that comes with a job.
-        let is_able = local.coordinators.takes_part(&local.nodes, &node, now);
+        let is_able = local.coordinators.is_available(&local.nodes, &node, now);
         let receiver = local.nodes.find_member(&node).filter(|_| is_able);
         let mut going = 0;
         let demand =
@@ -471,7 +471,7 @@ fn has_batch_polls(local: &Local) -> bool {
 
 /// The node that hears a word too when it is repeated for the nth time: all others in turn, in the order of the name.
 fn fallback_coordinator(local: &Local, name: QueueId, nth: usize) -> Option<NodeId> {
-    let nodes = Some(local.coordinators.possible_places()).filter(|nodes| nth > 0 && nodes.len() > 1)?;
+    let nodes = Some(local.coordinators.candidates()).filter(|nodes| nth > 0 && nodes.len() > 1)?;
     let order = local.nodes.ranked(RendezvousKey::of_queue(local.store.queues.name(name)), nodes);
     Some(local.nodes.id(order[1 + (nth - 1) % (order.len() - 1)]))
 }

@@ -13,7 +13,7 @@ use crate::engine::api::reply::PartialCause;
 use crate::engine::api::request::Order;
 use crate::engine::api::spill::Purpose;
 use crate::engine::api::{ClientId, Effects, Outgoing, Refusal, Reply};
-use crate::engine::features::query::sieve::Sieve;
+use crate::engine::features::query::matcher::JobMatcher;
 use crate::engine::local::Local;
 use crate::engine::replication::{Replicator, handoff};
 use crate::engine::runtime::{Gather, Gathered, WaitsFor};
@@ -254,7 +254,7 @@ impl BulkOperations {
     ) {
         for mut task in std::mem::take(&mut self.tasks) {
             if task.next_at <= local.store.now && task.scan.is_running() {
-                run_piece(local, replicator, &mut task, &BodyReads::default(), out);
+                run_batch(local, replicator, &mut task, &BodyReads::default(), out);
             }
             if task.scan.is_running() {
                 self.tasks.push(task);
@@ -284,7 +284,7 @@ impl BulkOperations {
         out: &mut Effects,
     ) {
         if let Some(task) = self.tasks.iter_mut().find(|task| (task.asked_by, task.request) == which) {
-            run_piece(local, replicator, task, reads, out);
+            run_batch(local, replicator, task, reads, out);
             local.store.agenda.work_by(task.next_at);
             self.continue_bulk(local, replicator, out);
         }
@@ -336,7 +336,7 @@ impl BulkOperations {
     }
 }
 
-fn run_piece(
+fn run_batch(
     local: &mut Local,
     replicator: &mut Replicator,
     task: &mut Task,
@@ -352,11 +352,11 @@ fn run_piece(
     // first attempt.
     let slots =
         if task.search.text.is_empty() { local.store.agenda.scan_slots.take() } else { SLOTS_SEARCHED };
-    let (sieve, mut scan) = (Sieve::new(local, &task.search, reads), task.scan);
+    let (matcher, mut scan) = (JobMatcher::new(local, &task.search, reads), task.scan);
     let is_wanted = |job: &Job| {
         job.ctime <= task.created_until
             && !(job.is_held() && handoff::is_replaced(&local.store, &job.id))
-            && sieve.sift(local, job).is_some()
+            && matcher.sort_time_if_match(local, job).is_some()
             && !local.store.is_purged(job)
     };
     let mut found = Vec::new();
@@ -371,7 +371,7 @@ fn run_piece(
     } else {
         scan.visit(&local.store.jobs, slots, |index, job| {
             found.extend(is_wanted(job).then_some(index));
-            found.len() < MOST_AT_ONCE && !sieve.is_exhausted()
+            found.len() < MOST_AT_ONCE && !matcher.is_exhausted()
         });
     }
     if reads.fetch_missing(|| Purpose::Bulk { asked_by: task.asked_by, request: task.request }, out) {

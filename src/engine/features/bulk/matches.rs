@@ -137,7 +137,7 @@ impl Shipments {
         }
     }
 
-    pub(crate) fn go_on_shipping(&mut self, local: &mut Local, out: &mut Effects) {
+    pub(crate) fn continue_shipping(&mut self, local: &mut Local, out: &mut Effects) {
         let mut shipments = std::mem::take(&mut self.0);
         shipments.sort_by_key(|shipment| shipment.next_at);
         let mut turns = 0..SHIPMENTS_AT_ONCE;

@@ -20,8 +20,8 @@ use super::matches::{Matches, SEARCH_EVERY, SEARCH_PAUSE, matches_request};
 use crate::bus::internal::Message;
 use crate::bus::{Features, MAX_JOBS};
 use crate::engine::admission::admit::{self, Spec};
+use crate::engine::admission::capacity;
 use crate::engine::admission::origin::Origin;
-use crate::engine::admission::room;
 use crate::engine::api::request::{MoveJobs, Restriction};
 use crate::engine::api::{AddJob, Effects, Refusal, Reply};
 use crate::engine::features::task_limit::{self, UserTask};
@@ -156,7 +156,7 @@ impl Moves {
             (MoveJobs::Start { .. }, Some(at)) if tasks[at].is_running => Reply::Refused(Refusal::IsMoving),
             (MoveJobs::Start { to, count, rate, filter }, known) => {
                 known.into_iter().for_each(|at| drop(tasks.remove(at)));
-                if !task_limit::make_room(tasks, restriction.as_deref()) {
+                if !task_limit::make_space_for_task(tasks, restriction.as_deref()) {
                     return Reply::Refused(Refusal::TooManyMoves);
                 }
                 local.store.spill.for_filters.forget_failed_reads();
@@ -288,7 +288,8 @@ fn move_some(local: &mut Local, replicator: &mut Replicator, task: &mut Task, ou
         };
         let (order, source) = (local.store.jobs[job].order(), local.store.jobs[job].id);
         task.last_job_at = local.store.now;
-        if task.collection == Collection::NotNeededYet && is_letter_of_group(local.store.jobs.extras_at(job))
+        if task.collection == Collection::NotNeededYet
+            && is_grouped_dead_letter(local.store.jobs.extras_at(job))
         {
             task.collection = Collection::Awaits { nodes: local.nodes.members(), ask_at: local.store.now };
             continue;
@@ -296,8 +297,9 @@ fn move_some(local: &mut Local, replicator: &mut Replicator, task: &mut Task, ou
         task.refusal = move_job(local, replicator, job, &to, out).err();
         let is_unreadable =
             || matches!(local.store.spill.for_filters.body_of(&local.store.jobs[job]), Some(Err(_)));
-        let is_final =
-            |why: &mut Refusal| *why == room::NEVER_FITS || *why == Refusal::BodyBeingRead && is_unreadable();
+        let is_final = |why: &mut Refusal| {
+            *why == capacity::NEVER_FITS || *why == Refusal::BodyBeingRead && is_unreadable()
+        };
         if task.refusal.take_if(is_final).is_some() {
             task.refused.insert(local.store.jobs[job].id);
             continue;
@@ -317,7 +319,7 @@ fn move_some(local: &mut Local, replicator: &mut Replicator, task: &mut Task, ou
     task.next_at = local.store.now + Millis(1);
 }
 
-fn is_letter_of_group(extras: &Extras<'_>) -> bool {
+fn is_grouped_dead_letter(extras: &Extras<'_>) -> bool {
     extras.get(DEAD_LETTER).is_some() && extras.get(GROUP).is_some()
 }
 
@@ -352,8 +354,10 @@ fn next_to_move(store: &mut Store, task: &mut Task) -> Option<(JobIndex, Vec<u8>
     let keeps_order = store.now.since(task.last_job_at) < GROUP_TIMEOUT;
     let mut destination = |index: JobIndex| {
         let job = &store.jobs[index];
-        let to =
-            task.to.as_deref().or(died_in(store.jobs.extras(job)).filter(|queue| *queue != &*task.from))?;
+        let to = task
+            .to
+            .as_deref()
+            .or(original_queue(store.jobs.extras(job)).filter(|queue| *queue != &*task.from))?;
         if task.restriction.as_ref().is_some_and(|restriction| !restriction.may_write(to)) {
             task.has_skipped = true;
             return None;
@@ -440,7 +444,7 @@ pub(crate) fn move_job(
         retry: Some(job.retry()),
         ..admit::derived_job(&local.store, index, to, local.store.jobs.extras(job).for_another_job())
     };
-    let home = died_in(&next.extras).map(<[u8]>::to_vec);
+    let home = original_queue(&next.extras).map(<[u8]>::to_vec);
     let is_home = home.as_deref() == Some(to);
     if let Some(home) =
         home.filter(|_| is_home || (next.extras.get(DEAD_LETTER).is_some() && !to.ends_with(DEAD_SUFFIX)))
@@ -474,6 +478,6 @@ pub(crate) fn move_job(
 }
 
 /// Returns the queue in which a job was dead-lettered, if it is or was a dead letter.
-fn died_in<'a>(extras: &'a Extras<'_>) -> Option<&'a [u8]> {
+fn original_queue<'a>(extras: &'a Extras<'_>) -> Option<&'a [u8]> {
     dead_letter_source(extras).or(extras.get(ORIGINAL_QUEUE))
 }

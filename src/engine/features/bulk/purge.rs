@@ -145,7 +145,7 @@ impl Purges {
     }
 
     /// Starts or continues the pass over all jobs, if one is needed.
-    pub(crate) fn go_on_purging(
+    pub(crate) fn continue_purging(
         &mut self,
         local: &mut Local,
         replicator: &mut Replicator,
@@ -228,6 +228,6 @@ pub(crate) fn purge(local: &mut Local, queue: &[u8], filter: Option<&Filter>, ou
     let values = [(field, Some(value))].into_iter().chain(redundant.into_iter().map(|field| (field, None)));
     local.store.journal.hold_replies(Hold::Policy);
     publish::change_policy(local, queue, values.collect(), out);
-    local.store_policies(out);
+    local.save_policies(out);
     Reply::Ok
 }

@@ -86,7 +86,7 @@ impl Turns {
     /// Records that one of the user's operations has ended.
     pub(super) fn end(&mut self, store: &mut Store, user: UserName) {
         match self.by_user.get_mut(&user) {
-            Some(own) if own.waiting.is_empty() => self.free_place(&user),
+            Some(own) if own.waiting.is_empty() => self.release_slot(&user),
             _ => {
                 self.ended.push_back(user);
                 store.agenda.work_by(store.now);
@@ -94,7 +94,7 @@ impl Turns {
         }
     }
 
-    fn free_place(&mut self, user: &[u8]) {
+    fn release_slot(&mut self, user: &[u8]) {
         let own = self.by_user.get_mut(user).expect("it has a running operation");
         own.running -= 1;
         if own.running == 0 {
@@ -116,7 +116,7 @@ impl Turns {
                 store.release(reservation);
                 return Some((call, user, deadline));
             }
-            self.free_place(&user);
+            self.release_slot(&user);
         }
     }
 

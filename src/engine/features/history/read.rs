@@ -140,7 +140,7 @@ impl RetainedReads {
         self.read_page(local, Reader::Client(client), request, out);
     }
 
-    /// Starts a read. Returns the page if the read is for a replay and finishes at once, as `answer_myself` and
+    /// Starts a read. Returns the page if the read is for a replay and finishes at once, as `answer_locally` and
     /// `kept_message` also do.
     pub(super) fn read_page(
         &mut self,
@@ -176,11 +176,11 @@ impl RetainedReads {
             self.rounds.begin(reading, members, asked, local.store.now + ANSWER_TIMEOUT) | ACCEPTS_BOUNDARY;
         local.store.agenda.work_by(local.store.now + ANSWER_TIMEOUT);
         local.nodes.send_all(asked, &Message::AskKept { question, queue, from, to, count, filter }, out);
-        self.answer_myself(local, question, range, &BodyReads::default(), out)
+        self.answer_locally(local, question, range, &BodyReads::default(), out)
     }
 
     /// Adds this node's own answer to a round, as soon as its spilled bodies are read.
-    pub(crate) fn answer_myself(
+    pub(crate) fn answer_locally(
         &mut self,
         local: &mut Local,
         question: u64,
@@ -332,7 +332,7 @@ fn answer(
 ) -> Option<Answer> {
     let max_examined = if question & ACCEPTS_BOUNDARY == 0 { usize::MAX } else { MAX_EXAMINED };
     let answer = read_local(&local.store, &range, max_examined, reads);
-    let again = || Purpose::Retained { asked_by: local.nodes.id(asked_by), question, range };
+    let again = || Purpose::Retained { asked_by: local.nodes.id(asked_by), request_id: question, range };
     (!reads.fetch_missing(again, out) && !reads.has_failed()).then_some(answer)
 }
 

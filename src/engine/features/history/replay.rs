@@ -8,7 +8,7 @@
 use std::collections::BTreeMap;
 
 use super::read::{Page, Reader, RetainedReads, RetainedRows};
-use crate::engine::admission::room;
+use crate::engine::admission::capacity;
 use crate::engine::admission::unique::Searches;
 use crate::engine::api::policy::binding::Binding;
 use crate::engine::api::request::Restriction;
@@ -206,7 +206,7 @@ impl Replays {
         }
         let (from, to) = running.map_or((from, to), |task| (from.min(task.from), to.max(task.to)));
         known.into_iter().for_each(|at| drop(tasks.remove(at)));
-        if !task_limit::make_room(tasks, restriction.as_deref()) {
+        if !task_limit::make_space_for_task(tasks, restriction.as_deref()) {
             return out.reply(client, Reply::Refused(Refusal::TooManyReplays));
         }
         self.last_number += 1;
@@ -319,9 +319,9 @@ impl Replays {
         if added > task.replayed_of_page {
             (task.replayed_of_page, task.progress_at) = (added, local.store.now);
         }
-        task.is_partial |= result == Err(room::NEVER_FITS);
+        task.is_partial |= result == Err(capacity::NEVER_FITS);
         match result {
-            Err(why) if why != room::NEVER_FITS => task.waiting = Some(why.reason()),
+            Err(why) if why != capacity::NEVER_FITS => task.waiting = Some(why.reason()),
             _ => {
                 if let Some(job) = task.take_job((request & ((1 << LANE_BITS) - 1)) as usize) {
                     searches.add_unique(local, replicator, None, job, out);

@@ -26,7 +26,7 @@ pub(crate) fn compare_policies(local: &mut Local, node: NodeIndex, out: &mut Eff
     if knows_nothing || !local.nodes.members_with(Features::SKIPS).contains(node) {
         return;
     }
-    local.policies.tidy(&mut local.store);
+    local.policies.drop_old_tombstones(&mut local.store);
     publish::note_deletions(&mut local.store);
     let digests = vec![sum(&own_digests(local))];
     local.nodes.send(node, Outgoing::Other(Box::new(Message::PolicyDigests { digests })), out);
@@ -74,7 +74,7 @@ pub(crate) fn policies_message(local: &mut Local, deletions: &Deletions, rows: &
     for row in rows.iter().filter(|row| row.stamp.is_some()) {
         if row.is_of_user() {
             if local.policies.users.are_shared {
-                local.policies.take_user(row);
+                local.policies.apply_user_row(row);
             }
             continue;
         }
@@ -89,7 +89,7 @@ pub(crate) fn policies_message(local: &mut Local, deletions: &Deletions, rows: &
     }
     for (name, is_schedule) in changed {
         if is_schedule {
-            local.policies.schedule_was_told(&mut local.store, name);
+            local.policies.on_schedule_received(&mut local.store, name);
         } else {
             local.policies.changed(&mut local.store, name);
         }

@@ -5,8 +5,8 @@ pub(crate) mod gossip;
 pub(crate) mod publish;
 pub(crate) mod transfers;
 
-use crate::engine::api::policy::binding::is_of_binding;
-use crate::engine::api::policy::purge::is_of_purge;
+use crate::engine::api::policy::binding::is_binding_field;
+use crate::engine::api::policy::purge::is_purge_field;
 use crate::engine::api::request::QConf;
 use crate::engine::api::request::topics::TopicRequest;
 use crate::engine::api::schedule::CronRequest;
@@ -24,7 +24,7 @@ use crate::types::{Millis, UnixMillis};
 pub(crate) fn qconf(local: &mut Local, request: QConf<'_>, out: &mut Effects) -> Reply {
     match request {
         QConf::Set { queue, values } => {
-            if !has_room(&local.store, queue, &values) {
+            if !has_capacity_for_values(&local.store, queue, &values) {
                 return Reply::Refused(Refusal::PoliciesFull);
             }
             let ended = if values.chunks(1).any(resumes) {
@@ -42,7 +42,7 @@ pub(crate) fn qconf(local: &mut Local, request: QConf<'_>, out: &mut Effects) ->
             });
             let values = values.chain(ended).collect();
             publish::change_policy(local, queue, values, out);
-            local.store_policies(out);
+            local.save_policies(out);
             Reply::Ok
         }
         QConf::Del { queue, fields } => delete(local, queue, &fields, out),
@@ -51,8 +51,9 @@ pub(crate) fn qconf(local: &mut Local, request: QConf<'_>, out: &mut Effects) ->
         }
         QConf::List => {
             let rows = local.store.queues.policies.rows();
-            let rows = rows
-                .filter(|row| row.stamp.is_some() && !is_of_schedule(row.field) && !is_of_binding(row.field));
+            let rows = rows.filter(|row| {
+                row.stamp.is_some() && !is_of_schedule(row.field) && !is_binding_field(row.field)
+            });
             let rows = rows.filter_map(|row| {
                 Some(vec![row.queue.into_owned(), row.field.to_vec(), row.value?.to_vec()])
             });
@@ -102,9 +103,9 @@ fn delete(local: &mut Local, queue: &[u8], fields: &[PolicyField], out: &mut Eff
         }
         // Purges, tenant limits and bindings are kept: purged jobs must not return, a tenant's users must not lift its
         // limits, and bindings are removed with QUNBIND.
-        !is_of_purge(name)
+        !is_purge_field(name)
             && PolicyField::named(name).is_none_or(|field| !PolicyField::OF_TENANTS.contains(&field))
-            && !is_of_binding(name)
+            && !is_binding_field(name)
     };
     let mut names = local.store.queues.policies.fields_of(queue);
     names.retain(|name| is_deleted(name));
@@ -116,7 +117,7 @@ fn delete(local: &mut Local, queue: &[u8], fields: &[PolicyField], out: &mut Eff
         names.dedup();
     }
     publish::change_policy(local, queue, names.into_iter().map(|name| (name, None)).collect(), out);
-    local.store_policies(out);
+    local.save_policies(out);
     Reply::Int(count)
 }
 
@@ -137,7 +138,7 @@ pub(crate) fn pause(
             && local.store.queues.policies.inherited(name).pause == PauseState::NONE;
         let value: Option<Box<[u8]>> = (!needs_none).then(|| state.word().as_bytes().into());
         let field = PolicyField::Pause;
-        if !has_room(&local.store, name, &[(field, state.word().as_bytes().into())]) {
+        if !has_capacity_for_values(&local.store, name, &[(field, state.word().as_bytes().into())]) {
             return Reply::Refused(Refusal::PoliciesFull);
         }
         publish::change_policy(local, name, vec![(field.name().as_bytes().into(), value)], out);
@@ -148,7 +149,7 @@ pub(crate) fn pause(
         let ended = end_of_timed_pauses(&local.store, name);
         publish::change_policy(local, name, ended, out);
     }
-    local.policies.at_once();
+    local.policies.save_now();
     Reply::Pause(local.store.queues.policies.policy_of(name).pause)
 }
 
@@ -186,7 +187,7 @@ fn end_of_timed_pauses(store: &Store, name: &[u8]) -> Vec<FieldValue> {
 
 /// Whether the policy map has space for these values. A queue can always be resumed, and a full map still accepts
 /// pauses and changes of existing values.
-fn has_room(store: &Store, name: &[u8], values: &[(PolicyField, Box<[u8]>)]) -> bool {
+fn has_capacity_for_values(store: &Store, name: &[u8], values: &[(PolicyField, Box<[u8]>)]) -> bool {
     let (policies, bytes) = (&store.queues.policies, growth(store, name, values));
     resumes(values)
         || policies.has_capacity_for(bytes)

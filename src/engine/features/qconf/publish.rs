@@ -53,6 +53,6 @@ fn send_rows(local: &mut Local, rows: &[PolicyRow], out: &mut Effects) -> NodeSe
 /// Triggers the collection of tombstones in this step, if there are many.
 pub(super) fn note_deletions(store: &mut Store) {
     if store.queues.policies.has_many_deletions() {
-        store.emit(Event::ManyDeletions);
+        store.emit(Event::TooManyTombstones);
     }
 }

@@ -13,8 +13,8 @@
 
 use std::collections::BTreeMap;
 
+use super::matcher::JobMatcher;
 use super::scan::active_part;
-use super::sieve::Sieve;
 use super::{global, summaries};
 use crate::bus::internal::Message;
 use crate::engine::api::request::AskPiece;
@@ -71,7 +71,7 @@ pub(crate) fn nodes_to_ask(local: &Local) -> (Vec<NodeId>, u64) {
 }
 
 /// Returns the index of the node `id`, which may be this one, if it can be asked.
-pub(crate) fn answering_row(local: &Local, id: &NodeId) -> Option<NodeIndex> {
+pub(crate) fn responsive_index(local: &Local, id: &NodeId) -> Option<NodeIndex> {
     local.nodes.timely().iter().chain([NodeIndex::MYSELF]).find(|node| local.nodes.id(*node) == *id)
 }
 
@@ -98,7 +98,7 @@ pub(crate) fn ask_node(
 pub(crate) fn ask_piece(local: &mut Local, asked: &AskPiece, out: &mut Effects) {
     let AskPiece { node, question, cursor, ref search } = *asked;
     let request = (question, cursor, search.as_ref());
-    if let Some(piece) = answering_row(local, &node).and_then(|node| ask_node(local, node, request, out)) {
+    if let Some(piece) = responsive_index(local, &node).and_then(|node| ask_node(local, node, request, out)) {
         out.reply(ClientId::NOBODY, Reply::Piece { question, piece: Box::new(piece) });
     }
 }
@@ -112,10 +112,10 @@ pub(crate) fn answer_page(
     reads: &BodyReads,
     out: &mut Effects,
 ) -> Option<Piece<'static>> {
-    let piece = piece(local, cursor, search, reads);
+    let piece = build_page(local, cursor, search, reads);
     let again = || Purpose::Page {
         asked_by: local.nodes.id(asked_by),
-        question,
+        request_id: question,
         cursor,
         search: search.map(JobSearch::to_static),
     };
@@ -133,11 +133,16 @@ pub(crate) fn answer_page(
     None
 }
 
-fn piece(local: &Local, cursor: u64, search: Option<&JobSearch<'_>>, reads: &BodyReads) -> Piece<'static> {
+fn build_page(
+    local: &Local,
+    cursor: u64,
+    search: Option<&JobSearch<'_>>,
+    reads: &BodyReads,
+) -> Piece<'static> {
     let Some(search) = search else {
         return match cursor {
-            ..FIRST_QUEUE => piece_of_tallies(local, cursor),
-            FIRST_QUEUE..FIRST_FAILURE => piece_of_queues(&local.store, cursor - FIRST_QUEUE),
+            ..FIRST_QUEUE => page_of_tallies(local, cursor),
+            FIRST_QUEUE..FIRST_FAILURE => page_of_queues(&local.store, cursor - FIRST_QUEUE),
             FIRST_FAILURE..FIRST_ACTIVITY => summaries::page_of_failures(local, cursor - FIRST_FAILURE),
             FIRST_ACTIVITY.. => {
                 let first = usize::try_from(cursor - FIRST_ACTIVITY).unwrap_or(usize::MAX);
@@ -147,24 +152,24 @@ fn piece(local: &Local, cursor: u64, search: Option<&JobSearch<'_>>, reads: &Bod
     };
     let criteria = Criteria::decode(&search.text);
     match criteria.job_id() {
-        _ if !criteria.ids.is_empty() => piece_of_states(&local.store, criteria.ids),
-        Some(id) if criteria.contains.is_empty() => piece_about(local, id, BODY_OF_ONE, reads),
-        Some(id) => piece_about(local, id, LONG_BODY_OF_ONE, reads),
-        None if cursor >= FIRST_OUTCOME => piece_of_outcomes(local, cursor, search, reads),
-        None => piece_of_jobs(local, cursor, search, reads),
+        _ if !criteria.ids.is_empty() => page_of_states(&local.store, criteria.ids),
+        Some(id) if criteria.contains.is_empty() => page_about_job(local, id, BODY_OF_ONE, reads),
+        Some(id) => page_about_job(local, id, LONG_BODY_OF_ONE, reads),
+        None if cursor >= FIRST_OUTCOME => page_of_outcomes(local, cursor, search, reads),
+        None => page_of_jobs(local, cursor, search, reads),
     }
 }
 
 /// Builds a page of the counters that queues maintain. Transfers between nodes are excluded, because the pages of all
 /// nodes are added up.
-fn piece_of_queues(store: &Store, first: u64) -> Piece<'static> {
+fn page_of_queues(store: &Store, first: u64) -> Piece<'static> {
     let first = usize::try_from(first).unwrap_or(usize::MAX);
     let end = first.saturating_add(QUEUES).min(store.queues.slots());
     let queues = (first..end).filter_map(|slot| store.queues.slot(slot));
     let queues = queues.map(|(id, queue)| {
         let (jobs_in, jobs_out) = queue.throughput();
-        // `piece_of_tallies` has already counted the delayed jobs.
-        QueueFigures { jobs_in, jobs_out, delayed: 0, ..global::figures_of(store, id, queue) }
+        // `page_of_tallies` has already counted the delayed jobs.
+        QueueFigures { jobs_in, jobs_out, delayed: 0, ..global::statistics_of(store, id, queue) }
     });
     Piece {
         next: if end < store.queues.slots() { FIRST_QUEUE + end as u64 } else { 0 },
@@ -175,14 +180,14 @@ fn piece_of_queues(store: &Store, first: u64) -> Piece<'static> {
 
 /// Builds a page of the counts that queues do not maintain: delayed jobs, retrying jobs, dead letters, and in-flight
 /// jobs of queues that were retired for being idle.
-fn piece_of_tallies(local: &Local, cursor: u64) -> Piece<'static> {
+fn page_of_tallies(local: &Local, cursor: u64) -> Piece<'static> {
     let mut tallies: BTreeMap<u32, QueueFigures> = BTreeMap::new();
     let mut dead: BTreeMap<&[u8], u64> = BTreeMap::new();
     let reachable = local.nodes.timely();
     let next = local.store.jobs.scan(cursor, JOBS, |_, job| {
         let part = part_of(&local.store, job);
         let letter = dead_letter_source(local.store.jobs.extras(job));
-        if (part.is_some() || letter.is_some()) && whereabouts(local, job, reachable).is_some() {
+        if (part.is_some() || letter.is_some()) && reported_state(local, job, reachable).is_some() {
             let tally = tallies.entry(job.queue.0).or_default();
             match part {
                 Some(ActiveJob::Delayed) => tally.delayed += 1,
@@ -212,7 +217,7 @@ fn piece_of_tallies(local: &Local, cursor: u64) -> Piece<'static> {
 }
 
 /// Builds a page with the job `id` in any state, even if this node holds only a replica.
-fn piece_about(local: &Local, id: JobId, body_limit: usize, reads: &BodyReads) -> Piece<'static> {
+fn page_about_job(local: &Local, id: JobId, body_limit: usize, reads: &BodyReads) -> Piece<'static> {
     let store = &local.store;
     let job = match (store.jobs.find(&id), store.outcomes.get(&id)) {
         (_, Some(outcome)) => Some(found_outcome(id, &outcome.extras)),
@@ -231,7 +236,7 @@ fn piece_about(local: &Local, id: JobId, body_limit: usize, reads: &BodyReads) -
 }
 
 /// Lists the state and queue of each job in `ids` that this node knows, without bodies and results.
-fn piece_of_states(store: &Store, ids: &[u8]) -> Piece<'static> {
+fn page_of_states(store: &Store, ids: &[u8]) -> Piece<'static> {
     let only = |extras: &Extras<'_>| {
         let kept = extras.iter().filter(|(tag, _)| [ENDED, ENDED_AT, ENDED_IN, DEAD_LETTER].contains(tag));
         Extras::of(&kept.collect::<Vec<_>>())
@@ -245,7 +250,7 @@ fn piece_of_states(store: &Store, ids: &[u8]) -> Piece<'static> {
             state: part_of(store, job).map_or(job.state() as u8, |part| part as u8),
             queue: store.queues.name_of(job)?.to_vec().into(),
             extras: only(store.jobs.extras(job)),
-            ..nothing_but(id)
+            ..empty_image(id)
         };
         Some(FoundJob { at: job.ctime, size: 0, job: image })
     };
@@ -254,11 +259,11 @@ fn piece_of_states(store: &Store, ids: &[u8]) -> Piece<'static> {
 }
 
 /// Builds a page of the unfinished jobs that match the search.
-fn piece_of_jobs(local: &Local, cursor: u64, search: &JobSearch<'_>, reads: &BodyReads) -> Piece<'static> {
+fn page_of_jobs(local: &Local, cursor: u64, search: &JobSearch<'_>, reads: &BodyReads) -> Piece<'static> {
     // `prefix*` selects several queues, as a tenant's dashboard needs it. Bulk operations take names literally.
     let prefix = search.queue.as_deref().and_then(|queue| queue.strip_suffix(b"*"));
     let any_queue = JobSearch { queue: None, ..search.clone() };
-    let sieve = Sieve::new(local, if prefix.is_some() { &any_queue } else { search }, reads);
+    let matcher = JobMatcher::new(local, if prefix.is_some() { &any_queue } else { search }, reads);
     let queue_of = |job: &Job| {
         dead_letter_source(local.store.jobs.extras(job)).unwrap_or(local.store.queues.name(job.queue))
     };
@@ -267,7 +272,7 @@ fn piece_of_jobs(local: &Local, cursor: u64, search: &JobSearch<'_>, reads: &Bod
     let mut told: Vec<(Place, JobIndex)> = Vec::new();
     let next = local.store.jobs.scan(cursor, slots, |index, job| {
         if prefix.is_none_or(|prefix| job.queue != QueueId::NONE && queue_of(job).starts_with(prefix))
-            && let Some(time) = sieve.sift(local, job)
+            && let Some(time) = matcher.sort_time_if_match(local, job)
         {
             matches += 1;
             let place = (time.0, job.id);
@@ -275,10 +280,10 @@ fn piece_of_jobs(local: &Local, cursor: u64, search: &JobSearch<'_>, reads: &Bod
                 told.push((place, index));
             }
         }
-        !sieve.is_exhausted()
+        !matcher.is_exhausted()
     });
     keep_first(&mut told, search);
-    let next = if next == 0 && sieve.states.admits_done() { FIRST_OUTCOME } else { next };
+    let next = if next == 0 && matcher.states.admits_done() { FIRST_OUTCOME } else { next };
     let jobs = told.into_iter().map(|((at, _), index)| {
         let job = &local.store.jobs[index];
         // Truncate the body, because the search may have read all of it.
@@ -292,23 +297,18 @@ fn piece_of_jobs(local: &Local, cursor: u64, search: &JobSearch<'_>, reads: &Bod
 ///
 /// Every holder of a job has its record. So that the requester can count each once, the name field of the page's only
 /// row lists the fingerprints of all matches.
-fn piece_of_outcomes(
-    local: &Local,
-    cursor: u64,
-    search: &JobSearch<'_>,
-    reads: &BodyReads,
-) -> Piece<'static> {
-    let (store, sieve) = (&local.store, Sieve::new(local, search, reads));
+fn page_of_outcomes(local: &Local, cursor: u64, search: &JobSearch<'_>, reads: &BodyReads) -> Piece<'static> {
+    let (store, matcher) = (&local.store, JobMatcher::new(local, search, reads));
     let mut told = Vec::new();
     let (mut matches, mut next, mut fingerprints) = (0, 0, Vec::new());
     for (seen, (place, id, outcome)) in store.outcomes.from(cursor << 2).enumerate() {
-        if seen >= OUTCOMES || reads.used_bytes() >= MOST_READ || sieve.is_exhausted() {
+        if seen >= OUTCOMES || reads.used_bytes() >= MOST_READ || matcher.is_exhausted() {
             next = FIRST_OUTCOME | place >> 2;
             break;
         }
         if !outcome.is_of_job()
             || search.queue.as_deref().is_some_and(|wanted| !ended_in(&outcome.extras, wanted))
-            || !sieve.admits_outcome(id, &outcome.extras)
+            || !matcher.admits_outcome(id, &outcome.extras)
         {
             continue;
         }
@@ -327,7 +327,7 @@ fn piece_of_outcomes(
 
 /// Returns a job's state if this node is responsible for reporting it, so that each job is reported once. The owner is
 /// responsible, or the first of the other holders while the owner is unreachable.
-pub(super) fn whereabouts(
+pub(super) fn reported_state(
     local: &Local,
     job: &Job,
     reachable: NodeSet,
@@ -378,14 +378,14 @@ fn found(store: &Store, at: Ctime, job: &Job, body: &[u8]) -> FoundJob<'static> 
         queue: store.queues.name(job.queue).to_vec().into(),
         body: BodyArg::Owned(body.to_vec()),
         extras,
-        ..nothing_but(job.id)
+        ..empty_image(job.id)
     };
     FoundJob { at, size: job.body().len() as u64, job: image }
 }
 
 /// Converts a completion record to a search result.
 fn found_outcome(id: JobId, extras: &Extras<'_>) -> FoundJob<'static> {
-    FoundJob { at: end_of(extras), size: 0, job: JobImage { extras: extras.to_static(), ..nothing_but(id) } }
+    FoundJob { at: end_of(extras), size: 0, job: JobImage { extras: extras.to_static(), ..empty_image(id) } }
 }
 
 /// Whether a completion record is of this queue, or of one that `prefix*` selects.
@@ -400,7 +400,7 @@ fn end_of(extras: &Extras<'_>) -> Ctime {
 }
 
 /// Returns a job image that is empty except for the ID.
-fn nothing_but(id: JobId) -> JobImage<'static> {
+fn empty_image(id: JobId) -> JobImage<'static> {
     JobImage {
         id,
         state: JobState::Acked as u8,

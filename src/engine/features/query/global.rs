@@ -21,7 +21,7 @@ use crate::engine::store::{Queue, Store};
 use crate::types::{Millis, NodeId, NodeIndex, QueueFigures, UnixMillis};
 
 /// How long other nodes may take to answer.
-const PATIENCE: Millis = Millis(1000);
+const ANSWER_TIMEOUT: Millis = Millis(1000);
 /// The most queues in one answer.
 const MOST_QUEUES: usize = 10_000;
 /// How many slots of the queue table one step indexes.
@@ -31,7 +31,7 @@ const INDEX_LIFETIME: Millis = Millis(60_000);
 
 /// A client's request that is waiting for answers from other nodes.
 #[derive(Debug)]
-struct Question {
+struct PendingRequest {
     client: ClientId,
     asked_at: UnixMillis,
     answered: u64,
@@ -56,7 +56,7 @@ struct PageRequest {
 /// The GLOBAL requests that this node has sent, and those that it has yet to answer.
 #[derive(Debug, Default)]
 pub(crate) struct Questions {
-    asked: Gather<Question>,
+    asked: Gather<PendingRequest>,
     /// The requests that wait for the index.
     deferred: VecDeque<PageRequest>,
     /// When the index is dropped, if there is one.
@@ -88,8 +88,8 @@ impl Questions {
             Global::Queue(queue) => (GlobalAbout::Queue, Some(queue), 0, 1),
             Global::Scan { cursor, count } => (GlobalAbout::Scan { cursor }, None, cursor, count),
         };
-        let (asked, deadline) = (local.nodes.timely(), local.store.now + PATIENCE);
-        let merged = Question {
+        let (asked, deadline) = (local.nodes.timely(), local.store.now + ANSWER_TIMEOUT);
+        let merged = PendingRequest {
             client,
             asked_at: local.store.now,
             answered: 0,
@@ -121,10 +121,10 @@ impl Questions {
         if let Some(name) = queue {
             // A queue whose jobs are all delayed has a name entry, but no `Queue` yet.
             let found = local.store.queues.find(name).map(|id| match local.store.queues.queue(id) {
-                Some(queue) => figures_of(&local.store, id, queue),
-                None => figures_of(&local.store, id, &Queue::new(Default::default(), local.store.now)),
+                Some(queue) => statistics_of(&local.store, id, queue),
+                None => statistics_of(&local.store, id, &Queue::new(Default::default(), local.store.now)),
             });
-            return self.send_figures(local, sender, question, (found.into_iter().collect(), true), out);
+            return self.send_statistics(local, sender, question, (found.into_iter().collect(), true), out);
         }
         self.deferred.push_back(PageRequest { node: local.nodes.id(sender), question, after, count });
         self.answer_deferred(local, out);
@@ -138,13 +138,13 @@ impl Questions {
             && let Some(node) =
                 local.nodes.find_member(&node).or((node == local.nodes.me()).then_some(NodeIndex::MYSELF))
         {
-            let page = page_of_figures(&local.store, after, count as usize);
-            self.send_figures(local, node, question, page, out);
+            let page = page_of_statistics(&local.store, after, count as usize);
+            self.send_statistics(local, node, question, page, out);
         }
         local.store.agenda.work_by(if self.deferred.is_empty() { until } else { local.store.now });
     }
 
-    fn send_figures(
+    fn send_statistics(
         &mut self,
         local: &mut Local,
         to: NodeIndex,
@@ -169,12 +169,12 @@ impl Questions {
         out: &mut Effects,
     ) {
         if let Some(gathered) = self.asked.reply(number, sender, |question| question.take(queues, whole)) {
-            answer_question(local, gathered, out);
+            answer_request(local, gathered, out);
         }
     }
 
     /// Continues building the index or drops an unused one, and replies to the requests that have timed out.
-    pub(crate) fn continue_questions(&mut self, local: &mut Local, out: &mut Effects) {
+    pub(crate) fn continue_requests(&mut self, local: &mut Local, out: &mut Effects) {
         if !self.deferred.is_empty() {
             self.answer_deferred(local, out);
         } else if self.index_until.take_if(|until| *until <= local.store.now).is_some() {
@@ -185,12 +185,12 @@ impl Questions {
         while self.deferred.iter().all(|request| request.node != me)
             && let Some(gathered) = self.asked.pop_overdue(local.store.now)
         {
-            answer_question(local, gathered, out);
+            answer_request(local, gathered, out);
         }
     }
 }
 
-fn answer_question(local: &mut Local, gathered: Gathered<Question>, out: &mut Effects) {
+fn answer_request(local: &mut Local, gathered: Gathered<PendingRequest>, out: &mut Effects) {
     let (question, silent) = match gathered {
         Gathered::Complete(question) => (question, 0),
         Gathered::Partial(question, missing) => (question, missing.len()),
@@ -199,14 +199,14 @@ fn answer_question(local: &mut Local, gathered: Gathered<Question>, out: &mut Ef
 }
 
 /// Returns the statistics of the next `count` queues after the scan position `after`, and whether these are the last.
-fn page_of_figures(store: &Store, after: u64, count: usize) -> (Vec<QueueFigures>, bool) {
+fn page_of_statistics(store: &Store, after: u64, count: usize) -> (Vec<QueueFigures>, bool) {
     let mut next = store.queues.in_scan_order(after);
     let page = next.by_ref().take(count.clamp(1, MOST_QUEUES));
-    let queues = page.filter_map(|id| Some(figures_of(store, id, store.queues.queue(id)?))).collect();
+    let queues = page.filter_map(|id| Some(statistics_of(store, id, store.queues.queue(id)?))).collect();
     (queues, next.next().is_none())
 }
 
-pub(crate) fn figures_of(store: &Store, id: QueueId, queue: &Queue) -> QueueFigures {
+pub(crate) fn statistics_of(store: &Store, id: QueueId, queue: &Queue) -> QueueFigures {
     let pause = store.queues.policy(id).pause;
     QueueFigures {
         name: store.queues.name(id).into(),
@@ -225,7 +225,7 @@ pub(crate) fn figures_of(store: &Store, id: QueueId, queue: &Queue) -> QueueFigu
     }
 }
 
-impl Question {
+impl PendingRequest {
     /// Merges a node's answer.
     fn take(&mut self, queues: Vec<QueueFigures>, whole: bool) {
         self.answered += 1;

@@ -3,7 +3,7 @@
 pub(crate) mod dashboard;
 pub(crate) mod global;
 pub(crate) mod inspect;
+pub(crate) mod matcher;
 pub(crate) mod pages;
 pub(crate) mod scan;
-pub(crate) mod sieve;
 mod summaries;

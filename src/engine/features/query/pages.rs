@@ -69,7 +69,7 @@ impl Pages {
 
     /// Requests one page from each node in `request`. The reply omits nodes that do not answer in time.
     pub(crate) fn ask_pages(&mut self, local: &mut Local, request: &AskPages, out: &mut Effects) {
-        let row = |(id, cursor): &(NodeId, u64)| Some((dashboard::answering_row(local, id)?, *cursor));
+        let row = |(id, cursor): &(NodeId, u64)| Some((dashboard::responsive_index(local, id)?, *cursor));
         let cursors: Vec<(NodeIndex, u64)> = request.cursors.iter().filter_map(row).collect();
         let asked = cursors.iter().fold(NodeSet::EMPTY, |nodes, (node, _)| nodes.union(NodeSet::only(*node)));
         let id = self.begin(

@@ -39,7 +39,7 @@ impl ScanBudget {
 }
 
 pub(crate) fn scan_queues(store: &Store, request: &QScan, out: &Effects) -> Reply {
-    let mut room = out.reply_room();
+    let mut room = out.reply_budget();
     let extent = request.budget.extent();
     let start = usize::try_from(request.cursor).unwrap_or(usize::MAX);
     let end = start.saturating_add(extent.slots).min(store.queues.slots());
@@ -86,7 +86,7 @@ pub(crate) fn scan_jobs(local: &mut Local, request: &JScan<'_>, out: &mut Effect
     };
     let mut ids = Vec::new();
     let mut jobs = Vec::new();
-    let mut room = out.reply_room();
+    let mut room = out.reply_budget();
     let mut cursor = local.store.jobs.scan(start, extent.slots, |index, job| {
         has_reached_end = end == Some(index.0.into());
         if !has_reached_end && admits(job) {

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use super::dashboard::{FIRST_ACTIVITY, FIRST_FAILURE, JOBS, QUEUES, whereabouts};
+use super::dashboard::{FIRST_ACTIVITY, FIRST_FAILURE, JOBS, QUEUES, reported_state};
 use crate::engine::api::request::states::ActiveJob;
 use crate::engine::features::schedules::health::schedule_of;
 use crate::engine::local::Local;
@@ -23,7 +23,7 @@ pub(super) fn page_of_failures(local: &Local, first: u64) -> Piece<'static> {
     let (mut failures, mut bytes) = (0, 0);
     let next = store.jobs.scan(first, JOBS, |_, job| {
         if job.has_extras()
-            && let Some((_, part)) = whereabouts(local, job, reachable)
+            && let Some((_, part)) = reported_state(local, job, reachable)
             && let extras = store.jobs.extras(job)
             && let origin = dead_letter_source(extras)
             && (origin.is_some() || part == Some(ActiveJob::Retrying))

@@ -50,7 +50,7 @@ impl Schedules {
                     let values =
                         values.into_iter().chain(schedules::end_of_refusal(&local.store, name)).collect();
                     self.update_schedule(local, name, values, out);
-                    local.store_policies(out);
+                    local.save_policies(out);
                 }
                 Reply::Int(i64::from(existed))
             }
@@ -78,7 +78,7 @@ impl Schedules {
             let [says, ..] = SCHEDULE_FIELDS;
             self.update_schedule(local, name, vec![(says.into(), Some(schedule.bytes().into()))], out);
         }
-        local.store_policies(out);
+        local.save_policies(out);
         Reply::Ok
     }
 
@@ -96,7 +96,7 @@ impl Schedules {
             let [_, field, _] = SCHEDULE_FIELDS;
             self.update_schedule(local, name, vec![(field.into(), Some(state.into()))], out);
         }
-        local.store_policies(out);
+        local.save_policies(out);
         Reply::Ok
     }
 
@@ -107,7 +107,7 @@ impl Schedules {
         let next =
             timing.as_ref().filter(|_| !known.is_paused).and_then(|timing| timing.after(known.settled));
         let own_refusal = self.plans.get(name).and_then(|plan| plan.refusal).map(|why| why.reason());
-        let refusal = own_refusal.or(schedules::told_refusal(store, name, &known));
+        let refusal = own_refusal.or(schedules::published_refusal(store, name, &known));
         Some(ScheduleDetails {
             name: name.into(),
             is_paused: known.is_paused,

@@ -54,7 +54,7 @@ struct Plan {
     due: Option<UnixMillis>,
     /// When this node noticed that the tick was due.
     noticed: Option<UnixMillis>,
-    look_at: UnixMillis,
+    next_check: UnixMillis,
     /// Whether this tick was already due when this node finished the previous one. It then does not wait for other
     /// nodes.
     is_catching_up: bool,
@@ -79,9 +79,9 @@ impl Schedules {
         self.times.first().map(|(at, _)| *at)
     }
 
-    fn look_at(&mut self, name: &[u8], at: UnixMillis) {
+    fn set_next_check(&mut self, name: &[u8], at: UnixMillis) {
         let Some(plan) = self.plans.get_mut(name) else { return };
-        let old = std::mem::replace(&mut plan.look_at, at);
+        let old = std::mem::replace(&mut plan.next_check, at);
         self.times.remove(&(old, name.into()));
         if !at.is_never() {
             self.times.insert((at, name.into()));
@@ -114,7 +114,7 @@ impl Schedules {
 
     /// Recomputes a schedule's plan after it has changed on this or another node.
     pub(crate) fn schedule_changed(&mut self, store: &mut Store, name: &[u8]) {
-        self.look_at(name, UnixMillis::NEVER);
+        self.set_next_check(name, UnixMillis::NEVER);
         self.plans.remove(name);
         let Some(known) = known_schedule(store, name).filter(|known| !known.is_paused) else {
             store.statistics.schedule_deaths.remove(name);
@@ -127,7 +127,7 @@ impl Schedules {
             missed,
             due,
             noticed: None,
-            look_at: UnixMillis::NEVER,
+            next_check: UnixMillis::NEVER,
             is_catching_up: false,
             refusal: None,
         };
@@ -146,7 +146,7 @@ impl Schedules {
     }
 
     fn plan_schedule(&mut self, store: &mut Store, name: &[u8], at: UnixMillis) {
-        self.look_at(name, at);
+        self.set_next_check(name, at);
         store.agenda.work_by(at);
     }
 
@@ -166,14 +166,14 @@ impl Schedules {
                     if *at <= local.store.now && !local.store.agenda.effort.is_spent_since(began) =>
                 {
                     let name = name.clone();
-                    self.attend_to_schedule(local, replicator, searches, &name, out);
+                    self.process_tick(local, replicator, searches, &name, out);
                 }
                 _ => return,
             }
         }
     }
 
-    fn attend_to_schedule(
+    fn process_tick(
         &mut self,
         local: &mut Local,
         replicator: &mut Replicator,
@@ -181,16 +181,16 @@ impl Schedules {
         name: &[u8],
         out: &mut Effects,
     ) {
-        let patience = patience_with(local, name);
+        let delay = takeover_delay(local, name);
         let (now, timeout) = (local.store.now, local.rt.settings.node_timeout);
         let plan = self.plans.get_mut(name).expect("only schedules with a plan have a time");
-        let Some(due) = plan.due else { return self.look_at(name, UnixMillis::NEVER) };
+        let Some(due) = plan.due else { return self.set_next_check(name, UnixMillis::NEVER) };
         let noticed = *plan.noticed.get_or_insert(now);
         // A node that was down or partitioned first waits to learn what the others did meanwhile. Nodes that are
         // answering have already sent that at the start barrier.
         let is_unheard = |node| !local.nodes.current().contains(node) || !local.nodes.is_answering(node);
         let was_away = noticed.since(due) > timeout && local.nodes.members().iter().any(is_unheard);
-        let acts_at = noticed + if was_away { patience.max(timeout) } else { patience };
+        let acts_at = noticed + if was_away { delay.max(timeout) } else { delay };
         if local.rt.is_joining {
             return self.plan_schedule(&mut local.store, name, now + JOINING_LOOK_AGAIN);
         }
@@ -302,7 +302,7 @@ impl Schedules {
         // node from adding it again.
         if known.schedule.unique().is_some() {
             let now = local.store.now;
-            local.policies.store_by(&mut local.store, now);
+            local.policies.save_by(&mut local.store, now);
         }
         if let Some(plan) = self.plans.get_mut(name) {
             plan.is_catching_up = plan.due.is_some_and(|due| due <= local.store.now);
@@ -341,7 +341,7 @@ impl Schedules {
         // Only the first node to be refused publishes its reason, so that nodes do not keep overwriting each other's.
         if let Some(due) = self.plans.get(name).and_then(|plan| plan.due)
             && known_schedule(&local.store, name)
-                .is_some_and(|known| told_refusal(&local.store, name, &known).is_none())
+                .is_some_and(|known| published_refusal(&local.store, name, &known).is_none())
         {
             let value = format!("{} {}", due.0, why.reason()).into_bytes();
             publish::change_schedule(local, name, vec![(REFUSED_FIELD.into(), Some(value.into()))], out);
@@ -350,7 +350,7 @@ impl Schedules {
 }
 
 /// Returns the published reason why some node could not add the due job.
-fn told_refusal<'a>(store: &'a Store, name: &[u8], known: &Known) -> Option<&'a str> {
+fn published_refusal<'a>(store: &'a Store, name: &[u8], known: &Known) -> Option<&'a str> {
     let (value, _) = store.queues.policies.schedule(name, REFUSED_FIELD)?;
     let (due, reason) = std::str::from_utf8(value).ok()?.split_once(' ')?;
     (UnixMillis(due.parse().ok()?) > known.settled && !known.is_paused).then_some(reason)
@@ -381,7 +381,7 @@ fn known_schedule(store: &Store, name: &[u8]) -> Option<Known> {
 
 /// Returns how long this node waits before it handles a tick itself. The wait grows with the number of nodes ahead of
 /// it in the order for this schedule's name.
-fn patience_with(local: &Local, name: &[u8]) -> Millis {
+fn takeover_delay(local: &Local, name: &[u8]) -> Millis {
     let able = local.nodes.reachable().intersection(local.nodes.holders_of_keys());
     let order =
         local.nodes.ranked(RendezvousKey::of_schedule(name), able.union(NodeSet::only(NodeIndex::MYSELF)));
@@ -391,7 +391,7 @@ fn patience_with(local: &Local, name: &[u8]) -> Millis {
     let is_refused = before > 0
         && local.store.queues.policies.schedule(name, REFUSED_FIELD).is_some()
         && known_schedule(&local.store, name)
-            .is_some_and(|known| told_refusal(&local.store, name, &known).is_some());
+            .is_some_and(|known| published_refusal(&local.store, name, &known).is_some());
     let each = 2 * local.rt.settings.node_timeout.0;
     Millis(before as u64 * if is_refused { each.min(AFTER_REFUSAL.0) } else { each })
 }

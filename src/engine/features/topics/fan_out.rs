@@ -104,7 +104,7 @@ impl MissedBindings {
 
 /// Fans out a topic job that is due: creates and queues its bound jobs, and ends it.
 pub(crate) fn fan_out(local: &mut Local, replicator: &mut Replicator, index: JobIndex, out: &mut Effects) {
-    let Some(unwanted) = targets::unwanted_by(&local.store, &local.store.jobs[index]) else {
+    let Some(unmatched) = targets::unmatched_targets(&local.store, &local.store.jobs[index]) else {
         local.store.want_bodies_from(index);
         return local.store.set_due(index, Due::In(BODY_RETRY_DELAY));
     };
@@ -112,7 +112,7 @@ pub(crate) fn fan_out(local: &mut Local, replicator: &mut Replicator, index: Job
     let is_first = local.store.jobs[index].term() == 0;
     let jobs = make_bound_jobs(local, replicator, index, None, Millis(0));
     if Pairs::new(local.store.jobs.extras_at(index).get(TARGETS).unwrap_or_default())
-        .all(|(queue, _)| unwanted.contains(queue))
+        .all(|(queue, _)| unmatched.contains(queue))
     {
         local.store.count_unmatched(index);
     }
@@ -122,7 +122,7 @@ pub(crate) fn fan_out(local: &mut Local, replicator: &mut Replicator, index: Job
     replicator.end_known(local, index, EndReason::Distributed, out);
     local.store.jobs.date_fan_out(&id, local.store.now);
     for job in jobs {
-        if !unwanted.is_empty() && unwanted.contains(local.store.queues.name(local.store.jobs[job].queue)) {
+        if !unmatched.is_empty() && unmatched.contains(local.store.queues.name(local.store.jobs[job].queue)) {
             withdraw(local, job, out);
             continue;
         }

@@ -28,18 +28,18 @@ pub(crate) fn topic(
     match request {
         TopicRequest::Bind { topic, queue, filter } => {
             let values = binding(&local.store, topic, queue, filter.as_ref(), binder);
-            if let Err(why) = check_room(local, topic, queue, &values) {
+            if let Err(why) = check_binding_capacity(local, topic, queue, &values) {
                 return Reply::Refused(why);
             }
             publish::change_policy(local, topic, values, out);
-            local.store_policies(out);
+            local.save_policies(out);
             Reply::Ok
         }
         TopicRequest::Unbind { topic, queue } => {
             let is_bound = local.store.queues.policies.is_bound(topic, queue);
             if is_bound || deletes_unknown_values(local, topic) {
                 unbind(local, topic, queue, out);
-                local.store_policies(out);
+                local.save_policies(out);
             }
             Reply::Int(i64::from(is_bound))
         }
@@ -94,7 +94,12 @@ pub(crate) fn growth(store: &Store, topic: &[u8], values: &[FieldValue]) -> usiz
     values.iter().filter_map(growth).sum()
 }
 
-fn check_room(local: &Local, topic: &[u8], queue: &[u8], values: &[FieldValue]) -> Result<(), Refusal> {
+fn check_binding_capacity(
+    local: &Local,
+    topic: &[u8],
+    queue: &[u8],
+    values: &[FieldValue],
+) -> Result<(), Refusal> {
     let policies = &local.store.queues.policies;
     let bytes = policies.binding_bytes(topic) + Binding::bytes_for(queue);
     if !policies.is_bound(topic, queue) && (queue.len() > MAX_QUEUE_NAME || bytes > max_binding_bytes(local))

@@ -206,7 +206,7 @@ impl Replicator {
         self.bids.settle(&mut local.store, &id);
         if let Some(owner) = new_owner.filter(|owner| local.nodes.current().contains(*owner)) {
             local.nodes.references.note_unanswered(NodeSet::only(owner));
-            local.rt.outbox.lack(owner, id);
+            local.rt.outbox.report_missing(owner, id);
         }
     }
 }

@@ -217,7 +217,7 @@ impl Replicator {
             Some(index) if local.store.is_purged(&local.store.jobs[index]) => {
                 cancel::refuse_purged(local, sender, id, out)
             }
-            None if !local.store.was_removed(&id) => local.rt.outbox.lack(sender, id),
+            None if !local.store.was_removed(&id) => local.rt.outbox.report_missing(sender, id),
             _ => live_job(local, sender, id, out)
                 .into_iter()
                 .for_each(|index| _ = self.import_from_legacy(local, sender, index, out)),

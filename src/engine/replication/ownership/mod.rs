@@ -111,7 +111,7 @@ pub(crate) fn disown(local: &mut Local, node: NodeIndex, id: JobId, out: &mut Ef
     // That counts as consent to any bid, so a transfer that is still on its way here is void.
     local.store.tombstones.disowned.insert(id, local.store.now);
     if local.nodes.current().intersection(local.nodes.linked()).contains(node) {
-        local.rt.outbox.lack(node, id);
+        local.rt.outbox.report_missing(node, id);
     } else if legacy::disown(local, node, id, out) {
         return;
     }
@@ -153,7 +153,7 @@ impl Replicator {
                     && stage == Stage::Waiting
                     && local.store.has_ended(&told.job)
                 {
-                    local.store.emit(Event::TransferVoid(told.job));
+                    local.store.emit(Event::TransferredJobEnded(told.job));
                 }
                 continue;
             };

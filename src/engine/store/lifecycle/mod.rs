@@ -209,7 +209,7 @@ impl Store {
         if is_taken_over {
             let targets = self.jobs.extras_at(index).get(TARGETS).filter(|_| job.phase != Phase::Prepared);
             self.agenda.effort.add_jobs(Pairs::new(targets.unwrap_or_default()).count());
-            self.emit(Event::ParkedJobDue(job.id));
+            self.emit(Event::HeldJobDue(job.id));
         }
         is_taken_over
     }

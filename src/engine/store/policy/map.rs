@@ -17,7 +17,7 @@ use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::engine::api::policy::binding::{BIND, Binding};
-use crate::engine::api::policy::purge::is_of_purge;
+use crate::engine::api::policy::purge::is_purge_field;
 use crate::engine::api::{PauseState, Policy, PolicyField};
 use crate::types::policy::RowRef;
 use crate::types::{HybridClock, Millis, NodeId, PolicyRow, Stamp, UnixMillis};
@@ -86,7 +86,7 @@ impl PolicyMap {
             return known && self.replace_local_pause(&row.queue, Some(policy.pause)) != Some(policy.pause);
         };
         let is_accepted_when_full = row.value.is_none()
-            || is_of_purge(&row.field)
+            || is_purge_field(&row.field)
             || *row.field == *PAUSE
             || is_of_timed_pause(&row.field);
         if (self.space.is_overfull() && !is_accepted_when_full) || stamp.clock > HybridClock::LATEST {

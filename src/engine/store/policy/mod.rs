@@ -11,7 +11,7 @@ use super::job::Job;
 use super::phase::Phase;
 use super::queue_table::QueueTable;
 use crate::engine::api::PauseState;
-use crate::engine::api::policy::purge::is_of_purge;
+use crate::engine::api::policy::purge::is_purge_field;
 use crate::engine::runtime::{Event, JobIndex, Lifecycle, QueueId};
 use crate::types::{Filter, JobImage, PolicyRow};
 use map::{PolicyMap, QueuePolicy};
@@ -83,7 +83,7 @@ impl Store {
 
     /// Emits an event for each purge among `rows`, which were just set on this or another node.
     pub(crate) fn note_purges(&mut self, rows: &[PolicyRow]) {
-        for row in rows.iter().filter(|row| is_of_purge(&row.field) && row.value.is_some()) {
+        for row in rows.iter().filter(|row| is_purge_field(&row.field) && row.value.is_some()) {
             self.creation.date_jobs_after(self.queues.policies.policy_of(&row.queue).last_purge(), self.now);
             self.emit(Event::Purged(row.queue.clone()));
         }

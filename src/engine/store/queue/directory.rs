@@ -76,11 +76,11 @@ impl Directory {
         set(&mut self.offering, node, before.saturating_add(1), now);
     }
 
-    /// Takes the next match. A node that has left or failed withdraws nothing, so `takes_part` must exclude it.
+    /// Takes the next match. A node that has left or failed withdraws nothing, so `is_available` must exclude it.
     pub(crate) fn next_pair(
         &mut self,
         now: UnixMillis,
-        takes_part: impl Fn(&NodeId) -> bool,
+        is_available: impl Fn(&NodeId) -> bool,
     ) -> Option<Pair> {
         for list in [&mut self.seeking, &mut self.offering] {
             list.retain(|entry| entry.until > now);
@@ -90,9 +90,9 @@ impl Directory {
         }
         for at in 0..self.seeking.len() {
             let Entry { node: seeker, jobs: wanted, .. } = self.seeking[at];
-            if takes_part(&seeker)
+            if is_available(&seeker)
                 && let Some((holder, jobs)) =
-                    self.take(wanted, now, |node| *node != seeker && takes_part(node))
+                    self.take(wanted, now, |node| *node != seeker && is_available(node))
             {
                 self.withdraw(seeker, jobs, now);
                 return Some(Pair { holder, seeker, jobs });

@@ -55,20 +55,22 @@ impl Owner {
 }
 
 impl JobTable {
-    pub(crate) fn show_body(&self, details: &JobDetails, out: &mut Effects) {
+    pub(crate) fn request_body_for_details(&self, details: &JobDetails, out: &mut Effects) {
         if details.body.is_none()
             && details.queue.is_some()
             && let Some(at) = self.find(&details.id).and_then(|index| self[index].body().spilled())
         {
-            out.show_body(details.id, at);
+            out.request_body_for_details(details.id, at);
         }
     }
 
     /// Asks the driver to read the spilled bodies that the job details in `reply` lack.
-    pub(crate) fn show_bodies(&self, reply: &Reply, out: &mut Effects) {
+    pub(crate) fn request_bodies_for_reply(&self, reply: &Reply, out: &mut Effects) {
         match reply {
-            Reply::Job(job) | Reply::JobAndWorker(job) => self.show_body(job, out),
-            Reply::JobScanAll { jobs, .. } => jobs.iter().for_each(|job| self.show_body(job, out)),
+            Reply::Job(job) | Reply::JobAndWorker(job) => self.request_body_for_details(job, out),
+            Reply::JobScanAll { jobs, .. } => {
+                jobs.iter().for_each(|job| self.request_body_for_details(job, out))
+            }
             _ => {}
         }
     }

@@ -171,7 +171,7 @@ impl Storage {
             state: self.spill_state(engine, config),
             max_bytes: config.spill_max_bytes.0,
             written_bytes: self.spill.writes.written_bytes,
-            ..engine.segments().facts()
+            ..engine.segments().stats()
         };
         self.spill.reads.add_facts(&mut facts);
         facts

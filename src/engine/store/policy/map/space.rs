@@ -5,7 +5,7 @@ use std::ops::Bound;
 
 use super::entry::{Entry, Register};
 use super::{PolicyMap, split};
-use crate::engine::api::policy::purge::is_of_purge;
+use crate::engine::api::policy::purge::is_purge_field;
 
 /// The maximum total size of values.
 const MAX_BYTES: usize = 4 << 20;
@@ -66,7 +66,7 @@ impl Space {
     fn account(&mut self, field: &[u8], register: &Register) -> &mut usize {
         match register.value {
             None => &mut self.deletions,
-            Some(_) if is_of_purge(field) => &mut self.purges,
+            Some(_) if is_purge_field(field) => &mut self.purges,
             Some(_) => &mut self.values,
         }
     }

@@ -3,7 +3,7 @@
 
 use std::cell::Cell;
 
-use super::dashboard::{time_of, whereabouts};
+use super::dashboard::{reported_state, time_of};
 use crate::engine::api::request::states::JobStates;
 use crate::engine::local::Local;
 use crate::engine::runtime::QueueId;
@@ -21,7 +21,7 @@ const BYTES_PER_PAGE: usize = 256 << 10;
 const BYTES_PER_JOB: usize = 128;
 
 /// A search, prepared for one page of this node.
-pub(crate) struct Sieve<'a> {
+pub(crate) struct JobMatcher<'a> {
     search: &'a JobSearch<'a>,
     /// The criteria, without a search text that is a job ID. The caller looks that job up directly.
     criteria: Criteria<'a>,
@@ -39,8 +39,8 @@ pub(crate) struct Sieve<'a> {
     examined_bytes: Cell<usize>,
 }
 
-impl<'a> Sieve<'a> {
-    pub(crate) fn new(local: &Local, search: &'a JobSearch<'a>, reads: &'a BodyReads) -> Sieve<'a> {
+impl<'a> JobMatcher<'a> {
+    pub(crate) fn new(local: &Local, search: &'a JobSearch<'a>, reads: &'a BodyReads) -> JobMatcher<'a> {
         let mut criteria = Criteria::decode(&search.text);
         if JobId::parse(criteria.find).is_ok() {
             criteria.find = b"";
@@ -51,7 +51,7 @@ impl<'a> Sieve<'a> {
             text.iter().position(|byte| *byte == b'=').map(|at| (&text[..at], &text[at + 1..]))
         };
         let queue = search.queue.as_deref().filter(|_| !search.dead);
-        Sieve {
+        JobMatcher {
             search,
             criteria,
             states: JobStates::from_bits(search.states),
@@ -66,11 +66,11 @@ impl<'a> Sieve<'a> {
     }
 
     /// Returns the time by which the job is sorted, or `None` if the search does not find it on this node.
-    pub(crate) fn sift(&self, local: &Local, job: &Job) -> Option<Ctime> {
+    pub(crate) fn sort_time_if_match(&self, local: &Local, job: &Job) -> Option<Ctime> {
         if self.queue.is_some_and(|queue| queue != job.queue) || job.queue == QueueId::NONE {
             return None;
         }
-        let (state, part) = whereabouts(local, job, self.reachable)?;
+        let (state, part) = reported_state(local, job, self.reachable)?;
         let extras = local.store.jobs.extras(job);
         let is_found = self.states.admits(state, part)
             && self.admits_origin(dead_letter_source(extras))

@@ -18,7 +18,7 @@ pub(crate) const NEVER_FITS: Refusal = Refusal::QueueTooLong;
 /// and be queued on this node.
 #[cold]
 #[inline(never)]
-pub(super) fn check_room(
+pub(super) fn check_queue_capacity(
     store: &Store,
     replicator: &Replicator,
     job: &AddJob<'_>,
@@ -63,7 +63,7 @@ pub(super) fn check_room(
 fn about_to_fan_out(store: &Store, replicator: &Replicator, topic: QueueId) -> Usage {
     let mut usage = replicator.reserved_in(topic);
     for event in &store.agenda.events {
-        if let Event::ParkedJobDue(id) = event
+        if let Event::HeldJobDue(id) = event
             && let Some(index) = store.jobs.find(id).filter(|index| store.jobs[*index].queue == topic)
         {
             usage.add(&store.jobs[index]);
