@@ -29,7 +29,7 @@ const BLOCKS_PER_CLOCK_CHECK: usize = 16;
 
 /// Decides when to return freed memory to the system.
 #[derive(Debug, Default)]
-pub(crate) struct Slack {
+pub(crate) struct MemoryTrimmer {
     /// The peak usage since memory was last returned.
     peak: u64,
     is_fragmented: bool,
@@ -47,7 +47,7 @@ struct IncrementalRelease {
     blocks: Vec<Vec<u8>>,
 }
 
-impl Slack {
+impl MemoryTrimmer {
     /// Records the current memory usage and number of jobs, and returns memory if enough has become free.
     #[inline]
     pub(crate) fn used(&mut self, bytes: u64, jobs: usize) {
@@ -169,16 +169,16 @@ mod tests {
 
     #[test]
     fn memory_is_given_back_once_more_when_the_last_job_of_a_backlog_is_gone() {
-        let mut slack = Slack::default();
+        let mut trimmer = MemoryTrimmer::default();
         for (bytes, jobs) in [(TRIM_THRESHOLD + 1000, 100_000), (1000, 10), (500, 5)] {
-            slack.used(bytes, jobs);
+            trimmer.used(bytes, jobs);
         }
-        assert_eq!(slack.peak, 1000);
-        slack.used(100, 0);
-        assert_eq!(slack.peak, 100);
+        assert_eq!(trimmer.peak, 1000);
+        trimmer.used(100, 0);
+        assert_eq!(trimmer.peak, 100);
         for (bytes, jobs) in [(200, 1), (100, 0)] {
-            slack.used(bytes, jobs);
+            trimmer.used(bytes, jobs);
         }
-        assert_eq!(slack.peak, 200, "a queue that runs empty all the time costs nothing");
+        assert_eq!(trimmer.peak, 200, "a queue that runs empty all the time costs nothing");
     }
 }

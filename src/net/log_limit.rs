@@ -4,7 +4,7 @@ use crate::types::{Millis, UnixMillis};
 
 /// The kinds of rate-limited log lines. Each is logged at most once per [`PERIOD`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Said {
+pub(crate) enum LogTopic {
     Dropped,
     Garbage,
     Stalled,
@@ -29,7 +29,7 @@ pub(crate) enum Said {
     Distrusted,
 }
 
-const KINDS: usize = Said::Distrusted as usize + 1;
+const KINDS: usize = LogTopic::Distrusted as usize + 1;
 const PERIOD: Millis = Millis(10_000);
 
 /// For each kind of line, when it was last logged and how often it was suppressed since.
@@ -42,7 +42,7 @@ pub(crate) struct LogLimit {
 impl LogLimit {
     /// Returns `None` if the line must be suppressed. Otherwise returns how often it was suppressed since it was last
     /// logged.
-    pub(crate) fn due(&mut self, kind: Said, now: UnixMillis) -> Option<u64> {
+    pub(crate) fn due(&mut self, kind: LogTopic, now: UnixMillis) -> Option<u64> {
         let kind = kind as usize;
         if self.logged_at[kind].is_some_and(|then| now.since(then) < PERIOD) {
             self.suppressed[kind] += 1;
@@ -60,11 +60,11 @@ mod tests {
     #[test]
     fn a_line_is_written_once_in_ten_seconds_and_tells_how_often_it_was_not() {
         let mut limit = LogLimit::default();
-        let mut due = |ms| limit.due(Said::Garbage, UnixMillis(ms));
+        let mut due = |ms| limit.due(LogTopic::Garbage, UnixMillis(ms));
         assert_eq!(
             [due(0), due(1), due(9_999), due(10_000), due(10_001)],
             [Some(0), None, None, Some(2), None]
         );
-        assert_eq!(limit.due(Said::Stalled, UnixMillis(10_001)), Some(0));
+        assert_eq!(limit.due(LogTopic::Stalled, UnixMillis(10_001)), Some(0));
     }
 }

@@ -338,7 +338,7 @@ fn run_loop(mut server: Server, start_dir: &Path) -> Result<ExitCode, ServeError
     }
     tracing::info!("User requested shutdown...");
     if !matches!(ending, Ending::Restart(_)) {
-        notify::tell(notify::State::Stopping);
+        notify::send_state(notify::State::Stopping);
     }
     if ending != Ending::NoSave {
         server.close_aof();

@@ -72,7 +72,7 @@ impl Connections {
         tracing::debug!(%peer, "Accepted");
         traffic.count_connection();
         let slot = self.insert(stream, peer, self.now);
-        let registered = self.acting(slot).stream.register(registry, tokens::client(slot));
+        let registered = self.client_mut(slot).stream.register(registry, tokens::client(slot));
         if let Err(error) = registered {
             tracing::warn!(%error, "cannot watch a connection");
             self.close(slot, Closing::Now);
@@ -107,7 +107,7 @@ impl Connections {
         let slot =
             self.admit(Stream::Unix(mio::net::UnixStream::from_std(ours)), peer, registry, config, traffic);
         let slot = slot.ok_or_else(|| io::Error::other("max number of clients reached"))?;
-        self.acting(slot).details.relayed = Some(deliveries);
+        self.client_mut(slot).details.relayed = Some(deliveries);
         Ok(theirs)
     }
 }

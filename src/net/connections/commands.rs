@@ -29,16 +29,16 @@ impl Connections {
             (b"list", 2) => self.client_list(slot),
             (b"info", 2) => {
                 let now = self.now;
-                let line = client_line(self.acting(slot), now);
+                let line = client_line(self.client_mut(slot), now);
                 self.reply(slot, Value::Bulk(line));
             }
             (b"id", 2) => {
-                let id = self.acting(slot).details.serial;
+                let id = self.client_mut(slot).details.serial;
                 self.reply(slot, Value::Int(id as i64));
             }
             (b"kill", _) => return self.client_kill(slot, args, users),
             (b"getname", 2) => {
-                let name = self.acting(slot).details.name.clone();
+                let name = self.client_mut(slot).details.name.clone();
                 self.reply(slot, if name.is_empty() { Value::NullBulk } else { Value::Bulk(name) });
             }
             (b"setname", 3) => self.client_set_name(slot, args.at(2)),
@@ -87,7 +87,7 @@ impl Connections {
             self.refuse(slot, &[b"ERR No such user '", name, b"'"].concat());
             return Vec::new();
         }
-        let caller = self.acting(slot).details.serial;
+        let caller = self.client_mut(slot).details.serial;
         let is_target = |client: &Client| {
             kill.matches_client(client.details.serial, &client.details.peer, user_name(client), caller)
         };
@@ -112,7 +112,7 @@ impl Connections {
         if !is_client_name(name) {
             return self.refuse(slot, BAD_NAME);
         }
-        self.acting(slot).details.name = name.to_vec();
+        self.client_mut(slot).details.name = name.to_vec();
         self.reply_ok(slot);
     }
 
@@ -121,7 +121,7 @@ impl Connections {
             let text = [field, b" cannot contain spaces, newlines or special characters."].concat();
             return self.refuse(slot, &[b"ERR ", text.as_slice()].concat());
         }
-        let details = &mut self.acting(slot).details;
+        let details = &mut self.client_mut(slot).details;
         match field.to_ascii_lowercase().as_slice() {
             b"lib-name" => details.lib_name = value.to_vec(),
             b"lib-ver" => details.lib_ver = value.to_vec(),
@@ -139,7 +139,7 @@ impl Connections {
                 if until > self.now {
                     self.paused_until = Some(self.paused_until.map_or(until, |pause| pause.max(until)));
                     tracing::info!(
-                        peer = %self.acting(slot).details.peer,
+                        peer = %self.client_mut(slot).details.peer,
                         "All clients are paused for {} s; CLIENT UNPAUSE ends it", span.0.div_ceil(1000)
                     );
                 }
@@ -149,7 +149,7 @@ impl Connections {
     }
 
     fn client_reply(&mut self, slot: u32, word: &[u8]) {
-        let client = self.acting(slot);
+        let client = self.client_mut(slot);
         match word.to_ascii_lowercase().as_slice() {
             b"on" => {
                 client.replies = ReplyMode::On;
@@ -194,7 +194,7 @@ impl Connections {
     /// Runs RESET: restores the protocol, reply mode, login and name of a new connection, and ends MULTI and
     /// MONITOR.
     pub(in crate::net) fn reset(&mut self, slot: u32) {
-        let client = self.acting(slot);
+        let client = self.client_mut(slot);
         client.protocol = Protocol::Resp2;
         client.replies = ReplyMode::On;
         client.authenticated = false;
@@ -215,7 +215,7 @@ impl Connections {
         name: Option<Vec<u8>>,
         node: NodeId,
     ) {
-        let client = self.acting(slot);
+        let client = self.client_mut(slot);
         client.protocol = protocol;
         if let Some(name) = name {
             client.details.name = name;

@@ -45,7 +45,7 @@ impl Budget {
 }
 
 /// The outcome of running the requests in a slice of input.
-pub(in crate::net) enum Ran {
+pub(in crate::net) enum RunOutcome {
     /// All complete requests were run. The `keep` bytes from offset `at` are the start of an incomplete one.
     NeedMore { at: usize, keep: usize },
     /// The client may not run more requests now, and continues later at offset `at`.
@@ -117,7 +117,7 @@ impl Connections {
     #[inline]
     pub(in crate::net) fn begin_reading(&mut self, slot: u32) -> Reading {
         let scratch = std::mem::take(&mut self.scratch);
-        let client = self.acting(slot);
+        let client = self.client_mut(slot);
         if !client.is_blocked() {
             client.input_state = InputState::Ready;
         }
@@ -147,7 +147,7 @@ impl Connections {
     ) -> Option<(&'a [u8], &'a mut RequestReader, &'a mut Budget)> {
         while reading.origin.is_none()
             && !reading.is_held
-            && self.acting(reading.slot).readable
+            && self.client_mut(reading.slot).readable
             && reading.budget.bytes > 0
         {
             reading.origin = self.read(reading, engine, traffic);
@@ -162,7 +162,7 @@ impl Connections {
     /// Reads from the socket once.
     fn read(&mut self, reading: &mut Reading, engine: &Engine, traffic: &mut Traffic) -> Option<Origin> {
         let now = self.now;
-        let client = self.acting(reading.slot);
+        let client = self.client_mut(reading.slot);
         let result = match reading.reader.large() {
             Some(large) => {
                 client.read_large(large.bytes, large.room.min(LARGE_READ)).map(|read| (read, true))
@@ -231,24 +231,24 @@ impl Connections {
 
     /// Saves the part of the bytes from [`Connections::next_input`] that has not been run.
     #[inline]
-    pub(in crate::net) fn keep_rest(&mut self, reading: &mut Reading, ran: Ran) {
+    pub(in crate::net) fn keep_rest(&mut self, reading: &mut Reading, outcome: RunOutcome) {
         let Reading { slot, reader, input, scratch, origin, is_held, .. } = reading;
-        let (at, keep) = match ran {
-            Ran::NeedMore { at, keep } => (at, Some(keep)),
-            Ran::Held { at } => (at, None),
+        let (at, keep) = match outcome {
+            RunOutcome::NeedMore { at, keep } => (at, Some(keep)),
+            RunOutcome::Held { at } => (at, None),
         };
         *is_held = keep.is_none();
         let origin = origin.take();
         if let Some(Origin::Scratch(len)) = origin {
             input.extend_from_slice(&scratch[at..keep.map_or(len, |keep| at + keep)]);
-            self.acting(*slot).sends_large_args = reader.is_in_large();
+            self.client_mut(*slot).sends_large_args = reader.is_in_large();
             return;
         }
         input.drain(..at);
         input.truncate(keep.unwrap_or(input.len()));
         if let Some(Origin::Appended { was_large }) = origin {
             *is_held = *is_held || self.is_over_query_limit(*slot, reader, input);
-            self.acting(*slot).sends_large_args = was_large || reader.is_in_large();
+            self.client_mut(*slot).sends_large_args = was_large || reader.is_in_large();
         }
     }
 
@@ -259,13 +259,13 @@ impl Connections {
     pub(in crate::net) fn end_reading(&mut self, reading: Reading) -> Vec<ClientId> {
         let Reading { slot, reader, input, scratch, is_held, .. } = reading;
         self.scratch = scratch;
-        let client = self.acting(slot);
+        let client = self.client_mut(slot);
         client.reader = reader;
         client.input = if input.is_empty() && input.capacity() > READ_BUFFER { Vec::new() } else { input };
         if !client.input.is_empty() || client.reader.is_in_large() || client.counted > 0 {
             self.count_held(slot);
         }
-        let client = self.acting(slot);
+        let client = self.client_mut(slot);
         let pending = client.readable || is_held;
         match client.input_state {
             _ if client.closing != Closing::No => {}
@@ -291,7 +291,7 @@ impl Connections {
         let limit = if self.is_anonymous(slot) { ANONYMOUS_BUFFER_LIMIT } else { MAX_QUERY_BUFFER };
         let over = input.len() + reader.held_bytes() > limit;
         if over {
-            let peer = &self.acting(slot).details.peer;
+            let peer = &self.client_mut(slot).details.peer;
             tracing::warn!(peer, limit, "Closing client that reached max query buffer length");
             self.close(slot, Closing::Now);
         }

@@ -8,7 +8,7 @@ use std::path::Path;
 use super::client::Closing;
 use super::{Action, Connections};
 use crate::config::Configuration;
-use crate::net::log_limit::Said;
+use crate::net::log_limit::LogTopic;
 use crate::net::process::memory_limit;
 use crate::net::socket::stream::Stream;
 use crate::resp::ProtocolError;
@@ -44,7 +44,7 @@ impl Connections {
     pub(super) fn deny(&mut self, mut stream: Stream, peer: &str) {
         // The socket's buffer is empty, so the write should be complete. If it fails, closing is signal enough.
         let _ = stream.write(if self.is_local_only { NO_USERS } else { DENIED });
-        if let Some(unsaid) = self.log.due(Said::Denied, self.now) {
+        if let Some(unsaid) = self.log.due(LogTopic::Denied, self.now) {
             if self.is_local_only {
                 return tracing::warn!(
                     peer,
@@ -74,7 +74,7 @@ impl Connections {
         }
         // Release spare capacity first, so that no connection is closed because of it.
         for slot in self.slots() {
-            self.acting(slot).output.bytes_mut().shrink_to_fit();
+            self.client_mut(slot).output.bytes_mut().shrink_to_fit();
             self.count_held(slot);
         }
         let all = self.iter().filter(|(_, client)| client.counted > 0);
@@ -100,9 +100,9 @@ impl Connections {
     }
 
     pub(super) fn log_eviction(&mut self, slot: u32) {
-        if let Some(unsaid) = self.log.due(Said::ClientMemory, self.now) {
+        if let Some(unsaid) = self.log.due(LogTopic::ClientMemory, self.now) {
             let budget = self.budget;
-            let client = self.acting(slot);
+            let client = self.client_mut(slot);
             tracing::warn!(
                 peer = %client.details.peer, bytes = client.held_bytes(), limit = budget, unsaid,
                 "Client closed: all connections together hold more than maxmemory-clients, and this one most"
@@ -111,7 +111,7 @@ impl Connections {
     }
 
     /// Sends a protocol error and closes the connection. Logs a warning if the client spoke HTTP or TLS.
-    pub(in crate::net) fn refuse_garbage(&mut self, slot: u32, error: ProtocolError) {
+    pub(in crate::net) fn refuse_protocol_error(&mut self, slot: u32, error: ProtocolError) {
         self.refuse(slot, format!("ERR {error}").as_bytes());
         self.close(slot, Closing::AfterReply);
         let protocol = match error {
@@ -119,8 +119,8 @@ impl Connections {
             ProtocolError::Tls => "TLS",
             _ => return,
         };
-        if let Some(unsaid) = self.log.due(Said::OtherProtocol, self.now) {
-            let peer = &self.acting(slot).details.peer;
+        if let Some(unsaid) = self.log.due(LogTopic::OtherProtocol, self.now) {
+            let peer = &self.client_mut(slot).details.peer;
             tracing::warn!(
                 %peer, unsaid,
                 "Connection closed: it speaks {protocol}, not the protocol of this port. A web page may be trying to \
@@ -135,7 +135,7 @@ impl Connections {
         let now = self.now;
         let limit = config.client_output_buffer_limit;
         let hard = if self.is_anonymous(slot) { ANONYMOUS_BUFFER_LIMIT as u64 } else { limit.hard.0 };
-        let client = self.acting(slot);
+        let client = self.client_mut(slot);
         let len = client.output.len() as u64;
         let over_soft = limit.soft.0 > 0 && len >= limit.soft.0;
         client.over_soft_limit = over_soft.then(|| client.over_soft_limit.unwrap_or(now));
@@ -165,7 +165,7 @@ impl Connections {
         self.next_idle_check = now + IDLE_CHECK;
         let mut slots = self.slots();
         slots.retain(|slot| {
-            let client = self.acting(*slot);
+            let client = self.client_mut(*slot);
             let is_idle = limit.0 > 0 && now.since(client.last_interaction) > limit;
             if is_idle && !client.is_blocked() && !client.is_monitor {
                 tracing::debug!(peer = client.details.peer, "Closing idle client");

@@ -50,7 +50,7 @@ use client::{ClientDetails, InputState, PendingReply, ReplyMode};
 pub(super) use client::{Client, Closing, MAX_NAME_LEN};
 pub(super) use commands::BAD_NAME;
 pub(super) use deliveries::Deliveries;
-pub(super) use input::{Budget, Ran};
+pub(super) use input::{Budget, RunOutcome};
 pub(super) use limits::client_budget;
 pub(super) use transaction::QueuedCommand;
 
@@ -202,7 +202,7 @@ impl Connections {
     /// can run.
     fn pipeline_addjob(&mut self, slot: u32) {
         let id = self.new_id(slot);
-        let client = self.acting(slot);
+        let client = self.client_mut(slot);
         client.unblock();
         let pending = std::mem::replace(&mut client.id, id);
         client.awaiting.push_back(PendingReply { id: pending, reply: None });
@@ -253,7 +253,7 @@ impl Connections {
 
     /// Returns the client whose command is being run. Panics if the slot is empty, which cannot happen for such a
     /// client: connections are removed only at the end of an iteration.
-    pub(in crate::net) fn acting(&mut self, slot: u32) -> &mut Client {
+    pub(in crate::net) fn client_mut(&mut self, slot: u32) -> &mut Client {
         self.get_mut(slot).expect("connections are closed only at the end of a turn")
     }
 
@@ -453,7 +453,7 @@ impl Connections {
 
     /// Answers with an error; the text begins with its code.
     pub(in crate::net) fn refuse(&mut self, slot: u32, text: &[u8]) {
-        let client = self.acting(slot);
+        let client = self.client_mut(slot);
         if client.replies == ReplyMode::On {
             client.answer_in_order(|output| write::error(output.bytes_mut(), text));
         }
@@ -464,7 +464,7 @@ impl Connections {
     /// more jobs to them.
     #[must_use]
     fn withdraw(&mut self, slot: u32) -> Vec<ClientId> {
-        let client = self.acting(slot);
+        let client = self.client_mut(slot);
         let pending = client.pending_requests().collect();
         client.unblock();
         pending
@@ -509,7 +509,7 @@ impl Connections {
     /// Resumes a client after one of its commands has run outside the normal read loop, unless the command has
     /// blocked.
     pub(in crate::net) fn resume_if_answered(&mut self, slot: u32) {
-        let client = self.acting(slot);
+        let client = self.client_mut(slot);
         if !client.is_blocked() {
             client.end_skip();
             self.mark_resume(slot);
@@ -517,7 +517,7 @@ impl Connections {
     }
 
     /// Returns the client statistics for INFO.
-    pub(in crate::net) fn facts(&self, engine: &Engine, config: &Configuration) -> ClientFacts {
+    pub(in crate::net) fn stats(&self, engine: &Engine, config: &Configuration) -> ClientFacts {
         let clients = || self.iter().map(|(_, client)| client);
         ClientFacts {
             connected: self.len() as u64,
@@ -533,7 +533,7 @@ impl Connections {
     /// that one connection can keep a cluster busy.
     #[inline]
     pub(in crate::net) fn end_command(&mut self, slot: u32) {
-        let client = self.acting(slot);
+        let client = self.client_mut(slot);
         if !client.is_blocked() {
             client.end_skip();
         } else if client.last_command.is_some_and(CommandSpec::adds_a_job) && client.replies == ReplyMode::On

@@ -9,7 +9,7 @@ impl Connections {
     /// Runs MONITOR. Repeating it on the same connection only replies OK again.
     pub(in crate::net) fn monitor(&mut self, slot: u32) {
         self.reply_ok(slot);
-        let client = self.acting(slot);
+        let client = self.client_mut(slot);
         if !client.is_monitor {
             client.is_monitor = true;
             self.monitors.push(slot);
@@ -29,7 +29,7 @@ impl Connections {
         args: &Args<'_>,
         now_us: u64,
     ) {
-        let client = self.acting(slot);
+        let client = self.client_mut(slot);
         let peer = match client.details.peer.strip_suffix(":0") {
             Some(path) if client.stream.is_unix() => format!("unix:{path}"),
             _ => client.details.peer.clone(),

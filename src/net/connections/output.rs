@@ -32,12 +32,12 @@ impl Connections {
         if self.is_held(slot, storage) {
             return Action::Wait;
         }
-        let client = self.acting(slot);
+        let client = self.client_mut(slot);
         let result = if client.closing == Closing::Now { Ok(0) } else { client.flush() };
         if !client.output.is_empty() || client.counted > 0 {
             self.count_held(slot);
         }
-        let client = self.acting(slot);
+        let client = self.client_mut(slot);
         match result {
             Ok(0) => {}
             Ok(written) => {

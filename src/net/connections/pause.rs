@@ -38,7 +38,7 @@ impl Connections {
     /// Resumes every client that has input left.
     pub(in crate::net) fn resume_held_clients(&mut self) {
         for slot in self.slots() {
-            let client = self.acting(slot);
+            let client = self.client_mut(slot);
             if client.readable || !client.input.is_empty() || client.read_closed || client.reader.has_begun()
             {
                 self.mark_resume(slot);

@@ -26,7 +26,7 @@ impl Connections {
     /// stays open until its machine has accepted or refused the bytes, which shows whether the jobs must be
     /// requeued.
     pub(super) fn drain(&mut self, slot: u32) -> Action {
-        let client = self.acting(slot);
+        let client = self.client_mut(slot);
         if client.delivered.is_empty() || !client.read_closed || !client.stream.is_connected() {
             return Action::Close;
         }

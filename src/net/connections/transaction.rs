@@ -16,7 +16,7 @@ pub(in crate::net) type QueuedCommand = (&'static CommandSpec, Vec<Vec<u8>>);
 
 impl Connections {
     pub(in crate::net) fn multi(&mut self, slot: u32) {
-        let details = &mut self.acting(slot).details;
+        let details = &mut self.client_mut(slot).details;
         if details.transaction.is_some() {
             return self.refuse(slot, &CommandError::MultiNested.text());
         }
@@ -25,7 +25,7 @@ impl Connections {
     }
 
     pub(in crate::net) fn discard(&mut self, slot: u32) {
-        match self.acting(slot).details.transaction.take() {
+        match self.client_mut(slot).details.transaction.take() {
             Some(_) => self.reply_ok(slot),
             None => self.refuse(slot, &CommandError::DiscardWithoutMulti.text()),
         }
@@ -33,7 +33,7 @@ impl Connections {
 
     /// Runs WATCH. There are no keys that could change, so outside MULTI it only replies OK.
     pub(in crate::net) fn watch(&mut self, slot: u32) {
-        match self.acting(slot).details.transaction {
+        match self.client_mut(slot).details.transaction {
             Some(_) => self.refuse(slot, &CommandError::WatchInsideMulti.text()),
             None => self.reply_ok(slot),
         }
@@ -47,7 +47,7 @@ impl Connections {
         spec: &'static CommandSpec,
         args: &Args<'_>,
     ) -> Result<(), CommandError> {
-        self.acting(slot)
+        self.client_mut(slot)
             .details
             .transaction
             .as_mut()
@@ -59,7 +59,7 @@ impl Connections {
 
     /// Takes the client's transaction for EXEC. Fails if there is none, or if one of its commands was rejected.
     pub(in crate::net) fn take_transaction(&mut self, slot: u32) -> Result<Transaction, CommandError> {
-        match self.acting(slot).details.transaction.take() {
+        match self.client_mut(slot).details.transaction.take() {
             None => Err(CommandError::ExecWithoutMulti),
             Some(transaction) if transaction.failed => Err(CommandError::ExecAborted),
             Some(transaction) => Ok(transaction),
@@ -68,7 +68,7 @@ impl Connections {
 
     /// Begins the reply to EXEC. [`Connections::next_of_exec`] then gives the commands.
     pub(in crate::net) fn begin_exec(&mut self, slot: u32, transaction: Transaction) {
-        let client = self.acting(slot);
+        let client = self.client_mut(slot);
         if client.replies == ReplyMode::On {
             write::array(client.output.bytes_mut(), transaction.commands.len());
         }
@@ -85,7 +85,7 @@ impl Connections {
         slot: u32,
         reply_limit: usize,
     ) -> Option<(QueuedCommand, Option<&'static CommandSpec>)> {
-        let client = self.acting(slot);
+        let client = self.client_mut(slot);
         if client.is_blocked() || client.closing != Closing::No {
             return None;
         }
@@ -107,7 +107,7 @@ impl Connections {
     /// Closes the connection if the finished transaction had to drop replies.
     #[inline]
     pub(in crate::net) fn pause_exec(&mut self, slot: u32) -> bool {
-        let client = self.acting(slot);
+        let client = self.client_mut(slot);
         if client.is_blocked() || client.closing != Closing::No {
             return client.details.executing.is_empty();
         }
@@ -121,7 +121,7 @@ impl Connections {
     /// Refuses a command before it runs or is queued. Inside MULTI, this also makes EXEC fail.
     #[cold]
     pub(in crate::net) fn reject(&mut self, slot: u32, text: &[u8]) {
-        if let Some(transaction) = &mut self.acting(slot).details.transaction {
+        if let Some(transaction) = &mut self.client_mut(slot).details.transaction {
             transaction.failed = true;
         }
         self.refuse(slot, text);

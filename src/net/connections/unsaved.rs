@@ -96,7 +96,7 @@ impl Connections {
             client.output.bytes_mut().extend(error_bytes(text));
             client.output_state = OutputState::Open;
             withdrawn.extend(self.revoke(slot));
-            self.acting(slot).awaiting.clear();
+            self.client_mut(slot).awaiting.clear();
             self.unsaved.retain(|reply| reply.slot != slot);
         }
         withdrawn

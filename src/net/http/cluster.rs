@@ -212,7 +212,7 @@ impl App {
         let (sources, now) = self.scan_passes(&[0, FIRST_ACTIVITY], &mut None, take).await?;
         counters.retain(|node, _| complete.contains(node));
         let totals = totals_of(queues.values());
-        let rows = queues.into_values().filter(|queue| !only_keeps_letters(queue)).collect();
+        let rows = queues.into_values().filter(|queue| !holds_only_dead_letters(queue)).collect();
         Ok((Queues { rows, totals, counters, sources, now }, sources))
     }
 
@@ -374,7 +374,7 @@ fn scopes_of(user: &User, queues: &Queues) -> Vec<Vec<u8>> {
 }
 
 /// Whether a queue holds only dead letters. The dashboard hides it, and shows them under their source queue.
-fn only_keeps_letters(queue: &QueueFigures) -> bool {
+fn holds_only_dead_letters(queue: &QueueFigures) -> bool {
     let is_meant_for_them = queue.letters > 0 || queue.name.ends_with(b".dead");
     let has_others = queue.len > queue.letters || queue.dead + queue.delayed + queue.retrying > 0;
     is_meant_for_them && !has_others && queue.in_flight + queue.blocked == 0
@@ -392,11 +392,14 @@ mod tests {
             letters,
             ..Default::default()
         };
-        assert!(only_keeps_letters(&queue(b"a.dead", 3, 3)) && only_keeps_letters(&queue(b"graves", 3, 3)));
-        assert!(only_keeps_letters(&queue(b"a.dead", 0, 0)), "they were sent back");
-        assert!(!only_keeps_letters(&queue(b"a", 0, 0)) && !only_keeps_letters(&queue(b"a", 3, 2)));
         assert!(
-            !only_keeps_letters(&QueueFigures { blocked: 1, ..queue(b"a.dead", 3, 3) }),
+            holds_only_dead_letters(&queue(b"a.dead", 3, 3))
+                && holds_only_dead_letters(&queue(b"graves", 3, 3))
+        );
+        assert!(holds_only_dead_letters(&queue(b"a.dead", 0, 0)), "they were sent back");
+        assert!(!holds_only_dead_letters(&queue(b"a", 0, 0)) && !holds_only_dead_letters(&queue(b"a", 3, 2)));
+        assert!(
+            !holds_only_dead_letters(&QueueFigures { blocked: 1, ..queue(b"a.dead", 3, 3) }),
             "a worker looks at them"
         );
     }

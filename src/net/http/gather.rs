@@ -52,7 +52,7 @@ impl Overview {
         connections: &Connections,
         telemetry: &Telemetry,
     ) -> Overview {
-        let aof = storage.aof_facts(connections.now());
+        let aof = storage.aof_stats(connections.now());
         Overview {
             now: connections.now(),
             started: telemetry.started(),
@@ -111,7 +111,7 @@ impl App {
     pub(super) async fn metrics(&self) -> Result<String, Unavailable> {
         let _permit = self.metrics_scans.acquire().await;
         let (mut text, started) = self.event_loop.call(Call::Metrics).await?;
-        text.push_str(&admin::process_metrics(&process_facts(started.0)));
+        text.push_str(&admin::process_metrics(&process_stats(started.0)));
         let (queues, now) = match self.local_queues().await {
             Err(Unavailable::Loading) => (Vec::new(), UnixMillis(0)),
             queues => queues?,
@@ -178,7 +178,7 @@ fn queue_metrics<'a>(queue: &QueueFacts, name: &'a str, now: UnixMillis) -> Queu
     }
 }
 
-fn process_facts(started_ms: u64) -> ProcessFacts {
+fn process_stats(started_ms: u64) -> ProcessFacts {
     let (system, user) = process::cpu_micros();
     ProcessFacts {
         cpu_micros: system + user,

@@ -87,7 +87,7 @@ impl Report {
         let now = connections.now();
         match self {
             Report::Node => {
-                let spill = storage.spill_facts(engine, config);
+                let spill = storage.spill_stats(engine, config);
                 json!({
                     "version": env!("CARGO_PKG_VERSION"),
                     "uptime": now.since(telemetry.started()).0,
@@ -97,7 +97,7 @@ impl Report {
                     "conditions": telemetry.conditions().active().iter().map(condition).collect::<Value>(),
                     "aof": {
                         "enabled": storage.has_aof(),
-                        "bytes": storage.aof_facts(now).details.current_size,
+                        "bytes": storage.aof_stats(now).details.current_size,
                         "failure": storage.aof_failure().or(storage.lack_of_space()),
                     },
                     "spill": {

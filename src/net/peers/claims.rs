@@ -21,13 +21,13 @@ use std::net::IpAddr;
 use super::Peers;
 use super::link::{Link, Side};
 use super::members::Reach;
-use super::send::Carrier;
+use super::send::LinkContext;
 use crate::admin::Cut;
 use crate::bus::internal::Message;
 use crate::bus::{Header, InstanceId, LinkNote};
 use crate::engine::internal::Engine;
 use crate::engine::{LinkId, Via};
-use crate::net::log_limit::Said;
+use crate::net::log_limit::LogTopic;
 use crate::types::{Millis, NodeId, UnixMillis};
 
 /// How long a claim waits for a connection to the known address.
@@ -204,21 +204,21 @@ impl Peers {
         header: &Header,
         frame: &[u8],
         engine: &Engine,
-        by: Carrier<'_>,
+        cx: LinkContext<'_>,
     ) -> bool {
         let claim =
-            Claim { sender: Sender::of(header, frame), since: by.now, probe: None, frame: Vec::new() };
-        let verdict = self.decide_claim(&claim, by.now, by.config.cluster_node_timeout);
+            Claim { sender: Sender::of(header, frame), since: cx.now, probe: None, frame: Vec::new() };
+        let verdict = self.decide_claim(&claim, cx.now, cx.config.cluster_node_timeout);
         let Some(link) = self.links.get_mut(slot) else { return false };
         match verdict {
-            Verdict::Accept => self.admit_sender(slot, claim.sender, by),
-            Verdict::Unconfirmed => self.postpone_claim(slot, claim.sender, engine, by),
-            Verdict::Refuse => self.refuse_claim(slot, claim.sender, engine, by),
+            Verdict::Accept => self.admit_sender(slot, claim.sender, cx),
+            Verdict::Unconfirmed => self.postpone_claim(slot, claim.sender, engine, cx),
+            Verdict::Refuse => self.refuse_claim(slot, claim.sender, engine, cx),
             Verdict::Wait | Verdict::Probe(_) => {
                 link.identity.held = Some(Box::new(Claim { frame: frame.to_vec(), ..claim }));
                 self.claims.held.push(slot);
                 // Answer now: the other node may itself be holding this node's link until it gets a PONG.
-                self.send_on(slot, &engine.header(), &Message::Pong { gossip: Vec::new() }, by);
+                self.send_on(slot, &engine.header(), &Message::Pong { gossip: Vec::new() }, cx);
             }
         }
         matches!(verdict, Verdict::Accept)
@@ -236,22 +236,22 @@ impl Peers {
         &mut self,
         slot: u32,
         engine: &Engine,
-        by: Carrier<'_>,
+        cx: LinkContext<'_>,
     ) -> Option<(Via, Vec<u8>)> {
         let mut claim = self.links.get_mut(slot)?.identity.held.take()?;
-        match self.decide_claim(&claim, by.now, by.config.cluster_node_timeout) {
+        match self.decide_claim(&claim, cx.now, cx.config.cluster_node_timeout) {
             Verdict::Accept => {
-                self.admit_sender(slot, claim.sender, by);
+                self.admit_sender(slot, claim.sender, cx);
                 self.mark_resume(slot);
                 let link = self.links.get_mut(slot)?;
-                link.last_input = by.now;
+                link.last_input = cx.now;
                 return Some((link.via(), claim.frame));
             }
-            Verdict::Unconfirmed => self.postpone_claim(slot, claim.sender, engine, by),
-            Verdict::Refuse => self.refuse_claim(slot, claim.sender, engine, by),
+            Verdict::Unconfirmed => self.postpone_claim(slot, claim.sender, engine, cx),
+            Verdict::Refuse => self.refuse_claim(slot, claim.sender, engine, cx),
             verdict => {
                 if let Verdict::Probe(own) = verdict {
-                    self.send_on(own, &engine.header(), &Message::Ping { gossip: Vec::new() }, by);
+                    self.send_on(own, &engine.header(), &Message::Ping { gossip: Vec::new() }, cx);
                     claim.probe =
                         self.links.get(own).and_then(|link| Some((link.own_id()?, link.identity.pings)));
                 }
@@ -262,30 +262,30 @@ impl Peers {
         None
     }
 
-    fn admit_sender(&mut self, slot: u32, sender: Sender, by: Carrier<'_>) {
+    fn admit_sender(&mut self, slot: u32, sender: Sender, cx: LinkContext<'_>) {
         let Some(link) = self.links.get_mut(slot) else { return };
         link.identity.sender = Some(sender);
         if self.members.address(&sender.node).is_some() {
-            self.set_owner(sender, by.registry);
+            self.set_owner(sender, cx.registry);
             self.owners.end_restore();
         }
     }
 
-    fn postpone_claim(&mut self, slot: u32, sender: Sender, engine: &Engine, by: Carrier<'_>) {
+    fn postpone_claim(&mut self, slot: u32, sender: Sender, engine: &Engine, cx: LinkContext<'_>) {
         let Some(link) = self.links.get_mut(slot) else { return };
         link.output.push_note(&engine.header(), LinkNote::Unconfirmed);
-        if let Some(unsaid) = self.log.due(Said::Unconfirmed, by.now) {
+        if let Some(unsaid) = self.log.due(LogTopic::Unconfirmed, cx.now) {
             tracing::warn!(
                 node = %sender.node, from = %link.address().ip(), unsaid,
                 "not accepting a node at a new address, since the original may be alive; if that is stopped, run CLUSTER MEET \
                  with the new address"
             );
         }
-        self.write(slot, by.registry);
-        self.drop_link(slot, by.registry, "claims the ID of a node that may be alive");
+        self.write(slot, cx.registry);
+        self.drop_link(slot, cx.registry, "claims the ID of a node that may be alive");
     }
 
-    fn refuse_claim(&mut self, slot: u32, sender: Sender, engine: &Engine, by: Carrier<'_>) {
+    fn refuse_claim(&mut self, slot: u32, sender: Sender, engine: &Engine, cx: LinkContext<'_>) {
         let refused = &mut self.claims.refused;
         if sender.is_unique() && !refused.contains(&sender) {
             refused.push_front(sender);
@@ -294,14 +294,14 @@ impl Peers {
         self.traffic.count_cut(Cut::Distrusted);
         let Some(link) = self.links.get_mut(slot) else { return };
         link.output.push_note(&engine.header(), LinkNote::DuplicateId);
-        if let Some(unsaid) = self.log.due(Said::DuplicateId, by.now) {
+        if let Some(unsaid) = self.log.due(LogTopic::DuplicateId, cx.now) {
             tracing::warn!(
                 node = %sender.node, from = %link.address().ip(), unsaid,
                 "refusing a second process with the ID of a live node; is a copy of its nodes.conf in use?"
             );
         }
-        self.write(slot, by.registry);
-        self.drop_link(slot, by.registry, "claims the ID of a live node");
+        self.write(slot, cx.registry);
+        self.drop_link(slot, cx.registry, "claims the ID of a live node");
     }
 }
 

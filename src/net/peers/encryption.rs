@@ -69,7 +69,7 @@ impl Peers {
             _ => false,
         };
         self.encryption = encryption;
-        let stays = |link: &Link| is_same_secret && (link.is_sealed() || !required);
+        let stays = |link: &Link| is_same_secret && (link.is_authenticated() || !required);
         let ending: Vec<u32> = self.links.iter().filter(|(_, l)| !stays(l)).map(|(slot, _)| slot).collect();
         for slot in ending {
             // Send as much of the pending output as the socket accepts.
@@ -79,7 +79,7 @@ impl Peers {
     }
 
     /// Whether only nodes that know the secret are accepted.
-    pub(in crate::net) fn is_closed(&self) -> bool {
+    pub(in crate::net) fn requires_secret(&self) -> bool {
         self.encryption.as_ref().is_some_and(|encryption| encryption.required)
     }
 
@@ -90,7 +90,7 @@ impl Peers {
     /// Authenticates and decrypts a received frame in place.
     #[cold]
     #[inline(never)]
-    pub(super) fn unseal(&mut self, slot: u32, frame: &mut [u8]) -> Result<Admitted, BusError> {
+    pub(super) fn decrypt(&mut self, slot: u32, frame: &mut [u8]) -> Result<Admitted, BusError> {
         let Some(link) = self.links.get_mut(slot) else { return Ok(Admitted::Agreement) };
         let Some(session) = &mut link.session else { return Ok(Admitted::Frame) };
         let admitted = session.admit(frame, &mut link.output)?;
@@ -105,7 +105,7 @@ impl Peers {
 impl Peers {
     /// Applies the configured cluster name and secret to all links. Fails if the secret file is unreadable or
     /// invalid.
-    pub(in crate::net) fn seal_links(
+    pub(in crate::net) fn apply_secret(
         &mut self,
         config: &Configuration,
         registry: &Registry,
@@ -120,7 +120,7 @@ impl Peers {
 
 impl Link {
     /// Whether both sides have proved that they know the secret.
-    pub(super) fn is_sealed(&self) -> bool {
+    pub(super) fn is_authenticated(&self) -> bool {
         self.session.as_ref().is_some_and(|session| session.is_proved())
     }
 }

@@ -38,7 +38,7 @@ use mio::{Interest, Registry};
 use rand::TryRng as _;
 use rand::rngs::SysRng;
 
-use super::log_limit::{LogLimit, Said};
+use super::log_limit::{LogLimit, LogTopic};
 use super::reactor::tokens;
 use super::socket::tls::HANDSHAKE_STEPS;
 use crate::admin::{BusFacts, BusTraffic};
@@ -56,7 +56,7 @@ use transport::Transport;
 
 pub(super) use members::Members;
 pub(super) use seeds::Resolver;
-pub(super) use send::Carrier;
+pub(super) use send::LinkContext;
 pub(super) use transport::LinkTls;
 pub(super) use verifier::NodeVerifier;
 
@@ -200,14 +200,14 @@ impl Peers {
         self.links.iter().map(|(_, link)| size_of::<Link>() + link.heap_bytes()).sum()
     }
 
-    pub(super) fn facts(&self) -> BusFacts<'_> {
+    pub(super) fn stats(&self) -> BusFacts<'_> {
         let up = self.links.iter().filter(|(_, link)| link.is_up()).count() - self.inbound;
         BusFacts {
             links_own: up as u64,
             links_connecting: self.connecting.len() as u64,
             links_peer: self.inbound as u64,
             output_bytes: self.links.iter().map(|(_, link)| link.output.pending() as u64).sum(),
-            links_sealed: self.links.iter().filter(|(_, link)| link.is_sealed()).count() as u64,
+            links_sealed: self.links.iter().filter(|(_, link)| link.is_authenticated()).count() as u64,
             links_tls: self.links.iter().filter(|(_, link)| link.is_certified()).count() as u64,
             traffic: &self.traffic,
         }
@@ -408,7 +408,8 @@ impl Peers {
         }
         let peers = self.links.iter().filter(|(_, link)| matches!(link.side, Side::Peer { .. }));
         let requires_auth = self.encryption.as_ref().is_some_and(|encryption| encryption.required);
-        let is_unauthenticated = |link: &Link| (requires_auth && !link.is_sealed()) || link.is_handshaking();
+        let is_unauthenticated =
+            |link: &Link| (requires_auth && !link.is_authenticated()) || link.is_handshaking();
         let candidate = peers.min_by_key(|(_, link)| (!is_unauthenticated(link), link.last_input));
         let evictable =
             candidate.filter(|(_, link)| is_unauthenticated(link) || now.since(link.last_input) > silence);
@@ -428,11 +429,11 @@ struct Opening<'a> {
 
 impl Peers {
     /// Accepts incoming links on the listener at `offset`, up to a limit per call.
-    pub(super) fn accept(&mut self, offset: usize, by: Carrier<'_>) {
+    pub(super) fn accept(&mut self, offset: usize, cx: LinkContext<'_>) {
         const ACCEPTS_PER_EVENT: usize = 100;
         for _ in 0..ACCEPTS_PER_EVENT {
             match self.listeners[offset].accept() {
-                Ok((stream, address)) => self.admit_peer(stream, address, by),
+                Ok((stream, address)) => self.admit_peer(stream, address, cx),
                 Err(error) if error.kind() == io::ErrorKind::WouldBlock => return,
                 Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
                 Err(error) => {
@@ -444,15 +445,15 @@ impl Peers {
         self.accept_again.push(offset);
     }
 
-    fn admit_peer(&mut self, stream: mio::net::TcpStream, address: SocketAddr, by: Carrier<'_>) {
+    fn admit_peer(&mut self, stream: mio::net::TcpStream, address: SocketAddr, cx: LinkContext<'_>) {
         let address = SocketAddr::new(address.ip().to_canonical(), address.port());
-        let silence = Millis(by.config.cluster_node_timeout.0 * 2);
-        if self.make_capacity(by.registry, by.now, silence) {
+        let silence = Millis(cx.config.cluster_node_timeout.0 * 2);
+        if self.make_capacity(cx.registry, cx.now, silence) {
             tracing::debug!(%address, "a node connected");
-            return self.admit(stream, address, by.registry, by.now);
+            return self.admit(stream, address, cx.registry, cx.now);
         }
         self.traffic.count_cut(crate::admin::Cut::TooMany);
-        if let Some(unsaid) = self.log.due(Said::TooMany, by.now) {
+        if let Some(unsaid) = self.log.due(LogTopic::TooMany, cx.now) {
             tracing::warn!(%address, limit = MAX_PEER_LINKS, unsaid, "refused a link: too many nodes are connected");
         }
     }
@@ -474,8 +475,8 @@ impl Peers {
     }
 
     /// Accepts the connections that the previous iteration has left waiting.
-    pub(in crate::net) fn accept_waiting(&mut self, by: Carrier<'_>) {
-        std::mem::take(&mut self.accept_again).into_iter().for_each(|offset| self.accept(offset, by));
+    pub(in crate::net) fn accept_waiting(&mut self, cx: LinkContext<'_>) {
+        std::mem::take(&mut self.accept_again).into_iter().for_each(|offset| self.accept(offset, cx));
     }
 
     pub(in crate::net) fn is_connecting(&self, slot: u32) -> bool {

@@ -6,7 +6,7 @@ use std::io;
 use super::claims::Sender;
 use super::link::Link;
 use super::members::Reach;
-use super::send::Carrier;
+use super::send::LinkContext;
 use super::{MAX_INPUT_HELD, Peers};
 use crate::admin::{Cut, Dropped};
 use crate::bus::internal::{Message, decode};
@@ -14,7 +14,7 @@ use crate::bus::{Admitted, BusError, ClusterMark, FrameReader, Header, LinkNote,
 use crate::config::Hostname;
 use crate::engine::Via;
 use crate::engine::internal::Engine;
-use crate::net::log_limit::Said;
+use crate::net::log_limit::LogTopic;
 use crate::net::socket::stream::ReadEnd;
 use crate::types::{JobId, Millis, UnixMillis, tls_advice};
 
@@ -73,7 +73,7 @@ impl Peers {
     pub(in crate::net) fn next_frame<'a>(
         &mut self,
         reading: &'a mut LinkReading,
-        by: Carrier<'_>,
+        cx: LinkContext<'_>,
     ) -> Option<(Via, &'a mut [u8])> {
         if reading.stop.is_some() {
             return None;
@@ -81,7 +81,7 @@ impl Peers {
         match reading.reader.next_frame_mut() {
             Ok(frame) => Some((reading.via, frame?)),
             Err(error) => {
-                self.close_malformed(reading.slot, error, by);
+                self.close_malformed(reading.slot, error, cx);
                 reading.stop = Some(Stop::Gone);
                 None
             }
@@ -101,14 +101,14 @@ impl Peers {
     }
 
     /// Reads from the socket once. Returns false if reading is over for this iteration.
-    pub(in crate::net) fn read_more(&mut self, reading: &mut LinkReading, by: Carrier<'_>) -> bool {
+    pub(in crate::net) fn read_more(&mut self, reading: &mut LinkReading, cx: LinkContext<'_>) -> bool {
         if reading.stop.is_none() {
-            reading.stop = self.read_link(reading, by).err();
+            reading.stop = self.read_link(reading, cx).err();
         }
         reading.stop.is_none()
     }
 
-    fn read_link(&mut self, reading: &mut LinkReading, by: Carrier<'_>) -> Result<(), Stop> {
+    fn read_link(&mut self, reading: &mut LinkReading, cx: LinkContext<'_>) -> Result<(), Stop> {
         let link = self.links.get_mut(reading.slot).ok_or(Stop::Gone)?;
         if !link.readable {
             return Err(Stop::Drained);
@@ -120,10 +120,10 @@ impl Peers {
         if is_handshake_step {
             self.handshake_steps = self.handshake_steps.checked_sub(1).ok_or(Stop::BudgetSpent)?;
         }
-        let n = match read_once(link, &mut self.scratch, by.now) {
+        let n = match read_once(link, &mut self.scratch, cx.now) {
             Ok(n) => n,
             Err(error) => {
-                self.close_unreadable(reading.slot, &error, by);
+                self.close_unreadable(reading.slot, &error, cx);
                 return Err(Stop::Gone);
             }
         };
@@ -138,34 +138,34 @@ impl Peers {
     }
 
     /// Gives the link its reader back, and resumes it in the next iteration if its budget has run out.
-    pub(in crate::net) fn end_reading(&mut self, reading: LinkReading, by: Carrier<'_>) {
+    pub(in crate::net) fn end_reading(&mut self, reading: LinkReading, cx: LinkContext<'_>) {
         let Some(link) = self.links.get_mut(reading.slot) else { return };
         self.input_held += reading.reader.pending();
         link.reader = reading.reader;
         match reading.stop {
             None | Some(Stop::Gone | Stop::Held) => {}
             Some(Stop::Drained) => link.busy_since = None,
-            Some(Stop::BudgetSpent) => self.on_budget_spent(reading.slot, by),
+            Some(Stop::BudgetSpent) => self.on_budget_spent(reading.slot, cx),
         }
-        self.enforce_input_limit(by);
+        self.enforce_input_limit(cx);
     }
 
     /// Decrypts a frame in place, and checks that it belongs to this cluster. Returns false if the frame is
     /// rejected, or is only part of the key agreement.
-    pub(in crate::net) fn admit_frame(&mut self, slot: u32, frame: &mut [u8], by: Carrier<'_>) -> bool {
+    pub(in crate::net) fn admit_frame(&mut self, slot: u32, frame: &mut [u8], cx: LinkContext<'_>) -> bool {
         self.traffic.count_frame_in();
         if self.has_secret() {
-            match self.unseal(slot, frame) {
+            match self.decrypt(slot, frame) {
                 Ok(Admitted::Frame) => {}
                 Ok(Admitted::Agreement) => return false,
                 Err(error) => {
-                    self.close_unauthenticated(slot, error, by);
+                    self.close_unauthenticated(slot, error, cx);
                     return false;
                 }
             }
         }
         if ClusterMark::excludes(self.mark, frame) {
-            self.close_other_cluster(slot, by);
+            self.close_other_cluster(slot, cx);
             return false;
         }
         true
@@ -179,13 +179,13 @@ impl Peers {
         via: Via,
         frame: &'a [u8],
         engine: &Engine,
-        by: Carrier<'_>,
+        cx: LinkContext<'_>,
     ) -> Option<(Header, impl Iterator<Item = Result<Message<'a>, BusError>> + use<'a>)> {
-        let sent_at = self.links.get_mut(slot).map_or(by.now, |link| link.clock.sent_at(frame, by.now));
+        let sent_at = self.links.get_mut(slot).map_or(cx.now, |link| link.clock.sent_at(frame, cx.now));
         let (header, messages) = match decode(frame, sent_at) {
             Ok(frame) => frame,
             Err(error) => {
-                self.drop_frame(slot, error, by);
+                self.drop_frame(slot, error, cx);
                 return None;
             }
         };
@@ -193,11 +193,11 @@ impl Peers {
             // Answers on an incoming link use the features in the peer's header. For outgoing links, the engine
             // sets them.
             link.output.set_features(header.features);
-            if !link.identity.is(&header.sender) && !self.take_claim(slot, &header, frame, engine, by) {
+            if !link.identity.is(&header.sender) && !self.take_claim(slot, &header, frame, engine, cx) {
                 return None;
             }
         } else if let Some(note) = LinkNote::of(frame) {
-            self.take_note(slot, note, by);
+            self.take_note(slot, note, cx);
         }
         Some((header, messages.take(MAX_BATCH_MESSAGES)))
     }
@@ -230,11 +230,11 @@ impl Peers {
         slot: u32,
         header: &Header,
         frame: &[u8],
-        by: Carrier<'_>,
+        cx: LinkContext<'_>,
     ) -> bool {
         let sender = Sender::of(header, frame);
         if self.owners.is_evicted(&sender) {
-            self.drop_link(slot, by.registry, "a copy of a live node answers");
+            self.drop_link(slot, cx.registry, "a copy of a live node answers");
         }
         let Some(link) = self.links.get_mut(slot) else { return false };
         let address = link.address();
@@ -243,12 +243,12 @@ impl Peers {
         self.members.set_hostname(header.sender, &link.hostname);
         self.members.set_tls_port(header.sender, link.tls_port);
         if self.members.address(&header.sender).is_some_and(|(known, _)| known == address) {
-            self.set_owner(sender, by.registry);
+            self.set_owner(sender, cx.registry);
         }
         true
     }
 
-    fn take_note(&mut self, slot: u32, note: LinkNote<'_>, by: Carrier<'_>) {
+    fn take_note(&mut self, slot: u32, note: LinkNote<'_>, cx: LinkContext<'_>) {
         let Some(link) = self.links.get_mut(slot) else { return };
         match note {
             LinkNote::Hostname(name) => {
@@ -256,7 +256,7 @@ impl Peers {
             }
             LinkNote::TlsPort(port) => link.tls_port = port,
             LinkNote::Unconfirmed => {
-                if let Some(unsaid) = self.log.due(Said::RefusedAsUnconfirmed, by.now) {
+                if let Some(unsaid) = self.log.due(LogTopic::RefusedAsUnconfirmed, cx.now) {
                     tracing::error!(
                         by = %link.address(), unsaid,
                         "the cluster does not accept this node at a new address, since the original may be alive; to replace \
@@ -265,7 +265,7 @@ impl Peers {
                 }
             }
             LinkNote::DuplicateId => {
-                if let Some(unsaid) = self.log.due(Said::RefusedAsDuplicate, by.now) {
+                if let Some(unsaid) = self.log.due(LogTopic::RefusedAsDuplicate, cx.now) {
                     tracing::error!(
                         by = %link.address(), unsaid,
                         "the cluster refuses this process, since another one has its node ID; to replace that one, stop it \
@@ -277,14 +277,14 @@ impl Peers {
     }
 
     /// Resumes a link that has used up its budget in the next iteration, and warns if that keeps happening.
-    fn on_budget_spent(&mut self, slot: u32, by: Carrier<'_>) {
+    fn on_budget_spent(&mut self, slot: u32, cx: LinkContext<'_>) {
         self.mark_resume(slot);
         let Some(link) = self.links.get_mut(slot) else { return };
-        let since = *link.busy_since.get_or_insert(by.now);
-        if by.now.since(since) >= BUSY_WARNING_AFTER {
-            link.busy_since = Some(by.now);
+        let since = *link.busy_since.get_or_insert(cx.now);
+        if cx.now.since(since) >= BUSY_WARNING_AFTER {
+            link.busy_since = Some(cx.now);
             let address = link.address();
-            if let Some(unsaid) = self.log.due(Said::Busy, by.now) {
+            if let Some(unsaid) = self.log.due(LogTopic::Busy, cx.now) {
                 tracing::warn!(
                     %address, unsaid,
                     "a node says more than this one takes in; its messages wait their turn"
@@ -294,11 +294,11 @@ impl Peers {
     }
 
     /// Closes a link after a read error. Only TLS failures are logged as warnings, since links end routinely.
-    fn close_unreadable(&mut self, slot: u32, error: &io::Error, by: Carrier<'_>) {
+    fn close_unreadable(&mut self, slot: u32, error: &io::Error, cx: LinkContext<'_>) {
         if error.kind() == io::ErrorKind::InvalidData {
             self.traffic.count_cut(Cut::Distrusted);
             if let (Some(link), Some(unsaid)) =
-                (self.links.get(slot), self.log.due(Said::Uncertified, by.now))
+                (self.links.get(slot), self.log.due(LogTopic::Uncertified, cx.now))
             {
                 tracing::warn!(
                     address = %link.address(), error = %tls_advice::explained(error), unsaid,
@@ -306,24 +306,25 @@ impl Peers {
                 );
             }
         }
-        self.drop_link(slot, by.registry, &error.to_string());
+        self.drop_link(slot, cx.registry, &error.to_string());
     }
 
-    fn close_malformed(&mut self, slot: u32, error: BusError, by: Carrier<'_>) {
+    fn close_malformed(&mut self, slot: u32, error: BusError, cx: LinkContext<'_>) {
         self.traffic.count_cut(Cut::Garbage);
-        if let (Some(link), Some(unsaid)) = (self.links.get(slot), self.log.due(Said::Garbage, by.now)) {
+        if let (Some(link), Some(unsaid)) = (self.links.get(slot), self.log.due(LogTopic::Garbage, cx.now)) {
             let address = link.address();
             tracing::warn!(%address, %error, unsaid, "closing a link between nodes: it brings no frames");
         }
-        self.drop_link(slot, by.registry, "garbage");
+        self.drop_link(slot, cx.registry, "garbage");
     }
 
     /// Closes a link on which a frame failed authentication, since later frames could not be trusted either. A
     /// legitimate node reconnects.
-    fn close_unauthenticated(&mut self, slot: u32, error: BusError, by: Carrier<'_>) {
+    fn close_unauthenticated(&mut self, slot: u32, error: BusError, cx: LinkContext<'_>) {
         self.traffic.count_dropped(reason(error));
         self.traffic.count_cut(Cut::Distrusted);
-        if let (Some(link), Some(unsaid)) = (self.links.get(slot), self.log.due(Said::Distrusted, by.now)) {
+        if let (Some(link), Some(unsaid)) = (self.links.get(slot), self.log.due(LogTopic::Distrusted, cx.now))
+        {
             let address = link.address();
             tracing::warn!(
                 %address, %error, unsaid,
@@ -331,35 +332,37 @@ impl Peers {
                  same cluster-secret"
             );
         }
-        self.drop_link(slot, by.registry, "not proved to be of this cluster");
+        self.drop_link(slot, cx.registry, "not proved to be of this cluster");
     }
 
-    fn close_other_cluster(&mut self, slot: u32, by: Carrier<'_>) {
+    fn close_other_cluster(&mut self, slot: u32, cx: LinkContext<'_>) {
         self.traffic.count_cut(Cut::Distrusted);
-        if let (Some(link), Some(unsaid)) = (self.links.get(slot), self.log.due(Said::OtherCluster, by.now)) {
+        if let (Some(link), Some(unsaid)) =
+            (self.links.get(slot), self.log.due(LogTopic::OtherCluster, cx.now))
+        {
             tracing::warn!(address = %link.address(), unsaid, "closing a link between nodes: the other has another cluster-name");
         }
-        self.drop_link(slot, by.registry, "of another cluster");
+        self.drop_link(slot, cx.registry, "of another cluster");
     }
 
-    pub(in crate::net) fn drop_frame(&mut self, slot: u32, error: BusError, by: Carrier<'_>) {
+    pub(in crate::net) fn drop_frame(&mut self, slot: u32, error: BusError, cx: LinkContext<'_>) {
         self.traffic.count_dropped(reason(error));
-        if let (Some(link), Some(unsaid)) = (self.links.get(slot), self.log.due(Said::Dropped, by.now)) {
+        if let (Some(link), Some(unsaid)) = (self.links.get(slot), self.log.due(LogTopic::Dropped, cx.now)) {
             tracing::warn!(address = %link.address(), %error, unsaid, "dropped a frame of another node");
         }
     }
 
     /// Closes links, the one with the most buffered input first, until the total is within [`MAX_INPUT_HELD`].
-    fn enforce_input_limit(&mut self, by: Carrier<'_>) {
+    fn enforce_input_limit(&mut self, cx: LinkContext<'_>) {
         while self.input_held > MAX_INPUT_HELD {
             let longest = self.links.iter().max_by_key(|(_, link)| link.reader.pending());
             let Some((slot, link)) = longest else { return };
             let (address, bytes) = (link.address(), link.reader.pending());
             self.traffic.count_cut(Cut::Stalled);
-            if let Some(unsaid) = self.log.due(Said::Stalled, by.now) {
+            if let Some(unsaid) = self.log.due(LogTopic::Stalled, cx.now) {
                 tracing::warn!(%address, bytes, unsaid, "closing a link between nodes: too many unfinished frames");
             }
-            self.drop_link(slot, by.registry, "unfinished frames take too much memory");
+            self.drop_link(slot, cx.registry, "unfinished frames take too much memory");
         }
     }
 }

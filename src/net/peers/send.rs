@@ -12,7 +12,7 @@ use crate::bus::internal::Message;
 use crate::bus::{Features, Header, LinkNote, Notice};
 use crate::config::Configuration;
 use crate::engine::{LinkId, SendTo};
-use crate::net::log_limit::Said;
+use crate::net::log_limit::LogTopic;
 use crate::net::reactor::Reactor;
 use crate::types::{Millis, UnixMillis};
 
@@ -23,16 +23,16 @@ const MAX_PEER_OUTPUT: usize = 1024 * 1024;
 
 /// The event-loop context that link operations need: the poll registry, the configuration and the current time.
 #[derive(Clone, Copy)]
-pub(in crate::net) struct Carrier<'a> {
+pub(in crate::net) struct LinkContext<'a> {
     pub(super) registry: &'a Registry,
     pub(super) config: &'a Configuration,
     pub(super) now: UnixMillis,
 }
 
-impl<'a> Carrier<'a> {
+impl<'a> LinkContext<'a> {
     #[inline]
-    pub(in crate::net) fn new(reactor: &'a Reactor, config: &'a Configuration) -> Carrier<'a> {
-        Carrier { registry: reactor.registry(), config, now: reactor.now() }
+    pub(in crate::net) fn new(reactor: &'a Reactor, config: &'a Configuration) -> LinkContext<'a> {
+        LinkContext { registry: reactor.registry(), config, now: reactor.now() }
     }
 
     pub(in crate::net) fn now(self) -> UnixMillis {
@@ -42,26 +42,26 @@ impl<'a> Carrier<'a> {
 
 impl Peers {
     /// Begins to open a link.
-    pub(in crate::net) fn open_link(&mut self, id: LinkId, address: SocketAddr, by: Carrier<'_>) {
-        if by.config.bus_port().is_none() {
-            if let Some(unsaid) = self.log.due(Said::NoBus, by.now) {
+    pub(in crate::net) fn open_link(&mut self, id: LinkId, address: SocketAddr, cx: LinkContext<'_>) {
+        if cx.config.bus_port().is_none() {
+            if let Some(unsaid) = self.log.due(LogTopic::NoBus, cx.now) {
                 tracing::warn!(%address, unsaid, "cannot connect to a node: without a port there is no cluster");
             }
             return self.downs.push_back((id, false));
         }
-        let connect_timeout = Millis(by.config.cluster_node_timeout.0 / 2).max(MIN_CONNECT_TIMEOUT);
-        let source = link::source_for(address, by.config.bind.addresses());
-        self.open(id, address, source, Opening { registry: by.registry, now: by.now, connect_timeout });
+        let connect_timeout = Millis(cx.config.cluster_node_timeout.0 / 2).max(MIN_CONNECT_TIMEOUT);
+        let source = link::source_for(address, cx.config.bind.addresses());
+        self.open(id, address, source, Opening { registry: cx.registry, now: cx.now, connect_timeout });
     }
 
     /// Closes an outgoing link at the engine's request. The engine gets no further input about it.
-    pub(in crate::net) fn close_link(&mut self, id: LinkId, by: Carrier<'_>) {
+    pub(in crate::net) fn close_link(&mut self, id: LinkId, cx: LinkContext<'_>) {
         self.downs.retain(|(down, _)| *down != id);
         if let Some(slot) = self.own_slot(id) {
             // Send as much of the pending output as the socket accepts.
-            self.write(slot, by.registry);
+            self.write(slot, cx.registry);
             self.downs.retain(|(down, _)| *down != id);
-            if let Some(link) = self.remove(slot, by.registry).filter(|link| link.is_up()) {
+            if let Some(link) = self.remove(slot, cx.registry).filter(|link| link.is_up()) {
                 self.members.set_reach(link.address(), Reach::Silent);
             }
         }
@@ -80,47 +80,47 @@ impl Peers {
         to: SendTo,
         header: &Header,
         message: &Message<'_>,
-        by: Carrier<'_>,
+        cx: LinkContext<'_>,
     ) {
         let slot = match to {
             SendTo::Own(link) => self.own_slot(link),
             SendTo::Peer(link) => self.peer_slot(link),
         };
         if let Some(slot) = slot {
-            self.send_on(slot, header, message, by);
+            self.send_on(slot, header, message, cx);
         }
     }
 
     /// Buffers a message on the link in `slot`, and schedules a flush. Drops the message if the link is not
     /// connected.
     #[inline]
-    pub(super) fn send_on(&mut self, slot: u32, header: &Header, message: &Message<'_>, by: Carrier<'_>) {
+    pub(super) fn send_on(&mut self, slot: u32, header: &Header, message: &Message<'_>, cx: LinkContext<'_>) {
         let Some(link) = self.links.get(slot) else { return };
         if !link.is_up() {
             return;
         }
-        let limit = output_limit(&link.side, by.config);
-        if link.output.pending() >= limit && !self.has_capacity_after_writing(slot, limit, by) {
+        let limit = output_limit(&link.side, cx.config);
+        if link.output.pending() >= limit && !self.has_capacity_after_writing(slot, limit, cx) {
             return;
         }
         let Some(link) = self.links.get_mut(slot) else { return };
         match message {
             Message::Ping { .. } | Message::Meet { .. } => link.identity.count_ping(),
             Message::Pong { .. } => {
-                let hostname = by.config.cluster_announce_hostname.as_str();
+                let hostname = cx.config.cluster_announce_hostname.as_str();
                 if link.hostname != hostname
                     && link.output.push_note(header, LinkNote::Hostname(hostname.as_bytes()))
                 {
                     hostname.clone_into(&mut link.hostname);
                 }
-                let port = by.config.separate_tls_port().unwrap_or(0);
+                let port = cx.config.separate_tls_port().unwrap_or(0);
                 if link.tls_port != port && link.output.push_note(header, LinkNote::TlsPort(port)) {
                     link.tls_port = port;
                 }
             }
             _ => {}
         }
-        if !link.output.push_message(header, message, by.now) {
+        if !link.output.push_message(header, message, cx.now) {
             return;
         }
         self.traffic.count_message_out();
@@ -128,27 +128,27 @@ impl Peers {
         if is_urgent(message) {
             self.mark_dirty(slot);
         } else {
-            self.mark_lazy(slot, by.now);
+            self.mark_lazy(slot, cx.now);
         }
     }
 
     /// Flushes a link whose output has reached `limit`. If the output is still at the limit, closes the link to
     /// bound memory use and returns false.
-    fn has_capacity_after_writing(&mut self, slot: u32, limit: usize, by: Carrier<'_>) -> bool {
-        self.write(slot, by.registry);
+    fn has_capacity_after_writing(&mut self, slot: u32, limit: usize, cx: LinkContext<'_>) -> bool {
+        self.write(slot, cx.registry);
         let Some(link) = self.links.get(slot) else { return false };
         let (address, bytes) = (link.address(), link.output.pending());
         if bytes < limit {
             return true;
         }
         self.traffic.count_cut(Cut::Overflow);
-        if let Some(unsaid) = self.log.due(Said::Overflow, by.now) {
+        if let Some(unsaid) = self.log.due(LogTopic::Overflow, cx.now) {
             tracing::warn!(
                 %address, bytes, limit, unsaid,
                 "closing a link between nodes: the other takes too slowly what it is sent"
             );
         }
-        self.drop_link(slot, by.registry, "too much waited to be sent");
+        self.drop_link(slot, cx.registry, "too much waited to be sent");
         false
     }
 

@@ -29,18 +29,18 @@ impl Harness {
     }
 
     fn open(&mut self, id: u64, address: SocketAddr) {
-        let by = Carrier { registry: self.poll.registry(), config: &self.config, now: NOW };
-        self.bus.open_link(LinkId(id), address, by);
+        let cx = LinkContext { registry: self.poll.registry(), config: &self.config, now: NOW };
+        self.bus.open_link(LinkId(id), address, cx);
     }
 
     fn close(&mut self, id: u64) {
-        let by = Carrier { registry: self.poll.registry(), config: &self.config, now: NOW };
-        self.bus.close_link(LinkId(id), by);
+        let cx = LinkContext { registry: self.poll.registry(), config: &self.config, now: NOW };
+        self.bus.close_link(LinkId(id), cx);
     }
 
     fn send(&mut self, id: u64, message: &Message<'_>) {
-        let by = Carrier { registry: self.poll.registry(), config: &self.config, now: NOW };
-        self.bus.send(SendTo::Own(LinkId(id)), &header(), message, by);
+        let cx = LinkContext { registry: self.poll.registry(), config: &self.config, now: NOW };
+        self.bus.send(SendTo::Own(LinkId(id)), &header(), message, cx);
     }
 
     fn flush(&mut self) {
@@ -89,10 +89,10 @@ fn messages_arrive_in_order_after_one_flush() {
     let mut harness = Harness::new();
     harness.open(1, address);
     harness.send(1, &ping());
-    assert_eq!(harness.bus.facts().links_connecting, 1);
+    assert_eq!(harness.bus.stats().links_connecting, 1);
     assert_eq!(harness.connect(), Some(LinkId(1)));
-    assert_eq!((harness.bus.facts().links_connecting, harness.bus.facts().links_own), (0, 1));
-    assert_eq!(harness.bus.facts().output_bytes, 0, "what was said before it was up is not kept");
+    assert_eq!((harness.bus.stats().links_connecting, harness.bus.stats().links_own), (0, 1));
+    assert_eq!(harness.bus.stats().output_bytes, 0, "what was said before it was up is not kept");
     for count in 1..=50 {
         harness.send(1, &Message::NeedJobs { queue: b"q".as_slice().into(), count });
     }
@@ -113,7 +113,7 @@ fn messages_arrive_in_order_after_one_flush() {
         }
     }
     assert!(counts.into_iter().eq(1..=50));
-    assert_eq!(harness.bus.facts().output_bytes, 0);
+    assert_eq!(harness.bus.stats().output_bytes, 0);
 }
 
 #[test]
@@ -127,8 +127,8 @@ fn a_link_that_cannot_be_opened_is_reported_once() {
     assert!(harness.bus.own.is_empty() && harness.bus.connecting.is_empty());
     // Connecting fails at once from a source address that no interface has.
     harness.bus.downs.clear();
-    let by = Opening { registry: harness.poll.registry(), now: NOW, connect_timeout: Millis(1) };
-    harness.bus.open(LinkId(2), address, Some("192.0.2.1".parse().unwrap()), by);
+    let cx = Opening { registry: harness.poll.registry(), now: NOW, connect_timeout: Millis(1) };
+    harness.bus.open(LinkId(2), address, Some("192.0.2.1".parse().unwrap()), cx);
     assert_eq!(harness.bus.downs[0].0, LinkId(2));
 }
 
@@ -177,13 +177,13 @@ fn a_node_that_does_not_read_loses_its_link_at_the_output_limit() {
     let mut most = 0;
     for _ in 0..100_000 {
         harness.send(1, &Message::NeedJobs { queue: queue.as_slice().into(), count: 1 });
-        most = most.max(harness.bus.facts().output_bytes);
+        most = most.max(harness.bus.stats().output_bytes);
         if !harness.bus.downs.is_empty() {
             break;
         }
     }
     assert_eq!(harness.bus.downs[0].0, LinkId(1));
     assert!((LIMIT as u64..LIMIT as u64 + 10_200).contains(&most), "{most} bytes waited");
-    assert_eq!(harness.bus.facts().output_bytes, 0);
+    assert_eq!(harness.bus.stats().output_bytes, 0);
     assert!(harness.bus.dirty.iter().all(|slot| harness.bus.links.get(*slot).is_none()));
 }

@@ -1,10 +1,10 @@
 //! Periodic link maintenance: connect timeouts, stalled frames, and reporting ended links to the engine.
 
-use super::send::Carrier;
+use super::send::LinkContext;
 use super::{CHECK_PERIOD, Peers};
 use crate::admin::Cut;
 use crate::engine::internal::Input;
-use crate::net::log_limit::Said;
+use crate::net::log_limit::LogTopic;
 use crate::types::Millis;
 
 /// The minimum time that an incomplete frame may stall before its link is closed.
@@ -13,11 +13,11 @@ const MIN_STALL: Millis = Millis(1_000);
 impl Peers {
     /// Enforces the timeouts, and schedules the flushes that ran out of budget. Call this once per event-loop
     /// iteration.
-    pub(in crate::net) fn check_links(&mut self, by: Carrier<'_>) {
-        self.expire_connect_attempts(by);
-        if by.now >= self.next_check {
-            self.next_check = by.now + CHECK_PERIOD;
-            self.close_stalled(by);
+    pub(in crate::net) fn check_links(&mut self, cx: LinkContext<'_>) {
+        self.expire_connect_attempts(cx);
+        if cx.now >= self.next_check {
+            self.next_check = cx.now + CHECK_PERIOD;
+            self.close_stalled(cx);
         }
         for slot in std::mem::take(&mut self.unwritten) {
             self.mark_dirty(slot);
@@ -25,18 +25,18 @@ impl Peers {
         self.has_tried_eviction = false;
     }
 
-    fn expire_connect_attempts(&mut self, by: Carrier<'_>) {
+    fn expire_connect_attempts(&mut self, cx: LinkContext<'_>) {
         while let Some((at, slot)) = self.connecting.first().copied()
-            && at <= by.now
+            && at <= cx.now
         {
-            self.drop_link(slot, by.registry, "connecting took too long");
+            self.drop_link(slot, cx.registry, "connecting took too long");
         }
     }
 
     /// Closes the links that have stopped in the middle of a frame.
-    fn close_stalled(&mut self, by: Carrier<'_>) {
-        let timeout = by.config.cluster_node_timeout.max(MIN_STALL);
-        let (now, links) = (by.now, &self.links);
+    fn close_stalled(&mut self, cx: LinkContext<'_>) {
+        let timeout = cx.config.cluster_node_timeout.max(MIN_STALL);
+        let (now, links) = (cx.now, &self.links);
         let is_stalled = |slot: &u32| {
             links
                 .get(*slot)
@@ -46,13 +46,13 @@ impl Peers {
         let stalled: Vec<u32> = links.iter().map(|(slot, _)| slot).filter(is_stalled).collect();
         for slot in stalled {
             self.traffic.count_cut(Cut::Stalled);
-            if let (Some(link), Some(unsaid)) = (self.links.get(slot), self.log.due(Said::Stalled, now)) {
+            if let (Some(link), Some(unsaid)) = (self.links.get(slot), self.log.due(LogTopic::Stalled, now)) {
                 tracing::warn!(
                     address = %link.address(), bytes = link.reader.pending(), silent_ms = timeout.0, unsaid,
                     "closing a link between nodes: it stopped in the middle of a frame"
                 );
             }
-            self.drop_link(slot, by.registry, "stalled");
+            self.drop_link(slot, cx.registry, "stalled");
         }
     }
 

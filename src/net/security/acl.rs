@@ -51,7 +51,7 @@ impl Security {
                 .change_users(names(), |users| Ok(names().filter(|name| users.remove(name)).count()))
                 .map(|(change, removed)| AclChange { change, reply: Value::Int(removed as i64), user: None }),
             (b"save", 2) => {
-                self.saving.request(connections.acting(slot).block());
+                self.saving.request(connections.client_mut(slot).block());
                 return None;
             }
             (b"load", 2) => self.load_users(config).map(|change| ok(change, None)),
@@ -75,7 +75,7 @@ impl Security {
         match (word, args.len()) {
             (b"whoami", 2) => {
                 let name = self
-                    .user_of(connections.acting(slot))
+                    .user_of(connections.client_mut(slot))
                     .map_or(b"default".to_vec(), |user| user.name().to_vec());
                 connections.reply(slot, Value::Bulk(name));
             }

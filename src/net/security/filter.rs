@@ -56,7 +56,7 @@ pub(super) fn visible_rows(rows: &[Vec<Vec<u8>>], user: &User, right: Right) -> 
 
 /// Whether a reply may reveal queues that its request did not name.
 #[inline]
-pub(in crate::net) fn may_tell_of_others(reply: &Reply) -> bool {
+pub(in crate::net) fn may_reveal_queues(reply: &Reply) -> bool {
     matches!(
         reply,
         Reply::QueueScan { .. }
@@ -69,7 +69,7 @@ pub(in crate::net) fn may_tell_of_others(reply: &Reply) -> bool {
 
 /// Returns a copy of the reply with only what the user may see, or `None` if it needs no filtering.
 #[cold]
-pub(in crate::net) fn narrowed(reply: &Reply, user: &User, engine: &Engine) -> Option<Reply> {
+pub(in crate::net) fn filter_reply(reply: &Reply, user: &User, engine: &Engine) -> Option<Reply> {
     if user.may_read(b"*") {
         return None;
     }

@@ -8,7 +8,7 @@ use crate::command::internal::{CommandError, integer};
 use crate::config::Configuration;
 use crate::engine::internal::Engine;
 use crate::net::connections::{BAD_NAME, Cause, Client, Connections};
-use crate::net::log_limit::Said;
+use crate::net::log_limit::LogTopic;
 use crate::resp::Protocol;
 use crate::types::limits::is_client_name;
 use crate::types::{Args, Millis};
@@ -57,7 +57,7 @@ impl Security {
             }
             // Libraries send a user and a password whenever the application has them.
             Some(verified) => {
-                log_in(connections.acting(slot), verified, is_provisional);
+                log_in(connections.client_mut(slot), verified, is_provisional);
                 connections.reply_ok(slot);
             }
             None if !self.checks_permissions => connections.refuse(slot, WRONG_PASS.as_bytes()),
@@ -67,7 +67,7 @@ impl Security {
                     return self.refuse_password(slot, WRONG_PASS, connections, is_provisional);
                 }
                 // A failed login as the default user also ends the connection's earlier login.
-                connections.acting(slot).set_user(None);
+                connections.client_mut(slot).set_user(None);
                 self.refuse_password(slot, "ERR invalid password", connections, is_provisional);
             }
         }
@@ -98,7 +98,7 @@ impl Security {
             }
             Ok(handshake) => {
                 if let Some(verified) = handshake.user {
-                    log_in(connections.acting(slot), verified, is_provisional);
+                    log_in(connections.client_mut(slot), verified, is_provisional);
                 }
                 connections.greet(slot, protocol, handshake.name, engine.me());
             }
@@ -149,7 +149,7 @@ impl Security {
 
     fn log_failed_login(&mut self, slot: u32, command: &[u8], user: &[u8], connections: &mut Connections) {
         let now = connections.now();
-        self.log_denial(connections.acting(slot), "auth", command.to_vec(), user.to_vec(), now);
+        self.log_denial(connections.client_mut(slot), "auth", command.to_vec(), user.to_vec(), now);
     }
 
     /// Refuses a wrong password after a delay. While the users may be out of date, the error is LOADING, so that
@@ -165,14 +165,14 @@ impl Security {
             return self.refuse_after_delay(slot, CommandError::Loading.text(), connections);
         }
         self.refuse_after_delay(slot, text.as_bytes().into(), connections);
-        if let Some(unsaid) = self.log.due(Said::WrongPassword, connections.now()) {
-            tracing::warn!(peer = %connections.acting(slot).peer(), unsaid, "A client gave a wrong password");
+        if let Some(unsaid) = self.log.due(LogTopic::WrongPassword, connections.now()) {
+            tracing::warn!(peer = %connections.client_mut(slot).peer(), unsaid, "A client gave a wrong password");
         }
     }
 
     /// Refuses a login after [`FAILED_LOGIN_DELAY`], so that retries cannot keep the server busy.
     fn refuse_after_delay(&mut self, slot: u32, text: Cow<'static, [u8]>, connections: &mut Connections) {
-        let client = connections.acting(slot).block();
+        let client = connections.client_mut(slot).block();
         self.refusals.push_back((connections.now() + FAILED_LOGIN_DELAY, client, text));
     }
 

@@ -38,7 +38,7 @@ use saving::Saving;
 pub(super) use acl::AclChange;
 pub(super) use certificates::HttpTls;
 pub(super) use lookups::HeldCommand;
-pub(super) use permissions::{Authorized, Denial, HttpDenial, Standing};
+pub(super) use permissions::{Access, Authorized, Denial, HttpDenial};
 pub(super) use redaction::with_shown_args;
 pub(super) use saving::SaveStep;
 

@@ -12,7 +12,7 @@ use crate::config::Configuration;
 use crate::engine::internal::{Binder, Engine, Reply, Request};
 use crate::engine::{ClientId, PolicyField, TopicRequest};
 use crate::net::connections::{Client, Connections};
-use crate::net::log_limit::Said;
+use crate::net::log_limit::LogTopic;
 use crate::types::extras::{MAX_ENDED_IN, PREPARED};
 use crate::types::{Args, JobId, Span, UnixMillis};
 
@@ -25,7 +25,7 @@ const MAX_QUEUE_NAME: usize = MAX_ENDED_IN - 96;
 const NAME_IS_TOO_LONG: &str = "ERR This user can write to queues with names of up to 4000 bytes";
 
 /// The result of a successful [`Security::check_command`].
-pub(in crate::net) enum Standing {
+pub(in crate::net) enum Access {
     /// The user turns out to have all permissions.
     Unrestricted,
     /// The user may run the command, but its request must still be checked against the user's queues.
@@ -78,16 +78,16 @@ impl Security {
         spec: &'static CommandSpec,
         args: &Args<'_>,
         now: UnixMillis,
-    ) -> Result<Standing, CommandError> {
+    ) -> Result<Access, CommandError> {
         let Some(user) = self.user_of(client).map(Arc::clone) else { return Err(CommandError::NoAuth) };
         if user.is_unrestricted() {
             // Skip further checks. If the client has not logged in, it is checked again when the default user
             // changes.
             client.set_unrestricted();
-            return Ok(Standing::Unrestricted);
+            return Ok(Access::Unrestricted);
         }
         let may = user.may_send(spec, args);
-        may.map(|()| Standing::Restricted).map_err(|denied| self.deny_request(client, &user, denied, now))
+        may.map(|()| Access::Restricted).map_err(|denied| self.deny_request(client, &user, denied, now))
     }
 
     /// Whether a client's commands must be checked. This test is the only cost of ACLs for an unrestricted client.
@@ -304,7 +304,7 @@ impl Security {
     /// Adds a denial of the HTTP thread to ACL LOG and to the server's log.
     pub(in crate::net) fn log_http_denial(&mut self, denial: HttpDenial, now: UnixMillis) {
         let HttpDenial { status, path, user, peer } = denial;
-        if let Some(unsaid) = self.log.due(Said::HttpDenied, now) {
+        if let Some(unsaid) = self.log.due(LogTopic::HttpDenied, now) {
             tracing::warn!(%peer, status, path, user = %user.escape_ascii(), unsaid, "An HTTP request was denied");
         }
         let reason = if status == 401 { "auth" } else { "command" };
@@ -334,7 +334,7 @@ impl Security {
         let default_user = self.is_open.then(|| Arc::clone(self.users.default_user()));
         let mut withdrawn = Vec::new();
         for slot in connections.slots() {
-            let client = connections.acting(slot);
+            let client = connections.client_mut(slot);
             let earlier = client.user().cloned();
             let now = earlier.as_ref().map_or(default_user.as_ref(), |user| self.users.get(user.name()));
             let has_lost =
@@ -382,7 +382,7 @@ impl Security {
         let user = user.unwrap_or(self.users.default_user());
         match (reply, listing) {
             (Reply::Words(rows), Some(right)) => Some(filter::visible_rows(rows, user, right)),
-            _ => filter::narrowed(reply, user, engine),
+            _ => filter::filter_reply(reply, user, engine),
         }
     }
 }

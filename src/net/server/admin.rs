@@ -87,7 +87,7 @@ impl Server {
             self.load_certificates(&changed).map_err(|reason| SetError::SecretFile { reason })?;
         }
         if concerned(&SEAL) {
-            self.seal_links(&changed).map_err(|reason| SetError::SecretFile { reason })?;
+            self.configure_bus_encryption(&changed).map_err(|reason| SetError::SecretFile { reason })?;
         }
         pairs.iter().try_for_each(|[name, value]| self.config_set_one(name, value))
     }
@@ -149,7 +149,7 @@ impl Server {
                 Ok(possible) => Err(SetError::TooManyClients { possible }),
                 Err(_) => Err(SetError::TooManyClients { possible: self.config.maxclients }),
             },
-            Setting::AppendOnly => self.switch_file(changed),
+            Setting::AppendOnly => self.switch_aof(changed),
             Setting::LogLevel => {
                 self.telemetry.log().set_level(changed.loglevel);
                 Ok(())
@@ -158,12 +158,12 @@ impl Server {
         }
     }
 
-    fn switch_file(&mut self, changed: &Configuration) -> Result<(), SetError> {
+    fn switch_aof(&mut self, changed: &Configuration) -> Result<(), SetError> {
         if !changed.appendonly {
             self.turn_off_aof();
             return Ok(());
         }
-        self.turn_on_aof(Purpose::ToStay).map_err(|error| {
+        self.turn_on_aof(Purpose::Permanent).map_err(|error| {
             tracing::error!(%error, "the append-only file cannot be turned on");
             SetError::AppendOnly
         })
@@ -209,7 +209,7 @@ impl Server {
         let result = self.storage.rewrite_now(&self.engine, &self.config, self.reactor.now());
         if result.is_err()
             && self.config.appendonly
-            && let Err(error) = self.turn_on_aof(Purpose::ToStay)
+            && let Err(error) = self.turn_on_aof(Purpose::Permanent)
         {
             tracing::error!(%error, "the append-only file cannot be written any more");
         }
@@ -253,7 +253,7 @@ impl Server {
         if let Err(error) = self.read_password_again() {
             tracing::error!(%error, "the password stays as it was");
         }
-        if let Err(error) = self.seal_links(&self.config.clone()) {
+        if let Err(error) = self.configure_bus_encryption(&self.config.clone()) {
             tracing::error!(%error, "the secret of the cluster stays as it was");
         }
         match self.load_certificates(&self.config.clone()) {
@@ -297,7 +297,7 @@ impl Server {
             return Err("The limit is reached for users, whose rules may take 4 MB in all".to_owned());
         }
         let changes = !change.set.is_empty() || !change.removed.is_empty();
-        if changes && !self.engine.is_alone() && !self.peers.is_closed() {
+        if changes && !self.engine.is_alone() && !self.peers.requires_secret() {
             tracing::warn!(
                 "users have changed on this node only: nodes share them with cluster-secret and cluster-auth required"
             );
@@ -373,7 +373,7 @@ impl Server {
     pub(in crate::net) fn start(&mut self) -> Result<(), String> {
         let count = self.config.cluster_seeds.seeds().len().try_into().unwrap_or(u16::MAX);
         self.step(Input::Control(Control::UnresolvedSeeds(UnresolvedSeeds { count, is_pending: count > 0 })));
-        self.seal_links(&self.config.clone())?;
+        self.configure_bus_encryption(&self.config.clone())?;
         self.load_certificates(&self.config.clone())?;
         self.security.open_audit_log(&self.config)?;
         self.adopt_users();
@@ -388,9 +388,9 @@ impl Server {
         Ok(())
     }
 
-    fn seal_links(&mut self, config: &Configuration) -> Result<(), String> {
-        self.peers.seal_links(config, self.reactor.registry())?;
-        self.step(Input::Control(Control::BusClosed(self.peers.is_closed())));
+    fn configure_bus_encryption(&mut self, config: &Configuration) -> Result<(), String> {
+        self.peers.apply_secret(config, self.reactor.registry())?;
+        self.step(Input::Control(Control::BusClosed(self.peers.requires_secret())));
         Ok(())
     }
 
@@ -409,12 +409,12 @@ impl Server {
     fn info_source(&self) -> InfoSource<'_> {
         let (engine, config, now) = (&self.engine, &self.config, self.reactor.now());
         let owners = OwnerStats {
-            clients: self.connections.facts(engine, config),
-            bus: self.peers.facts(),
+            clients: self.connections.stats(engine, config),
+            bus: self.peers.stats(),
             loading: self.storage.loading(),
-            aof: self.storage.aof_facts(now),
-            spill: self.storage.spill_facts(engine, config),
-            reserve: self.storage.reserve_facts(),
+            aof: self.storage.aof_stats(now),
+            spill: self.storage.spill_stats(engine, config),
+            reserve: self.storage.reserve_stats(),
         };
         self.telemetry.info_source(owners, engine, config, now)
     }

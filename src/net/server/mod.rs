@@ -18,11 +18,11 @@ use std::time::{Duration, Instant};
 
 use mio::Events;
 
-use super::allocator::Slack;
+use super::allocator::MemoryTrimmer;
 use super::config_file::ConfigFile;
 use super::connections::{Action, Connections, client_budget};
 use super::http::Mailbox;
-use super::peers::{Carrier, Peers};
+use super::peers::{LinkContext, Peers};
 use super::reactor::tokens::{self, Source};
 use super::reactor::{Ending, Reactor, Signal};
 use super::security::Security;
@@ -50,7 +50,7 @@ pub(in crate::net) struct Server {
     security: Security,
     telemetry: Telemetry,
     http: Option<Mailbox>,
-    slack: Slack,
+    trimmer: MemoryTrimmer,
 }
 
 /// Why the event loop had to stop.
@@ -100,7 +100,8 @@ impl Server {
         if config.http_port != 0 {
             engine.time_deliveries();
         }
-        let (effects, slack) = (Effects::new().with_reply_limit(client_budget(&config)), Slack::default());
+        let (effects, trimmer) =
+            (Effects::new().with_reply_limit(client_budget(&config)), MemoryTrimmer::default());
         Ok(Server {
             reactor,
             engine,
@@ -113,7 +114,7 @@ impl Server {
             security,
             telemetry,
             http,
-            slack,
+            trimmer,
         })
     }
 
@@ -137,9 +138,9 @@ impl Server {
                 self.follow_barrier();
             }
             self.telemetry.traffic().turn(self.reactor.now());
-            self.turn(&events);
+            self.run_iteration(&events);
             self.continue_loading().map_err(RunError::Aof)?;
-            self.telemetry.turn_ended(self.reactor.clock().since_tick());
+            self.telemetry.record_iteration(self.reactor.clock().since_tick());
             if let Some(ending) = self.reactor.ending() {
                 if !self.storage.is_loading() {
                     self.step(Input::Control(Control::Shutdown));
@@ -150,7 +151,7 @@ impl Server {
         }
     }
 
-    fn turn(&mut self, events: &Events) {
+    fn run_iteration(&mut self, events: &Events) {
         self.drop_vanished(events);
         self.advance();
         let resumed = self.connections.take_resumed();
@@ -163,7 +164,7 @@ impl Server {
             let action = self.connections.resume(slot);
             self.apply(slot, action);
         }
-        self.peers.accept_waiting(Carrier::new(&self.reactor, &self.config));
+        self.peers.accept_waiting(LinkContext::new(&self.reactor, &self.config));
         for slot in resumed_links {
             if self.peers.resume(slot) {
                 self.serve_link(slot);
@@ -214,7 +215,7 @@ impl Server {
             self.telemetry.conditions().next_deadline(),
         ];
         let until = deadlines.into_iter().flatten().min().map(|next| self.reactor.time_until(next));
-        [until, self.storage.time_to_rewrite(), self.slack.pause()].into_iter().flatten().min()
+        [until, self.storage.time_to_rewrite(), self.trimmer.pause()].into_iter().flatten().min()
     }
 
     /// Whether input from clients or peers is still waiting to be processed.
@@ -263,7 +264,7 @@ impl Server {
                 self.telemetry.traffic(),
             ),
             Source::BusListener(offset) => {
-                self.peers.accept(offset, Carrier::new(&self.reactor, &self.config))
+                self.peers.accept(offset, LinkContext::new(&self.reactor, &self.config))
             }
             Source::Signal(offset) => self.signal(offset),
             Source::Waker => {
@@ -308,7 +309,7 @@ impl Server {
     /// Does periodic maintenance: closes idle clients, enforces soft limits, and samples memory use. Runs only when the
     /// loop is awake anyway.
     fn housekeeping(&mut self) {
-        self.slack.used(self.engine.memory_use().total(), self.engine.job_count());
+        self.trimmer.used(self.engine.memory_use().total(), self.engine.job_count());
         for slot in self.connections.eviction_order() {
             let action = self.connections.evict(slot);
             self.apply(slot, action);
@@ -349,7 +350,7 @@ impl Server {
     /// Reports to the log and to the service manager whether the server is ready.
     pub(in crate::net) fn announce(&self) {
         if self.storage.is_loading() {
-            notify::tell(notify::State::Loading);
+            notify::send_state(notify::State::Loading);
         } else {
             notify::ready(&self.config, self.security.users().is_open(None));
         }

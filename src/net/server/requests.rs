@@ -8,8 +8,8 @@ use crate::command::internal::{CommandError, CommandSpec, Runs, ShellCommand, co
 use crate::command::{self, Flags, write_command_info};
 use crate::engine::internal::{Input, Refusal, Reply, Request};
 use crate::engine::{GetJob, Wait};
-use crate::net::connections::{Budget, QueuedCommand, Ran};
-use crate::net::security::{Authorized, Denial, HeldCommand, Standing, with_shown_args};
+use crate::net::connections::{Budget, QueuedCommand, RunOutcome};
+use crate::net::security::{Access, Authorized, Denial, HeldCommand, with_shown_args};
 use crate::net::telemetry::Timing;
 use crate::resp::{Next, RequestReader, Value};
 use crate::types::{Args, Span};
@@ -47,8 +47,8 @@ impl Server {
         while let Some((bytes, reader, budget)) =
             self.connections.next_input(&mut reading, &self.engine, self.telemetry.traffic())
         {
-            let ran = self.run_requests(slot, reader, bytes, budget);
-            self.connections.keep_rest(&mut reading, ran);
+            let outcome = self.run_requests(slot, reader, bytes, budget);
+            self.connections.keep_rest(&mut reading, outcome);
         }
         let withdrawn = self.connections.end_reading(reading);
         if !withdrawn.is_empty() {
@@ -63,12 +63,12 @@ impl Server {
         reader: &mut RequestReader,
         buffer: &[u8],
         budget: &mut Budget,
-    ) -> Ran {
+    ) -> RunOutcome {
         let mut at = 0;
         loop {
             let rest = &buffer[at..];
             if self.reactor.ending().is_some() || !self.connections.may_run(slot, budget, reader, rest) {
-                return Ran::Held { at };
+                return RunOutcome::Held { at };
             }
             match reader.next(rest) {
                 Ok(Next::Request { .. })
@@ -77,8 +77,8 @@ impl Server {
                         || self.is_starting())
                         && self.must_pause(&reader.args(rest)) =>
                 {
-                    self.connections.acting(slot).pause();
-                    return Ran::Held { at };
+                    self.connections.client_mut(slot).pause();
+                    return RunOutcome::Held { at };
                 }
                 Ok(Next::Request { end }) => {
                     let before = self.engine.effort();
@@ -87,10 +87,10 @@ impl Server {
                     at += end;
                     budget.charge(self.engine.effort().since(before));
                 }
-                Ok(Next::NeedMore { keep }) => return Ran::NeedMore { at, keep },
+                Ok(Next::NeedMore { keep }) => return RunOutcome::NeedMore { at, keep },
                 Err(error) => {
-                    self.connections.refuse_garbage(slot, error);
-                    return Ran::Held { at: buffer.len() };
+                    self.connections.refuse_protocol_error(slot, error);
+                    return RunOutcome::Held { at: buffer.len() };
                 }
             }
         }
@@ -123,11 +123,10 @@ impl Server {
         args: &Args<'_>,
     ) -> Result<Option<&'static CommandSpec>, NotAdmitted> {
         let spec = command::internal::resolve(self.security.commands(), args)?;
-        let client = self.connections.acting(slot);
+        let client = self.connections.client_mut(slot);
         if self.security.is_restricted(client)
             && !spec.is_allowed_without_auth()
-            && let Standing::Restricted =
-                self.security.check_command(client, spec, args, self.reactor.now())?
+            && let Access::Restricted = self.security.check_command(client, spec, args, self.reactor.now())?
         {
             return Err(NotAdmitted::Restricted(spec));
         }
@@ -138,10 +137,10 @@ impl Server {
     #[cold]
     #[inline(never)]
     fn execute_within_limits(&mut self, slot: u32, spec: &'static CommandSpec, args: Args<'_>) {
-        let is_queued = self.connections.acting(slot).is_in_transaction();
+        let is_queued = self.connections.client_mut(slot).is_in_transaction();
         if is_queued
             && let Err(text) = self.security.authorize_queued(
-                self.connections.acting(slot),
+                self.connections.client_mut(slot),
                 spec,
                 args.iter(),
                 &self.engine,
@@ -165,7 +164,7 @@ impl Server {
         spec: &'static CommandSpec,
         args: &Args<'_>,
     ) -> Result<Option<&'static CommandSpec>, CommandError> {
-        let client = self.connections.acting(slot);
+        let client = self.connections.client_mut(slot);
         client.set_last_command(Some(spec));
         if let Some(why) = self.storage.refusal_of(spec) {
             return Err(CommandError::AofBroken(why.to_owned()));
@@ -182,7 +181,12 @@ impl Server {
     /// Runs a command, and records it in the audit log, MONITOR and the statistics.
     fn run_command(&mut self, slot: u32, spec: &'static CommandSpec, args: Args<'_>, waiting: Waiting) {
         if self.security.has_audit_log() {
-            self.security.audit(self.connections.acting(slot), spec, &args, self.reactor.clock().now_us());
+            self.security.audit(
+                self.connections.client_mut(slot),
+                spec,
+                &args,
+                self.reactor.clock().now_us(),
+            );
         }
         if self.connections.has_monitors() {
             let now_us = self.reactor.clock().now_us();
@@ -203,10 +207,10 @@ impl Server {
     }
 
     fn run_spec(&mut self, slot: u32, spec: &'static CommandSpec, args: Args<'_>, waiting: Waiting) {
-        self.connections.acting(slot).wants_attempts = asks_for_attempts(spec, &args);
+        self.connections.client_mut(slot).wants_attempts = asks_for_attempts(spec, &args);
         match spec.runs {
             Runs::InEngine(_) if waiting != Waiting::Allowed => {
-                let (client, may_wait) = (self.connections.acting(slot), waiting != Waiting::Forbidden);
+                let (client, may_wait) = (self.connections.client_mut(slot), waiting != Waiting::Forbidden);
                 match self.security.begin_lookup(slot, client, spec, &args, may_wait, &self.engine) {
                     Some(lookup) => self.step(lookup),
                     None => self.run_checked(slot, spec, args, may_wait),
@@ -229,7 +233,7 @@ impl Server {
             Ok(request) => request,
             Err(error) => return self.connections.refuse(slot, &error.text()),
         };
-        let (client, mut room) = (self.connections.acting(slot), Vec::new());
+        let (client, mut room) = (self.connections.client_mut(slot), Vec::new());
         match self.security.authorize(client, request, &mut room, &self.engine, self.reactor.now()) {
             Ok(Authorized { request, listing }) => {
                 self.ask_engine(
@@ -254,7 +258,7 @@ impl Server {
         while let Some(HeldCommand { slot, spec, mut words, may_wait }) =
             self.security.next_looked_up(&self.connections)
         {
-            self.connections.acting(slot).unblock();
+            self.connections.client_mut(slot).unblock();
             let spans: Vec<Span> = (0..words.len() as u32).map(Span::Large).collect();
             self.run_checked(slot, spec, Args::new(&spans, &[], &mut words), may_wait);
             self.security.end_lookup(&mut self.engine);
@@ -266,9 +270,9 @@ impl Server {
     pub(super) fn ask_engine(&mut self, requester: Requester, request: Request<'_>) {
         let slot = requester.slot;
         if self.config.http_page {
-            self.connections.acting(slot).note_fetched_queues(&request);
+            self.connections.client_mut(slot).note_fetched_queues(&request);
         }
-        let client = self.connections.acting(slot).block();
+        let client = self.connections.client_mut(slot).block();
         self.effects.clear();
         self.engine.step(self.reactor.now(), Input::Request { client, request }, &mut self.effects);
         self.perform(Some(requester));
@@ -344,7 +348,7 @@ impl Server {
     }
 
     fn command(&mut self, slot: u32, args: &Args<'_>) {
-        let protocol = self.connections.acting(slot).protocol();
+        let protocol = self.connections.client_mut(slot).protocol();
         if args.get(1).is_some_and(|word| word.eq_ignore_ascii_case(b"info")) {
             return self.connections.reply_with(slot, |protocol, out| {
                 write_command_info(self.security.commands(), args, protocol, out)
@@ -364,7 +368,7 @@ impl Server {
 
     /// Whether logins are provisional, because peers cannot yet have reported changes to the users.
     fn awaits_users(&self) -> bool {
-        self.storage.is_loading() && self.peers.is_closed() && !self.engine.is_alone()
+        self.storage.is_loading() && self.peers.requires_secret() && !self.engine.is_alone()
     }
 
     /// Runs EXEC: executes the queued commands in order. GETJOB does not block. ADDJOB waits for its replicas, and
@@ -389,21 +393,21 @@ impl Server {
         {
             let spans: Vec<Span> = (0..words.len() as u32).map(Span::Large).collect();
             self.run_command(slot, spec, Args::new(&spans, &[], &mut words), Waiting::Forbidden);
-            self.connections.acting(slot).set_last_command(exec);
+            self.connections.client_mut(slot).set_last_command(exec);
         }
         self.connections.pause_exec(slot)
     }
 
     /// Repeats the checks whose outcome may have changed since the commands were queued.
     fn check_again(&mut self, slot: u32, commands: &[QueuedCommand]) -> Result<(), Vec<u8>> {
-        let is_restricted = self.security.is_restricted(self.connections.acting(slot));
+        let is_restricted = self.security.is_restricted(self.connections.client_mut(slot));
         for (spec, words) in commands {
             if let Some(why) = self.storage.refusal_of(spec) {
                 return Err(CommandError::AofBroken(why.to_owned()).text().to_vec());
             }
             if is_restricted {
                 self.security.authorize_queued(
-                    self.connections.acting(slot),
+                    self.connections.client_mut(slot),
                     spec,
                     words.iter().map(Vec::as_slice),
                     &self.engine,

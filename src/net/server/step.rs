@@ -10,7 +10,7 @@ use crate::engine::{ClientId, Persistence, Via};
 use crate::net::connections::Cause;
 use crate::net::connections::slot_of;
 use crate::net::http::Report;
-use crate::net::peers::Carrier;
+use crate::net::peers::LinkContext;
 use crate::net::security::filter;
 use crate::net::storage::AofError;
 use crate::net::storage::{Hold, Stall};
@@ -83,7 +83,7 @@ impl Server {
         let Self { reactor, engine, effects, config, connections, peers, storage, security, http, .. } = self;
         let (now, port, hold) = (reactor.now(), config.client_port(), cause.hold);
         let (mut header, mut table) = (None, Hold::NONE);
-        let by = Carrier::new(reactor, config);
+        let cx = LinkContext::new(reactor, config);
         for effect in effects.iter() {
             match effect {
                 // Delay OK until the node table is saved, so that a restart cannot lose a confirmed change.
@@ -116,9 +116,9 @@ impl Server {
                 Effect::Reply { client, reply: Reply::Hello { me, nodes } } => {
                     connections.reply_hello(*client, (me, nodes), peers.members(), config, cause);
                 }
-                Effect::Reply { client, reply } if listing.is_some() || filter::may_tell_of_others(reply) => {
-                    let narrowed = security.filter_reply(reply, connections.user(*client), listing, engine);
-                    let reply = narrowed.as_ref().unwrap_or(reply);
+                Effect::Reply { client, reply } if listing.is_some() || filter::may_reveal_queues(reply) => {
+                    let filtered = security.filter_reply(reply, connections.user(*client), listing, engine);
+                    let reply = filtered.as_ref().unwrap_or(reply);
                     connections.reply_from_engine(*client, reply, effects, cause, port);
                 }
                 Effect::Reply { client, reply } => {
@@ -131,11 +131,11 @@ impl Server {
                     if promises && !hold.is_none() {
                         storage.hold_message(hold, *to, &message);
                     } else {
-                        peers.send(*to, header, &message, by);
+                        peers.send(*to, header, &message, cx);
                     }
                 }
-                Effect::OpenLink { link, address } => peers.open_link(*link, *address, by),
-                Effect::CloseLink { link } => peers.close_link(*link, by),
+                Effect::OpenLink { link, address } => peers.open_link(*link, *address, cx),
+                Effect::CloseLink { link } => peers.close_link(*link, cx),
                 Effect::PeerFeatures { link, features } => peers.set_features(*link, *features),
                 Effect::WriteSegment(segment) => storage.add_segment(segment),
                 Effect::CorruptBodyDropped => storage.count_corrupt_body(),
@@ -176,10 +176,10 @@ impl Server {
         self.update_conditions();
     }
 
-    /// Continues saving the node table, blocking on the disk for at most `patience`.
+    /// Continues saving the node table, blocking on the disk for at most `timeout`.
     #[inline]
-    pub(super) fn save_nodes(&mut self, patience: Duration) {
-        match self.storage.save_nodes(&self.engine, patience, self.reactor.now()) {
+    pub(super) fn save_nodes(&mut self, timeout: Duration) {
+        match self.storage.save_nodes(&self.engine, timeout, self.reactor.now()) {
             None => {}
             Some(Ok(())) => self.connections.confirm_saved(&self.storage),
             Some(Err(why)) => self.connections.fail_unsaved(&why),
@@ -207,7 +207,7 @@ impl Server {
         self.storage.release_messages(
             &mut self.peers,
             &self.engine,
-            Carrier::new(&self.reactor, &self.config),
+            LinkContext::new(&self.reactor, &self.config),
         );
         self.connections.release_held(&self.storage);
         self.flush_dirty();
@@ -216,7 +216,8 @@ impl Server {
     /// Reports written segments to the engine, and lets it build new ones.
     pub(super) fn write_segments(&mut self) {
         let now = self.reactor.now();
-        for number in self.storage.take_segment_reports(&mut self.engine, &self.config, &mut self.slack, now)
+        for number in
+            self.storage.take_segment_reports(&mut self.engine, &self.config, &mut self.trimmer, now)
         {
             self.step(Input::Spill(SpillInput::Written { number, result: None }));
         }
@@ -243,8 +244,8 @@ impl Server {
     pub(super) fn finish_reads(&mut self) {
         let finished = self.storage.take_finished_reads(&mut self.engine);
         // Close the links first, so that the engine's messages about a corrupt body are not sent on them and lost.
-        let by = Carrier::new(&self.reactor, &self.config);
-        for link in self.storage.release_spilled_messages(&mut self.peers, &self.engine, by) {
+        let cx = LinkContext::new(&self.reactor, &self.config);
+        for link in self.storage.release_spilled_messages(&mut self.peers, &self.engine, cx) {
             self.step(Input::LinkDown { link });
         }
         for body in finished.iter().filter(|body| body.failure().is_some()) {
@@ -326,28 +327,28 @@ impl Server {
         let Some(mut reading) = self.peers.begin_reading(slot) else { return };
         loop {
             while let Some((via, frame)) =
-                self.peers.next_frame(&mut reading, Carrier::new(&self.reactor, &self.config))
+                self.peers.next_frame(&mut reading, LinkContext::new(&self.reactor, &self.config))
             {
                 let before = self.engine.effort();
                 let is_admitted =
-                    self.peers.admit_frame(slot, frame, Carrier::new(&self.reactor, &self.config));
+                    self.peers.admit_frame(slot, frame, LinkContext::new(&self.reactor, &self.config));
                 let messages = if is_admitted { self.deliver_frame(slot, via, frame) } else { 0 };
                 self.peers.charge(&mut reading, messages + self.engine.effort().since(before));
             }
-            if !self.peers.read_more(&mut reading, Carrier::new(&self.reactor, &self.config)) {
+            if !self.peers.read_more(&mut reading, LinkContext::new(&self.reactor, &self.config)) {
                 break;
             }
         }
         if self.security.has_stale_users(&self.engine) {
             self.adopt_users();
         }
-        self.peers.end_reading(reading, Carrier::new(&self.reactor, &self.config));
+        self.peers.end_reading(reading, LinkContext::new(&self.reactor, &self.config));
     }
 
     /// Passes the messages of one frame to the engine. Returns their cost against the link's budget.
     fn deliver_frame(&mut self, slot: u32, via: Via, frame: &[u8]) -> usize {
-        let by = Carrier::new(&self.reactor, &self.config);
-        let Some((header, messages)) = self.peers.decode_frame(slot, via, frame, &self.engine, by) else {
+        let cx = LinkContext::new(&self.reactor, &self.config);
+        let Some((header, messages)) = self.peers.decode_frame(slot, via, frame, &self.engine, cx) else {
             return 0;
         };
         let (mut count, mut notices) = (0, self.peers.take_notice_buffer());
@@ -368,7 +369,7 @@ impl Server {
                             slot,
                             &header,
                             frame,
-                            Carrier::new(&self.reactor, &self.config),
+                            LinkContext::new(&self.reactor, &self.config),
                         )
                     {
                         break;
@@ -382,7 +383,9 @@ impl Server {
                         self.step(Input::Message { via, header: &header, message });
                     }
                 }
-                Err(error) => self.peers.drop_frame(slot, error, Carrier::new(&self.reactor, &self.config)),
+                Err(error) => {
+                    self.peers.drop_frame(slot, error, LinkContext::new(&self.reactor, &self.config))
+                }
             }
             count += 1;
             // Discard the rest of the frame if the engine has just closed the link.
@@ -406,10 +409,10 @@ impl Server {
     /// Closes links that have timed out, accepts or rejects those whose claim is pending, and reports lost links to the
     /// engine.
     pub(super) fn watch_links(&mut self) {
-        self.peers.check_links(Carrier::new(&self.reactor, &self.config));
+        self.peers.check_links(LinkContext::new(&self.reactor, &self.config));
         for slot in self.peers.take_held_links(self.reactor.now()) {
             if let Some((via, frame)) =
-                self.peers.review_claim(slot, &self.engine, Carrier::new(&self.reactor, &self.config))
+                self.peers.review_claim(slot, &self.engine, LinkContext::new(&self.reactor, &self.config))
             {
                 self.deliver_frame(slot, via, &frame);
             }
@@ -437,7 +440,12 @@ impl Server {
         });
         if let Some(to) = link {
             let message = Report::message(&self.report(report), question);
-            self.peers.send(to, &self.engine.header(), &message, Carrier::new(&self.reactor, &self.config));
+            self.peers.send(
+                to,
+                &self.engine.header(),
+                &message,
+                LinkContext::new(&self.reactor, &self.config),
+            );
         }
         self.perform(None);
     }

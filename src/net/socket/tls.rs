@@ -15,7 +15,7 @@ use mio::net::TcpStream;
 use parking_lot::Mutex;
 use rustls::{ServerConfig, ServerConnection};
 
-use crate::net::log_limit::{LogLimit, Said};
+use crate::net::log_limit::{LogLimit, LogTopic};
 use crate::tunnel::Tunnel;
 use crate::types::{UnixMillis, tls_advice};
 
@@ -72,7 +72,9 @@ pub(in crate::net) fn log_refused_handshake(peer: Option<SocketAddr>, error: &io
         return;
     }
     let (start, limit) = &*LIMIT;
-    if let Some(unsaid) = limit.lock().due(Said::Handshake, UnixMillis(start.elapsed().as_millis() as u64)) {
+    if let Some(unsaid) =
+        limit.lock().due(LogTopic::Handshake, UnixMillis(start.elapsed().as_millis() as u64))
+    {
         let peer = peer.map(|peer| peer.to_string()).unwrap_or_default();
         tracing::warn!(%peer, error = %tls_advice::explained(error), unsaid, "a TLS handshake has failed");
     }

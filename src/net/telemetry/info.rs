@@ -104,13 +104,13 @@ impl Telemetry {
                 ended: engine.ended(),
             }),
             registered_queues: engine.queue_count() as u64,
-            names: name_facts(engine),
+            names: name_stats(engine),
             loading: owners.loading,
             aof: owners.aof,
             traffic: &self.traffic,
             loop_turns: &self.turns,
             cpu: CpuFacts { sys_micros, user_micros },
-            cluster: cluster_facts(engine, config),
+            cluster: cluster_stats(engine, config),
             bus: owners.bus,
             commands: self.stats.used(&names),
             memory_parts: Some(engine.monitoring().memory_parts()),
@@ -127,7 +127,7 @@ impl Telemetry {
     }
 }
 
-fn name_facts(engine: &Engine) -> NameFacts {
+fn name_stats(engine: &Engine) -> NameFacts {
     let (keys, schedules) = (engine.key_totals(), engine.schedule_totals());
     NameFacts {
         schedules: schedules.active as u64,
@@ -137,7 +137,7 @@ fn name_facts(engine: &Engine) -> NameFacts {
     }
 }
 
-fn cluster_facts(engine: &Engine, config: &Configuration) -> ClusterFacts {
+fn cluster_stats(engine: &Engine, config: &Configuration) -> ClusterFacts {
     let info = engine.cluster_info();
     ClusterFacts {
         bus_port: config.bus_port().unwrap_or(0),

@@ -144,7 +144,7 @@ impl Telemetry {
     }
 
     /// Records the duration of an event-loop iteration.
-    pub(in crate::net) fn turn_ended(&mut self, took: Duration) {
+    pub(in crate::net) fn record_iteration(&mut self, took: Duration) {
         self.turns.record(took.as_micros() as u64);
         self.loop_cpu.iteration_ended();
     }

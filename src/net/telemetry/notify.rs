@@ -55,12 +55,12 @@ pub(in crate::net) fn ready(config: &Configuration, has_open_user: bool) {
     if let Some(path) = &config.unixsocket {
         tracing::info!("The server is now ready to accept connections at {}", path.display());
     }
-    tell(State::Ready);
+    send_state(State::Ready);
 }
 
 /// Sends `state` to the service manager, if `NOTIFY_SOCKET` is set. A failure is only logged, because the manager will
 /// notice the missing message by itself.
-pub(in crate::net) fn tell(state: State) {
+pub(in crate::net) fn send_state(state: State) {
     let Some(socket) = std::env::var_os("NOTIFY_SOCKET").filter(|socket| !socket.is_empty()) else { return };
     if let Err(error) = send(&socket, state.message()) {
         tracing::warn!(%error, socket = %socket.display(), "cannot tell the service manager");

@@ -25,7 +25,7 @@ const MAX_CLOCK_DRIFT_MILLIS: u64 = 10_000;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(in crate::net) enum Purpose {
     /// To log all changes from now on.
-    ToStay,
+    Permanent,
     /// To write one base with all jobs of this process, and then turn off again.
     Once,
 }
@@ -81,7 +81,7 @@ impl Storage {
     ) -> Result<Option<Persistence>, AofError> {
         if let Some(file) = &mut self.aof.file {
             // A file that was to be written only once becomes permanent.
-            let stays = purpose == Purpose::ToStay && std::mem::take(&mut file.once);
+            let stays = purpose == Purpose::Permanent && std::mem::take(&mut file.once);
             return Ok(stays.then_some(Persistence::On));
         }
         let (now, waker) = (reactor.now(), reactor.waker());

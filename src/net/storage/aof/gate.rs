@@ -8,7 +8,7 @@ use crate::aof::SyncPolicy;
 use crate::bus::internal::Message;
 use crate::engine::SendTo;
 use crate::engine::internal::{Effects, Engine};
-use crate::net::peers::{Carrier, Peers};
+use crate::net::peers::{LinkContext, Peers};
 use crate::net::storage::Storage;
 use crate::net::storage::hold::{Hold, Progress};
 use std::collections::VecDeque;
@@ -148,7 +148,12 @@ impl Storage {
     }
 
     /// Sends the held messages whose records are safe. Positions only grow, so each queue is released in order.
-    pub(in crate::net) fn release_messages(&mut self, peers: &mut Peers, engine: &Engine, by: Carrier<'_>) {
+    pub(in crate::net) fn release_messages(
+        &mut self,
+        peers: &mut Peers,
+        engine: &Engine,
+        cx: LinkContext<'_>,
+    ) {
         let header = engine.header();
         let progress = self.aof.file.as_deref().map(OpenFile::progress);
         let settled = self.nodes.settled();
@@ -158,7 +163,7 @@ impl Storage {
         for held in &mut self.aof.held_messages {
             while let Some(HeldMessage { to, message, .. }) = held.pop_front_if(is_due) {
                 if !engine.is_withdrawn(&message) {
-                    peers.send(to, &header, &message, by);
+                    peers.send(to, &header, &message, cx);
                 }
             }
         }

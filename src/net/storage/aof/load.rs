@@ -89,7 +89,7 @@ impl Load {
     }
 
     /// Returns the loading progress for INFO.
-    pub(in crate::net) fn facts(&self) -> Loading {
+    pub(in crate::net) fn stats(&self) -> Loading {
         let summary = self.loader.summary();
         Loading { started: self.started, total_bytes: summary.bytes, loaded_bytes: summary.bytes_read }
     }
@@ -99,7 +99,7 @@ impl Load {
         while begin.elapsed() < SLICE {
             let step = self.loader.step_entries(STEP_BYTES, &mut |entry| engine.restore_entry(entry))?;
             if let Some(spill) = &mut self.spill {
-                spill.make_room(engine, self.started);
+                spill.spill_to_limits(engine, self.started);
             }
             if step == Step::Done {
                 return Ok(Step::Done);

@@ -29,7 +29,7 @@ impl LoadSpill {
 
     /// Spills as many bodies as the limits require. After a failed write, bodies stay in memory until loading has
     /// ended.
-    pub(super) fn make_room(&mut self, engine: &mut Engine, now: UnixMillis) {
+    pub(super) fn spill_to_limits(&mut self, engine: &mut Engine, now: UnixMillis) {
         if !self.has_begun {
             if !engine.segments().is_memory_short() {
                 return;

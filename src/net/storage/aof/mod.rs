@@ -243,7 +243,7 @@ impl OpenFile {
     }
 
     /// Returns the statistics for INFO.
-    fn facts(&self, now: UnixMillis) -> AofFacts {
+    fn stats(&self, now: UnixMillis) -> AofFacts {
         let status = self.disk.status();
         AofFacts {
             state: if self.awaits_base { AofState::WaitRewrite } else { AofState::On },
@@ -259,7 +259,7 @@ impl OpenFile {
                 load_damages: self.load_damages,
                 load_cut_bytes: self.load_cut_bytes,
             },
-            ..self.rewrites.facts(now)
+            ..self.rewrites.stats(now)
         }
     }
 }
@@ -279,7 +279,7 @@ impl Storage {
 
     /// Returns the loading progress, while the AOF is loading.
     pub(in crate::net) fn loading(&self) -> Option<Loading> {
-        self.aof.load.as_ref().map(|load| load.facts())
+        self.aof.load.as_ref().map(|load| load.stats())
     }
 
     /// Whether the AOF is being written.
@@ -288,8 +288,8 @@ impl Storage {
     }
 
     /// Returns the AOF's statistics for INFO.
-    pub(in crate::net) fn aof_facts(&self, now: UnixMillis) -> AofFacts {
-        self.aof.file.as_ref().map_or_else(AofFacts::default, |file| file.facts(now))
+    pub(in crate::net) fn aof_stats(&self, now: UnixMillis) -> AofFacts {
+        self.aof.file.as_ref().map_or_else(AofFacts::default, |file| file.stats(now))
     }
 
     /// Why the AOF cannot be written, if it cannot.

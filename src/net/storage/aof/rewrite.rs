@@ -138,7 +138,7 @@ impl Rewrites {
         self.running.as_ref()
     }
 
-    pub(super) fn facts(&self, now: UnixMillis) -> AofFacts {
+    pub(super) fn stats(&self, now: UnixMillis) -> AofFacts {
         AofFacts {
             rewrite_in_progress: self.running.is_some(),
             rewrite_scheduled: self.asked,

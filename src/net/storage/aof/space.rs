@@ -269,7 +269,7 @@ impl Storage {
     }
 
     /// Returns the disk reserve's statistics for INFO and the metrics.
-    pub(in crate::net) fn reserve_facts(&self) -> Option<ReserveStats> {
+    pub(in crate::net) fn reserve_stats(&self) -> Option<ReserveStats> {
         let space = &self.aof.file.as_ref()?.space;
         let is_low = self.lack_of_space().is_some();
         Some(ReserveStats { free_bytes: space.free?, reserve_bytes: space.reserve, is_low })

@@ -9,7 +9,7 @@ use std::collections::{BTreeMap, VecDeque};
 use crate::bus::internal::Message;
 use crate::engine::internal::{Effects, Engine, Outgoing};
 use crate::engine::{LinkId, SendTo};
-use crate::net::peers::{Carrier, Peers};
+use crate::net::peers::{LinkContext, Peers};
 use crate::net::storage::Storage;
 use crate::net::storage::hold::Hold;
 use crate::types::{Millis, PendingBody, UnixMillis};
@@ -86,7 +86,7 @@ impl Storage {
         &mut self,
         peers: &mut Peers,
         engine: &Engine,
-        by: Carrier<'_>,
+        cx: LinkContext<'_>,
     ) -> Vec<LinkId> {
         if self.spill.messages.0.is_empty() {
             return Vec::new();
@@ -100,14 +100,14 @@ impl Storage {
                 match hold {
                     Some(hold) => self.aof.hold_back(hold, SendTo::Own(*link), &message),
                     None if engine.is_withdrawn(&message) => {}
-                    None => peers.send(SendTo::Own(*link), &header, &message, by),
+                    None => peers.send(SendTo::Own(*link), &header, &message, cx),
                 }
             }
             let Some(first) = queue.front() else { return false };
-            let is_broken = first.since + READ_TIMEOUT <= by.now()
+            let is_broken = first.since + READ_TIMEOUT <= cx.now()
                 || first.bodies.iter().any(|body| body.failure().is_some());
             if is_broken {
-                peers.close_link(*link, by);
+                peers.close_link(*link, cx);
                 broken.push(*link);
             }
             !is_broken

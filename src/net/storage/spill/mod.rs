@@ -23,7 +23,7 @@ use crate::command::internal::refusal_text;
 use crate::config::Configuration;
 use crate::disk::{OsFiles, SegmentDisk, SegmentResult};
 use crate::engine::internal::{Engine, Refusal};
-use crate::net::allocator::Slack;
+use crate::net::allocator::MemoryTrimmer;
 use crate::net::log_limit::LogLimit;
 use crate::net::process::resident_bytes;
 use crate::types::{SpillState, SpillStats, UnixMillis};
@@ -117,7 +117,7 @@ impl Storage {
         &mut self,
         engine: &mut Engine,
         config: &Configuration,
-        slack: &mut Slack,
+        trimmer: &mut MemoryTrimmer,
         now: UnixMillis,
     ) -> Vec<u32> {
         let mut failed = Vec::new();
@@ -126,7 +126,7 @@ impl Storage {
                 SegmentResult::Written { number, size, result: Ok(unmoved) } => {
                     // Trim the heap each time another `maxmemory` bytes of bodies were written.
                     if self.spill.writes.written(number, size, unmoved) % config.maxmemory.0.max(1) < size {
-                        slack.give_back_gaps(resident_bytes(), engine.memory_use().total());
+                        trimmer.give_back_gaps(resident_bytes(), engine.memory_use().total());
                     }
                 }
                 SegmentResult::Written { number, result: Err(why), .. } => {
@@ -166,15 +166,15 @@ impl Storage {
         }
     }
 
-    pub(in crate::net) fn spill_facts(&self, engine: &Engine, config: &Configuration) -> SpillStats {
-        let mut facts = SpillStats {
+    pub(in crate::net) fn spill_stats(&self, engine: &Engine, config: &Configuration) -> SpillStats {
+        let mut stats = SpillStats {
             state: self.spill_state(engine, config),
             max_bytes: config.spill_max_bytes.0,
             written_bytes: self.spill.writes.written_bytes,
             ..engine.segments().stats()
         };
-        self.spill.reads.add_facts(&mut facts);
-        facts
+        self.spill.reads.add_stats(&mut stats);
+        stats
     }
 
     /// Returns the text of the `OOM` error. It says what keeps bodies from spilling, and names the largest use of

@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 
 use crate::engine::internal::{Effect, Effects, Engine, Fetch};
-use crate::net::log_limit::Said;
+use crate::net::log_limit::LogTopic;
 use crate::net::storage::Storage;
 use crate::types::{PendingBody, ReadFailure, SpillStats, UnixMillis};
 
@@ -38,10 +38,10 @@ impl Reads {
         self.has_news.then_some(UnixMillis(0))
     }
 
-    pub(super) fn add_facts(&self, facts: &mut SpillStats) {
-        (facts.reads, facts.cached_reads, facts.pending_reads) =
+    pub(super) fn add_stats(&self, stats: &mut SpillStats) {
+        (stats.reads, stats.cached_reads, stats.pending_reads) =
             (self.total, self.cached, self.pending.values().sum());
-        (facts.read_errors, facts.corrupt_bodies) = (self.errors, self.corrupt);
+        (stats.read_errors, stats.corrupt_bodies) = (self.errors, self.corrupt);
     }
 }
 
@@ -97,7 +97,7 @@ impl Storage {
     pub(in crate::net) fn count_failed_read(&mut self, body: &PendingBody, now: UnixMillis) {
         if body.failure() == Some(ReadFailure::Unreadable) {
             self.spill.reads.errors += 1;
-            if let Some(unsaid) = self.spill.log.due(Said::Unreadable, now) {
+            if let Some(unsaid) = self.spill.log.due(LogTopic::Unreadable, now) {
                 let (file, reason) = body.explanation().unwrap_or_default();
                 tracing::error!(job = %body.job(), segment = body.at().segment, file, reason, unsaid, "a spilled body cannot be read");
             }

@@ -6,7 +6,7 @@ use crate::aof::{Failure, NewSegment, Unmoved};
 use crate::config::Configuration;
 use crate::disk::{NotWritten, SegmentTask};
 use crate::engine::internal::{Engine, SpillLimits};
-use crate::net::log_limit::Said;
+use crate::net::log_limit::LogTopic;
 use crate::net::reactor::Reactor;
 use crate::net::storage::Storage;
 use crate::net::storage::aof::References;
@@ -89,7 +89,7 @@ impl Storage {
         writes.failure =
             Some(if let NotWritten::NoSpace { .. } = why { SpillState::DiskFull } else { SpillState::Error });
         match why {
-            _ if self.spill.log.due(Said::SegmentNotWritten, now).is_none() => {}
+            _ if self.spill.log.due(LogTopic::SegmentNotWritten, now).is_none() => {}
             NotWritten::NoSpace { free, reserve } => tracing::error!(
                 free = size_text(free),
                 reserved = size_text(reserve),
