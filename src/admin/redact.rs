@@ -24,7 +24,7 @@ where
     };
     let mut next = None;
     args.map(move |arg| {
-        let (visible, then) = next.map_or((true, after_name), |expected| look(expected, arg));
+        let (visible, then) = next.map_or((true, after_name), |expected| classify(expected, arg));
         next = Some(then);
         if visible { arg } else { REDACTED }
     })
@@ -59,7 +59,7 @@ enum Next {
 }
 
 /// Returns whether `arg` may be shown in the state `expected`, and the next state.
-fn look(expected: Next, arg: &[u8]) -> (bool, Next) {
+fn classify(expected: Next, arg: &[u8]) -> (bool, Next) {
     match expected {
         Next::Open => (true, Next::Open),
         Next::Secrets => (false, Next::Secrets),

@@ -102,7 +102,7 @@ fn ask(
     printer: &Printer,
     command: &[Vec<u8>],
 ) -> io::Result<Outcome> {
-    let reply = match session.ask(command) {
+    let reply = match session.request(command) {
         Ok(reply) => reply,
         // The server confirms SHUTDOWN by closing the connection.
         Err(Lost::Closed) if is(command, "shutdown") => return Ok(Outcome::Answered),

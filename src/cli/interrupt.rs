@@ -9,7 +9,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use signal_hook::consts::SIGINT;
 use signal_hook::iterator::Signals;
 
-use crate::client::connection::Breaker;
+use crate::client::connection::Interrupter;
 use crate::client::session::Watch;
 
 /// What shells report for a program that an interrupt ended.
@@ -25,7 +25,7 @@ pub(crate) struct Interrupts {
 
 #[derive(Default)]
 struct Shared {
-    watched: Mutex<Option<Breaker>>,
+    watched: Mutex<Option<Interrupter>>,
     connecting: AtomicBool,
     fired: AtomicBool,
 }
@@ -43,8 +43,8 @@ impl Interrupts {
                 if theirs.connecting.load(Ordering::SeqCst) {
                     std::process::exit(EXIT_INTERRUPTED);
                 }
-                if let Some(breaker) = &*theirs.watched.lock().unwrap_or_else(PoisonError::into_inner) {
-                    breaker.close();
+                if let Some(interrupter) = &*theirs.watched.lock().unwrap_or_else(PoisonError::into_inner) {
+                    interrupter.close();
                 }
             }
         })?;
@@ -69,8 +69,8 @@ impl Watch for Interrupts {
     }
 
     /// Sets the connection that the next interrupt closes, replacing any earlier one.
-    fn watch(&self, breaker: Breaker) {
-        *self.shared.watched.lock().unwrap_or_else(PoisonError::into_inner) = Some(breaker);
+    fn watch(&self, interrupter: Interrupter) {
+        *self.shared.watched.lock().unwrap_or_else(PoisonError::into_inner) = Some(interrupter);
         self.shared.connecting.store(false, Ordering::SeqCst);
     }
 }

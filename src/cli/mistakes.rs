@@ -47,7 +47,7 @@ pub(super) fn point_to_dead_letter(session: &mut Session, command: &[Vec<u8>], r
         return;
     }
     for later in id.later_ids() {
-        let Ok(shown) = session.ask(&[b"SHOW".to_vec(), later.text().to_vec()]) else { return };
+        let Ok(shown) = session.request(&[b"SHOW".to_vec(), later.text().to_vec()]) else { return };
         if is_unfinished(&shown) {
             let fate = if has_field(&shown, "dead-letter") {
                 "is now a dead letter"

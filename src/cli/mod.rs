@@ -78,9 +78,9 @@ fn start(options: Options) -> io::Result<Exit> {
         }
     };
     let (target_is_named, json) = (options.names_server(), options.json);
-    let cluster = |target| cluster::Cluster { target, target_is_named, patience: options.wait, json };
+    let cluster = |target| cluster::Cluster { target, target_is_named, wait_timeout: options.wait, json };
     if let Some(mode) = options.mode() {
-        return live::run(cluster(target), &mode, options.manner());
+        return live::run(cluster(target), &mode, options.report_options());
     }
     if let Some(action) = options.cluster {
         let words: Vec<_> = options.command.iter().map(|word| word.to_string_lossy().into_owned()).collect();

@@ -12,13 +12,13 @@ use clap_complete::Shell;
 use super::batch::Repeat;
 use super::cluster::Action;
 use super::format::{Colour, Format};
-use super::live::{Manner, Mode};
+use super::live::{Mode, ReportOptions};
 use crate::client::connection::{Address, DEFAULT_PORT};
 use crate::client::session::{Credentials, Protocol, Target, Trust};
 use crate::client::url::{ServerUrl, UrlParser};
 
 /// The default time that `--pipe` waits for the last replies.
-const PIPE_PATIENCE: Duration = Duration::from_secs(30);
+const DEFAULT_PIPE_TIMEOUT: Duration = Duration::from_secs(30);
 /// The shortest interval at which a whole cluster is polled.
 const SHORTEST_LOOK: Duration = Duration::from_millis(50);
 
@@ -267,8 +267,8 @@ impl Options {
             Options { latency: true, .. } => Some(Mode::Latency),
             Options { monitor: true, .. } => Some(Mode::Monitor),
             Options { pipe: true, .. } => {
-                let patience = self.pipe_timeout.unwrap_or(PIPE_PATIENCE);
-                Some(Mode::Pipe { patience: Some(patience).filter(|patience| !patience.is_zero()) })
+                let timeout = self.pipe_timeout.unwrap_or(DEFAULT_PIPE_TIMEOUT);
+                Some(Mode::Pipe { timeout: Some(timeout).filter(|timeout| !timeout.is_zero()) })
             }
             Options { watch: Some(queue), .. } => Some(Mode::Watch(queue.clone().into_vec())),
             _ => None,
@@ -276,10 +276,10 @@ impl Options {
     }
 
     /// Returns the number, interval and format of a mode's reports.
-    pub(super) fn manner(&self) -> Manner {
+    pub(super) fn report_options(&self) -> ReportOptions {
         let times = self.repeat.and_then(|times| u64::try_from(times).ok());
         let interval = self.interval.map(|interval| interval.max(SHORTEST_LOOK));
-        Manner { times, interval, json: self.json }
+        ReportOptions { times, interval, json: self.json }
     }
 
     /// How often to send the command.
@@ -421,12 +421,12 @@ mod tests {
     #[test]
     fn modes_take_no_command_and_have_a_rhythm_of_their_own() {
         assert_eq!(parsed("disque --stat -i 2 -r 3").mode(), Some(Mode::Stat));
-        let manner = parsed("disque --watch q -i 0 --json").manner();
-        assert_eq!((manner.times, manner.interval, manner.json), (None, Some(SHORTEST_LOOK), true));
+        let reports = parsed("disque --watch q -i 0 --json").report_options();
+        assert_eq!((reports.times, reports.interval, reports.json), (None, Some(SHORTEST_LOOK), true));
         assert_eq!(parsed("disque --watch q").mode(), Some(Mode::Watch(b"q".to_vec())));
         let pipe = |line: &str| parsed(line).mode();
-        assert_eq!(pipe("disque --pipe"), Some(Mode::Pipe { patience: Some(PIPE_PATIENCE) }));
-        assert_eq!(pipe("disque --pipe --pipe-timeout 0"), Some(Mode::Pipe { patience: None }));
+        assert_eq!(pipe("disque --pipe"), Some(Mode::Pipe { timeout: Some(DEFAULT_PIPE_TIMEOUT) }));
+        assert_eq!(pipe("disque --pipe --pipe-timeout 0"), Some(Mode::Pipe { timeout: None }));
         assert_eq!(parsed("disque PING").mode(), None);
         for line in [
             "disque --stat PING",

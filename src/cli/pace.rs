@@ -53,11 +53,11 @@ impl Pace {
         }
         self.left = self.left.map(|left| left - 1);
         self.next = (self.next + self.interval).max(Instant::now());
-        self.rest_until(self.next)
+        self.sleep_until(self.next)
     }
 
     /// Sleeps until `until`. Returns false if the timer is stopped first.
-    pub(super) fn rest_until(&self, until: Instant) -> bool {
+    pub(super) fn sleep_until(&self, until: Instant) -> bool {
         loop {
             if self.is_stopped() {
                 return false;

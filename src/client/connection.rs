@@ -41,7 +41,7 @@ impl fmt::Display for Address {
 /// How a connection was lost.
 #[derive(Debug)]
 pub(crate) enum Lost {
-    /// The server closed it, or a [`Breaker`] did.
+    /// The server closed it, or an [`Interrupter`] did.
     Closed,
     Failed(io::Error),
     /// The reply did not come in time.
@@ -222,8 +222,8 @@ impl Connection {
     }
 
     /// Returns a handle with which another thread can interrupt a wait for a reply.
-    pub(crate) fn breaker(&self) -> io::Result<Breaker> {
-        self.stream.try_clone().map(Breaker)
+    pub(crate) fn interrupter(&self) -> io::Result<Interrupter> {
+        self.stream.try_clone().map(Interrupter)
     }
 
     fn set_nonblocking(&self, nonblocking: bool) -> io::Result<()> {
@@ -272,9 +272,9 @@ impl Writer {
 }
 
 /// Lets another thread interrupt a blocked [`Connection`] by closing it.
-pub(crate) struct Breaker(Stream);
+pub(crate) struct Interrupter(Stream);
 
-impl Breaker {
+impl Interrupter {
     /// Closes both directions. A wait for a reply then returns [`Lost::Closed`] at once.
     pub(crate) fn close(&self) {
         // A connection that the server has closed first cannot be shut down, and need not be.
@@ -336,9 +336,9 @@ mod tests {
     fn breaker_ends_a_wait() {
         let (ours, _theirs) = UnixStream::pair().expect("a socket pair");
         let mut connection = Connection { stream: Stream::Unix(ours), buffer: Vec::new() };
-        let breaker = connection.breaker().expect("a second handle");
+        let interrupter = connection.interrupter().expect("a second handle");
         let waiter = std::thread::spawn(move || matches!(connection.receive(), Err(Lost::Closed)));
-        breaker.close();
+        interrupter.close();
         assert!(waiter.join().expect("no panic"));
     }
 

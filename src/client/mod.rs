@@ -152,7 +152,7 @@ impl Client {
             let session = self.session()?;
             let address = session.address().clone();
             let node = address.to_string();
-            match session.ask_within(words, limit) {
+            match session.request_within(words, limit) {
                 Ok(Reply::Error(text)) => {
                     let refused = refusal(node, &text);
                     let should_fail_over = matches!(refused.code(), Some("LEAVING" | "LOADING" | "MISCONF"));
@@ -288,7 +288,7 @@ fn open(config: &Config, address: Address) -> Result<Current, AttemptError> {
     let greeting = greet(&mut session, config)?;
     // A refusal does no harm: the server may be old, or the user may lack the permission.
     if let Some(name) = &config.name
-        && let Err(lost) = session.ask_within(&["CLIENT", "SETNAME", name], config.connect_timeout)
+        && let Err(lost) = session.request_within(&["CLIENT", "SETNAME", name], config.connect_timeout)
     {
         config.topology.record_failure(session.address());
         return Err(AttemptError::Failed(lost.to_string()));
@@ -297,7 +297,7 @@ fn open(config: &Config, address: Address) -> Result<Current, AttemptError> {
 }
 
 fn greet(session: &mut Session, config: &Config) -> Result<HelloReply, AttemptError> {
-    let reason = match session.ask_within(&["HELLO"], config.connect_timeout) {
+    let reason = match session.request_within(&["HELLO"], config.connect_timeout) {
         Ok(Reply::Error(text)) if text.starts_with(b"NOAUTH") => {
             return Err(AttemptError::Denied(lossy(&text)));
         }

@@ -35,7 +35,7 @@ impl Client {
         cached.take_if(|direct| direct.session.was_closed_meanwhile());
         let mut direct = cached.map_or_else(|| reach(&self.config, node), Ok)?;
         let address = direct.session.address().clone();
-        let reply = direct.session.ask_within(words, self.config.reply_timeout);
+        let reply = direct.session.request_within(words, self.config.reply_timeout);
         let reply = reply.map_err(|lost| self.lost(&address, words, &lost))?;
         self.direct = Some(direct);
         match reply {

@@ -7,7 +7,7 @@ use std::net::IpAddr;
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
-use super::connection::{Address, Breaker, Connection, Lost, Writer, reason};
+use super::connection::{Address, Connection, Interrupter, Lost, Writer, reason};
 
 use super::options::bounded;
 use crate::resp::Reply;
@@ -141,8 +141,8 @@ pub(crate) trait Watch {
     fn connecting(&self);
     /// Called when the attempt has failed.
     fn gave_up(&self);
-    /// Called when the connection is open. `breaker` interrupts its waits, including those of the handshake.
-    fn watch(&self, breaker: Breaker);
+    /// Called when the connection is open. `interrupter` interrupts its waits, including those of the handshake.
+    fn watch(&self, interrupter: Interrupter);
 }
 
 /// A server to send commands to, and the connection to it if there is one.
@@ -196,7 +196,7 @@ impl Session {
             interrupts.gave_up();
         }
         self.connection = Some(opened.map_err(|error| self.unreachable(reason(&error)))?);
-        let outcome = self.shake_hands().and_then(|()| self.clear_read_timeout());
+        let outcome = self.handshake().and_then(|()| self.clear_read_timeout());
         if outcome.is_err() {
             self.connection = None;
         }
@@ -211,7 +211,7 @@ impl Session {
         let connection = Connection::open(&self.target.address, timeout, self.target.tls.as_ref())?;
         connection.limit_reads(timeout)?;
         if let Some(interrupts) = interrupts {
-            interrupts.watch(connection.breaker()?);
+            interrupts.watch(connection.interrupter()?);
         }
         Ok(connection)
     }
@@ -223,7 +223,7 @@ impl Session {
     }
 
     /// Negotiates the protocol and logs in on an open connection. Safe to repeat.
-    pub(crate) fn shake_hands(&mut self) -> Result<(), ConnectError> {
+    pub(crate) fn handshake(&mut self) -> Result<(), ConnectError> {
         if self.target.protocol != Protocol::Resp2 && self.hello()? {
             return Ok(());
         }
@@ -231,7 +231,7 @@ impl Session {
     }
 
     /// Sends a command and waits for its reply. After an error the session is no longer connected.
-    pub(crate) fn ask(&mut self, args: &[Vec<u8>]) -> Result<Reply, Lost> {
+    pub(crate) fn request(&mut self, args: &[Vec<u8>]) -> Result<Reply, Lost> {
         let outcome = match &mut self.connection {
             Some(connection) => connection.send(args).and_then(|()| connection.receive()),
             None => Err(Lost::Closed),
@@ -243,7 +243,7 @@ impl Session {
     }
 
     /// Sends a command and waits up to `limit` for its reply. After an error the session is no longer connected.
-    pub(crate) fn ask_within<Word: AsRef<[u8]>>(
+    pub(crate) fn request_within<Word: AsRef<[u8]>>(
         &mut self,
         args: &[Word],
         limit: Duration,
@@ -265,7 +265,7 @@ impl Session {
 
     /// Pipelines commands and waits up to `limit` for all replies. After an error the session is no longer
     /// connected.
-    pub(crate) fn ask_many<Word: AsRef<[u8]>>(
+    pub(crate) fn request_many<Word: AsRef<[u8]>>(
         &mut self,
         requests: &[Vec<Word>],
         limit: Duration,
@@ -320,7 +320,7 @@ impl Session {
         if let Some(Credentials { user, password }) = self.target.credentials.clone() {
             args.extend([b"AUTH".to_vec(), user.unwrap_or_else(|| b"default".to_vec()), password]);
         }
-        let refusal = match self.ask_in_handshake(&args)? {
+        let refusal = match self.request_in_handshake(&args)? {
             Reply::Map(_) => return Ok(true),
             Reply::Error(text) if text.starts_with(b"WRONGPASS") => {
                 return Err(ConnectError::Denied(String::from_utf8_lossy(&text).into_owned()));
@@ -350,7 +350,7 @@ impl Session {
         let mut args = vec![b"AUTH".to_vec()];
         args.extend(user);
         args.push(password);
-        match self.ask_in_handshake(&args)? {
+        match self.request_in_handshake(&args)? {
             Reply::Error(text) => {
                 let text = String::from_utf8_lossy(&text).into_owned();
                 // Ignore the error if the server requires no password.
@@ -364,8 +364,8 @@ impl Session {
         }
     }
 
-    fn ask_in_handshake(&mut self, args: &[Vec<u8>]) -> Result<Reply, ConnectError> {
-        self.ask(args).map_err(|lost| {
+    fn request_in_handshake(&mut self, args: &[Vec<u8>]) -> Result<Reply, ConnectError> {
+        self.request(args).map_err(|lost| {
             self.unreachable(match lost {
                 Lost::Failed(error) if error.kind() == io::ErrorKind::WouldBlock => {
                     "it accepted the connection but did not answer in time".to_string()

@@ -9,7 +9,7 @@ use super::error::{ConfigError, Place, Problem, Source, Warning};
 use super::kinds::Directory;
 use super::reference;
 use super::retired;
-use super::words::{as_typed, has_trailing_comment, has_typographic_quotes, quote};
+use super::words::{has_trailing_comment, has_typographic_quotes, normalize_spaces, quote};
 use super::{Configuration, Setting};
 use crate::resp::{command_lines, split_quoted};
 use crate::types::value::ValueError;
@@ -75,7 +75,7 @@ impl RenamedCommand {
     pub fn error(&self, problem: Problem) -> ConfigError {
         // Hide the new name, because knowing it grants access to the command.
         let to = if self.to.is_empty() { "\"\"" } else { "(not shown)" };
-        let text = format!("rename-command {} {to}", cut(&quote(&self.from)));
+        let text = format!("rename-command {} {to}", truncate(&quote(&self.from)));
         ConfigError::BadLine { place: self.place.clone(), text, problem }
     }
 }
@@ -186,7 +186,7 @@ impl<'a, 'r> Loader<'a, 'r> {
 
     fn text(&mut self, source: &Source, text: &[u8], depth: usize) -> Result<(), ConfigError> {
         for (index, line) in command_lines(text).enumerate() {
-            self.line(Place { source: source.clone(), line: index + 1 }, &as_typed(line), depth)?;
+            self.line(Place { source: source.clone(), line: index + 1 }, &normalize_spaces(line), depth)?;
         }
         Ok(())
     }
@@ -272,7 +272,7 @@ impl<'a, 'r> Loader<'a, 'r> {
         }
         let names = Setting::ALL.iter().map(|parameter| parameter.name());
         let nearest = nearest(name, names.chain(retired::DIRECTIVES.iter().copied()));
-        let shown_name = if first_word(name) == name { cut(name) } else { shown(name) };
+        let shown_name = if first_word(name) == name { truncate(name) } else { shown(name) };
         Err(Problem::UnknownDirective { name: shown_name, nearest })
     }
 
@@ -318,9 +318,9 @@ fn shown(line: &[u8]) -> String {
     let is_known = Setting::named(name).is_some() && line.starts_with(name);
     let rest = if is_known { &lower[name.len()..] } else { &lower };
     if nearest(name, secrets.into_iter()).is_some() || SECRET_HINTS.iter().any(|hint| rest.contains(hint)) {
-        return format!("{} (not shown)", cut(name));
+        return format!("{} (not shown)", truncate(name));
     }
-    cut(line)
+    truncate(line)
 }
 
 /// Returns the first word. It ends at any byte that cannot be part of a name, since people also write `name=value` and
@@ -330,7 +330,7 @@ fn first_word(line: &[u8]) -> &[u8] {
     words.find(|word| !word.is_empty()).unwrap_or_default()
 }
 
-fn cut(text: &[u8]) -> String {
+fn truncate(text: &[u8]) -> String {
     let text = String::from_utf8_lossy(text);
     if text.chars().count() <= MAX_LINE_SHOWN {
         return text.into_owned();

@@ -316,7 +316,7 @@ pub fn load(
     start_dir: &Path,
     read: &mut ReadSource<'_>,
 ) -> Result<StartAction, ConfigError> {
-    Ok(match parse_checked(args, start_dir, read, fits)? {
+    Ok(match parse_checked(args, start_dir, read, check_representable)? {
         Invocation::Print(text) => StartAction::Print(text),
         Invocation::Run(startup) => {
             let Startup { config, file, warnings, renamed_commands } = *startup;
@@ -325,7 +325,7 @@ pub fn load(
     })
 }
 
-fn fits(config: &Configuration, setting: Setting) -> Result<(), ValueError> {
+fn check_representable(config: &Configuration, setting: Setting) -> Result<(), ValueError> {
     if is_later(setting) && config.show(setting) != Configuration::default().show(setting) {
         return Err(ValueError::Unavailable("this program must use config::parse and net::run to set it"));
     }

@@ -1,6 +1,6 @@
 //! CONFIG REWRITE: a file's new text from its old one and what was changed at run time.
 
-use super::words::{as_typed, quote};
+use super::words::{normalize_spaces, quote};
 use super::{Configuration, Setting, SettingSet};
 use crate::resp::{command_lines, split_quoted};
 use crate::types::text;
@@ -88,7 +88,7 @@ fn push(text: &mut Vec<u8>, line: &[u8]) {
 }
 
 fn read_line(line: &[u8]) -> Line {
-    let line = as_typed(line);
+    let line = normalize_spaces(line);
     let trimmed = line.trim_ascii();
     if trimmed.is_empty() || trimmed.starts_with(b"#") {
         return Line::Other;

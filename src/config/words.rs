@@ -3,7 +3,7 @@
 use crate::types::text::with_plain_spaces;
 
 /// Replaces unusual spaces, such as non-breaking ones, by plain spaces outside quotes.
-pub(super) fn as_typed(line: &[u8]) -> Vec<u8> {
+pub(super) fn normalize_spaces(line: &[u8]) -> Vec<u8> {
     let mut plain = Vec::with_capacity(line.len());
     for (unquoted, quoted) in parts(line) {
         plain.extend_from_slice(&with_plain_spaces(unquoted));

@@ -3,7 +3,7 @@
 use std::io::{self, Write};
 
 use super::node::{self, Node};
-use super::progress::{Look, wait};
+use super::progress::{Progress, wait};
 use super::{Cluster, Exit, Fault};
 use crate::types::counted;
 
@@ -84,33 +84,33 @@ fn wait_for_agreement(
 ) -> Result<(), Fault> {
     const LOOKS_PER_INTRODUCTION: usize = 20;
     let mut looks = 0;
-    wait(Some(cluster.patience()), || {
-        nodes.iter_mut().try_for_each(|node| node.look())?;
+    wait(Some(cluster.wait_timeout_or_default()), || {
+        nodes.iter_mut().try_for_each(|node| node.refresh())?;
         looks += 1;
         if looks % LOOKS_PER_INTRODUCTION == 0 {
-            introduce_strangers(nodes);
+            meet_unknown_nodes(nodes);
         }
         Ok(done_or_waiting(nodes.len(), nodes.iter().filter(|node| !agrees(node)).count()))
     })
 }
 
-fn introduce_strangers(nodes: &mut [Node]) {
-    let invitations: Vec<_> =
-        nodes.iter().filter_map(|node| Some((node.id.clone(), node.invitation().ok()?))).collect();
+fn meet_unknown_nodes(nodes: &mut [Node]) {
+    let meet_commands: Vec<_> =
+        nodes.iter().filter_map(|node| Some((node.id.clone(), node.meet_command().ok()?))).collect();
     for node in nodes {
-        for (id, invitation) in &invitations {
+        for (id, meet_command) in &meet_commands {
             if node.members.iter().all(|member| member.id != *id) {
                 // Ignore errors: a node with too many open handshakes refuses, and is asked again later.
-                let _ = node.ask(invitation);
+                let _ = node.request(meet_command);
             }
         }
     }
 }
 
-fn done_or_waiting(nodes: usize, missing: usize) -> Look {
+fn done_or_waiting(nodes: usize, missing: usize) -> Progress {
     match missing {
-        0 => Look::Done,
-        missing => Look::Waiting(format!(
+        0 => Progress::Done,
+        missing => Progress::Waiting(format!(
             "{} of {} know all others",
             nodes - missing,
             counted(nodes, "node", "nodes")

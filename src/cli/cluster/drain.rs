@@ -4,7 +4,7 @@ use std::io::{self, Write};
 use std::time::{Duration, Instant};
 
 use super::node::{self, Member, Node, short};
-use super::progress::{Look, wait};
+use super::progress::{Progress, wait};
 use super::{Cluster, Exit, Fault};
 use crate::types::counted;
 
@@ -21,7 +21,7 @@ pub(super) fn drain(cluster: &Cluster, address: Option<&String>) -> Result<Exit,
         return Err(Fault::Refused(format!("{} {text}", node.name())));
     }
     let again = super::hint::action("drain", node.address());
-    empty(cluster, &mut node, &again)?;
+    drain_node(cluster, &mut node, &again)?;
     writeln!(io::stdout(), "{} holds no jobs. It can be stopped now.", node.name())?;
     let other = node.others().filter(|other| other.connected).find_map(Member::dial);
     let removal = node::removal(other.as_ref().unwrap_or(node.address()), &node.id);
@@ -62,10 +62,10 @@ pub(super) fn remove(cluster: &Cluster, which: &str) -> Result<Exit, Fault> {
     match gone {
         Some(mut gone) => {
             let again = super::hint::action("remove", gone.address());
-            empty(cluster, &mut gone, &again)?;
+            drain_node(cluster, &mut gone, &again)?;
             forget(cluster, &mut nodes, &id)?;
             let others = counted(nodes.len(), "node", "nodes");
-            let left = gone.look().map_or(0, |()| held_jobs(&gone));
+            let left = gone.refresh().map_or(0, |()| held_jobs(&gone));
             if left > 0 {
                 let (name, jobs) = (gone.name(), counted(left, "job", "jobs"));
                 return Err(Fault::Refused(format!(
@@ -85,7 +85,7 @@ pub(super) fn remove(cluster: &Cluster, which: &str) -> Result<Exit, Fault> {
 
 /// Makes a node move its jobs to the others, and waits until it holds none. `again` is the shell command to suggest for
 /// resuming the wait.
-fn empty(cluster: &Cluster, node: &mut Node, again: &str) -> Result<(), Fault> {
+fn drain_node(cluster: &Cluster, node: &mut Node, again: &str) -> Result<(), Fault> {
     node.change(&["CLUSTER", "LEAVING", "yes"])?;
     let name = node.name();
     let undo = super::hint::for_shell(node.address(), &[b"CLUSTER", b"LEAVING", b"no"]);
@@ -104,12 +104,12 @@ fn empty(cluster: &Cluster, node: &mut Node, again: &str) -> Result<(), Fault> {
 fn wait_until_empty(cluster: &Cluster, node: &mut Node) -> Result<(), Fault> {
     loop {
         let mut departure = Departure { fewest: u64::MAX, since: Instant::now() };
-        wait(cluster.patience, || {
-            node.look()?;
-            Ok(departure.look(node))
+        wait(cluster.wait_timeout, || {
+            node.refresh()?;
+            Ok(departure.progress(node))
         })?;
         std::thread::sleep(IN_TRANSIT);
-        node.look()?;
+        node.refresh()?;
         if held_jobs(node) == 0 {
             return Ok(());
         }
@@ -126,10 +126,10 @@ impl Departure {
     /// After this long without progress, the status line explains what the node is waiting for.
     const STUCK: Duration = Duration::from_secs(2);
 
-    fn look(&mut self, node: &Node) -> Look {
+    fn progress(&mut self, node: &Node) -> Progress {
         let jobs = node.number("registered_jobs");
         if jobs == 0 {
-            return Look::Done;
+            return Progress::Done;
         }
         if jobs < self.fewest {
             *self = Departure { fewest: jobs, since: Instant::now() };
@@ -138,7 +138,7 @@ impl Departure {
         if self.since.elapsed() >= Departure::STUCK {
             text = format!("{text}. {}", obstacle(node, jobs));
         }
-        Look::Waiting(text)
+        Progress::Waiting(text)
     }
 }
 
@@ -179,20 +179,20 @@ fn obstacle(node: &Node, jobs: u64) -> String {
 /// Sends CLUSTER FORGET repeatedly until no node lists `id`. One round is not enough: a node of an old version forgets
 /// for only a minute, and may relearn the ID from a node that received FORGET later.
 fn forget(cluster: &Cluster, nodes: &mut [Node], id: &str) -> Result<(), Fault> {
-    wait(Some(cluster.patience()), || {
+    wait(Some(cluster.wait_timeout_or_default()), || {
         let mut knowing = 0;
         for node in nodes.iter_mut() {
-            node.look()?;
+            node.refresh()?;
             if node.members.iter().any(|member| member.id == id) {
                 node.change(&["CLUSTER", "FORGET", id])?;
                 knowing += 1;
             }
         }
         Ok(match knowing {
-            0 => Look::Done,
+            0 => Progress::Done,
             knowing => {
                 let all = counted(nodes.len(), "node", "nodes");
-                Look::Waiting(format!("{knowing} of {all} knew it and had to be told"))
+                Progress::Waiting(format!("{knowing} of {all} knew it and had to be told"))
             }
         })
     })

@@ -95,7 +95,7 @@ fn await_replica_counts(nodes: &mut [Node]) -> Result<(), Fault> {
     for node in nodes {
         while node.is_counting_replicas() && Instant::now() < deadline {
             std::thread::sleep(Duration::from_millis(50));
-            node.look()?;
+            node.refresh()?;
         }
     }
     Ok(())
@@ -118,7 +118,7 @@ fn views(node: &Node, nodes: &[Node], faults: &mut Vec<String>) {
                 "{} does not know {}. On the first: {}",
                 node.name(),
                 other.name(),
-                other.invitation().map_or_else(|fault| fault.to_string(), |words| words.join(" "))
+                other.meet_command().map_or_else(|fault| fault.to_string(), |words| words.join(" "))
             ));
             continue;
         };

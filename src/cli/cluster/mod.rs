@@ -29,7 +29,7 @@ use crate::types::JobId;
 pub(super) use node::{Node, all as all_nodes, short};
 
 /// The default time to wait for the nodes to agree. It allows for a failed handshake, which is retried within 15 s.
-const PATIENCE: Duration = Duration::from_secs(60);
+const DEFAULT_WAIT_TIMEOUT: Duration = Duration::from_secs(60);
 /// The timeout for each request to a node.
 const REPLY_TIMEOUT: Duration = Duration::from_secs(5);
 
@@ -107,7 +107,7 @@ pub(super) struct Cluster {
     /// Whether the options name that node explicitly. If so, the action's arguments must not name another.
     pub(super) target_is_named: bool,
     /// How long to wait for the nodes; `None` is the default of the action.
-    pub(super) patience: Option<Duration>,
+    pub(super) wait_timeout: Option<Duration>,
     /// Whether results are printed as JSON.
     pub(super) json: bool,
 }
@@ -151,12 +151,12 @@ pub(super) fn run(cluster: &Cluster, action: Action, words: &[String]) -> io::Re
         Err(Fault::Output(error)) => return Err(error),
         Err(fault) => fault,
     };
-    Ok(fault.tell())
+    Ok(fault.report())
 }
 
 impl Fault {
     /// Prints the error on standard error, and returns the exit code.
-    pub(super) fn tell(&self) -> Exit {
+    pub(super) fn report(&self) -> Exit {
         let usage = if let Fault::Usage(_) = self { "usage: disque " } else { "" };
         eprintln!("{usage}{self}");
         match self {
@@ -199,8 +199,8 @@ impl Cluster {
         Node::open(Target { address, timeout, tls, ..self.target.clone() })
     }
 
-    fn patience(&self) -> Duration {
-        self.patience.unwrap_or(PATIENCE)
+    fn wait_timeout_or_default(&self) -> Duration {
+        self.wait_timeout.unwrap_or(DEFAULT_WAIT_TIMEOUT)
     }
 }
 

@@ -12,7 +12,7 @@ use crate::resp::Reply;
 /// The default offset of the cluster bus port from the client port.
 const BUS_PORT_OFFSET: u64 = 10_000;
 
-/// A connected node, with its state as of the last call to `look`.
+/// A connected node, with its state as of the last call to `refresh`.
 pub(in crate::cli) struct Node {
     session: Session,
     /// The TLS settings used to verify it, including the user-supplied host names through which it was found.
@@ -107,13 +107,13 @@ impl Node {
             info: String::new(),
             announced: Announced::default(),
         };
-        node.look()?;
-        node.announced = Announced::from_reply(&node.ask(&["CONFIG", "GET", "cluster-announce-*"])?);
+        node.refresh()?;
+        node.announced = Announced::from_reply(&node.request(&["CONFIG", "GET", "cluster-announce-*"])?);
         Ok(node)
     }
 
     /// Refreshes the cached node ID, member list and INFO.
-    pub(in crate::cli) fn look(&mut self) -> Result<(), Fault> {
+    pub(in crate::cli) fn refresh(&mut self) -> Result<(), Fault> {
         self.id = self.text(&["CLUSTER", "MYID"])?;
         self.members = self.text(&["CLUSTER", "NODES"])?.lines().filter_map(member).collect();
         self.take_hostnames();
@@ -124,7 +124,7 @@ impl Node {
     /// Adds the host names and TLS ports from HELLO to the members. If the user may not run HELLO, the members keep
     /// their addresses.
     fn take_hostnames(&mut self) {
-        let Ok(hello) = self.ask(&["HELLO"]) else { return };
+        let Ok(hello) = self.request(&["HELLO"]) else { return };
         for row in hello.elements().unwrap_or_default().iter().filter_map(Reply::elements) {
             let word = |at: usize| std::str::from_utf8(row.get(at)?.bytes()?).ok();
             if let Some(member) = self.members.iter_mut().find(|member| word(0) == Some(&member.id)) {
@@ -157,10 +157,10 @@ impl Node {
         let mut names: Vec<Vec<u8>> = Vec::new();
         let mut cursor = "0".to_string();
         loop {
-            let reply = self.ask(&["QSCAN", cursor.as_str(), "COUNT", &most.to_string()])?;
+            let reply = self.request(&["QSCAN", cursor.as_str(), "COUNT", &most.to_string()])?;
             let parts = reply.elements().unwrap_or_default();
             let (Some(next), Some(found)) = (parts.first().and_then(Reply::bytes), parts.get(1)) else {
-                return Err(self.strange("QSCAN", &reply));
+                return Err(self.unexpected_reply("QSCAN", &reply));
             };
             cursor = String::from_utf8_lossy(next).into_owned();
             names.extend(
@@ -176,7 +176,7 @@ impl Node {
     /// What QSTAT says about each of these queues.
     pub(in crate::cli) fn queue_stats(&mut self, names: &[Vec<u8>]) -> Result<Vec<Reply>, Fault> {
         let requests: Vec<Vec<&[u8]>> = names.iter().map(|name| vec![b"QSTAT".as_slice(), name]).collect();
-        let replies = self.session.ask_many(&requests, REPLY_TIMEOUT);
+        let replies = self.session.request_many(&requests, REPLY_TIMEOUT);
         replies.map_err(|lost| Fault::Unreachable(format!("connection to {} lost: {lost}", self.address())))
     }
 
@@ -211,13 +211,13 @@ impl Node {
     /// Returns how far the node's clock is ahead of this machine's, and the margin of error, in milliseconds.
     pub(super) fn clock_ahead(&mut self) -> Result<(i64, i64), Fault> {
         let before = millis_now();
-        let reply = self.ask(&["TIME"])?;
+        let reply = self.request(&["TIME"])?;
         let after = millis_now();
         let part = |index: usize| -> Option<i64> {
             std::str::from_utf8(reply.elements()?.get(index)?.bytes()?).ok()?.parse().ok()
         };
         let (Some(secs), Some(micros)) = (part(0), part(1)) else {
-            return Err(self.strange("TIME", &reply));
+            return Err(self.unexpected_reply("TIME", &reply));
         };
         let theirs = secs.saturating_mul(1000).saturating_add(micros / 1000);
         Ok((theirs - i64::midpoint(before, after), (after - before) / 2 + 1))
@@ -225,18 +225,18 @@ impl Node {
 
     /// Sends this node a CLUSTER MEET for `other`.
     pub(super) fn meet(&mut self, other: &Node) -> Result<(), Fault> {
-        self.ask(&other.invitation()?).map(drop)
+        self.request(&other.meet_command()?).map(drop)
     }
 
     /// Builds the CLUSTER MEET command that points other nodes to this one, preferring its announced address.
-    pub(super) fn invitation(&self) -> Result<Vec<String>, Fault> {
+    pub(super) fn meet_command(&self) -> Result<Vec<String>, Fault> {
         let Address::Tcp { host, port } = self.address() else {
             let text = format!("{}: other nodes need a host and a port", self.address());
             return Err(Fault::Usage(format!("... {text}")));
         };
         let ip = match &self.announced.ip {
             Some(ip) => ip.clone(),
-            None => literal(host, *port)?.to_string(),
+            None => resolve_host(host, *port)?.to_string(),
         };
         let plain_port = self.own().filter(|own| own.tls_port.is_some()).and_then(Member::port);
         let port = self.announced.port.or(plain_port.filter(|port| *port > 0)).unwrap_or(*port);
@@ -258,7 +258,7 @@ impl Node {
     /// Sends a command that changes the node table. The change takes effect even if the node cannot save it, which is only
     /// worth a warning: a node with a broken disk is the one that must be drained.
     pub(super) fn change(&mut self, words: &[&str]) -> Result<(), Fault> {
-        match self.ask(words) {
+        match self.request(words) {
             Err(Fault::Refused(text)) if text.contains("ERR error saving the cluster node config") => {
                 let (name, command) = (self.name(), words.join(" "));
                 writeln!(
@@ -272,8 +272,8 @@ impl Node {
     }
 
     /// Sends a command, and converts an error reply into a `Fault`.
-    pub(super) fn ask<Word: AsRef<[u8]>>(&mut self, words: &[Word]) -> Result<Reply, Fault> {
-        match self.session.ask_within(words, REPLY_TIMEOUT) {
+    pub(super) fn request<Word: AsRef<[u8]>>(&mut self, words: &[Word]) -> Result<Reply, Fault> {
+        match self.session.request_within(words, REPLY_TIMEOUT) {
             Ok(Reply::Error(text)) => {
                 let text = String::from_utf8_lossy(&text).into_owned();
                 Err(Fault::Refused(format!("{} refused: {text}", self.address())))
@@ -284,14 +284,14 @@ impl Node {
     }
 
     fn text(&mut self, words: &[&str]) -> Result<String, Fault> {
-        let reply = self.ask(words)?;
+        let reply = self.request(words)?;
         match reply.bytes() {
             Some(bytes) => Ok(String::from_utf8_lossy(bytes).into_owned()),
-            None => Err(self.strange(&words.join(" "), &reply)),
+            None => Err(self.unexpected_reply(&words.join(" "), &reply)),
         }
     }
 
-    fn strange(&self, command: &str, reply: &Reply) -> Fault {
+    fn unexpected_reply(&self, command: &str, reply: &Reply) -> Fault {
         Fault::Refused(format!("{} answered {command} by {reply:?}; is it a disque server?", self.address()))
     }
 }
@@ -350,7 +350,7 @@ fn member(line: &str) -> Option<Member> {
 }
 
 /// Resolves a host name to an IP address, because CLUSTER MEET accepts no names.
-fn literal(host: &str, port: u16) -> Result<IpAddr, Fault> {
+fn resolve_host(host: &str, port: u16) -> Result<IpAddr, Fault> {
     let found = (host, port).to_socket_addrs().ok().and_then(|mut found| found.next());
     found.map(|address| address.ip()).ok_or_else(|| Fault::Unreachable(format!("{host} has no address")))
 }

@@ -11,24 +11,24 @@ use crate::cli::pace::Pace;
 const PERIOD: Duration = Duration::from_millis(100);
 
 /// The result of one poll.
-pub(super) enum Look {
+pub(super) enum Progress {
     Done,
     /// Not yet; the text says what is missing.
     Waiting(String),
 }
 
-/// Calls `look` until it reports `Done`. Fails when the timeout `patience` expires, or on Ctrl-C.
+/// Calls `poll` until it reports `Done`. Fails when `timeout` expires, or on Ctrl-C.
 pub(super) fn wait(
-    patience: Option<Duration>,
-    mut look: impl FnMut() -> Result<Look, Fault>,
+    timeout: Option<Duration>,
+    mut poll: impl FnMut() -> Result<Progress, Fault>,
 ) -> Result<(), Fault> {
-    let deadline = patience.map(|patience| Instant::now() + patience);
+    let deadline = timeout.map(|timeout| Instant::now() + timeout);
     let mut pace = Pace::start(PERIOD, None)?;
     let mut line = Line { is_terminal: io::stdout().is_terminal(), shown: String::new() };
     loop {
-        let missing = match look() {
-            Ok(Look::Done) => return Ok(line.end()?),
-            Ok(Look::Waiting(missing)) => missing,
+        let missing = match poll() {
+            Ok(Progress::Done) => return Ok(line.end()?),
+            Ok(Progress::Waiting(missing)) => missing,
             Err(fault) => {
                 line.end()?;
                 return Err(fault);

@@ -3,7 +3,7 @@
 use std::io::{self, IsTerminal, Write};
 
 use super::node::{self, Node, short};
-use super::progress::{Look, wait};
+use super::progress::{Progress, wait};
 use super::{Cluster, Exit, Fault};
 use crate::types::counted;
 
@@ -24,14 +24,14 @@ pub(super) fn split(cluster: &Cluster, words: &[String]) -> Result<Exit, Fault> 
     if !announce(&first, &second)? {
         return Ok(Exit::Refused);
     }
-    wait(Some(cluster.patience()), || {
-        let mut open = part(&mut first, &mut second)?;
-        open += part(&mut second, &mut first)?;
+    wait(Some(cluster.wait_timeout_or_default()), || {
+        let mut open = forget_other_side(&mut first, &mut second)?;
+        open += forget_other_side(&mut second, &mut first)?;
         let all = counted(first.len() + second.len(), "node", "nodes");
         Ok(if open == 0 {
-            Look::Done
+            Progress::Done
         } else {
-            Look::Waiting(format!("{open} of {all} do not know their side yet"))
+            Progress::Waiting(format!("{open} of {all} do not know their side yet"))
         })
     })?;
     let mut stdout = io::stdout();
@@ -81,14 +81,14 @@ fn announce(first: &[Node], second: &[Node]) -> Result<bool, Fault> {
 }
 
 /// Makes `side` forget `others`. Returns how many nodes of `side` do not yet know exactly their own side.
-fn part(side: &mut [Node], others: &mut [Node]) -> Result<usize, Fault> {
+fn forget_other_side(side: &mut [Node], others: &mut [Node]) -> Result<usize, Fault> {
     let ids: Vec<String> = side.iter().map(|node| node.id.clone()).collect();
     let mut open = 0;
     for node in side {
-        node.look()?;
+        node.refresh()?;
         for other in others.iter() {
             if node.members.iter().any(|member| member.id == other.id) {
-                node.ask(&["CLUSTER", "FORGET", &other.id])?;
+                node.request(&["CLUSTER", "FORGET", &other.id])?;
             }
         }
         open += usize::from(!node.agrees(&ids));

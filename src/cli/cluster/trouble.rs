@@ -45,7 +45,7 @@ pub(super) fn stuck(cluster: &Cluster, address: Option<&String>) -> Result<Exit,
     let mut found = Vec::new();
     waiting_jobs(&mut nodes, &dead, &mut found)?;
     failing_jobs(&mut nodes, &mut found)?;
-    jobs_without_copies(&mut nodes, &mut found)?;
+    jobs_awaiting_replicas(&mut nodes, &mut found)?;
     for node in &mut nodes {
         jobs_with_workers(node, &mut found)?;
     }
@@ -72,12 +72,12 @@ pub(super) fn failed(cluster: &Cluster, address: Option<&String>) -> Result<Exit
     let mut counts: BTreeMap<Vec<u8>, u64> = BTreeMap::new();
     for queue in dead_queues(&mut nodes)? {
         for node in &mut nodes {
-            let len = node.ask(&[b"QLEN".as_slice(), &queue])?;
+            let len = node.request(&[b"QLEN".as_slice(), &queue])?;
             match len {
                 Reply::Integer(len @ 1..) => *counts.entry(queue.clone()).or_default() += len.unsigned_abs(),
                 _ => continue,
             }
-            let newest = node.ask(&[b"QPEEK".as_slice(), &queue, b"-20"])?;
+            let newest = node.request(&[b"QPEEK".as_slice(), &queue, b"-20"])?;
             for row in newest.elements().unwrap_or_default() {
                 let Some(id) = row.elements().and_then(|row| row.get(1)?.bytes()) else { continue };
                 letters.push(show_with_history(node, id)?);
@@ -88,14 +88,14 @@ pub(super) fn failed(cluster: &Cluster, address: Option<&String>) -> Result<Exit
     letters.truncate(LETTERS_SHOWN);
     let mut stdout = io::stdout().lock();
     if cluster.json {
-        let letters: Vec<Value> = letters.iter().map(letter_object).collect();
+        let letters: Vec<Value> = letters.iter().map(dead_letter_object).collect();
         let queues: BTreeMap<String, u64> =
             counts.iter().map(|(queue, letters)| (shown_name(queue), *letters)).collect();
         let found = json!({ "letters": letters, "queues": queues, "unreachable": addresses(&missing) });
         writeln!(stdout, "{found}")?;
     } else {
         if !letters.is_empty() {
-            let rows: Vec<_> = letters.iter().map(letter_row).collect();
+            let rows: Vec<_> = letters.iter().map(dead_letter_row).collect();
             let table = lines(&LETTERS, &rows, terminal_width());
             table.iter().try_for_each(|line| writeln!(stdout, "{line}"))?;
         }
@@ -127,11 +127,11 @@ pub(super) fn failed_job(cluster: &Cluster, address: Option<&String>, id: JobId)
     }
     let mut stdout = io::stdout().lock();
     if cluster.json {
-        let letters: Vec<Value> = letter.iter().map(letter_object).collect();
+        let letters: Vec<Value> = letter.iter().map(dead_letter_object).collect();
         writeln!(stdout, "{}", json!({ "letters": letters, "unreachable": addresses(&missing) }))?;
     } else {
         if let Some(letter) = &letter {
-            let table = lines(&LETTERS, &[letter_row(letter)], terminal_width());
+            let table = lines(&LETTERS, &[dead_letter_row(letter)], terminal_width());
             table.iter().try_for_each(|line| writeln!(stdout, "{line}"))?;
             let from = field(letter, "dead-letter").map_or(&b""[..], |metadata| bytes(metadata, "from"));
             let words: [&[u8]; 7] =
@@ -147,8 +147,8 @@ pub(super) fn failed_job(cluster: &Cluster, address: Option<&String>, id: JobId)
 
 /// Runs SHOW with HISTORY, and falls back to plain SHOW for earlier releases, which reject that option.
 fn show_with_history(node: &mut Node, id: &[u8]) -> Result<Reply, Fault> {
-    match node.ask(&[b"SHOW".as_slice(), id, b"HISTORY"]) {
-        Err(Fault::Refused(_)) => node.ask(&[b"SHOW".as_slice(), id]),
+    match node.request(&[b"SHOW".as_slice(), id, b"HISTORY"]) {
+        Err(Fault::Refused(_)) => node.request(&[b"SHOW".as_slice(), id]),
         shown => shown,
     }
 }
@@ -159,7 +159,7 @@ fn dead_queues(nodes: &mut [Node]) -> Result<BTreeSet<Vec<u8>>, Fault> {
     for node in nodes {
         queues.extend(node.queue_names(MOST_QUEUES)?.into_iter().filter(|name| name.ends_with(b".dead")));
         // Old servers have no policies.
-        let Ok(told) = node.ask(&["QCONF", "LIST"]) else { continue };
+        let Ok(told) = node.request(&["QCONF", "LIST"]) else { continue };
         for row in told.elements().unwrap_or_default() {
             let words: Vec<&[u8]> =
                 row.elements().unwrap_or_default().iter().filter_map(Reply::bytes).collect();
@@ -279,7 +279,7 @@ fn failing_jobs(nodes: &mut [Node], found: &mut Vec<Finding>) -> Result<(), Faul
 }
 
 /// Finds the jobs whose producers are still waiting for replication.
-fn jobs_without_copies(nodes: &mut [Node], found: &mut Vec<Finding>) -> Result<(), Fault> {
+fn jobs_awaiting_replicas(nodes: &mut [Node], found: &mut Vec<Finding>) -> Result<(), Fault> {
     for (queue, Tally { ids, .. }) in tally(nodes, "wait-repl")? {
         let jobs = counted(ids.len(), "job lacks", "jobs lack");
         let why = format!("{jobs} replicas on other nodes. disque --cluster check says which nodes are down");
@@ -295,7 +295,7 @@ fn jobs_with_workers(node: &mut Node, found: &mut Vec<Finding>) -> Result<(), Fa
     jobs.sort_unstable();
     for (_, id, queue) in jobs.into_iter().take(MOST_JOBS) {
         // Old servers do not support the WORKER option.
-        let Ok(shown) = node.ask(&["SHOW", id.as_str(), "WORKER"]) else { return Ok(()) };
+        let Ok(shown) = node.request(&["SHOW", id.as_str(), "WORKER"]) else { return Ok(()) };
         let (worker, name) = (text(&shown, "worker"), text(&shown, "worker-name"));
         let had_for =
             u64::try_from(millis_now()).unwrap_or(0).saturating_sub(number(&shown, "delivered-at")) / 1000;
@@ -321,7 +321,7 @@ fn scan(node: &mut Node, state: &str, mut see: impl FnMut(&Reply)) -> Result<(),
     let mut cursor = "0".to_string();
     for _ in 0..MOST_PIECES {
         let words = ["JSCAN", &cursor, "COUNT", "1000", "STATE", state, "REPLY", "all"];
-        let reply = match node.ask(&words) {
+        let reply = match node.request(&words) {
             Err(Fault::Refused(_)) => break,
             reply => reply?,
         };
@@ -335,7 +335,7 @@ fn scan(node: &mut Node, state: &str, mut see: impl FnMut(&Reply)) -> Result<(),
     Ok(())
 }
 
-fn letter_row(letter: &Reply) -> Vec<String> {
+fn dead_letter_row(letter: &Reply) -> Vec<String> {
     let story = field(letter, "dead-letter");
     let told = |name| story.map_or(String::new(), |story| text(story, name));
     vec![
@@ -348,7 +348,7 @@ fn letter_row(letter: &Reply) -> Vec<String> {
     ]
 }
 
-fn letter_object(letter: &Reply) -> Value {
+fn dead_letter_object(letter: &Reply) -> Value {
     let story = field(letter, "dead-letter");
     let told = |name| story.map_or(String::new(), |story| text(story, name));
     let first_failure = field(letter, "history").and_then(|history| history.elements()?.first());
@@ -380,7 +380,7 @@ fn field<'a>(reply: &'a Reply, name: &str) -> Option<&'a Reply> {
 /// Returns the name to pass to PAUSE to resume `queue`. A timed pause ends only through the pattern that it was set on,
 /// whereas the queue's own name overrides any other pause.
 fn paused_name(nodes: &mut [Node], queue: &[u8]) -> Vec<u8> {
-    let reply = nodes[0].ask(&[b"QCONF", &b"GET"[..], queue, b"pause"]);
+    let reply = nodes[0].request(&[b"QCONF", &b"GET"[..], queue, b"pause"]);
     let source =
         reply.ok().and_then(|reply| Some(reply.elements()?.first()?.elements()?.get(2)?.bytes()?.to_vec()));
     let timed = source.as_deref().and_then(|source| source.strip_prefix(b"paused until "));

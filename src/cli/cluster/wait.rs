@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 
 use super::health::Condition;
 use super::node::{self, Member, Node, short};
-use super::progress::{self, Look};
+use super::progress::{self, Progress};
 use super::{Cluster, Exit, Fault};
 use crate::types::counted;
 use crate::types::limits::DEFAULT_REPLICATE_MAX;
@@ -16,7 +16,7 @@ const STEADY_FOR: Duration = Duration::from_secs(1);
 /// Waits, without limit unless one is given, until all members are linked and can store jobs, and every job has its replicas.
 pub(super) fn wait(cluster: &Cluster, address: Option<&String>) -> Result<Exit, Fault> {
     let (mut safe_since, mut nodes) = (None, Vec::new());
-    progress::wait(cluster.patience, || {
+    progress::wait(cluster.wait_timeout, || {
         let obstacle = match cluster.node(address) {
             Ok(first) => {
                 let missing;
@@ -30,10 +30,14 @@ pub(super) fn wait(cluster: &Cluster, address: Option<&String>) -> Result<Exit, 
         };
         if let Some(text) = obstacle {
             safe_since = None;
-            return Ok(Look::Waiting(text));
+            return Ok(Progress::Waiting(text));
         }
         let is_steady = safe_since.get_or_insert_with(Instant::now).elapsed() >= STEADY_FOR;
-        Ok(if is_steady { Look::Done } else { Look::Waiting("Making sure that nothing changes".to_owned()) })
+        Ok(if is_steady {
+            Progress::Done
+        } else {
+            Progress::Waiting("Making sure that nothing changes".to_owned())
+        })
     })?;
     let mut stdout = io::stdout();
     for node in nodes.iter().filter(|node| !node.reports_health()) {

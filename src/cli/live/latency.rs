@@ -15,21 +15,21 @@ use crate::types::counted;
 /// Between two PINGs.
 const PERIOD: Duration = Duration::from_millis(10);
 /// The timeout for one PING.
-const PATIENCE: Duration = Duration::from_secs(10);
+const PING_TIMEOUT: Duration = Duration::from_secs(10);
 /// Widest bar of the histogram.
 const BAR: u64 = 50;
 
 pub(super) fn run(target: Target, pace: &mut Pace, as_json: bool) -> Result<Exit, Fault> {
     let mut session = Session::new(target);
     session.connect(None).map_err(|error| Fault::Unreachable(error.to_string()))?;
-    let longest = PATIENCE.as_micros() as u64;
+    let longest = PING_TIMEOUT.as_micros() as u64;
     let mut all = Histogram::<u64>::new_with_bounds(1, longest, 3).expect("the bounds are in order");
     let live = io::stdout().is_terminal() && !as_json;
     let mut next_report = Instant::now() + pace.interval();
     let mut reports = pace.reports();
     while reports != Some(0) && !pace.is_stopped() {
         let begin = Instant::now();
-        let reply = session.ask_within(&["PING"], PATIENCE);
+        let reply = session.request_within(&["PING"], PING_TIMEOUT);
         reply.map_err(|lost| {
             Fault::Unreachable(format!("Connection to {} lost: {lost}", session.address()))
         })?;
@@ -40,7 +40,7 @@ pub(super) fn run(target: Target, pace: &mut Pace, as_json: bool) -> Result<Exit
             reports = reports.map(|reports| reports - 1);
             report(&all, live, as_json)?;
         }
-        pace.rest_until(begin + PERIOD);
+        pace.sleep_until(begin + PERIOD);
     }
     if !as_json {
         let mut stdout = io::stdout().lock();

@@ -34,13 +34,13 @@ pub(super) enum Mode {
     Monitor,
     Pipe {
         /// How long to wait for the last replies; `None` waits forever.
-        patience: Option<Duration>,
+        timeout: Option<Duration>,
     },
 }
 
 /// The number, interval and format of a mode's reports.
 #[derive(Clone, Copy, Debug, PartialEq)]
-pub(super) struct Manner {
+pub(super) struct ReportOptions {
     /// `None` repeats forever.
     pub(super) times: Option<u64>,
     pub(super) interval: Option<Duration>,
@@ -48,20 +48,20 @@ pub(super) struct Manner {
 }
 
 /// Runs a mode to its end.
-pub(super) fn run(cluster: Cluster, mode: &Mode, manner: Manner) -> io::Result<Exit> {
+pub(super) fn run(cluster: Cluster, mode: &Mode, reports: ReportOptions) -> io::Result<Exit> {
     // Only the modes that check the timer catch signals, so that one Ctrl-C ends the others.
-    let pace = || Pace::start(manner.interval.unwrap_or(PERIOD), manner.times);
+    let pace = || Pace::start(reports.interval.unwrap_or(PERIOD), reports.times);
     let outcome = match mode {
-        Mode::Stat => stat::run(cluster, &mut pace()?, manner.json),
+        Mode::Stat => stat::run(cluster, &mut pace()?, reports.json),
         Mode::Top => top::run(cluster, &pace()?),
-        Mode::Watch(queue) => watch::run(cluster, queue, &mut pace()?, manner.json),
-        Mode::Latency => latency::run(cluster.target, &mut pace()?, manner.json),
+        Mode::Watch(queue) => watch::run(cluster, queue, &mut pace()?, reports.json),
+        Mode::Latency => latency::run(cluster.target, &mut pace()?, reports.json),
         Mode::Monitor => monitor::run(cluster.target, &pace()?),
-        Mode::Pipe { patience } => pipe::run(cluster.target, *patience),
+        Mode::Pipe { timeout } => pipe::run(cluster.target, *timeout),
     };
     match outcome {
         Ok(exit) => Ok(exit),
         Err(Fault::Output(error)) => Err(error),
-        Err(fault) => Ok(fault.tell()),
+        Err(fault) => Ok(fault.report()),
     }
 }

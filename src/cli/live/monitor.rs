@@ -34,7 +34,7 @@ pub(super) fn run(target: Target, pace: &Pace) -> Result<Exit, Fault> {
         };
         eprintln!("Connection to {} lost: {why}. Trying again ...", session.address());
         loop {
-            if !pace.rest_until(Instant::now() + pause) {
+            if !pace.sleep_until(Instant::now() + pause) {
                 return Ok(Exit::Success);
             }
             pause = (pause * 2).min(LAST_PAUSE);
@@ -56,7 +56,7 @@ enum Ended {
 
 /// Sends MONITOR and prints its output until the user stops it or the connection ends.
 fn stream(session: &mut Session, pace: &Pace) -> io::Result<Ended> {
-    let mut reply = session.ask(&[b"MONITOR".to_vec()]);
+    let mut reply = session.request(&[b"MONITOR".to_vec()]);
     let mut has_begun = false;
     loop {
         match reply {

@@ -34,7 +34,7 @@ struct Counts {
     errors: u64,
 }
 
-pub(super) fn run(target: Target, patience: Option<Duration>) -> Result<Exit, Fault> {
+pub(super) fn run(target: Target, timeout: Option<Duration>) -> Result<Exit, Fault> {
     let mut session = Session::new(target);
     session.connect(None).map_err(|error| Fault::Unreachable(error.to_string()))?;
     let lost = |session: &Session, lost: &dyn std::fmt::Display| {
@@ -58,8 +58,8 @@ pub(super) fn run(target: Target, patience: Option<Duration>) -> Result<Exit, Fa
                 counts.take(&reply);
             }
             Err(Lost::TimedOut) => {
-                let waits = sent.is_done.load(Ordering::SeqCst)
-                    && patience.is_some_and(|most| heard.elapsed() > most);
+                let waits =
+                    sent.is_done.load(Ordering::SeqCst) && timeout.is_some_and(|most| heard.elapsed() > most);
                 if waits {
                     progress.end(&counts, &sent)?;
                     let text =

@@ -31,14 +31,14 @@ pub(super) fn run(cluster: Cluster, pace: &mut Pace, as_json: bool) -> Result<Ex
     let mut view = View::open(cluster, Asked::Queues)?;
     let clear = io::stdout().is_terminal() && !as_json;
     while pace.wait() {
-        view.look();
+        view.refresh();
         let text =
             if as_json { format!("{}\n", object(&view)) } else { tables(&view, clear, terminal_width()) };
         let mut stdout = io::stdout().lock();
         stdout.write_all(text.as_bytes())?;
         stdout.flush()?;
     }
-    Ok(if view.is_whole() { Exit::Success } else { Exit::Refused })
+    Ok(if view.all_reachable() { Exit::Success } else { Exit::Refused })
 }
 
 fn tables(view: &View, clear: bool, width: Option<usize>) -> String {

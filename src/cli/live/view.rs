@@ -62,23 +62,23 @@ impl View {
             Some(Place { address, id: member.id, node: None, fault: Some(why), before: None, last: None })
         });
         let mut view = View { places: found.chain(lost).collect(), cluster, asked };
-        view.look();
+        view.refresh();
         Ok(view)
     }
 
     /// Polls all nodes in parallel, including unreachable and newly found ones.
-    pub(super) fn look(&mut self) {
+    pub(super) fn refresh(&mut self) {
         let (cluster, asked) = (&self.cluster, &self.asked);
         std::thread::scope(|scope| {
             for place in &mut self.places {
-                scope.spawn(move || place.look(cluster, asked));
+                scope.spawn(move || place.refresh(cluster, asked));
             }
         });
-        self.take_in_new_ones();
+        self.add_new_nodes();
     }
 
     /// Adds the nodes that have joined. They are first polled in the next round.
-    fn take_in_new_ones(&mut self) {
+    fn add_new_nodes(&mut self) {
         let members: Vec<_> = self
             .places
             .iter()
@@ -96,13 +96,13 @@ impl View {
     }
 
     /// Whether all nodes answer.
-    pub(super) fn is_whole(&self) -> bool {
+    pub(super) fn all_reachable(&self) -> bool {
         self.places.iter().all(|place| place.fault.is_none())
     }
 }
 
 impl Place {
-    fn look(&mut self, cluster: &Cluster, asked: &Asked) {
+    fn refresh(&mut self, cluster: &Cluster, asked: &Asked) {
         match self.sample(cluster, asked) {
             Ok(sample) => {
                 self.before = self.last.replace(sample);
@@ -122,7 +122,7 @@ impl Place {
             self.node = Some(cluster.open(self.address.clone())?);
         }
         let node = self.node.as_mut().expect("it was opened above");
-        node.look()?;
+        node.refresh()?;
         let at = Instant::now();
         let queues = match asked {
             Asked::Queues => node.queue_names(MOST_QUEUES).and_then(|names| node.queue_stats(&names))?,

@@ -18,7 +18,7 @@ pub(super) fn run(cluster: Cluster, queue: &[u8], pace: &mut Pace, as_json: bool
     let mut view = View::open(cluster, Asked::Queue(queue.to_vec()))?;
     let mut lines = 0;
     while pace.wait() {
-        view.look();
+        view.refresh();
         let total = totals(&view.places).remove(queue).unwrap_or_default();
         let mut stdout = io::stdout().lock();
         if as_json {
@@ -36,7 +36,7 @@ pub(super) fn run(cluster: Cluster, queue: &[u8], pace: &mut Pace, as_json: bool
         stdout.flush()?;
         lines += 1;
     }
-    Ok(if view.is_whole() { Exit::Success } else { Exit::Refused })
+    Ok(if view.all_reachable() { Exit::Success } else { Exit::Refused })
 }
 
 fn line(total: &Total, view: &View) -> String {

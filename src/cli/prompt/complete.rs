@@ -1,7 +1,7 @@
 //! TAB: command names, subcommands, and the option words of a command.
 
 use super::docs::Docs;
-use super::{LOCAL_WORDS, words_to_complete};
+use super::{LOCAL_WORDS, strip_repeat_count};
 use crate::resp::split_quoted;
 
 /// Where the last word of `line` begins, and its possible completions.
@@ -12,7 +12,7 @@ pub(super) fn candidates(docs: &Docs, line: &str) -> (usize, Vec<String>) {
     let Ok(words) = split_quoted(before.as_bytes()) else {
         return (start, Vec::new());
     };
-    let mut words: Vec<_> = possible_words(docs, words_to_complete(&words))
+    let mut words: Vec<_> = possible_words(docs, strip_repeat_count(&words))
         .into_iter()
         .filter(|word| word.len() >= begun.len() && word.is_char_boundary(begun.len()))
         .filter(|word| word[..begun.len()].eq_ignore_ascii_case(begun))

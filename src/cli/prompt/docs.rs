@@ -52,9 +52,9 @@ pub(crate) enum Kind {
 impl Docs {
     /// Fetches the documentation from the server. Some servers provide only command names, or nothing.
     pub(in crate::cli) fn load(session: &mut Session) -> Docs {
-        let full = session.ask(&[b"COMMAND".to_vec(), b"DOCS".to_vec()]).ok();
+        let full = session.request(&[b"COMMAND".to_vec(), b"DOCS".to_vec()]).ok();
         let docs = full.and_then(|reply| Docs::from_command_docs(&reply)).or_else(|| {
-            let names = session.ask(&[b"COMMAND".to_vec()]).ok()?;
+            let names = session.request(&[b"COMMAND".to_vec()]).ok()?;
             Docs::from_command(&names)
         });
         docs.unwrap_or_default()

@@ -1,14 +1,14 @@
 //! Inline hints: the grey text after the cursor, which shows the command's remaining arguments.
 
 use super::docs::{Argument, CommandDoc, Docs};
-use super::words_to_complete;
+use super::strip_repeat_count;
 use crate::resp::split_quoted;
 use crate::types::nearest;
 
 /// Returns the hint to show after `line`, if it names a command. It begins with a space unless the line ends with one.
 pub(super) fn hint(docs: &Docs, line: &str) -> Option<String> {
     let words = split_quoted(line.as_bytes()).ok()?;
-    let words = words_to_complete(&words);
+    let words = strip_repeat_count(&words);
     let (command, named_by) = docs.find(words)?;
     let typed = &words[named_by..];
     let rest = remaining(command, typed).unwrap_or_default().join(" ");

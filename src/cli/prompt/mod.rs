@@ -46,7 +46,7 @@ const LOCAL_WORDS: &[&str] = &["help", "quit", "exit", "clear", "connect"];
 pub(super) fn run(session: Session, printer: Printer, colour: Colour) -> io::Result<Exit> {
     let mut prompt = Prompt::new(session, printer, colour)?;
     prompt.connect();
-    prompt.talk()?;
+    prompt.read_loop()?;
     Ok(Exit::Success)
 }
 
@@ -111,7 +111,7 @@ impl Prompt {
         })
     }
 
-    fn talk(&mut self) -> io::Result<()> {
+    fn read_loop(&mut self) -> io::Result<()> {
         loop {
             // Reset the cached queue names, since the last command may have created queues or switched servers.
             let queues = Queues::of(&self.session);
@@ -196,7 +196,7 @@ impl Prompt {
 
     /// Sends the command, as often as the number before it says.
     fn repeated(&mut self, words: &[Vec<u8>]) -> io::Result<()> {
-        let command = words_to_complete(words);
+        let command = strip_repeat_count(words);
         let times = match command.len() < words.len() {
             true => std::str::from_utf8(&words[0]).ok().and_then(|digits| digits.parse::<u64>().ok()),
             false => Some(1),
@@ -218,11 +218,13 @@ impl Prompt {
     }
 
     fn command(&mut self, command: &[Vec<u8>]) -> io::Result<Repetition> {
-        if (!self.session.is_connected() || self.session.was_closed_meanwhile()) && !self.come_back(command) {
+        if (!self.session.is_connected() || self.session.was_closed_meanwhile())
+            && !self.reconnect_before(command)
+        {
             return Ok(Repetition::Over);
         }
         let started = Instant::now();
-        let outcome = self.session.ask(command);
+        let outcome = self.session.request(command);
         let reply = match outcome {
             Ok(reply) => reply,
             Err(lost) => match self.after_loss(command, &lost) {
@@ -263,7 +265,7 @@ impl Prompt {
             {
                 self.session
                     .remember(Credentials { user: user.first().cloned(), password: password.clone() });
-                self.settle();
+                self.repeat_handshake();
             }
             _ => {}
         }
@@ -271,8 +273,8 @@ impl Prompt {
     }
 
     /// Repeats the handshake after AUTH, since the server may have refused it without a password.
-    fn settle(&mut self) {
-        match self.session.shake_hands() {
+    fn repeat_handshake(&mut self) {
+        match self.session.handshake() {
             Ok(()) if self.docs().commands.is_empty() => self.load_docs(),
             Ok(()) => {}
             Err(error) => eprintln!("{error}"),
@@ -280,7 +282,7 @@ impl Prompt {
     }
 
     /// Reconnects before `command` is sent, and returns whether it may be sent. It may not if a transaction was lost.
-    fn come_back(&mut self, command: &[Vec<u8>]) -> bool {
+    fn reconnect_before(&mut self, command: &[Vec<u8>]) -> bool {
         let lost_transaction = std::mem::take(&mut self.in_transaction);
         let connected = self.connect();
         if lost_transaction {
@@ -311,7 +313,7 @@ impl Prompt {
         if !self.connect() {
             return None;
         }
-        self.session.ask(command).map_err(|lost| eprintln!("Connection lost again: {lost}.")).ok()
+        self.session.request(command).map_err(|lost| eprintln!("Connection lost again: {lost}.")).ok()
     }
 
     /// Returns whether the user pressed Ctrl-C. If so, prints a newline and reconnects.
@@ -437,7 +439,7 @@ fn may_repeat(command: &[Vec<u8>], in_transaction: bool) -> Result<(), &'static 
 }
 
 /// The words without the number of repetitions before them.
-fn words_to_complete(words: &[Vec<u8>]) -> &[Vec<u8>] {
+fn strip_repeat_count(words: &[Vec<u8>]) -> &[Vec<u8>] {
     match words {
         [count, command @ ..]
             if !command.is_empty() && count.iter().all(u8::is_ascii_digit) && count != b"" =>
@@ -524,8 +526,8 @@ mod tests {
 
     #[test]
     fn number_before_a_command_is_its_count() {
-        assert_eq!(words_to_complete(&words("3 ping")), words("ping"));
-        assert_eq!(words_to_complete(&words("3")), words("3"));
-        assert_eq!(words_to_complete(&words("'' ping")), words("'' ping"));
+        assert_eq!(strip_repeat_count(&words("3 ping")), words("ping"));
+        assert_eq!(strip_repeat_count(&words("3")), words("3"));
+        assert_eq!(strip_repeat_count(&words("'' ping")), words("'' ping"));
     }
 }

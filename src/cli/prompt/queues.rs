@@ -8,7 +8,7 @@ use super::hint::hint;
 use crate::client::session::Session;
 
 /// The timeout for fetching the names.
-const PATIENCE: Duration = Duration::from_millis(500);
+const SCAN_TIMEOUT: Duration = Duration::from_millis(500);
 /// How many queues the server is asked for.
 const MOST: &str = "1000";
 
@@ -21,7 +21,7 @@ pub(super) struct Queues {
 impl Queues {
     /// Creates an empty cache for the server that `session` is connected to.
     pub(super) fn of(session: &Session) -> Queues {
-        Queues { session: session.another(PATIENCE), names: None }
+        Queues { session: session.another(SCAN_TIMEOUT), names: None }
     }
 
     /// Returns the names that start with `begun` and need no quoting.
@@ -34,7 +34,7 @@ impl Queues {
 
 fn ask(session: &mut Session) -> Option<Vec<String>> {
     session.connect(None).ok()?;
-    let reply = session.ask_within(&["QSCAN", "0", "COUNT", MOST], PATIENCE).ok()?;
+    let reply = session.request_within(&["QSCAN", "0", "COUNT", MOST], SCAN_TIMEOUT).ok()?;
     let names = reply.elements()?.get(1)?.elements()?.iter().filter_map(|name| name.bytes());
     let plain = |byte: &u8| byte.is_ascii_graphic() && !matches!(byte, b'"' | b'\'' | b'\\');
     let mut names: Vec<String> = names

@@ -32,7 +32,7 @@ pub(super) fn run(cluster: Cluster, pace: &Pace) -> Result<Exit, Fault> {
     let (pictures, seen) = mpsc::channel();
     let interval = pace.interval();
     let looking = std::thread::Builder::new().name("look".to_string());
-    looking.spawn(move || look_on(view, interval, &pictures)).map_err(Fault::Output)?;
+    looking.spawn(move || poll_loop(view, interval, &pictures)).map_err(Fault::Output)?;
     let mut terminal = ratatui::try_init().map_err(Fault::Output)?;
     let outcome = show(&mut terminal, &seen, pace);
     ratatui::restore();
@@ -41,14 +41,14 @@ pub(super) fn run(cluster: Cluster, pace: &Pace) -> Result<Exit, Fault> {
 }
 
 /// Polls the cluster and sends snapshots until the receiver is dropped.
-fn look_on(mut view: View, interval: Duration, pictures: &Sender<Picture>) {
+fn poll_loop(mut view: View, interval: Duration, pictures: &Sender<Picture>) {
     loop {
         let begin = Instant::now();
         if pictures.send(Picture::of(&view)).is_err() {
             return;
         }
         std::thread::sleep(interval.saturating_sub(begin.elapsed()));
-        view.look();
+        view.refresh();
     }
 }
 
