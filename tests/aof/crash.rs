@@ -2,22 +2,22 @@
 
 use disque::aof::{Health, LoadError, Seq, SyncPolicy};
 
-use super::Chance;
+use super::Rng;
 use super::node::{Jobs, Node, load};
 use super::sim_disk::{Fault, SimDisk};
 use crate::budget::tries;
 
 /// A history of changes and rewrites, the same for a seed. Ends early if the machine stops.
 fn live(node: &mut Node, seed: u64, turns: u32) {
-    let mut chance = Chance(seed);
+    let mut rng = Rng(seed);
     node.sync_turns = (seed % 3 * 3) as u32;
     for _ in 0..turns {
-        for _ in 0..chance.draw(6) {
-            let job = chance.draw(40) as u32;
-            if chance.draw(3) == 0 { node.forget(job) } else { node.put(job) }
+        for _ in 0..rng.draw(6) {
+            let job = rng.draw(40) as u32;
+            if rng.draw(3) == 0 { node.forget(job) } else { node.put(job) }
         }
-        node.turn(chance.draw(700));
-        match chance.draw(12) {
+        node.turn(rng.draw(700));
+        match rng.draw(12) {
             0 if !node.is_rewriting() => {
                 node.begin_rewrite();
             }
@@ -58,9 +58,9 @@ fn stopped_at_any_call_it_knows_what_was_confirmed() {
             let what = format!("seed {seed}, {policy:?}, stopped at call {call}");
             let progress = node.writer.progress();
             check(&node, progress.written, &disk.after_kill(), &format!("{what}, killed"));
-            let mut chance = Chance(seed << 32 | call);
+            let mut rng = Rng(seed << 32 | call);
             for cut in 0..10 {
-                let after = disk.after_power_cut(|below| chance.draw(below));
+                let after = disk.after_power_cut(|below| rng.draw(below));
                 check(&node, progress.durable, &after, &format!("{what}, power cut {cut}"));
                 images += 1;
             }
@@ -89,9 +89,9 @@ fn a_start_that_is_stopped_at_any_call_changes_nothing_that_was_known() {
         let disk = SimDisk::new();
         let mut node = start(&disk, SyncPolicy::Always);
         live(&mut node, seed, 40);
-        let mut chance = Chance(seed);
+        let mut rng = Rng(seed);
         // In the middle of a write, so that there is a tail to cut off.
-        let before = if seed % 2 == 0 { disk.after_kill() } else { disk.after_power_cut(|n| chance.draw(n)) };
+        let before = if seed % 2 == 0 { disk.after_kill() } else { disk.after_power_cut(|n| rng.draw(n)) };
         let (jobs, _) = load(&copy(&before), true).expect("it can be loaded");
         let calls = {
             let disk = copy(&before);
@@ -102,7 +102,7 @@ fn a_start_that_is_stopped_at_any_call_changes_nothing_that_was_known() {
             let disk = copy(&before);
             disk.fault_at(call, Fault::Stop);
             assert!(load(&disk, true).is_err());
-            for after in [disk.after_kill(), disk.after_power_cut(|n| chance.draw(n))] {
+            for after in [disk.after_kill(), disk.after_power_cut(|n| rng.draw(n))] {
                 let (again, _) = load(&after, true).expect("it can be loaded again");
                 assert_eq!(again, jobs, "seed {seed}, stopped at call {call}");
             }
@@ -117,11 +117,11 @@ fn copy(disk: &SimDisk) -> SimDisk {
 #[test]
 fn many_lives_end_where_one_would() {
     for seed in 0..30 {
-        let mut chance = Chance(seed);
+        let mut rng = Rng(seed);
         let mut disk = SimDisk::new();
         let mut jobs = None;
         for life in 0..8 {
-            let policy = POLICIES[chance.draw(3) as usize];
+            let policy = POLICIES[rng.draw(3) as usize];
             let (mut node, summary) = Node::start(&disk, policy).expect("it can be started");
             assert_eq!(summary.damage_count, 0);
             assert_eq!(jobs.take().unwrap_or_default(), node.jobs, "seed {seed}, life {life}");
@@ -130,7 +130,7 @@ fn many_lives_end_where_one_would() {
             assert_eq!(node.writer.progress().health, Health::Good);
             assert_eq!(node.writer.progress().durable, node.writer.progress().written);
             jobs = Some(node.jobs.clone());
-            disk = disk.after_power_cut(|below| chance.draw(below));
+            disk = disk.after_power_cut(|below| rng.draw(below));
         }
     }
 }
@@ -223,12 +223,12 @@ fn numbers(jobs: &Jobs) -> Vec<u32> {
 /// Job 3 could be the dead letter of job 1.
 #[test]
 fn a_power_cut_during_a_switch_leaves_no_unnoticed_gap_between_the_logs() {
-    let (disk, mut chance) = (SimDisk::new(), Chance(1));
+    let (disk, mut rng) = (SimDisk::new(), Rng(1));
     let _node = overlapping(&disk);
     let history = [vec![1], vec![1, 2], vec![1, 2, 3], vec![2, 3], vec![2, 3, 4]];
     let mut seen = [false; 5];
     for cut in 0..500 {
-        let after = disk.after_power_cut(|below| chance.draw(below));
+        let after = disk.after_power_cut(|below| rng.draw(below));
         let (mut next, found) = Node::start(&after, SyncPolicy::Always).expect("it can be started");
         if found.damage_count == 0 {
             let moment = history.iter().position(|jobs| *jobs == numbers(&next.jobs));

@@ -2,20 +2,20 @@
 
 use disque::aof::{Damage, Health, Seq, SyncPolicy};
 
-use super::Chance;
+use super::Rng;
 use super::node::{Node, Rewrite, load};
 use super::sim_disk::{EINTR, EIO, ENOSPC, Fault, SimDisk};
 use crate::budget::tries;
 
 /// A history that rewrites the log when it is lost, as the loop does.
 fn live(node: &mut Node, seed: u64, turns: u32) -> Vec<&'static str> {
-    let mut chance = Chance(seed);
+    let mut rng = Rng(seed);
     let mut seen = Vec::new();
     node.sync_turns = 2;
     for turn in 0..turns {
-        for _ in 0..chance.draw(4) {
-            let job = chance.draw(20) as u32;
-            if chance.draw(3) == 0 { node.forget(job) } else { node.put(job) }
+        for _ in 0..rng.draw(4) {
+            let job = rng.draw(20) as u32;
+            if rng.draw(3) == 0 { node.forget(job) } else { node.put(job) }
         }
         node.turn(200);
         match node.writer.progress().health {
@@ -92,9 +92,9 @@ fn check(node: &Node, disk: &SimDisk, what: &str) {
     let progress = node.writer.progress();
     let (found, _) = load(&disk.after_kill(), true).unwrap_or_else(|error| panic!("{what}: {error}"));
     node.expect(progress.written, &found).unwrap_or_else(|error| panic!("{what}: killed: {error}"));
-    let mut chance = Chance(1);
+    let mut rng = Rng(1);
     for _ in 0..5 {
-        let after = disk.after_power_cut(|below| chance.draw(below));
+        let after = disk.after_power_cut(|below| rng.draw(below));
         let (found, _) = load(&after, true).unwrap_or_else(|error| panic!("{what}: {error}"));
         node.expect(progress.durable, &found).unwrap_or_else(|error| panic!("{what}: power cut: {error}"));
     }

@@ -2,7 +2,7 @@
 //! of a job on several nodes.
 #![allow(missing_docs, unreachable_pub, reason = "a test program has no public interface")]
 
-use testkit::{budget, chance};
+use testkit::{budget, rng};
 
 mod acks;
 mod arbitration;

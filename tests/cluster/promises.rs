@@ -20,9 +20,9 @@ const BOUND: [&str; 3] = ["a", "b", "c"];
 const SEEDS: u64 = 3;
 
 /// Numbers that follow from a seed.
-struct Chance(Rc<Cell<u64>>);
+struct Rng(Rc<Cell<u64>>);
 
-impl Chance {
+impl Rng {
     fn below(&self, end: u64) -> u64 {
         // Constants of Knuth's MMIX; the upper bits are the better ones.
         let next =
@@ -59,7 +59,7 @@ impl Ledger {
 
 struct Storm {
     net: Net,
-    chance: Chance,
+    rng: Rng,
     ledger: Ledger,
     /// Where each node is now; it moves when it comes back.
     places: Vec<Place>,
@@ -74,7 +74,7 @@ impl Storm {
         }
         net.run(Millis(2000));
         let numbers = Rc::new(Cell::new(seed.wrapping_mul(0x9e37_79b9_7f4a_7c15)));
-        let lost = Chance(Rc::clone(&numbers));
+        let lost = Rng(Rc::clone(&numbers));
         net.lose = Some(Box::new(move |_, _, message| {
             // Real links lose what was said last, not one message among others: jobs that are given up are forgotten together.
             let stays = matches!(
@@ -83,19 +83,13 @@ impl Storm {
             );
             !stays && lost.below(50) == 0
         }));
-        Storm {
-            net,
-            chance: Chance(numbers),
-            ledger: Ledger::default(),
-            places: (0..NODES).collect(),
-            down: None,
-        }
+        Storm { net, rng: Rng(numbers), ledger: Ledger::default(), places: (0..NODES).collect(), down: None }
     }
 
     fn some_node(&self) -> Place {
         let up = (0..NODES).filter(|node| Some(*node) != self.down);
         let up: Vec<usize> = up.collect();
-        self.places[up[self.chance.below(up.len() as u64) as usize]]
+        self.places[up[self.rng.below(up.len() as u64) as usize]]
     }
 
     /// A command, and its answer if one comes.
@@ -106,7 +100,7 @@ impl Storm {
     }
 
     fn act(&mut self) {
-        match self.chance.below(12) {
+        match self.rng.below(12) {
             0 => {
                 let body = self.ledger.body();
                 let answer = self.ask(&format!("ADDJOB topic {body} 1000 REPLICATE 3 RETRY 5"));
@@ -121,12 +115,12 @@ impl Storm {
                 self.ledger.batches.push((bodies, told));
             }
             2 => self.run_transaction(),
-            3 if self.down.is_none() && self.chance.below(6) == 0 => {
-                let node = self.chance.below(NODES as u64) as usize;
+            3 if self.down.is_none() && self.rng.below(6) == 0 => {
+                let node = self.rng.below(NODES as u64) as usize;
                 self.net.kill(self.places[node]);
                 self.down = Some(node);
             }
-            4 if self.chance.below(3) == 0 => self.come_back(),
+            4 if self.rng.below(3) == 0 => self.come_back(),
             5 => self.answer_question(),
             _ => self.work(),
         }
@@ -137,9 +131,9 @@ impl Storm {
         let body = self.ledger.body();
         let answer = self.ask(&format!("ADDJOB work {body} 1000 REPLICATE 3 RETRY 5 PREPARED 20s"));
         let job = answer.and_then(|answer| answer.strip_prefix('+').map(str::to_owned));
-        let holds = job.is_some() && self.chance.below(2) == 0;
+        let holds = job.is_some() && self.rng.below(2) == 0;
         self.ledger.transactions.insert(body, holds);
-        if let Some(job) = job.filter(|_| self.chance.below(3) > 0) {
+        if let Some(job) = job.filter(|_| self.rng.below(3) > 0) {
             self.decide(&job, holds);
         }
     }
@@ -171,7 +165,7 @@ impl Storm {
 
     fn work(&mut self) {
         let queues = [BOUND[0], BOUND[1], BOUND[2], "batch", "work"];
-        let queue = queues[self.chance.below(queues.len() as u64) as usize];
+        let queue = queues[self.rng.below(queues.len() as u64) as usize];
         let Some(answer) = self.ask(&format!("GETJOB NOHANG FROM {queue}")) else { return };
         let Some(job) = job_in(&answer) else { return };
         let body = answer.split(' ').next_back().expect("a job has a body").to_owned();
@@ -224,7 +218,7 @@ fn jobs_that_belong_together_keep_their_promises_under_random_faults() {
         let mut storm = Storm::begin(seed);
         for _ in 0..300 {
             storm.act();
-            let pause = storm.chance.below(200);
+            let pause = storm.rng.below(200);
             storm.net.run(Millis(pause));
         }
         storm.end(seed);

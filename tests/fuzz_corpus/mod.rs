@@ -8,7 +8,7 @@ use std::process::Command;
 use crate::budget::tries;
 use crate::support::{run_again, runs_again};
 use disque_fuzz::targets;
-use targets::{Chance, Target, mutate};
+use targets::{Rng, Target, mutate};
 
 /// Mutations of the corpus that each target is run on.
 const MUTATIONS: u32 = 3000;
@@ -43,15 +43,15 @@ fn replay_and_mutate(target: &Target) {
     assert!(!corpus.is_empty(), "there are inputs for {}", target.name);
     corpus.iter().for_each(|(name, input)| run(target, input, name));
     let words = (target.words)();
-    let mut chance = Chance::new(0xd15_90e);
+    let mut rng = Rng::new(0xd15_90e);
     for number in 0..tries(MUTATIONS) {
-        let mut input = corpus[chance.below(corpus.len())].1.clone();
-        if chance.below(4) == 0 {
-            let other = &corpus[chance.below(corpus.len())].1;
-            input.truncate(chance.below(input.len() + 1));
-            input.extend_from_slice(&other[chance.below(other.len() + 1)..]);
+        let mut input = corpus[rng.below(corpus.len())].1.clone();
+        if rng.below(4) == 0 {
+            let other = &corpus[rng.below(corpus.len())].1;
+            input.truncate(rng.below(input.len() + 1));
+            input.extend_from_slice(&other[rng.below(other.len() + 1)..]);
         }
-        mutate(&mut input, MAX_LEN, &words, &mut chance);
+        mutate(&mut input, MAX_LEN, &words, &mut rng);
         run(target, &input, &format!("mutation {number}"));
     }
 }

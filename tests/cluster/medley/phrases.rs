@@ -1,6 +1,6 @@
 //! What a medley is made of. `stage.rs` says what the steps mean.
 
-use crate::chance::Chance;
+use crate::rng::Rng;
 
 pub const QUEUES: [&str; 4] = ["a", "b", "a.dead", "a.check"];
 
@@ -115,17 +115,16 @@ pub fn is_fault(step: &str) -> bool {
 
 /// The script of a seed. Each seed uses only some of the steps and options, so that these meet each other often.
 pub fn script(seed: u64) -> Vec<String> {
-    let mut chance = Chance::new(seed);
-    let (nodes, is_gentle, share) = (chance.between(1, 4), chance.permille(500), chance.between(150, 600));
-    let is_calm = chance.permille(300);
-    let mut some = |all: &[&'static str]| -> Vec<&str> {
-        all.iter().copied().filter(|_| chance.permille(share)).collect()
-    };
+    let mut rng = Rng::new(seed);
+    let (nodes, is_gentle, share) = (rng.between(1, 4), rng.permille(500), rng.between(150, 600));
+    let is_calm = rng.permille(300);
+    let mut some =
+        |all: &[&'static str]| -> Vec<&str> { all.iter().copied().filter(|_| rng.permille(share)).collect() };
     let (steps, options) = ([&some(STEPS), BASICS].concat(), some(OPTIONS));
-    let mut writer = Writer { chance, nodes, options, bodies: 0 };
+    let mut writer = Writer { rng, nodes, options, bodies: 0 };
     let steps = std::iter::repeat_with(|| {
-        let from = if writer.chance.permille(350) { BASICS } else { &steps };
-        let step = writer.chance.pick(from);
+        let from = if writer.rng.permille(350) { BASICS } else { &steps };
+        let step = writer.rng.pick(from);
         writer.fill_in(&format!("%n {step}"))
     });
     let steps = steps.filter(|step| !(is_gentle && may_destroy(step) || is_calm && is_fault(step))).take(150);
@@ -133,7 +132,7 @@ pub fn script(seed: u64) -> Vec<String> {
 }
 
 struct Writer {
-    chance: Chance,
+    rng: Rng,
     nodes: u64,
     options: Vec<&'static str>,
     bodies: u32,
@@ -145,7 +144,7 @@ impl Writer {
         let (before, gap) = phrase.split_at(at);
         let (filling, behind) = match gap.strip_prefix('{').and_then(|gap| gap.split_once('}')) {
             Some((choices, behind)) => {
-                (self.chance.pick(&choices.split('|').collect::<Vec<_>>()).to_owned(), behind)
+                (self.rng.pick(&choices.split('|').collect::<Vec<_>>()).to_owned(), behind)
             }
             None => (self.value_of(&gap[..2]), &gap[2..]),
         };
@@ -153,15 +152,13 @@ impl Writer {
     }
 
     fn value_of(&mut self, gap: &str) -> String {
-        let Writer { chance, nodes, options, bodies } = self;
+        let Writer { rng, nodes, options, bodies } = self;
         match gap {
-            "%q" if chance.permille(400) => QUEUES[0].to_owned(),
-            "%q" => chance.pick(&QUEUES).to_owned(),
-            "%o" => {
-                options.iter().filter(|_| chance.permille(350)).flat_map(|option| [" ", option]).collect()
-            }
-            "%n" => chance.below(*nodes).to_string(),
-            "%i" => (chance.spread(1, 8) - 1).to_string(),
+            "%q" if rng.permille(400) => QUEUES[0].to_owned(),
+            "%q" => rng.pick(&QUEUES).to_owned(),
+            "%o" => options.iter().filter(|_| rng.permille(350)).flat_map(|option| [" ", option]).collect(),
+            "%n" => rng.below(*nodes).to_string(),
+            "%i" => (rng.spread(1, 8) - 1).to_string(),
             "%b" => {
                 *bodies += 1;
                 format!("body{bodies}")

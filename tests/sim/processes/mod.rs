@@ -14,10 +14,10 @@ use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
-use crate::simulator::chance::Chance;
 use crate::simulator::history::Scope;
 use crate::simulator::ledger::Ledger;
 use crate::simulator::plan::Kind;
+use crate::simulator::rng::Rng;
 use crate::support::{run_again, runs_again};
 use cluster::Cluster;
 use nix::sys::signal::Signal;
@@ -64,7 +64,7 @@ fn what_real_servers_promise_survives_their_faults() {
         world.work.store(false, Ordering::Relaxed);
     });
     cluster.wait_until_whole();
-    judge(&world, &faults, inside);
+    check(&world, &faults, inside);
 }
 
 fn pending(world: &World) -> usize {
@@ -73,7 +73,7 @@ fn pending(world: &World) -> usize {
 
 /// One fault after the other; all are over at the end.
 fn storm(cluster: &mut Cluster, world: &World, spaces: bool) -> Vec<Kind> {
-    let mut chance = Chance::new(number("DISQUE_PROCESSES_SEED", 1)).split(2);
+    let mut rng = Rng::new(number("DISQUE_PROCESSES_SEED", 1)).split(2);
     let until = world.begin + Duration::from_secs(number("DISQUE_PROCESSES_SECONDS", SECONDS));
     let kinds: &[Kind] = if spaces {
         &[
@@ -92,9 +92,9 @@ fn storm(cluster: &mut Cluster, world: &World, spaces: bool) -> Vec<Kind> {
     let mut faults = Vec::new();
     while Instant::now() < until {
         // Each kind once before any comes again by chance.
-        let kind = kinds.get(faults.len()).copied().unwrap_or_else(|| chance.pick(kinds));
-        let node = chance.below(NODES as u64) as usize;
-        let lasts = Duration::from_millis(chance.spread(50, 1_500));
+        let kind = kinds.get(faults.len()).copied().unwrap_or_else(|| rng.pick(kinds));
+        let node = rng.below(NODES as u64) as usize;
+        let lasts = Duration::from_millis(rng.spread(50, 1_500));
         world.ledger.lock().expect("nobody panics with the ledger").history.begin(
             kind,
             Scope::EVERYWHERE,
@@ -107,7 +107,7 @@ fn storm(cluster: &mut Cluster, world: &World, spaces: bool) -> Vec<Kind> {
             world.now(),
         );
         faults.push(kind);
-        std::thread::sleep(Duration::from_millis(chance.spread(10, 300)));
+        std::thread::sleep(Duration::from_millis(rng.spread(10, 300)));
     }
     faults
 }
@@ -157,10 +157,10 @@ fn ways(kind: Kind, node: usize) -> Vec<(usize, usize)> {
     }
 }
 
-fn judge(world: &World, faults: &[Kind], spaces: bool) {
+fn check(world: &World, faults: &[Kind], spaces: bool) {
     let mut ledger = world.ledger.lock().expect("nobody panics with the ledger");
     let now = world.now();
-    ledger.judge_the_end(now);
+    ledger.check_final_state(now);
     let counts = &ledger.counts;
     println!(
         "{}",

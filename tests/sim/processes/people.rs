@@ -9,9 +9,9 @@ use std::time::{Duration, Instant};
 
 use disque::resp::Value;
 
-use crate::simulator::chance::Chance;
 use crate::simulator::ledger::{self, Id, Ledger, Wish};
 use crate::simulator::plan::{MS, SECOND};
+use crate::simulator::rng::Rng;
 use crate::support::{decode, request};
 
 const PATIENCE: Duration = Duration::from_secs(2);
@@ -79,7 +79,7 @@ impl World {
 
 struct Person<'a> {
     world: &'a World,
-    chance: Chance,
+    rng: Rng,
     node: usize,
     connection: Option<Connection>,
 }
@@ -87,7 +87,7 @@ struct Person<'a> {
 impl<'a> Person<'a> {
     fn new(world: &'a World, number: u64) -> Person<'a> {
         let node = number as usize % world.addresses.len();
-        Person { world, chance: Chance::new(number).split(1), node, connection: None }
+        Person { world, rng: Rng::new(number).split(1), node, connection: None }
     }
 
     /// One question; nothing if the connection failed, and then the next one goes to any node.
@@ -98,8 +98,8 @@ impl<'a> Person<'a> {
         let answer = self.connection.as_mut().and_then(|connection| connection.try_ask(args).ok());
         if answer.is_none() {
             self.connection = None;
-            self.node = self.chance.below(self.world.addresses.len() as u64) as usize;
-            std::thread::sleep(Duration::from_millis(self.chance.between(5, 50)));
+            self.node = self.rng.below(self.world.addresses.len() as u64) as usize;
+            std::thread::sleep(Duration::from_millis(self.rng.between(5, 50)));
         }
         answer
     }
@@ -109,8 +109,8 @@ impl<'a> Person<'a> {
 pub fn produce(world: &World, number: u64) {
     let mut person = Person::new(world, number);
     while world.produce.load(Ordering::Relaxed) {
-        std::thread::sleep(Duration::from_millis(person.chance.between(2, 20)));
-        let wish = wish(&mut person.chance);
+        std::thread::sleep(Duration::from_millis(person.rng.between(2, 20)));
+        let wish = wish(&mut person.rng);
         let job = world.ledger().add(wish.clone(), world.now());
         let (queue, body) = (ledger::queue_name(wish.queue), ledger::body(job, wish.body_len));
         let copies = wish.replicate.unwrap_or(1).to_string();
@@ -128,7 +128,7 @@ pub fn produce(world: &World, number: u64) {
                 ledger.told(job, id.as_bytes(), node, now, now);
                 if wish.retry == Some(0) {
                     // It may be in a reply that a killed server had written and nobody read; nobody can know.
-                    ledger.excuse(id.as_bytes());
+                    ledger.exempt(id.as_bytes());
                 }
             }
             _ => ledger.unknown(job),
@@ -136,17 +136,17 @@ pub fn produce(world: &World, number: u64) {
     }
 }
 
-fn wish(chance: &mut Chance) -> Wish {
-    let once = chance.permille(150);
+fn wish(rng: &mut Rng) -> Wish {
+    let once = rng.permille(150);
     Wish {
-        queue: chance.below(QUEUES) as u8,
-        body_len: chance.between(16, 300) as usize,
-        replicate: Some(if once { 1 } else { chance.between(1, 3) as u16 }),
-        retry: Some(if once { 0 } else { chance.between(1, 2) * SECOND }),
+        queue: rng.below(QUEUES) as u8,
+        body_len: rng.between(16, 300) as usize,
+        replicate: Some(if once { 1 } else { rng.between(1, 3) as u16 }),
+        retry: Some(if once { 0 } else { rng.between(1, 2) * SECOND }),
         ttl: 86_400 * SECOND,
         delay: 0,
         asynchronous: false,
-        sync: chance.permille(100),
+        sync: rng.permille(100),
     }
 }
 
@@ -165,7 +165,7 @@ pub fn work(world: &World, number: u64) {
             };
             let now = world.now();
             world.ledger().delivered(person.node, queue, id, body, now, now);
-            if world.produce.load(Ordering::Relaxed) && person.chance.permille(50) {
+            if world.produce.load(Ordering::Relaxed) && person.rng.permille(50) {
                 continue;
             }
             acknowledge(&mut person, id);
@@ -181,7 +181,7 @@ fn acknowledge(person: &mut Person<'_>, id: &[u8]) {
             let mut ledger = world.ledger();
             // Only what was answered counts: a request that was lost with a server promises nothing.
             ledger.ack_sent(&id);
-            ledger.ack_told(&id, world.begin.elapsed().as_millis() as u64 * MS);
+            ledger.ack_confirmed(&id, world.begin.elapsed().as_millis() as u64 * MS);
             return;
         }
     }

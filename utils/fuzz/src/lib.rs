@@ -20,12 +20,12 @@ macro_rules! fuzz {
 
         libfuzzer_sys::fuzz_mutator!(|data: &mut [u8], size: usize, max_size: usize, seed: u32| {
             static WORDS: std::sync::LazyLock<Vec<Vec<u8>>> = std::sync::LazyLock::new($target.words);
-            let mut chance = $crate::targets::Chance::new(u64::from(seed));
-            if chance.below(2) == 0 {
+            let mut rng = $crate::targets::Rng::new(u64::from(seed));
+            if rng.below(2) == 0 {
                 return libfuzzer_sys::fuzzer_mutate(data, size, max_size);
             }
             let mut mutated = data[..size].to_vec();
-            $crate::targets::mutate(&mut mutated, max_size, &WORDS, &mut chance);
+            $crate::targets::mutate(&mut mutated, max_size, &WORDS, &mut rng);
             data[..mutated.len()].copy_from_slice(&mutated);
             mutated.len()
         });

@@ -7,7 +7,7 @@
 //! | [`spilling`] | drives one engine's spilling on that disk |
 //! | [`planting`] | applies the mutants of `tests/sim/planted` to a copy of the source |
 //! | [`support`] | real server processes, and connections to them |
-//! | [`chance`] | seeded random numbers |
+//! | [`rng`] | seeded random numbers |
 //! | [`budget`] | how many seeds a test tries |
 #![allow(
     clippy::new_without_default,
@@ -16,8 +16,8 @@
 )]
 
 pub mod budget;
-pub mod chance;
 pub mod planting;
+pub mod rng;
 pub mod sim_disk;
 pub mod simulator;
 pub mod spilling;

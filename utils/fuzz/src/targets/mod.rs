@@ -25,7 +25,7 @@ mod server_url;
 mod time_text;
 mod tls_records;
 
-pub use mutate::{Chance, mutate};
+pub use mutate::{Rng, mutate};
 
 /// A target of the fuzzer.
 #[derive(Clone, Copy)]

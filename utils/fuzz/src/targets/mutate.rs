@@ -2,12 +2,12 @@
 
 /// A stream of random numbers that is the same everywhere (SplitMix64).
 #[derive(Clone, Debug)]
-pub struct Chance(u64);
+pub struct Rng(u64);
 
-impl Chance {
+impl Rng {
     /// The stream of this seed.
-    pub fn new(seed: u64) -> Chance {
-        Chance(seed)
+    pub fn new(seed: u64) -> Rng {
+        Rng(seed)
     }
 
     /// The next number.
@@ -52,67 +52,67 @@ const NUMBERS: [&str; 16] = [
 ];
 
 /// Changes `data` in one to four places; it does not grow beyond `max_len`.
-pub fn mutate(data: &mut Vec<u8>, max_len: usize, words: &[Vec<u8>], chance: &mut Chance) {
-    for _ in 0..1 + chance.below(4) {
-        mutate_once(data, words, chance);
+pub fn mutate(data: &mut Vec<u8>, max_len: usize, words: &[Vec<u8>], rng: &mut Rng) {
+    for _ in 0..1 + rng.below(4) {
+        mutate_once(data, words, rng);
     }
     data.truncate(max_len);
 }
 
-fn mutate_once(data: &mut Vec<u8>, words: &[Vec<u8>], chance: &mut Chance) {
-    match chance.below(9) {
+fn mutate_once(data: &mut Vec<u8>, words: &[Vec<u8>], rng: &mut Rng) {
+    match rng.below(9) {
         0 | 1 if !words.is_empty() => {
-            let range = if chance.below(2) == 0 { chance.range(data.len()) } else { at(data.len(), chance) };
-            let word = &words[chance.below(words.len())];
+            let range = if rng.below(2) == 0 { rng.range(data.len()) } else { at(data.len(), rng) };
+            let word = &words[rng.below(words.len())];
             data.splice(range, word.iter().copied());
         }
-        0 | 2 => replace_number(data, chance),
+        0 | 2 => replace_number(data, rng),
         3 => {
-            let range = chance.range(data.len());
+            let range = rng.range(data.len());
             data.drain(range);
         }
         4 => {
-            let piece = data[chance.range(data.len())].to_vec();
-            data.splice(at(data.len(), chance), piece);
+            let piece = data[rng.range(data.len())].to_vec();
+            data.splice(at(data.len(), rng), piece);
         }
         5 => {
-            let piece = data[chance.range(data.len())].to_vec();
-            let range = chance.range(data.len());
+            let piece = data[rng.range(data.len())].to_vec();
+            let range = rng.range(data.len());
             data.splice(range, piece);
         }
         6 => {
-            let at = chance.below(data.len());
+            let at = rng.below(data.len());
             if let Some(byte) = data.get_mut(at) {
-                *byte ^= 1 << chance.below(8);
+                *byte ^= 1 << rng.below(8);
             }
         }
         7 => {
-            let range = chance.range(data.len());
-            data[range].iter_mut().for_each(|byte| *byte = chance.draw() as u8);
+            let range = rng.range(data.len());
+            data[range].iter_mut().for_each(|byte| *byte = rng.draw() as u8);
         }
         _ => {
-            let bytes: Vec<u8> = (0..1 + chance.below(4)).map(|_| chance.draw() as u8).collect();
-            data.splice(at(data.len(), chance), bytes);
+            let bytes: Vec<u8> = (0..1 + rng.below(4)).map(|_| rng.draw() as u8).collect();
+            data.splice(at(data.len(), rng), bytes);
         }
     }
 }
 
-fn at(len: usize, chance: &mut Chance) -> std::ops::Range<usize> {
-    let at = chance.below(len + 1);
+fn at(len: usize, rng: &mut Rng) -> std::ops::Range<usize> {
+    let at = rng.below(len + 1);
     at..at
 }
 
 /// Puts another number in the place of one, if there is one behind a place drawn at random.
-fn replace_number(data: &mut Vec<u8>, chance: &mut Chance) {
-    let from = chance.below(data.len());
+fn replace_number(data: &mut Vec<u8>, rng: &mut Rng) {
+    let from = rng.below(data.len());
     let Some(start) = data[from..].iter().position(u8::is_ascii_digit).map(|start| from + start) else {
         return;
     };
     let len = data[start..].iter().take_while(|byte| byte.is_ascii_digit()).count();
-    let number = if chance.below(2) == 0 {
-        NUMBERS[chance.below(NUMBERS.len())].to_owned()
+    let number = if rng.below(2) == 0 {
+        NUMBERS[rng.below(NUMBERS.len())].to_owned()
     } else {
-        (chance.draw() >> chance.below(64)).to_string()
+        (rng.draw() >> rng.below(64)).to_string()
     };
     data.splice(start..start + len, number.into_bytes());
 }

@@ -1,6 +1,6 @@
 //! A stream of bytes in pieces, as sockets deliver it.
 
-use super::Chance;
+use super::Rng;
 
 /// Stands for a run of one byte, so that small inputs can hold large arguments: `0xFE n b` is `n` KiB of `b`,
 /// unless `n` is 0, when it is the byte `0xFE` itself and what follows stands for itself.
@@ -59,13 +59,13 @@ impl Cuts {
 
 /// Pieces of a few bytes up to all there are; small ones are as likely as large ones.
 fn seeded(mut bytes: &[u8], seed: u16) -> Vec<&[u8]> {
-    let mut chance = Chance::new(u64::from(seed));
+    let mut rng = Rng::new(u64::from(seed));
     let least = 1 + bytes.len() / MAX_PIECES;
-    let scale = 1 + chance.below(18);
+    let scale = 1 + rng.below(18);
     let mut pieces = Vec::new();
     while !bytes.is_empty() {
-        let bits = chance.below(scale);
-        let len = least.max(1 + chance.below(1 << bits)).min(bytes.len());
+        let bits = rng.below(scale);
+        let len = least.max(1 + rng.below(1 << bits)).min(bytes.len());
         let (piece, rest) = bytes.split_at(len);
         pieces.push(piece);
         bytes = rest;

@@ -2,7 +2,7 @@
 
 use std::net::{IpAddr, Ipv4Addr};
 
-use super::chance::Chance;
+use super::rng::Rng;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Addresses {
@@ -16,8 +16,8 @@ pub enum Addresses {
 }
 
 impl Addresses {
-    pub fn draw(chance: &mut Chance) -> Addresses {
-        chance.pick(&[[Addresses::One; 6].as_slice(), &[Addresses::Two, Addresses::Translated]].concat())
+    pub fn draw(rng: &mut Rng) -> Addresses {
+        rng.pick(&[[Addresses::One; 6].as_slice(), &[Addresses::Two, Addresses::Translated]].concat())
     }
 
     /// Where others reach a node.

@@ -19,7 +19,7 @@ const OPERATE_EVERY: u64 = 5 * SECOND;
 const PATIENCE: u64 = 20 * SECOND;
 
 impl World {
-    pub fn begin_calm(&mut self) {
+    pub fn begin_recovery(&mut self) {
         let now = self.now;
         self.trace.note(now, || "CALM".to_owned());
         self.calm = true;
@@ -73,7 +73,7 @@ impl World {
             self.change_policies();
             self.watch_meeting(false);
             if !self.founded {
-                self.founded = self.put_in_order(self.plan.second_cluster == 0);
+                self.founded = self.repair_membership(self.plan.second_cluster == 0);
             }
             if !self.unmet.is_empty() && self.introduce() {
                 for (kind, scope) in std::mem::take(&mut self.unmet) {
@@ -95,15 +95,15 @@ impl World {
                     self.say(node, "CRON DEL beat");
                 }
             }
-            let agreed = self.put_in_order(true);
+            let agreed = self.repair_membership(true);
             let is_whole = agreed && self.now >= self.calm_since + PATIENCE;
             let was_meeting = self.meeting != Meeting::Over;
             self.watch_meeting(is_whole);
-            let winds_up = is_whole && self.wind_up_play();
+            let winds_up = is_whole && self.finish_workload();
             let over = self.now > self.calm_since + self.recovery_time_limit();
             let rests = agreed && !winds_up && !was_meeting && self.is_at_rest();
             if self.has_rested(rests) || over {
-                return self.judge(agreed);
+                return self.check(agreed);
             }
             if self.now > self.calm_since + 10 * SECOND {
                 // A broadcast that was still in transit may have paused a queue again.
@@ -141,7 +141,7 @@ impl World {
     }
 
     /// Introduces missing members, and forgets identities that no longer exist. Returns true if all nodes agreed already.
-    fn put_in_order(&mut self, all: bool) -> bool {
+    fn repair_membership(&mut self, all: bool) -> bool {
         let here: Vec<usize> = (0..self.nodes.len()).filter(|node| self.nodes[*node].runs()).collect();
         let ids: BTreeSet<NodeId> = here.iter().filter_map(|node| self.id_of(*node)).collect();
         let mut agreed = true;
@@ -163,7 +163,7 @@ impl World {
             }
         }
         if self.calm && !patient {
-            self.forget_the_gone(&here, &ids);
+            self.forget_former_ids(&here, &ids);
         }
         agreed
     }
@@ -176,7 +176,7 @@ impl World {
     }
 
     /// Makes all nodes forget the identities that no machine has any more. A node may know one only as a holder of its jobs.
-    fn forget_the_gone(&mut self, here: &[usize], ids: &BTreeSet<NodeId>) {
+    fn forget_former_ids(&mut self, here: &[usize], ids: &BTreeSet<NodeId>) {
         let former: BTreeSet<NodeId> =
             self.nodes.iter().flat_map(|node| node.former.iter().copied()).collect();
         for id in former.difference(ids) {
@@ -217,7 +217,7 @@ impl World {
 
     /// Sends the commands that end the feature workload, once. Returns true if it has just done so, which gives the nodes work
     /// again.
-    fn wind_up_play(&mut self) -> bool {
+    fn finish_workload(&mut self) -> bool {
         let Some(play) = plays::of(&self.plan) else { return false };
         if std::mem::replace(&mut self.ledger.play.is_wound_up, true) {
             return false;
@@ -281,12 +281,12 @@ impl World {
     }
 
     /// Runs the final checks, and ends the run.
-    fn judge(&mut self, agreed: bool) {
+    fn check(&mut self, agreed: bool) {
         let now = self.now;
         let in_time = agreed && self.is_at_rest();
         if !in_time {
             if !agreed {
-                self.judge_membership();
+                self.check_membership();
             } else if !self.policies_agree() {
                 for node in 0..self.nodes.len() {
                     if let Some(rows) = self.policies_of(node) {
@@ -300,18 +300,18 @@ impl World {
                 }
             }
         }
-        self.ledger.judge_the_end(now);
+        self.ledger.check_final_state(now);
         self.ledger.counts.keys = self.ledger.names.key_counts();
         self.ledger.counts.exemptions.add(&self.ledger.names.exemptions);
         if let Some(play) = plays::of(&self.plan) {
             self.ledger.counts.plays.insert(play.queues()[0].to_owned(), 1);
             let mut numbers = 0..self.ledger.play.jobs.len();
-            self.ledger.judge_play(&self.plan, now, |court| {
-                numbers.try_for_each(|number| play.judge_at_rest(court, number))
+            self.ledger.check_workload(&self.plan, now, |cx| {
+                numbers.try_for_each(|number| play.check_at_rest(cx, number))
             });
         }
-        let traced = self.traced();
-        self.ledger.judge_traces(&traced, now, &self.plan);
+        let with_outcome = self.jobs_with_outcome();
+        self.ledger.check_outcomes(&with_outcome, now, &self.plan);
         for node in 0..self.nodes.len() {
             self.audit(node);
         }
@@ -325,7 +325,7 @@ impl World {
         self.rest_at = Some(now);
     }
 
-    fn judge_membership(&mut self) {
+    fn check_membership(&mut self) {
         for node in 0..self.nodes.len() {
             let Some(engine) = &self.nodes[node].engine else { continue };
             let lines: Vec<String> =

@@ -3,12 +3,12 @@
 
 use std::collections::VecDeque;
 
-use super::chance::Chance;
 use super::ledger::{self, Id, Ledger, Wish};
 use super::names::{self, Wish as Name};
 use super::plan::{MS, Plan, SECOND};
 use super::plays::{self, About, Delivery, Move, Play};
 use super::resp::{self, Value};
+use super::rng::Rng;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Role {
@@ -82,7 +82,7 @@ pub struct Client {
     /// The number of its current timer. An earlier timer is ignored when it fires.
     pub turn: u32,
     pub waits: bool,
-    chance: Chance,
+    rng: Rng,
     asked: Asked,
     hand: VecDeque<Held>,
     /// Its pending commands for the jobs of the feature workload.
@@ -93,7 +93,7 @@ pub struct Client {
 }
 
 impl Client {
-    pub fn new(role: Role, home: usize, chance: Chance) -> Client {
+    pub fn new(role: Role, home: usize, rng: Rng) -> Client {
         Client {
             role,
             home,
@@ -102,7 +102,7 @@ impl Client {
             input: Vec::new(),
             turn: 0,
             waits: false,
-            chance,
+            rng,
             asked: Asked::Other,
             hand: VecDeque::new(),
             moves: VecDeque::new(),
@@ -135,15 +135,15 @@ impl Client {
         if now < self.next_think {
             return Act::Sleep(self.next_think - now);
         }
-        self.next_think = now
-            + self.chance.spread(10 * MS, if self.moves.is_empty() { plan.storm / 30 } else { 2 * SECOND });
+        self.next_think =
+            now + self.rng.spread(10 * MS, if self.moves.is_empty() { plan.storm / 30 } else { 2 * SECOND });
         let next = match self.moves.pop_front() {
             Some(next) => next,
-            None if self.chance.permille(200) => {
-                self.node = self.chance.below(plan.nodes as u64) as usize;
+            None if self.rng.permille(200) => {
+                self.node = self.rng.below(plan.nodes as u64) as usize;
                 return Act::HangUp(0);
             }
-            None if self.chance.permille(400) => play.produce(&mut ledger.play, &mut self.chance, now),
+            None if self.rng.permille(400) => play.produce(&mut ledger.play, &mut self.rng, now),
             None => {
                 let line = format!(
                     "GETJOB TIMEOUT 1000 COUNT 5 WITHTOKEN WITHATTRS FROM {}",
@@ -173,12 +173,12 @@ impl Client {
         if now < self.next_think {
             return Act::Sleep(self.next_think - now);
         }
-        self.next_think = now + self.chance.between(SECOND, 5 * SECOND);
-        if self.chance.permille(300) {
-            self.node = self.chance.below(plan.nodes as u64) as usize;
+        self.next_think = now + self.rng.between(SECOND, 5 * SECOND);
+        if self.rng.permille(300) {
+            self.node = self.rng.below(plan.nodes as u64) as usize;
             return Act::HangUp(0);
         }
-        let (wish, request) = names::request(&mut self.chance, now, plan);
+        let (wish, request) = names::request(&mut self.rng, now, plan);
         self.asked = Asked::Named(wish);
         Act::Send(request, plan.patience.max(3 * SECOND))
     }
@@ -187,7 +187,7 @@ impl Client {
         if now < self.next_think {
             return Act::Sleep(self.next_think - now);
         }
-        self.next_think = now + self.chance.between(plan.think.0, plan.think.1);
+        self.next_think = now + self.rng.between(plan.think.0, plan.think.1);
         let (wish, mut args) = self.wish(plan);
         let number = ledger.add(wish.clone(), now);
         if ledger::has_attribute(number, plan) {
@@ -197,7 +197,7 @@ impl Client {
             args.extend(["PRIORITY".to_owned(), priority.to_string()]);
         }
         self.asked = Asked::Add(number);
-        if ledger::leaves_trace(number, plan) {
+        if ledger::retains_outcome(number, plan) {
             args.extend(["KEEP".to_owned(), "7d".to_owned()]);
         }
         let (queue, body) = (ledger::queue_name(wish.queue), ledger::body(number, wish.body_len));
@@ -209,31 +209,30 @@ impl Client {
 
     /// Draws the properties of a new job, and the ADDJOB options for them.
     fn wish(&mut self, plan: &Plan) -> (Wish, Vec<String>) {
-        let (chance, wishes) = (&mut self.chance, &plan.wishes);
+        let (rng, wishes) = (&mut self.rng, &plan.wishes);
         let nodes = plan.nodes as u64;
-        let at_most_once = chance.permille(wishes.at_most_once);
-        let retry = chance.between(wishes.retry_ms.0, wishes.retry_ms.1) * MS;
+        let at_most_once = rng.permille(wishes.at_most_once);
+        let retry = rng.between(wishes.retry_ms.0, wishes.retry_ms.1) * MS;
         // RC1 only knows whole seconds, so mixed clusters use those.
         let retry = if plan.rc1 != 0 { retry.div_ceil(SECOND) * SECOND } else { retry };
-        let ttl =
-            if chance.permille(wishes.short_ttl) { chance.between(2, 120) * SECOND } else { 86_400 * SECOND };
-        let given_retry = ttl < 86_400 * SECOND || !chance.permille(20);
-        let delay = chance.permille(wishes.delayed).then(|| chance.between(1, 30) * SECOND);
-        let asynchronous = chance.permille(wishes.asynchronous);
+        let ttl = if rng.permille(wishes.short_ttl) { rng.between(2, 120) * SECOND } else { 86_400 * SECOND };
+        let given_retry = ttl < 86_400 * SECOND || !rng.permille(20);
+        let delay = rng.permille(wishes.delayed).then(|| rng.between(1, 30) * SECOND);
+        let asynchronous = rng.permille(wishes.asynchronous);
         let wish = Wish {
-            queue: chance.below(plan.queues) as u8,
-            body_len: chance.between(plan.wishes.body.0, plan.wishes.body.1) as usize
-                + if chance.permille(20) { 3000 } else { 16 },
+            queue: rng.below(plan.queues) as u8,
+            body_len: rng.between(plan.wishes.body.0, plan.wishes.body.1) as usize
+                + if rng.permille(20) { 3000 } else { 16 },
             replicate: if at_most_once {
                 Some(1)
             } else {
-                chance.permille(800).then(|| chance.between(1, nodes.min(4)) as u16)
+                rng.permille(800).then(|| rng.between(1, nodes.min(4)) as u16)
             },
             retry: if at_most_once { Some(0) } else { given_retry.then_some(retry.min(ttl)) },
             ttl,
             delay: delay.filter(|delay| *delay < ttl).unwrap_or(0),
             asynchronous,
-            sync: !asynchronous && plan.logs.iter().any(Option::is_some) && chance.permille(wishes.sync),
+            sync: !asynchronous && plan.logs.iter().any(Option::is_some) && rng.permille(wishes.sync),
         };
         let mut args = Vec::new();
         let mut option = |name: &str, value: String| args.extend([name.to_owned(), value]);
@@ -249,8 +248,8 @@ impl Client {
         if wish.delay > 0 {
             option("DELAY", span(wish.delay));
         }
-        if chance.permille(wishes.maxlen) {
-            option("MAXLEN", chance.spread(10, 1000).to_string());
+        if rng.permille(wishes.maxlen) {
+            option("MAXLEN", rng.spread(10, 1000).to_string());
         }
         if wish.asynchronous {
             args.push("ASYNC".to_owned());
@@ -281,7 +280,7 @@ impl Client {
             self.ended_schedule = true;
             return Act::Send(names::end(), plan.patience.max(3 * SECOND));
         }
-        if self.role == Role::Worker && self.chance.permille(plan.manners.meddle) {
+        if self.role == Role::Worker && self.rng.permille(plan.manners.meddle) {
             return self.meddle(plan, ledger, now);
         }
         self.asked = Asked::Get;
@@ -294,29 +293,29 @@ impl Client {
         let mut args = vec![b"GETJOB".to_vec()];
         let mut wait = 0;
         // A worker that has jobs to finish does not block for long.
-        if self.hand.is_empty() && !self.chance.permille(200) {
-            wait = self.chance.spread(50 * MS, 20 * SECOND);
+        if self.hand.is_empty() && !self.rng.permille(200) {
+            wait = self.rng.spread(50 * MS, 20 * SECOND);
             args.extend([b"TIMEOUT".to_vec(), (wait / MS).to_string().into_bytes()]);
         } else {
             // A worker that polls pauses in between.
             args.push(b"NOHANG".to_vec());
-            self.next_think = now + self.chance.spread(50 * MS, 2 * SECOND);
+            self.next_think = now + self.rng.spread(50 * MS, 2 * SECOND);
         }
         let drains = self.role == Role::Drainer;
-        let count = if drains { 20 } else { self.chance.pick(&[1, 1, 1, 5, 20]) };
+        let count = if drains { 20 } else { self.rng.pick(&[1, 1, 1, 5, 20]) };
         if count > 1 {
             args.extend([b"COUNT".to_vec(), count.to_string().into_bytes()]);
         }
-        if self.chance.permille(300) {
+        if self.rng.permille(300) {
             args.push(b"WITHCOUNTERS".to_vec());
         }
         args.extend([b"WITHTOKEN".to_vec(), b"WITHATTRS".to_vec()]);
         args.push(b"FROM".to_vec());
-        let all = drains || self.chance.permille(700);
-        let first = self.chance.below(plan.queues) as u8;
+        let all = drains || self.rng.permille(700);
+        let first = self.rng.below(plan.queues) as u8;
         let many = if all { plan.queues } else { 1 };
         args.extend((0..many as u8).map(|n| ledger::queue_name((first + n) % plan.queues as u8)));
-        if drains || self.chance.permille(100) {
+        if drains || self.rng.permille(100) {
             args.extend((0..plan.queues as u8).map(ledger::dead_queue_name));
         }
         if drains {
@@ -336,14 +335,14 @@ impl Client {
         let held = self.hand[at];
         if held.elsewhere && plan.nodes > 1 {
             self.hand[at].elsewhere = false;
-            self.node = (self.node + 1 + self.chance.below(plan.nodes as u64 - 1) as usize) % plan.nodes;
+            self.node = (self.node + 1 + self.rng.below(plan.nodes as u64 - 1) as usize) % plan.nodes;
             return Act::HangUp(0);
         }
         let one = |name: &[u8]| resp::request(&[name, &held.id]);
         let request = match held.intent {
             Intent::Vanish => {
                 self.hand.clear();
-                return Act::HangUp(self.chance.between(MS, 5 * SECOND));
+                return Act::HangUp(self.rng.between(MS, 5 * SECOND));
             }
             Intent::Ack | Intent::AckTwice => {
                 ledger.ack_sent(&held.id);
@@ -358,9 +357,9 @@ impl Client {
             Intent::Nack => {
                 ledger.nack_sent(&held.id, now);
                 self.asked = Asked::Other;
-                match self.chance.below(4) {
+                match self.rng.below(4) {
                     0 => {
-                        let pause = self.chance.between(2, 60);
+                        let pause = self.rng.between(2, 60);
                         ledger.retry_asked_for(&held.id, now + pause * SECOND, plan.nodes);
                         // RC1 has no backoff beyond the retry time.
                         if plan.rc1 == 0 {
@@ -371,7 +370,7 @@ impl Client {
                     1 => {
                         ledger.rejected(&held.id, plan.nodes);
                         // As if another worker had the job too, and succeeded.
-                        if self.chance.permille(300) && plan.rc1 == 0 {
+                        if self.rng.permille(300) && plan.rc1 == 0 {
                             self.hand.push_back(Held { intent: Intent::Ack, due: now + SECOND, ..held });
                         }
                         resp::request(&[b"NACK", &held.id, b"DEAD"])
@@ -387,7 +386,7 @@ impl Client {
         match held.intent {
             Intent::AckTwice => {
                 self.hand[at].intent = Intent::Ack;
-                self.hand[at].due = now + self.chance.spread(MS, 100 * SECOND);
+                self.hand[at].due = now + self.rng.spread(MS, 100 * SECOND);
             }
             Intent::Working(more) if more > 0 => {
                 self.hand[at].intent = Intent::Working(more - 1);
@@ -403,11 +402,11 @@ impl Client {
     fn meddle(&mut self, plan: &Plan, ledger: &mut Ledger, now: u64) -> Act {
         self.asked = Asked::Other;
         let recent = ledger.jobs.len().min(500) as u64;
-        let known = (recent > 0).then(|| ledger.jobs.len() - 1 - self.chance.below(recent) as usize);
+        let known = (recent > 0).then(|| ledger.jobs.len() - 1 - self.rng.below(recent) as usize);
         let id = known.and_then(|number| ledger.jobs[number].id);
-        id.inspect(|id| ledger.touched_by_stranger(id));
-        let queue = ledger::queue_name(self.chance.below(plan.queues) as u8);
-        let request = match (self.chance.below(14), id) {
+        id.inspect(|id| ledger.touched_by_other_client(id));
+        let queue = ledger::queue_name(self.rng.below(plan.queues) as u8);
+        let request = match (self.rng.below(14), id) {
             (0, Some(id)) => {
                 ledger.asked_for_again(&id, now);
                 resp::request(&[b"ENQUEUE", &id])
@@ -415,7 +414,7 @@ impl Client {
             (1, Some(id)) => {
                 ledger.meddled(&id);
                 // After DEQUEUE, an at-most-once job returns only by ENQUEUE.
-                ledger.excuse(&id);
+                ledger.exempt(&id);
                 resp::request(&[b"DEQUEUE", &id])
             }
             (2, Some(id)) => {
@@ -426,7 +425,7 @@ impl Client {
                 self.asked = Asked::Working(id);
                 ledger.meddled(&id);
                 // It is taken out of its queue, as by DEQUEUE.
-                ledger.excuse(&id);
+                ledger.exempt(&id);
                 resp::request(&[b"WORKING", &id])
             }
             (4, Some(id)) => {
@@ -467,7 +466,7 @@ impl Client {
                 let queue_and_body = |job: &Value<'_>| {
                     Some((job.items()[0].bytes()?.to_vec(), job.items()[2].bytes()?.to_vec()))
                 };
-                ledger.judge_order(jobs.iter().filter_map(queue_and_body), now, plan);
+                ledger.check_order(jobs.iter().filter_map(queue_and_body), now, plan);
                 jobs.iter().for_each(|job| self.take(job, sent, now, plan, ledger));
             }
             (Asked::Played(about), _) => {
@@ -477,10 +476,10 @@ impl Client {
                     self.moves.extend(play.added(numbers.start, &ledger::text(id)));
                 }
             }
-            (Asked::Ack(id), Value::Int(_)) => ledger.ack_told(&id, sent),
-            (Asked::FastAck(id), Value::Int(_)) => ledger.fast_ack_told(&id, sent),
+            (Asked::Ack(id), Value::Int(_)) => ledger.ack_confirmed(&id, sent),
+            (Asked::FastAck(id), Value::Int(_)) => ledger.fast_ack_confirmed(&id, sent),
             (Asked::HoldBack(id, pause), Value::Int(1)) => ledger.held_back(&id, sent, sent + pause),
-            (Asked::Working(id), Value::Int(_)) => ledger.working_told(&id, sent),
+            (Asked::Working(id), Value::Int(_)) => ledger.working_confirmed(&id, sent),
             (Asked::Working(id), Value::Error(_)) => {
                 self.hand.retain(|held| held.id != id || !matches!(held.intent, Intent::Working(_)))
             }
@@ -499,15 +498,15 @@ impl Client {
             plays::of(plan).filter(|play| play.queues().iter().any(|name| name.as_bytes() == queue))
         {
             let delivery = Delivery::read(job, sent);
-            ledger.judge_play(plan, now, |court| play.judge(court, &delivery));
-            self.moves.extend(play.work(&delivery, self.role == Role::Drainer, &mut self.chance));
+            ledger.check_workload(plan, now, |cx| play.check(cx, &delivery));
+            self.moves.extend(play.work(&delivery, self.role == Role::Drainer, &mut self.rng));
             return ledger.play.delivered(delivery);
         }
         let number = ledger.delivered(self.node, &queue, &id, &body, sent, now);
-        ledger.judge_rate(&queue, sent, now, plan);
+        ledger.check_rate(&queue, sent, now, plan);
         let attributes = job.items().last().map(|list| list.items()).unwrap_or_default();
         let told = attributes.last().and_then(Value::bytes);
-        ledger.judge_attribute(number, told, now, plan);
+        ledger.check_attribute(number, told, now, plan);
         let Ok(id): Result<Id, _> = id.as_slice().try_into() else { return };
         let retry = ledger.jobs.get(number).and_then(|job| job.wish.retry).unwrap_or(10 * SECOND);
         let held = self.intend(id, retry, now, plan);
@@ -536,21 +535,21 @@ impl Client {
     }
 
     fn intend(&mut self, id: Id, retry: u64, now: u64, plan: &Plan) -> Held {
-        let (chance, manners) = (&mut self.chance, plan.manners);
+        let (rng, manners) = (&mut self.rng, plan.manners);
         let honest = Held { id, retry, intent: Intent::Ack, due: now, elsewhere: false };
         if self.role == Role::Drainer {
             return honest;
         }
         // A well-behaved worker finishes well within the retry time.
-        let work = chance.spread(plan.work.0, plan.work.1).min(retry.max(4 * SECOND) / 4);
-        let mut held = Held { due: now + work, elsewhere: chance.permille(manners.ack_elsewhere), ..honest };
-        let mut roll = chance.below(1000);
+        let work = rng.spread(plan.work.0, plan.work.1).min(retry.max(4 * SECOND) / 4);
+        let mut held = Held { due: now + work, elsewhere: rng.permille(manners.ack_elsewhere), ..honest };
+        let mut roll = rng.below(1000);
         let choices = [
             (manners.vanish, Intent::Vanish),
             (manners.ack_twice, Intent::AckTwice),
             (manners.fast_ack, Intent::FastAck),
             (manners.nack, Intent::Nack),
-            (manners.working, Intent::Working(chance.between(1, 5) as u32)),
+            (manners.working, Intent::Working(rng.between(1, 5) as u32)),
             (manners.working_forever, Intent::Working(u32::MAX)),
         ];
         for (share, intent) in choices {
@@ -561,7 +560,7 @@ impl Client {
             roll -= share;
         }
         if roll < manners.ack_late {
-            held.due = now + retry + chance.spread(MS, retry.max(SECOND) * 2);
+            held.due = now + retry + rng.spread(MS, retry.max(SECOND) * 2);
         }
         held
     }
@@ -571,16 +570,16 @@ impl Client {
         self.input.clear();
         match std::mem::replace(&mut self.asked, Asked::Other) {
             Asked::Add(number) => ledger.unknown(number),
-            Asked::Ack(id) if self.chance.permille(700) => {
+            Asked::Ack(id) if self.rng.permille(700) => {
                 let due = 0;
                 self.hand.push_back(Held { id, retry: SECOND, intent: Intent::Ack, due, elsewhere: false });
             }
             _ => {}
         }
-        if !self.chance.permille(plan.sticky) && self.role != Role::Drainer {
-            self.node = self.chance.below(plan.nodes as u64) as usize;
+        if !self.rng.permille(plan.sticky) && self.role != Role::Drainer {
+            self.node = self.rng.below(plan.nodes as u64) as usize;
         }
-        self.chance.spread(10 * MS, SECOND)
+        self.rng.spread(10 * MS, SECOND)
     }
 
     /// Whether it has no job to work on, and no request that may bring one or acknowledges one.

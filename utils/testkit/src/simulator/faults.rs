@@ -605,7 +605,7 @@ impl World {
         let is_moving =
             |job: &&JobDetails| job.retry.0 == 0 && (job.state == JobState::Active || has_sender(job));
         for job in self.jobs_at(node).iter().filter(is_moving) {
-            self.ledger.excuse(&job.id.text());
+            self.ledger.exempt(&job.id.text());
         }
         self.meet(introducer, node);
         let Some(old) = old.filter(|_| amount % 4 < 2) else { return };

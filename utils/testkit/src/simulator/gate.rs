@@ -168,7 +168,7 @@ impl World {
     /// Schedules a disk event after the disk's latency.
     fn schedule_disk_event(&mut self, node: usize, part: Part) {
         let (min, max) = self.plan.disk_latency;
-        let mut wait = self.disk_chance.spread(min, max) + self.net.slow[node];
+        let mut wait = self.disk_rng.spread(min, max) + self.net.slow[node];
         if part == Part::Walk {
             wait = wait.min(5 * MS);
         }
@@ -243,7 +243,7 @@ impl World {
         };
         server.hold = None;
         let bytes = std::mem::take(&mut server.held);
-        self.excuse_ids_in(&bytes);
+        self.exempt_ids_in(&bytes);
     }
 
     /// Records which jobs a process had when it ends, and whether its AOF must still have them.
@@ -265,7 +265,7 @@ impl World {
         }
         state.remembers = Some(known);
         for held in log.into_held() {
-            held.only_here.iter().for_each(|id| self.ledger.excuse(id));
+            held.only_here.iter().for_each(|id| self.ledger.exempt(id));
         }
         if how == End::Power {
             self.cut_power_of_disk(node);
@@ -273,8 +273,8 @@ impl World {
     }
 
     pub fn cut_power_of_disk(&mut self, node: usize) {
-        let chance = &mut self.disk_chance;
-        let files = self.nodes[node].disk.files.after_power_cut(|below| chance.below(below.max(1)));
+        let rng = &mut self.disk_rng;
+        let files = self.nodes[node].disk.files.after_power_cut(|below| rng.below(below.max(1)));
         self.nodes[node].disk.files = files;
         self.nodes[node].disk.set_faults();
     }
@@ -356,7 +356,7 @@ impl World {
             if may_be && after.active.contains(id) && !after.waiting_once.contains(id) {
                 // Exempt a job that another node placed here, because that node has forgotten it.
                 let elsewhere = here.is_none_or(|here| here[..8] != id[2..10]);
-                if elsewhere { self.ledger.excuse(id) } else { self.ledger.import_lost(id) }
+                if elsewhere { self.ledger.exempt(id) } else { self.ledger.import_lost(id) }
             }
         }
         if before.keeps {
@@ -378,7 +378,7 @@ impl World {
         forgotten.iter().for_each(|id| self.ledger.ack_disk_lost(id));
         // The disk may have kept the replica of an at-most-once job, but lost the record that made this node its owner.
         let parked = self.nodes[node].engine.iter().flat_map(super::views::parked);
-        parked.for_each(|id| self.ledger.excuse(&id));
+        parked.for_each(|id| self.ledger.exempt(&id));
         for id in &after.active {
             self.ledger.is_stale(id);
             if !before.active.contains(id) {

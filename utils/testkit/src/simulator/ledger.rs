@@ -32,12 +32,12 @@ use disque::types::{Derivation, JobId};
 use foldhash::fast::FixedState;
 use hashbrown::HashMap;
 
-use super::chance::mix;
 use super::history::{Exemptions, History, Nodes};
 use super::names::Names;
 use super::plan::{Kind, MS, OLDEST_BYTES, Plan, SECOND};
-use super::plays::{Book, Court, Verdict};
+use super::plays::{Book, CheckContext, Verdict};
 use super::rate::Meter;
+use super::rng::mix;
 
 pub type Id = [u8; 40];
 
@@ -131,7 +131,7 @@ pub struct Fate {
     /// A node has restarted from an AOF that lacked the job's latest state.
     stale: bool,
     /// Something happened that exempts an at-most-once job from the check for loss.
-    pub excused: bool,
+    pub is_exempt: bool,
     /// The job was transferred between nodes.
     moved: bool,
 }
@@ -145,7 +145,7 @@ impl Fate {
         self.holder_forgotten |= news.holder_forgotten;
         self.ack_disk_lost |= news.ack_disk_lost;
         self.stale |= news.stale;
-        self.excused |= news.excused;
+        self.is_exempt |= news.is_exempt;
         self.moved |= news.moved;
     }
 }
@@ -156,7 +156,7 @@ impl Job {
     }
 
     /// Returns how many replicas were guaranteed to exist when the producer got the job's ID.
-    fn copies_promised(&self) -> u32 {
+    fn replicas_guaranteed(&self) -> u32 {
         self.wish.replicate.filter(|_| !self.wish.asynchronous && !self.rejected_early).map_or(1, u32::from)
     }
 
@@ -244,7 +244,7 @@ pub fn has_attribute(number: usize, plan: &Plan) -> bool {
 }
 
 /// Every fifth job has KEEP, so its outcome must be retained.
-pub fn leaves_trace(number: usize, plan: &Plan) -> bool {
+pub fn retains_outcome(number: usize, plan: &Plan) -> bool {
     plan.rc1 == 0 && number % 5 == 1
 }
 
@@ -378,14 +378,14 @@ impl Ledger {
         };
         let wish = &self.jobs[number].wish;
         if dead_queue_name(wish.queue) == queue && body(number, wish.body_len) == given {
-            self.judge_letter(number, id, sent, now);
+            self.check_dead_letter(number, id, sent, now);
             return number;
         }
         if body(number, wish.body_len) != given || queue_name(wish.queue) != queue {
             self.violate(now, "changed", format!("node {node} delivered job {number} with other contents"));
         }
         self.name(number, id, now);
-        self.judge_delivery(number, node, sent, now);
+        self.check_delivery(number, node, sent, now);
         let job = &mut self.jobs[number];
         job.deliveries += 1;
         job.lease_from = job.lease_from.max(sent);
@@ -395,7 +395,7 @@ impl Ledger {
     }
 
     /// Checks that a job is delivered with its attribute, however often it was replicated and transferred.
-    pub fn judge_attribute(&mut self, number: usize, told: Option<&[u8]>, now: u64, plan: &Plan) {
+    pub fn check_attribute(&mut self, number: usize, told: Option<&[u8]>, now: u64, plan: &Plan) {
         let expected = has_attribute(number, plan).then(|| number.to_string().into_bytes());
         if number < self.jobs.len() && told != expected.as_deref() {
             self.violate(now, "attributes", format!("job {number} came with {:?}", told.map(text)));
@@ -403,7 +403,7 @@ impl Ledger {
     }
 
     /// Checks that workers get no more jobs of a limited queue than its rate allows, even during faults.
-    pub fn judge_rate(&mut self, queue: &[u8], sent: u64, now: u64, plan: &Plan) {
+    pub fn check_rate(&mut self, queue: &[u8], sent: u64, now: u64, plan: &Plan) {
         if queue == queue_name(0)
             && let Err(text) = self.limited.count(sent, &self.history, plan)
         {
@@ -412,18 +412,23 @@ impl Ledger {
     }
 
     /// Runs a check of the feature workload.
-    pub fn judge_play(&mut self, plan: &Plan, now: u64, judge: impl FnOnce(&Court<'_>) -> Verdict) {
+    pub fn check_workload(
+        &mut self,
+        plan: &Plan,
+        now: u64,
+        check: impl FnOnce(&CheckContext<'_>) -> Verdict,
+    ) {
         let exemptions = Default::default();
-        let court = Court { book: &self.play, history: &self.history, plan, now, exemptions };
-        let verdict = judge(&court);
-        self.counts.exemptions.add(&court.exemptions.into_inner());
+        let cx = CheckContext { book: &self.play, history: &self.history, plan, now, exemptions };
+        let verdict = check(&cx);
+        self.counts.exemptions.add(&cx.exemptions.into_inner());
         if let Err((promise, what)) = verdict {
             self.violate(now, promise, what);
         }
     }
 
     /// Checks that the jobs of one queue in one reply are in order of priority.
-    pub fn judge_order(&mut self, jobs: impl Iterator<Item = (Vec<u8>, Vec<u8>)>, now: u64, plan: &Plan) {
+    pub fn check_order(&mut self, jobs: impl Iterator<Item = (Vec<u8>, Vec<u8>)>, now: u64, plan: &Plan) {
         let mut last: BTreeMap<Vec<u8>, i64> = BTreeMap::new();
         for (queue, body) in jobs {
             let priority = number_in(&body).and_then(|number| priority(number, plan)).unwrap_or(0);
@@ -438,7 +443,7 @@ impl Ledger {
 
     /// Checks that at least one node has the outcome of each acknowledged job with KEEP, unless a crash, a disk or an operator
     /// removed it.
-    pub fn judge_traces(&mut self, traced: &super::views::IdSet, now: u64, plan: &Plan) {
+    pub fn check_outcomes(&mut self, with_outcome: &super::views::IdSet, now: u64, plan: &Plan) {
         // A node without an AOF loses its outcomes when it stops, and outcomes are not repaired.
         let takes_traces = [
             Kind::Crash,
@@ -455,13 +460,13 @@ impl Ledger {
             Kind::Leave,
         ];
         let mask = takes_traces.iter().fold(0, |mask, kind| mask | 1 << *kind as u8);
-        for number in (0..self.jobs.len()).filter(|number| leaves_trace(*number, plan)) {
+        for number in (0..self.jobs.len()).filter(|number| retains_outcome(*number, plan)) {
             let job = &self.jobs[number];
             let Some(id) = job.id.filter(|_| job.outcome == Outcome::Confirmed && job.acked_at != u64::MAX)
             else {
                 continue;
             };
-            if !self.is_remembered(&id, now) || traced.contains(&id) {
+            if !self.is_remembered(&id, now) || with_outcome.contains(&id) {
                 continue;
             }
             let text = format!("job {number} {} is over, and no node says how", text(&id));
@@ -470,7 +475,7 @@ impl Ledger {
     }
 
     /// Checks the delivery of a dead letter.
-    fn judge_letter(&mut self, number: usize, id: &[u8], sent: u64, now: u64) {
+    fn check_dead_letter(&mut self, number: usize, id: &[u8], sent: u64, now: u64) {
         let job = &mut self.jobs[number];
         job.letters += 1;
         let (rejected, acked_at, is_first) = (job.rejected, job.acked_at, job.letters == 1);
@@ -484,7 +489,7 @@ impl Ledger {
         }
     }
 
-    fn judge_delivery(&mut self, number: usize, node: usize, sent: u64, now: u64) {
+    fn check_delivery(&mut self, number: usize, node: usize, sent: u64, now: u64) {
         let job = &self.jobs[number];
         let queue = job.wish.queue;
         if let Some(since) = self.paused_out.get(&(node, queue))
@@ -522,7 +527,7 @@ impl Ledger {
                 format!("job {number} by node {node}"),
             );
         }
-        self.judge_pause(number, node, sent, now);
+        self.check_pause(number, node, sent, now);
         let job = &self.jobs[number];
         if job.deliveries == 0 && !job.asked_again {
             // The delay starts when the node receives the request, so network latency can only make the delivery later.
@@ -559,7 +564,7 @@ impl Ledger {
 
     /// Checks that a job is not delivered during its backoff. All holders know of it after a second without faults, and nodes
     /// may stop from then on.
-    fn judge_pause(&mut self, number: usize, node: usize, sent: u64, now: u64) {
+    fn check_pause(&mut self, number: usize, node: usize, sent: u64, now: u64) {
         let Some((from, until)) = self.jobs[number].held.take() else { return };
         let ends = [Kind::Crash, Kind::CrashAgain, Kind::PowerLoss];
         let harmless = ends.iter().fold(0, |mask, kind| mask | 1 << *kind as u8);
@@ -707,14 +712,14 @@ impl Ledger {
         }
     }
 
-    pub fn ack_told(&mut self, id: &[u8], sent: u64) {
+    pub fn ack_confirmed(&mut self, id: &[u8], sent: u64) {
         self.counts.acks += 1;
         if let Some(job) = self.job_mut(id) {
             job.acked_at = job.acked_at.min(sent);
         }
     }
 
-    pub fn fast_ack_told(&mut self, id: &[u8], sent: u64) {
+    pub fn fast_ack_confirmed(&mut self, id: &[u8], sent: u64) {
         if let Some(job) = self.job_mut(id) {
             job.fast_acked_at = job.fast_acked_at.min(sent);
         }
@@ -751,7 +756,7 @@ impl Ledger {
     }
 
     /// Records a command for the job from a client that does not hold it.
-    pub fn touched_by_stranger(&mut self, id: &[u8]) {
+    pub fn touched_by_other_client(&mut self, id: &[u8]) {
         if let Some(job) = self.job_mut(id) {
             (job.touched, job.held) = (true, None);
         }
@@ -777,7 +782,7 @@ impl Ledger {
         let letter = job.derive(Derivation::DeadLetter, b"").text();
         let (leaving, job) = (self.history.lasting(Kind::Leave).min(nodes - 1), &mut self.jobs[number]);
         if !std::mem::replace(&mut job.rejected, true) {
-            let lacking = (job.copies_promised() as usize).saturating_sub(nodes - leaving);
+            let lacking = (job.replicas_guaranteed() as usize).saturating_sub(nodes - leaving);
             job.fate.copies_withdrawn += lacking.min(leaving) as u32;
         }
         self.by_id.insert(letter, number as u32);
@@ -786,7 +791,7 @@ impl Ledger {
         }
     }
 
-    pub fn working_told(&mut self, id: &[u8], sent: u64) {
+    pub fn working_confirmed(&mut self, id: &[u8], sent: u64) {
         self.counts.operations += 1;
         if let Some(job) = self.job_mut(id) {
             if sent >= job.lease_from + job.retry() {
@@ -797,8 +802,8 @@ impl Ledger {
     }
 
     /// Exempts an at-most-once job from the check for loss, because a reply or transfer with it will never arrive.
-    pub fn excuse(&mut self, id: &[u8]) {
-        self.tell_or_keep(id, Fate { excused: true, ..Fate::default() });
+    pub fn exempt(&mut self, id: &[u8]) {
+        self.tell_or_keep(id, Fate { is_exempt: true, ..Fate::default() });
     }
 
     /// Records that the job was transferred to another node.
@@ -811,13 +816,13 @@ impl Ledger {
         let disks_lost = u32::from(disk);
         self.tell_or_keep(
             id,
-            Fate { copies_lost: 1, disks_lost, gone: last, excused: true, ..Fate::default() },
+            Fate { copies_lost: 1, disks_lost, gone: last, is_exempt: true, ..Fate::default() },
         );
     }
 
     /// Returns how many replicas the job's producer was guaranteed, or 0 if no client has received its ID yet.
-    pub fn copies_promised(&self, id: &[u8]) -> u32 {
-        self.number(id).map_or(0, |number| self.jobs[number].copies_promised())
+    pub fn replicas_guaranteed(&self, id: &[u8]) -> u32 {
+        self.number(id).map_or(0, |number| self.jobs[number].replicas_guaranteed())
     }
 
     /// Whether a fault has destroyed a replica of the job.
@@ -870,7 +875,7 @@ impl Ledger {
         if let Some(job) = self.job_mut(id)
             && job.fate.moved
         {
-            job.fate.excused = true;
+            job.fate.is_exempt = true;
         }
     }
 
@@ -911,15 +916,15 @@ impl Ledger {
         {
             return false;
         }
-        let excused = job.is_at_most_once() && (job.deliveries > 0 || self.may_be_lost(job, now));
-        !job.ack_tried && !excused
+        let is_exempt = job.is_at_most_once() && (job.deliveries > 0 || self.may_be_lost(job, now));
+        !job.ack_tried && !is_exempt
     }
 
     /// Whether an at-most-once job may legitimately have been lost in transit.
     fn may_be_lost(&self, job: &Job, now: u64) -> bool {
         // A node ignores jobs from a node that it has forgotten meanwhile.
         let forgot = self.faults(job, job.asked_at, now) & (1 << Kind::Forget as u8) != 0;
-        job.fate.excused || forgot || self.may_have_no_copy(job)
+        job.fate.is_exempt || forgot || self.may_have_no_copy(job)
     }
 
     /// Whether the job was added with ASYNC on a node that keeps no replica, because it is leaving or short of memory.
@@ -938,28 +943,28 @@ impl Ledger {
     }
 
     /// Whether a loss is a violation: fewer replicas were lost than guaranteed, or a RETRY 0 job has no exemption.
-    fn is_broken_promise(&self, job: &Job, now: u64) -> bool {
+    fn violates_guarantee(&self, job: &Job, now: u64) -> bool {
         if job.is_at_most_once() {
-            return !job.fate.excused;
+            return !job.fate.is_exempt;
         }
         // Nodes that are short of memory evict replicas of jobs that other nodes hold too.
         let evicted = self.faults(job, job.asked_at, now) & (1 << Kind::MemoryCritical as u8) != 0;
         let lost = if job.wish.sync { job.fate.disks_lost } else { job.fate.copies_lost };
-        !evicted && lost + job.fate.copies_withdrawn < job.copies_promised()
+        !evicted && lost + job.fate.copies_withdrawn < job.replicas_guaranteed()
     }
 
     /// Reports each confirmed job that was not delivered by the end of the recovery phase as lost.
-    pub fn judge_the_end(&mut self, now: u64) {
+    pub fn check_final_state(&mut self, now: u64) {
         for number in 0..self.jobs.len() {
             let job = &self.jobs[number];
             let is_undelivered = job.is_at_most_once() && job.deliveries == 0;
-            self.counts.at_most_once_excused += u64::from(is_undelivered && job.fate.excused);
+            self.counts.at_most_once_excused += u64::from(is_undelivered && job.fate.is_exempt);
             let is_wanted = job.outcome == Outcome::Confirmed
                 && !job.cancelled
                 && !job.ack_tried
                 && job.asked_at + job.wish.ttl > now;
             if is_undelivered && is_wanted && self.may_be_lost(job, now) {
-                let cause = if job.fate.excused {
+                let cause = if job.fate.is_exempt {
                     "its copy or a message with it was lost"
                 } else {
                     "FORGET or ASYNC"
@@ -971,10 +976,10 @@ impl Ledger {
             }
             let job = &self.jobs[number];
             let id = text(&job.id.unwrap_or([b'?'; 40]));
-            if job.fate.gone && !self.is_broken_promise(job, now) {
+            if job.fate.gone && !self.violates_guarantee(job, now) {
                 self.counts.lost_beyond += 1;
                 let lost = if job.wish.sync { job.fate.disks_lost } else { job.fate.copies_lost };
-                let promised = job.copies_promised();
+                let promised = job.replicas_guaranteed();
                 let cause = match lost + job.fate.copies_withdrawn {
                     lost if lost < promised => "a holder was above 95 % of its memory".to_owned(),
                     _ => format!("{promised} of {promised} promised copies lost"),

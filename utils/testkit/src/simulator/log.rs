@@ -12,8 +12,8 @@ use disque::engine::{SendTo, Walk};
 use disque::internals::{AofProgress, Effects, Engine, Message, OutputHold, WRITE_TIMEOUT, Watchdog};
 use disque::types::{Millis, NodeId, UnixMillis};
 
-use super::chance::Chance;
 use super::ledger::Id;
+use super::rng::Rng;
 use super::sim_disk::SimDisk;
 
 pub const NAME: &str = "disque.aof";
@@ -115,7 +115,7 @@ pub struct Log {
     next_number: u64,
     base_size: u64,
     earlier_bytes: u64,
-    salts: Chance,
+    salts: Rng,
 }
 
 /// Loads the AOF on a disk into an engine, and prepares it for writing.
@@ -143,13 +143,7 @@ fn origin(node: NodeId, created: UnixMillis, salt: u64) -> Origin {
 }
 
 impl Log {
-    pub fn start(
-        disk: &SimDisk,
-        ready: Ready<SimDisk>,
-        policy: SyncPolicy,
-        now: Millis,
-        salts: Chance,
-    ) -> Log {
+    pub fn start(disk: &SimDisk, ready: Ready<SimDisk>, policy: SyncPolicy, now: Millis, salts: Rng) -> Log {
         let tails: u64 = ready.summary.tails.iter().map(|tail| tail.len).sum();
         let total = ready.summary.bytes - tails;
         let (number, size) = (ready.log.number, ready.log.size);

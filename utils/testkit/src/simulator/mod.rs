@@ -7,7 +7,7 @@
 //!
 //! | File | Contents |
 //! | --- | --- |
-//! | `../chance.rs` | random numbers |
+//! | `../rng.rs` | random numbers |
 //! | `clock.rs` | the clocks of a node |
 //! | `plan.rs`, `addresses.rs` | what a seed draws in advance |
 //! | `world.rs` | the queue of events |
@@ -64,7 +64,7 @@ mod views;
 mod wire;
 mod world;
 
-pub use crate::{chance, sim_disk};
+pub use crate::{rng, sim_disk};
 pub use plan::Plan;
 pub use report::{Outcome, Totals};
 pub use trace::Talk;

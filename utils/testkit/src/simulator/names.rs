@@ -5,11 +5,11 @@
 
 use std::collections::BTreeMap;
 
-use super::chance::Chance;
 use super::history::{Exemptions, History};
 use super::ledger::{Id, text};
 use super::plan::{Kind, MS, Plan, SECOND};
 use super::resp;
+use super::rng::Rng;
 
 /// The queues that only these clients and the workers of the recovery phase use.
 pub const QUEUES: [&[u8]; 2] = [b"once", b"ticks"];
@@ -96,8 +96,8 @@ pub fn is_played(plan: &Plan) -> bool {
 }
 
 /// Draws the next request. Returns its kind and its encoding.
-pub fn request(chance: &mut Chance, now: u64, plan: &Plan) -> (Wish, Vec<u8>) {
-    match chance.below(10) {
+pub fn request(rng: &mut Rng, now: u64, plan: &Plan) -> (Wish, Vec<u8>) {
+    match rng.below(10) {
         // The schedule spreads to all nodes. Setting it again restores it at a node that has lost it.
         0 => (Wish::Schedule, resp::request(&words("CRON SET beat EVERY 10s QUEUE ticks BODY x RETRY 20"))),
         1..=3 => (Wish::Ticks, resp::request(&words("GETJOB NOHANG COUNT 20 WITHATTRS FROM ticks"))),
@@ -136,13 +136,13 @@ impl Names {
     pub fn has_key(&mut self, key: u64, id: Id, history: &History, now: u64) -> Option<String> {
         self.answers += 1;
         let (first, since) = *self.keys.entry(key).or_insert((id, now));
-        let excuse =
+        let exemption =
             History::chief(history.between(history.holders([first, id]), since, now) & mask(&EXCUSES_KEYS));
-        if let Some(cause) = excuse.filter(|_| first != id && !self.doubled.contains_key(&key)) {
+        if let Some(cause) = exemption.filter(|_| first != id && !self.doubled.contains_key(&key)) {
             self.doubled.insert(key, cause);
             self.exemptions.count("two jobs of one key", &format!("{cause:?}"));
         }
-        (first != id && excuse.is_none())
+        (first != id && exemption.is_none())
             .then(|| format!("key {key} has the jobs {} and {}", text(&first), text(&id)))
     }
 
@@ -158,13 +158,13 @@ impl Names {
         let (first, since) = *self.ticks.entry(due.to_vec()).or_insert((id, now));
         let from = since.saturating_sub(60 * SECOND);
         let faults = history.between(history.holders([first, id]), from, now) & mask(&EXCUSES_TICKS);
-        let excused = faults != 0 || plan.wall_skew > plan.node_timeout_ms * MS;
+        let is_exempt = faults != 0 || plan.wall_skew > plan.node_timeout_ms * MS;
         match faults {
-            _ if first == id || !excused => {}
+            _ if first == id || !is_exempt => {}
             0 => self.exemptions.count("two jobs for one time", "clock skew above the node timeout"),
             _ => self.exemptions.count_fault("two jobs for one time", faults),
         }
-        (first != id && !excused)
+        (first != id && !is_exempt)
             .then(|| format!("{} has the jobs {} and {}", text(due), text(&first), text(&id)))
     }
 }

@@ -10,9 +10,9 @@ use disque::types::{Millis, NodeId};
 use foldhash::fast::FixedState;
 use hashbrown::HashMap;
 
-use super::chance::Chance;
 use super::clock::NodeClock;
 use super::log::{self, Log};
+use super::rng::Rng;
 use super::sim_disk::{EIO, SimDisk};
 use super::spill::{self, Segments};
 use super::views::{Known, Seen};
@@ -116,11 +116,11 @@ pub struct Node {
     pub former: Vec<NodeId>,
     /// How many corrupt records and truncated tails the last start found.
     pub loaded: (u64, u64),
-    chance: Chance,
+    rng: Rng,
 }
 
 impl Node {
-    pub fn new(index: usize, clock: NodeClock, settings: EngineSettings, chance: Chance) -> Node {
+    pub fn new(index: usize, clock: NodeClock, settings: EngineSettings, rng: Rng) -> Node {
         Node {
             index,
             engine: None,
@@ -153,7 +153,7 @@ impl Node {
             exists: false,
             former: Vec::new(),
             loaded: (0, 0),
-            chance,
+            rng,
         }
     }
 
@@ -169,7 +169,7 @@ impl Node {
         (self.disk.unsaved, self.disk.replacements) = (false, 0);
         self.clock.start_process(now);
         let axis = self.clock.tick(now);
-        let seed = Seed(self.chance.bytes32());
+        let seed = Seed(self.rng.bytes32());
         let mut engine = Engine::new(self.settings.clone(), &conf, seed, axis);
         if let Some(policy) = self.policy {
             self.open_log(&mut engine, policy, now)?;
@@ -202,7 +202,7 @@ impl Node {
     /// Loads the AOF into the engine, and opens it for writing.
     fn open_log(&mut self, engine: &mut Engine, policy: SyncPolicy, now: u64) -> Result<(), StartError> {
         let axis = self.clock.tick(now);
-        let salt = self.chance.next();
+        let salt = self.rng.next();
         if self.spills {
             spill::register(&self.disk.files, engine).map_err(StartError::Log)?;
         }
@@ -211,7 +211,7 @@ impl Node {
         self.loaded = (summary.damage_count, summary.tails.len() as u64);
         self.disk.untrusted = self.disk.suspect;
         let mono = Millis(self.clock.mono(now) / 1000);
-        self.log = Some(Log::start(&self.disk.files, ready, policy, mono, self.chance.split(1)));
+        self.log = Some(Log::start(&self.disk.files, ready, policy, mono, self.rng.split(1)));
         self.disk_timers = [0; 2];
         if let Some(number) = engine.segments().missing().next() {
             return Err(StartError::Conf(format!("node {} lacks the segment {number}", self.index)));
@@ -231,7 +231,7 @@ impl Node {
     }
 
     fn new_id(&mut self) -> NodeId {
-        let bytes = self.chance.bytes32();
+        let bytes = self.rng.bytes32();
         NodeId::from_bytes(*bytes.first_chunk().expect("32 bytes are more than 20"))
     }
 }

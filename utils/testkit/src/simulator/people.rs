@@ -112,7 +112,7 @@ impl World {
     /// Handles bytes of a reply.
     pub fn reply_bytes(&mut self, client: usize, conn: u64, piece: &Piece) {
         if self.clients[client].conn != Some(conn) {
-            return piece.only_here.iter().for_each(|id| self.ledger.excuse(id));
+            return piece.only_here.iter().for_each(|id| self.ledger.exempt(id));
         }
         let (bytes, sent) = (&piece.bytes, piece.sent);
         let mut input = std::mem::take(&mut self.clients[client].input);
@@ -131,7 +131,7 @@ impl World {
         if self.calm && self.clients[client].role != Role::Drainer {
             // The client has stopped, so nobody works on the jobs in this reply.
             if self.clients[client].role == Role::Worker {
-                self.excuse_ids_in(&input);
+                self.exempt_ids_in(&input);
             }
         } else {
             let state = &mut self.clients[client];

@@ -6,7 +6,7 @@
 use disque::aof::SyncPolicy;
 
 use super::addresses::Addresses;
-use super::chance::Chance;
+use super::rng::Rng;
 
 pub const MS: u64 = 1_000;
 pub const SECOND: u64 = 1_000 * MS;
@@ -245,44 +245,44 @@ pub struct Plan {
 
 impl Plan {
     pub fn draw(seed: u64, max_nodes: usize) -> Plan {
-        let chance = &mut Chance::new(seed).split(1);
-        let nodes = if chance.permille(80) { 1 } else { chance.pick(&[2, 3, 3, 3, 3, 4, 4, 5, 5, 5, 7, 9]) };
+        let rng = &mut Rng::new(seed).split(1);
+        let nodes = if rng.permille(80) { 1 } else { rng.pick(&[2, 3, 3, 3, 3, 4, 4, 5, 5, 5, 7, 9]) };
         let nodes = nodes.min(max_nodes);
         let many = nodes > 1;
-        let calm = chance.permille(100);
-        let second_cluster = if many && nodes >= 4 && !calm && chance.permille(60) { nodes / 2 } else { 0 };
+        let calm = rng.permille(100);
+        let second_cluster = if many && nodes >= 4 && !calm && rng.permille(60) { nodes / 2 } else { 0 };
         let mut plan = Plan {
             seed,
             spills: false,
             nodes,
-            joiners: if many && !calm && chance.permille(300) { chance.between(1, 2) as usize } else { 0 },
+            joiners: if many && !calm && rng.permille(300) { rng.between(1, 2) as usize } else { 0 },
             second_cluster,
-            rc1: if many && chance.permille(200) { chance.below(1 << nodes) } else { 0 },
-            storm: chance.spread(4 * MINUTE, 120 * MINUTE),
-            node_timeout_ms: chance.pick(&[1_000, 2_000, 5_000, 15_000]),
-            addresses: Addresses::draw(&mut Chance::new(seed).split(8)),
-            latency: chance.pick(&[(50, 200), (100, 2 * MS), (500, 10 * MS), (5 * MS, 80 * MS)]),
-            loss_permille: if calm || chance.permille(700) { 0 } else { chance.between(1, 20) },
-            drift_ppm: chance.pick(&[0, 20, 200]),
-            wall_skew: chance.pick(&[0, 0, 50 * MS, 10 * SECOND, 600 * SECOND]),
-            queues: chance.spread(1, 16),
-            producers: chance.between(1, 5) as usize,
-            workers: chance.between(1, 8) as usize,
+            rc1: if many && rng.permille(200) { rng.below(1 << nodes) } else { 0 },
+            storm: rng.spread(4 * MINUTE, 120 * MINUTE),
+            node_timeout_ms: rng.pick(&[1_000, 2_000, 5_000, 15_000]),
+            addresses: Addresses::draw(&mut Rng::new(seed).split(8)),
+            latency: rng.pick(&[(50, 200), (100, 2 * MS), (500, 10 * MS), (5 * MS, 80 * MS)]),
+            loss_permille: if calm || rng.permille(700) { 0 } else { rng.between(1, 20) },
+            drift_ppm: rng.pick(&[0, 20, 200]),
+            wall_skew: rng.pick(&[0, 0, 50 * MS, 10 * SECOND, 600 * SECOND]),
+            queues: rng.spread(1, 16),
+            producers: rng.between(1, 5) as usize,
+            workers: rng.between(1, 8) as usize,
             think: (10 * MS, 0),
-            work: chance.pick(&[(MS, 10 * MS), (MS, 200 * MS), (50 * MS, 5 * SECOND)]),
-            patience: chance.pick(&[100 * MS, 500 * MS, 2 * SECOND, 10 * SECOND]),
-            sticky: chance.pick(&[1000, 1000, 900, 500]),
-            manners: draw_manners(chance),
-            wishes: draw_wishes(chance),
+            work: rng.pick(&[(MS, 10 * MS), (MS, 200 * MS), (50 * MS, 5 * SECOND)]),
+            patience: rng.pick(&[100 * MS, 500 * MS, 2 * SECOND, 10 * SECOND]),
+            sticky: rng.pick(&[1000, 1000, 900, 500]),
+            manners: draw_manners(rng),
+            wishes: draw_wishes(rng),
             logs: Vec::new(),
             disk_latency: (0, 0),
             rewrite_min: 0,
             faults: Vec::new(),
         };
-        plan.draw_load(chance);
-        plan.draw_disks(&mut Chance::new(seed).split(7));
+        plan.draw_load(rng);
+        plan.draw_disks(&mut Rng::new(seed).split(7));
         if !calm {
-            plan.draw_faults(&mut Chance::new(seed).split(2));
+            plan.draw_faults(&mut Rng::new(seed).split(2));
         }
         plan
     }
@@ -296,33 +296,33 @@ impl Plan {
     }
 
     /// Sets the producers' pace so that a run has a few thousand jobs, however long its fault phase is.
-    fn draw_load(&mut self, chance: &mut Chance) {
-        let jobs = chance.spread(512, 8_500);
+    fn draw_load(&mut self, rng: &mut Rng) {
+        let jobs = rng.spread(512, 8_500);
         let each = self.storm / jobs * self.producers as u64;
         self.think = (each / 4, each + each * 3 / 4);
     }
 
     /// Draws the disk settings, with either one sync policy for all nodes or one for each.
-    fn draw_disks(&mut self, chance: &mut Chance) {
+    fn draw_disks(&mut self, rng: &mut Rng) {
         const EACH: [Option<SyncPolicy>; 4] =
             [None, Some(SyncPolicy::Always), Some(SyncPolicy::EverySecond), Some(SyncPolicy::No)];
-        let mixed = chance.permille(350);
+        let mixed = rng.permille(350);
         let shares: &[usize] = if mixed { &[0, 1, 1, 2, 2, 3] } else { &[0, 0, 1, 1, 1, 2] };
-        let all = chance.pick(shares);
+        let all = rng.pick(shares);
         for _ in 0..self.nodes + self.joiners {
-            self.logs.push(EACH[if mixed { chance.pick(shares) } else { all }]);
+            self.logs.push(EACH[if mixed { rng.pick(shares) } else { all }]);
         }
-        self.disk_latency = chance.pick(&[(20, 200), (MS, 10 * MS), (5 * MS, 200 * MS)]);
-        self.rewrite_min = chance.spread(16 << 10, 1 << 20);
+        self.disk_latency = rng.pick(&[(20, 200), (MS, 10 * MS), (5 * MS, 200 * MS)]);
+        self.rewrite_min = rng.spread(16 << 10, 1 << 20);
     }
 
-    fn draw_faults(&mut self, chance: &mut Chance) {
+    fn draw_faults(&mut self, rng: &mut Rng) {
         // Each kind is either enabled or not, and each enabled kind gets its own rate.
-        let share = chance.pick(&[100, 300, 300, 600]);
+        let share = rng.pick(&[100, 300, 300, 600]);
         let mut rates = Vec::new();
         for kind in Kind::ALL {
-            if self.is_possible(kind) && chance.permille(share) {
-                rates.push((kind, chance.spread(1, 16)));
+            if self.is_possible(kind) && rng.permille(share) {
+                rates.push((kind, rng.spread(1, 16)));
             }
         }
         if rates.is_empty() {
@@ -330,21 +330,21 @@ impl Plan {
             rates.push((kind, 1));
         }
         let total: u64 = rates.iter().map(|(_, rate)| rate).sum();
-        let count = chance.spread(8, 96);
-        let gentle = chance.pick(&[1, 1, 4]);
+        let count = rng.spread(8, 96);
+        let gentle = rng.pick(&[1, 1, 4]);
         for _ in 0..count {
-            let mut at = chance.below(total);
+            let mut at = rng.below(total);
             let kind = rates.iter().find(|(_, rate)| {
                 let found = at < *rate;
                 at = at.wrapping_sub(*rate);
                 found
             });
             let kind = kind.expect("the rates add up").0;
-            let fault = self.draw_fault(kind, gentle, chance);
+            let fault = self.draw_fault(kind, gentle, rng);
             self.faults.push(fault);
         }
         for joiner in 0..self.joiners {
-            let at = chance.between(MINUTE, self.storm / 2 + MINUTE);
+            let at = rng.between(MINUTE, self.storm / 2 + MINUTE);
             self.faults.push(Fault {
                 at,
                 lasts: 0,
@@ -355,7 +355,7 @@ impl Plan {
             });
         }
         if self.second_cluster > 0 {
-            let at = chance.between(MINUTE, self.storm / 2 + MINUTE);
+            let at = rng.between(MINUTE, self.storm / 2 + MINUTE);
             let a = self.nodes - 1;
             self.faults.push(Fault { at, lasts: 0, kind: Kind::Merge, a, b: 0, amount: 0 });
         }
@@ -372,31 +372,31 @@ impl Plan {
         }
     }
 
-    fn draw_fault(&self, kind: Kind, gentle: u64, chance: &mut Chance) -> Fault {
+    fn draw_fault(&self, kind: Kind, gentle: u64, rng: &mut Rng) -> Fault {
         let nodes = self.nodes as u64;
-        let a = chance.below(nodes) as usize;
+        let a = rng.below(nodes) as usize;
         let with_file: Vec<usize> = (0..self.nodes).filter(|node| self.logs[*node].is_some()).collect();
         let a = if kind.needs_a_file() { with_file[a % with_file.len()] } else { a };
-        let b = (a + 1 + chance.below(nodes.max(2) - 1) as usize) % self.nodes;
+        let b = (a + 1 + rng.below(nodes.max(2) - 1) as usize) % self.nodes;
         let (min, max) = kind.lasts();
-        let lasts = if max == 0 { 0 } else { chance.spread(min, max) / gentle };
+        let lasts = if max == 0 { 0 } else { rng.spread(min, max) / gentle };
         let amount = match kind {
-            Kind::Halves | Kind::Bridge => chance.between(1, (1 << nodes) - 2),
-            Kind::Delay => chance.spread(10 * MS, 3 * SECOND),
-            Kind::Slow => chance.spread(MS, 500 * MS),
-            Kind::Loss => chance.between(10, 200),
-            Kind::ClockJump => chance.spread(100 * MS, 24 * 60 * MINUTE),
-            Kind::Drift => chance.between(1_000, 10_000),
-            Kind::QueuePause => chance.below(8),
-            Kind::DiskStop => 2 * chance.spread(1, 400) + chance.below(2),
-            _ => chance.next(),
+            Kind::Halves | Kind::Bridge => rng.between(1, (1 << nodes) - 2),
+            Kind::Delay => rng.spread(10 * MS, 3 * SECOND),
+            Kind::Slow => rng.spread(MS, 500 * MS),
+            Kind::Loss => rng.between(10, 200),
+            Kind::ClockJump => rng.spread(100 * MS, 24 * 60 * MINUTE),
+            Kind::Drift => rng.between(1_000, 10_000),
+            Kind::QueuePause => rng.below(8),
+            Kind::DiskStop => 2 * rng.spread(1, 400) + rng.below(2),
+            _ => rng.next(),
         };
-        Fault { at: chance.between(20 * SECOND, self.storm), lasts, kind, a, b, amount }
+        Fault { at: rng.between(20 * SECOND, self.storm), lasts, kind, a, b, amount }
     }
 }
 
-fn draw_manners(chance: &mut Chance) -> Manners {
-    let mut some = |most: u64| if chance.permille(500) { 0 } else { chance.between(1, most) };
+fn draw_manners(rng: &mut Rng) -> Manners {
+    let mut some = |most: u64| if rng.permille(500) { 0 } else { rng.between(1, most) };
     Manners {
         vanish: some(100),
         ack_twice: some(100),
@@ -410,10 +410,10 @@ fn draw_manners(chance: &mut Chance) -> Manners {
     }
 }
 
-fn draw_wishes(chance: &mut Chance) -> Wishes {
-    let low = chance.pick(&[1_000, 2_000, 10_000]);
-    let high = low * chance.between(1, 10);
-    let mut some = |most: u64| if chance.permille(500) { 0 } else { chance.between(1, most) };
+fn draw_wishes(rng: &mut Rng) -> Wishes {
+    let low = rng.pick(&[1_000, 2_000, 10_000]);
+    let high = low * rng.between(1, 10);
+    let mut some = |most: u64| if rng.permille(500) { 0 } else { rng.between(1, most) };
     Wishes {
         asynchronous: some(300),
         sync: some(300),

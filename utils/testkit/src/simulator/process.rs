@@ -134,7 +134,7 @@ impl World {
     fn lose_effects(&mut self, effects: &Effects, done: usize) {
         for effect in effects.iter().skip(done) {
             if let Effect::Send { message, .. } = effect {
-                only_in(&effects.message(message)).iter().for_each(|id| self.ledger.excuse(id));
+                only_in(&effects.message(message)).iter().for_each(|id| self.ledger.exempt(id));
             }
         }
     }
@@ -178,7 +178,7 @@ impl World {
         let up =
             conn.is_some_and(|conn| self.conns.get(&conn).is_some_and(|state| state.up && state.open[way]));
         let Some(conn) = conn.filter(|_| up) else {
-            only_here.iter().for_each(|id| self.ledger.excuse(id));
+            only_here.iter().for_each(|id| self.ledger.exempt(id));
             return;
         };
         self.messages += 1;
@@ -307,7 +307,7 @@ impl World {
         let Some(conn) = self.nodes[node].clients.get(&client).copied() else {
             let mut bytes = Vec::new();
             drain(&mut output, &mut bytes);
-            return self.excuse_ids_in(&bytes);
+            return self.exempt_ids_in(&bytes);
         };
         let mut bytes = self.spare.pop().unwrap_or_default();
         drain(&mut output, &mut bytes);
@@ -512,7 +512,7 @@ impl World {
             } else {
                 let at_stake = only_in(&message);
                 self.step(node, Input::Message { via, header: &header, message });
-                self.excuse_if_unread(node, &header, &at_stake);
+                self.exempt_if_unread(node, &header, &at_stake);
             }
             if let Some(job) = confirmed {
                 let before = self.unfinished_jobs(node);
@@ -531,16 +531,16 @@ impl World {
             self.step(node, Input::Notices { sender: &header.sender, notices });
             let at_stake =
                 notices.drain(..).flat_map(|(job, notice)| only_in(&Message::Notice { job, notice }));
-            self.excuse_if_unread(node, header, &at_stake.collect::<Vec<_>>());
+            self.exempt_if_unread(node, header, &at_stake.collect::<Vec<_>>());
         }
     }
 
     /// Exempts these jobs if the receiver has forgotten the sender, and therefore ignores its message.
-    fn excuse_if_unread(&mut self, node: usize, header: &Header, at_stake: &[Id]) {
+    fn exempt_if_unread(&mut self, node: usize, header: &Header, at_stake: &[Id]) {
         let knows_sender =
             |engine: &Engine| engine.known_nodes().nodes.iter().any(|line| line.id == header.sender);
         if !at_stake.is_empty() && !self.nodes[node].engine.as_ref().is_some_and(knows_sender) {
-            at_stake.iter().for_each(|job| self.ledger.excuse(job));
+            at_stake.iter().for_each(|job| self.ledger.exempt(job));
         }
     }
 

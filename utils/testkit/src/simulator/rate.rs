@@ -40,16 +40,16 @@ impl Meter {
         self.0.retain(|before| before + LONG_SPAN > sent);
         if let Some(Kind::Halves | Kind::Bridge | Kind::PairCut) = history.only_fault(sent - SHORT_SPAN, sent)
         {
-            self.judge(sent, SHORT_SPAN, ADDED_BY_A_CUT)?;
+            self.check(sent, SHORT_SPAN, ADDED_BY_A_CUT)?;
         }
         // The manual allows one more job for each node that becomes the coordinator, and for each worker whose permit was
         // delayed. All nodes serve the queue, so the faults of all nodes count.
         let faults =
             history.count(&Kind::ALL, super::history::ALL_NODES, sent.saturating_sub(LONG_SPAN), sent);
-        self.judge(sent, LONG_SPAN, MOST_ADDED.min(faults * (plan.nodes + plan.workers)))
+        self.check(sent, LONG_SPAN, MOST_ADDED.min(faults * (plan.nodes + plan.workers)))
     }
 
-    fn judge(&self, end: u64, span: u64, added: usize) -> Result<(), String> {
+    fn check(&self, end: u64, span: u64, added: usize) -> Result<(), String> {
         let jobs = self.0.iter().filter(|sent| *sent + span > end).count();
         let most = (span / APART) as usize + 1 + added;
         if jobs <= most { Ok(()) } else { Err(format!("{jobs} jobs in {} s", span / SECOND)) }

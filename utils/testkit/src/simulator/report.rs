@@ -74,7 +74,7 @@ impl Totals {
         self.events += outcome.events;
         self.messages += outcome.messages;
         self.faults += outcome.faults;
-        self.hash ^= super::chance::mix(outcome.hash ^ outcome.seed);
+        self.hash ^= super::rng::mix(outcome.hash ^ outcome.seed);
         self.coverage.add(&outcome.coverage);
         let (into, from) = (&mut self.counts, &outcome.counts);
         into.exemptions.add(&from.exemptions);

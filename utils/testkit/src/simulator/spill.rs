@@ -60,7 +60,7 @@ impl World {
         let state = &mut self.nodes[node];
         let all = effects.pending_bodies().iter().chain(fetches.iter().flat_map(|fetch| &fetch.bodies));
         for body in all.filter(|body| !body.is_complete()) {
-            body.complete(match self.now < state.disk.unreadable_until && self.disk_chance.permille(700) {
+            body.complete(match self.now < state.disk.unreadable_until && self.disk_rng.permille(700) {
                 true => Err(ReadFailure::Unreadable),
                 false => SegmentReader::default().read(
                     &mut state.disk.files,
@@ -74,7 +74,7 @@ impl World {
         }
         state.segments.fetches.append(&mut fetches);
         state.segments.ready_at =
-            self.now + self.disk_chance.spread(self.plan.disk_latency.0, self.plan.disk_latency.1);
+            self.now + self.disk_rng.spread(self.plan.disk_latency.0, self.plan.disk_latency.1);
     }
 
     /// Handles failed reads and schedules the next work on segments. Call this after the effects of a step.
@@ -127,7 +127,7 @@ impl World {
         ];
         let Some(at) = times.into_iter().flatten().min() else { return };
         if segments.wake_at <= now || at + 3 * MS < segments.wake_at {
-            segments.wake_at = at + self.disk_chance.spread(50, 3 * MS);
+            segments.wake_at = at + self.disk_rng.spread(50, 3 * MS);
             let (at, life) = (segments.wake_at, *life);
             self.at(at, Event::Disk { node, life, part: Part::Segments });
         }

@@ -125,13 +125,13 @@ impl World {
 
     /// Discards a segment, and exempts the at-most-once jobs that only it carried.
     pub fn lose(&mut self, piece: Piece) {
-        piece.only_here.iter().for_each(|id| self.ledger.excuse(id));
+        piece.only_here.iter().for_each(|id| self.ledger.exempt(id));
         self.recycle(piece.bytes);
     }
 
     /// Exempts the jobs that are named in a reply which never reaches its client.
-    pub fn excuse_ids_in(&mut self, bytes: &[u8]) {
-        ids_in(bytes).iter().for_each(|id| self.ledger.excuse(id));
+    pub fn exempt_ids_in(&mut self, bytes: &[u8]) {
+        ids_in(bytes).iter().for_each(|id| self.ledger.exempt(id));
     }
 
     /// Schedules the retransmission of the segments whose path is no longer blocked.
@@ -354,7 +354,7 @@ impl World {
                     self.coverage.mark("frame cut off");
                     let heard = first.bytes[..len].to_vec();
                     let kept = std::mem::take(&mut first.only_here);
-                    kept.iter().for_each(|id| self.ledger.excuse(id));
+                    kept.iter().for_each(|id| self.ledger.exempt(id));
                     self.lose(first);
                     let piece = Piece { at: self.now, sent: self.now, ..Piece::of(heard) };
                     self.receive(conn, end, piece);

@@ -2,7 +2,7 @@
 
 use std::collections::VecDeque;
 
-use super::chance::mix;
+use super::rng::mix;
 
 /// How many of the last lines are kept for the report of a failure.
 const KEEP: usize = 120;

@@ -144,11 +144,12 @@ impl World {
             self.ledger.unstored_copy_lost(id, is_gone);
         }
         let Some(engine) = &self.nodes[node].engine else { return };
-        let (reachable, promised) = (engine.cluster_info().reachable_nodes, self.ledger.copies_promised(id));
+        let (reachable, promised) =
+            (engine.cluster_info().reachable_nodes, self.ledger.replicas_guaranteed(id));
         let on_disks = self.ledger.is_on_disks(id);
         let counts = |other: &usize| *other != node && (!on_disks || self.nodes[*other].log.is_some());
         let others: Vec<usize> = (0..self.nodes.len()).filter(counts).collect();
-        let takers = others.iter().filter(|other| !on_disks || self.hears_of_disk(node, **other)).count();
+        let takers = others.iter().filter(|other| !on_disks || self.can_learn_of_aof(node, **other)).count();
         if reachable.min(takers as u64) >= u64::from(promised) {
             return;
         }
@@ -159,7 +160,7 @@ impl World {
     }
 
     /// Whether a node has a working link to another one that stays, with a protocol version that says whether it has an AOF.
-    fn hears_of_disk(&self, node: usize, other: usize) -> bool {
+    fn can_learn_of_aof(&self, node: usize, other: usize) -> bool {
         let (Some(engine), Some(peer)) = (&self.nodes[node].engine, &self.nodes[other].engine) else {
             return false;
         };
@@ -180,21 +181,21 @@ impl World {
                 let text = format!("{} at node {node}", text(id));
                 self.violate("acknowledged job is active again", text);
             }
-            self.judge_forgotten(node, now, &before.collects, &known);
+            self.check_forgotten(node, now, &before.collects, &known);
         }
         self.nodes[node].seen = Seen { at: now, acked: known.acked, collects: known.collects };
     }
 
     /// Checks that a node forgets an acknowledgement only when all holders know of it. Skipped during faults that remove
     /// replicas or acknowledgements.
-    fn judge_forgotten(&mut self, node: usize, now: u64, before: &IdSet, known: &Known) {
+    fn check_forgotten(&mut self, node: usize, now: u64, before: &IdSet, known: &Known) {
         // With 85 % of memory in use, a few more jobs are enough to cause the eviction of acknowledgements.
         let takes_away =
             [Kind::Forget, Kind::NewId, Kind::Flush, Kind::Merge, Kind::MemoryHigh, Kind::MemoryCritical];
-        let judged = self.plan.rc1 == 0
+        let is_checked = self.plan.rc1 == 0
             && self.plan.second_cluster == 0
             && !self.plan.faults.iter().any(|fault| takes_away.contains(&fault.kind));
-        if !judged {
+        if !is_checked {
             return;
         }
         let mut forgotten: Vec<Id> = before.difference(&known.acked).copied().collect();
@@ -220,16 +221,16 @@ impl World {
     }
 
     /// Returns the jobs for which some node has a completion record.
-    pub fn traced(&self) -> IdSet {
-        let mut traced = IdSet::default();
+    pub fn jobs_with_outcome(&self) -> IdSet {
+        let mut with_outcome = IdSet::default();
         for engine in self.nodes.iter().filter_map(|node| node.engine.as_ref()) {
             walk(engine, |record| {
                 if let Record::Trace { id, .. } = record {
-                    traced.insert(id.text());
+                    with_outcome.insert(id.text());
                 }
             });
         }
-        traced
+        with_outcome
     }
 
     /// Counts replicas, and those that none of the other holders knows of.

@@ -8,7 +8,6 @@ use disque::types::{Millis, UnixMillis};
 use foldhash::fast::FixedState;
 use hashbrown::HashMap;
 
-use super::chance::Chance;
 use super::client::{Client, Role};
 use super::clock::NodeClock;
 use super::coverage::Coverage;
@@ -18,6 +17,7 @@ use super::meeting::Meeting;
 use super::node::Node;
 use super::plan::{Kind, MS, Plan, SECOND};
 use super::quiet::Said;
+use super::rng::Rng;
 use super::trace::{Talk, Trace};
 use super::wire::{Conn, Net};
 use super::{names, plays};
@@ -90,9 +90,9 @@ pub struct World {
     pub out: Vec<super::process::Written>,
     /// Buffers to use again.
     pub spare: Vec<Vec<u8>>,
-    pub net_chance: Chance,
-    pub fault_chance: Chance,
-    pub disk_chance: Chance,
+    pub net_chance: Rng,
+    pub fault_chance: Rng,
+    pub disk_rng: Rng,
     pub ledger: Ledger,
     pub trace: Trace,
     pub coverage: Coverage,
@@ -127,15 +127,15 @@ pub const AUDIT_EVERY: u64 = 500;
 
 impl World {
     pub fn new(plan: Plan, talk: Talk, from: u64) -> World {
-        let (mut world, chance) = World::with_nodes(plan, talk, from);
-        world.populate(chance);
+        let (mut world, rng) = World::with_nodes(plan, talk, from);
+        world.populate(rng);
         world
     }
 
     /// Starts nodes that have not met, without clients or faults. Also returns the random number generator that set their
     /// clocks.
-    pub fn with_nodes(plan: Plan, talk: Talk, from: u64) -> (World, Chance) {
-        let seed = Chance::new(plan.seed);
+    pub fn with_nodes(plan: Plan, talk: Talk, from: u64) -> (World, Rng) {
+        let seed = Rng::new(plan.seed);
         let hosts = plan.nodes + plan.joiners;
         let mut net_chance = seed.split(3);
         let latency = (0..hosts)
@@ -161,7 +161,7 @@ impl World {
             spare: Vec::new(),
             net_chance,
             fault_chance: seed.split(4),
-            disk_chance: seed.split(6),
+            disk_rng: seed.split(6),
             ledger: Ledger::default(),
             trace: Trace::new(talk, from),
             coverage: Coverage::default(),
@@ -183,16 +183,16 @@ impl World {
             local_replies: Vec::new(),
             plan,
         };
-        let chance = world.start_nodes(&seed);
-        (world, chance)
+        let rng = world.start_nodes(&seed);
+        (world, rng)
     }
 
-    fn start_nodes(&mut self, seed: &Chance) -> Chance {
+    fn start_nodes(&mut self, seed: &Rng) -> Rng {
         let hosts = self.plan.nodes + self.plan.joiners;
-        let mut chance = seed.split(5);
+        let mut rng = seed.split(5);
         for index in 0..hosts {
-            let drift = chance.below(2 * self.plan.drift_ppm + 1) as i64 - self.plan.drift_ppm as i64;
-            let skew = chance.below(2 * self.plan.wall_skew + 1) as i64 - self.plan.wall_skew as i64;
+            let drift = rng.below(2 * self.plan.drift_ppm + 1) as i64 - self.plan.drift_ppm as i64;
+            let skew = rng.below(2 * self.plan.wall_skew + 1) as i64 - self.plan.wall_skew as i64;
             let settings = EngineSettings {
                 node_timeout: Millis(self.plan.node_timeout_ms),
                 port: 7711,
@@ -211,16 +211,16 @@ impl World {
         for index in 0..self.plan.nodes {
             self.start_node(index);
         }
-        chance
+        rng
     }
 
-    fn populate(&mut self, mut chance: Chance) {
+    fn populate(&mut self, mut rng: Rng) {
         self.form_initial_clusters();
         let people = [(Role::Producer, self.plan.producers), (Role::Worker, self.plan.workers)];
         for (role, count) in people {
             for _ in 0..count {
-                let home = chance.below(self.plan.nodes as u64) as usize;
-                self.add_client(role, home, 5 * SECOND + chance.below(SECOND));
+                let home = rng.below(self.plan.nodes as u64) as usize;
+                self.add_client(role, home, 5 * SECOND + rng.below(SECOND));
             }
         }
         if names::is_played(&self.plan) {
@@ -242,8 +242,8 @@ impl World {
 
     pub fn add_client(&mut self, role: Role, home: usize, start: u64) {
         let client = self.clients.len();
-        let chance = Chance::new(self.plan.seed).split(10_000 + client as u64);
-        self.clients.push(Client::new(role, home, chance));
+        let rng = Rng::new(self.plan.seed).split(10_000 + client as u64);
+        self.clients.push(Client::new(role, home, rng));
         self.at(self.now + start, Event::Client { client, turn: 0 });
     }
 
@@ -284,7 +284,7 @@ impl World {
             Event::Gone { conn, end } => self.gone(conn, end),
             Event::Client { client, turn } => self.client_timer(client, turn),
             Event::Fault { index, phase } => self.fault(index, phase),
-            Event::Calm => self.begin_calm(),
+            Event::Calm => self.begin_recovery(),
             Event::Disk { node, life, part } => self.disk_event(node, life, part),
             Event::Operate => self.operate(),
         }

@@ -1,7 +1,7 @@
 //! Batches: workers get all jobs of an ADDJOBS or none, and all if the producer received their IDs.
 
-use super::super::chance::Chance;
-use super::{Book, Court, Delivery, Move, Play, TERMS, Verdict};
+use super::super::rng::Rng;
+use super::{Book, CheckContext, Delivery, Move, Play, TERMS, Verdict};
 
 const SIZE: usize = 3;
 
@@ -12,21 +12,21 @@ impl Play for Batches {
         &["batches"]
     }
 
-    fn produce(&self, book: &mut Book, _: &mut Chance, now: u64) -> Move {
+    fn produce(&self, book: &mut Book, _: &mut Rng, now: u64) -> Move {
         book.add(SIZE, now, |first| {
             format!("ADDJOBS batches 2000 {TERMS} BODIES {first} {} {}", first + 1, first + 2)
         })
     }
 
-    fn judge(&self, court: &Court<'_>, delivery: &Delivery) -> Verdict {
-        court.must_be_one_job(delivery)
+    fn check(&self, cx: &CheckContext<'_>, delivery: &Delivery) -> Verdict {
+        cx.must_be_one_job(delivery)
     }
 
-    fn judge_at_rest(&self, court: &Court<'_>, number: usize) -> Verdict {
-        court.must_be_delivered(number, "batches")?;
-        let (job, first) = (&court.book.jobs[number], &court.book.jobs[number - number % SIZE]);
+    fn check_at_rest(&self, cx: &CheckContext<'_>, number: usize) -> Verdict {
+        cx.must_be_delivered(number, "batches")?;
+        let (job, first) = (&cx.book.jobs[number], &cx.book.jobs[number - number % SIZE]);
         let is_whole = job.deliveries.is_empty() == first.deliveries.is_empty();
-        let exposure = court.exposure(&[number, number - number % SIZE], None);
+        let exposure = cx.exposure(&[number, number - number % SIZE], None);
         // An unconfirmed batch may have had only one replica.
         let may_have_lost = exposure.faults(super::KILLS) + exposure.faults(super::LOSSES) > 0;
         // A holder that learns too late that a batch was aborted has already delivered part of it.

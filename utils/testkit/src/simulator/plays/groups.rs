@@ -3,9 +3,9 @@
 //! Neither crashes nor partitions exempt a strict queue, whose tokens must also increase in job order. A soft queue is
 //! exempted by a partition, and by two crashes, which can make all replicas of a job unreachable.
 
-use super::super::chance::Chance;
 use super::super::plan::{Kind, SECOND};
-use super::{About, Book, CUTS, Court, Delivery, Exposure, KILLS, LOSSES, Move, Play, TERMS, Verdict};
+use super::super::rng::Rng;
+use super::{About, Book, CUTS, CheckContext, Delivery, Exposure, KILLS, LOSSES, Move, Play, TERMS, Verdict};
 
 const GROUPS: usize = 3;
 
@@ -17,7 +17,7 @@ pub const STRICT: Groups = Groups { is_strict: true };
 pub const SOFT: Groups = Groups { is_strict: false };
 
 impl Groups {
-    fn is_excused(&self, exposure: &Exposure<'_>) -> bool {
+    fn is_exempt(&self, exposure: &Exposure<'_>) -> bool {
         let is_apart = exposure.faults(CUTS) > 0 || exposure.faults(KILLS) > 1 || exposure.may_have_lost();
         exposure.faults(LOSSES) > 0 || (!self.is_strict && is_apart)
     }
@@ -32,24 +32,24 @@ impl Play for Groups {
         &["QCONF SET strict group-order strict", "QCONF SET soft fair yes"]
     }
 
-    fn produce(&self, book: &mut Book, _: &mut Chance, now: u64) -> Move {
+    fn produce(&self, book: &mut Book, _: &mut Rng, now: u64) -> Move {
         book.add(1, now, |number| {
             format!("ADDJOB {} {number} 2000 {TERMS} GROUP {}", self.queues()[0], number % GROUPS)
         })
     }
 
-    fn work(&self, delivery: &Delivery, is_calm: bool, chance: &mut Chance) -> Vec<Move> {
+    fn work(&self, delivery: &Delivery, is_calm: bool, rng: &mut Rng) -> Vec<Move> {
         let Delivery { id, token, .. } = delivery;
-        match chance.below(10) {
+        match rng.below(10) {
             0 if !is_calm => Vec::new(),
             1 if !is_calm => vec![Move { line: format!("NACK {id} TOKEN {token}"), about: About::Nothing }],
             _ => vec![Move { line: format!("ACKJOB {id} TOKEN {token}"), ..delivery.ack() }],
         }
     }
 
-    fn judge(&self, court: &Court<'_>, delivery: &Delivery) -> Verdict {
-        let (number, job) = (delivery.number, &court.book.jobs[delivery.number]);
-        for (other, entry) in court.book.jobs.iter().enumerate().skip(number % GROUPS).step_by(GROUPS) {
+    fn check(&self, cx: &CheckContext<'_>, delivery: &Delivery) -> Verdict {
+        let (number, job) = (delivery.number, &cx.book.jobs[delivery.number]);
+        for (other, entry) in cx.book.jobs.iter().enumerate().skip(number % GROUPS).step_by(GROUPS) {
             let is_open = other != number && entry.ack_sent_at.is_none_or(|at| at > delivery.sent);
             let is_early = is_open && entry.precedes(job);
             let is_beside = is_open
@@ -62,10 +62,10 @@ impl Play for Groups {
             if !is_early && !is_beside && grows {
                 continue;
             }
-            let exposure = court.exposure(&[number, other], Some(delivery));
+            let exposure = cx.exposure(&[number, other], Some(delivery));
             exposure.demand(
                 !is_early,
-                || self.is_excused(&exposure),
+                || self.is_exempt(&exposure),
                 "out of order",
                 || format!("job {number} came before job {other} was done"),
             )?;
@@ -76,8 +76,8 @@ impl Play for Groups {
                 || format!("jobs {number} and {other} came together"),
             )?;
             // A node above 95 % of its memory forgets acknowledgements, and other holders then deliver the jobs again.
-            let is_excused = || self.is_excused(&exposure) || exposure.faults(&[Kind::MemoryCritical]) > 0;
-            exposure.demand(grows, is_excused, "token out of order", || {
+            let is_exempt = || self.is_exempt(&exposure) || exposure.faults(&[Kind::MemoryCritical]) > 0;
+            exposure.demand(grows, is_exempt, "token out of order", || {
                 format!("the tokens of jobs {number} and {other} contradict their order")
             })?;
         }

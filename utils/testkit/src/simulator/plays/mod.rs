@@ -15,11 +15,11 @@ use std::cell::RefCell;
 use disque::aof::SyncPolicy;
 use disque::engine::JobDetails;
 
-use super::chance::Chance;
 use super::history::{ALL_NODES, Exemptions, History, Nodes};
 use super::ledger::Id;
 use super::plan::{Kind, Plan};
 use super::resp::Value;
+use super::rng::Rng;
 
 /// The options of every job of a feature workload. The TTL is longer than any clock jump.
 const TERMS: &str = "RETRY 10 TTL 300d";
@@ -63,13 +63,13 @@ pub trait Play {
         &[]
     }
     /// Returns a producer's next request.
-    fn produce(&self, book: &mut Book, chance: &mut Chance, now: u64) -> Move;
+    fn produce(&self, book: &mut Book, rng: &mut Rng, now: u64) -> Move;
     /// Returns the request that the producer sends once it has its job's ID, if any.
     fn added(&self, _number: usize, _id: &str) -> Option<Move> {
         None
     }
     /// Returns the requests that a worker sends for a delivered job.
-    fn work(&self, delivery: &Delivery, _is_calm: bool, _chance: &mut Chance) -> Vec<Move> {
+    fn work(&self, delivery: &Delivery, _is_calm: bool, _chance: &mut Rng) -> Vec<Move> {
         vec![delivery.ack()]
     }
     /// Returns the final commands for a node that has these jobs. The operator sends them once the cluster has
@@ -78,10 +78,10 @@ pub trait Play {
         Vec::new()
     }
     /// Checks a delivery before it is recorded.
-    fn judge(&self, court: &Court<'_>, delivery: &Delivery) -> Verdict;
+    fn check(&self, cx: &CheckContext<'_>, delivery: &Delivery) -> Verdict;
     /// Checks one recorded job once the cluster is idle.
-    fn judge_at_rest(&self, court: &Court<'_>, number: usize) -> Verdict {
-        court.must_be_delivered(number, self.queues()[0])
+    fn check_at_rest(&self, cx: &CheckContext<'_>, number: usize) -> Verdict {
+        cx.must_be_delivered(number, self.queues()[0])
     }
 }
 
@@ -239,7 +239,7 @@ impl Book {
 }
 
 /// Everything that a checker can examine.
-pub struct Court<'a> {
+pub struct CheckContext<'a> {
     pub book: &'a Book,
     pub history: &'a History,
     pub plan: &'a Plan,
@@ -250,7 +250,7 @@ pub struct Court<'a> {
 /// The faults that affected the nodes of some jobs, from `since` until now.
 #[derive(Clone, Copy)]
 struct Exposure<'a> {
-    court: &'a Court<'a>,
+    cx: &'a CheckContext<'a>,
     nodes: Nodes,
     since: u64,
 }
@@ -258,18 +258,18 @@ struct Exposure<'a> {
 impl Exposure<'_> {
     /// Counts the faults of these kinds, including those whose aftermath reaches into the period.
     fn faults(&self, kinds: &[Kind]) -> usize {
-        self.court.history.count(kinds, self.nodes, self.since, self.court.now)
+        self.cx.history.count(kinds, self.nodes, self.since, self.cx.now)
     }
 
     /// Whether the faults may have destroyed all replicas of a job. A job has two, or one in a single-node cluster.
     fn may_have_lost(&self) -> bool {
-        let plan = self.court.plan;
+        let plan = self.cx.plan;
         let kills = if is_durable(plan) { 0 } else { self.faults(KILLS) };
         let losses = kills + self.faults(LOSSES);
         // A node that has a new identity or was flushed is briefly alone or without policies. If that happened to all
         // nodes, the policies are lost permanently.
         self.faults(&[Kind::NewId, Kind::Flush, Kind::Forget]) > 0
-            || self.court.ever(&[Kind::NewId, Kind::Flush]) >= plan.nodes
+            || self.cx.ever(&[Kind::NewId, Kind::Flush]) >= plan.nodes
             || (losses > 0 && losses + self.faults(&[Kind::Leave]) >= plan.nodes.min(2))
     }
 
@@ -284,13 +284,13 @@ impl Exposure<'_> {
         if holds || !is_exempt() {
             return demand(holds, promise, what);
         }
-        let faults = self.court.history.between(self.nodes, self.since, self.court.now);
-        self.court.exemptions.borrow_mut().count_fault(promise, faults);
+        let faults = self.cx.history.between(self.nodes, self.since, self.cx.now);
+        self.cx.exemptions.borrow_mut().count_fault(promise, faults);
         Ok(())
     }
 }
 
-impl Court<'_> {
+impl CheckContext<'_> {
     /// Counts the faults of these kinds on any node since the start.
     fn ever(&self, kinds: &[Kind]) -> usize {
         self.history.count(kinds, ALL_NODES, 0, self.now)
@@ -302,7 +302,7 @@ impl Court<'_> {
         let deliveries = entries().flat_map(|entry| &entry.deliveries).chain(delivery);
         let ids = deliveries.filter_map(|delivery| delivery.id.as_bytes().try_into().ok());
         let nodes = self.history.holders(ids.chain(entries().filter_map(|entry| entry.id)));
-        Exposure { court: self, nodes, since: entries().map(|entry| entry.asked_at).min().unwrap_or(0) }
+        Exposure { cx: self, nodes, since: entries().map(|entry| entry.asked_at).min().unwrap_or(0) }
     }
 
     fn must_be_delivered(&self, number: usize, queue: &str) -> Verdict {

@@ -5,8 +5,8 @@
 use disque::engine::JobDetails;
 use disque::types::extras::PREPARED;
 
-use super::super::chance::Chance;
-use super::{About, Book, Court, Delivery, Move, Play, TERMS, Verdict, demand};
+use super::super::rng::Rng;
+use super::{About, Book, CheckContext, Delivery, Move, Play, TERMS, Verdict, demand};
 
 pub struct Prepared;
 
@@ -23,7 +23,7 @@ impl Play for Prepared {
         &["prepared", "prepared.check"]
     }
 
-    fn produce(&self, book: &mut Book, _: &mut Chance, now: u64) -> Move {
+    fn produce(&self, book: &mut Book, _: &mut Rng, now: u64) -> Move {
         book.add(1, now, |number| format!("ADDJOB prepared {number} 2000 {TERMS} PREPARED 10s"))
     }
 
@@ -31,7 +31,7 @@ impl Play for Prepared {
         (!number.is_multiple_of(3)).then(|| outcome(number, id))
     }
 
-    fn work(&self, delivery: &Delivery, _: bool, _: &mut Chance) -> Vec<Move> {
+    fn work(&self, delivery: &Delivery, _: bool, _: &mut Rng) -> Vec<Move> {
         let answer =
             (delivery.queue == "prepared.check").then(|| outcome(delivery.number, &delivery.attribute));
         answer.into_iter().chain([delivery.ack()]).collect()
@@ -48,14 +48,14 @@ impl Play for Prepared {
         undecided.map(|job| outcome(number(job), &job.id.to_string())).collect()
     }
 
-    fn judge(&self, court: &Court<'_>, delivery: &Delivery) -> Verdict {
-        let is_committed = court.book.jobs[delivery.number].commit_sent_at.is_some();
+    fn check(&self, cx: &CheckContext<'_>, delivery: &Delivery) -> Verdict {
+        let is_committed = cx.book.jobs[delivery.number].commit_sent_at.is_some();
         demand(is_committed || delivery.queue != "prepared", "delivered without commit", || {
             format!("job {}", delivery.number)
         })
     }
 
-    fn judge_at_rest(&self, court: &Court<'_>, number: usize) -> Verdict {
-        if number % 2 == 1 { Ok(()) } else { court.must_be_delivered(number, "prepared") }
+    fn check_at_rest(&self, cx: &CheckContext<'_>, number: usize) -> Verdict {
+        if number % 2 == 1 { Ok(()) } else { cx.must_be_delivered(number, "prepared") }
     }
 }

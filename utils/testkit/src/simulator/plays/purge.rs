@@ -2,10 +2,10 @@
 //!
 //! A purge compares wall-clock times, so it guarantees nothing for jobs that were added within the clock skew of it.
 
-use super::super::chance::Chance;
 use super::super::history::ALL_NODES;
 use super::super::plan::{Kind, SECOND};
-use super::{About, Book, Court, Delivery, Entry, Exposure, LOSSES, Move, Play, TERMS, Verdict};
+use super::super::rng::Rng;
+use super::{About, Book, CheckContext, Delivery, Entry, Exposure, LOSSES, Move, Play, TERMS, Verdict};
 
 /// How long a healthy cluster needs until every pair of nodes has compared its policies.
 const SPREADING: u64 = 40 * SECOND;
@@ -13,10 +13,10 @@ const SPREADING: u64 = 40 * SECOND;
 pub struct Purge;
 
 /// Returns the largest possible skew between two nodes' clocks, or `None` once a fault has changed a clock.
-fn skew(court: &Court<'_>) -> Option<u64> {
-    let drift = 2 * court.plan.drift_ppm * court.now / 1_000_000;
-    (court.ever(&[Kind::ClockJump, Kind::Drift, Kind::Freeze]) == 0)
-        .then_some(2 * court.plan.wall_skew + drift + SECOND / 100)
+fn skew(cx: &CheckContext<'_>) -> Option<u64> {
+    let drift = 2 * cx.plan.drift_ppm * cx.now / 1_000_000;
+    (cx.ever(&[Kind::ClockJump, Kind::Drift, Kind::Freeze]) == 0)
+        .then_some(2 * cx.plan.wall_skew + drift + SECOND / 100)
 }
 
 impl Play for Purge {
@@ -24,8 +24,8 @@ impl Play for Purge {
         &["purged"]
     }
 
-    fn produce(&self, book: &mut Book, chance: &mut Chance, now: u64) -> Move {
-        if chance.permille(100) {
+    fn produce(&self, book: &mut Book, rng: &mut Rng, now: u64) -> Move {
+        if rng.permille(100) {
             book.orders.push(Entry { asked_at: now, ..Entry::default() });
             return Move { line: "QPURGE purged".to_owned(), about: About::Order(book.orders.len() - 1) };
         }
@@ -33,23 +33,23 @@ impl Play for Purge {
     }
 
     /// Acknowledges only in the recovery phase, so that during the fault phase only a purge ends a job.
-    fn work(&self, delivery: &Delivery, is_calm: bool, _: &mut Chance) -> Vec<Move> {
+    fn work(&self, delivery: &Delivery, is_calm: bool, _: &mut Rng) -> Vec<Move> {
         is_calm.then(|| delivery.ack()).into_iter().collect()
     }
 
-    fn judge(&self, court: &Court<'_>, delivery: &Delivery) -> Verdict {
-        let (Some(skew), Some(added)) = (skew(court), court.book.jobs[delivery.number].confirmed_at) else {
+    fn check(&self, cx: &CheckContext<'_>, delivery: &Delivery) -> Verdict {
+        let (Some(skew), Some(added)) = (skew(cx), cx.book.jobs[delivery.number].confirmed_at) else {
             return Ok(());
         };
-        let later = court.book.orders.iter().filter(|purge| added + skew < purge.asked_at);
+        let later = cx.book.orders.iter().filter(|purge| added + skew < purge.asked_at);
         let times: Vec<u64> =
             later.filter_map(|purge| purge.confirmed_at).filter(|at| at + SECOND < delivery.sent).collect();
         // A purge is a policy, which any node may have to pass on.
-        let after = |since| Exposure { court, nodes: ALL_NODES, since };
+        let after = |since| Exposure { cx, nodes: ALL_NODES, since };
         let has_spread = |at: &u64| {
             after(*at).faults(&Kind::ALL) == 0
                 || (after(*at).faults(LOSSES) == 0
-                    && court.history.was_whole_for(ALL_NODES, SPREADING, *at, delivery.sent))
+                    && cx.history.was_whole_for(ALL_NODES, SPREADING, *at, delivery.sent))
         };
         after(added).demand(
             times.is_empty(),
@@ -59,14 +59,10 @@ impl Play for Purge {
         )
     }
 
-    fn judge_at_rest(&self, court: &Court<'_>, number: usize) -> Verdict {
-        let Some(skew) = skew(court) else { return Ok(()) };
+    fn check_at_rest(&self, cx: &CheckContext<'_>, number: usize) -> Verdict {
+        let Some(skew) = skew(cx) else { return Ok(()) };
         let is_earlier =
-            |purge: &Entry| purge.confirmed_at.is_some_and(|at| at + skew < court.book.jobs[number].asked_at);
-        if court.book.orders.iter().all(is_earlier) {
-            court.must_be_delivered(number, "purged")
-        } else {
-            Ok(())
-        }
+            |purge: &Entry| purge.confirmed_at.is_some_and(|at| at + skew < cx.book.jobs[number].asked_at);
+        if cx.book.orders.iter().all(is_earlier) { cx.must_be_delivered(number, "purged") } else { Ok(()) }
     }
 }

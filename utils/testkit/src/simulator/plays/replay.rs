@@ -3,9 +3,9 @@
 
 use disque::engine::JobDetails;
 
-use super::super::chance::Chance;
 use super::super::plan::Kind;
-use super::{About, Book, Court, Delivery, Move, Play, TERMS, Verdict};
+use super::super::rng::Rng;
+use super::{About, Book, CheckContext, Delivery, Move, Play, TERMS, Verdict};
 
 pub struct Replay;
 
@@ -22,8 +22,8 @@ impl Play for Replay {
         &["QCONF SET kept keep 300d keep-body yes", "QCONF SET again retry 10 ttl 300d"]
     }
 
-    fn produce(&self, book: &mut Book, chance: &mut Chance, now: u64) -> Move {
-        match chance.below(12) {
+    fn produce(&self, book: &mut Book, rng: &mut Rng, now: u64) -> Move {
+        match rng.below(12) {
             0 => replay(),
             1 => Move { line: "REPLAY kept STOP".to_owned(), about: About::Nothing },
             _ => book.add(1, now, |number| format!("ADDJOB kept {number} 2000 {TERMS}")),
@@ -34,15 +34,15 @@ impl Play for Replay {
         vec![replay()]
     }
 
-    fn judge(&self, court: &Court<'_>, delivery: &Delivery) -> Verdict {
-        court.must_be_one_job(delivery)
+    fn check(&self, cx: &CheckContext<'_>, delivery: &Delivery) -> Verdict {
+        cx.must_be_one_job(delivery)
     }
 
-    fn judge_at_rest(&self, court: &Court<'_>, number: usize) -> Verdict {
+    fn check_at_rest(&self, cx: &CheckContext<'_>, number: usize) -> Verdict {
         let was_kept =
-            court.book.jobs[number].acked.iter().any(|(queue, at)| queue == "kept" && *at < court.plan.storm);
+            cx.book.jobs[number].acked.iter().any(|(queue, at)| queue == "kept" && *at < cx.plan.storm);
         // A replay's range ends at the current time, which excludes some jobs once a clock has been set back.
-        let is_in_range = court.ever(&[Kind::ClockJump]) == 0;
-        court.must_be_delivered(number, if was_kept && is_in_range { "again" } else { "kept" })
+        let is_in_range = cx.ever(&[Kind::ClockJump]) == 0;
+        cx.must_be_delivered(number, if was_kept && is_in_range { "again" } else { "kept" })
     }
 }

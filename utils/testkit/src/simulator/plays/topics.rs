@@ -1,7 +1,7 @@
 //! Topics: each message becomes one job in each bound queue whose filter lets it pass, and none in the others.
 
-use super::super::chance::Chance;
-use super::{Book, Court, Delivery, Move, Play, TERMS, Verdict, demand};
+use super::super::rng::Rng;
+use super::{Book, CheckContext, Delivery, Move, Play, TERMS, Verdict, demand};
 
 pub struct Topics;
 
@@ -15,19 +15,19 @@ impl Play for Topics {
         &["QBIND topic all", "QBIND topic gone", "QBIND topic odd WHERE rest_=_1", "QUNBIND topic gone"]
     }
 
-    fn produce(&self, book: &mut Book, _: &mut Chance, now: u64) -> Move {
+    fn produce(&self, book: &mut Book, _: &mut Rng, now: u64) -> Move {
         book.add(1, now, |number| format!("ADDJOB topic {number} 2000 {TERMS} ATTR rest {}", number % 2))
     }
 
-    fn judge(&self, court: &Court<'_>, delivery: &Delivery) -> Verdict {
+    fn check(&self, cx: &CheckContext<'_>, delivery: &Delivery) -> Verdict {
         let number = delivery.number;
         demand(delivery.queue != "odd" || number % 2 == 1, "filter passed by", || {
             format!("message {number} is not odd")
         })?;
-        court.must_be_one_job(delivery)
+        cx.must_be_one_job(delivery)
     }
 
-    fn judge_at_rest(&self, court: &Court<'_>, number: usize) -> Verdict {
-        self.queues()[..=number % 2].iter().try_for_each(|queue| court.must_be_delivered(number, queue))
+    fn check_at_rest(&self, cx: &CheckContext<'_>, number: usize) -> Verdict {
+        self.queues()[..=number % 2].iter().try_for_each(|queue| cx.must_be_delivered(number, queue))
     }
 }

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use disque::aof::SyncPolicy;
 use disque::internals::COMMANDS as COMMAND_TABLE;
 
-use super::super::chance::Chance;
+use super::super::rng::Rng;
 use super::catalog::{COMMANDS, CONFLICTS, LONG_WAIT, NEEDS, OPTIONS, PLANNED, POLICIES, Role, SINGLE_COPY};
 use super::disruption::Kind;
 use super::scenario::{Action, Clause, Command, FollowUp, Nodes, Scenario, Session, Step};
@@ -61,31 +61,31 @@ fn is_implemented(feature: &str) -> bool {
 }
 
 pub fn generate(seed: u64, selection: &Selection) -> Scenario {
-    let mut chance = Chance::new(seed).split(29);
+    let mut rng = Rng::new(seed).split(29);
     let always = Some(SyncPolicy::Always);
     let scenario = Scenario {
         seed,
-        nodes: chance.pick(&[3, 3, 3, 4, 4, 5, 5, 6, 7]).min(selection.most_nodes.unwrap_or(7).max(3)),
-        aof: chance
+        nodes: rng.pick(&[3, 3, 3, 4, 4, 5, 5, 6, 7]).min(selection.most_nodes.unwrap_or(7).max(3)),
+        aof: rng
             .pick(&[None, always, always, Some(SyncPolicy::EverySecond), Some(SyncPolicy::No)])
             .or(always.filter(|_| selection.spill)),
         spills: selection.spill,
-        node_timeout_ms: chance.pick(&[1000, 2000, 2000, 5000, 15_000]),
-        latency: chance.pick(&[200, 2000, 2000, 20_000]),
-        skew: chance.pick(&[0, 0, 10_000]),
+        node_timeout_ms: rng.pick(&[1000, 2000, 2000, 5000, 15_000]),
+        latency: rng.pick(&[200, 2000, 2000, 20_000]),
+        skew: rng.pick(&[0, 0, 10_000]),
         steps: Vec::new(),
     };
-    let enabled = draw_features(&mut chance, selection, &scenario);
+    let enabled = draw_features(&mut rng, selection, &scenario);
     let mut generator = Generator {
-        duration: chance.between(8000, 30_000),
-        option_rate: chance.pick(&[250, 500, 800]),
-        queues: QUEUES[..chance.between(2, 3) as usize].to_vec(),
-        has_defaults: scenario.node_timeout_ms == 15_000 && chance.permille(500),
+        duration: rng.between(8000, 30_000),
+        option_rate: rng.pick(&[250, 500, 800]),
+        queues: QUEUES[..rng.between(2, 3) as usize].to_vec(),
+        has_defaults: scenario.node_timeout_ms == 15_000 && rng.permille(500),
         is_aimed: selection.is_aimed(seed),
         hosts: scenario.nodes,
         queue: "",
         other: "",
-        chance,
+        rng,
         enabled,
         scenario,
     };
@@ -96,18 +96,18 @@ pub fn generate(seed: u64, selection: &Selection) -> Scenario {
     generator.scenario
 }
 
-fn draw_features(chance: &mut Chance, selection: &Selection, scenario: &Scenario) -> BTreeSet<&'static str> {
+fn draw_features(rng: &mut Rng, selection: &Selection, scenario: &Scenario) -> BTreeSet<&'static str> {
     let aof = scenario.aof;
     let kind_of = |feature: &str| Kind::ALL.iter().copied().find(|kind| kind.name() == feature);
     let named = |list: &[String], feature: &str| list.iter().any(|name| name == feature);
     let share =
-        chance.pick(if selection.is_aimed(scenario.seed) { &[20, 40, 80] } else { &[80, 150, 300, 600] });
-    let routine_share = chance.pick(&[0, 300, 600]) + if selection.routine { 200 } else { 0 };
-    let fault_share = chance.pick(&[0, 100, 200, 400]);
+        rng.pick(if selection.is_aimed(scenario.seed) { &[20, 40, 80] } else { &[80, 150, 300, 600] });
+    let routine_share = rng.pick(&[0, 300, 600]) + if selection.routine { 200 } else { 0 };
+    let fault_share = rng.pick(&[0, 100, 200, 400]);
     let mut enabled = BTreeSet::from([""]);
     for feature in features() {
         // A stream per feature, so that a new row in the catalog leaves the other features of a seed as they are.
-        let mut own = feature.bytes().fold(chance.split(1), |stream, byte| stream.split(u64::from(byte)));
+        let mut own = feature.bytes().fold(rng.split(1), |stream, byte| stream.split(u64::from(byte)));
         let drawn = own.permille(match kind_of(feature) {
             Some(kind) if kind.is_routine() => routine_share,
             Some(_) => fault_share,
@@ -137,7 +137,7 @@ fn draw_features(chance: &mut Chance, selection: &Selection, scenario: &Scenario
     let faults = Kind::ALL.iter().filter(|kind| !kind.is_routine()).map(|kind| kind.name());
     let faults: Vec<&str> = faults.filter(is_possible).collect();
     if selection.only.is_none() && !faults.is_empty() && !faults.iter().any(|fault| enabled.contains(fault)) {
-        enabled.insert(chance.pick(&faults));
+        enabled.insert(rng.pick(&faults));
     }
     if Kind::ALL.iter().any(|kind| kind.loses_data(aof) && enabled.contains(kind.name())) {
         enabled.retain(|feature| !SINGLE_COPY.contains(feature));
@@ -146,7 +146,7 @@ fn draw_features(chance: &mut Chance, selection: &Selection, scenario: &Scenario
 }
 
 struct Generator {
-    chance: Chance,
+    rng: Rng,
     scenario: Scenario,
     enabled: BTreeSet<&'static str>,
     /// The duration of the load, in milliseconds.
@@ -172,29 +172,29 @@ impl Generator {
             Action::Client(_) => None,
         });
         let spans: Vec<(u64, u64)> = spans.collect();
-        let is_at_edge = self.is_aimed && self.chance.permille(500);
-        if spans.is_empty() || !is_at_edge && self.chance.permille(750) {
-            return LOAD_AT + self.chance.below(self.duration);
+        let is_at_edge = self.is_aimed && self.rng.permille(500);
+        if spans.is_empty() || !is_at_edge && self.rng.permille(750) {
+            return LOAD_AT + self.rng.below(self.duration);
         }
-        let (start, lasts) = self.chance.pick(&spans);
+        let (start, lasts) = self.rng.pick(&spans);
         let at = if is_at_edge {
             self.time_at_edge(start, lasts)
         } else {
-            start - 500 + self.chance.below(lasts.min(3000) + 1000)
+            start - 500 + self.rng.below(lasts.min(3000) + 1000)
         };
         at.max(LOAD_AT)
     }
 
     /// Draws a time within a few round trips of the start or the end of a disruption, or of a timeout that fires during it.
     fn time_at_edge(&mut self, start: u64, lasts: u64) -> u64 {
-        let timeout = self.chance.pick(&[500, 1000, 2000, 3000, self.scenario.node_timeout_ms]);
-        let edge = start + self.chance.pick(&[0, 0, lasts, timeout.min(lasts)]);
-        let distance = self.chance.spread(1, 30 + 4 * self.scenario.latency / 1000) - 1;
-        if self.chance.permille(600) { edge - distance } else { edge + distance }
+        let timeout = self.rng.pick(&[500, 1000, 2000, 3000, self.scenario.node_timeout_ms]);
+        let edge = start + self.rng.pick(&[0, 0, lasts, timeout.min(lasts)]);
+        let distance = self.rng.spread(1, 30 + 4 * self.scenario.latency / 1000) - 1;
+        if self.rng.permille(600) { edge - distance } else { edge + distance }
     }
 
     fn node(&mut self) -> usize {
-        self.chance.below(self.hosts as u64) as usize
+        self.rng.below(self.hosts as u64) as usize
     }
 
     fn push(&mut self, at_ms: u64, node: usize, action: Action) {
@@ -209,22 +209,22 @@ impl Generator {
         }
         let faults: Vec<Kind> = kinds.iter().copied().filter(|kind| !kind.is_routine()).collect();
         let (mut at, mut node) = (self.time(), self.node());
-        for number in 0..self.chance.between(1, if self.is_aimed { 3 } else { 6 }) {
+        for number in 0..self.rng.between(1, if self.is_aimed { 3 } else { 6 }) {
             // A run that may have faults has at least one.
-            let kind = self.chance.pick(if number == 0 && !faults.is_empty() { &faults } else { &kinds });
+            let kind = self.rng.pick(if number == 0 && !faults.is_empty() { &faults } else { &kinds });
             // Faults that overlap at one node are the hard cases.
-            (at, node) = if self.chance.permille(300) {
-                let is_elsewhere = kind.is_crash() && self.chance.permille(500);
-                (at + self.chance.spread(1, 2000), if is_elsewhere { self.node() } else { node })
+            (at, node) = if self.rng.permille(300) {
+                let is_elsewhere = kind.is_crash() && self.rng.permille(500);
+                (at + self.rng.spread(1, 2000), if is_elsewhere { self.node() } else { node })
             } else {
                 (self.time(), self.node())
             };
-            let lasts_ms = self.chance.spread(100, if kind.is_routine() { 4000 } else { 12_000 });
+            let lasts_ms = self.rng.spread(100, if kind.is_routine() { 4000 } else { 12_000 });
             let action = Action::Disrupt { kind, lasts_ms, others: self.other_nodes(kind, node) };
             match kind {
                 Kind::Join if self.hosts < MOST_HOSTS => self.join(at, action),
                 Kind::Join => {}
-                Kind::Restart | Kind::Drain if self.chance.permille(250) => {
+                Kind::Restart | Kind::Drain if self.rng.permille(250) => {
                     (0..self.hosts).for_each(|node| self.push(at, node, action.clone()));
                 }
                 _ => self.push(at, node, action),
@@ -235,7 +235,7 @@ impl Generator {
     /// Draws the further nodes that a disruption of `node` names. A fault of the network always cuts or slows some link.
     fn other_nodes(&mut self, kind: Kind, node: usize) -> Nodes {
         let candidates: Nodes = ((1 << self.hosts) - 1) & !(1 << node);
-        let some = self.chance.below(1 << self.hosts) as Nodes & candidates;
+        let some = self.rng.below(1 << self.hosts) as Nodes & candidates;
         let neighbour = 1 << ((node + 1) % self.hosts);
         match kind {
             Kind::OneWay | Kind::LinkReset | Kind::Latency => {
@@ -246,7 +246,7 @@ impl Generator {
                 }
             }
             Kind::Partition if some == candidates => 0,
-            Kind::Partition | Kind::MemoryHigh if self.chance.permille(500) => some,
+            Kind::Partition | Kind::MemoryHigh if self.rng.permille(500) => some,
             _ => 0,
         }
     }
@@ -270,7 +270,7 @@ impl Generator {
             .iter()
             .any(|kind| kind.loses_data(self.scenario.aof) && self.enabled.contains(kind.name()));
         for template in templates {
-            for round in 0..self.chance.pick(&[1, 1, 2, 3]) {
+            for round in 0..self.rng.pick(&[1, 1, 2, 3]) {
                 self.choose_queues();
                 let template = if loses_data {
                     template.replace("replicate {1|", "replicate {")
@@ -278,17 +278,17 @@ impl Generator {
                     template.clone()
                 };
                 let command = self.command(&template);
-                let is_early = self.chance.permille(if round == 0 { 850 } else { 400 });
-                let at = if is_early { CONFIGURE_AT + self.chance.below(200) } else { self.time() };
-                let node = self.chance.below(self.scenario.nodes as u64) as usize;
+                let is_early = self.rng.permille(if round == 0 { 850 } else { 400 });
+                let at = if is_early { CONFIGURE_AT + self.rng.below(200) } else { self.time() };
+                let node = self.rng.below(self.scenario.nodes as u64) as usize;
                 self.push(at, node, Action::Client(Session::once(command)));
             }
         }
     }
 
     fn load(&mut self) {
-        let producers = self.chance.spread(8, 40);
-        let consumers = self.chance.spread(3, 30);
+        let producers = self.rng.spread(8, 40);
+        let consumers = self.rng.spread(3, 30);
         let operators = (self.templates(Role::Operate).len() as u64 * 2).min(12);
         let inspectors = self.templates(Role::Inspect).len() as u64;
         for (role, count) in [
@@ -300,15 +300,14 @@ impl Generator {
             let (mut at, mut node) = (self.time(), self.node());
             for _ in 0..count {
                 // Some commands follow each other closely, so that they race.
-                at =
-                    if self.chance.permille(300) { at + self.chance.spread(1, 500) - 1 } else { self.time() };
+                at = if self.rng.permille(300) { at + self.rng.spread(1, 500) - 1 } else { self.time() };
                 let session = match role {
                     Role::Produce => self.producer(),
                     Role::Consume => self.worker(),
                     _ => self.operator(role),
                 };
                 // An operator who repeats a command does so at the same node.
-                node = if role == Role::Operate && self.chance.permille(500) { node } else { self.node() };
+                node = if role == Role::Operate && self.rng.permille(500) { node } else { self.node() };
                 self.push(at, node, Action::Client(session));
             }
         }
@@ -317,17 +316,17 @@ impl Generator {
     fn producer(&mut self) -> Session {
         self.choose_queues();
         let mut session = Session::once(self.draw(Role::Produce).expect("ADDJOB is always enabled"));
-        if self.chance.permille(120) {
-            session.connections = self.chance.between(2, 8) as u32;
+        if self.rng.permille(120) {
+            session.connections = self.rng.between(2, 8) as u32;
         }
         if session.command.words().any(|word| word == "PREPARED") {
             let answers: [&[&str]; 5] =
                 [&[], &["CANCEL"], &["ENQUEUE"], &["ENQUEUE"], &["ENQUEUE", "ENQUEUE"]];
-            for answer in self.chance.pick(&answers) {
+            for answer in self.rng.pick(&answers) {
                 let next = self.follow_up(Command::of(&format!("{answer} $job")), 4000, 200);
                 session.follow_ups.push(next);
             }
-        } else if self.chance.permille(300)
+        } else if self.rng.permille(300)
             && let Some(command) = self.draw(Role::AfterAdd)
         {
             let next = self.follow_up(command, 6000, 300);
@@ -339,25 +338,25 @@ impl Generator {
     fn worker(&mut self) -> Session {
         self.choose_queues();
         let template = self.template(Role::Consume).expect("GETJOB is always enabled");
-        let subscribes = self.enabled.contains("QBIND") && self.chance.permille(400);
+        let subscribes = self.enabled.contains("QBIND") && self.rng.permille(400);
         let command = self.command(&if subscribes {
             template.replace("FROM <queue> ", "FROM sub <queue> ")
         } else {
             template.into()
         });
-        let mut session = Session { rounds: self.chance.spread(1, 12) as u32, ..Session::once(command) };
+        let mut session = Session { rounds: self.rng.spread(1, 12) as u32, ..Session::once(command) };
         if session.command.words().any(|word| word == LONG_WAIT) {
             session.rounds = session.rounds.min(2);
         }
-        let slowest = self.chance.pick(&[50, 800, 800, 6000]);
-        for _ in 0..self.chance.below(3) {
+        let slowest = self.rng.pick(&[50, 800, 800, 6000]);
+        for _ in 0..self.rng.below(3) {
             if let Some(command) = self.draw(Role::Working) {
                 let next = self.follow_up(command, slowest, 120);
                 session.follow_ups.push(next);
             }
         }
         // The remaining workers crash without finishing their job.
-        if self.chance.permille(920) {
+        if self.rng.permille(920) {
             let command = self.draw(Role::Finish).expect("ACKJOB is always enabled");
             let next = self.follow_up(command, slowest, 120);
             session.follow_ups.push(next);
@@ -376,7 +375,7 @@ impl Generator {
         let words: Vec<&str> = session.command.words().collect();
         if words[0] == "PAUSE" && words[2] != "state" && !words.contains(&"FOR") {
             let resume = format!("PAUSE {} none {}", words[1], words.get(3).unwrap_or(&""));
-            let after_ms = self.chance.spread(500, 10_000);
+            let after_ms = self.rng.spread(500, 10_000);
             session.follow_ups.push(FollowUp {
                 after_ms,
                 node: None,
@@ -388,20 +387,17 @@ impl Generator {
 
     /// Draws a follow-up's delay and node. It goes to a random node in `elsewhere` of 1,000 cases.
     fn follow_up(&mut self, command: Command, latest_ms: u64, elsewhere: u64) -> FollowUp {
-        let node = self.chance.permille(elsewhere).then(|| self.node());
-        let after_ms = if self.chance.permille(500) {
-            self.chance.spread(1, latest_ms)
-        } else {
-            self.chance.below(latest_ms)
-        };
+        let node = self.rng.permille(elsewhere).then(|| self.node());
+        let after_ms =
+            if self.rng.permille(500) { self.rng.spread(1, latest_ms) } else { self.rng.below(latest_ms) };
         FollowUp { after_ms, node, command }
     }
 
     /// Draws the two queues of the next step. At least half of all steps use the first queue.
     fn choose_queues(&mut self) {
         let count = self.queues.len() as u64;
-        let first = if self.chance.permille(500) { 0 } else { self.chance.below(count) };
-        let second = (first + self.chance.between(1, count - 1)) % count;
+        let first = if self.rng.permille(500) { 0 } else { self.rng.below(count) };
+        let second = (first + self.rng.between(1, count - 1)) % count;
         (self.queue, self.other) = (self.queues[first as usize], self.queues[second as usize]);
     }
 
@@ -411,7 +407,7 @@ impl Generator {
 
     fn template(&mut self, role: Role) -> Option<&'static str> {
         let templates = self.templates(role);
-        (!templates.is_empty()).then(|| self.chance.pick(&templates))
+        (!templates.is_empty()).then(|| self.rng.pick(&templates))
     }
 
     fn draw(&mut self, role: Role) -> Option<Command> {
@@ -434,7 +430,7 @@ impl Generator {
         let mut rows: Vec<_> =
             OPTIONS.iter().filter(|row| row.1 == name && self.enabled.contains(row.0)).collect();
         while !rows.is_empty() {
-            let (feature, _, template) = *rows.swap_remove(self.chance.below(rows.len() as u64) as usize);
+            let (feature, _, template) = *rows.swap_remove(self.rng.below(rows.len() as u64) as usize);
             let rate = match feature {
                 "" if self.has_defaults && template.starts_with("RETRY") => 0,
                 "" => 850,
@@ -451,7 +447,7 @@ impl Generator {
             });
             // A batch with a key is refused, which needs no frequent test.
             let is_refused = text.starts_with("DEDUP") && command.words().next() == Some("ADDJOBS");
-            if self.chance.permille(if is_refused { 30 } else { rate }) && !conflicts {
+            if self.rng.permille(if is_refused { 30 } else { rate }) && !conflicts {
                 command.0.push(Clause { text, optional: true });
             }
         }
@@ -460,11 +456,10 @@ impl Generator {
     fn expand(&mut self, template: &str) -> String {
         let mut text = String::new();
         for (index, part) in template.split(['{', '}']).enumerate() {
-            text +=
-                if index % 2 == 1 { self.chance.pick(&part.split('|').collect::<Vec<_>>()) } else { part };
+            text += if index % 2 == 1 { self.rng.pick(&part.split('|').collect::<Vec<_>>()) } else { part };
         }
-        let name = if self.queue.starts_with("m.") && self.chance.permille(300) { "m.*" } else { self.queue };
-        let target = if self.enabled.contains("QBIND") && self.chance.permille(350) { "sub" } else { name };
+        let name = if self.queue.starts_with("m.") && self.rng.permille(300) { "m.*" } else { self.queue };
+        let target = if self.enabled.contains("QBIND") && self.rng.permille(350) { "sub" } else { name };
         for (placeholder, value) in
             [("<queue>", self.queue), ("<other>", self.other), ("<name>", name), ("<target>", target)]
         {

@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
 
-use super::super::chance::Chance;
+use super::super::rng::Rng;
 use super::history::{Call, History, Job, Reply, Sample};
 use super::model;
 use super::{MS, SECOND};
@@ -193,18 +193,18 @@ pub struct Scores(pub BTreeMap<Defect, Score>);
 impl Scores {
     /// Injects each defect into up to `jobs` random jobs of a clean history, one at a time, and scores the model.
     pub fn add(&mut self, clean: &History, seed: u64, defects: &[Defect], jobs: usize) {
-        let mut chance = Chance::new(seed);
+        let mut rng = Rng::new(seed);
         for defect in defects {
             let place = |(index, job)| Some((index, defect.place(clean, job)?));
             let mut places: Vec<(usize, u64)> = clean.jobs.iter().enumerate().filter_map(place).collect();
             for _ in 0..jobs.min(places.len()) {
-                let (index, at) = places.swap_remove(chance.below(places.len() as u64) as usize);
+                let (index, at) = places.swap_remove(rng.below(places.len() as u64) as usize);
                 let mut history = clean.clone();
                 defect.plant(
                     &mut history,
                     index,
                     at,
-                    chance.pick(&clean.calls.iter().map(|call| call.node).collect::<Vec<_>>()),
+                    rng.pick(&clean.calls.iter().map(|call| call.node).collect::<Vec<_>>()),
                 );
                 let body = Some(&clean.jobs[index].body);
                 let is_caught = model::check(&history).0.iter().any(|found| {

@@ -8,7 +8,7 @@ use super::{Model, Tracked};
 
 impl<'a> Model<'a> {
     pub(super) fn check_barriers(&self) {
-        let members = || self.jobs.iter().filter(|job| self.has_known_place(job));
+        let members = || self.jobs.iter().filter(|job| self.has_known_sequence_number(job));
         for barrier in members().filter(|job| self.is_barrier(job)) {
             let Some(at) = barrier.deliveries.first().map(|delivery| delivery.at) else { continue };
             let family = self.family(barrier);
@@ -37,7 +37,7 @@ impl<'a> Model<'a> {
     }
 
     /// Whether the job got its sequence number in a group between its producer's request and the reply.
-    fn has_known_place(&self, job: &Tracked<'a>) -> bool {
+    fn has_known_sequence_number(&self, job: &Tracked<'a>) -> bool {
         let family = self.family(job);
         job.group.is_some()
             && job.is_first_hand()

@@ -26,7 +26,7 @@ impl<'a> Model<'a> {
         let expired = (is_cut_short || self.is_barrier(job) || policy("dead-expired").may_be(&["yes"]))
             .then(|| job.expires.saturating_sub(SKEW));
         // Its next attempt would fall after its TTL.
-        let pause = self.longest_pause(job, by);
+        let pause = self.longest_backoff(job, by);
         let too_late = job.deliveries.iter().find(|delivery| {
             let renewed = job
                 .effective(&["WORKING", "NACK"])
@@ -60,7 +60,7 @@ impl<'a> Model<'a> {
         values.into_iter().map(|value| value.and_then(range)).collect()
     }
 
-    fn longest_pause(&self, job: &Tracked<'a>, by: u64) -> u64 {
+    fn longest_backoff(&self, job: &Tracked<'a>, by: u64) -> u64 {
         let by_policy = self
             .backoffs(job, job.born(), by)
             .into_iter()
@@ -90,7 +90,7 @@ impl<'a> Model<'a> {
         let in_backoff = self.last_nack(job).is_some_and(|nack| {
             let is_limited =
                 self.policies.values(&job.queue, "max-deliveries", nack.sent, nack.sent).highest().is_some();
-            is_limited && nack.sent + self.shortest_pause(job, nack) > job.expires + SKEW
+            is_limited && nack.sent + self.shortest_backoff(job, nack) > job.expires + SKEW
         });
         ((by_policy || self.is_barrier(job)) && (job.retry > 0 || job.deliveries.is_empty()))
             || (in_backoff && job.retry > 0)
@@ -103,7 +103,7 @@ impl<'a> Model<'a> {
             .find(|call| call.after == Some(last.number) && call.reply() == Some(&Reply::Int(1)))
     }
 
-    pub(super) fn shortest_pause(&self, job: &Tracked<'a>, nack: &Call) -> u64 {
+    pub(super) fn shortest_backoff(&self, job: &Tracked<'a>, nack: &Call) -> u64 {
         let by_policy = self
             .backoffs(job, nack.sent, nack.sent)
             .into_iter()

@@ -161,7 +161,7 @@ impl<'a> Model<'a> {
         }
         let may_be_bound = job.origins.is_empty() || job.origins.iter().any(|entry| entry.fanned_out);
         // topics.md: a dead letter without room "is queued in the topic itself after ten minutes, or in its last eleven seconds".
-        let has_waited = self.may_wait_for_room(job)
+        let has_waited = self.may_wait_for_capacity(job)
             && at + SKEW >= (job.born() + 600 * SECOND).min(job.expires.saturating_sub(11 * SECOND));
         if !may_be_bound
             && !has_waited
@@ -336,7 +336,7 @@ impl<'a> Model<'a> {
             && nack.sent + PROPAGATION < lease_end
             && !nack.has("DEAD")
             && !is_renewed
-            && second.at + SKEW < nack.sent + self.shortest_pause(job, nack)
+            && second.at + SKEW < nack.sent + self.shortest_backoff(job, nack)
         {
             self.blame(
                 "backoff-cut-short",

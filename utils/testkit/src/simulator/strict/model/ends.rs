@@ -126,7 +126,7 @@ impl<'a> Model<'a> {
             let routes = self.policies.routes(queue, &job.attributes, from, at);
             let is_settled = |queue: &&str| {
                 self.has_landed(job.family, queue, (from, at), Some(job))
-                    || self.drops_letters(queue, from, at)
+                    || self.drops_dead_letters(queue, from, at)
             };
             self.has_arrived(job.family, queue, (from, at), Some(job))
                 || (routes.may_be_topic && routes.must.iter().all(is_settled))
@@ -219,7 +219,7 @@ impl<'a> Model<'a> {
         // A dead letter is not dead-lettered again, so `overflow dead` drops it.
         let is_letter = source.is_some_and(|source| source.dead_from.is_some());
         is_in(queue)
-            || (is_letter && self.drops_letters(queue, from, to))
+            || (is_letter && self.drops_dead_letters(queue, from, to))
             || (limits_apply && overflows(&["drop-oldest", "drop-newest", "drop-expiring"]))
             || (limits_apply
                 && overflows(&["dead"])
@@ -230,7 +230,7 @@ impl<'a> Model<'a> {
             || self.is_purged(queue, family, from, to)
     }
 
-    fn drops_letters(&self, queue: &str, from: u64, to: u64) -> bool {
+    fn drops_dead_letters(&self, queue: &str, from: u64, to: u64) -> bool {
         self.has_own_limit(queue, from, to) && self.may_overflow(queue, from, to, &["dead"])
     }
 

@@ -221,7 +221,7 @@ impl<'a> Model<'a> {
 
     /// Whether a dead letter may be waiting for a quota. topics.md: dead letters fan out "once memory, disk and quotas
     /// have room".
-    pub(super) fn may_wait_for_room(&self, job: &Tracked<'a>) -> bool {
+    pub(super) fn may_wait_for_capacity(&self, job: &Tracked<'a>) -> bool {
         let has_quota = |field| self.policies.values(&job.queue, field, 0, job.born()).may_be_on();
         job.dead_from.is_some() && ["tenant-max-jobs", "tenant-max-bytes"].into_iter().any(has_quota)
     }
@@ -247,7 +247,7 @@ impl<'a> Model<'a> {
                 && (has_left || job.replicate == 1 && (at..=at + SKEW).contains(&job.gone()));
             is_later && (is_bound || (next.queue == job.queue && next.id != job.id && !next.was_queued()))
         };
-        let may_wait = self.may_wait_for_room(job);
+        let may_wait = self.may_wait_for_capacity(job);
         let is_next_letter =
             |next: &Tracked<'_>| next.index > job.index && next.queue == job.queue && !job.was_queued();
         // Jobs fan out "even at a node that has not received the binding yet", such as one that is cut off while it joins.

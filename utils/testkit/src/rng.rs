@@ -3,17 +3,17 @@
 /// A stream of random numbers (SplitMix64). Streams for different purposes are split off, so that one more draw
 /// for one purpose does not change all others.
 #[derive(Clone, Debug)]
-pub struct Chance(u64);
+pub struct Rng(u64);
 
-impl Chance {
-    pub fn new(seed: u64) -> Chance {
-        Chance(seed)
+impl Rng {
+    pub fn new(seed: u64) -> Rng {
+        Rng(seed)
     }
 
     /// Derives an independent stream for the purpose with this number.
-    pub fn split(&self, purpose: u64) -> Chance {
-        let mut seed = Chance(self.0 ^ purpose.wrapping_mul(0xd6e8_feb8_6659_fd93));
-        Chance(seed.next())
+    pub fn split(&self, purpose: u64) -> Rng {
+        let mut seed = Rng(self.0 ^ purpose.wrapping_mul(0xd6e8_feb8_6659_fd93));
+        Rng(seed.next())
     }
 
     pub fn next(&mut self) -> u64 {
