@@ -49,6 +49,13 @@ fn recorded(name: &str) -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/compat/vectors").join(name)
 }
 
+/// Waits until the node has `expected` jobs. The recorded files also hold a job whose TTL has ended, which a timer
+/// removes just after the start.
+fn await_recorded_jobs(client: &mut Connection, expected: u64) {
+    wait_until("the expired job is removed", || info_number(client, "registered_jobs") <= expected);
+    assert_eq!(info_number(client, "registered_jobs"), expected);
+}
+
 #[test]
 fn what_was_answered_survives_the_end_of_the_process() {
     for fsync in FSYNC {
@@ -259,7 +266,7 @@ fn a_file_of_rc1_is_loaded_and_converted_by_the_next_rewrite() {
     fs::copy(recorded("nodes.conf"), dir.path().join("nodes.conf")).expect("it can be copied");
     let server = start(dir.path(), "");
     let mut client = server.connect();
-    assert_eq!(info(&mut client, "registered_jobs"), "7");
+    await_recorded_jobs(&mut client, 7);
     for queue in ["emails", "later", "from"] {
         assert_eq!(
             client.run(&format!("QLEN {queue}")),
@@ -289,7 +296,7 @@ fn a_controlled_restart_queues_what_was_queued_and_only_once() {
     fs::write(&conf, "aof-enqueue-jobs-once yes\n").expect("it can be written");
     let server = launch(dir.path(), |port| words(&format!("disque.conf --port {port} --bind 127.0.0.1")));
     let mut client = server.connect();
-    assert_eq!(info(&mut client, "registered_jobs"), "8");
+    await_recorded_jobs(&mut client, 8);
     assert_eq!(client.run("QLEN emails"), Value::Int(3));
     client.send(&["QLEN", "retry me"]);
     assert_eq!(client.reply(), Value::Int(1));
@@ -382,12 +389,12 @@ fn files_that_cannot_be_used_are_refused_by_name() {
 #[test]
 fn a_cut_file_of_rc1_is_cut_where_rc1_cuts_it() {
     for (name, size, jobs) in
-        [("appendonly-truncated.aof", 2187, "7"), ("appendonly-truncated-header.aof", 2352, "8")]
+        [("appendonly-truncated.aof", 2187, 7), ("appendonly-truncated-header.aof", 2352, 8)]
     {
         let dir = Scratch::new();
         fs::copy(recorded(name), dir.path().join("disque.aof")).expect("it can be copied");
         let server = start(dir.path(), "");
-        assert_eq!(info(&mut server.connect(), "registered_jobs"), jobs, "{name}");
+        await_recorded_jobs(&mut server.connect(), jobs);
         assert_eq!(fs::metadata(dir.path().join("disque.aof")).expect("it is there").len(), size);
     }
 }
