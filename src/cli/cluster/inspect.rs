@@ -20,6 +20,10 @@ const COUNTING_TIMEOUT: Duration = Duration::from_secs(3);
 /// Compares the views of all nodes that can be found from one.
 pub(super) fn check(cluster: &Cluster, address: Option<&String>) -> Result<Exit, Fault> {
     let (mut nodes, missing) = node::all(cluster, cluster.node(address)?);
+    if !missing.is_empty() {
+        // Waiting for a frozen node takes seconds, during which the others begin to report it.
+        nodes.iter_mut().try_for_each(Node::look)?;
+    }
     let faults = find_faults(&mut nodes, &missing)?;
     let mut stdout = io::stdout().lock();
     let noted = nodes.iter().flat_map(Node::conditions).filter(Condition::is_note).map(|found| found.text());
