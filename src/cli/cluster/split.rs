@@ -9,7 +9,13 @@ use crate::types::counted;
 
 /// Splits the cluster into the named nodes and the rest. It can be run again after a failure, and then resumes.
 pub(super) fn split(cluster: &Cluster, words: &[String]) -> Result<Exit, Fault> {
-    let named = words.iter().map(|word| cluster.node(Some(word))).collect::<Result<Vec<_>, _>>()?;
+    let mut named: Vec<Node> = Vec::new();
+    for word in words {
+        let node = cluster.node(Some(word))?;
+        if named.iter().all(|earlier| earlier.id != node.id) {
+            named.push(node);
+        }
+    }
     let side: Vec<String> = named.iter().map(|node| node.id.clone()).collect();
     let nodes = reachable(cluster, named)?;
     let (mut first, mut second): (Vec<Node>, Vec<Node>) =
