@@ -10,6 +10,7 @@ use crate::cli::Exit;
 use crate::cli::cluster::Fault;
 use crate::cli::pace::Pace;
 use crate::client::session::{Session, Target};
+use crate::resp::Reply;
 use crate::types::counted;
 
 /// Between two PINGs.
@@ -30,9 +31,13 @@ pub(super) fn run(target: Target, pace: &mut Pace, as_json: bool) -> Result<Exit
     while reports != Some(0) && !pace.is_stopped() {
         let begin = Instant::now();
         let reply = session.ask_within(&["PING"], PATIENCE);
-        reply.map_err(|lost| {
+        let reply = reply.map_err(|lost| {
             Fault::Unreachable(format!("Connection to {} lost: {lost}", session.address()))
         })?;
+        if let Reply::Error(text) = reply {
+            let text = String::from_utf8_lossy(&text);
+            return Err(Fault::Refused(format!("{} refused: {text}", session.address())));
+        }
         // Up to a microsecond counts as one.
         all.saturating_record((begin.elapsed().as_micros() as u64).max(1));
         if Instant::now() >= next_report {
