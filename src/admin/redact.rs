@@ -30,8 +30,11 @@ where
     })
 }
 
-/// Parameters whose values nobody may see.
-const SECRET_PARAMETERS: [&[u8]; 2] = [b"requirepass", b"cluster-secret"];
+/// Whether nobody may see the value of this parameter. Parts of the name are enough, since it may be misspelled.
+fn names_secret(parameter: &[u8]) -> bool {
+    let name = String::from_utf8_lossy(parameter).to_ascii_lowercase();
+    !name.ends_with("-file") && (name.contains("pass") || name.contains("secret"))
+}
 
 /// The subcommands of ACL whose arguments are no secrets. Any other may be a misspelled SETUSER.
 const OPEN_ACL_WORDS: [&[u8]; 5] = [b"getuser", b"deluser", b"cat", b"log", b"genpass"];
@@ -77,7 +80,7 @@ fn look(expected: Next, arg: &[u8]) -> (bool, Next) {
         Next::ConfigWord if arg.eq_ignore_ascii_case(b"set") => (true, Next::ConfigSetWord),
         Next::ConfigWord if arg.eq_ignore_ascii_case(b"get") => (true, Next::Open),
         Next::AclWord | Next::ConfigWord => (true, Next::Secrets),
-        Next::ConfigSetWord if is_among(arg, &SECRET_PARAMETERS) => (true, Next::Secrets),
+        Next::ConfigSetWord if names_secret(arg) => (true, Next::Secrets),
         Next::ConfigSetWord => (true, Next::ConfigSetWord),
     }
 }
@@ -126,6 +129,7 @@ mod tests {
             ("hello", "HELLO 3 AUTH pw", "HELLO 3 AUTH *"),
             ("hello", "HELLO 3 AUTH u pw pw", "HELLO 3 AUTH * * *"),
             ("config", "CONFIG SET requirepass my pass word", "CONFIG SET requirepass * * *"),
+            ("config", "CONFIG SET requirpass pw", "CONFIG SET requirpass *"),
             ("config", "CONFIG SET loglevel requirepass pw", "CONFIG SET loglevel requirepass *"),
         ] {
             assert_eq!(shown(command, sent), expected);
