@@ -248,7 +248,7 @@ impl App {
         let (mut found, mut search) = (Jobs::default(), Some(search));
         for scope in scopes {
             search.iter_mut().for_each(|search| search.queue.clone_from(&scope));
-            (found.sources, found.now) = self
+            let (sources, now) = self
                 .scan_nodes(0, &mut search, |_, mut page, search| {
                     // Filter here, because nodes do not check permissions, and older releases ignore the queue of
                     // completion records.
@@ -260,6 +260,11 @@ impl App {
                     found.merge(page, search.as_mut().expect("the scan keeps the search"));
                 })
                 .await?;
+            found.now = now;
+            // A node that was silent for any scope is missing from the result.
+            if sources.silent >= found.sources.silent {
+                found.sources = sources;
+            }
         }
         Ok(found)
     }
