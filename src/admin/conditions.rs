@@ -19,13 +19,14 @@ pub(crate) enum ConditionCode {
     RewriteFailing,
     SpillFailing,
     PeerLagging,
+    PeerUnstable,
     PeerFailed,
     PeerReplaced,
     UnderReplicated,
 }
 
 impl ConditionCode {
-    pub(crate) const ALL: [ConditionCode; 12] = [
+    pub(crate) const ALL: [ConditionCode; 13] = [
         ConditionCode::Removed,
         ConditionCode::MemoryFull,
         ConditionCode::RefusingReplicas,
@@ -35,6 +36,7 @@ impl ConditionCode {
         ConditionCode::RewriteFailing,
         ConditionCode::SpillFailing,
         ConditionCode::PeerLagging,
+        ConditionCode::PeerUnstable,
         ConditionCode::PeerFailed,
         ConditionCode::PeerReplaced,
         ConditionCode::UnderReplicated,
@@ -52,6 +54,7 @@ impl ConditionCode {
             ConditionCode::RewriteFailing => "rewrite-failing",
             ConditionCode::SpillFailing => "spill-failing",
             ConditionCode::PeerLagging => "peer-lagging",
+            ConditionCode::PeerUnstable => "peer-unstable",
             ConditionCode::PeerFailed => "peer-failed",
             ConditionCode::PeerReplaced => "peer-replaced",
             ConditionCode::UnderReplicated => "under-replicated",

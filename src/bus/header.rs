@@ -112,6 +112,8 @@ impl Features {
     pub(crate) const BODY_REFERENCES: Features = Features(1 << 23);
     /// Reports silent members, and moves their coordinators before the node timeout.
     pub(crate) const SILENCE: Features = Features(1 << 24);
+    /// Coordinates no queues for now, because it has crashed repeatedly.
+    pub(crate) const UNSTABLE: Features = Features(1 << 25);
     /// Evaluates the extended criteria of job searches, and reports failure groups and the activity of queues.
     pub(crate) const CRITERIA: Features = Features(1 << 28);
     /// Sends several jobs for one `GETJOB NOHANG COUNT`.

@@ -13,7 +13,7 @@ use crate::types::{JobDurations, MemoryParts, NodeId};
 #[derive(Clone, Copy)]
 pub struct Monitoring<'a>(pub(super) &'a Local, pub(super) &'a Replicator);
 
-/// A member that has failed, was replaced, or is lagging.
+/// A member that has failed, was replaced, is lagging or is in a crash loop.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct TroubledPeer {
@@ -35,6 +35,8 @@ pub enum PeerTrouble {
     Replaced,
     /// It answers too late, or confirms replicas too late.
     Lagging,
+    /// It has crashed repeatedly, and has not stayed up for long yet.
+    Unstable,
 }
 
 impl Monitoring<'_> {
@@ -84,15 +86,17 @@ impl Monitoring<'_> {
     pub fn troubled_peers(self) -> Vec<TroubledPeer> {
         let nodes = &self.0.nodes;
         let failed = nodes.members().without(nodes.trusted()).union(nodes.exited(self.0.store.now));
+        let unstable = nodes.unstable_members();
         let describe = |node| {
             let trouble = match failed.contains(node) {
                 true if nodes.replaced().contains(node) => PeerTrouble::Replaced,
                 true => PeerTrouble::Failed,
+                false if unstable.contains(node) => PeerTrouble::Unstable,
                 false => PeerTrouble::Lagging,
             };
             TroubledPeer { id: nodes.id(node), name: nodes.name(node), trouble }
         };
-        failed.union(nodes.avoided()).iter().map(describe).collect()
+        failed.union(nodes.avoided()).union(unstable).iter().map(describe).collect()
     }
 
     /// How many jobs have matched no binding of their topic since the start.

@@ -47,7 +47,7 @@ use security::{Security, certificates, secrets};
 use server::{Parts, RunError, Server};
 use socket::listener::{self, Listener};
 use socket::tls::Acceptor;
-use storage::{NodesFile, Storage, take_cluster_name};
+use storage::{NodesFile, StartMarker, Storage, take_cluster_name};
 use telemetry::{LogFile, Telemetry, notify};
 
 pub use socket::listener::{ListenError, Place};
@@ -55,7 +55,9 @@ pub use storage::{AofError, NodesFileError};
 
 /// The rules of the server that the simulator shares.
 pub(crate) mod internal {
-    pub use super::storage::{Hold as OutputHold, Progress as AofProgress, WRITE_TIMEOUT, Watchdog};
+    pub use super::storage::{
+        CRASH_LOOP_WINDOW, Hold as OutputHold, Progress as AofProgress, WRITE_TIMEOUT, Watchdog,
+    };
 }
 
 /// Why the server could not start, or had to end.
@@ -328,6 +330,8 @@ fn run_loop(mut server: Server, start_dir: &Path) -> Result<ExitCode, ServeError
     {
         tracing::warn!(%error, path = %path.display(), "cannot write the pid file");
     }
+    let marker = StartMarker::beside(&server.config().path_of(server.config().cluster_config_file.path()));
+    server.check_for_crash_loop(&marker);
     server.announce();
     let ending = server.run().map_err(|error| match error {
         RunError::Loop(error) => ServeError::Loop(error),
@@ -343,7 +347,9 @@ fn run_loop(mut server: Server, start_dir: &Path) -> Result<ExitCode, ServeError
     if ending != Ending::NoSave {
         server.close_aof();
     }
-    server.finish_saving_nodes();
+    if server.finish_saving_nodes() {
+        marker.record_stop();
+    }
     server.release_held();
     server.flush_dirty();
     if let Some(path) = &pidfile {

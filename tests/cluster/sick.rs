@@ -182,6 +182,36 @@ fn a_limited_queue_goes_on_soon_after_its_coordinator_has_frozen() {
 }
 
 #[test]
+fn a_limited_queue_keeps_flowing_beside_a_crash_loop_and_keeps_to_its_rate() {
+    each(QUEUES, |queue| {
+        let mut net = cluster(3);
+        net.must(0, &format!("QCONF SET {queue} rate 9/s"));
+        (0..300).for_each(|_| _ = net.add_job(0, &format!("ADDJOB {queue} x 1000 REPLICATE 1")));
+        let workers = Vec::from_iter((0..300).map(|_| net.tell(0, &format!("GETJOB FROM {queue}"))));
+        let served =
+            |net: &mut Net| workers.iter().filter(|worker| net.answer(0, **worker).is_some()).count();
+        net.run(Millis(1000));
+        served(&mut net);
+        let mut sick = SICK;
+        let during = [(); 8].map(|()| {
+            net.kill(sick);
+            net.run(Millis(500));
+            sick = net.restart(sick);
+            net.control(sick, Control::CrashLoop);
+            net.run(Millis(500));
+            served(&mut net)
+        });
+        // The two stable nodes have two thirds of the rate.
+        assert!(during[1..].iter().all(|jobs| (4..=11).contains(jobs)), "{during:?}");
+        let after = [(); 15].map(|()| {
+            net.run(Millis(1000));
+            served(&mut net)
+        });
+        assert!(after.iter().all(|jobs| *jobs <= 11) && after[14] >= 8, "{after:?}");
+    });
+}
+
+#[test]
 fn both_sides_of_a_cut_together_keep_to_a_rate() {
     each(QUEUES, |queue| {
         let mut net = cluster(3);

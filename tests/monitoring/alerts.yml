@@ -52,6 +52,7 @@ tests:
       - { series: 'disque_condition{instance="b",code="disk-stalled"}', values: 1x90 }
       - { series: 'disque_condition{instance="a",code="peer-lagging"}', values: 1x90 }
       - { series: 'disque_condition{instance="b",code="peer-lagging"}', values: 0x78 1 0x11 }
+      - { series: 'disque_condition{instance="a",code="peer-unstable"}', values: 0x77 1 0x12 }
     promql_expr_test:
       - expr: *firing
         eval_time: 80m
@@ -60,6 +61,7 @@ tests:
           - { labels: '{alertname="DisqueNodeRemoved"}', value: 1 }
           - { labels: '{alertname="DisqueDiskStalled"}', value: 1 }
           - { labels: '{alertname="DisquePeerLagging"}', value: 1 }
+          - { labels: '{alertname="DisquePeerUnstable"}', value: 1 }
 
   - name: the records of a healthy Celery are no backlog
     interval: 1m

@@ -100,6 +100,13 @@ groups:
           summary: "{{ $labels.instance }} gets no answers in time from another node."
           description: "New jobs get their third replica late. disque --cluster check names the node; look at its load, disk and network."
 
+      - alert: DisquePeerUnstable
+        expr: max_over_time(disque_condition{code="peer-unstable"}[5m]) == 1
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.instance }} has seen another node crash repeatedly."
+          description: "The log of this node names the other. Look for the cause in that node's log, and for a kill for lack of memory."
+
       - alert: DisqueNodeRemoved
         expr: disque_condition{code="removed"} == 1
         for: 1m

@@ -136,6 +136,8 @@ pub enum Control {
     RestartHold(Millis),
     /// How long a member may leave a ping unanswered before a majority takes its jobs over.
     TakeoverTimeout(Millis),
+    /// The previous process crashed soon after its start, so this one coordinates no queues at first.
+    CrashLoop,
     /// The AOF that was loaded lacks records, so the engine asks other nodes which jobs it should hold.
     RecordsLost,
     /// Whether writes to the AOF are failing. While they are, the node accepts no replicas.

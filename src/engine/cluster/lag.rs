@@ -5,9 +5,11 @@
 //! | lagging | a ping or any other request to it times out | Requests that would go on after their timeout do not wait for it. |
 //! | avoided | it lags, or has lately been too slow to confirm a replica | New jobs get their replicas elsewhere, or do with fewer. |
 //! | silent | a ping is unanswered for the takeover timeout | It coordinates no queues. |
+//! | unstable | it says that it has crashed repeatedly | It coordinates no queues. |
 //! | down | it is silent for a majority | Its jobs are taken over. |
 //!
-//! A prompt answer to a ping ends these states. But a node with a hung disk answers pings, so after another request has timed out,
+//! An unstable node announces the end of its probation itself. A prompt answer to a ping ends the other states.
+//! But a node with a hung disk answers pings, so after another request has timed out,
 //! the node must also answer one of those, or some seconds must pass.
 
 use super::links::TICK;
@@ -29,6 +31,17 @@ const SHORTEST_PING_INTERVAL: Millis = Millis(1000);
 /// How often a node repeats which members are silent, and how long such a report counts.
 const REPORT_INTERVAL: Millis = Millis(1000);
 const REPORT_LIFETIME: Millis = Millis(3000);
+/// How long a node in a crash loop must stay up before it coordinates queues again.
+const PROBATION: Millis = Millis(10_000);
+
+/// Whether this node has crashed repeatedly, and has not stayed up for [`PROBATION`] yet.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Probation {
+    None,
+    /// The time begins with the first tick, since loading the AOF may take longer than the probation.
+    BeforeFirstTick,
+    Until(UnixMillis),
+}
 
 /// How one member has answered lately.
 #[derive(Clone, Copy, Debug, Default)]
@@ -70,6 +83,7 @@ pub(super) struct Lag {
     reported: (NodeSet, UnixMillis),
     /// When this node last went on after it had not run.
     resumed_at: UnixMillis,
+    probation: Probation,
 }
 
 impl Default for Lag {
@@ -87,6 +101,7 @@ impl Default for Lag {
             wanted: NodeSet::EMPTY,
             reported: (NodeSet::EMPTY, UnixMillis(0)),
             resumed_at: UnixMillis(0),
+            probation: Probation::None,
         }
     }
 }
@@ -151,6 +166,31 @@ impl Cluster {
     /// The members that coordinate no queues because they are silent.
     pub(in crate::engine) fn silent_coordinators(&self) -> NodeSet {
         if self.lag.is_common { self.lag.silent.intersection(self.members()) } else { NodeSet::EMPTY }
+    }
+
+    /// Makes this node announce that it is unstable, until it has stayed up for [`PROBATION`].
+    pub(in crate::engine) fn begin_probation(&mut self) {
+        self.lag.probation = Probation::BeforeFirstTick;
+    }
+
+    pub(in crate::engine) fn is_on_probation(&self) -> bool {
+        self.lag.probation != Probation::None
+    }
+
+    /// The members whose last heartbeat, on any link, said that they are in a crash loop.
+    pub(in crate::engine) fn unstable_members(&self) -> NodeSet {
+        let is_unstable = |features: Features| features.contains(Features::UNSTABLE);
+        self.members().filter(|node| self.table[node].last_features.is_some_and(is_unstable))
+    }
+
+    /// The nodes, this one included, that coordinate no queues because they are in a crash loop. Each says so
+    /// itself in every heartbeat, so all nodes that reach it agree.
+    pub(in crate::engine) fn unstable_coordinators(&self) -> NodeSet {
+        match self.unstable_members() {
+            _ if !self.lag.is_common => NodeSet::EMPTY,
+            others if self.is_on_probation() => others.union(NodeSet::only(NodeIndex::MYSELF)),
+            others => others,
+        }
     }
 
     /// The members that are silent for a majority.
@@ -304,6 +344,18 @@ impl Cluster {
         self.lag.silent = members.filter(|node| self.silent_since(node, timeout, now).is_some());
         self.find_down_members(timeout, now);
         self.report_silence(now, turn.out);
+        self.review_probation(now);
+    }
+
+    fn review_probation(&mut self, now: UnixMillis) {
+        match self.lag.probation {
+            Probation::BeforeFirstTick => self.lag.probation = Probation::Until(now + PROBATION),
+            Probation::Until(end) if end <= now => {
+                self.lag.probation = Probation::None;
+                self.ping_soon(self.members());
+            }
+            Probation::Until(_) | Probation::None => {}
+        }
     }
 
     /// A member that still sends messages is not down: its pings may wait behind a large transfer.

@@ -354,6 +354,8 @@ fn budget_of(local: &Local, name: QueueId) -> Result<Budget, UnixMillis> {
         better_homes.fold(side, |side, home| side.intersection(local.nodes.cut_off_from(home))).len();
     let is_new = !queue.and_then(Queue::limiter).is_some_and(|limiter| limiter.allocator.has_given());
     let needs_pace = is_new || pace_record_id(&local.store, name).is_some();
+    // A node that has become unstable has restarted, so its former process grants nothing.
+    let unstable = local.nodes.unstable_coordinators();
     let mut waits_until = UnixMillis(0);
     for Side { nodes, until, loss_is_mutual_at } in
         local.coordinators.former_sides().iter().filter(|_| !members.is_empty())
@@ -361,9 +363,9 @@ fn budget_of(local: &Local, name: QueueId) -> Result<Budget, UnixMillis> {
         if now.since(*until) < SETTLING {
             here = here.min(nodes.len() + 1);
         }
-        let has_lost_some = !side.union(leaving).union(exited).contains_all(*nodes);
+        let has_lost_some = !side.union(leaving).union(exited).union(unstable).contains_all(*nodes);
         // The home before may not know yet of a node that has come.
-        let has_gained_some = !nodes.contains_all(local.coordinators.peers());
+        let has_gained_some = !nodes.contains_all(local.coordinators.others_on_side());
         if has_lost_some && !is_home_among(local, name, *nodes) {
             waits_until = waits_until.max(*loss_is_mutual_at);
         }

@@ -32,6 +32,8 @@ pub(crate) struct Coordinators {
     /// The inputs of the last update of `eligible`: the reachable nodes, and whether this node was not
     /// leaving.
     inputs: (NodeSet, bool),
+    /// The nodes in a crash loop, which may include this one. They coordinate only if no other node can.
+    unstable: NodeSet,
     /// The members that are too old to support coordinators.
     legacy: NodeSet,
     /// The recent former sets of eligible peers, oldest first.
@@ -44,9 +46,19 @@ impl Coordinators {
         self.eligible.0
     }
 
-    /// Returns this node's side of a possible partition: itself and the other nodes that can coordinate.
+    /// Returns this node's side of a possible partition: the nodes whose shares of each limit it may grant.
     pub(crate) fn side(&self) -> NodeSet {
-        self.eligible.0.union(NodeSet::only(NodeIndex::MYSELF))
+        self.others_on_side().union(NodeSet::only(NodeIndex::MYSELF))
+    }
+
+    /// Returns the other nodes on this node's side. An unstable node is a side of its own, so that its crashes and
+    /// restarts change nothing for the others.
+    pub(crate) fn others_on_side(&self) -> NodeSet {
+        if self.unstable.contains(NodeIndex::MYSELF) {
+            NodeSet::EMPTY
+        } else {
+            self.eligible.0.without(self.unstable)
+        }
     }
 
     /// Whether a node, which may be this one, is reachable, answers its pings and is not leaving.
@@ -69,7 +81,8 @@ impl Coordinators {
     /// The nodes that can be coordinators.
     pub(crate) fn possible_places(&self) -> NodeSet {
         let (others, myself) = self.eligible;
-        if myself { self.side() } else { others }
+        let all = if myself { others.union(NodeSet::only(NodeIndex::MYSELF)) } else { others };
+        Some(all.without(self.unstable)).filter(|stable| !stable.is_empty()).unwrap_or(all)
     }
 
     /// Whether there are other nodes that can be asked for a job.
@@ -105,23 +118,35 @@ impl Local {
             .intersection(self.nodes.reachable())
             .without(self.nodes.silent_coordinators());
         self.coordinators.legacy = self.nodes.those_known_without(Features::MATCHES);
-        // A node's features change only together with its link, so they need not be part of the comparison.
+        // A node's other features change only together with its link, so they need not be part of the comparison.
         let inputs = (others.intersection(self.nodes.extended()), !self.nodes.is_leaving());
-        if inputs != self.coordinators.inputs {
-            self.coordinators.inputs = inputs;
-            let (now, sides) = (self.store.now, &mut self.coordinators.former_sides);
-            sides.retain(|side| now.since(side.until) < self.rt.settings.node_timeout);
-            let nodes = self.coordinators.eligible.0;
-            let loss_is_mutual_at =
-                self.nodes.loss_is_mutual_at(nodes.without(inputs.0), now, self.rt.settings.node_timeout);
-            sides.push(Side { nodes, until: now, loss_is_mutual_at });
+        let unstable = self.nodes.unstable_coordinators();
+        if inputs != self.coordinators.inputs || unstable != self.coordinators.unstable {
+            let (former_inputs, former_side) = (self.coordinators.inputs, self.coordinators.others_on_side());
+            let concerns_limits = unstable != self.coordinators.unstable
+                || former_inputs.0.without(unstable) != inputs.0.without(unstable)
+                || former_inputs.1 != inputs.1;
+            (self.coordinators.inputs, self.coordinators.unstable) = (inputs, unstable);
             self.coordinators.eligible =
                 (inputs.0.intersection(self.nodes.those_with(Features::MATCHES)), inputs.1);
+            if concerns_limits {
+                self.record_former_side(former_side);
+            }
             self.store.emit(Event::Lifecycle(Lifecycle::CoordinatorsChanged));
         }
         // A forgotten node has no share of any limit, and its row will be freed.
         for side in &mut self.coordinators.former_sides {
             side.nodes = side.nodes.intersection(self.nodes.members());
         }
+    }
+
+    /// Records that `nodes` were this node's side until now.
+    fn record_former_side(&mut self, nodes: NodeSet) {
+        let (now, node_timeout) = (self.store.now, self.rt.settings.node_timeout);
+        let lost = nodes.without(self.coordinators.inputs.0);
+        let loss_is_mutual_at = self.nodes.loss_is_mutual_at(lost, now, node_timeout);
+        let sides = &mut self.coordinators.former_sides;
+        sides.retain(|side| now.since(side.until) < node_timeout);
+        sides.push(Side { nodes, until: now, loss_is_mutual_at });
     }
 }

@@ -103,8 +103,9 @@ impl Engine {
     /// Returns the header for the frames that the driver sends.
     pub fn header(&self) -> Header {
         let features = if self.local.store.journal.has_file() { Features::ALL } else { Features::OURS };
-        let state = if has_room_for_replicas(&self.local.store) { Features::NONE } else { Features::FULL };
-        self.local.nodes.header(&self.local.rt.settings, features.and(state))
+        let space = if has_room_for_replicas(&self.local.store) { Features::NONE } else { Features::FULL };
+        let stability = if self.local.nodes.is_on_probation() { Features::UNSTABLE } else { Features::NONE };
+        self.local.nodes.header(&self.local.rt.settings, features.and(space).and(stability))
     }
 
     /// Returns the fields of CLUSTER INFO.

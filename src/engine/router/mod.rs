@@ -228,6 +228,7 @@ impl Engine {
             Input::Control(Control::TakeoverTimeout(timeout)) => {
                 self.local.nodes.set_takeover_timeout(timeout)
             }
+            Input::Control(Control::CrashLoop) => self.in_cluster(out, |nodes, _| nodes.begin_probation()),
             Input::Control(Control::RestartHold(longest)) => self.local.nodes.set_restart_hold(longest),
             Input::Control(Control::Settings(settings)) => {
                 self.local.store.memory.set_limit(&settings);

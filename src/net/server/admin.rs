@@ -17,7 +17,7 @@ use crate::net::process::{self, os_text};
 use crate::net::reactor::Ending;
 use crate::net::security::{AclChange, SaveStep, secrets};
 use crate::net::server::Server;
-use crate::net::storage::{AofError, Purpose};
+use crate::net::storage::{AofError, Purpose, StartMarker};
 use crate::net::telemetry::OwnerStats;
 use crate::resp::Value;
 use crate::types::{Args, Millis};
@@ -386,6 +386,16 @@ impl Server {
         self.follow_barrier();
         self.http.iter().for_each(Mailbox::open);
         Ok(())
+    }
+
+    /// Records the start of a cluster member, and tells the engine if the previous process crashed soon after its own.
+    pub(in crate::net) fn check_for_crash_loop(&mut self, marker: &StartMarker) {
+        if !self.engine.is_alone() && marker.record_start() {
+            tracing::warn!(
+                "this node crashed soon after its last start, so other nodes coordinate its queues for now"
+            );
+            self.step(Input::Control(Control::CrashLoop));
+        }
     }
 
     fn seal_links(&mut self, config: &Configuration) -> Result<(), String> {

@@ -159,6 +159,13 @@ impl Node<'_> {
                 "Look at the load, the disk and the network of that node",
             );
         }
+        if with(PeerTrouble::Unstable).next().is_some() {
+            findings.add(
+                ConditionCode::PeerUnstable,
+                format!("has seen node {} crash repeatedly", names(with(PeerTrouble::Unstable))),
+                "Look for the cause in the log of that node, and in the kernel's log for a kill for lack of memory",
+            );
+        }
         if let Some(first) = with(PeerTrouble::Failed).next() {
             findings.add(
                 ConditionCode::PeerFailed,

@@ -5,6 +5,7 @@
 //! * `reserve.rs`: how much of the disk must stay free;
 //! * `spill/`: segments with the bodies that do not fit into memory;
 //! * `nodes_file.rs` and `nodes_saver.rs`: the node table with policies and users;
+//! * `start_marker.rs`: the file by which a node notices that it is in a crash loop;
 //! * `worker.rs` and `watchdog.rs`: the threads that make blocking disk calls for the event loop, and the detection of
 //!   stalls.
 //!
@@ -16,6 +17,7 @@ mod nodes_file;
 mod nodes_saver;
 mod reserve;
 mod spill;
+mod start_marker;
 mod watchdog;
 mod worker;
 
@@ -31,6 +33,8 @@ pub(in crate::net) use aof::{Purpose, Stall};
 pub use hold::{Hold, Progress};
 pub use nodes_file::NodesFileError;
 pub(in crate::net) use nodes_file::{NodesFile, take_cluster_name};
+pub use start_marker::CRASH_LOOP_WINDOW;
+pub(in crate::net) use start_marker::StartMarker;
 pub use watchdog::Watchdog;
 
 /// The owner of the AOF, the segments and the node table.

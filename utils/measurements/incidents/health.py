@@ -23,6 +23,7 @@ class Condition(str, enum.Enum):
     REWRITE_FAILING = "rewrite-failing"
     SPILL_FAILING = "spill-failing"
     PEER_LAGGING = "peer-lagging"
+    PEER_UNSTABLE = "peer-unstable"
     PEER_FAILED = "peer-failed"
     PEER_REPLACED = "peer-replaced"
     UNDER_REPLICATED = "under-replicated"

@@ -68,7 +68,15 @@ export function draw(members, reports) {
 }
 
 /** The conditions under which a node still accepts jobs. */
-const WARNINGS = ['refusing-replicas', 'rewrite-failing', 'spill-failing', 'peer-lagging', 'peer-replaced', 'under-replicated'];
+const WARNINGS = [
+  'refusing-replicas',
+  'rewrite-failing',
+  'spill-failing',
+  'peer-lagging',
+  'peer-unstable',
+  'peer-replaced',
+  'under-replicated',
+];
 
 /**
  * Describes the conditions of all nodes. Nodes that are down are left out, since the page names each of them once.

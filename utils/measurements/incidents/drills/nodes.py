@@ -61,7 +61,7 @@ def crash_loop(run: Run[Node]) -> None:
         run.target.process.kill()
         run.allow_duplicates_of_one_fault()
 
-    with run.fault(*PEER_IS_SILENT):
+    with run.fault(Condition.PEER_UNSTABLE):
         run.target.process.kill()
         run.hold(return_and_crash)
         run.restart(run.target)

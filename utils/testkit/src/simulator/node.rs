@@ -5,7 +5,7 @@ use std::collections::{BTreeSet, VecDeque};
 use disque::aof::SyncPolicy;
 use disque::bus::NodesConf;
 use disque::engine::{ClientId, EngineSettings, LinkId, PeerLinkId, Seed};
-use disque::internals::{CHANGES_FOLLOW, Effects, Engine, change_lines};
+use disque::internals::{CHANGES_FOLLOW, CRASH_LOOP_WINDOW, Control, Effects, Engine, Input, change_lines};
 use disque::types::{Millis, NodeId};
 use foldhash::fast::FixedState;
 use hashbrown::HashMap;
@@ -46,6 +46,8 @@ pub struct Disk {
     pub stuck: Vec<Event>,
     /// A process was started during the hang, and waits to read the disk.
     pub is_start_stuck: bool,
+    /// When the last process started as a member of a cluster, unless it has stopped in order.
+    pub started_at: Option<u64>,
 }
 
 impl Disk {
@@ -173,6 +175,11 @@ impl Node {
         let mut engine = Engine::new(self.settings.clone(), &conf, seed, axis);
         if let Some(policy) = self.policy {
             self.open_log(&mut engine, policy, now)?;
+        }
+        let previous_start =
+            std::mem::replace(&mut self.disk.started_at, (!engine.is_alone()).then_some(now));
+        if previous_start.is_some_and(|at| u128::from(now - at) < CRASH_LOOP_WINDOW.as_micros()) {
+            engine.step(axis, Input::Control(Control::CrashLoop), &mut Effects::new());
         }
         self.engine = Some(engine);
         self.seen = Seen::default();

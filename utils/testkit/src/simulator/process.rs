@@ -65,6 +65,7 @@ impl World {
     /// Runs the engine's last step before SHUTDOWN.
     pub fn prepare_to_stop(&mut self, node: usize) {
         self.step(node, Input::Control(Control::Shutdown));
+        self.nodes[node].disk.started_at = None;
     }
 
     pub fn after_step(&mut self, node: usize) {
