@@ -7,6 +7,9 @@ a publish at the stream's leader, a pull and an acknowledgement; NATS stores no 
 The costs are per task and for the three nodes together: the median of the rounds, and their range. A wake-up is a
 voluntary context switch.
 
+With --instructions, it instead counts the instructions of a pipelined task with valgrind, and leaves a profile of each
+node for callgrind_annotate.
+
 Needs Linux, a release build, nats-server (NATS_SERVER chooses another program), and what `utils/measure incidents`
 needs to install the packages. Counting system calls needs perf and the right to use tracepoints, as root has.
 """
@@ -37,6 +40,8 @@ from incidents.result import Result
 from incidents.run import Run, Settings
 from incidents.runner import PORTS_PER_DRILL, exit_on_signals
 from servers import RELEASE, ROOT, cpu, free_port
+
+from . import instructions
 
 NATS_SERVER = os.environ.get("NATS_SERVER", "nats-server")
 SERVERS = {"disque": "disque, AOF", "disque-memory": "disque, no AOF", "nats": "NATS, files"}
@@ -151,6 +156,16 @@ def print_table(rounds: dict[str, list[list[float]]]) -> None:
         print("|", " | ".join([SERVERS[server], *cells]), "|")
 
 
+def print_instructions(programs: Path, profiles: Path) -> int:
+    if not shutil.which("valgrind"):
+        sys.exit("measure tasks: valgrind is missing")
+    profiles.mkdir(parents=True, exist_ok=True)
+    origin, *replicas = instructions.count(programs, profiles)
+    print(f"{origin + sum(replicas):,.0f} instructions per task: {origin:,.0f} at its origin,", end=" ")
+    print(f"and {statistics.mean(replicas):,.0f} at each other node")
+    return 0
+
+
 def main() -> int:
     parser = argparse.ArgumentParser(
         prog="utils/measure tasks", description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter
@@ -162,10 +177,13 @@ def main() -> int:
     add("--servers", nargs="+", choices=list(SERVERS), default=list(SERVERS), help="[all]")
     add("--bin", type=Path, default=os.environ.get("DISQUE_BIN", RELEASE), metavar="DIR",
         help="the folder with disque-server and disque [DISQUE_BIN, or the release build]")
+    add("--instructions", type=Path, metavar="DIR", help="count instructions, and write the profiles to this folder")
     options = parser.parse_args()
     if min(options.rate, options.seconds, options.rounds) < 1:
         parser.error("--rate, --seconds and --rounds must be at least 1")
     programs = options.bin.resolve()
+    if options.instructions:
+        return print_instructions(programs, options.instructions.resolve())
     needed = [NATS_SERVER if server == "nats" else programs / "disque-server" for server in options.servers]
     for program in dict.fromkeys(needed):
         if not shutil.which(program):
