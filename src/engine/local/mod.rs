@@ -121,6 +121,7 @@ impl Local {
         self.store.continue_tenant_scan();
         self.policies.end_timed_pauses(&mut self.store);
         self.store.continue_sweep();
+        self.store.continue_indexing_deadlines();
         self.store.fetch_bodies_for_filters(out);
         self.save_changed_nodes(out);
     }

@@ -147,8 +147,10 @@ impl Store {
 
     /// Returns when the store next has background work.
     pub(crate) fn next_work(&self) -> Option<UnixMillis> {
-        let has_pass =
-            self.tenants.are_counting() || self.outcomes.are_being_purged() || self.queues.sweep.is_some();
+        let has_pass = self.tenants.are_counting()
+            || self.outcomes.are_being_purged()
+            || self.queues.sweep.is_some()
+            || !self.queues.indexing_deadlines.is_empty();
         [
             self.statistics.expiries.next_deadline(),
             self.statistics.unmatched.next_deadline(),

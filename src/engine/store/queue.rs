@@ -32,7 +32,7 @@ use super::timing::QueueTiming;
 use crate::engine::api::PauseState;
 use crate::engine::api::policy::values::Overflow;
 use crate::engine::api::reply::Moved;
-use crate::engine::runtime::JobIndex;
+use crate::engine::runtime::{JobIndex, QueueId};
 use crate::types::extras::{PLACE, PRIORITY};
 use crate::types::{Comings, Ctime, EndReason, Ended, Holdups, Millis, UnixMillis};
 use discipline::{Discipline, Taker};
@@ -243,6 +243,18 @@ impl Queue {
             }
             None if rules == Rules::default() => {}
             None => _ = self.begin_discipline(jobs),
+        }
+    }
+
+    /// Whether the index for `overflow drop-expiring` is still being built.
+    pub(super) fn is_indexing_deadlines(&self) -> bool {
+        self.discipline.as_ref().is_some_and(|discipline| discipline.is_indexing_deadlines())
+    }
+
+    fn continue_indexing_deadlines(&mut self, id: QueueId, jobs: &JobTable) {
+        if let Some(deadlines) = self.discipline.as_mut().and_then(|discipline| discipline.deadlines.as_mut())
+        {
+            deadlines.continue_scan(id, jobs);
         }
     }
 

@@ -109,6 +109,8 @@ pub(crate) struct QueueTable {
     pub(crate) policies: PolicyMap,
     /// While a sweep runs, some queues have an outdated policy.
     pub(super) sweep: Option<Sweep>,
+    /// The queues whose index for `overflow drop-expiring` is being built.
+    pub(super) indexing_deadlines: BTreeSet<QueueId>,
 }
 
 /// The accounted size of a name, excluding its text. With a text of 20 bytes, the total equals an entry plus its index
@@ -136,6 +138,7 @@ impl QueueTable {
             slots_visited: Default::default(),
             policies: PolicyMap::default(),
             sweep: None,
+            indexing_deadlines: BTreeSet::new(),
         }
     }
 
@@ -411,7 +414,7 @@ impl QueueTable {
         self.index = ShardedTable::default();
         self.idle.clear();
         self.ledger.forget_names();
-        (self.prefixes, self.scan_order, self.sweep) = Default::default();
+        (self.prefixes, self.scan_order, self.sweep, self.indexing_deadlines) = Default::default();
         self.queues = 0;
         self.bytes = 0;
     }

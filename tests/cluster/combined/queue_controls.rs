@@ -96,6 +96,20 @@ fn new_options_are_refused_while_a_member_is_of_0_4_0_even_if_it_is_down() {
 }
 
 #[test]
+fn drop_expiring_on_a_long_queue_drops_the_right_job_once_its_index_is_built() {
+    let mut net = cluster(1);
+    net.nodes[0].is_audited = false;
+    (0..10).for_each(|_| _ = net.say(0, &format!("ADDJOBS q 0 TTL 900 BODIES{}", " x".repeat(1000))));
+    let urgent = net.add_job(0, "ADDJOB q soon 0 TTL 100");
+    net.nodes[0].is_audited = true;
+    net.must(0, "QCONF SET q max-length 9999 overflow drop-expiring");
+    net.fetch(0, "FROM q");
+    assert_eq!(net.holders(&urgent), 1);
+    net.run(Millis(100));
+    assert_eq!((net.holders(&urgent), net.say(0, "QLEN q").trim_start_matches(':')), (0, "9999"));
+}
+
+#[test]
 fn each_job_of_a_batch_reaches_the_queues_that_its_body_matches_on_every_holder() {
     let mut net = cluster(3);
     net.must(0, "QBIND t one WHERE \"BODY(n) = 1\"");

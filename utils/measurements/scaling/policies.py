@@ -128,3 +128,12 @@ def drained_aof(run: Run) -> None:
     with run.measure(run.n):
         run.client.acknowledge(ids)
         wait_until(lambda: run.total("aof_current_size") <= 4 << 20, "a rewrite")
+
+
+@scenario(n=100_000)
+def drop_expiring(run: Run) -> None:
+    """Setting `overflow drop-expiring` on a queue with N jobs, until it drops the one that is too many."""
+    run.client.add_jobs("q", run.n)
+    with run.measure(run.n):
+        run.client.call("QCONF", "SET", "q", "max-length", run.n - 1, "overflow", "drop-expiring")
+        run.wait_for_jobs(run.n - 1)

@@ -108,7 +108,7 @@ pub(super) struct Discipline {
     /// The new jobs that exceeded `max-bytes`, until space is made for them.
     arrivals: BTreeSet<JobIndex>,
     /// Only with `overflow drop-expiring`.
-    deadlines: Option<Box<Deadlines>>,
+    pub(super) deadlines: Option<Box<Deadlines>>,
     /// Enforces the rate and in-flight limits, if there are any.
     pub(super) limiter: Option<Box<Limiter>>,
     pub(super) purging: Option<Box<Purging>>,
@@ -167,8 +167,15 @@ impl Discipline {
     }
 
     fn index_deadlines(&self, jobs: &JobTable) -> Option<Box<Deadlines>> {
-        let waiting = self.lanes().flat_map(|lanes| lanes.iter(jobs));
-        self.drops_by_deadline().then(|| Box::new(Deadlines::of(waiting, jobs)))
+        self.drops_by_deadline().then(|| Box::new(Deadlines::of(self.waiting(jobs), self.len, jobs)))
+    }
+
+    pub(super) fn is_indexing_deadlines(&self) -> bool {
+        self.deadlines.as_ref().is_some_and(|deadlines| !deadlines.is_complete())
+    }
+
+    fn waiting<'a>(&'a self, jobs: &'a JobTable) -> impl Iterator<Item = JobIndex> + 'a {
+        self.lanes().flat_map(|lanes| lanes.iter(jobs))
     }
 
     fn follow_limits(&mut self) {
@@ -257,6 +264,7 @@ impl Discipline {
         capacity.overflow != Overflow::Reject
             && capacity.is_exceeded(over(len, self.tolerated.0), over(bytes, self.tolerated.1))
             && self.purging.as_ref().is_none_or(|purging| !purging.has_backlog)
+            && !self.is_indexing_deadlines()
     }
 
     /// Lets the currently waiting jobs stay even if they exceed the capacity.
@@ -536,7 +544,8 @@ impl Discipline {
         if self.rules.capacity.counts_bytes() && self.bytes != self.bytes_of_all(jobs) {
             return Err(format!("{} bytes are counted, not {}", self.bytes, self.bytes_of_all(jobs)));
         }
-        if self.deadlines != self.index_deadlines(jobs) {
+        let agrees = self.deadlines.as_ref().map(|deadlines| deadlines.agrees_with(self.waiting(jobs), jobs));
+        if agrees != self.drops_by_deadline().then_some(true) {
             return Err("the index of deadlines differs from the waiting jobs".into());
         }
         if self.spare_bytes != self.lanes.values().map(|lane| lane.lanes.spare_bytes()).sum::<usize>() {
