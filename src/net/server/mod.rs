@@ -193,7 +193,7 @@ impl Server {
                 self.storage.reclaim_segments(&self.engine, self.reactor.now());
             }
         }
-        self.storage.submit_records();
+        self.storage.submit_due_records(self.reactor.now());
         self.check_writer();
         self.save_nodes(Duration::ZERO);
         self.flush_dirty();

@@ -63,6 +63,7 @@ impl Storage {
             self.next_rewrite(),
             self.next_measurement(),
             self.next_writer_check(),
+            self.next_submission(),
             self.nodes.next_deadline(),
             self.next_spill_deadline(engine),
         ]

@@ -1,17 +1,25 @@
 //! Appends each engine step's records to the AOF, and holds messages to other nodes until `hold.rs` allows them.
 //!
+//! Records go to the writer thread at the end of an iteration, unless no step of it has sent anything. Those wait
+//! briefly for the next write, because waking the writer costs several system calls.
+//!
 //! Held messages are in separate queues, so that one that waits for a sync or for the node table does not block those
 //! that wait only for what `appendfsync` requires.
 
 use super::{Aof, OpenFile};
-use crate::aof::SyncPolicy;
+use crate::aof::{Seq, SyncPolicy};
 use crate::bus::internal::Message;
 use crate::engine::SendTo;
 use crate::engine::internal::{Effects, Engine};
 use crate::net::peers::{LinkContext, Peers};
 use crate::net::storage::Storage;
 use crate::net::storage::hold::{Hold, Progress};
+use crate::types::{Millis, UnixMillis};
 use std::collections::VecDeque;
+
+/// How long records that no reply or message follows may wait for the next write, and how many bytes of them.
+const MAX_WRITE_DELAY: Millis = Millis(50);
+const MAX_DELAYED_BYTES: u64 = 64 << 10;
 
 /// What a held message waits for. Indexes `Aof::held_messages`.
 #[derive(Clone, Copy)]
@@ -67,6 +75,7 @@ impl Aof {
 impl OpenFile {
     /// Passes the records encoded since the last call to the writer thread.
     fn submit(&mut self) {
+        self.submit_by = None;
         if self.journal.seq() > self.submitted {
             self.submitted = self.journal.seq();
             self.disk.write(self.journal.buffer());
@@ -110,6 +119,9 @@ impl Storage {
         let Some(file) = self.aof.file.as_mut() else { return Hold::NONE };
         file.journal.append_step(effects.appended_parts());
         let position = file.journal.seq();
+        if position > file.submitted && !effects.iter().as_slice().is_empty() {
+            file.submit_by = Some(UnixMillis(0));
+        }
         let hold = Hold::of_step(effects.hold(), position, file.policy, file.failure.is_some());
         if hold.needs_sync() {
             file.sync_wanted = position;
@@ -117,11 +129,25 @@ impl Storage {
         if effects.only_ends_jobs() { hold.of_ends() } else { hold }
     }
 
-    /// Hands the records of this iteration to the writer.
-    pub(in crate::net) fn submit_records(&mut self) {
+    /// Hands all records to the writer.
+    pub(super) fn submit_records(&mut self) {
         if let Some(file) = &mut self.aof.file {
             file.submit();
         }
+    }
+
+    /// Hands the records to the writer at the end of an iteration, unless they can wait for the next write.
+    pub(in crate::net) fn submit_due_records(&mut self, now: UnixMillis) {
+        let Some(file) = &mut self.aof.file else { return };
+        let delayed = file.journal.seq().0 - file.submitted.0;
+        let may_wait = (1..MAX_DELAYED_BYTES).contains(&delayed) && file.sync_wanted == Seq(0);
+        if !may_wait || *file.submit_by.get_or_insert(now + MAX_WRITE_DELAY) <= now {
+            file.submit();
+        }
+    }
+
+    pub(in crate::net::storage) fn next_submission(&self) -> Option<UnixMillis> {
+        self.aof.file.as_ref()?.submit_by
     }
 
     /// Whether output with this hold may be sent.

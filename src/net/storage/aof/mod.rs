@@ -69,6 +69,8 @@ pub(in crate::net) struct OpenFile {
     policy: SyncPolicy,
     /// The last position that was passed to the writer thread.
     submitted: Seq,
+    /// When the later records must be passed to it.
+    submit_by: Option<UnixMillis>,
     /// The position up to which a sync is needed, whatever the policy.
     sync_wanted: Seq,
     /// The position up to which a sync was requested so that segments can be deleted.
@@ -185,6 +187,7 @@ impl OpenFile {
             journal,
             policy,
             submitted: Seq(0),
+            submit_by: None,
             sync_wanted: Seq(0),
             sync_asked: Seq(0),
             allows_references,
