@@ -200,10 +200,22 @@ impl Server {
 
     /// Sends the replies and messages that waited for AOF records which are now stored.
     pub(in crate::net) fn release_held(&mut self) {
-        if !self.connections.holds_output() && !self.storage.holds_messages() {
+        if !self.holds_any_output() {
             return;
         }
-        self.storage.await_progress();
+        self.release_stored_output();
+        // Ask for a wake-up only if something still waits. Then check again, since the writer may just have advanced.
+        if self.holds_any_output() {
+            self.storage.await_progress();
+            self.release_stored_output();
+        }
+    }
+
+    fn holds_any_output(&self) -> bool {
+        self.connections.holds_output() || self.storage.holds_messages()
+    }
+
+    fn release_stored_output(&mut self) {
         self.storage.release_messages(
             &mut self.peers,
             &self.engine,
