@@ -343,7 +343,13 @@ impl Store {
         if !is_waited_for && !tags.has_any(&[KEEP, WINDOW, REPEATABLE, RESULT]) {
             return;
         }
-        let (keep, result) = (self.jobs.keep_of(index, self.now), extras.get(RESULT));
+        let result = extras.get(RESULT);
+        // Usually the outcome exists already: a holder receives it ahead of the job's end.
+        if self.outcomes.get(&id).is_some_and(|known| result.is_none() || known.extras.get(RESULT).is_some())
+        {
+            return;
+        }
+        let keep = self.jobs.keep_of(index, self.now);
         if keep.is_none() && result.is_none() && !is_waited_for {
             return;
         }
@@ -368,6 +374,7 @@ impl Store {
     pub(crate) fn note_queue(&self, index: JobIndex, outcome: &mut Extras<'static>) {
         if let Some(queue) = self.queues.name_of(&self.jobs[index])
             && queue.len() <= MAX_ENDED_IN
+            && outcome.get(ENDED_IN) != Some(queue)
         {
             outcome.set(ENDED_IN, queue);
         }

@@ -5,7 +5,7 @@ use std::ops::Bound;
 
 use super::Store;
 use super::heap::tree_entry_bytes;
-use crate::engine::runtime::JobIndex;
+use crate::engine::runtime::{JobIndex, QueueId};
 use crate::types::extras::{
     ATTRIBUTES, BARRIER, GROUP, KEPT, KEY, KEY_MARK_LEN, PLACE, PREPARED, PRIORITY, SPILLED,
 };
@@ -69,6 +69,9 @@ impl Store {
     /// Copies a job into its outcome, if its queue retains bodies.
     pub(crate) fn note_retained(&self, index: JobIndex, why: EndReason, outcome: &mut Extras<'static>) {
         let job = &self.jobs[index];
+        if job.queue == QueueId::NONE || !self.queues.policy(job.queue).keep_body {
+            return;
+        }
         // An uncommitted job is not retained, because a replay would deliver it. A fanned-out job always qualifies,
         // because replicas learn of a topic job's commit only through its fan-out.
         let is_kept = why == EndReason::Distributed
@@ -80,10 +83,7 @@ impl Store {
         };
         let extras = self.jobs.extras_at(index);
         let key = || extras.get(KEY).and_then(|key| key.get(KEY_MARK_LEN..)).unwrap_or_default();
-        if !self.queues.policy(job.queue).keep_body
-            || key().starts_with(REPLAY_KEY_PREFIX)
-            || self.is_purged(job)
-        {
+        if key().starts_with(REPLAY_KEY_PREFIX) || self.is_purged(job) {
             return;
         }
         let attributes = extras.get(ATTRIBUTES).unwrap_or_default();
