@@ -10,6 +10,7 @@ use super::spec::{ArgDoc, ArgType, Arity, CommandSpec, Flags, Group, Repeats, Ru
 use crate::engine::internal::Request;
 use crate::engine::{AddJob, AddJobs, AddUnique, KeyRequest, PolicyField, Replication, Unique};
 use crate::types::extras::{self, MAX_KEY, set_attribute};
+use crate::types::value::{Value as _, ValueError};
 use crate::types::{Args, BodyArg, Extras, Millis, Span32, UnixMillis, parse_instant};
 
 /// The list of job IDs that many commands take.
@@ -274,8 +275,9 @@ static ADDJOB_OPTIONS: [OptionRow<AddJobOptions>; ADDJOB_OPTION_COUNT + 1] = [
         ArgType::Integer,
         "deliveries before the job is dead-lettered, 0 for no limit; overrides the queue's policy",
         |options, value| {
-            let count = arguments::integer(&policy_value(PolicyField::MaxDeliveries, value)?)?;
-            options.extras.set(extras::MAX_DELIVERIES, &count.to_le_bytes());
+            let count = u32::parse(&[value])
+                .map_err(|error| policy_error(PolicyField::MaxDeliveries, value, error))?;
+            options.extras.set(extras::MAX_DELIVERIES, &i64::from(count).to_le_bytes());
             Ok(())
         },
     ),
@@ -388,11 +390,11 @@ const ADDJOB_OPTION_COUNT: usize = 20;
 
 /// Reads an option that overrides a field of the queue's policy, as QCONF SET reads that field.
 fn policy_value(field: PolicyField, value: &[u8]) -> Result<Box<[u8]>, CommandError> {
-    field.parse(value).map_err(|error| CommandError::PolicyValue {
-        field: field.name(),
-        error,
-        value: value.to_vec(),
-    })
+    field.parse(value).map_err(|error| policy_error(field, value, error))
+}
+
+fn policy_error(field: PolicyField, value: &[u8], error: ValueError) -> CommandError {
+    CommandError::PolicyValue { field: field.name(), error, value: value.to_vec() }
 }
 
 static ADDJOB_DOCS: [ArgDoc; ADDJOB_OPTION_COUNT] = options::first_docs(&ADDJOB_OPTIONS);
