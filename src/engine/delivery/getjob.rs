@@ -9,9 +9,9 @@ mod batches;
 pub(super) mod claims;
 
 use super::Delivery;
-use super::patterns::{LOOK_AGAIN, MOST_LINES, PatternWait};
+use super::patterns::{MAX_LINES, PatternWait, RESCAN_DELAY};
 use super::routing::legacy::Need;
-use super::routing::matching::POLL;
+use super::routing::matching::POLL_TIMEOUT;
 use crate::bus::MAX_JOBS;
 use crate::engine::api::request::{GetJob, Wait, With};
 use crate::engine::api::{ClientId, Effects, Refusal, Reply};
@@ -126,7 +126,7 @@ impl Delivery {
         request: &GetJob<'_>,
         out: &mut Effects,
     ) {
-        let mut visited = std::mem::take(&mut self.visited);
+        let mut visited = std::mem::take(&mut self.queue_buffer);
         visited.clear();
         visited.extend(request.queues.iter().filter_map(|name| local.store.queues.find(name)));
         if request.queues.len() > 1
@@ -160,7 +160,7 @@ impl Delivery {
                 out.reply(client, Reply::Jobs { rows, with: request.with });
             }
         }
-        self.visited = visited;
+        self.queue_buffer = visited;
     }
 
     /// The order of a worker's queues is a priority. So it does not take from a later queue before the coordinator has said
@@ -239,7 +239,7 @@ impl Delivery {
             }
             let Some(id) = intern_if_capacity(&mut local.store, name) else { continue };
             local.store.queues.open(id, local.store.now);
-            self.need(local, id, Need::Clients, out);
+            self.ask_legacy_nodes(local, id, Need::Clients, out);
         }
     }
 
@@ -256,7 +256,7 @@ impl Delivery {
         loop {
             let before = wanted;
             for queue in queues {
-                if wanted > 0 && self.hand_out(local, *queue, wanted, lease, out) {
+                if wanted > 0 && self.deliver_one(local, *queue, wanted, lease, out) {
                     wanted = if out.is_reply_full() { 0 } else { wanted - 1 };
                 }
             }
@@ -267,7 +267,7 @@ impl Delivery {
     }
 
     /// Adds the next job of a queue to the rows, if one may go. The client wants so many more.
-    pub(super) fn hand_out(
+    pub(super) fn deliver_one(
         &mut self,
         local: &mut Local,
         name: QueueId,
@@ -281,7 +281,7 @@ impl Delivery {
             return false;
         }
         if !local.nodes.is_alone() {
-            self.job_was_taken(local, name, out);
+            self.on_job_delivered(local, name, out);
         }
         true
     }
@@ -305,7 +305,7 @@ impl Delivery {
     }
 
     /// Other nodes may have more jobs, or want to know that there are fewer.
-    fn job_was_taken(&mut self, local: &mut Local, name: QueueId, out: &mut Effects) {
+    fn on_job_delivered(&mut self, local: &mut Local, name: QueueId, out: &mut Effects) {
         let now = local.store.now;
         let Some(queue) = local.store.queues.queue_mut(name) else { return };
         let is_empty = queue.is_empty();
@@ -314,7 +314,7 @@ impl Delivery {
             traffic.pulls.job_taken(is_empty, now)
         });
         if is_empty {
-            self.need(local, name, Need::ReachedZero, out);
+            self.ask_legacy_nodes(local, name, Need::ReachedZero, out);
         } else if may_pull {
             self.pull(local, name, out);
         }
@@ -336,7 +336,7 @@ impl Delivery {
             Wait::Moment if !local.coordinators.can_poll(&local.nodes) => {
                 return out.reply(client, Reply::NoJob);
             }
-            Wait::Moment => local.store.now + POLL,
+            Wait::Moment => local.store.now + POLL_TIMEOUT,
             _ if local.nodes.is_leaving() => return out.reply(client, Reply::Refused(Refusal::Leaving)),
             Wait::Forever => UnixMillis::NEVER,
             Wait::For(span) => local.store.now + span,
@@ -378,7 +378,7 @@ impl Delivery {
     }
 
     /// A client that waits by a pattern joins one more line. If it stands in too many, it looks again soon instead: false.
-    pub(super) fn join_line(
+    pub(super) fn join_another_line(
         &mut self,
         local: &mut Local,
         key: WaiterKey,
@@ -387,8 +387,8 @@ impl Delivery {
     ) -> bool {
         let waiter = self.waiters.slots[key.slot as usize].waiter.as_mut().expect("the client waits");
         let queue = local.store.queues.open(name, local.store.now);
-        if waiter.queues.len() >= MOST_LINES && !queue.has_next() {
-            waiter.deadline = waiter.deadline.min(local.store.now + LOOK_AGAIN);
+        if waiter.queues.len() >= MAX_LINES && !queue.has_next() {
+            waiter.deadline = waiter.deadline.min(local.store.now + RESCAN_DELAY);
             local.rt.blocked.insert_until(waiter.client, WaitsFor::Job(key.slot), waiter.deadline);
             local.store.agenda.work_by(waiter.deadline);
             return false;
@@ -398,7 +398,7 @@ impl Delivery {
         waiter.queues = [before, &[name], behind].concat().into();
         local.store.memory.extend(&mut waiter.reservation, LINE_BYTES);
         if !local.nodes.is_alone() {
-            self.keep_asking(local, name, out);
+            self.keep_asking_legacy_nodes(local, name, out);
             local.store.agenda.ready.push(name);
         }
         true
@@ -413,7 +413,7 @@ impl Delivery {
         for id in queues {
             local.store.queues.open(id, local.store.now).line.join(key, is_poll);
             if !local.nodes.is_alone() && !is_poll {
-                self.keep_asking(local, id, out);
+                self.keep_asking_legacy_nodes(local, id, out);
                 local.store.agenda.ready.push(id);
             }
         }
@@ -424,7 +424,7 @@ impl Delivery {
     }
 
     /// No node has a job for a client that wanted an answer at once, if it still waits for that.
-    pub(super) fn answer_poll(&mut self, local: &mut Local, key: WaiterKey, out: &mut Effects) {
+    pub(super) fn fail_poll(&mut self, local: &mut Local, key: WaiterKey, out: &mut Effects) {
         if self.waiters.is_live(key) {
             let waiter = self.unblock(local, key.slot);
             out.reply(waiter.client, Reply::NoJob);
@@ -474,7 +474,7 @@ impl Delivery {
         let Waiter { client, with, lease, next, .. } = waiter;
         match next.map(|next| *next) {
             None => out.reply(client, Reply::NoJob),
-            Some(Next::Pattern(pattern)) => self.look_by_pattern(local, client, pattern, out),
+            Some(Next::Pattern(pattern)) => self.fetch_by_pattern(local, client, pattern, out),
             Some(Next::Fetch { queues, count, wait }) => {
                 let known: Vec<QueueId> =
                     queues.iter().filter_map(|name| local.store.queues.find(name)).collect();
@@ -517,7 +517,7 @@ impl Delivery {
                 if is_watched {
                     local.store.queues.update_prefixes(name, &local.store.jobs);
                 }
-                self.held_lines.insert(name);
+                self.held_by_start_barrier.insert(name);
                 return;
             }
             if !queue.has_next() || queue.has_groups() {
@@ -526,7 +526,7 @@ impl Delivery {
             let queue =
                 local.store.queues.queue_mut(name).filter(|queue| !queue.line.is_empty() && queue.has_next());
             let Some(key) = queue.and_then(|queue| queue.line.pop_entry()) else {
-                if is_watched && self.call_pattern_worker(local, name, out) {
+                if is_watched && self.add_pattern_worker_to_line(local, name, out) {
                     continue;
                 }
                 return;
@@ -541,7 +541,7 @@ impl Delivery {
                     let share = batches::share(queue, waiter.count, local.store.now);
                     self.take_round_robin(local, &[name], share, waiter.lease, out);
                 }
-                None => _ = self.hand_out(local, name, 1, waiter.lease, out),
+                None => _ = self.deliver_one(local, name, 1, waiter.lease, out),
             }
             let rows = out.rows_since(mark);
             if rows.is_empty() {

@@ -14,16 +14,16 @@ use crate::types::{Millis, UnixMillis};
 impl Delivery {
     pub(crate) fn on_lifecycle(&mut self, local: &mut Local, event: &Lifecycle, out: &mut Effects) {
         match *event {
-            Lifecycle::CoordinatorsChanged => self.routing.review_coordinators(!local.nodes.is_alone()),
-            Lifecycle::CatchingUp(nodes) => self.routing.greet(nodes),
+            Lifecycle::CoordinatorsChanged => self.routing.schedule_coordinator_scan(!local.nodes.is_alone()),
+            Lifecycle::CatchingUp(nodes) => self.routing.schedule_reminders(nodes),
             Lifecycle::NodeForgotten(node) => self.routing.forget_node(node),
             Lifecycle::Leaving(true) => self.redirect_waiters(local, out),
             Lifecycle::Flushed => {
                 self.waiters = Waiters::default();
                 self.grouping = Grouping::default();
                 self.patterns = Patterns::default();
-                self.asking.clear();
-                self.held_lines.clear();
+                self.queue_reviews.clear();
+                self.held_by_start_barrier.clear();
                 self.routing.forget_queues();
             }
             Lifecycle::NodeBack(_)
@@ -37,10 +37,10 @@ impl Delivery {
             | Lifecycle::Restored => {}
         }
         if event.may_follow_lost_messages() && !local.nodes.is_alone() {
-            self.limits_review = Some(0);
+            self.limits_scan = Some(0);
             self.grouping.expect_lost_messages(&mut local.store);
         }
-        if self.routing.has_work() || self.limits_review.is_some() {
+        if self.routing.has_work() || self.limits_scan.is_some() {
             local.store.agenda.work_by(local.store.now);
         }
     }
@@ -48,8 +48,8 @@ impl Delivery {
     /// When delivery has background work next.
     pub(crate) fn next_delivery_work(&self, store: &Store) -> Option<UnixMillis> {
         let reviews =
-            (self.routing.has_work() || self.limits_review.is_some()).then_some(store.now + Millis(1));
-        let asking = self.asking.first().map(|(at, _)| *at);
+            (self.routing.has_work() || self.limits_scan.is_some()).then_some(store.now + Millis(1));
+        let asking = self.queue_reviews.first().map(|(at, _)| *at);
         [reviews, asking, self.grouping.next_deadline(), self.patterns.next_deadline()]
             .into_iter()
             .flatten()
@@ -57,10 +57,10 @@ impl Delivery {
     }
 
     pub(crate) fn do_delivery_work(&mut self, local: &mut Local, out: &mut Effects) {
-        self.move_coordinators(local, out);
-        self.greet_returned(local, out);
+        self.continue_coordinator_scan(local, out);
+        self.continue_reminder_scan(local, out);
         self.review_due_queues(local, out);
-        self.review_limits(local, out);
+        self.continue_limits_scan(local, out);
         self.review_due_votes(local, out);
         self.recheck_refusals(local, out);
         self.patterns.review_due_prefixes(local, out);
@@ -82,7 +82,7 @@ impl Delivery {
         let store = &mut local.store;
         if !local.rt.is_joining {
             // A queue may be gone by now, if its workers have left.
-            let held = std::mem::take(&mut self.held_lines).into_iter();
+            let held = std::mem::take(&mut self.held_by_start_barrier).into_iter();
             store.agenda.ready.extend(held.filter(|name| store.queues.slot(name.0 as usize).is_some()));
         }
     }

@@ -9,7 +9,7 @@
 //!
 //! * a node that becomes the home after others have fallen silent waits until they have noticed that too. The former home
 //!   may be alive;
-//! * a home whose side grows keeps its smaller share for [`SETTLING`]. The other side may have a home still.
+//! * a home whose side grows keeps its smaller share for [`SHARE_GROWTH_DELAY`]. The other side may have a home still.
 //!
 //! A node that leaves or stops gives no more permits, so the next home goes on as soon as it can know the leases of all nodes.
 //!
@@ -32,7 +32,7 @@ use crate::types::value::Value as _;
 use crate::types::{Extras, JobId, Millis, NodeId, NodeIndex, NodeSet, UnixMillis};
 
 /// How long it takes until all nodes that can talk to each other know it.
-const SETTLING: Millis = Millis(2000);
+const SHARE_GROWTH_DELAY: Millis = Millis(2000);
 
 /// How often a node looks whether the leases that it has handed over are still running.
 const LOOK_AT_LEASES: Millis = Millis(10);
@@ -127,13 +127,13 @@ impl Delivery {
 
     /// A coordinator may have ignored the leases of this node so far, since it did not know their limit.
     pub(crate) fn repeat_lease_reports(&mut self, store: &mut Store) {
-        self.limits_review = Some(0);
+        self.limits_scan = Some(0);
         store.agenda.work_by(store.now);
     }
 
     /// After links or members have changed, the next limited queues repeat their requests and grants without backoff.
-    pub(super) fn review_limits(&mut self, local: &mut Local, out: &mut Effects) {
-        let Some(from) = self.limits_review else { return };
+    pub(super) fn continue_limits_scan(&mut self, local: &mut Local, out: &mut Effects) {
+        let Some(from) = self.limits_scan else { return };
         let end = (from + REVIEWED_SLOTS).min(local.store.queues.slots());
         for slot in from..end {
             let Some((name, _)) = local.store.queues.slot(slot) else { continue };
@@ -150,7 +150,7 @@ impl Delivery {
             }
             local.store.agenda.ready.push(name);
         }
-        self.limits_review = (end < local.store.queues.slots()).then_some(end);
+        self.limits_scan = (end < local.store.queues.slots()).then_some(end);
     }
 
     /// A node wants permits, or has jobs no more for which it had some.
@@ -196,9 +196,9 @@ impl Delivery {
             let Some(limiter) = local.store.queues.queue_mut(name).and_then(Queue::limiter_mut) else {
                 return;
             };
-            limiter.allocator.resign(now - SETTLING);
+            limiter.allocator.resign(now - SHARE_GROWTH_DELAY);
             if limiter.allocator.has_accounts() {
-                self.review_limits_by(&mut local.store, name, now + SETTLING);
+                self.review_limits_by(&mut local.store, name, now + SHARE_GROWTH_DELAY);
             }
             return;
         }
@@ -362,7 +362,7 @@ fn budget_of(local: &Local, name: QueueId) -> Result<Budget, UnixMillis> {
     for Side { nodes, until, loss_is_mutual_at } in
         local.coordinators.former_sides().iter().filter(|_| !members.is_empty())
     {
-        if now.since(*until) < SETTLING {
+        if now.since(*until) < SHARE_GROWTH_DELAY {
             here = here.min(nodes.len() + 1);
         }
         let has_lost_some = !side.union(leaving).union(exited).union(unstable).contains_all(*nodes);

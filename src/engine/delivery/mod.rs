@@ -23,12 +23,12 @@ pub(crate) struct Delivery {
     patterns: Patterns,
     routing: Routing,
     /// Queues, by the time at which their traffic between nodes is looked at again.
-    asking: BTreeSet<(UnixMillis, QueueId)>,
+    queue_reviews: BTreeSet<(UnixMillis, QueueId)>,
     grouping: Grouping,
     /// The slot at which the limited queues are reviewed next, after links or members have changed.
-    limits_review: Option<usize>,
+    limits_scan: Option<usize>,
     /// Queues whose workers were blocked before the start barrier closed, and are served when it opens.
-    held_lines: BTreeSet<QueueId>,
+    held_by_start_barrier: BTreeSet<QueueId>,
     /// Queues of the GETJOB at hand; kept for its capacity.
-    visited: Vec<QueueId>,
+    queue_buffer: Vec<QueueId>,
 }

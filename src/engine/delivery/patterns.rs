@@ -24,9 +24,9 @@ use crate::engine::store::{Claim, Cost, Queue, Reservation, Store};
 use crate::types::{Millis, NodeId, NodeIndex, UnixMillis};
 
 /// How long NOHANG waits in a cluster: enough to hear of the queues of other nodes, and to fetch a job from one.
-const MOMENT: Millis = Millis(500);
+const NOHANG_TIMEOUT: Millis = Millis(500);
 /// When a worker that cannot join all the lines that matter looks again.
-pub(super) const LOOK_AGAIN: Millis = Millis(250);
+pub(super) const RESCAN_DELAY: Millis = Millis(250);
 /// How often the other nodes are asked for their queues, and for how long these are remembered.
 const ASK_EVERY: Millis = Millis(1000);
 /// How long a fetch that finds nothing waits beyond its deadline while wildcard policies spread.
@@ -39,7 +39,7 @@ const INDEX_SLOTS: usize = 32_768;
 const PREFIXES_PER_ROUND: usize = 16;
 /// Most queues of one kind whose lines a worker joins: matching queues, queues with held jobs, queues of other nodes.
 const MOST_QUEUES: usize = 1000;
-pub(super) const MOST_LINES: usize = 3 * MOST_QUEUES;
+pub(super) const MAX_LINES: usize = 3 * MOST_QUEUES;
 /// On a lone node a line only shows the worker in QSTAT, which is worth its cost for this many queues.
 const FEW_QUEUES: usize = 32;
 /// How many workers are put in line for jobs that need a permit or a vote.
@@ -231,7 +231,7 @@ impl Delivery {
         let deadline = match request.wait {
             Wait::No => local.store.now,
             Wait::Moment if !local.coordinators.can_poll(&local.nodes) => local.store.now,
-            Wait::Moment => local.store.now + MOMENT,
+            Wait::Moment => local.store.now + NOHANG_TIMEOUT,
             Wait::Forever => UnixMillis::NEVER,
             Wait::For(span) => local.store.now + span,
         };
@@ -250,11 +250,11 @@ impl Delivery {
         let is_in_transaction = request.wait == Wait::No;
         let wait =
             PatternWait { prefix: prefix.into(), ticket, count, deadline, is_in_transaction, with, lease };
-        self.look_by_pattern(local, client, wait, out);
+        self.fetch_by_pattern(local, client, wait, out);
     }
 
     /// Takes what there is, or waits.
-    pub(super) fn look_by_pattern(
+    pub(super) fn fetch_by_pattern(
         &mut self,
         local: &mut Local,
         client: ClientId,
@@ -325,7 +325,7 @@ impl Delivery {
             if is_remote && served.is_empty() && wait.deadline > now && !local.nodes.is_leaving() {
                 return Err(queue);
             }
-            if !is_exhausted && !is_remote && self.hand_out(local, queue, wanted, wait.lease, out) {
+            if !is_exhausted && !is_remote && self.deliver_one(local, queue, wanted, wait.lease, out) {
                 served.push(queue);
                 wanted = if out.is_reply_full() { 0 } else { wanted - 1 };
             } else {
@@ -347,7 +347,7 @@ impl Delivery {
     ) {
         let (now, prefix, ticket) = (local.store.now, wait.prefix.clone(), wait.ticket);
         let until =
-            if queues.len() > MOST_QUEUES { wait.deadline.min(now + LOOK_AGAIN) } else { wait.deadline };
+            if queues.len() > MOST_QUEUES { wait.deadline.min(now + RESCAN_DELAY) } else { wait.deadline };
         queues.truncate(MOST_QUEUES);
         // In a cluster a line makes the queue's coordinator send a new job at once.
         let most = if local.nodes.is_alone() { FEW_QUEUES } else { MOST_QUEUES };
@@ -364,7 +364,7 @@ impl Delivery {
 
     /// A watched queue has changed and served its line. True if a worker that waits by a pattern has joined the line.
     #[cold]
-    pub(super) fn call_pattern_worker(
+    pub(super) fn add_pattern_worker_to_line(
         &mut self,
         local: &mut Local,
         name: QueueId,
@@ -384,7 +384,7 @@ impl Delivery {
         };
         let first =
             store.queues.prefixes_with_job(name).filter_map(first_of).min_by_key(|(ticket, _)| **ticket);
-        first.map(|(_, key)| *key).is_some_and(|key| self.join_line(local, key, name, out))
+        first.map(|(_, key)| *key).is_some_and(|key| self.join_another_line(local, key, name, out))
     }
 
     /// ASKNAMES.
@@ -425,7 +425,7 @@ impl Delivery {
             let queue = open_queue(&mut local.store, name);
             for key in workers.by_ref().take(per_queue) {
                 if !self.waiters.is_in_line(*key, queue) {
-                    self.join_line(local, *key, queue, out);
+                    self.join_another_line(local, *key, queue, out);
                 }
             }
         }

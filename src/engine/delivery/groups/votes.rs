@@ -21,7 +21,7 @@ use crate::types::extras::{BARRIER, GROUP, TOKEN};
 use crate::types::{ExpBackoff, JobId, Millis, NodeIndex, NodeSet, UnixMillis};
 
 /// How long after the question the answers count. In a strict queue the job goes to a worker within this time, or not at all.
-const VALID: Millis = Millis(2000);
+const VOTE_LIFETIME: Millis = Millis(2000);
 
 /// How often a strict vote is repeated for a job that no worker fetches. The worker that wanted the job may have taken another
 /// one meanwhile, and must find the job granted at its return.
@@ -31,7 +31,7 @@ const RENEWALS: u8 = 30;
 const LONGEST_PAUSE: Millis = Millis(16_000);
 
 /// How long the nodes remember a strict vote that all members have heard.
-const SHORT_MEMORY: Millis = Millis(60_000);
+const VOTE_RETENTION: Millis = Millis(60_000);
 
 /// Most votes that one call begins or looks at.
 const AT_ONCE: usize = 1000;
@@ -165,7 +165,7 @@ impl Delivery {
             },
             remember: match (is_strict, attempt.is_partial) {
                 (false, _) => Millis(0),
-                (true, false) => SHORT_MEMORY,
+                (true, false) => VOTE_RETENTION,
                 // A missing member may come back with an earlier job for as long as jobs live.
                 (true, true) => job.expires_at().since(local.store.now).max(policy.ttl.millis()),
             },
@@ -231,7 +231,8 @@ impl Delivery {
     /// No node has objected so far: grants the job if enough nodes have answered.
     fn decide(&mut self, local: &mut Local, token: u64, vote: Vote, head: Head, out: &mut Effects) {
         let (job, order) = (head.member.job, local.store.queues.policy(head.member.group.queue).group_order);
-        let (until, is_whole) = (vote.asked_at + VALID, vote.answered.contains_all(local.nodes.members()));
+        let (until, is_whole) =
+            (vote.asked_at + VOTE_LIFETIME, vote.answered.contains_all(local.nodes.members()));
         if until <= local.store.now {
             return set_stage(&mut local.store, job, Stage::Ready);
         }

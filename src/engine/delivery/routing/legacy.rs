@@ -47,7 +47,13 @@ impl Delivery {
     }
 
     /// Asks other nodes for jobs of a queue that exists, if it is time to.
-    pub(crate) fn need(&mut self, local: &mut Local, name: QueueId, need: Need, out: &mut Effects) {
+    pub(crate) fn ask_legacy_nodes(
+        &mut self,
+        local: &mut Local,
+        name: QueueId,
+        need: Need,
+        out: &mut Effects,
+    ) {
         if local.nodes.is_alone() || local.nodes.is_leaving() {
             return;
         }
@@ -94,11 +100,11 @@ impl Delivery {
     }
 
     /// Asks old nodes on behalf of a queue's waiting clients, and sees to it that it asks again while they wait.
-    pub(crate) fn keep_asking(&mut self, local: &mut Local, name: QueueId, out: &mut Effects) {
+    pub(crate) fn keep_asking_legacy_nodes(&mut self, local: &mut Local, name: QueueId, out: &mut Effects) {
         if local.coordinators.old_members().is_empty() {
             return;
         }
-        self.need(local, name, Need::Clients, out);
+        self.ask_legacy_nodes(local, name, Need::Clients, out);
         let now = local.store.now;
         let Some(traffic) = local.store.queues.queue_mut(name).and_then(|queue| queue.traffic.as_mut())
         else {
@@ -124,7 +130,7 @@ impl Delivery {
         let Some((name, queue)) = local.store.queues.slot(slot) else { return };
         if !nodes.is_empty() && !local.nodes.is_leaving() && !queue.line.is_empty() {
             self.ask(local, nodes, name, WANTED_OF_ALL, out);
-            self.keep_asking(local, name, out);
+            self.keep_asking_legacy_nodes(local, name, out);
         }
     }
 
@@ -158,7 +164,7 @@ impl Delivery {
         let count = count.clamp(1, MAX_JOBS) as usize;
         // One question must not empty the queue.
         let count = if len >= 2 * count { count } else { (len / 2).max(1) };
-        self.give_away(local, id, sender, count, out);
+        self.transfer_jobs(local, id, sender, count, out);
     }
 
     /// If jobs wait here that nobody here takes, tells nodes that have asked for some: one node for each job.

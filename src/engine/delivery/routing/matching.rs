@@ -22,7 +22,7 @@ use crate::types::{JobId, Millis, NodeId, NodeIndex, NodeSet};
 const QUEUE_SLOTS: usize = 256;
 
 /// How long a client may wait that asked for an answer at once, if none comes from other nodes.
-pub(crate) const POLL: Millis = Millis(250);
+pub(crate) const POLL_TIMEOUT: Millis = Millis(250);
 
 /// What routing remembers between two steps, beside the traffic of each queue.
 #[derive(Debug, Default)]
@@ -69,12 +69,12 @@ impl Routing {
     }
 
     /// Other nodes can coordinate than before: all queues are looked at, unless this node is alone.
-    pub(crate) fn review_coordinators(&mut self, has_peers: bool) {
+    pub(crate) fn schedule_coordinator_scan(&mut self, has_peers: bool) {
         self.moved = has_peers.then_some(0);
     }
 
     /// These members are back, and do not know who waits here.
-    pub(crate) fn greet(&mut self, nodes: NodeSet) {
+    pub(crate) fn schedule_reminders(&mut self, nodes: NodeSet) {
         self.returned = Some((self.returned.map_or(nodes, |(earlier, _)| earlier.union(nodes)), 0));
     }
 
@@ -317,7 +317,7 @@ impl Delivery {
         if let Some(receiver) = receiver {
             going = demand.called(jobs, len, is_poll, now);
             if going > 0 {
-                self.give_away(local, name, receiver, going as usize, out);
+                self.transfer_jobs(local, name, receiver, going as usize, out);
             }
         } else {
             // The jobs are offered again, and the other node repeats its own request.
@@ -352,7 +352,7 @@ impl Delivery {
                 return;
             }
         }
-        self.answer_poll(local, key, out);
+        self.fail_poll(local, key, out);
     }
 
     /// Asks a queue's coordinator for up to `jobs` jobs at once. Returns false if the coordinator cannot be reached.
@@ -421,7 +421,7 @@ impl Delivery {
     }
 
     /// Tells the new coordinators of queues what the old ones knew.
-    pub(crate) fn move_coordinators(&mut self, local: &mut Local, out: &mut Effects) {
+    pub(crate) fn continue_coordinator_scan(&mut self, local: &mut Local, out: &mut Effects) {
         let Some(from) = self.routing.moved else { return };
         let end = (from + QUEUE_SLOTS).min(local.store.queues.slots());
         for slot in from..end {
@@ -454,7 +454,7 @@ impl Delivery {
     }
 
     /// Lets the next queues tell members that are back about their waiting workers.
-    pub(crate) fn greet_returned(&mut self, local: &mut Local, out: &mut Effects) {
+    pub(crate) fn continue_reminder_scan(&mut self, local: &mut Local, out: &mut Effects) {
         let Some((nodes, from)) = self.routing.returned else { return };
         let end = (from + QUEUE_SLOTS).min(local.store.queues.slots());
         for slot in from..end {

@@ -96,7 +96,7 @@ impl Delivery {
         };
         if let Some((name, _)) = local.store.queues.find_queue(name).filter(|(_, queue)| is_unattended(queue))
         {
-            self.give_away(local, name, sender, count.clamp(1, MAX_JOBS) as usize, out);
+            self.transfer_jobs(local, name, sender, count.clamp(1, MAX_JOBS) as usize, out);
             local.store.agenda.ready.push(name);
         }
     }

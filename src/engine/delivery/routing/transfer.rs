@@ -21,25 +21,25 @@ impl Delivery {
             return;
         };
         if let Some(before) = traffic.ask_at.replace(at) {
-            self.asking.remove(&(before, name));
+            self.queue_reviews.remove(&(before, name));
         }
-        self.asking.insert((at, name));
+        self.queue_reviews.insert((at, name));
         store.agenda.work_by(at);
     }
 
     /// Looks at the queues whose time has come.
     pub(crate) fn review_due_queues(&mut self, local: &mut Local, out: &mut Effects) {
         for _ in 0..ASKING_PER_ADVANCE {
-            let Some(&(at, name)) = self.asking.first() else { return };
+            let Some(&(at, name)) = self.queue_reviews.first() else { return };
             if at > local.store.now {
                 return;
             }
-            self.asking.pop_first();
+            self.queue_reviews.pop_first();
             let queue = local.store.queues.queue_mut(name).expect("a queue that asks others stays");
             let traffic = queue.traffic.as_mut().expect("a queue that asks others has traffic");
             traffic.ask_at = None;
             if queue.line.blocking_count() > 0 {
-                self.keep_asking(local, name, out);
+                self.keep_asking_legacy_nodes(local, name, out);
             }
             self.balance(local, name, out);
             // Its limits may allow another job now.
@@ -77,7 +77,7 @@ impl Delivery {
     }
 
     /// Hands the first jobs of a queue to another node.
-    pub(super) fn give_away(
+    pub(super) fn transfer_jobs(
         &mut self,
         local: &mut Local,
         name: QueueId,
