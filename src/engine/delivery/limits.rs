@@ -21,7 +21,7 @@ use crate::bus::internal::Message;
 use crate::engine::api::Effects;
 use crate::engine::cluster::placement::RendezvousKey;
 use crate::engine::local::Local;
-use crate::engine::local::coordinators::Side;
+use crate::engine::local::coordinators::FormerSide;
 use crate::engine::runtime::QueueId;
 use crate::engine::store::queue::allocator::{AHEAD_MILLIS, Ask, Budget, Given};
 use crate::engine::store::queue::limiter::{ASK_AGAIN, Limits, REPORT_TIME};
@@ -359,7 +359,7 @@ fn budget_of(local: &Local, name: QueueId) -> Result<Budget, UnixMillis> {
     // A node that has become unstable has restarted, so its former process grants nothing.
     let unstable = local.nodes.unstable_coordinators();
     let mut waits_until = UnixMillis(0);
-    for Side { nodes, until, loss_is_mutual_at } in
+    for FormerSide { nodes, until, loss_is_mutual_at } in
         local.coordinators.former_sides().iter().filter(|_| !members.is_empty())
     {
         if now.since(*until) < SHARE_GROWTH_DELAY {

@@ -1,7 +1,9 @@
 //! Selects each queue's coordinator: the first reachable node in the rendezvous hashing order of the queue's
 //! name.
 //!
-//! There is no election, so each side of a network partition has its own coordinator.
+//! The coordinator matches the queue's jobs with workers on other nodes (`delivery/routing`), and grants the permits
+//! of its limits (`delivery/limits.rs`). There is no election, so each side of a network partition has its own
+//! coordinator. This file therefore also tracks this node's *side*: the nodes whose shares of each limit it may grant.
 
 use super::Local;
 use crate::bus::Features;
@@ -14,36 +16,44 @@ use crate::types::{Millis, NodeId, NodeIndex, NodeSet, UnixMillis};
 /// A node that leaves a ping unanswered for this long is sent no jobs for its workers.
 const PING_TIMEOUT: Millis = Millis(1500);
 
-/// A former side of a possible network partition: the other nodes that were reachable until `until`.
+/// A side that this node was on until recently.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Side {
+pub(crate) struct FormerSide {
+    /// The other nodes that were on the side.
     pub(crate) nodes: NodeSet,
+    /// When the side changed.
     pub(crate) until: UnixMillis,
     /// The time by which the nodes that were lost have noticed the loss too, and use only their share of each
     /// limit.
     pub(crate) loss_is_mutual_at: UnixMillis,
 }
 
+/// The nodes that are reachable, not silent and not leaving.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+struct ActiveNodes {
+    peers: NodeSet,
+    includes_me: bool,
+}
+
 /// Which nodes can coordinate queues.
 #[derive(Debug, Default)]
 pub(crate) struct Coordinators {
-    /// The other nodes that can coordinate, and whether this node can.
-    eligible: (NodeSet, bool),
-    /// The inputs of the last update of `eligible`: the reachable nodes, and whether this node was not
-    /// leaving.
-    inputs: (NodeSet, bool),
+    /// The active nodes as of the last update, without those of Disque 1.0-rc1. Kept to detect changes.
+    active: ActiveNodes,
+    /// Those of `active` whose version supports coordinators.
+    eligible: ActiveNodes,
     /// The nodes in a crash loop, which may include this one. They coordinate only if no other node can.
     unstable: NodeSet,
     /// The members that are too old to support coordinators.
     legacy: NodeSet,
-    /// The recent former sets of eligible peers, oldest first.
-    former_sides: Vec<Side>,
+    /// Oldest first. An entry is dropped at the first change that comes a node timeout or more after it.
+    former_sides: Vec<FormerSide>,
 }
 
 impl Coordinators {
-    /// The other nodes that can coordinate.
+    /// Returns the other nodes that are active and support coordinators, including unstable ones.
     pub(crate) fn peers(&self) -> NodeSet {
-        self.eligible.0
+        self.eligible.peers
     }
 
     /// Returns this node's side of a possible partition: the nodes whose shares of each limit it may grant.
@@ -51,52 +61,53 @@ impl Coordinators {
         self.others_on_side().union(NodeSet::only(NodeIndex::MYSELF))
     }
 
-    /// Returns the other nodes on this node's side. An unstable node is a side of its own, so that its crashes and
-    /// restarts change nothing for the others.
+    /// Returns the other nodes on this node's side. An unstable node (one in a crash loop) is a side of its own, so
+    /// that its crashes and restarts change nothing for the others.
     pub(crate) fn others_on_side(&self) -> NodeSet {
         if self.unstable.contains(NodeIndex::MYSELF) {
             NodeSet::EMPTY
         } else {
-            self.eligible.0.without(self.unstable)
+            self.eligible.peers.without(self.unstable)
         }
     }
 
     /// Whether a node, which may be this one, is reachable, answers its pings and is not leaving.
     pub(crate) fn is_available(&self, nodes: &Cluster, node: &NodeId, now: UnixMillis) -> bool {
-        let (others, myself) = self.eligible;
+        let ActiveNodes { peers, includes_me } = self.eligible;
         if *node == nodes.me() {
-            myself
+            includes_me
         } else {
             nodes.find_member(node).is_some_and(|node| {
-                others.contains(node) && nodes.silent_since(node, PING_TIMEOUT, now).is_none()
+                peers.contains(node) && nodes.silent_since(node, PING_TIMEOUT, now).is_none()
             })
         }
     }
 
-    /// Returns the recent former sets of eligible peers, oldest first.
-    pub(crate) fn former_sides(&self) -> &[Side] {
+    /// Returns the sides that this node was recently on, oldest first.
+    pub(crate) fn former_sides(&self) -> &[FormerSide] {
         &self.former_sides
     }
 
-    /// The nodes that can be coordinators.
+    /// Returns the nodes among which coordinators are selected: the stable eligible nodes, or all eligible nodes if
+    /// none is stable.
     pub(crate) fn candidates(&self) -> NodeSet {
-        let (others, myself) = self.eligible;
-        let all = if myself { others.union(NodeSet::only(NodeIndex::MYSELF)) } else { others };
+        let ActiveNodes { peers, includes_me } = self.eligible;
+        let all = if includes_me { peers.union(NodeSet::only(NodeIndex::MYSELF)) } else { peers };
         Some(all.without(self.unstable)).filter(|stable| !stable.is_empty()).unwrap_or(all)
     }
 
     /// Whether there are other nodes that can be asked for a job.
     pub(crate) fn can_poll(&self, nodes: &Cluster) -> bool {
-        !self.eligible.0.is_empty() && !nodes.is_leaving()
+        !self.eligible.peers.is_empty() && !nodes.is_leaving()
     }
 
-    /// Whether a replica is flagged as having no waiting worker at its sender. The flag means nothing on old
-    /// nodes.
+    /// Whether a replica with these flags also offers its job to this node's directory, because no worker waits at
+    /// the sender. The flag is ignored if the sender does not support coordinators.
     pub(crate) fn can_offer(&self, sender: NodeIndex, flags: u8) -> bool {
-        self.eligible.0.contains(sender) && JobFlags::from_wire(flags).contains(JobFlags::OFFERED)
+        self.eligible.peers.contains(sender) && JobFlags::from_wire(flags).contains(JobFlags::OFFERED)
     }
 
-    /// The members that are too old to support coordinators.
+    /// Returns the members that are too old to support coordinators.
     pub(crate) fn old_members(&self) -> NodeSet {
         self.legacy
     }
@@ -109,8 +120,8 @@ impl Local {
         self.nodes.coordinator_of(name, self.coordinators.candidates()).map(|node| self.nodes.id(node))
     }
 
-    /// Recomputes which nodes can coordinate, and emits `CoordinatorsChanged` if its inputs have changed.
-    /// Call this after any change to the cluster.
+    /// Recomputes which nodes can coordinate, and emits `CoordinatorsChanged` if the active or the unstable nodes
+    /// have changed. Call this after any change to the cluster.
     pub(super) fn update_coordinators(&mut self) {
         let others = self
             .nodes
@@ -119,16 +130,20 @@ impl Local {
             .without(self.nodes.silent_coordinators());
         self.coordinators.legacy = self.nodes.members_known_without(Features::MATCHES);
         // A node's other features change only together with its link, so they need not be part of the comparison.
-        let inputs = (others.intersection(self.nodes.extended()), !self.nodes.is_leaving());
+        let active = ActiveNodes {
+            peers: others.intersection(self.nodes.extended()),
+            includes_me: !self.nodes.is_leaving(),
+        };
         let unstable = self.nodes.unstable_coordinators();
-        if inputs != self.coordinators.inputs || unstable != self.coordinators.unstable {
-            let (former_inputs, former_side) = (self.coordinators.inputs, self.coordinators.others_on_side());
+        if active != self.coordinators.active || unstable != self.coordinators.unstable {
+            let (former_active, former_side) = (self.coordinators.active, self.coordinators.others_on_side());
+            // The crashes and restarts of a node that stays unstable do not change this node's side.
             let concerns_limits = unstable != self.coordinators.unstable
-                || former_inputs.0.without(unstable) != inputs.0.without(unstable)
-                || former_inputs.1 != inputs.1;
-            (self.coordinators.inputs, self.coordinators.unstable) = (inputs, unstable);
-            self.coordinators.eligible =
-                (inputs.0.intersection(self.nodes.members_with(Features::MATCHES)), inputs.1);
+                || former_active.peers.without(unstable) != active.peers.without(unstable)
+                || former_active.includes_me != active.includes_me;
+            (self.coordinators.active, self.coordinators.unstable) = (active, unstable);
+            let peers = active.peers.intersection(self.nodes.members_with(Features::MATCHES));
+            self.coordinators.eligible = ActiveNodes { peers, ..active };
             if concerns_limits {
                 self.record_former_side(former_side);
             }
@@ -140,13 +155,13 @@ impl Local {
         }
     }
 
-    /// Records that `nodes` were this node's side until now.
+    /// Records that `nodes` were the other nodes on this node's side until now. Call this after updating `active`.
     fn record_former_side(&mut self, nodes: NodeSet) {
         let (now, node_timeout) = (self.store.now, self.rt.settings.node_timeout);
-        let lost = nodes.without(self.coordinators.inputs.0);
+        let lost = nodes.without(self.coordinators.active.peers);
         let loss_is_mutual_at = self.nodes.loss_is_mutual_at(lost, now, node_timeout);
         let sides = &mut self.coordinators.former_sides;
         sides.retain(|side| now.since(side.until) < node_timeout);
-        sides.push(Side { nodes, until: now, loss_is_mutual_at });
+        sides.push(FormerSide { nodes, until: now, loss_is_mutual_at });
     }
 }
