@@ -11,7 +11,7 @@ pub(super) mod claims;
 use super::Delivery;
 use super::patterns::{MAX_LINES, PatternWait, RESCAN_DELAY};
 use super::routing::legacy::Need;
-use super::routing::matching::POLL_TIMEOUT;
+use super::routing::polls::POLL_TIMEOUT;
 use crate::bus::MAX_JOBS;
 use crate::engine::api::request::{GetJob, Wait, With};
 use crate::engine::api::{ClientId, Effects, Refusal, Reply};

@@ -4,7 +4,7 @@ use super::Delivery;
 use super::getjob::Waiters;
 use super::groups::Grouping;
 use super::patterns::Patterns;
-use super::routing::matching::Transfers;
+use super::routing::TransferTotals;
 use crate::engine::api::Effects;
 use crate::engine::local::Local;
 use crate::engine::runtime::Lifecycle;
@@ -73,7 +73,7 @@ impl Delivery {
     }
 
     /// Jobs that came from other nodes and went there, and the messages that it took.
-    pub(crate) fn transfers(&self) -> Transfers {
+    pub(crate) fn transfers(&self) -> TransferTotals {
         self.routing.totals
     }
 

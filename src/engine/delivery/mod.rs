@@ -14,7 +14,7 @@ use crate::types::UnixMillis;
 use getjob::Waiters;
 use groups::Grouping;
 use patterns::Patterns;
-use routing::matching::Routing;
+use routing::Routing;
 
 /// The workers that wait, and what has been asked of other nodes for them.
 #[derive(Default)]

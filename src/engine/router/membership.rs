@@ -111,11 +111,11 @@ impl Engine {
 
     /// Returns the fields of CLUSTER INFO.
     pub fn cluster_info(&self) -> ClusterInfo {
-        let moves = self.delivery.transfers();
+        let totals = self.delivery.transfers();
         ClusterInfo {
-            matching_sent: moves.messages,
-            jobs_came: moves.came,
-            jobs_went: moves.went,
+            matching_sent: totals.messages,
+            jobs_came: totals.imported,
+            jobs_went: totals.exported,
             ..self.local.nodes.info()
         }
     }

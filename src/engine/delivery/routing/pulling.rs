@@ -1,6 +1,10 @@
-//! Workers that always find a job never wait, so the coordinator hears of no demand (`matching.rs`). Their node therefore sends
-//! NEEDJOBS now and then, which only nodes without workers answer. Else the jobs of those nodes would be passed over without bound.
+//! Pulls jobs from nodes without workers, for local workers that never block.
+//!
+//! A worker that always finds a local job reports no demand to the queue's coordinator (`matching.rs`), so jobs on a
+//! node without workers could starve. The worker's node therefore sends NEEDJOBS periodically, which is called a *pull*.
+//! Only nodes without workers answer it. `store/queue/pulls.rs` decides when to pull.
 
+use super::rules::{self, Pull};
 use crate::bus::MAX_JOBS;
 use crate::bus::internal::Message;
 use crate::engine::api::Effects;
@@ -13,35 +17,37 @@ use crate::engine::store::queue::discipline::Taker;
 use crate::engine::store::{Queue, Store};
 use crate::types::{NodeIndex, NodeSet};
 
-/// How many jobs are pulled into an empty queue at least.
-const FIRST_PULL: u32 = 8;
-
 impl Delivery {
-    /// Asks all nodes for jobs of a queue that exists.
+    /// Pulls jobs of a queue from all reachable nodes.
     #[cold]
-    pub(in crate::engine::delivery) fn pull(&mut self, local: &mut Local, name: QueueId, out: &mut Effects) {
-        self.pull_among(local, local.coordinators.peers(), name, out);
+    pub(in crate::engine::delivery) fn pull(
+        &mut self,
+        local: &mut Local,
+        queue_id: QueueId,
+        out: &mut Effects,
+    ) {
+        self.pull_among(local, local.coordinators.peers(), queue_id, out);
     }
 
-    fn pull_among(&mut self, local: &mut Local, nodes: NodeSet, name: QueueId, out: &mut Effects) {
+    fn pull_among(&mut self, local: &mut Local, nodes: NodeSet, queue_id: QueueId, out: &mut Effects) {
         let (now, nodes) = (local.store.now, nodes.intersection(local.nodes.current()));
-        let queue = local.store.queues.open(name, now);
+        let queue = local.store.queues.open(queue_id, now);
         let taken = queue.traffic_mut(now).pulls.begin(now);
-        let count = match queue.is_empty() {
-            // Jobs from other nodes are never refused, so they must not fill the queue.
-            _ if queue.policy().has_length_limit() => 1,
-            true => taken.saturating_mul(2).max(FIRST_PULL),
-            // No more than keeps the backlog as it is.
-            false => taken.div_ceil(nodes.len().max(1)).max(1),
-        };
+        let count = rules::pull_size(Pull {
+            has_length_limit: queue.policy().has_length_limit(),
+            is_empty: queue.is_empty(),
+            taken,
+            nodes: nodes.len(),
+        });
         if !queue.policy().pause.output && !local.nodes.is_leaving() && !local.store.is_short_of_memory() {
-            let queue = local.store.queues.name(name).to_vec().into();
+            let queue = local.store.queues.name(queue_id).to_vec().into();
             self.routing.totals.messages += u64::from(nodes.len());
-            local.nodes.send_all(nodes, &Message::NeedJobs { queue, count: count.min(MAX_JOBS) }, out);
+            local.nodes.send_all(nodes, &Message::NeedJobs { queue, count }, out);
         }
     }
 
-    /// A worker has got a job from one of several queues: pulls for those that are empty here.
+    /// Pulls for those queues of a request that are empty here, where a pull is due. Call this after the worker has got
+    /// a job from another of its queues, and so has not blocked.
     #[inline(never)]
     pub(in crate::engine::delivery) fn pull_for_empty_queues(
         &mut self,
@@ -50,21 +56,16 @@ impl Delivery {
         out: &mut Effects,
     ) {
         for name in request.queues.iter() {
-            let Some(name) = empty_queue(&mut local.store, name) else { continue };
-            if local
-                .store
-                .queues
-                .open(name, local.store.now)
-                .traffic_mut(local.store.now)
-                .pulls
-                .is_due(local.store.now)
-            {
-                self.pull(local, name, out);
+            let Some(queue_id) = empty_queue(&mut local.store, name) else { continue };
+            let now = local.store.now;
+            if local.store.queues.open(queue_id, now).traffic_mut(now).pulls.is_due(now) {
+                self.pull(local, queue_id, out);
             }
         }
     }
 
-    /// A node has named queues with jobs for workers that fetch by a pattern, and none of those waits.
+    /// Pulls from `node` for those of the named queues that are empty here. This serves workers that fetch by a pattern
+    /// and do not wait for these queues.
     pub(in crate::engine::delivery) fn pull_from(
         &mut self,
         local: &mut Local,
@@ -73,14 +74,14 @@ impl Delivery {
         out: &mut Effects,
     ) {
         for name in names {
-            if let Some(name) = empty_queue(&mut local.store, name) {
-                self.pull_among(local, NodeSet::only(node), name, out);
+            if let Some(queue_id) = empty_queue(&mut local.store, name) {
+                self.pull_among(local, NodeSet::only(node), queue_id, out);
             }
         }
     }
 
-    /// Another node pulls.
-    pub(super) fn pulled(
+    /// Answers another node's pull with jobs, if the queue has no workers here.
+    pub(super) fn serve_pull(
         &mut self,
         local: &mut Local,
         sender: NodeIndex,
@@ -89,23 +90,24 @@ impl Delivery {
         out: &mut Effects,
     ) {
         let now = local.store.now;
-        let is_unattended = |queue: &Queue| {
+        let has_jobs_but_no_workers = |queue: &Queue| {
             queue.line.is_empty()
                 && queue.has_next_for(Taker::Node)
                 && queue.traffic.as_ref().is_none_or(|traffic| !traffic.pulls.has_workers(now))
         };
-        if let Some((name, _)) = local.store.queues.find_queue(name).filter(|(_, queue)| is_unattended(queue))
-        {
-            self.transfer_jobs(local, name, sender, count.clamp(1, MAX_JOBS) as usize, out);
-            local.store.agenda.ready.push(name);
+        let found = local.store.queues.find_queue(name);
+        if let Some((queue_id, _)) = found.filter(|(_, queue)| has_jobs_but_no_workers(queue)) {
+            self.transfer_jobs(local, queue_id, sender, count.clamp(1, MAX_JOBS) as usize, out);
+            local.store.agenda.ready.push(queue_id);
         }
     }
 }
 
-/// The queue of this name, unless jobs wait in it here, or there is no room for it.
+/// Returns the ID of the named queue if it has no jobs here. Returns `None` for a new name that exceeds the capacity.
+/// The caller must open the queue.
 fn empty_queue(store: &mut Store, name: &[u8]) -> Option<QueueId> {
     match store.queues.find_queue(name) {
-        Some((name, queue)) => queue.is_empty().then_some(name),
+        Some((queue_id, queue)) => queue.is_empty().then_some(queue_id),
         None => intern_if_capacity(store, name),
     }
 }
