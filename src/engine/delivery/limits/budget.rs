@@ -1,0 +1,134 @@
+//! Decides how much of a queue's limits its coordinator may grant, and from when.
+//!
+//! During a network partition each side has a coordinator, which grants a *share* of the limits in proportion to the
+//! number of nodes on its side. Nodes do not notice a partition or its end at the same moment, so:
+//!
+//! * A node that replaces a silent coordinator waits until that node has noticed the loss too, because it may still be
+//!   granting permits. A node that leaves or stops grants no more, so its successor waits only until it can know the
+//!   leases of all nodes.
+//! * A coordinator whose side grows keeps its smaller share for [`SHARE_GROWTH_DELAY`], because the other side may still
+//!   have its own coordinator.
+//! * A node that reaches two coordinators counts for the one that ranks higher for the queue, since it asks that one.
+//!
+//! [`allowance_of`] collects the inputs, and [`decide`] is a pure function of them.
+
+use super::pace;
+use crate::engine::cluster::placement::RendezvousKey;
+use crate::engine::local::Local;
+use crate::engine::local::coordinators::FormerSide;
+use crate::engine::runtime::QueueId;
+use crate::engine::store::Queue;
+use crate::engine::store::queue::allocator::Budget;
+use crate::engine::store::queue::limiter::{Limits, REPORT_TIME};
+use crate::types::{Millis, NodeIndex, NodeSet, UnixMillis};
+
+/// How long a coordinator keeps its smaller share after its side has grown. Within this time, all nodes that can reach
+/// each other know that they can.
+pub(super) const SHARE_GROWTH_DELAY: Millis = Millis(2000);
+
+/// What the coordinator of a queue may grant.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Allowance {
+    /// Permits within this budget, for all nodes together.
+    Grant(Budget),
+    /// Nothing before this time.
+    WaitUntil(UnixMillis),
+}
+
+/// What the coordinator knows of a queue and of the cluster.
+struct Inputs<'a> {
+    now: UnixMillis,
+    limits: Limits,
+    /// The number of nodes among which the limits are divided, including this one.
+    sharing_nodes: u32,
+    /// The nodes on this node's side that ask this coordinator and no other, including this node.
+    represented: NodeSet,
+    /// The other nodes on this node's side.
+    others_on_side: NodeSet,
+    /// The nodes that cannot be granting permits unnoticed: those on this side, and those that are leaving, have exited
+    /// or are unstable. An unstable node has restarted, so its former process grants nothing.
+    accounted_for: NodeSet,
+    former_sides: &'a [FormerSide],
+    /// Whether the rate depends on what a previous coordinator has granted.
+    needs_pace: bool,
+    /// The last time at which this node may have missed leases. `None` without an `in-flight` limit.
+    leases_unknown_at: Option<UnixMillis>,
+}
+
+/// Returns what this node may grant as the coordinator of a queue.
+pub(super) fn allowance_of(local: &Local, queue_id: QueueId) -> Allowance {
+    let queue = local.store.queues.queue(queue_id);
+    let limits = queue.map_or(Limits::default(), |queue| Limits::of(queue.policy()));
+    let (now, side, members) = (local.store.now, local.coordinators.side(), local.nodes.members());
+    let (leaving, suspected) = (members.without(local.nodes.without_leaving(members)), suspected(local));
+    let ranks_first_among = |others: NodeSet| {
+        let key = RendezvousKey::of_queue(local.store.queues.name(queue_id));
+        local.nodes.coordinator_of(key, others.union(NodeSet::only(NodeIndex::MYSELF)))
+            == Some(NodeIndex::MYSELF)
+    };
+    // Only a node that has announced that it leaves or stops needs no share. Refused connections prove nothing, because
+    // a firewall can cause them too.
+    let retired = members.filter(|node| leaving.contains(node) || local.nodes.has_stopped(node));
+    // A node that still reaches a lost node of higher rank asks that node for permits.
+    let lost = suspected.union(local.nodes.silent_coordinators());
+    let represented = lost
+        .iter()
+        .filter(|node| !ranks_first_among(NodeSet::only(*node)))
+        .fold(side, |side, rival| side.intersection(local.nodes.unable_to_reach(rival)));
+    let has_granted = queue.and_then(Queue::limiter).is_some_and(|limiter| limiter.allocator.has_given());
+    let inputs = Inputs {
+        now,
+        limits,
+        sharing_nodes: members.len() + 1 - retired.without(side).without(suspected).len(),
+        represented,
+        others_on_side: local.coordinators.others_on_side(),
+        accounted_for: side
+            .union(leaving)
+            .union(local.nodes.exited(now))
+            .union(local.nodes.unstable_coordinators()),
+        former_sides: if members.is_empty() { &[] } else { local.coordinators.former_sides() },
+        needs_pace: !has_granted || pace::record_id(&local.store, queue_id).is_some(),
+        leases_unknown_at: if limits.limits_in_flight() { leases_unknown_at(local) } else { None },
+    };
+    decide(&inputs, ranks_first_among)
+}
+
+/// Returns the last time at which this node may have missed leases. When a node exits, its leases have yet to be taken
+/// over. When this node joins, the other nodes report their leases only after they have sent the policies.
+fn leases_unknown_at(local: &Local) -> Option<UnixMillis> {
+    let joined_at = if local.rt.is_joining { Some(local.store.now) } else { local.rt.joined_at };
+    local.nodes.last_exit(local.store.now).max(joined_at)
+}
+
+/// Decides what the coordinator may grant. `ranks_first_among` returns whether this node would be the queue's
+/// coordinator if it reached exactly the given other nodes.
+fn decide(inputs: &Inputs<'_>, ranks_first_among: impl Fn(NodeSet) -> bool) -> Allowance {
+    debug_assert!(inputs.represented.contains(NodeIndex::MYSELF), "a share is never empty");
+    let mut share_nodes = inputs.represented.len();
+    let mut wait_until = inputs.leases_unknown_at.map_or(UnixMillis(0), |at| at + REPORT_TIME);
+    for former in inputs.former_sides {
+        if inputs.now.since(former.until) < SHARE_GROWTH_DELAY {
+            share_nodes = share_nodes.min(former.nodes.len() + 1);
+        }
+        let has_lost_nodes = !inputs.accounted_for.contains_all(former.nodes);
+        if has_lost_nodes && !ranks_first_among(former.nodes) {
+            wait_until = wait_until.max(former.loss_is_mutual_at);
+        }
+        // Wait for the nodes to report their leases, or the pace. The previous coordinator may not know yet of a node
+        // that has joined the side.
+        let has_gained_nodes = !former.nodes.contains_all(inputs.others_on_side);
+        if inputs.limits.limits_in_flight() || inputs.needs_pace && has_gained_nodes {
+            wait_until = wait_until.max(former.until + REPORT_TIME);
+        }
+    }
+    if inputs.now < wait_until {
+        Allowance::WaitUntil(wait_until)
+    } else {
+        Allowance::Grant(inputs.limits.share(share_nodes, inputs.sharing_nodes))
+    }
+}
+
+/// Returns the members that this node suspects, or that are marked as failed.
+pub(super) fn suspected(local: &Local) -> NodeSet {
+    local.nodes.suspected_or_failed().fold(NodeSet::EMPTY, |nodes, node| nodes.union(NodeSet::only(node)))
+}

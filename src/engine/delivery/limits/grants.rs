@@ -1,0 +1,151 @@
+//! Grants the permits of a limited queue, on the node that is its coordinator. `limits.rs` defines the terms.
+
+use super::budget::{self, Allowance, SHARE_GROWTH_DELAY};
+use super::{pace, requests};
+use crate::bus::Matching;
+use crate::bus::internal::Message;
+use crate::engine::api::Effects;
+use crate::engine::delivery::Delivery;
+use crate::engine::local::Local;
+use crate::engine::runtime::QueueId;
+use crate::engine::store::queue::allocator::{AHEAD_MILLIS, Ask, Given};
+use crate::engine::store::queue::limiter::{ASK_AGAIN, Limits};
+use crate::engine::store::{Queue, Store};
+use crate::types::{Millis, NodeId, NodeSet, UnixMillis, extras};
+
+impl Delivery {
+    /// Handles a request from a node, which may be this one. The node wants permits, or reports that it uses fewer.
+    pub(super) fn on_permit_request(
+        &mut self,
+        local: &mut Local,
+        from: NodeId,
+        queue_id: QueueId,
+        request: Ask,
+        out: &mut Effects,
+    ) {
+        let Some(queue) = local.store.queues.queue_mut(queue_id) else { return };
+        // A node that has just joined may not know the limit yet. The sender repeats its request until both nodes have
+        // the same policy.
+        let Some(limiter) = queue.limiter_mut() else { return };
+        limiter.allocator.record_request(from, request, local.store.now);
+        // The previous grant may have been lost.
+        if let Some(grant) = limiter.allocator.unconfirmed_for(from) {
+            self.send_permits(local, queue_id, grant, out);
+        }
+        self.grant_permits(local, queue_id, out);
+        let store = &mut local.store;
+        store.queues.watch_idle(queue_id, store.now);
+        let is_unmet = store
+            .queues
+            .queue(queue_id)
+            .and_then(Queue::limiter)
+            .is_some_and(|limiter| limiter.allocator.has_demand_from(from));
+        // Report an unmet request, so that the sender's workers can go on to their other queues at once.
+        if is_unmet
+            && let Some(node) = local.nodes.find_member(&from)
+            && store.queues.name(queue_id).len() <= extras::MAX_ENDED_IN
+        {
+            let exhausted = Message::PermitsExhausted { queue: store.queues.name(queue_id).to_vec().into() };
+            local.nodes.send_if_supported(NodeSet::only(node), &exhausted, out);
+        }
+    }
+
+    /// Grants the permits that are requested and allowed, and schedules the next grant. If another node is the queue's
+    /// coordinator, resigns instead.
+    pub(super) fn grant_permits(&mut self, local: &mut Local, queue_id: QueueId, out: &mut Effects) {
+        let (now, me) = (local.store.now, local.nodes.me());
+        if local.coordinator(queue_id).is_some_and(|coordinator| coordinator != me) {
+            return self.resign(&mut local.store, queue_id);
+        }
+        // Only running nodes keep their accounts. That includes a leaving node, whose workers still have their leases.
+        let running = local
+            .nodes
+            .members()
+            .without(budget::suspected(local))
+            .without(local.nodes.exited(now))
+            .without(local.nodes.down());
+        let keeps_account = |node: &NodeId, requested_at| {
+            // A restarted node reports its leases only once, and may do so before it has answered a ping.
+            let has_restarted = |node| local.nodes.stopped_at(node).is_some_and(|at| at < requested_at);
+            *node == me
+                || local
+                    .nodes
+                    .find_member(node)
+                    .is_some_and(|node| running.contains(node) || has_restarted(node))
+        };
+        let (allowance, pace_id) =
+            (budget::allowance_of(local, queue_id), pace::record_id(&local.store, queue_id));
+        let has_whole_limit =
+            allowance == Allowance::Grant(Limits::of(&local.store.queues.policy(queue_id)).share(1, 1));
+        let side_changed_at = last_side_change(local);
+        let Some(limiter) = local.store.queues.queue_mut(queue_id).and_then(Queue::limiter_mut) else {
+            return;
+        };
+        limiter.allocator.keep_only(keeps_account);
+        if let Some(at) = side_changed_at.filter(|_| pace_id.is_none() && !limiter.allocator.has_given()) {
+            // A fast rate has no pace record, so assume that the former coordinator granted a permit at its last moment.
+            limiter.allocator.resume_pace(at + limiter.interval() + Millis(AHEAD_MILLIS));
+        }
+        if let Some(record) = pace_id.and_then(|id| local.store.outcomes.get(&id)) {
+            limiter.allocator.resume_pace(record.until);
+        }
+        let (grants, next_grant_at) = match allowance {
+            Allowance::Grant(budget) => {
+                (limiter.allocator.give(budget, now), limiter.allocator.next_at(budget))
+            }
+            Allowance::WaitUntil(at) => (Vec::new(), Some(at)),
+        };
+        // A partial share can grow with time or gossip. No event reports that, so check periodically.
+        let recheck_at = (!has_whole_limit && limiter.allocator.has_demand()).then_some(now + ASK_AGAIN);
+        let review_at = next_grant_at.into_iter().chain(recheck_at).min();
+        let busy_until = limiter.busy_until();
+        if let Some(id) = pace_id.filter(|_| !grants.is_empty()) {
+            pace::record(local, id, busy_until, out);
+        }
+        grants.into_iter().for_each(|grant| self.send_permits(local, queue_id, grant, out));
+        if let Some(at) = review_at {
+            self.review_limits_by(&mut local.store, queue_id, at.max(now + Millis(1)));
+        }
+    }
+
+    /// Drops this node's accounts of a queue that another node coordinates. Recent requests may stay for a while,
+    /// because their senders may have learned first that this node is the next coordinator.
+    fn resign(&mut self, store: &mut Store, queue_id: QueueId) {
+        let now = store.now;
+        let Some(limiter) = store.queues.queue_mut(queue_id).and_then(Queue::limiter_mut) else { return };
+        limiter.allocator.resign(now - SHARE_GROWTH_DELAY);
+        if limiter.allocator.has_accounts() {
+            self.review_limits_by(store, queue_id, now + SHARE_GROWTH_DELAY);
+        }
+    }
+
+    /// Sends PERMITS, or takes the permits at once if they are for this node.
+    pub(super) fn send_permits(
+        &mut self,
+        local: &mut Local,
+        queue_id: QueueId,
+        grant: Given,
+        out: &mut Effects,
+    ) {
+        if grant.node == local.nodes.me() {
+            return requests::on_permits_received(&mut local.store, queue_id, grant);
+        }
+        let Given { node, round, total } = grant;
+        self.send_match(local, node, queue_id, Matching::Permits { round, total }, out);
+    }
+}
+
+/// Refunds a permit that a node, which may be this one, has dropped because no worker wanted it any more.
+pub(crate) fn permit_unused(store: &mut Store, from: NodeId, queue: &[u8]) {
+    if let Some(queue_id) = store.queues.find(queue)
+        && let Some(limiter) = store.queues.queue_mut(queue_id).and_then(Queue::limiter_mut)
+    {
+        limiter.allocator.refund(from);
+        store.agenda.ready.push(queue_id);
+    }
+}
+
+/// Returns when the set of possible coordinators last changed, unless this node is alone.
+fn last_side_change(local: &Local) -> Option<UnixMillis> {
+    local.coordinators.former_sides().last().filter(|_| !local.nodes.is_alone()).map(|side| side.until)
+}

@@ -1,0 +1,52 @@
+//! Keeps the *pace record* of a queue with a slow `rate`: the time until which the granted permits use up the rate.
+//!
+//! The record is stored like a job's outcome, on disk and on all nodes. It therefore survives a restart and a change of
+//! the queue's coordinator, either of which would otherwise allow the next permit too early.
+
+use crate::bus::internal::Message;
+use crate::engine::api::Effects;
+use crate::engine::local::Local;
+use crate::engine::runtime::QueueId;
+use crate::engine::store::Store;
+use crate::types::extras::PLACE;
+use crate::types::value::Value as _;
+use crate::types::{Extras, JobId, NodeSet, UnixMillis};
+
+/// A rate is slow if its permits are at least this far apart. Forgetting its pace would then let noticeably more jobs
+/// through.
+const SLOW_RATE_NANOS: u64 = 1_000_000_000;
+
+/// Returns the ID of a queue's pace record, or `None` if the queue has no slow rate. Each rate has its own ID.
+pub(super) fn record_id(store: &Store, queue_id: QueueId) -> Option<JobId> {
+    let rate = store
+        .queues
+        .queue(queue_id)?
+        .limiter()?
+        .rate()
+        .filter(|rate| rate.nanos_for(1) >= SLOW_RATE_NANOS)?;
+    Some(JobId::with_key(store.queues.name(queue_id), &rate.show(), u64::MAX - 2, true))
+}
+
+/// Stores that the rate is used up until `until`, and sends that record to all members.
+pub(super) fn record(local: &mut Local, id: JobId, until: UnixMillis, out: &mut Effects) {
+    let extras = Extras::NONE.with(PLACE, &until.0.to_le_bytes());
+    local.store.put_outcome(id, until, extras.clone());
+    local.nodes.send_if_supported(
+        local.nodes.members(),
+        &Message::Outcome { job: id, left: until.since(local.store.now), extras },
+        out,
+    );
+}
+
+/// Sends a queue's pace record, if there is one, to `nodes`. A node lacks it after it has joined, or has restarted
+/// without an AOF.
+pub(super) fn resend(local: &mut Local, queue_id: QueueId, nodes: NodeSet, out: &mut Effects) {
+    let store = &local.store;
+    if let Some(id) = record_id(store, queue_id)
+        && let Some(record) = store.outcomes.get(&id)
+    {
+        let message =
+            Message::Outcome { job: id, left: record.until.since(store.now), extras: record.extras.clone() };
+        local.nodes.send_if_supported(nodes, &message, out);
+    }
+}

@@ -1,0 +1,121 @@
+//! Requests permits from the coordinator of a limited queue, and receives them. `limits.rs` defines the terms.
+//!
+//! Each request also reports how many jobs this node's workers have, which the coordinator counts against `in-flight`.
+
+use super::{grants, pace};
+use crate::bus::Matching;
+use crate::bus::internal::Message;
+use crate::engine::api::Effects;
+use crate::engine::delivery::Delivery;
+use crate::engine::local::Local;
+use crate::engine::runtime::QueueId;
+use crate::engine::store::queue::allocator::{Ask, Given};
+use crate::engine::store::queue::limiter::ASK_AGAIN;
+use crate::engine::store::{Phase, Queue, Store};
+use crate::types::ownership::Stage;
+use crate::types::{Millis, NodeId, NodeSet, extras};
+
+/// How often a node checks whether the leases that it has transferred to other nodes are still running.
+const LEASE_CHECK_INTERVAL: Millis = Millis(10);
+
+impl Delivery {
+    /// Requests permits for the queue's blocked clients and for `extra_clients` more, and drops any permits beyond that.
+    /// Sends nothing if the coordinator already knows this node's usage and demand.
+    #[cold]
+    pub(in crate::engine::delivery) fn ask_for_permits(
+        &mut self,
+        local: &mut Local,
+        queue_id: QueueId,
+        extra_clients: u32,
+        out: &mut Effects,
+    ) {
+        let (now, me) = (local.store.now, local.nodes.me());
+        let coordinator = local.coordinator(queue_id).unwrap_or(me);
+        let in_flight = local.store.queues.in_flight(queue_id);
+        let Some(queue) = local.store.queues.queue_mut(queue_id) else { return };
+        let wanted = (queue.transferable_count() as u32).min(queue.line.len() + extra_clients);
+        let Some(limiter) = queue.limiter_mut() else { return };
+        // A transferred lease counts here until its new owner has had time to report it.
+        let transferred = limiter.transferred_leases(now, |id| {
+            let job = local.store.jobs.by_id(id);
+            job.is_none_or(|job| job.phase == Phase::Standby && job.stage() == Stage::Leased)
+                && !local.store.tombstones.removed.contains(id, now)
+        });
+        // After this node has used a permit, it requests no other before the rate can allow one.
+        let rate_allows_at = limiter.rests_until(now).filter(|_| wanted > 0);
+        let usable = if rate_allows_at.is_some() { 0 } else { wanted };
+        let request = limiter.next_ask(coordinator, usable, in_flight + transferred, now);
+        let has_unused = limiter.take_unused();
+        // A request to this node itself cannot be lost, so it is not repeated.
+        let repeat_at = limiter
+            .repeat_at(usable > 0)
+            .filter(|_| coordinator != me)
+            .map(|at| if at > now { at } else { now + ASK_AGAIN });
+        let lease_check_at = (transferred > 0).then_some(now + LEASE_CHECK_INTERVAL);
+        if let Some(at) = [rate_allows_at, repeat_at, lease_check_at].into_iter().flatten().min() {
+            self.review_limits_by(&mut local.store, queue_id, at);
+        }
+        if let Some(request) = request {
+            self.send_permit_request(local, coordinator, queue_id, request, out);
+        }
+        if has_unused {
+            report_unused_permit(local, coordinator, queue_id, out);
+        }
+    }
+
+    /// Sends ASKPERMITS, or handles the request at once if this node is the coordinator.
+    fn send_permit_request(
+        &mut self,
+        local: &mut Local,
+        coordinator: NodeId,
+        queue_id: QueueId,
+        request: Ask,
+        out: &mut Effects,
+    ) {
+        if coordinator == local.nodes.me() {
+            return self.on_permit_request(local, coordinator, queue_id, request, out);
+        }
+        let recipient = local.nodes.find_member(&coordinator).map_or(NodeSet::EMPTY, NodeSet::only);
+        pace::resend(local, queue_id, recipient, out);
+        let Ask { round, received, used, wanted } = request;
+        self.send_match(
+            local,
+            coordinator,
+            queue_id,
+            Matching::AskPermits { round, received, used, wanted },
+            out,
+        );
+    }
+
+    /// Handles the coordinator's message that it can grant no more permits at the moment.
+    pub(crate) fn permits_exhausted(&mut self, local: &mut Local, queue: &[u8], out: &mut Effects) {
+        let Some(queue_id) = local.store.queues.find(queue) else { return };
+        if let Some(limiter) = local.store.queues.queue_mut(queue_id).and_then(Queue::limiter_mut) {
+            limiter.note_exhausted(local.store.now);
+        }
+        self.stop_waiting_for_permits(local, queue_id, out);
+    }
+}
+
+/// Takes the permits of a grant, and has the queue's blocked clients served at the end of the step.
+pub(super) fn on_permits_received(store: &mut Store, queue_id: QueueId, grant: Given) {
+    if let Some(limiter) = store.queues.queue_mut(queue_id).and_then(Queue::limiter_mut) {
+        limiter.take(grant);
+        store.agenda.ready.push(queue_id);
+    }
+}
+
+/// Reports a dropped permit to the coordinator, so that it does not count against the rate.
+fn report_unused_permit(local: &mut Local, coordinator: NodeId, queue_id: QueueId, out: &mut Effects) {
+    let (me, queue) = (local.nodes.me(), local.store.queues.name(queue_id).to_vec());
+    match local.nodes.find_member(&coordinator).filter(|_| coordinator != me) {
+        Some(node) if queue.len() <= extras::MAX_ENDED_IN => local.nodes.send_if_supported(
+            NodeSet::only(node),
+            &Message::PermitUnused { queue: queue.into() },
+            out,
+        ),
+        // The name is too long for the message.
+        Some(_) => {}
+        None => grants::permit_unused(&mut local.store, me, &queue),
+    }
+}
