@@ -14,7 +14,7 @@ use crate::engine::admission::unique::resolve::UNVERIFIED_TOKEN;
 use crate::engine::api::request::fenced::{Fenced, FencedAct};
 use crate::engine::api::request::{Attempt, Failure};
 use crate::engine::api::{AddUnique, ClientId, Effects, OnceAdded, Refusal, Reply};
-use crate::engine::delivery::groups::is_token_current;
+use crate::engine::delivery::groups::tokens::{TokenUse, is_token_current};
 use crate::engine::local::Local;
 use crate::engine::replication::acting::is_first_of;
 use crate::engine::replication::ends::collect;
@@ -315,9 +315,9 @@ fn run(
     (progress, attempt): Options<'_>,
 ) -> Reply {
     let Context { local, replicator, out, .. } = cx;
-    let renews = matches!(act, FencedAct::Working { .. });
+    let usage = if matches!(act, FencedAct::Working { .. }) { TokenUse::Renewal } else { TokenUse::Other };
     let job = local.store.jobs.find_live(&id);
-    if token.is_some_and(|token| !job.is_some_and(|job| is_token_current(&local.store, job, token, renews))) {
+    if token.is_some_and(|token| !job.is_some_and(|job| is_token_current(&local.store, job, token, usage))) {
         return local.store.tombstones.refusal_for_ended(Some(id), Refusal::Stale, local.store.now);
     }
     match act {
@@ -469,8 +469,9 @@ impl WorkerCommand {
                     .jobs
                     .find(&id)
                     .filter(|job| cx.local.store.jobs[*job].phase != Phase::Ended);
-                let is_current =
-                    job.zip(token).map(|(job, token)| is_token_current(&cx.local.store, job, token, false));
+                let is_current = job
+                    .zip(token)
+                    .map(|(job, token)| is_token_current(&cx.local.store, job, token, TokenUse::Other));
                 return is_current.map_or(Reply::NoJob, |is_current| Reply::Int(is_current.into()));
             }
             _ => return Reply::NoJob,

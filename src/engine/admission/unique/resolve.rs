@@ -11,7 +11,7 @@ use crate::engine::admission::origin::Origin;
 use crate::engine::api::reply::PartialCause;
 use crate::engine::api::{AddJob, ClientId, Effects, Hold, OnceAdded, Refusal, Reply, Unique};
 use crate::engine::cluster::capabilities::KEYS;
-use crate::engine::delivery::groups::is_token_current;
+use crate::engine::delivery::groups::tokens::{TokenUse, is_token_current};
 use crate::engine::local::Local;
 use crate::engine::replication::pending::Then;
 use crate::engine::replication::{Replicator, create};
@@ -427,9 +427,9 @@ pub(super) fn check_predecessor(store: &Store, addition: &AddRequest, is_new: bo
         return Err(Refusal::Cancelled);
     }
     let alive = store.jobs.find_live(&id);
-    let is_stale = addition
-        .token
-        .is_some_and(|token| alive.map_or(is_new, |index| !is_token_current(store, index, token, false)));
+    let is_stale = addition.token.is_some_and(|token| {
+        alive.map_or(is_new, |index| !is_token_current(store, index, token, TokenUse::Other))
+    });
     let why =
         if addition.token == Some(UNVERIFIED_TOKEN) { Refusal::OwnerUnanswered } else { Refusal::Stale };
     if is_stale { Err(why) } else { Ok(()) }

@@ -1,69 +1,95 @@
-//! Groups (ADDJOB … GROUP): workers do the jobs of a group one after the other, in the order in which producers added them.
+//! Ordered groups (`ADDJOB … GROUP`): workers get the jobs of a group one after the other, in the order in which
+//! producers added them (docs/internals/protocol/jobs.md, "Groups").
 //!
-//! The nodes follow Lamport's bakery algorithm, so a group needs no leader, and its jobs may lie on any nodes:
+//! The nodes run Lamport's bakery algorithm, so a group needs no leader, and its jobs may be on any nodes:
 //!
-//! 1. A new job draws a *place* above all places that the nodes know (`replication/sequence.rs`).
-//! 2. Before a worker gets the job, its node asks the others whether they know an unfinished job with a lower place (`votes.rs`,
-//!    and `voter.rs` for the answer).
+//! 1. A new job gets a *sequence number* above all that the nodes know (`replication/sequence.rs`).
+//! 2. Before a worker gets the job, its node calls a *vote*. It sends a *motion* (ASKTURN) to all nodes, and each
+//!    answers with a *ballot* (TURN) that lists the unfinished jobs which come first.
 //!
-//! Both steps wait for the nodes that can be reached. In a strict queue these nodes must be a majority, and so must the holders of
-//! each job: then every vote meets a holder of every earlier job (docs/internals/protocol/jobs.md, "Groups").
+//! Both steps wait for the reachable nodes. In a *strict* queue those must be a majority, and so must the holders of
+//! each job. Every vote then reaches a holder of every earlier job. A *soft* queue goes on without a majority.
 //!
-//! A *barrier* (ADDJOB … BARRIER) is voted on whatever `group-in-flight` says, and one earlier job holds it back. A node looks
-//! only at the first job of the group, and reports the end of its last earlier one, so a vote costs the same for any batch.
+//! A *barrier* (`ADDJOB … BARRIER`) needs a vote regardless of `group-in-flight`, and any earlier job blocks it. A voter
+//! names only its first earlier job, and reports the end of its last one, so the cost of the vote does not depend on
+//! how many jobs come first.
+//!
+//! Read `store/queue/groups.rs` first, which defines the *head* of a group and its stages. Then read:
+//!
+//! 1. `votes.rs`: calls votes and counts their ballots.
+//! 2. `voter.rs`: answers motions.
+//! 3. `rules.rs`: the decisions of both, as pure functions.
+//! 4. `vote_table.rs`: the running votes and their timers.
+//! 5. `tokens.rs`: checks the fencing tokens that workers present.
+//!
+//! Invariants:
+//!
+//! * Each vote has a number, which becomes the fencing *token* of the delivery.
+//! * A vote counts only while the stage of its job names that token. So a vote need not be cancelled when its job ends
+//!   or moves.
+//! * A voter agrees only to a token above all that it has recorded for the job, or for the job's strict group.
 
-pub(crate) mod voter;
-pub(crate) mod votes;
+mod rules;
+pub(crate) mod tokens;
+mod vote_table;
+mod voter;
+mod votes;
 
 use super::Delivery;
 use crate::bus::GroupWord;
 use crate::engine::api::Effects;
-use crate::engine::api::policy::values::GroupOrder;
 use crate::engine::local::Local;
 use crate::engine::replication::{Replicator, quorum};
-use crate::engine::runtime::JobIndex;
-use crate::engine::store::Store;
-use crate::engine::store::sequence::group_record_id;
-use crate::types::attempts::{self, FailureCause};
-use crate::types::extras::HISTORY;
-use crate::types::extras::{GROUP, PLACE, TOKEN};
-use crate::types::ownership::Stage;
+use crate::engine::store::job_table::groups::GroupId;
+use crate::engine::store::queue::groups::Head;
+use crate::engine::store::{Queue, Store};
 use crate::types::{NodeIndex, NodeSet, UnixMillis};
 
-/// The `in_flight` of a motion for a barrier: any earlier job holds it back, and no later one. Other jobs need no vote under
-/// this limit.
-const BARRIER_MOTION: u16 = 0;
-
-/// What this node has asked about groups, and what it has been asked.
+/// The votes that this node has called, and the votes that it has blocked as a voter.
 #[derive(Debug, Default)]
 pub(crate) struct Grouping {
-    votes: votes::Votes,
-    refused: voter::Refused,
-    rechecks: voter::Rechecks,
+    votes: vote_table::VoteTable,
+    blocked: voter::BlockedVotes,
+    lease_checks: voter::LeaseChecks,
 }
 
 impl Grouping {
-    pub(crate) fn next_deadline(&self) -> Option<UnixMillis> {
-        self.votes.next_deadline().into_iter().chain(self.rechecks.first().map(|(at, _)| *at)).min()
+    pub(super) fn next_deadline(&self) -> Option<UnixMillis> {
+        self.votes.next_deadline().into_iter().chain(self.lease_checks.first().map(|(at, _)| *at)).min()
     }
 
+    /// Lifts the rate limit on the next retry of each blocked vote, because an ASKAGAIN may have been lost.
     pub(super) fn expect_lost_messages(&mut self, store: &mut Store) {
         self.votes.expect_lost_messages();
         self.next_deadline().into_iter().for_each(|at| store.agenda.work_by(at));
     }
 }
 
+/// One of the two lines in which a group's jobs wait. Each has its own head.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum GroupLine {
+    Barriers,
+    OtherJobs,
+}
+
+impl GroupLine {
+    /// Returns the first waiting job in this line of a group.
+    fn head(self, queue: &Queue, group: GroupId) -> Option<Head> {
+        queue.head_of(group, self == GroupLine::Barriers)
+    }
+}
+
 impl Delivery {
-    /// GROUP: another node asks or answers.
+    /// Handles a GROUP message from another node.
     pub(crate) fn group_message(
         &mut self,
         local: &mut Local,
         replicator: &mut Replicator,
         sender: NodeIndex,
-        word: GroupWord,
+        message: GroupWord,
         out: &mut Effects,
     ) {
-        match word {
+        match message {
             GroupWord::AskClock { question } => {
                 let clock = local.store.next_group_number();
                 quorum::send_group_message(
@@ -85,7 +111,7 @@ impl Delivery {
         }
     }
 
-    /// Jobs of groups have come or ended in this step: other jobs may be next now.
+    /// Updates the groups in which jobs were added or have ended during this step, since other jobs may be next now.
     pub(crate) fn follow_groups(&mut self, local: &mut Local, out: &mut Effects) {
         while let Some(group) = local.store.jobs.groups_mut().pop_changed() {
             self.notify_refused_nodes(local, group, out);
@@ -97,44 +123,4 @@ impl Delivery {
             }
         }
     }
-}
-
-/// The highest token of a job that this node knows; 0 if it knows none.
-fn last_token_of(store: &Store, index: JobIndex) -> u64 {
-    let job = &store.jobs[index];
-    let extras = store.jobs.extras_at(index);
-    let known = extras.number(TOKEN).unwrap_or(0);
-    let policy = store.queues.policy(job.queue);
-    let is_remembered = policy.group_order == GroupOrder::Strict && policy.group_in_flight == 1;
-    let Some(group) = extras.get(GROUP).filter(|_| is_remembered) else { return known };
-    // The job's own token does not survive a restart.
-    let last = store.outcomes.last_turn(&group_record_id(store.queues.name(job.queue), group));
-    if extras.number(PLACE) == Some(last.sequence_number) { known.max(last.token) } else { known }
-}
-
-/// Whether a job waits because its last worker has sent NACK. A renewal that was sent just before must not lease the job again.
-fn was_given_back(store: &Store, index: JobIndex) -> bool {
-    let history = store.jobs.extras_at(index).get(HISTORY).unwrap_or_default();
-    match (attempts::entries(history).last().map(|failure| failure.cause), store.jobs[index].stage()) {
-        (Some(FailureCause::Nack), Stage::Waiting | Stage::BackingOff) => true,
-        // NOCOUNT leaves no entry.
-        (None, Stage::BackingOff) => true,
-        _ => false,
-    }
-}
-
-/// Whether a worker with this token may still act on a job that is not over: no other worker can have got the job since.
-///
-/// Outside groups the token is the number of the attempt, which every holder knows from the job's counters. Versions before
-/// 0.3 gave such jobs the token 0.
-pub(crate) fn is_token_current(store: &Store, index: JobIndex, token: u64, renews: bool) -> bool {
-    let job = &store.jobs[index];
-    if store.jobs.member(index).is_some() {
-        let last = last_token_of(store, index);
-        return last < token || last == token && !(renews && was_given_back(store, index));
-    }
-    // While the job waits here, the worker of the attempt before is still the last one. But it has no lease to renew.
-    let is_unclaimed =
-        !renews && matches!(job.stage(), Stage::Waiting | Stage::BackingOff | Stage::HandingOff);
-    token == 0 || token.saturating_add(is_unclaimed.into()) > store.jobs.earlier_attempts(index)
 }

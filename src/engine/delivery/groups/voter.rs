@@ -1,12 +1,15 @@
-//! What a node answers when it is asked whether the turn of a grouped job has come.
+//! Answers a motion, in which a node asks whether it may deliver a grouped job. `mod.rs` defines the terms.
 //!
-//! The node names the jobs that come first, and tells the asking node when one of them has ended. Of a strict group it also
-//! remembers the last job that it has agreed to. So a node that missed an acknowledgement cannot deliver an old job behind a later
-//! one. That memory is an outcome (`outcomes.rs`), and survives a restart like other outcomes.
+//! The voter names the jobs that come first, and sends ASKAGAIN when one of them has ended. For a strict group it also
+//! keeps a *group record* of the last job that it has agreed to, so that a node which has missed an acknowledgement cannot
+//! deliver an old job after a later one. The record is stored as an outcome (`store/outcomes.rs`), and so survives a
+//! restart.
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::{BARRIER_MOTION, last_token_of, votes};
+use super::rules::{self, Agreed, BARRIER_MOTION};
+use super::tokens::last_token_of;
+use super::{GroupLine, votes};
 use crate::bus::{Ballot, Counts, GroupWord, Motion, Verdict};
 use crate::engine::api::{Effects, Hold};
 use crate::engine::delivery::Delivery;
@@ -20,104 +23,125 @@ use crate::engine::store::sequence::{LastTurn, group_record_id};
 use crate::types::extras::{PLACE, TOKEN};
 use crate::types::{Extras, JobId, Millis, NodeId, NodeIndex, NodeSet, UnixMillis};
 
-/// A node that was told of jobs which come before its own.
+/// A vote to which this node has answered with jobs that come first.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Asker {
+pub(super) struct BlockedVote {
+    /// The node that has called the vote.
     node: NodeId,
     token: u64,
+    /// The position of the vote's job in its group.
     position: Member,
-    /// Whether only earlier jobs count.
+    /// Whether the job is a barrier, which only earlier jobs block.
     is_barrier: bool,
-    /// How many jobs the node was told of.
-    ahead: usize,
+    /// How many jobs the ballot has named; at least one.
+    jobs_ahead: usize,
 }
 
-/// The nodes that wait for the end of jobs that this node holds, each once for a group's barriers and once for its other jobs.
-pub(crate) type Refused = BTreeMap<GroupId, Vec<Asker>>;
+/// The votes that wait for the end of jobs which this node holds. For each group and node, it has at most one vote on a
+/// barrier and one on another job.
+pub(super) type BlockedVotes = BTreeMap<GroupId, Vec<BlockedVote>>;
 
-/// The groups in which a lease holds up an earlier job, by the time of the next look. The end of a lease does not change its group.
-pub(crate) type Rechecks = BTreeSet<(UnixMillis, GroupId)>;
+/// The groups in which the lease of a later job blocks an earlier job, by the time of their next check. They need a
+/// timer because the expiry of a lease does not mark its group as changed.
+pub(super) type LeaseChecks = BTreeSet<(UnixMillis, GroupId)>;
 
-const RECHECK_EVERY: Millis = Millis(1000);
-const RECHECKS_PER_ROUND: usize = 1000;
+const LEASE_CHECK_INTERVAL: Millis = Millis(1000);
+/// The maximum number of groups that one round of background work checks.
+const LEASE_CHECKS_PER_ROUND: usize = 1000;
 
 impl Delivery {
-    /// This node's answer to a node, which may be this one.
+    /// Returns this node's ballot on the motion of `caller`, which may be this node.
     pub(super) fn vote_on(
         &mut self,
         local: &mut Local,
-        asker: NodeIndex,
+        caller: NodeIndex,
         motion: &Motion,
         out: &mut Effects,
     ) -> Ballot {
         local.store.group_clock.observe(motion.token);
         let mut ahead = Vec::new();
-        let verdict = if is_taken(local, asker, motion.job, out) {
+        let verdict = if is_taken(&local.store, motion.job) {
+            send_job_state(local, caller, motion.job, out);
             Verdict::Taken
         } else {
-            ahead = self.jobs_ahead(local, asker, motion);
-            if ahead.len() < limit_of(motion) { agree(&mut local.store, motion) } else { Verdict::Open }
+            ahead = self.collect_jobs_ahead(local, caller, motion);
+            // The token of a blocked job is not recorded. The caller sees from `ahead` that the vote has failed.
+            if ahead.len() < rules::blocking_count(motion) {
+                try_to_agree(&mut local.store, motion)
+            } else {
+                Verdict::Open
+            }
         };
         Ballot { token: motion.token, clock: local.store.group_clock.get(), verdict, ahead }
     }
 
-    /// The jobs that come first, as many as matter. Notes that the asking node waits for their end.
-    fn jobs_ahead(&mut self, local: &mut Local, asker: NodeIndex, motion: &Motion) -> Vec<JobId> {
-        let Some(name) = local.store.queues.find(&motion.queue) else { return Vec::new() };
-        let group = local.store.jobs.groups().group(name, &motion.group);
+    /// Returns the jobs that come before the job of a motion, but no more than it takes to block that job. Records that
+    /// the caller waits for their end, and restarts this node's own votes on later jobs.
+    fn collect_jobs_ahead(&mut self, local: &mut Local, caller: NodeIndex, motion: &Motion) -> Vec<JobId> {
+        let Some(queue_id) = local.store.queues.find(&motion.queue) else { return Vec::new() };
+        let group = local.store.jobs.groups().group(queue_id, &motion.group);
         let position = group.position(motion.place, &motion.job);
         let is_barrier = motion.in_flight == BARRIER_MOTION;
-        if asker != NodeIndex::MYSELF {
-            restart_later_vote(&mut local.store, position, motion, true);
+        if caller != NodeIndex::MYSELF {
+            restart_later_vote(&mut local.store, position, motion, GroupLine::Barriers);
+            // A barrier does not block the later jobs of the other line.
             if !is_barrier {
-                restart_later_vote(&mut local.store, position, motion, false);
+                restart_later_vote(&mut local.store, position, motion, GroupLine::OtherJobs);
             }
         }
-        let ahead = ahead_of(&local.store, position, is_barrier).take(limit_of(motion));
+        let ahead = ahead_of(&local.store, position, is_barrier).take(rules::blocking_count(motion));
         let ahead: Vec<JobId> = ahead.map(|job| local.store.jobs[job].id).collect();
         if !ahead.is_empty() {
-            let node = local.nodes.id(asker);
-            let askers = self.grouping.refused.entry(group).or_default();
-            askers.retain(|asker| (asker.node, asker.is_barrier) != (node, is_barrier));
-            askers.push(Asker { node, token: motion.token, position, is_barrier, ahead: ahead.len() });
-            self.watch_leases(&mut local.store, group);
+            let node = local.nodes.id(caller);
+            let blocked = self.grouping.blocked.entry(group).or_default();
+            blocked.retain(|vote| (vote.node, vote.is_barrier) != (node, is_barrier));
+            blocked.push(BlockedVote {
+                node,
+                token: motion.token,
+                position,
+                is_barrier,
+                jobs_ahead: ahead.len(),
+            });
+            self.schedule_lease_check(&mut local.store, group);
         }
         ahead
     }
 
-    /// Plans a recheck of a group if a refused node waits for the end of a lease.
-    fn watch_leases(&mut self, store: &mut Store, group: GroupId) {
-        let mut askers = self.grouping.refused.get(&group).into_iter().flatten();
-        if askers.any(|asker| !asker.is_barrier && leased_from(store, asker.position).next().is_some()) {
-            // Whole periods, so that a group has one entry.
-            let at = UnixMillis((store.now.0 / RECHECK_EVERY.0 + 1) * RECHECK_EVERY.0);
-            self.grouping.rechecks.insert((at, group));
+    /// Schedules a check of a group if one of its blocked votes waits for the end of a lease.
+    fn schedule_lease_check(&mut self, store: &mut Store, group: GroupId) {
+        let mut blocked = self.grouping.blocked.get(&group).into_iter().flatten();
+        if blocked.any(|vote| !vote.is_barrier && leased_from(store, vote.position).next().is_some()) {
+            // Round up to a multiple of the interval, so that repeated calls add only one entry for the group.
+            let at = UnixMillis((store.now.0 / LEASE_CHECK_INTERVAL.0 + 1) * LEASE_CHECK_INTERVAL.0);
+            self.grouping.lease_checks.insert((at, group));
             store.agenda.work_by(at);
         }
     }
 
-    pub(crate) fn recheck_refusals(&mut self, local: &mut Local, out: &mut Effects) {
-        for _ in 0..RECHECKS_PER_ROUND {
-            let Some(&(at, group)) = self.grouping.rechecks.first().filter(|(at, _)| *at <= local.store.now)
+    /// Runs the [`LeaseChecks`] that are due.
+    pub(in crate::engine::delivery) fn recheck_refusals(&mut self, local: &mut Local, out: &mut Effects) {
+        for _ in 0..LEASE_CHECKS_PER_ROUND {
+            let Some(&(at, group)) =
+                self.grouping.lease_checks.first().filter(|(at, _)| *at <= local.store.now)
             else {
                 return;
             };
-            self.grouping.rechecks.remove(&(at, group));
+            self.grouping.lease_checks.remove(&(at, group));
             self.notify_refused_nodes(local, group, out);
-            self.watch_leases(&mut local.store, group);
+            self.schedule_lease_check(&mut local.store, group);
         }
     }
 
-    /// A group has changed: the nodes whose jobs have fewer jobs ahead than they were told shall ask again.
+    /// Sends ASKAGAIN for each blocked vote of a group that now has fewer jobs ahead than this node's ballot named.
     pub(super) fn notify_refused_nodes(&mut self, local: &mut Local, group: GroupId, out: &mut Effects) {
-        let Some(askers) = self.grouping.refused.remove(&group) else { return };
-        let (waiting, freed): (Vec<Asker>, _) = askers.into_iter().partition(|asker| {
-            ahead_of(&local.store, asker.position, asker.is_barrier).nth(asker.ahead - 1).is_some()
+        let Some(blocked) = self.grouping.blocked.remove(&group) else { return };
+        let (still_blocked, outdated): (Vec<BlockedVote>, _) = blocked.into_iter().partition(|vote| {
+            ahead_of(&local.store, vote.position, vote.is_barrier).nth(vote.jobs_ahead - 1).is_some()
         });
-        if !waiting.is_empty() {
-            self.grouping.refused.insert(group, waiting);
+        if !still_blocked.is_empty() {
+            self.grouping.blocked.insert(group, still_blocked);
         }
-        for Asker { node, token, .. } in freed {
+        for BlockedVote { node, token, .. } in outdated {
             if node == local.nodes.me() {
                 self.drop_vote(&mut local.store, token);
             } else if let Some(node) = local.nodes.find_member(&node) {
@@ -127,15 +151,11 @@ impl Delivery {
     }
 }
 
-/// So many jobs ahead hold the job back.
-fn limit_of(motion: &Motion) -> usize {
-    if motion.in_flight == BARRIER_MOTION { 1 } else { motion.in_flight.into() }
-}
-
-/// Another node's job may be younger than the answers that this node has collected for the head of one of the group's lines.
-fn restart_later_vote(store: &mut Store, position: Member, motion: &Motion, of_barrier: bool) {
+/// Discards this node's vote or grant for the head of `line`, if another node's motion is for an earlier job, or for the
+/// same job with a higher token. The ballots that this node has collected may be older than that job or motion.
+fn restart_later_vote(store: &mut Store, position: Member, motion: &Motion, line: GroupLine) {
     if let Some(queue) = store.queues.queue(position.group.queue)
-        && let Some(head) = queue.head_of(position.group, of_barrier)
+        && let Some(head) = line.head(queue, position.group)
         && head.member >= position
         && matches!(head.stage, Stage::Asked(_) | Stage::Granted(..))
         && (store.jobs[head.member.job].id != motion.job
@@ -145,29 +165,33 @@ fn restart_later_vote(store: &mut Store, position: Member, motion: &Motion, of_b
     }
 }
 
-/// Whether the job is over, or a worker of this node has it. Tells the asking node which of the two.
-fn is_taken(local: &mut Local, asker: NodeIndex, id: JobId, out: &mut Effects) -> bool {
-    let index = local.store.jobs.find(&id);
-    let is_taken = local.store.has_ended(&id)
-        || index.is_some_and(|index| local.store.jobs[index].is_leased(local.store.now));
-    if is_taken && let Some(index) = ownership::live_job(local, asker, id, out) {
-        local.store.add_holders(index, NodeSet::only(asker));
-        local.store.announce(index, Counts::NONE);
-    }
-    is_taken
+/// Whether a job has ended, or a worker of this node has it.
+fn is_taken(store: &Store, id: JobId) -> bool {
+    store.has_ended(&id) || store.jobs.find(&id).is_some_and(|index| store.jobs[index].is_leased(store.now))
 }
 
-/// The unfinished jobs before a position, and except for a barrier the later jobs that workers of this node have already.
+/// Informs the caller of a vote of the end or the lease of its taken job.
+fn send_job_state(local: &mut Local, caller: NodeIndex, id: JobId, out: &mut Effects) {
+    // `live_job` itself answers for a job that has ended.
+    if let Some(index) = ownership::live_job(local, caller, id, out) {
+        local.store.add_holders(index, NodeSet::only(caller));
+        local.store.announce(index, Counts::NONE);
+    }
+}
+
+/// Returns the jobs that block a job at `position`: the unfinished earlier jobs and, except for a barrier, the later
+/// jobs that workers of this node already have.
 fn ahead_of(store: &Store, position: Member, is_barrier: bool) -> impl Iterator<Item = JobIndex> {
     let later = (!is_barrier).then(|| leased_from(store, position));
     store.jobs.groups().before(position).chain(later.into_iter().flatten())
 }
 
+/// Returns the jobs at or after `position` in its group that workers of this node have.
 fn leased_from(store: &Store, position: Member) -> impl Iterator<Item = JobIndex> {
     store.jobs.groups().begun_from(position).filter(|job| store.jobs[*job].is_leased(store.now))
 }
 
-/// Whether this node has let a later job of the same group go before this job.
+/// Whether this node has released a later job of the same group to its workers before this job.
 pub(super) fn is_overtaken_here(store: &Store, index: JobIndex) -> bool {
     store
         .jobs
@@ -175,30 +199,30 @@ pub(super) fn is_overtaken_here(store: &Store, index: JobIndex) -> bool {
         .is_some_and(|member| store.jobs.groups().begun_from(member).any(|job| job != index))
 }
 
-/// Takes the token as the job's latest one, unless this node knows a higher token.
-fn agree(store: &mut Store, motion: &Motion) -> Verdict {
+/// Returns the verdict on a job that is neither taken nor blocked. Unless the motion's token is too low, records it as the
+/// job's latest token, and in the group record if the queue is strict.
+fn try_to_agree(store: &mut Store, motion: &Motion) -> Verdict {
     let index = store.jobs.find(&motion.job);
-    let outcome = (motion.remember > Millis(0)).then(|| group_record_id(&motion.queue, &motion.group));
-    let last = outcome.map_or(LastTurn::default(), |outcome| store.outcomes.last_turn(&outcome));
-    let of_job = index.and_then(|index| store.jobs.extras_at(index).number(TOKEN));
-    let highest = last.token.max(of_job.unwrap_or(0));
-    if motion.token <= highest {
-        store.group_clock.observe(highest);
-        return Verdict::LowToken;
+    let record_id = (motion.remember > Millis(0)).then(|| group_record_id(&motion.queue, &motion.group));
+    let last = record_id.map_or(LastTurn::default(), |id| store.outcomes.last_turn(&id));
+    let job_token = index.and_then(|index| store.jobs.extras_at(index).number(TOKEN));
+    let agreed =
+        Agreed { token: last.token.max(job_token.unwrap_or(0)), sequence_number: last.sequence_number };
+    let verdict = rules::verdict(motion, agreed);
+    if verdict == Verdict::LowToken {
+        // The ballot carries the clock, so the caller's next token is high enough.
+        store.group_clock.observe(agreed.token);
+        return verdict;
     }
     if let Some(index) = index {
         store.jobs.set_extra(index, TOKEN, &motion.token.to_le_bytes());
     }
-    let Some(outcome) = outcome else { return Verdict::Open };
-    let mut extras = Extras::NONE;
-    extras.set(PLACE, &last.sequence_number.max(motion.place).to_le_bytes());
-    extras.set(TOKEN, &motion.token.to_le_bytes());
-    store.put_outcome(outcome, last.until.max(store.now + motion.remember), extras);
-    store.journal.hold_replies(Hold::Policy);
-    // With several jobs in flight, a job that failed comes again behind later ones.
-    if motion.place < last.sequence_number && motion.in_flight == 1 {
-        Verdict::Overtaken
-    } else {
-        Verdict::Open
+    if let Some(id) = record_id {
+        let mut extras = Extras::NONE;
+        extras.set(PLACE, &last.sequence_number.max(motion.place).to_le_bytes());
+        extras.set(TOKEN, &motion.token.to_le_bytes());
+        store.put_outcome(id, last.until.max(store.now + motion.remember), extras);
+        store.journal.hold_replies(Hold::Policy);
     }
+    verdict
 }
