@@ -3,7 +3,7 @@
 use super::Delivery;
 use super::getjob::Waiters;
 use super::groups::Grouping;
-use super::patterns::Patterns;
+use super::patterns::prefixes::Patterns;
 use super::routing::TransferTotals;
 use crate::engine::api::Effects;
 use crate::engine::local::Local;

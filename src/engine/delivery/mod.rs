@@ -13,7 +13,7 @@ use crate::engine::runtime::QueueId;
 use crate::types::UnixMillis;
 use getjob::Waiters;
 use groups::Grouping;
-use patterns::Patterns;
+use patterns::prefixes::Patterns;
 use routing::Routing;
 
 /// The workers that wait, and what has been asked of other nodes for them.

@@ -1,0 +1,167 @@
+//! Tracks the prefixes that `GETJOB … FROM PATTERN` uses, on this node or another (`patterns.rs`).
+//!
+//! Each prefix has an index of its queues in the queue table, and one timer. The timer continues building the index, asks
+//! other nodes for their queues while workers wait, and finally removes the unused prefix.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use super::PatternWait;
+use super::names::NAMES_INTERVAL;
+use crate::engine::api::{Effects, Refusal};
+use crate::engine::local::Local;
+use crate::engine::store::queue::line::WaiterKey;
+use crate::engine::store::queue_table::prefixes::Position;
+use crate::engine::store::{Claim, Cost, Reservation, Store};
+use crate::types::{Millis, NodeId, UnixMillis};
+
+/// How long a prefix and its index are kept after their last use.
+const INDEX_LIFETIME: Millis = Millis(60_000);
+/// How many slots of the queue table are indexed in one step.
+const INDEX_SLOTS_PER_STEP: usize = 32_768;
+/// The maximum number of prefix timers that one round of background work fires.
+const PREFIXES_PER_ROUND: usize = 16;
+/// What a prefix counts against the memory limit, in addition to two copies of its text. The queue table counts the index.
+const PATTERN_BYTES: usize = 400;
+
+/// The state of a prefix in use.
+#[derive(Debug, Default)]
+pub(super) struct Pattern {
+    /// The blocked workers by their tickets, which is their order of arrival.
+    pub(super) waiters: BTreeMap<u64, WaiterKey>,
+    /// Whether the index is complete.
+    pub(super) is_indexed: bool,
+    /// The nodes whose ASKNAMES is answered when the index is complete.
+    pub(super) pending_askers: BTreeSet<NodeId>,
+    /// The queues with jobs that other nodes have named since `asked_at`.
+    pub(super) remote_names: BTreeSet<Box<[u8]>>,
+    /// For each node that has sent ASKNAMES, the position after which its next rotating page starts (`names.rs`).
+    pub(super) page_cursors: BTreeMap<NodeId, Position>,
+    /// When this node last sent ASKNAMES.
+    pub(super) asked_at: UnixMillis,
+    used_at: UnixMillis,
+    /// The time of the prefix's entry in [`Patterns::timers`].
+    due: Option<UnixMillis>,
+    /// Empty if another node has used the prefix first.
+    reservation: Reservation,
+}
+
+/// How much of a prefix's index is built at once.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Indexing {
+    /// The first batch, if the prefix is new. Background work builds the rest.
+    Incremental,
+    /// All that is missing.
+    Complete,
+}
+
+/// All prefixes in use.
+#[derive(Debug, Default)]
+pub(crate) struct Patterns {
+    pub(super) by_prefix: BTreeMap<Box<[u8]>, Pattern>,
+    timers: BTreeSet<(UnixMillis, Box<[u8]>)>,
+    last_ticket: u64,
+}
+
+impl Patterns {
+    pub(in crate::engine::delivery) fn next_deadline(&self) -> Option<UnixMillis> {
+        self.timers.first().map(|(at, _)| *at)
+    }
+
+    /// Returns the next number in the order of arrival of pattern requests.
+    pub(super) fn next_ticket(&mut self) -> u64 {
+        self.last_ticket += 1;
+        self.last_ticket
+    }
+
+    /// Registers a client's prefix, unless it is already in use. Refuses a new prefix for which there is no memory.
+    pub(super) fn admit(&mut self, store: &mut Store, prefix: &[u8]) -> Result<(), Refusal> {
+        if !self.by_prefix.contains_key(prefix) {
+            let mut claim = Claim::default();
+            claim.add(store, Some(prefix), Cost::wait(PATTERN_BYTES + 2 * prefix.len()));
+            let reservation = store.reserve(claim)?;
+            self.touch(store, prefix, Indexing::Incremental).reservation = reservation;
+        }
+        Ok(())
+    }
+
+    /// Records a use of a prefix, and registers the prefix if it is new.
+    pub(super) fn touch(&mut self, store: &mut Store, prefix: &[u8], indexing: Indexing) -> &mut Pattern {
+        let is_new = !self.by_prefix.contains_key(prefix);
+        if is_new {
+            self.by_prefix.insert(prefix.into(), Pattern::default());
+        }
+        if is_new || indexing == Indexing::Complete {
+            let slots = if indexing == Indexing::Complete { usize::MAX } else { INDEX_SLOTS_PER_STEP };
+            let is_indexed = store.queues.index_prefix(prefix, &store.jobs, slots);
+            self.get(prefix).is_indexed = is_indexed;
+            let delay = if is_indexed { INDEX_LIFETIME } else { Millis(0) };
+            self.review_prefix_by(store, prefix, store.now + delay);
+        }
+        let pattern = self.get(prefix);
+        pattern.used_at = store.now;
+        pattern
+    }
+
+    /// Returns the state of a prefix, which must be in use.
+    pub(super) fn get(&mut self, prefix: &[u8]) -> &mut Pattern {
+        self.by_prefix.get_mut(prefix).expect("the prefix is in use")
+    }
+
+    /// Sets the timer of a prefix to `at`, unless it is set to an earlier time.
+    pub(super) fn review_prefix_by(&mut self, store: &mut Store, prefix: &[u8], at: UnixMillis) {
+        let pattern = self.get(prefix);
+        if pattern.due.is_none_or(|due| at < due) {
+            if let Some(before) = pattern.due.replace(at) {
+                self.timers.remove(&(before, prefix.into()));
+            }
+            self.timers.insert((at, prefix.into()));
+            store.agenda.work_by(at);
+        }
+    }
+
+    /// Removes a worker that no longer waits from the list of its prefix.
+    #[cold]
+    pub(in crate::engine::delivery) fn leave(&mut self, store: &mut Store, wait: &PatternWait) {
+        let Some(pattern) = self.by_prefix.get_mut(&wait.prefix) else { return };
+        pattern.waiters.remove(&wait.ticket);
+        pattern.used_at = store.now;
+        if pattern.waiters.is_empty() {
+            store.queues.want_prefix(&wait.prefix, store.now);
+        }
+    }
+
+    /// Fires the prefix timers that are due. Stops after one batch of indexing, which uses up the round's budget.
+    pub(in crate::engine::delivery) fn review_due_prefixes(&mut self, local: &mut Local, out: &mut Effects) {
+        let now = local.store.now;
+        for _ in 0..PREFIXES_PER_ROUND {
+            if self.next_deadline().is_none_or(|at| at > now) {
+                return;
+            }
+            let Some((_, prefix)) = self.timers.pop_first() else { return };
+            let pattern = self.get(&prefix);
+            pattern.due = None;
+            if !pattern.is_indexed {
+                pattern.is_indexed =
+                    local.store.queues.index_prefix(&prefix, &local.store.jobs, INDEX_SLOTS_PER_STEP);
+                return self.review_prefix_by(&mut local.store, &prefix, now);
+            }
+            for node in std::mem::take(&mut pattern.pending_askers) {
+                if let Some(node) = local.nodes.find_member(&node) {
+                    pattern.send_names(local, node, &prefix, out);
+                }
+            }
+            let expires_at = pattern.used_at + INDEX_LIFETIME;
+            if !pattern.waiters.is_empty() {
+                pattern.ask_for_names(local, &prefix, out);
+                let ask_again_at = pattern.asked_at + NAMES_INTERVAL;
+                self.review_prefix_by(&mut local.store, &prefix, ask_again_at);
+            } else if expires_at > now {
+                self.review_prefix_by(&mut local.store, &prefix, expires_at);
+            } else {
+                local.store.release(std::mem::take(&mut pattern.reservation));
+                self.by_prefix.remove(&prefix);
+                local.store.queues.forget_prefix(&prefix);
+            }
+        }
+    }
+}
