@@ -1,7 +1,7 @@
 //! What delivery does when the cluster or this node changes, and its background work.
 
 use super::Delivery;
-use super::getjob::Waiters;
+use super::getjob::waiters::Waiters;
 use super::groups::Grouping;
 use super::patterns::prefixes::Patterns;
 use super::routing::TransferTotals;

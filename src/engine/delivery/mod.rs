@@ -11,7 +11,7 @@ use std::collections::BTreeSet;
 
 use crate::engine::runtime::QueueId;
 use crate::types::UnixMillis;
-use getjob::Waiters;
+use getjob::waiters::Waiters;
 use groups::Grouping;
 use patterns::prefixes::Patterns;
 use routing::Routing;

@@ -14,8 +14,8 @@ mod names;
 pub(super) mod prefixes;
 
 use super::Delivery;
-use super::getjob::awaits_permit;
 use super::getjob::claims::claim_for_pattern;
+use super::getjob::permit_waits::awaits_permit;
 use crate::engine::api::request::topics::GetByPattern;
 use crate::engine::api::request::{Wait, With};
 use crate::engine::api::{ClientId, Effects, Refusal, Reply};

@@ -1,6 +1,10 @@
-//! What a blocked GETJOB reserves: its place in each line, and the queues that it creates.
+//! Computes and reserves the memory of a blocked GETJOB: its record, its entry in each queue's line of blocked clients,
+//! and the queues that it creates.
+//!
+//! A [`Claim`] is an amount that has yet to be checked against the limits of the node and of tenants. Granting it gives
+//! a [`Reservation`].
 
-use super::{Next, Slot};
+use super::waiters::{Continuation, Slot};
 use crate::engine::api::{ClientId, Refusal};
 use crate::engine::delivery::patterns::PatternWait;
 use crate::engine::runtime::QueueId;
@@ -9,22 +13,23 @@ use crate::engine::store::queue::line::WaiterKey;
 use crate::engine::store::{Claim, Cost, Purpose, Reservation, Store};
 use crate::types::UnixMillis;
 
-/// A place in a line.
-pub(super) const LINE_BYTES: usize = size_of::<QueueId>() + size_of::<WaiterKey>();
-/// A client that waits, without its places.
+/// The memory for each line that a client is in.
+pub(super) const LINE_ENTRY_BYTES: usize = size_of::<QueueId>() + size_of::<WaiterKey>();
+/// The memory for a blocked client, without its entries in lines.
 const WAITER_BYTES: usize =
     size_of::<Slot>() + size_of::<(UnixMillis, u32)>() + size_of::<(ClientId, u32)>() + 32;
-/// A long list is checked after so many names each, so that it is refused before it is collected.
+/// The claim is checked after every so many names, so that an oversized list is refused before all of it is collected.
 const NAMES_PER_CHECK: usize = 1024;
 
-/// The queues with these names, in their order. Creates all that are missing, or none.
+/// Reserves the memory for waiting in the named queues, and returns their IDs in the same order. Creates all missing
+/// queues, or none if the claim is refused.
 pub(super) fn reserve_lines<'a>(
     store: &mut Store,
     names: impl Iterator<Item = &'a [u8]>,
 ) -> Result<(Vec<QueueId>, Reservation), Refusal> {
     let (mut ids, mut missing, mut claim) = (Vec::new(), Vec::new(), Claim::default());
     for (at, name) in names.enumerate() {
-        claim.add(store, Some(name), Cost::wait(LINE_BYTES + if at == 0 { WAITER_BYTES } else { 0 }));
+        claim.add(store, Some(name), Cost::wait(LINE_ENTRY_BYTES + if at == 0 { WAITER_BYTES } else { 0 }));
         ids.push(store.queues.find(name).unwrap_or_else(|| {
             claim.add(store, Some(name), Cost::queue(name));
             missing.push((at, name));
@@ -44,18 +49,18 @@ pub(super) fn reserve_lines<'a>(
     Ok((ids, reservation))
 }
 
-/// The claim of a client that waits in these lines for a while, and then goes on with `next`.
-pub(super) fn claim_for(store: &Store, lines: &[QueueId], next: &Next) -> Claim {
-    match next {
-        Next::Pattern(wait) => claim_for_pattern(store, wait, lines.len()),
-        Next::Fetch { queues, .. } => {
-            let names = queues.iter().map(|name| size_of_val(name) + block_bytes(name.len())).sum();
-            claim_for_waiter(store, queues.first().map(|name| &**name), names, lines.len())
+/// Returns the claim of a client that waits in `lines` and has a continuation.
+pub(super) fn claim_for(store: &Store, lines: &[QueueId], continuation: &Continuation) -> Claim {
+    match continuation {
+        Continuation::Pattern(wait) => claim_for_pattern(store, wait, lines.len()),
+        Continuation::Named { queues, .. } => {
+            let name_bytes = queues.iter().map(|name| size_of_val(name) + block_bytes(name.len())).sum();
+            claim_for_waiter(store, queues.first().map(|name| &**name), name_bytes, lines.len())
         }
     }
 }
 
-/// The claim of a client that waits by a pattern, in so many lines.
+/// Returns the claim of a client that fetches by a pattern, and waits in `lines` lines.
 pub(in crate::engine::delivery) fn claim_for_pattern(
     store: &Store,
     wait: &PatternWait,
@@ -64,13 +69,15 @@ pub(in crate::engine::delivery) fn claim_for_pattern(
     claim_for_waiter(store, Some(&wait.prefix), block_bytes(wait.prefix.len()), lines)
 }
 
+/// Returns the claim of a client whose request has `text_bytes` of names. The name `queue` selects the tenant to charge.
 fn claim_for_waiter(store: &Store, queue: Option<&[u8]>, text_bytes: usize, lines: usize) -> Claim {
     let mut claim = Claim::default();
-    claim.add(store, queue, Cost::wait(WAITER_BYTES + text_bytes + lines * LINE_BYTES));
+    claim.add(store, queue, Cost::wait(WAITER_BYTES + text_bytes + lines * LINE_ENTRY_BYTES));
     claim
 }
 
-/// The ID of a queue that a worker names, unless the name is new and there is no room for it. A queue must follow.
+/// Returns the ID of a queue that a worker names, or `None` if the name is new and there is no capacity for another queue.
+/// The caller must then open the queue.
 pub(crate) fn intern_if_capacity(store: &mut Store, name: &[u8]) -> Option<QueueId> {
     store.queues.find(name).or_else(|| {
         store

@@ -1,0 +1,126 @@
+//! The table of the clients that are blocked in GETJOB, called *waiters*.
+//!
+//! Each queue has a *line* of waiters (`store/queue/line.rs`). A waiter is in the line of each of its queues, under one
+//! generational key. When it leaves, its entries become stale and are skipped. A line is compacted when most of its
+//! entries are stale, so waiting takes amortised constant time.
+//!
+//! Invariants:
+//!
+//! * A client has at most one waiter.
+//! * The length of a line is the number of waiters that have its queue in [`Waiter::queues`].
+
+use crate::engine::api::ClientId;
+use crate::engine::api::request::{Wait, With};
+use crate::engine::delivery::patterns::PatternWait;
+use crate::engine::runtime::QueueId;
+use crate::engine::store::Reservation;
+use crate::engine::store::queue::line::WaiterKey;
+use crate::types::{Millis, UnixMillis};
+
+/// A blocked client.
+#[derive(Debug)]
+pub(super) struct Waiter {
+    pub(super) client: ClientId,
+    /// The queues in whose lines the client is, sorted and without duplicates.
+    pub(super) queues: Box<[QueueId]>,
+    pub(super) deadline: UnixMillis,
+    pub(super) with: With,
+    /// How many jobs the client takes from one transfer between nodes: its `COUNT`, from 1 to
+    /// [`MAX_JOBS`](crate::bus::MAX_JOBS).
+    pub(super) batch_size: u8,
+    pub(super) lease: Option<Millis>,
+    /// For a `NOHANG` client, the queues for which other nodes have not been polled yet, the next one last. `None` for any
+    /// other client.
+    #[allow(clippy::box_collection, reason = "8 bytes instead of 24 for every client that waits")]
+    pub(super) unpolled: Option<Box<Vec<QueueId>>>,
+    /// What the client does if this wait ends without a job. With `None`, it gets the reply that there is no job.
+    pub(super) continuation: Option<Box<Continuation>>,
+    pub(super) reservation: Reservation,
+}
+
+/// How a request continues after a wait that has ended without a job.
+#[derive(Debug)]
+pub(super) enum Continuation {
+    /// The client has given a pattern, and fetches by it again.
+    Pattern(PatternWait),
+    /// The client has waited for a permit of one queue, and now fetches from all the queues that it has named.
+    Named { queues: Vec<Box<[u8]>>, count: u64, wait: Wait },
+}
+
+/// A waiter that waits briefly for a permit of one of its queues (`permit_waits.rs`).
+#[derive(Clone, Copy, Debug)]
+pub(super) struct PermitWait {
+    pub(super) queue_id: QueueId,
+    pub(super) key: WaiterKey,
+}
+
+#[derive(Debug, Default)]
+pub(super) struct Slot {
+    /// Incremented for each new waiter, so that the keys of earlier waiters do not match.
+    serial: u32,
+    pub(super) waiter: Option<Waiter>,
+}
+
+/// All blocked clients.
+#[derive(Debug, Default)]
+pub(crate) struct Waiters {
+    pub(super) slots: Vec<Slot>,
+    free_slots: Vec<u32>,
+    pub(super) permit_waits: Vec<PermitWait>,
+    /// How many waiters have a `batch_size` above 1.
+    pub(super) taking_batches: u32,
+}
+
+impl Waiters {
+    /// Whether the client with this key is still blocked.
+    pub(crate) fn is_live(&self, key: WaiterKey) -> bool {
+        let slot = &self.slots[key.slot as usize];
+        slot.serial == key.serial && slot.waiter.is_some()
+    }
+
+    /// Whether a client, which must be blocked, is in the line of a queue.
+    pub(in crate::engine::delivery) fn is_in_line(&self, key: WaiterKey, queue_id: QueueId) -> bool {
+        debug_assert!(self.is_live(key), "{key:?} is stale");
+        self.slots[key.slot as usize]
+            .waiter
+            .as_ref()
+            .is_some_and(|waiter| waiter.queues.binary_search(&queue_id).is_ok())
+    }
+
+    pub(super) fn insert(&mut self, waiter: Waiter) -> WaiterKey {
+        debug_assert!(waiter.queues.is_sorted_by(|a, b| a < b), "{:?}", waiter.queues);
+        let slot = self.free_slots.pop().unwrap_or_else(|| {
+            self.slots.push(Slot::default());
+            self.slots.len() as u32 - 1
+        });
+        self.taking_batches += u32::from(waiter.batch_size > 1);
+        let entry = &mut self.slots[slot as usize];
+        debug_assert!(entry.waiter.is_none(), "slot {slot} is in use");
+        entry.serial = entry.serial.wrapping_add(1);
+        entry.waiter = Some(waiter);
+        WaiterKey { slot, serial: entry.serial }
+    }
+
+    /// Takes the next queue to poll for a `NOHANG` client. Returns `None` if none is left, or the client no longer waits.
+    pub(in crate::engine::delivery) fn next_poll(&mut self, key: WaiterKey) -> Option<QueueId> {
+        let slot = &mut self.slots[key.slot as usize];
+        if slot.serial != key.serial {
+            return None;
+        }
+        slot.waiter.as_mut()?.unpolled.as_mut()?.pop()
+    }
+
+    pub(super) fn remove(&mut self, slot: u32) -> Waiter {
+        let waiter = self.slots[slot as usize].waiter.take().expect("only slots in use are removed");
+        self.taking_batches -= u32::from(waiter.batch_size > 1);
+        self.free_slots.push(slot);
+        waiter
+    }
+
+    /// Counts the waiters of a queue by visiting all slots. The audit compares this with the length of the line.
+    pub(crate) fn count_in(&self, queue_id: QueueId) -> u32 {
+        let waits =
+            |slot: &&Slot| slot.waiter.as_ref().is_some_and(|waiter| waiter.queues.contains(&queue_id));
+        self.slots.iter().filter(waits).count() as u32
+    }
+}
