@@ -1,4 +1,5 @@
-//! What delivery does when the cluster or this node changes, and its background work.
+//! Connects delivery to the rest of the engine: handles changes of the cluster and of this node, runs the background work,
+//! and audits the blocked clients.
 
 use super::Delivery;
 use super::getjob::waiters::Waiters;
@@ -12,6 +13,7 @@ use crate::engine::store::Store;
 use crate::types::{Millis, UnixMillis};
 
 impl Delivery {
+    /// Handles a change of the cluster or of this node. Work that visits all queues is only scheduled here.
     pub(crate) fn on_lifecycle(&mut self, local: &mut Local, event: &Lifecycle, out: &mut Effects) {
         match *event {
             Lifecycle::CoordinatorsChanged => self.routing.schedule_coordinator_scan(!local.nodes.is_alone()),
@@ -45,17 +47,17 @@ impl Delivery {
         }
     }
 
-    /// When delivery has background work next.
+    /// Returns when [`Delivery::do_delivery_work`] is next due.
     pub(crate) fn next_delivery_work(&self, store: &Store) -> Option<UnixMillis> {
-        let reviews =
-            (self.routing.has_work() || self.limits_scan.is_some()).then_some(store.now + Millis(1));
-        let asking = self.queue_reviews.first().map(|(at, _)| *at);
-        [reviews, asking, self.grouping.next_deadline(), self.patterns.next_deadline()]
+        let scans = (self.routing.has_work() || self.limits_scan.is_some()).then_some(store.now + Millis(1));
+        let reviews = self.queue_reviews.first().map(|(at, _)| *at);
+        [scans, reviews, self.grouping.next_deadline(), self.patterns.next_deadline()]
             .into_iter()
             .flatten()
             .min()
     }
 
+    /// Runs one bounded round of each kind of background work.
     pub(crate) fn do_delivery_work(&mut self, local: &mut Local, out: &mut Effects) {
         self.continue_coordinator_scan(local, out);
         self.continue_reminder_scan(local, out);
@@ -66,32 +68,35 @@ impl Delivery {
         self.patterns.review_due_prefixes(local, out);
     }
 
-    /// Whether this node has said something to itself, as the coordinator of a queue, that it has not taken in yet.
+    /// Whether this node has unhandled messages to itself. It sends those when it is the coordinator of a queue.
     #[inline]
     pub(crate) fn has_messages_to_self(&self) -> bool {
         self.routing.has_messages_to_self()
     }
 
-    /// Jobs that came from other nodes and went there, and the messages that it took.
+    /// Returns how many jobs were transferred from and to other nodes, and how many messages that took.
     pub(crate) fn transfers(&self) -> TransferTotals {
         self.routing.totals
     }
 
-    /// Serves the workers that the start barrier has held back, if it is open.
+    /// If the start barrier is open, has the workers that it held back served at the end of the step.
     pub(crate) fn release_waiters(&mut self, local: &mut Local) {
         let store = &mut local.store;
         if !local.rt.is_joining {
-            // A queue may be gone by now, if its workers have left.
+            // A queue may have been removed meanwhile, if its workers have left.
             let held = std::mem::take(&mut self.held_by_start_barrier).into_iter();
-            store.agenda.ready.extend(held.filter(|name| store.queues.slot(name.0 as usize).is_some()));
+            store
+                .agenda
+                .ready
+                .extend(held.filter(|queue_id| store.queues.slot(queue_id.0 as usize).is_some()));
         }
     }
 
-    /// Compares the lines of all queues with the clients that wait.
+    /// Checks that each queue's line matches the blocked clients, and that none of them could be served.
     pub(crate) fn audit_waiters(&self, local: &Local) -> Result<(), String> {
         for slot in 0..local.store.queues.slots() {
-            let Some((name, queue)) = local.store.queues.slot(slot) else { continue };
-            let waiting = self.waiters.count_in(name);
+            let Some((queue_id, queue)) = local.store.queues.slot(slot) else { continue };
+            let waiting = self.waiters.count_in(queue_id);
             if queue.line.len() != waiting {
                 return Err(format!("queue {slot} counts {} waiters, {waiting} wait", queue.line.len()));
             }
