@@ -79,7 +79,7 @@ pub(crate) mod internal {
     pub use super::api::spill::{Fetch, SpillInput, SpillLimits};
     pub(crate) use super::features::query::dashboard::{FIRST_ACTIVITY, FIRST_FAILURE};
     pub use super::monitoring::{Monitoring, PeerTrouble, TroubledPeer};
-    pub use super::replication::census::ReplicaShortage;
+    pub use super::replication::shortage_scan::ReplicaShortage;
     pub use super::router::Engine;
 }
 

@@ -5,7 +5,7 @@ use super::admission::admit;
 use super::api::input::HandedJob;
 use super::local::Local;
 use super::replication::Replicator;
-use super::replication::census::ReplicaShortage;
+use super::replication::shortage_scan::ReplicaShortage;
 use crate::bus::Features;
 use crate::types::{JobDurations, MemoryParts, NodeId};
 
@@ -74,7 +74,7 @@ impl Monitoring<'_> {
 
     /// How many of this node's jobs have too few replicas.
     pub fn replica_shortage(self) -> ReplicaShortage {
-        self.1.census.shortage(self.0)
+        self.1.shortage_scan.shortage(self.0)
     }
 
     /// Whether the other members have removed this node from their cluster.

@@ -15,7 +15,7 @@ use crate::engine::api::policy::values::DeadQueue;
 use crate::engine::api::{AddJob, Effects};
 use crate::engine::local::Local;
 
-use crate::engine::replication::{Replicator, distribute, handoff};
+use crate::engine::replication::{Replicator, handoff, replica_sender};
 use crate::engine::runtime::JobIndex;
 use crate::engine::store::derived::DEAD_SUFFIX;
 use crate::engine::store::{Draft, Due, Job, JobFlags, Phase, Store, successor_of};
@@ -150,7 +150,7 @@ pub(super) fn dead_letter_expired(
     if is_responsible || may_know_alone {
         let letter = admit_dead_letter(local, replicator, index, DeadLetterReason::Expired);
         let letter = replicator.create_successor(local, letter, out);
-        distribute::send_to_unconfirmed(local, letter, out);
+        replica_sender::send_to_unconfirmed(local, letter, out);
     } else if is_recent {
         let confirmed = job.replicas().confirmed();
         let letter = admit_dead_letter(local, replicator, index, DeadLetterReason::Expired);

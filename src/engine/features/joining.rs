@@ -22,7 +22,7 @@ use crate::bus::internal::Message;
 use crate::engine::admission::owned::OwnedAdd;
 use crate::engine::api::{ClientId, Effects, Refusal, Reply};
 use crate::engine::local::Local;
-use crate::engine::replication::copy;
+use crate::engine::replication::replica_wait;
 use crate::engine::runtime::WaitsFor;
 use crate::engine::store::Reservation;
 use crate::types::{Millis, NodeId, NodeIndex, NodeSet, UnixMillis};
@@ -151,7 +151,7 @@ impl Joining {
         local.rt.blocked.insert(client, WaitsFor::Nodes);
         self.held.push_back(Held {
             client,
-            deadline: copy::replication_deadline(&local.store, request.timeout()),
+            deadline: replica_wait::replication_deadline(&local.store, request.timeout()),
             request,
         });
     }

@@ -9,10 +9,10 @@
 
 use std::collections::BTreeMap;
 
-use super::copy::{self, Confirm};
 use super::images::{image_of, takers_of};
 use super::pending::{Then, Waiting};
-use super::{Replicator, batch_parts, distribute, placement, replica};
+use super::replica_wait::{self, Confirm};
+use super::{Replicator, batch_parts, placement, replica_receiver, replica_sender};
 use crate::bus::Sibling;
 use crate::bus::internal::Message;
 use crate::engine::api::{ClientId, Effects, Hold, Outgoing, Refusal, Replication, Reply};
@@ -64,7 +64,7 @@ impl Replicator {
         let number = self.batches.last;
         local.rt.blocked.insert(client, WaitsFor::Batch(number));
         let (then, replication) = (Then::Batch(number), draft.replication);
-        let waiting = copy::wait_terms(&local.store, then, draft);
+        let waiting = replica_wait::wait_terms(&local.store, then, draft);
         for index in &jobs {
             if replication == Replication::OnDisk {
                 local.store.jobs.marks(*index).flags_mut().insert(JobFlags::ON_DISK);
@@ -81,7 +81,7 @@ impl Replicator {
             && !local.store.jobs.lacks_sequence_number(jobs[0])
         {
             send_together(local, &jobs, out);
-            copy::plan_next_try(local, jobs[0], waiting);
+            replica_wait::plan_next_try(local, jobs[0], waiting);
             return self.look_at_batch(local, number, out);
         }
         batch_parts::mark(local, &jobs);
@@ -145,7 +145,7 @@ impl Replicator {
 
     fn batch_exists(&mut self, local: &mut Local, number: u64, out: &mut Effects) {
         let Some(Batch { client, jobs, ids, .. }) = self.batches.by_number.remove(&number) else { return };
-        if distribute::replication_of(&local.store, jobs[0]) == Replication::OnDisk {
+        if replica_sender::replication_of(&local.store, jobs[0]) == Replication::OnDisk {
             local.store.journal.hold_replies(Hold::Disk);
         }
         for index in jobs {
@@ -253,9 +253,11 @@ impl Replicator {
     ) {
         local.store.reclaim_memory(0);
         let name = local.store.queues.find(&first.queue);
-        if !replica::accepts_replicas(local, first, name) {
-            replica::spare_producer(local, sender, first);
-            return others.iter().for_each(|job| replica::spare_producer(local, sender, &job.image(first)));
+        if !replica_receiver::accepts_replicas(local, first, name) {
+            replica_receiver::spare_producer(local, sender, first);
+            return others
+                .iter()
+                .for_each(|job| replica_receiver::spare_producer(local, sender, &job.image(first)));
         }
         let purged = local.store.queues.is_image_purged(first, name);
         let name = local.store.queues.intern(&first.queue);
@@ -298,7 +300,7 @@ fn send_together(local: &mut Local, jobs: &[JobIndex], out: &mut Effects) {
     if receivers.is_empty() {
         return;
     }
-    let image = image_of(local, *first, distribute::delay_for_replicas(&local.store, *first), false, out);
+    let image = image_of(local, *first, replica_sender::delay_for_replicas(&local.store, *first), false, out);
     let siblings = out.add_siblings(others.iter().map(|index| {
         let job = &local.store.jobs[*index];
         (job.id, job.ctime, job.body())

@@ -3,7 +3,7 @@
 //! That is the job itself for a holder that is to confirm again, or another job of the same fan-out. A receiver without that job
 //! answers NEEDBODY, so a wrong guess costs a round trip and nothing else.
 
-use super::distribute;
+use super::replica_sender;
 use crate::bus::Features;
 use crate::bus::internal::Message;
 use crate::engine::api::Effects;
@@ -61,6 +61,6 @@ pub(crate) fn send_again(local: &mut Local, node: NodeIndex, id: JobId, lacking:
     if job.phase != Phase::Ended && !job.is_stub() && job.holders().contains(node) {
         local.rt.sent_bodies.forget(job.body(), node, lacking);
         local.store.jobs.reset_confirmation(index, NodeSet::only(node));
-        distribute::resend_replica(local, index, node, out);
+        replica_sender::resend_replica(local, index, node, out);
     }
 }

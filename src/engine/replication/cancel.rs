@@ -4,8 +4,8 @@
 //! removes its own replica. Workers learn of both from the reply to WORKING.
 
 use super::Replicator;
-use super::acting::is_counted_here;
 use super::ends::collect;
+use super::responsibility::is_counted_here;
 use crate::bus::Features;
 use crate::bus::internal::Message;
 use crate::engine::api::{Effects, Hold, Refusal, Reply};

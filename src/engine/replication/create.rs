@@ -2,7 +2,7 @@
 
 use super::images::ownership_of;
 use super::pending::{Then, Waiting};
-use super::{Replicator, batch_parts, copy};
+use super::{Replicator, batch_parts, replica_wait};
 use crate::engine::api::{Effects, Hold, Refusal, Replication, Reply};
 use crate::engine::local::Local;
 use crate::engine::runtime::{Event, JobIndex};
@@ -18,7 +18,7 @@ impl Replicator {
     pub(crate) fn create(&mut self, local: &mut Local, draft: Draft, then: Then, out: &mut Effects) -> JobId {
         let Draft { replicate, replication, is_stored_locally, .. } = draft;
         let waiting = (needs_others(local, &draft) && replication != Replication::Async)
-            .then(|| copy::wait_terms(&local.store, then, &draft));
+            .then(|| replica_wait::wait_terms(&local.store, then, &draft));
         let index = local.make(draft);
         let id = local.store.jobs[index].id;
         if let Some(waiting) = waiting {

@@ -15,7 +15,7 @@ use std::collections::VecDeque;
 use super::ends::collect;
 use super::images::report_of;
 use super::ownership::transfer;
-use super::{Replicator, copy, distribute, legacy, placement};
+use super::{Replicator, legacy, placement, replica_sender, replica_wait};
 use crate::bus::Notice;
 use crate::bus::internal::{Bid, Message};
 use crate::engine::api::{Effects, JobState, Outgoing, Replication};
@@ -240,7 +240,7 @@ impl Replicator {
         let takers = takers(local);
         let holders = local.store.jobs[index].holders().intersection(takers).len();
         let missing = replicas_needed(local, index).saturating_sub(holders);
-        distribute::verify_and_add_replicas(local, index, missing, out);
+        replica_sender::verify_and_add_replicas(local, index, missing, out);
         self.note_unconfirmed_job(&mut local.store, index);
     }
 
@@ -278,7 +278,7 @@ impl Replicator {
             let Given { to, youngest } = self.drain.given;
             self.drain.given = Given { to: to.union(holders), youngest: youngest.max(created) };
             if !is_at_most_once {
-                copy::give_up_replica(local, index, out);
+                replica_wait::give_up_replica(local, index, out);
             }
         }
     }

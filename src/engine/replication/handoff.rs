@@ -15,7 +15,7 @@ use super::ends::collect;
 use super::images::takers_of;
 use super::outcome::known_end;
 
-use super::{Replicator, distribute, ownership, send, unreadable};
+use super::{Replicator, ownership, replica_sender, send, unreadable};
 use crate::bus::Counts;
 use crate::engine::api::{Effects, JobState};
 use crate::engine::local::Local;
@@ -157,7 +157,7 @@ pub(super) fn send_successor_ahead(
             let missing = u32::from(local.store.jobs[next].replicate())
                 .saturating_sub(local.store.jobs[next].holders().len());
             unreadable::note_source(local, next, id);
-            distribute::add_replicas(local, next, missing, out);
+            replica_sender::add_replicas(local, next, missing, out);
             // A legacy node drops the source even if it has refused the successor, so it must confirm that first.
             let unconfirmed_legacy = legacy.intersection(local.nodes.reachable()).without(confirmed);
             notify.not_yet = nodes.without(takers_of(local, next)).union(unconfirmed_legacy);
@@ -182,7 +182,7 @@ fn send_bound_jobs_ahead(local: &mut Local, index: JobIndex, nodes: NodeSet, out
         if confirmed.len() < u32::from(job.replicate()) && !confirmed.contains_all(nodes) {
             lacking = lacking.union(nodes.without(confirmed));
             local.store.add_holders(bound, nodes);
-            distribute::add_replicas(local, bound, 0, out);
+            replica_sender::add_replicas(local, bound, 0, out);
         }
     }
     if !lacking.intersection(new).is_empty() {

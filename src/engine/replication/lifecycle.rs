@@ -94,7 +94,7 @@ impl Replicator {
         let times = [
             self.resync.next_deadline(),
             self.repairs.next_deadline(),
-            self.census.next_deadline(),
+            self.shortage_scan.next_deadline(),
             local.nodes.references.next_check(),
             self.drain.next_deadline(has_jobs),
             self.places.next_deadline(),
@@ -114,7 +114,7 @@ impl Replicator {
         self.continue_resigning(local);
         let was_resyncing = self.resync.follows_node_change();
         self.continue_resync(local, out);
-        self.census.advance(local, was_resyncing);
+        self.shortage_scan.advance(local, was_resyncing);
         self.continue_repairs(local, out);
         self.continue_drain(local, out);
         self.ask_for_clocks(local, out);

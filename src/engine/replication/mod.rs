@@ -2,16 +2,12 @@
 //!
 //! Most of the protocol needs no state beyond the job's record, and consists of functions over the store.
 
-pub(crate) mod acting;
 pub(crate) mod batch;
 pub(crate) mod batch_parts;
 pub(crate) mod body_reference;
 pub(crate) mod cancel;
-pub(crate) mod census;
-pub(crate) mod copy;
 pub(crate) mod corrupt;
 pub(crate) mod create;
-pub(crate) mod distribute;
 pub(crate) mod drain;
 pub(crate) mod ends;
 pub(crate) mod handoff;
@@ -28,15 +24,18 @@ pub(crate) mod placement;
 pub(crate) mod quorum;
 pub(crate) mod recovery;
 pub(crate) mod repair;
-pub(crate) mod replica;
+pub(crate) mod replica_receiver;
+pub(crate) mod replica_sender;
+pub(crate) mod replica_wait;
+pub(crate) mod responsibility;
 mod resync;
 pub(crate) mod send;
 pub(crate) mod sequence;
+pub(crate) mod shortage_scan;
 pub(crate) mod unreadable;
 
 use batch::Batches;
 use batch_parts::BatchParts;
-use census::Census;
 use drain::Drain;
 use ends::numbering::Numbering;
 use outcome_transfer::OutcomeTransfer;
@@ -48,6 +47,7 @@ use recovery::Recovery;
 use repair::Repairs;
 use resync::Resync;
 use sequence::Places;
+use shortage_scan::ShortageScan;
 use unreadable::BodyRequests;
 
 /// The replication work that is under way.
@@ -61,7 +61,7 @@ pub(crate) struct Replicator {
     resignation: Resignation,
     places: Places,
     repairs: Repairs,
-    pub(super) census: Census,
+    pub(super) shortage_scan: ShortageScan,
     resync: Resync,
     recovery: Recovery,
     body_requests: BodyRequests,

@@ -5,8 +5,8 @@
 use std::cmp::Reverse;
 use std::collections::BinaryHeap;
 
-use super::acting::is_first_of;
-use super::{Replicator, distribute};
+use super::responsibility::is_first_of;
+use super::{Replicator, replica_sender};
 use crate::engine::api::Effects;
 use crate::engine::local::Local;
 use crate::engine::runtime::{Event, JobIndex};
@@ -152,7 +152,7 @@ impl Replicator {
             if local.store.jobs.get(index).is_some()
                 && local.store.jobs.marks(index).set_todo(Todo::Repair, false)
             {
-                self.census.notice(local, index);
+                self.shortage_scan.notice(local, index);
                 copied += usize::from(self.repair(local, index, out));
             }
         }
@@ -180,7 +180,7 @@ impl Replicator {
         let lacking = job.holders().without(job.replicas().confirmed()).intersection(local.nodes.reachable());
         let others = if tries == 0 { missing.saturating_sub(lacking.len()) } else { missing };
         local.store.jobs.marks(index).flags_mut().set_tries(tries + 1);
-        distribute::add_replicas(local, index, others, out);
+        replica_sender::add_replicas(local, index, others, out);
         self.repairs.note_sent(&local.store, index);
         self.repairs.list(local, index, RETRY.delay(tries));
         true

@@ -7,7 +7,7 @@
 use std::collections::{BTreeMap, VecDeque};
 
 use super::pending::{Then, Waiting};
-use super::{Replicator, copy, quorum};
+use super::{Replicator, quorum, replica_wait};
 use crate::bus::GroupWord;
 use crate::engine::api::policy::values::GroupOrder;
 use crate::engine::api::{Effects, Refusal};
@@ -52,7 +52,7 @@ impl Replicator {
         places.jobs[order as usize].push_back(Unplaced { job: job.id, question, since: local.store.now });
         places.ask_at = Some(local.store.now);
         local.store.agenda.work_by(local.store.now);
-        copy::plan_next_try(local, index, waiting);
+        replica_wait::plan_next_try(local, index, waiting);
     }
 
     /// The timer of a job without a place has fired.
@@ -72,7 +72,7 @@ impl Replicator {
             waiting = Waiting { then: Then::Nothing, deadline: UnixMillis::NEVER, ..waiting };
             self.pending.insert(index, &local.store.jobs[index], waiting);
         }
-        copy::plan_next_try(local, index, waiting);
+        replica_wait::plan_next_try(local, index, waiting);
     }
 
     /// Asks the other nodes for their clocks, if it is time to.

@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 
 use super::images::image_of;
 
-use super::{Replicator, copy, distribute};
+use super::{Replicator, replica_sender, replica_wait};
 use crate::bus::internal::Message;
 use crate::engine::api::spill::Purpose;
 use crate::engine::api::{Effects, Outgoing};
@@ -141,11 +141,11 @@ pub(crate) fn send_body(local: &mut Local, id: JobId, node: NodeIndex, reads: &B
     let to = local.nodes.id(node);
     reads.whole(&local.store.jobs[index]);
     if !reads.fetch_missing(|| Purpose::Body { id, to }, out) && !reads.has_failed() {
-        copy::learn_holders(local, index, &[to], out);
+        replica_wait::learn_holders(local, index, &[to], out);
         let image = image_of(
             local,
             index,
-            distribute::delay_for_replicas(&local.store, index),
+            replica_sender::delay_for_replicas(&local.store, index),
             local.nodes.current().contains(node),
             out,
         );

@@ -15,8 +15,8 @@ use crate::engine::features::qconf::gossip;
 use crate::engine::features::query::dashboard;
 use crate::engine::features::topics::fan_out;
 use crate::engine::internal::Engine;
-use crate::engine::replication::copy::Confirm;
 use crate::engine::replication::ends::collect;
+use crate::engine::replication::replica_wait::Confirm;
 use crate::engine::replication::{body_reference, legacy, outcome, outcome_transfer, unreadable};
 use crate::types::{EndReason, Filter, FilterError, JobId, NodeId, NodeIndex};
 

@@ -9,7 +9,7 @@ use crate::engine::api::request::ClusterRequest;
 use crate::engine::api::{ClientId, Effects, Refusal, Reply};
 use crate::engine::cluster::{self, Cluster, StepContext};
 use crate::engine::internal::Engine;
-use crate::engine::replication::replica::has_capacity_for_replicas;
+use crate::engine::replication::replica_receiver::has_capacity_for_replicas;
 use crate::engine::runtime::Lifecycle;
 use crate::types::{NodeId, UnixMillis};
 

@@ -23,7 +23,7 @@ use crate::bus::KeyStage;
 use crate::engine::api::request::KeyRequest;
 use crate::engine::api::{AddJob, AddUnique, ClientId, Effects, OnceAdded, Refusal, Reply, Unique};
 use crate::engine::local::Local;
-use crate::engine::replication::{Replicator, copy};
+use crate::engine::replication::{Replicator, replica_wait};
 use crate::engine::runtime::event::Suspension;
 use crate::engine::runtime::{JobIndex, Lifecycle, WaitsFor};
 use crate::engine::store::{Phase, Reservation, Store, successor_of};
@@ -274,7 +274,7 @@ impl Searches {
             return answer_key(client, reply, out);
         }
         let queue: Box<[u8]> = job.queue.into();
-        let deadline = copy::replication_deadline(&local.store, job.timeout);
+        let deadline = replica_wait::replication_deadline(&local.store, job.timeout);
         let name = unique.key.clone();
         let addition = AddRequest { job: job.without_queue(), unique, deadline, token };
         if let Err(why) = check_predecessor(&local.store, &addition, false) {

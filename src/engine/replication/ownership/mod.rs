@@ -15,7 +15,7 @@ pub(crate) mod transfer;
 
 use super::ends::collect;
 use super::images::{ownership_of, queue_checksum, report_of};
-use super::{Replicator, cancel, copy, legacy, repair};
+use super::{Replicator, cancel, legacy, repair, replica_wait};
 use crate::bus::Counts;
 use crate::bus::internal::{JobReport, Message};
 use crate::engine::api::{Effects, Hold};
@@ -189,7 +189,7 @@ impl Replicator {
             .iter()
             .for_each(|node| local.rt.outbox.report(node, told.clone()));
         send::flush_outbox(local, out);
-        copy::give_up_replica(local, index, out);
+        replica_wait::give_up_replica(local, index, out);
         self.bids.settle(&mut local.store, &told.job);
     }
 

@@ -3,7 +3,7 @@
 //! The count comes from a paced scan of the job table, so that jobs need no counter of their own. A scan runs after a node has
 //! come or gone, when repair meets such a job, and again for as long as there are any. A healthy cluster runs none.
 
-use super::acting::is_first_of;
+use super::responsibility::is_first_of;
 use crate::engine::local::Local;
 use crate::engine::runtime::JobIndex;
 use crate::engine::store::{Job, JobScan, Phase};
@@ -64,7 +64,7 @@ impl Nodes {
 }
 
 #[derive(Debug, Default)]
-pub(crate) struct Census {
+pub(crate) struct ShortageScan {
     last: ReplicaShortage,
     nodes: Nodes,
     scan: JobScan,
@@ -74,7 +74,7 @@ pub(crate) struct Census {
     next_at: Option<UnixMillis>,
 }
 
-impl Census {
+impl ShortageScan {
     pub(super) fn next_deadline(&self) -> Option<UnixMillis> {
         self.next_at
     }
@@ -90,7 +90,7 @@ impl Census {
     pub(super) fn advance(&mut self, local: &mut Local, is_resyncing: bool) {
         let (now, nodes) = (local.store.now, Nodes::of(local));
         if local.store.jobs.len() == 0 || local.nodes.is_alone() {
-            *self = Census { nodes, ..Census::default() };
+            *self = ShortageScan { nodes, ..ShortageScan::default() };
             return;
         }
         if nodes != self.nodes || is_resyncing {

@@ -4,11 +4,11 @@
 //! While a client waits for the copies of its job, the job is in state `WaitReplication`, and its requeue time is
 //! when more is done about it: there is one clock per job.
 
-use super::distribute::{Demand, Resend, replication_of, send_replicas};
 use super::ends::collect;
 use super::ownership::{self, transfer};
 use super::pending::{Then, Waiting};
 use super::placement::{self, DISKS};
+use super::replica_sender::{Demand, Resend, replication_of, send_replicas};
 use super::{Replicator, create, offers, repair};
 use crate::bus::internal::Message;
 use crate::engine::api::{Effects, Hold, JobState, Outgoing, Refusal, Replication};

@@ -1,8 +1,8 @@
 //! The receiving side of replication: whether this node keeps a copy that another one sends, and its confirmation.
 
-use super::copy::{self, Confirm};
 use super::ends::collect;
 use super::images::report_of;
+use super::replica_wait::{self, Confirm};
 use super::{Replicator, batch_parts, body_reference, cancel, legacy, offers};
 use crate::bus::Notice;
 use crate::bus::internal::{JobReport, Message};
@@ -152,7 +152,7 @@ impl Replicator {
         image: &JobImage<'_>,
         out: &mut Effects,
     ) {
-        copy::learn_holders(local, index, &image.nodes, out);
+        replica_wait::learn_holders(local, index, &image.nodes, out);
         local.store.merge_failures(index, &image.extras);
         if local.store.jobs[index].phase == Phase::Ended || !local.nodes.current().contains(sender) {
             return;
