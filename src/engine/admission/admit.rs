@@ -15,7 +15,7 @@ use crate::bus::Features;
 use crate::engine::api::policy::values::{GroupOrder, Overflow, Rate};
 use crate::engine::api::{AddJob, JobBody, Policy, Refusal, Replication};
 use crate::engine::local::Local;
-use crate::engine::replication::placement::DISKS;
+use crate::engine::replication::placement::DISK_FEATURES;
 use crate::engine::replication::{Replicator, create};
 use crate::engine::runtime::{JobIndex, QueueId};
 use crate::engine::store::queue::capacity::Capacity;
@@ -320,7 +320,7 @@ fn check_replicas(
         return Ok(());
     }
     let reachable = u64::from(local.nodes.reachable().len());
-    let disks = || local.nodes.members_maybe_with(DISKS).intersection(local.nodes.reachable()).len();
+    let disks = || local.nodes.members_maybe_with(DISK_FEATURES).intersection(local.nodes.reachable()).len();
     match needed <= reachable {
         true if on_disk && needed > u64::from(disks()) => Err(Refusal::NotEnoughDisks),
         true => Ok(()),

@@ -22,9 +22,9 @@ use crate::engine::store::{Draft, Due, JobFlags, Phase};
 use crate::types::{JobId, JobImage, Millis, NodeIndex, NodeSet};
 
 /// Most bytes of bodies that are sent in one message. Longer ones travel alone, so that nothing else waits for them.
-const TOGETHER: usize = 1 << 20;
+const MAX_SINGLE_MESSAGE_BYTES: usize = 1 << 20;
 /// How long a job that has its copies waits for the others before it is looked at again.
-const LOOK_AGAIN: Millis = Millis(50);
+const RECHECK_INTERVAL: Millis = Millis(50);
 
 /// Jobs that were added together and do not all have their copies yet.
 #[derive(Debug)]
@@ -77,7 +77,7 @@ impl Replicator {
         self.batches.by_number.insert(number, Batch { client, jobs: jobs.clone(), ids, ready: 0, waiting });
         // Jobs of a group differ in their places, for which the common message has no room.
         if replication == Replication::Sync
-            && bytes <= TOGETHER
+            && bytes <= MAX_SINGLE_MESSAGE_BYTES
             && !local.store.jobs.lacks_sequence_number(jobs[0])
         {
             send_together(local, &jobs, out);
@@ -120,7 +120,7 @@ impl Replicator {
     ) {
         let waiting = self.batches.by_number[&number].waiting;
         self.pending.insert(index, &local.store.jobs[index], waiting);
-        local.store.set_due(index, Due::Attempt(local.store.now + LOOK_AGAIN));
+        local.store.set_due(index, Due::Attempt(local.store.now + RECHECK_INTERVAL));
         self.look_at_batch(local, number, out);
     }
 

@@ -19,8 +19,8 @@ use crate::types::extras::BATCH_PART;
 use crate::types::{Extras, JobId, JobImage, Millis, NodeIndex, NodeSet, UnixMillis};
 
 /// How long an incomplete batch is kept after its last part, and a withdrawal for holders that were out of reach.
-const KEPT_FOR: Millis = Millis(60_000);
-const MOST_WITHDRAWALS: usize = 100;
+const RETENTION_TIME: Millis = Millis(60_000);
+const MAX_WITHDRAWALS: usize = 100;
 
 /// Incomplete batches of other nodes, and the withdrawn batches of this one.
 #[derive(Debug, Default)]
@@ -69,10 +69,10 @@ impl BatchParts {
         let [first, others @ ..] = jobs else { return };
         let message = Message::Withdrawn { job: *first, others: others.to_vec() };
         local.nodes.send_if_supported(holders, &message, out);
-        if self.withdrawn.len() == MOST_WITHDRAWALS {
+        if self.withdrawn.len() == MAX_WITHDRAWALS {
             self.withdrawn.pop_front();
         }
-        let until = local.store.now + KEPT_FOR;
+        let until = local.store.now + RETENTION_TIME;
         self.withdrawn.push_back(Withdrawal { message, holders, until });
         local.store.agenda.work_by(until);
     }
@@ -151,7 +151,7 @@ impl Replicator {
         let Some((first, len)) = part_of(&image.extras) else { return };
         let mut image = image.to_static();
         image.extras.remove(BATCH_PART);
-        let (bytes, until) = (size_of::<JobImage<'_>>() + image.body.len(), local.store.now + KEPT_FOR);
+        let (bytes, until) = (size_of::<JobImage<'_>>() + image.body.len(), local.store.now + RETENTION_TIME);
         let parts = self.batch_parts.incomplete.entry(first).or_default();
         parts.until = until;
         local.store.agenda.work_by(until);

@@ -15,7 +15,7 @@ use crate::engine::store::{Job, Phase, Store};
 use crate::types::{ArgList, EndReason, JobId, Millis, NodeIndex, NodeSet, UnixMillis};
 
 /// The longest time for which a holder expects the end of a job that fans out.
-const FAN_OUT_NEWS: Millis = Millis(1000);
+const FAN_OUT_END_TIMEOUT: Millis = Millis(1000);
 
 impl Replicator {
     /// Removes the record of a job. The other holders do the same for themselves, but for those that know of no purge.
@@ -80,8 +80,8 @@ impl Replicator {
 /// replicas of the bound jobs from it.
 fn awaits_fan_out_until(store: &Store, job: &Job) -> Option<UnixMillis> {
     let (now, due) = (store.now, job.end_of_delay(store.now));
-    let is_near = due < now + FAN_OUT_NEWS && now < due + FAN_OUT_NEWS;
-    (job.phase == Phase::AwaitingFanOut && !job.is_owned() && is_near).then_some(due + FAN_OUT_NEWS)
+    let is_near = due < now + FAN_OUT_END_TIMEOUT && now < due + FAN_OUT_END_TIMEOUT;
+    (job.phase == Phase::AwaitingFanOut && !job.is_owned() && is_near).then_some(due + FAN_OUT_END_TIMEOUT)
 }
 
 /// A running job ends when its attempt does, at whichever node owns it then.

@@ -33,15 +33,16 @@ pub(super) fn window_bytes(store: &Store) -> usize {
 }
 
 /// The pause after each piece of a pass, and after a whole pass.
-const TICK: Millis = Millis(2);
-const PASS_PAUSE: Millis = Millis(100);
+const BATCH_INTERVAL: Millis = Millis(2);
+const SCAN_INTERVAL: Millis = Millis(100);
 /// How long a copy may be unconfirmed before the job is left to the next pass.
-const PATIENCE: Millis = Millis(1000);
+const CONFIRMATION_TIMEOUT: Millis = Millis(1000);
 /// How long a leaving node waits before it gives replicas away. Two nodes that leave at the same time must know of each other
 /// first, or each would give its jobs to the other.
-const NOTICE: Millis = Millis(500);
+const START_DELAY: Millis = Millis(500);
+const SILENCE_TIMEOUT: Millis = Millis(500);
 /// A copy of an at-most-once job is set free a moment after it was made, or never.
-const PARKING: Millis = Millis(10_000);
+const TERM_TIMEOUT: Millis = Millis(10_000);
 
 /// A job whose copies are not confirmed yet.
 #[derive(Debug)]
@@ -87,7 +88,7 @@ impl Drain {
 
     /// Whether this node has been leaving for so long that no at-most-once job is about to be transferred to it.
     pub(super) fn has_waited_for_terms(&self, now: UnixMillis) -> bool {
-        self.at.is_some() && now.since(self.starts_at) > PARKING
+        self.at.is_some() && now.since(self.starts_at) > TERM_TIMEOUT
     }
 
     /// How many more jobs and bytes may be sent.
@@ -105,7 +106,7 @@ impl Drain {
 impl Replicator {
     /// This node leaves from now on, or has left when it was stopped.
     pub(super) fn begin_drain(&mut self, store: &mut Store) {
-        let (now, starts_at) = (store.now, store.now + NOTICE);
+        let (now, starts_at) = (store.now, store.now + START_DELAY);
         self.drain = Drain {
             at: Some(now),
             starts_at,
@@ -129,20 +130,22 @@ impl Replicator {
             return;
         }
         let mut under_way = std::mem::take(&mut self.drain.under_way);
-        under_way.retain(|job| now.since(job.since) < PATIENCE && local.store.jobs.find(&job.job).is_some());
+        under_way.retain(|job| {
+            now.since(job.since) < CONFIRMATION_TIMEOUT && local.store.jobs.find(&job.job).is_some()
+        });
         self.drain.under_way = under_way;
         if now >= self.drain.starts_at {
             self.hand_over_outcomes(local, out);
         }
         let pause = if self.drain.scan.is_running() {
             self.drain_some(local, out);
-            TICK
+            BATCH_INTERVAL
         } else if !self.drain.under_way.is_empty() {
             // Another pass would find the same jobs again.
-            TICK
+            BATCH_INTERVAL
         } else {
             self.drain.scan = JobScan::START;
-            PASS_PAUSE
+            SCAN_INTERVAL
         };
         self.drain.at = Some(now + pause);
     }
@@ -356,7 +359,7 @@ fn replicas_needed(local: &Local, index: JobIndex) -> u32 {
     for node in
         alive.without(expected_back).iter().filter(|node| !local.nodes.is_gone(*node, local.store.now))
     {
-        expected_back.set(node, local.nodes.silent_since(node, NOTICE, local.store.now).is_some());
+        expected_back.set(node, local.nodes.silent_since(node, SILENCE_TIMEOUT, local.store.now).is_some());
     }
     wanted.min(possible_holders(local, index).union(expected_back).len()).max(1)
 }

@@ -26,9 +26,9 @@ use crate::types::ownership::Stage;
 use crate::types::{Derivation, EndReason, JobId, Millis, NodeIndex, NodeSet};
 
 /// How long no node delivers a source whose hand-off has begun. Then its owner looks whether the successor exists.
-pub(crate) const HAND_OVER: Millis = Millis(30_000);
+pub(crate) const HAND_OFF_TIMEOUT: Millis = Millis(30_000);
 /// Each costs a hash per job. Bound jobs in further queues depend on the node that made them, and on repair.
-const MOST_QUEUES_TRIED: usize = 256;
+const MAX_QUEUES_SEARCHED: usize = 256;
 
 impl Replicator {
     /// A worker has done a job. If it was given up meanwhile, its dead letter is withdrawn, unless somebody has that already.
@@ -70,7 +70,7 @@ impl Replicator {
             return local.store.queues.release(queue);
         }
         let id = job.id;
-        local.store.begin_hand_off(source, HAND_OVER);
+        local.store.begin_hand_off(source, HAND_OFF_TIMEOUT);
         ownership::announce(local, &id, Counts::NONE, out);
         send::flush_outbox(local, out);
         self.create_successor(local, successor, out);
@@ -205,7 +205,7 @@ fn find_bound_jobs(store: &mut Store, index: JobIndex) {
     };
     let next = successor_of(&id, why);
     if known_end(store, &next).is_none_or(|why| why == EndReason::Distributed) {
-        let queues = store.queues.policies.bound_queues().take(MOST_QUEUES_TRIED);
+        let queues = store.queues.policies.bound_queues().take(MAX_QUEUES_SEARCHED);
         store.outcomes.topic_successors.search(&store.jobs, id, why, queues);
     }
 }
@@ -218,7 +218,7 @@ pub(super) fn keep_until_replaced(local: &mut Local, sender: NodeIndex, index: J
     let keeps = lacks_successor(local, job);
     if keeps {
         local.store.emit(Event::BecameReplica(job.id));
-        local.store.await_successor(index, sender, local.store.now + HAND_OVER);
+        local.store.await_successor(index, sender, local.store.now + HAND_OFF_TIMEOUT);
     }
     keeps
 }
@@ -281,7 +281,7 @@ pub(crate) fn resume_hand_off(local: &mut Local, index: JobIndex, out: &mut Effe
     if !is_replaced(store, &store.jobs[index].id) {
         return false;
     }
-    store.begin_hand_off(index, HAND_OVER);
+    store.begin_hand_off(index, HAND_OFF_TIMEOUT);
     // The creator of the successor ends the source. Before 0.6 it does so only when the successor has its replicas.
     let is_made_elsewhere = |why| {
         let next = store.jobs.find(&successor_of(&store.jobs[index].id, why)).map(|next| &store.jobs[next]);

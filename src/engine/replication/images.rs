@@ -14,7 +14,7 @@ use crate::types::ownership::{Ownership, Version};
 use crate::types::{Extras, JobId, NodeIndex, NodeSet, Span32};
 
 /// The extras that the owner changes while a job lives.
-const CHANGING: [Tag; 8] =
+const MUTABLE_EXTRAS: [Tag; 8] =
     [TIMEOUTS, DELIVERIES, MORE_ATTEMPTS, POSTPONED, LAST_ERROR, HISTORY, TOKEN, PROGRESS];
 
 /// The nodes that a job can be sent to now, with everything that it has. On a new link a node is spoken to as one of RC1
@@ -54,7 +54,7 @@ pub(super) fn report_of(local: &Local, index: JobIndex) -> JobReport {
     let is_regular = holders.len() == u32::from(job.replicate()) && holders == confirmed;
     let listed = confirmed.iter().chain(holders.without(confirmed).iter()).filter(|_| !is_regular);
     let mut extras = Extras::NONE;
-    for (tag, value) in local.store.jobs.extras(job).iter().filter(|(tag, _)| CHANGING.contains(tag)) {
+    for (tag, value) in local.store.jobs.extras(job).iter().filter(|(tag, _)| MUTABLE_EXTRAS.contains(tag)) {
         extras.set(tag, value);
     }
     if let Some(sum) = queue_checksum(&local.store, index).filter(|_| job.is_owned()) {

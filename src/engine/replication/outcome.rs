@@ -11,7 +11,7 @@ use crate::types::extras::{ENDED, KEPT, SPILLED};
 use crate::types::{EndReason, Extras, JobId, Millis, NodeIndex, NodeSet};
 
 /// What a peer must announce to be told of outcomes.
-const TELLS_OUTCOMES: Features = Features::BATCH.and(Features::SKIPS);
+const OUTCOME_FEATURES: Features = Features::BATCH.and(Features::SKIPS);
 
 /// Tells some nodes how a job ended, if that is known. Nodes of older versions are not told: they keep no outcomes.
 pub(super) fn announce_outcome(local: &mut Local, nodes: NodeSet, id: JobId, out: &mut Effects) {
@@ -22,7 +22,7 @@ pub(super) fn announce_outcome(local: &mut Local, nodes: NodeSet, id: JobId, out
         extras.remove(KEPT);
         extras.remove(SPILLED);
     }
-    let nodes = nodes.intersection(local.nodes.members_with(TELLS_OUTCOMES));
+    let nodes = nodes.intersection(local.nodes.members_with(OUTCOME_FEATURES));
     local.nodes.send_all(nodes, &Message::Trace { job: id, left, extras }, out);
 }
 
@@ -67,7 +67,7 @@ pub(crate) fn ask_end(local: &mut Local, sender: NodeIndex, id: JobId, out: &mut
 
 /// Asks all other nodes how a job ended, or whether it is known at all.
 pub(crate) fn ask_for_end(local: &mut Local, id: JobId, out: &mut Effects) {
-    let nodes = local.nodes.members().intersection(local.nodes.members_with(TELLS_OUTCOMES));
+    let nodes = local.nodes.members().intersection(local.nodes.members_with(OUTCOME_FEATURES));
     local.nodes.send_all(nodes, &Message::AskEnd { job: id }, out);
 }
 

@@ -18,9 +18,9 @@ use crate::types::extras::{PLACE, SPILLED, TOKEN};
 use crate::types::{Extras, JobId, Millis, NodeIndex, NodeSet, UnixMillis};
 
 /// Most outcomes that wait for a confirmation at a time.
-const WINDOW: usize = 1000;
+const MAX_OPEN_OFFERS: usize = 1000;
 /// After this time without a confirmation the next node is asked.
-const TIMEOUT: Millis = Millis(1000);
+const OFFER_TIMEOUT: Millis = Millis(1000);
 
 #[derive(Debug, Default)]
 struct Offer {
@@ -78,7 +78,7 @@ impl Replicator {
                 return false;
             }
             match offer.asked {
-                Some((_, at)) if local.store.now.since(at) < TIMEOUT => return true,
+                Some((_, at)) if local.store.now.since(at) < OFFER_TIMEOUT => return true,
                 Some((node, _)) => offer.silent.insert(node),
                 None => {}
             }
@@ -101,11 +101,13 @@ impl Replicator {
 
     fn fill_outcome_window(&mut self, store: &mut Store) {
         let transfer = &mut self.outcome_transfer;
-        let Some(cursor) = transfer.cursor.filter(|_| transfer.offers.len() < WINDOW / 2) else { return };
+        let Some(cursor) = transfer.cursor.filter(|_| transfer.offers.len() < MAX_OPEN_OFFERS / 2) else {
+            return;
+        };
         let mut bytes: usize = transfer.offers.values().map(|offer| offer.bytes).sum();
         transfer.cursor = None;
         for (place, id, outcome) in store.outcomes.from(cursor) {
-            if transfer.offers.len() >= WINDOW || bytes >= drain::window_bytes(store) {
+            if transfer.offers.len() >= MAX_OPEN_OFFERS || bytes >= drain::window_bytes(store) {
                 transfer.cursor = Some(place);
                 break;
             }

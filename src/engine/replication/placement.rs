@@ -40,7 +40,7 @@ pub(crate) fn candidates(local: &Local, replication: Replication) -> NodeSet {
         reachable = reachable.intersection(extended.union(old));
     }
     match replication {
-        Replication::OnDisk => reachable.intersection(local.nodes.members_with(DISKS)),
+        Replication::OnDisk => reachable.intersection(local.nodes.members_with(DISK_FEATURES)),
         Replication::Sync | Replication::Async => reachable,
     }
 }
@@ -74,10 +74,10 @@ pub(super) fn choose_like_this_node(local: &mut Local, nodes: NodeSet, wanted: u
     if !local.store.journal.has_file() || nodes.len() <= wanted {
         return choose(local, nodes, wanted);
     }
-    let with_disks = choose(local, nodes.intersection(local.nodes.members_with(DISKS)), wanted);
+    let with_disks = choose(local, nodes.intersection(local.nodes.members_with(DISK_FEATURES)), wanted);
     let others = choose(local, nodes.without(with_disks), wanted - with_disks.len());
     with_disks.union(others)
 }
 
 /// What a node must be able to do to be asked for a copy on its disk.
-pub(crate) const DISKS: Features = Features::BATCH.and(Features::DISK);
+pub(crate) const DISK_FEATURES: Features = Features::BATCH.and(Features::DISK);

@@ -16,7 +16,7 @@ use crate::engine::local::Local;
 use crate::types::{Millis, NodeIndex, NodeSet, UnixMillis};
 
 /// How long after a start a node asks the others. By then each of them has most likely had a link to it.
-const ASKING: Millis = Millis(10 * 60 * 1000);
+const LOSS_REPORT_PERIOD: Millis = Millis(10 * 60 * 1000);
 
 /// Losses of this node, and of others that have asked.
 #[derive(Debug, Default)]
@@ -36,7 +36,7 @@ impl Recovery {
 impl Replicator {
     /// The file lacked records.
     pub(crate) fn records_were_lost(&mut self, local: &mut Local, out: &mut Effects) {
-        self.recovery.ask_until = Some(local.store.now + ASKING);
+        self.recovery.ask_until = Some(local.store.now + LOSS_REPORT_PERIOD);
         for node in local.nodes.linked().iter() {
             self.ask_about_losses(local, node, out);
         }

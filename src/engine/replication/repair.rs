@@ -14,22 +14,22 @@ use crate::engine::store::{Job, Phase, Store, Todo};
 use crate::types::{ExpBackoff, JobId, Millis, UnixMillis};
 
 /// How long a job waits for its first attempt. A confirmation may be on its way.
-const SOON: Millis = Millis(100);
+const FIRST_ATTEMPT_DELAY: Millis = Millis(100);
 /// The same for a new job whose producer has not waited for its replicas.
 const VERIFY_AFTER: Millis = Millis(3000);
 /// The delay before replicas are asked for again.
-const RETRY: ExpBackoff = ExpBackoff::new(Millis(2000), Millis(30_000));
+const RETRY_BACKOFF: ExpBackoff = ExpBackoff::new(Millis(2000), Millis(30_000));
 /// A job that lives no longer than this is not copied again.
-const WORTH_COPYING: Millis = Millis(1000);
+const MIN_REMAINING_TTL: Millis = Millis(1000);
 
 /// The list rests after so many jobs were copied, and for this long: 20,000 jobs per second.
-const BURST: usize = 200;
-const REST: Millis = Millis(10);
-const LOOKS_AT_ONCE: usize = 2000;
+const JOBS_PER_BATCH: usize = 200;
+const BATCH_INTERVAL: Millis = Millis(10);
+const CHECKS_PER_STEP: usize = 2000;
 /// From this size on a job counts against the transfer window. A burst of smaller ones is below a megabyte.
 const LARGE_BODY: usize = 4096;
 /// Replicas that are not confirmed in this time were refused or lost, and count no more.
-const CONFIRMED_WITHIN: Millis = Millis(2000);
+const CONFIRMATION_TIMEOUT: Millis = Millis(2000);
 
 /// The jobs that may lack replicas, by the time of their next attempt.
 #[derive(Debug, Default)]
@@ -59,7 +59,7 @@ impl Repairs {
             return false;
         }
         self.unconfirmed.retain(|sent| {
-            local.store.now.since(sent.at) < CONFIRMED_WITHIN
+            local.store.now.since(sent.at) < CONFIRMATION_TIMEOUT
                 && local
                     .store
                     .jobs
@@ -99,7 +99,7 @@ fn missing(local: &Local, job: &Job) -> Option<u32> {
     // Legacy nodes leave it to the holder that wins the comparison.
     let is_responsible = job.is_owned() || !job.has_announcing_owner() && is_first_of(local, live, job.id);
     let is_possible = !live.contains_all(local.nodes.reachable())
-        && job.expires_at().since(local.store.now) > WORTH_COPYING;
+        && job.expires_at().since(local.store.now) > MIN_REMAINING_TTL;
     (is_responsible && is_possible).then_some(missing)
 }
 
@@ -126,7 +126,7 @@ impl Replicator {
         let mut job = local.store.jobs.marks(index);
         if !job.set_todo(Todo::Repair, true) || job.flags.tries() > 0 {
             job.flags_mut().set_tries(0);
-            self.repairs.list(local, index, SOON);
+            self.repairs.list(local, index, FIRST_ATTEMPT_DELAY);
         }
     }
 
@@ -139,12 +139,15 @@ impl Replicator {
 
     pub(super) fn continue_repairs(&mut self, local: &mut Local, out: &mut Effects) {
         let (now, mut copied) = (local.store.now, 0);
-        for _ in 0..LOOKS_AT_ONCE {
+        for _ in 0..CHECKS_PER_STEP {
             if self.repairs.next_deadline().is_none_or(|at| at > now) {
                 break;
             }
-            if copied == BURST || local.spiller.are_reads_behind || self.repairs.is_window_full(local) {
-                self.repairs.rests_until = now + REST;
+            if copied == JOBS_PER_BATCH
+                || local.spiller.are_reads_behind
+                || self.repairs.is_window_full(local)
+            {
+                self.repairs.rests_until = now + BATCH_INTERVAL;
                 break;
             }
             let Reverse((_, index)) = self.repairs.due.pop().expect("it is due");
@@ -152,7 +155,7 @@ impl Replicator {
             if local.store.jobs.get(index).is_some()
                 && local.store.jobs.marks(index).set_todo(Todo::Repair, false)
             {
-                self.shortage_scan.notice(local, index);
+                self.shortage_scan.request_if_short(local, index);
                 copied += usize::from(self.repair(local, index, out));
             }
         }
@@ -173,7 +176,7 @@ impl Replicator {
         }
         if local.nodes.lagging().contains_all(local.nodes.reachable().without(job.replicas().confirmed())) {
             // The replicas would only pile up in the buffer of a link.
-            self.repairs.list(local, index, RETRY.delay(0u8));
+            self.repairs.list(local, index, RETRY_BACKOFF.delay(0u8));
             return false;
         }
         // The holders without a replica are asked first, so that a job gains no more holders than it needs.
@@ -182,7 +185,7 @@ impl Replicator {
         local.store.jobs.marks(index).flags_mut().set_tries(tries + 1);
         replica_sender::add_replicas(local, index, others, out);
         self.repairs.note_sent(&local.store, index);
-        self.repairs.list(local, index, RETRY.delay(tries));
+        self.repairs.list(local, index, RETRY_BACKOFF.delay(tries));
         true
     }
 }

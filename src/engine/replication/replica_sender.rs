@@ -1,7 +1,7 @@
 //! Sends the replicas of a job: REPLJOB and SYNCJOB, to its new holders and to those that have not confirmed.
 
 use super::images::{image_naming, image_of, needs_report, takers_of};
-use super::placement::{self, DISKS};
+use super::placement::{self, DISK_FEATURES};
 use super::{batch_parts, body_reference, legacy, offers};
 use crate::engine::api::{Effects, Hold, Outgoing, Replication};
 use crate::engine::local::Local;
@@ -135,7 +135,7 @@ fn send_to(local: &mut Local, index: JobIndex, receivers: NodeSet, round: Round,
     let (confirmed, delay) =
         (local.store.jobs[index].replicas().confirmed(), delay_for_replicas(&local.store, index));
     let moves_from_disk = !round.is_first && local.nodes.is_leaving() && local.store.journal.has_file();
-    let disks = if moves_from_disk { local.nodes.members_with(DISKS) } else { NodeSet::EMPTY };
+    let disks = if moves_from_disk { local.nodes.members_with(DISK_FEATURES) } else { NodeSet::EMPTY };
     let receivers = receivers.intersection(takers_of(local, index));
     let informed = if needs_report(local, index) {
         receivers.intersection(local.nodes.current())

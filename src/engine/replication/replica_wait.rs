@@ -7,7 +7,7 @@
 use super::ends::collect;
 use super::ownership::{self, transfer};
 use super::pending::{Then, Waiting};
-use super::placement::{self, DISKS};
+use super::placement::{self, DISK_FEATURES};
 use super::replica_sender::{Demand, Resend, replication_of, send_replicas};
 use super::{Replicator, create, offers, repair};
 use crate::bus::internal::Message;
@@ -18,19 +18,19 @@ use crate::engine::store::{Draft, Due, JobFlags, Phase, Store};
 use crate::types::{ExpBackoff, JobId, Millis, NodeId, NodeIndex, NodeSet, UnixMillis};
 
 /// RC1 checks timeouts on a tick of this length, so its clients got away with shorter ones.
-const SHORTEST_TIMEOUT: Millis = Millis(100);
+const MIN_PRODUCER_TIMEOUT: Millis = Millis(100);
 
 /// How long after the last try more nodes are asked, or the silent ones again.
-const NEXT_TRY: Millis = Millis(50);
+const ATTEMPT_INTERVAL: Millis = Millis(50);
 /// Longest time between two tries when there are no more nodes to ask. What a node that is up has not confirmed by
 /// then it has refused, and its reason takes time to pass.
-const SLOWEST_TRY: Millis = Millis(800);
+const MAX_ATTEMPT_INTERVAL: Millis = Millis(800);
 
 /// How long a node that keeps no copies tries to place a job whose producer does not wait.
-const PLACING: Millis = Millis(1000);
+const ASYNC_PLACEMENT_TIMEOUT: Millis = Millis(1000);
 
 /// How long a job of ADDJOB without REPLICATE waits for a node that does not answer. Then fewer copies are enough.
-const SETTLING: Millis = Millis(1000);
+const REPLICA_TIMEOUT: Millis = Millis(1000);
 
 /// What a node that is asked to keep a copy is to tell.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -63,8 +63,10 @@ impl Replicator {
     /// until they have confirmed, and for good if nobody takes it: its producer has the ID already.
     pub(super) fn place_elsewhere(&mut self, local: &mut Local, index: JobIndex, out: &mut Effects) {
         let possible = if local.nodes.is_leaving() { local.nodes.members().len().max(1) } else { u32::MAX };
-        let (deadline, fewest) =
-            (local.store.now + PLACING, possible.min(local.store.jobs[index].replicate().into()));
+        let (deadline, fewest) = (
+            local.store.now + ASYNC_PLACEMENT_TIMEOUT,
+            possible.min(local.store.jobs[index].replicate().into()),
+        );
         let waiting = Waiting {
             then: Then::Nothing,
             deadline,
@@ -257,7 +259,7 @@ impl Replicator {
         if phase == Phase::Ended {
             return collect::send_end_to(local, sender, index, out);
         }
-        if job.waits_for_disks() && !local.nodes.members_with(DISKS).contains(sender) {
+        if job.waits_for_disks() && !local.nodes.members_with(DISK_FEATURES).contains(sender) {
             return local.store.add_holders(index, NodeSet::only(sender));
         }
         local.store.confirm_replicas(index, NodeSet::only(sender));
@@ -345,7 +347,7 @@ fn answer_late_holder(local: &mut Local, holder: NodeIndex, id: JobId, out: &mut
 /// What is known of a job made from this draft while it waits for its replicas.
 #[inline(always)]
 pub(super) fn wait_terms(store: &Store, then: Then, draft: &Draft) -> Waiting {
-    let settles_at = store.now + SETTLING;
+    let settles_at = store.now + REPLICA_TIMEOUT;
     let (deadline, fewest) = (replication_deadline(store, draft.timeout), u32::from(draft.replicate_min));
     Waiting {
         then,
@@ -359,7 +361,7 @@ pub(super) fn wait_terms(store: &Store, then: Then, draft: &Draft) -> Waiting {
 
 /// When a producer with this timeout gets NOREPL; never for 0.
 pub(crate) fn replication_deadline(store: &Store, timeout: Millis) -> UnixMillis {
-    if timeout == Millis(0) { UnixMillis::NEVER } else { store.now + timeout.max(SHORTEST_TIMEOUT) }
+    if timeout == Millis(0) { UnixMillis::NEVER } else { store.now + timeout.max(MIN_PRODUCER_TIMEOUT) }
 }
 
 /// How many replicas a job needs beside those at these nodes before its producer can be answered.
@@ -383,12 +385,12 @@ fn not_awaited(local: &Local, index: JobIndex) -> NodeSet {
 /// Tells the cluster which holders have let a job wait in vain, so that the next jobs do not wait for them.
 fn note_slow_holders(local: &mut Local, index: JobIndex, waiting: Waiting) {
     /// After fewer attempts the job has spent its time on something else, such as its place in its group.
-    const FEWEST_TRIES: u8 = 4;
+    const MIN_ATTEMPTS: u8 = 4;
     let (job, now) = (&local.store.jobs[index], local.store.now);
     let is_over = waiting.settles_at.min(waiting.deadline) <= now;
-    if is_over && job.flags.tries() >= FEWEST_TRIES && !job.waits_for_disks() {
+    if is_over && job.flags.tries() >= MIN_ATTEMPTS && !job.waits_for_disks() {
         let slow = job.holders().without(job.replicas().confirmed()).without(waiting.full);
-        local.nodes.note_unconfirmed(slow, waiting.settles_at - SETTLING, now);
+        local.nodes.note_unconfirmed(slow, waiting.settles_at - REPLICA_TIMEOUT, now);
     }
 }
 
@@ -398,8 +400,11 @@ pub(super) fn plan_next_try(local: &mut Local, index: JobIndex, waiting: Waiting
     let tries = job.flags.tries();
     job.flags_mut().set_tries(tries + 1);
     let candidates = candidates.without(job.holders());
-    let pause =
-        if candidates.is_empty() { ExpBackoff::new(NEXT_TRY, SLOWEST_TRY).delay(tries) } else { NEXT_TRY };
+    let pause = if candidates.is_empty() {
+        ExpBackoff::new(ATTEMPT_INTERVAL, MAX_ATTEMPT_INTERVAL).delay(tries)
+    } else {
+        ATTEMPT_INTERVAL
+    };
     let settles_at = Some(waiting.settles_at).filter(|at| *at > local.store.now);
     let at = (local.store.now + pause).min(waiting.deadline).min(settles_at.unwrap_or(waiting.deadline));
     local.store.set_due(index, Due::Attempt(at));

@@ -15,8 +15,8 @@ use crate::engine::store::{Job, JobFlags, JobScan, Phase, Store};
 use crate::types::{Ctime, Millis, NodeId, NodeIndex, NodeSet, UnixMillis};
 
 /// A pass rests after it has told others about this many jobs, and for this long: 20,000 jobs per second.
-const BURST: usize = 200;
-const REST: Millis = Millis(10);
+const JOBS_PER_BATCH: usize = 200;
+const BATCH_INTERVAL: Millis = Millis(10);
 
 /// What happened to nodes.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -69,9 +69,9 @@ pub(crate) struct Resync {
 }
 
 /// How long the doubts about fan-outs are gathered for one pass.
-const GATHERING: Millis = Millis(200);
+const FAN_OUT_CHECK_DELAY: Millis = Millis(200);
 /// How long a handshake takes at most after a MEET.
-const HANDSHAKE: Millis = Millis(500);
+const HANDSHAKE_TIME: Millis = Millis(500);
 
 impl Resync {
     pub(crate) fn next_deadline(&self) -> Option<UnixMillis> {
@@ -96,7 +96,7 @@ impl Replicator {
     pub(super) fn member_meets_again(&mut self, store: &mut Store, node: NodeIndex) {
         self.resync.next.back.insert(node);
         // Before its handshake is over it would not listen.
-        let at = *self.resync.continue_at.get_or_insert(store.now + HANDSHAKE);
+        let at = *self.resync.continue_at.get_or_insert(store.now + HANDSHAKE_TIME);
         store.agenda.work_by(at);
     }
 
@@ -123,7 +123,7 @@ impl Replicator {
         let (nodes, from, to) = self.resync.next.doubted.unwrap_or((NodeSet::EMPTY, created, created));
         self.resync.next.doubted =
             Some((nodes.union(NodeSet::only(node)), from.min(created), to.max(created)));
-        let at = *self.resync.continue_at.get_or_insert(store.now + GATHERING);
+        let at = *self.resync.continue_at.get_or_insert(store.now + FAN_OUT_CHECK_DELAY);
         store.agenda.work_by(at);
     }
 
@@ -168,7 +168,7 @@ impl Replicator {
         let (nodes, slots, mut referred) =
             (events.nodes(), local.store.agenda.scan_slots.take(), NodeSet::EMPTY);
         let mut scan = self.resync.scan;
-        let found = scan.next(&local.store.jobs, slots, BURST, |job| {
+        let found = scan.next(&local.store.jobs, slots, JOBS_PER_BATCH, |job| {
             let named = job.named_nodes();
             referred = referred.union(named);
             // It was taken with fewer copies than it should have, while nodes were away.
@@ -186,7 +186,7 @@ impl Replicator {
         if !self.resync.scan.is_running() {
             self.end_pass(local, events);
         }
-        if found.len() >= BURST { REST } else { Millis(0) }
+        if found.len() >= JOBS_PER_BATCH { BATCH_INTERVAL } else { Millis(0) }
     }
 
     /// The pass has seen all jobs. Frees the rows of nodes to which no job refers any more.

@@ -16,7 +16,7 @@ use crate::engine::runtime::{Event, JobIndex};
 use crate::types::{JobId, Millis, NodeId, NodeIndex, NodeSet, UnixMillis};
 
 /// How often the node asks again while jobs wait: a question or an answer may be lost with its link.
-const ASK_EVERY: Millis = Millis(100);
+const REQUEST_INTERVAL: Millis = Millis(100);
 
 #[derive(Clone, Copy, Debug)]
 struct Unplaced {
@@ -85,7 +85,7 @@ impl Replicator {
             self.places = Places::default();
             return;
         }
-        self.places.ask_at = Some(local.store.now + ASK_EVERY);
+        self.places.ask_at = Some(local.store.now + REQUEST_INTERVAL);
         let question = local.store.next_group_number();
         quorum::send_group_message(local, quorum::voters(local), &GroupWord::AskClock { question }, out);
     }

@@ -10,10 +10,10 @@ use crate::engine::store::{Job, JobScan, Phase};
 use crate::types::{Millis, NodeIndex, NodeSet, UnixMillis};
 
 /// The pause between two steps of a scan. It limits a scan to a few percent of the time, and 800,000 jobs per second.
-const STEP_PAUSE: Millis = Millis(5);
+const BATCH_INTERVAL: Millis = Millis(5);
 
 /// The pause before a scan. It lets the answers to the last reports about jobs arrive.
-const SCAN_PAUSE: Millis = Millis(300);
+const SCAN_DELAY: Millis = Millis(300);
 
 /// For this long after a job's creation, a holder that has not confirmed it yet is expected to.
 const TIME_TO_CONFIRM: Millis = Millis(3000);
@@ -30,20 +30,20 @@ pub struct ReplicaShortage {
 
 /// The nodes against which replicas are counted.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-struct Nodes {
+struct CountedNodes {
     /// The nodes whose replicas count.
     live: NodeSet,
     /// How many nodes could hold a replica if all members were up. No job is expected to have more.
-    most: u32,
+    max_replicas: u32,
 }
 
-impl Nodes {
-    fn of(local: &Local) -> Nodes {
+impl CountedNodes {
+    fn of(local: &Local) -> CountedNodes {
         let cluster = &local.nodes;
         let staying = cluster.without_leaving(cluster.members()).without(cluster.replaced());
-        Nodes {
+        CountedNodes {
             live: cluster.trusted().without(cluster.exited(local.store.now)),
-            most: staying.len() + u32::from(!cluster.is_leaving()),
+            max_replicas: staying.len() + u32::from(!cluster.is_leaving()),
         }
     }
 
@@ -55,7 +55,7 @@ impl Nodes {
         let is_new = local.store.now.since(job.ctime.millis()) < TIME_TO_CONFIRM;
         let replicas =
             if is_new { job.holders() } else { job.replicas().confirmed() }.intersection(self.live);
-        replicas.len() < self.most.min(job.replicate().into())
+        replicas.len() < self.max_replicas.min(job.replicate().into())
             && match job.owner().filter(|owner| self.live.contains(*owner)) {
                 Some(owner) => owner == NodeIndex::MYSELF,
                 None => is_first_of(local, replicas, job.id),
@@ -66,7 +66,7 @@ impl Nodes {
 #[derive(Debug, Default)]
 pub(crate) struct ShortageScan {
     last: ReplicaShortage,
-    nodes: Nodes,
+    nodes: CountedNodes,
     scan: JobScan,
     found: u64,
     /// Whether another scan must follow the running one.
@@ -83,19 +83,22 @@ impl ShortageScan {
         if local.store.jobs.len() == 0 || local.nodes.is_alone() {
             return ReplicaShortage::default();
         }
-        ReplicaShortage { is_outdated: self.last.is_outdated || self.nodes != Nodes::of(local), ..self.last }
+        ReplicaShortage {
+            is_outdated: self.last.is_outdated || self.nodes != CountedNodes::of(local),
+            ..self.last
+        }
     }
 
     /// Does the next step if it is due. While the repair scan `is_resyncing`, holders may still turn out to lack their replicas.
     pub(super) fn advance(&mut self, local: &mut Local, is_resyncing: bool) {
-        let (now, nodes) = (local.store.now, Nodes::of(local));
+        let (now, nodes) = (local.store.now, CountedNodes::of(local));
         if local.store.jobs.len() == 0 || local.nodes.is_alone() {
             *self = ShortageScan { nodes, ..ShortageScan::default() };
             return;
         }
         if nodes != self.nodes || is_resyncing {
             (self.nodes, self.last.is_outdated, self.scan) = (nodes, true, JobScan::default());
-            self.next_at = Some(now + SCAN_PAUSE);
+            self.next_at = Some(now + SCAN_DELAY);
         }
         if self.next_at.is_none_or(|at| at > now) {
             return;
@@ -109,18 +112,18 @@ impl ShortageScan {
             true
         });
         self.next_at = if self.scan.is_running() {
-            Some(now + STEP_PAUSE)
+            Some(now + BATCH_INTERVAL)
         } else {
             self.last = ReplicaShortage { jobs: self.found, is_outdated: false };
-            (self.found > 0 || self.is_requested).then_some(now + SCAN_PAUSE)
+            (self.found > 0 || self.is_requested).then_some(now + SCAN_DELAY)
         };
     }
 
     /// Requests a scan if this job has too few replicas, and none is planned.
-    pub(super) fn notice(&mut self, local: &mut Local, index: JobIndex) {
-        if !self.is_requested && Nodes::of(local).counts(local, &local.store.jobs[index]) {
+    pub(super) fn request_if_short(&mut self, local: &mut Local, index: JobIndex) {
+        if !self.is_requested && CountedNodes::of(local).counts(local, &local.store.jobs[index]) {
             self.is_requested = true;
-            local.store.agenda.work_by(*self.next_at.get_or_insert(local.store.now + SCAN_PAUSE));
+            local.store.agenda.work_by(*self.next_at.get_or_insert(local.store.now + SCAN_DELAY));
         }
     }
 }

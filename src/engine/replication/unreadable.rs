@@ -17,12 +17,12 @@ use crate::engine::store::{BodyReads, MemoryLevel, Phase, Store, successor_of};
 use crate::types::{Derivation, JobId, JobImage, Millis, NodeIndex, NodeSet, SpilledBody, UnixMillis};
 
 /// A body is requested once in this time at most.
-const PERIOD: Millis = Millis(1000);
+const REQUEST_PERIOD: Millis = Millis(1000);
 /// The requests of one period end with the one that reaches this many bytes, since each holder reads them into memory.
 const BYTES_PER_PERIOD: u64 = 8 << 20;
 /// How long an answer is awaited.
 const ANSWER_TIMEOUT: Millis = Millis(60_000);
-const MOST_REQUESTS: usize = 10_000;
+const MAX_REQUESTS: usize = 10_000;
 
 /// The bodies that this node has requested.
 #[derive(Debug, Default)]
@@ -43,11 +43,13 @@ impl BodyRequests {
     /// Whether a request may be made now. If so, it counts against the period.
     fn admit(&mut self, id: JobId, at: SpilledBody, now: UnixMillis) -> bool {
         if self.period_ends <= now {
-            (self.period_ends, self.period_bytes) = (now + PERIOD, 0);
+            (self.period_ends, self.period_bytes) = (now + REQUEST_PERIOD, 0);
             self.open.retain(|_, request| now < request.made + ANSWER_TIMEOUT);
         }
-        let is_due =
-            self.open.get(&id).map_or(self.open.len() < MOST_REQUESTS, |last| last.made + PERIOD <= now);
+        let is_due = self
+            .open
+            .get(&id)
+            .map_or(self.open.len() < MAX_REQUESTS, |last| last.made + REQUEST_PERIOD <= now);
         let is_admitted = is_due && self.period_bytes < BYTES_PER_PERIOD;
         self.period_bytes += if is_admitted { at.size() } else { 0 };
         is_admitted
@@ -115,7 +117,7 @@ fn replace_body(store: &mut Store, image: &JobImage<'_>) {
 pub(super) fn note_source(local: &mut Local, successor: JobIndex, source: JobId) {
     let (job, sources) = (&local.store.jobs[successor], &mut local.spiller.sources);
     if job.body().spilled().is_some() {
-        if sources.len() >= MOST_REQUESTS {
+        if sources.len() >= MAX_REQUESTS {
             sources.pop_first();
         }
         sources.insert(job.id, source);

@@ -14,10 +14,10 @@ use crate::engine::store::{Due, JobFlags, Phase};
 use crate::types::{EndReason, ExpBackoff, JobId, Millis, NodeIndex, NodeSet};
 
 /// The delay between two attempts to collect.
-const COLLECT: ExpBackoff = ExpBackoff::new(Millis(1000), Millis(180_000));
+const END_BACKOFF: ExpBackoff = ExpBackoff::new(Millis(1000), Millis(180_000));
 
 /// Widest addition to a pause, so that many jobs do not come at once.
-const PAUSE_JITTER: u64 = 500;
+const MAX_JITTER_MS: u64 = 500;
 
 /// Forgets a job here, and tells the nodes that may hold a copy to do so too.
 pub(in crate::engine::replication) fn delete_everywhere(
@@ -38,8 +38,8 @@ pub(in crate::engine::replication) fn delete_everywhere(
 
 /// An ended job's next attempt to collect, unless something happens before.
 pub(in crate::engine::replication) fn collect_later(local: &mut Local, index: JobIndex) {
-    let jitter = local.rt.rng.next_u64() % PAUSE_JITTER;
-    let pause = COLLECT.delay(local.store.jobs[index].flags.tries()).0;
+    let jitter = local.rt.rng.next_u64() % MAX_JITTER_MS;
+    let pause = END_BACKOFF.delay(local.store.jobs[index].flags.tries()).0;
     local.store.set_due(index, Due::Attempt(local.store.now + Millis(pause + jitter)));
 }
 

@@ -19,12 +19,12 @@ use crate::engine::store::{JobFlags, Phase, Store};
 use crate::types::{JobId, Millis, NodeIndex, NodeSet, UnixMillis};
 
 /// The shortest time between two rounds of STORED, or of SETTLED, unless a range has this many ends.
-const PERIOD: Millis = Millis(50);
-const LONGEST_RANGE: u32 = 1000;
+const RANGE_INTERVAL: Millis = Millis(50);
+const MAX_RANGE_LEN: u32 = 1000;
 /// How long an end waits for its confirmations before later ones are settled without it.
-const PATIENCE: Millis = Millis(500);
+const STORED_TIMEOUT: Millis = Millis(500);
 /// How long a receiver remembers the number of an end. By then it has begun to collect by itself.
-const MEMORY: Millis = Millis(2000);
+const NUMBER_RETENTION: Millis = Millis(2000);
 
 #[derive(Clone, Copy, Debug)]
 struct Sent {
@@ -65,7 +65,7 @@ impl Pace {
     }
 
     fn take_turn(&mut self, now: UnixMillis) -> bool {
-        self.due.take_if(|due| *due <= now).inspect(|_| self.not_before = now + PERIOD).is_some()
+        self.due.take_if(|due| *due <= now).inspect(|_| self.not_before = now + RANGE_INTERVAL).is_some()
     }
 }
 
@@ -82,7 +82,7 @@ pub(crate) struct Numbering {
 #[inline]
 fn extend(range: &mut Option<EndRange>, number: u32) -> Option<EndRange> {
     match range {
-        Some(range) if range.next() == number && range.len < LONGEST_RANGE => {
+        Some(range) if range.next() == number && range.len < MAX_RANGE_LEN => {
             range.len += 1;
             None
         }
@@ -137,7 +137,7 @@ impl Numbering {
         let now = local.store.now;
         if self.confirming.take_turn(now) {
             for (node, peer) in &mut self.peers {
-                while peer.received.pop_front_if(|(.., at)| now.since(*at) > MEMORY).is_some() {}
+                while peer.received.pop_front_if(|(.., at)| now.since(*at) > NUMBER_RETENTION).is_some() {}
                 peer.to_confirm
                     .take()
                     .into_iter()
@@ -153,7 +153,7 @@ impl Numbering {
                     .for_each(|ends| send(local, *node, Message::Settled { ends }, out));
             }
             if let Some(oldest) = self.sent.front() {
-                self.settling.request(local, oldest.at + PATIENCE);
+                self.settling.request(local, oldest.at + STORED_TIMEOUT);
             }
         }
     }
@@ -165,7 +165,7 @@ impl Numbering {
             let is_settled = is_here && collect::is_collected(local, index);
             let is_awaited =
                 is_here && !is_settled && local.store.jobs[index].flags.contains(JobFlags::NUMBERED);
-            if is_awaited && local.store.now < at + PATIENCE {
+            if is_awaited && local.store.now < at + STORED_TIMEOUT {
                 return;
             }
             self.sent.pop_front();
@@ -230,7 +230,7 @@ impl Replicator {
             local.nodes.send(node, Outgoing::End { job: id, end }, out);
         }
         self.numbering.sent.push_back(Sent { job: index, id, to, at: local.store.now });
-        self.numbering.settling.request(local, local.store.now + PATIENCE);
+        self.numbering.settling.request(local, local.store.now + STORED_TIMEOUT);
         collect::collect_later(local, index);
     }
 

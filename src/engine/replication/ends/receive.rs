@@ -14,7 +14,7 @@ use crate::engine::store::{JobFlags, Phase, Store};
 use crate::types::{EndReason, JobId, NodeId, NodeIndex, NodeSet};
 
 /// Of two ends that holders have made at the same time, all nodes report the one that comes first here, or else their own.
-const RANKS: [EndReason; 5] = [
+const REASON_PRECEDENCE: [EndReason; 5] = [
     EndReason::Distributed,
     EndReason::Moved,
     EndReason::Acknowledged,
@@ -26,7 +26,8 @@ const RANKS: [EndReason; 5] = [
 /// `is_concurrent`, only the success of a worker whose job was given up does.
 pub(super) fn revise(store: &mut Store, id: JobId, why: EndReason, is_concurrent: bool) -> bool {
     let Some(known) = known_end(store, &id) else { return false };
-    let rank = |why| RANKS.iter().position(|ranked| *ranked == why).unwrap_or(RANKS.len());
+    let rank =
+        |why| REASON_PRECEDENCE.iter().position(|ranked| *ranked == why).unwrap_or(REASON_PRECEDENCE.len());
     let is_better = if is_concurrent {
         rank(why) < rank(known)
     } else {

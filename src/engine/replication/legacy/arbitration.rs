@@ -3,7 +3,7 @@
 
 use std::cmp::Ordering;
 
-use super::super::handoff::HAND_OVER;
+use super::super::handoff::HAND_OFF_TIMEOUT;
 use super::super::ownership::{self, live_job, rules};
 use super::super::{Replicator, cancel};
 use super::announce;
@@ -174,12 +174,12 @@ impl Replicator {
             Stage::Leased => job.is_owned(),
             _ => false,
         };
-        if !is_known || !is_repeated || pause == HAND_OVER {
+        if !is_known || !is_repeated || pause == HAND_OFF_TIMEOUT {
             self.leave_to(
                 local,
                 sender,
                 index,
-                if pause == HAND_OVER { Stage::HandingOff } else { Stage::BackingOff },
+                if pause == HAND_OFF_TIMEOUT { Stage::HandingOff } else { Stage::BackingOff },
                 due,
             );
             count(&mut local.store, index, Counts::NONE, Some(totals));

@@ -19,18 +19,18 @@ use crate::types::ownership::Stage;
 use crate::types::{JobId, Millis, NodeIndex, NodeSet, UnixMillis};
 
 /// How long a bidder waits for objections. Must exceed a round trip.
-pub(super) const WARNING_TIME: Millis = Millis(500);
+pub(super) const BID_TIMEOUT: Millis = Millis(500);
 /// How long a command waits for its job in all. Then it takes the job, whoever objects.
 const COMMAND_TIMEOUT: Millis = Millis(2000);
 /// How long a holder that has consented leaves the job to the bidder.
-const DEFERENCE: Millis = Millis(1500);
+const DELAY_AFTER_CONSENT: Millis = Millis(1500);
 /// How long a hand-off waits after a takeover for its successor to show up.
 const HAND_OFF_GRACE: Millis = Millis(2000);
 
 /// Most open bids while the holders answer, so that a busy one is not taken for silent; and while one is silent.
-const WINDOW: usize = 2000;
-const WINDOW_IN_SILENCE: usize = 50_000;
-const TIMEOUTS_AT_ONCE: usize = 1000;
+const MAX_OPEN_BIDS: usize = 2000;
+const MAX_OPEN_BIDS_IF_SILENT: usize = 50_000;
+const TIMEOUTS_PER_STEP: usize = 1000;
 
 #[derive(Debug)]
 struct OpenBid {
@@ -59,7 +59,8 @@ impl Bids {
 
     /// How many more bids may be opened.
     pub(super) fn free_window(&self, now: UnixMillis) -> usize {
-        (if now < self.silent_until { WINDOW_IN_SILENCE } else { WINDOW }).saturating_sub(self.open.len())
+        (if now < self.silent_until { MAX_OPEN_BIDS_IF_SILENT } else { MAX_OPEN_BIDS })
+            .saturating_sub(self.open.len())
     }
 
     pub(super) fn is_open(&self, id: &JobId) -> bool {
@@ -133,8 +134,8 @@ impl Replicator {
         }
         self.bids.last_number = number;
         self.bids.open.insert(id, OpenBid { number, awaited, owner_consents: false });
-        self.bids.deadlines.push_back((now + WARNING_TIME, id, number));
-        local.store.agenda.work_by(now + WARNING_TIME);
+        self.bids.deadlines.push_back((now + BID_TIMEOUT, id, number));
+        local.store.agenda.work_by(now + BID_TIMEOUT);
         if awaited.is_empty() {
             self.win(local, index);
         } else if self.bids.is_wanted(&id) && local.nodes.unanswering(now).contains_all(awaited) {
@@ -214,7 +215,7 @@ impl Replicator {
                 self.bids.withdraw(&id);
                 local.store.jobs.contest(index);
                 local.store.jobs.marks(index).set_todo(Todo::Bid, false);
-                local.store.wake_by(index, local.store.now + DEFERENCE);
+                local.store.wake_by(index, local.store.now + DELAY_AFTER_CONSENT);
                 local.rt.outbox.consent(sender, id, bid.number);
             }
         }
@@ -256,7 +257,7 @@ impl Replicator {
     /// Silence counts as consent.
     pub(in crate::engine::replication) fn time_out_bids(&mut self, local: &mut Local, out: &mut Effects) {
         let now = local.store.now;
-        for _ in 0..TIMEOUTS_AT_ONCE {
+        for _ in 0..TIMEOUTS_PER_STEP {
             let Some((at, id, number)) = self.bids.deadlines.pop_front_if(|(at, ..)| *at <= now) else {
                 return;
             };
@@ -275,15 +276,15 @@ impl Replicator {
                         .for_each(|_| local.store.emit(Event::Acquired(id)));
                 }
                 // This node did not run, and may not have read the answers.
-                Some(index) if open.is_none() || now.since(at) > WARNING_TIME => {
+                Some(index) if open.is_none() || now.since(at) > BID_TIMEOUT => {
                     self.bid_again(local, index, out)
                 }
                 Some(index) => {
-                    self.bids.silent_until = now + Millis(2 * WARNING_TIME.0);
+                    self.bids.silent_until = now + Millis(2 * BID_TIMEOUT.0);
                     let awaited = self.bids.open.get(&id).map_or(NodeSet::EMPTY, |bid| bid.awaited);
                     reset_silent_confirmations(local, index, awaited);
                     if self.bids.is_wanted(&id) {
-                        local.nodes.note_timeout(awaited, at - WARNING_TIME, now);
+                        local.nodes.note_timeout(awaited, at - BID_TIMEOUT, now);
                     }
                     self.win(local, index);
                 }

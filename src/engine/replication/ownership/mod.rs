@@ -76,7 +76,7 @@ pub(crate) fn announce_stop(local: &mut Local, out: &mut Effects) {
     }
     let store = &local.store;
     // The other holders rely on this node for a job that it has just sent to a node which they do not know as a holder.
-    let is_recent = |at: UnixMillis| store.now.since(at) < bids::WARNING_TIME;
+    let is_recent = |at: UnixMillis| store.now.since(at) < bids::BID_TIMEOUT;
     let sent =
         store.jobs.iter().filter(|(_, job)| !job.is_owned() && job.transferred_at().is_some_and(is_recent));
     for index in sent.map(|(index, _)| index).collect::<Vec<_>>() {

@@ -9,11 +9,11 @@ use crate::engine::store::{JobScan, Phase};
 use crate::types::{Millis, NodeIndex, NodeSet, UnixMillis};
 
 /// One piece in this time, which reports so many jobs at most.
-const PERIOD: Millis = Millis(1000);
-const REPORTS_PER_PERIOD: usize = 100;
+const BATCH_INTERVAL: Millis = Millis(1000);
+const REPORTS_PER_BATCH: usize = 100;
 /// The limits of the time from the start of one pass to that of the next, unless the pass itself takes longer.
-const SHORTEST_PAUSE: Millis = Millis(5000);
-const LONGEST_PAUSE: Millis = Millis(60_000);
+const MIN_SCAN_INTERVAL: Millis = Millis(5000);
+const MAX_SCAN_INTERVAL: Millis = Millis(60_000);
 
 #[derive(Debug, Default)]
 pub(super) struct Recheck {
@@ -35,22 +35,20 @@ impl Recheck {
         }
         if self.next_at > now
             || !self.scan.is_running()
-                && now.since(self.began_at) < holder_timeout.clamp(SHORTEST_PAUSE, LONGEST_PAUSE)
+                && now.since(self.began_at) < holder_timeout.clamp(MIN_SCAN_INTERVAL, MAX_SCAN_INTERVAL)
         {
             return watched;
         }
         if !self.scan.is_running() {
             (self.scan, self.began_at, self.seen) = (JobScan::START, now, NodeSet::EMPTY);
         }
-        self.next_at = now + PERIOD;
-        let overdue =
-            self.scan.next(&store.jobs, store.agenda.scan_slots.take(), REPORTS_PER_PERIOD, |job| {
-                let owner =
-                    job.owner().filter(|owner| *owner != NodeIndex::MYSELF && job.phase != Phase::Ended);
-                let Some(owner) = owner.filter(|_| job.has_announcing_owner()) else { return false };
-                self.seen.insert(owner);
-                job.requeue_at() <= now && !job.is_at_most_once()
-            });
+        self.next_at = now + BATCH_INTERVAL;
+        let overdue = self.scan.next(&store.jobs, store.agenda.scan_slots.take(), REPORTS_PER_BATCH, |job| {
+            let owner = job.owner().filter(|owner| *owner != NodeIndex::MYSELF && job.phase != Phase::Ended);
+            let Some(owner) = owner.filter(|_| job.has_announcing_owner()) else { return false };
+            self.seen.insert(owner);
+            job.requeue_at() <= now && !job.is_at_most_once()
+        });
         for index in overdue {
             report(local, local.store.jobs[index].owner().map_or(NodeSet::EMPTY, NodeSet::only), index);
         }

@@ -8,8 +8,8 @@ use crate::engine::store::{Job, JobScan, Phase, Store};
 use crate::types::{Millis, NodeIndex, NodeSet, UnixMillis};
 
 /// The pause between two passes. A command such as NACK makes this node the owner of a job again.
-const PASS_PAUSE: Millis = Millis(5000);
-const JOBS_AT_ONCE: usize = 1000;
+const SCAN_INTERVAL: Millis = Millis(5000);
+const JOBS_PER_BATCH: usize = 1000;
 
 /// The passes over the jobs of a removed node.
 #[derive(Debug, Default)]
@@ -52,11 +52,11 @@ impl Replicator {
         let owned = pass.scan.next(
             &local.store.jobs,
             local.store.agenda.scan_slots.take(),
-            JOBS_AT_ONCE,
+            JOBS_PER_BATCH,
             is_to_resign,
         );
         if !pass.scan.is_running() {
-            *pass = Resignation { scan: JobScan::START, next_at: Some(now + PASS_PAUSE) };
+            *pass = Resignation { scan: JobScan::START, next_at: Some(now + SCAN_INTERVAL) };
         }
         for index in owned {
             let job = &local.store.jobs[index];

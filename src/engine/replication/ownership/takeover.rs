@@ -7,7 +7,7 @@ use std::cmp::Reverse;
 use std::collections::{BTreeMap, BinaryHeap};
 
 use super::super::Replicator;
-use super::bids::WARNING_TIME;
+use super::bids::BID_TIMEOUT;
 use super::recheck::Recheck;
 use super::rules::Rank;
 use super::transfer;
@@ -20,20 +20,21 @@ use crate::types::ownership::{Stage, Version};
 use crate::types::{Ctime, JobId, Millis, NodeIndex, NodeSet, UnixMillis};
 
 /// How often the owners are looked at.
-const TICK: Millis = Millis(100);
+const CHECK_INTERVAL: Millis = Millis(100);
+const STUB_DELAY: Millis = Millis(100);
 /// The longest time between two pings to an owner.
 const PING_INTERVAL: Millis = Millis(1000);
 /// The shortest time for which a ping is unanswered before its node counts as silent.
-const SHORTEST_SILENCE: Millis = Millis(250);
+const MIN_SILENCE_TIMEOUT: Millis = Millis(250);
 /// How long a ping is unanswered before its node loses the jobs that were sent to it after its last answer.
 const RECALL_AFTER: Millis = Millis(2000);
 /// Widest addition to a timer, so that the holders of a job do not bid at the same instant.
-const JITTER: u64 = 500;
+const MAX_JITTER_MS: u64 = 500;
 /// How long a holder leaves a job to one that ranks higher.
-const PRECEDENCE: Millis = Millis(1000);
+const LOWER_RANK_DELAY: Millis = Millis(1000);
 /// How long after a start a holder that is not a member has to meet this node.
-const TIME_TO_MEET: Millis = Millis(3000);
-const BIDS_AT_ONCE: usize = 500;
+const NON_MEMBER_TIMEOUT: Millis = Millis(3000);
+const BIDS_PER_STEP: usize = 500;
 
 /// The owners of this node's replicas, and the replicas that wait for a bid.
 #[derive(Debug)]
@@ -109,7 +110,7 @@ impl Takeovers {
 
     /// The append-only file is loaded.
     pub(in crate::engine::replication) fn restored(&mut self, store: &mut Store) {
-        self.awaits_strangers_until = store.now + TIME_TO_MEET;
+        self.awaits_strangers_until = store.now + NON_MEMBER_TIMEOUT;
         self.scan_all(store);
     }
 
@@ -137,8 +138,9 @@ impl Takeovers {
 
     fn silent_since(&self, local: &Local, node: NodeIndex) -> Option<UnixMillis> {
         let timeout =
-            self.holder_timeouts[usize::from(node.0)].0.saturating_sub(PING_INTERVAL.0 + WARNING_TIME.0);
-        let silent = local.nodes.silent_since(node, Millis(timeout).max(SHORTEST_SILENCE), local.store.now);
+            self.holder_timeouts[usize::from(node.0)].0.saturating_sub(PING_INTERVAL.0 + BID_TIMEOUT.0);
+        let silent =
+            local.nodes.silent_since(node, Millis(timeout).max(MIN_SILENCE_TIMEOUT), local.store.now);
         silent.or_else(|| local.nodes.ignoring_since(node, local.rt.settings.node_timeout.max(RECALL_AFTER)))
     }
 
@@ -173,9 +175,10 @@ impl Takeovers {
             Stage::Leased | Stage::BackingOff | Stage::HandingOff => MIN_HOLDER_TIMEOUT,
             Stage::Delayed | Stage::Prepared => job.holder_timeout(),
         };
-        let jitter = (job.id.words()[1] ^ u64::from(u32::from_le_bytes(local.nodes.me().prefix()))) % JITTER;
+        let jitter =
+            (job.id.words()[1] ^ u64::from(u32::from_le_bytes(local.nodes.me().prefix()))) % MAX_JITTER_MS;
         let at = (job.requeue_at() + grace).max(since + job.holder_timeout());
-        Some(if at.is_never() { at } else { at + Millis(jitter) - WARNING_TIME })
+        Some(if at.is_never() { at } else { at + Millis(jitter) - BID_TIMEOUT })
     }
 
     fn list(&mut self, local: &mut Local, index: JobIndex, is_first: bool) {
@@ -187,7 +190,7 @@ impl Takeovers {
             self.first.entry(job.queue).or_default().push(Reverse((job.ctime, index)));
         } else {
             if self.second.is_empty() {
-                self.second_at = local.store.now + PRECEDENCE;
+                self.second_at = local.store.now + LOWER_RANK_DELAY;
             }
             self.second.push(index);
         }
@@ -233,7 +236,7 @@ impl Takeovers {
         {
             self.scan_all(&mut local.store);
         }
-        (self.absent, self.gone, self.late, self.look_at) = (absent, gone, late, now + TICK);
+        (self.absent, self.gone, self.late, self.look_at) = (absent, gone, late, now + CHECK_INTERVAL);
         local.nodes.watch_closely(self.watched, PING_INTERVAL.min(Millis(shortest.0 / 10 * 6)));
     }
 }
@@ -259,7 +262,7 @@ impl Replicator {
         let job = &local.store.jobs[index];
         if job.is_at_most_once() {
             return if job.is_stub() {
-                local.store.wake_by(index, local.store.now + TICK)
+                local.store.wake_by(index, local.store.now + STUB_DELAY)
             };
         }
         if let Some(owner) =
@@ -336,7 +339,7 @@ impl Replicator {
         let room = if local.rt.is_joining || is_held_back {
             0
         } else {
-            self.bids.free_window(now).min(BIDS_AT_ONCE)
+            self.bids.free_window(now).min(BIDS_PER_STEP)
         };
         for _ in 0..room {
             let Some(index) = self.takeovers.pop(now) else { break };
@@ -344,7 +347,7 @@ impl Replicator {
         }
         if room == 0 && !self.takeovers.scan.is_running() {
             self.takeovers.continue_at =
-                now + if is_held_back && !local.rt.is_joining { TICK } else { Millis(1) };
+                now + if is_held_back && !local.rt.is_joining { CHECK_INTERVAL } else { Millis(1) };
         }
         if self.takeovers.second.is_empty() {
             self.takeovers.second = Vec::new();

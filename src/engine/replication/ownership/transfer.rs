@@ -7,7 +7,7 @@
 //! the term, and keeps a stub that repeats it until the receiver confirms again.
 
 use super::super::{Replicator, legacy, placement, replica_wait};
-use super::bids::WARNING_TIME;
+use super::bids::BID_TIMEOUT;
 use super::report;
 use crate::bus::Features;
 use crate::bus::internal::Message;
@@ -22,7 +22,7 @@ use crate::types::{ExpBackoff, Millis, NodeIndex, NodeSet, Span32, UnixMillis};
 
 /// How long an at-most-once job waits for the first confirmation before it is queued here again.
 const RESERVATION_TIMEOUT: Millis = Millis(2000);
-const STUB_REPEATS: ExpBackoff = ExpBackoff::new(Millis(200), Millis(1600));
+const STUB_BACKOFF: ExpBackoff = ExpBackoff::new(Millis(200), Millis(1600));
 
 /// Sends jobs that have just left their queue to the queue of another node, in this order. Returns the number of messages.
 pub(crate) fn send_to_queue(local: &mut Local, jobs: &[JobIndex], to: NodeIndex, out: &mut Effects) -> u64 {
@@ -87,7 +87,7 @@ fn send_removed_bindings(local: &mut Local, index: JobIndex, to: NodeIndex, out:
 /// A node has no replica of a job that it owns by this node's record. If that is its answer to a transfer, it is sent the job.
 pub(super) fn repeat_with_job(local: &mut Local, index: JobIndex, to: NodeIndex, out: &mut Effects) -> bool {
     let is_answer =
-        local.store.jobs[index].transferred_at().is_some_and(|at| local.store.now.since(at) < WARNING_TIME)
+        local.store.jobs[index].transferred_at().is_some_and(|at| local.store.now.since(at) < BID_TIMEOUT)
             && local.nodes.current().intersection(local.nodes.reachable()).contains(to);
     if is_answer {
         let mark = out.images_mark();
@@ -116,7 +116,7 @@ pub(in crate::engine::replication) fn awaits_reservation(store: &Store, index: J
 /// Whether an at-most-once job could expire while its term is on the way. Neither node would make its dead letter then.
 fn may_expire_in_transit(store: &Store, index: JobIndex) -> bool {
     let job = &store.jobs[index];
-    let margin = WARNING_TIME.min(Millis(job.expires_at().since(job.ctime.millis()).0 / 10));
+    let margin = BID_TIMEOUT.min(Millis(job.expires_at().since(job.ctime.millis()).0 / 10));
     job.expires_at() <= store.now + margin
         && store.queues.policy(job.queue).dead_letters_expired(store.jobs.extras_at(index))
 }
@@ -182,7 +182,7 @@ pub(super) fn repeat_term(local: &mut Local, index: JobIndex, out: &mut Effects)
     let Some(owner) = job.owner() else { return local.store.drop_record(index) };
     let tries = job.flags.tries();
     job.flags_mut().set_tries(tries + 1);
-    local.store.wake_by(index, local.store.now + STUB_REPEATS.delay(tries));
+    local.store.wake_by(index, local.store.now + STUB_BACKOFF.delay(tries));
     if !local.store.disk.fails {
         report(local, NodeSet::only(owner), index);
         legacy::release(local, index, owner, out);
