@@ -8,7 +8,7 @@ use super::targets;
 use crate::engine::api::request::AddJobs;
 use crate::engine::api::{AddJob, ClientId, Effects, Hold, Refusal, Replication, Reply};
 use crate::engine::local::Local;
-use crate::engine::replication::pending::Then;
+use crate::engine::replication::pending::Requester;
 use crate::engine::replication::{Replicator, create};
 use crate::engine::runtime::JobIndex;
 use crate::engine::store::{Draft, Usage};
@@ -22,7 +22,7 @@ pub(crate) fn add_job(
     job: AddJob<'_>,
     out: &mut Effects,
 ) {
-    add(local, replicator, Spec::of(job), Origin::Client, Then::Reply(client), out);
+    add(local, replicator, Spec::of(job), Origin::Client, Requester::Client(client), out);
 }
 
 /// Creates a job if it is admitted. `then` says who is notified of the new job or of the refusal.
@@ -32,12 +32,12 @@ pub(crate) fn add(
     replicator: &mut Replicator,
     spec: Spec<'_>,
     origin: Origin,
-    then: Then,
+    requester: Requester,
     out: &mut Effects,
 ) {
     match admit::admit(local, replicator, spec, origin) {
-        Ok(draft) => _ = replicator.create(local, draft, then, out),
-        Err(refusal) => replicator.not_created(local, then, refusal, out),
+        Ok(draft) => _ = replicator.create(local, draft, requester, out),
+        Err(refusal) => replicator.notify_not_created(local, requester, refusal, out),
     }
 }
 
@@ -96,7 +96,7 @@ pub(crate) fn add_jobs(
     }
     let ids = jobs.iter().map(|index| local.store.jobs[*index].id).collect();
     for index in jobs {
-        replicator.begin(local, index, draft.replicate, draft.is_stored_locally, out);
+        replicator.start_without_waiting(local, index, draft.replicate, draft.is_stored_locally, out);
     }
     out.reply(client, Reply::JobIds(ids));
 }

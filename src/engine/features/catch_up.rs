@@ -110,7 +110,7 @@ fn send_ends(local: &mut Local, node: NodeIndex, pass: &mut Pass, out: &mut Effe
         pass.scan.next(&local.store.jobs, local.store.agenda.scan_slots.take(), ENDS_PER_BATCH, is_missed);
     let last = missed.get(ENDS_PER_BATCH - 1).map(|index| local.store.jobs[*index].id);
     pass.unconfirmed.extend(last.map(|id| (id, local.store.now)));
-    missed.iter().for_each(|index| collect::ask(local, *index, NodeSet::only(node), out));
+    missed.iter().for_each(|index| collect::request_confirmation(local, *index, NodeSet::only(node), out));
     missed.len()
 }
 

@@ -18,7 +18,7 @@ use crate::engine::admission::origin::Origin;
 use crate::engine::admission::unique::resolve;
 use crate::engine::api::{AddJob, Effects, Hold};
 use crate::engine::local::Local;
-use crate::engine::replication::pending::Then;
+use crate::engine::replication::pending::Requester;
 use crate::engine::replication::{Replicator, cancel};
 use crate::engine::runtime::JobIndex;
 use crate::engine::store::derived::{CHECK_SUFFIX, CHECKED_JOB};
@@ -166,7 +166,7 @@ fn add_status_check(
         replicator,
         Spec { id: Some(id), source: Some(index), ..Spec::of(check) },
         Origin::StatusCheck,
-        Then::Nothing,
+        Requester::Nobody,
         out,
     );
 }

@@ -9,8 +9,8 @@
 
 use std::collections::BTreeMap;
 
-use super::images::{image_of, takers_of};
-use super::pending::{Then, Waiting};
+use super::images::{image_of, possible_receivers};
+use super::pending::{ReplicaWait, Requester};
 use super::replica_wait::{self, Confirm};
 use super::{Replicator, batch_parts, placement, replica_receiver, replica_sender};
 use crate::bus::Sibling;
@@ -34,7 +34,7 @@ struct Batch {
     ids: Vec<JobId>,
     /// So many from the first on have their copies.
     ready: usize,
-    waiting: Waiting,
+    wait: ReplicaWait,
 }
 
 /// All of them, by number.
@@ -63,30 +63,30 @@ impl Replicator {
         self.batches.last += 1;
         let number = self.batches.last;
         local.rt.blocked.insert(client, WaitsFor::Batch(number));
-        let (then, replication) = (Then::Batch(number), draft.replication);
-        let waiting = replica_wait::wait_terms(&local.store, then, draft);
+        let (requester, replication) = (Requester::Batch(number), draft.replication);
+        let wait = replica_wait::new_wait(&local.store, requester, draft);
         for index in &jobs {
             if replication == Replication::OnDisk {
                 local.store.jobs.marks(*index).flags_mut().insert(JobFlags::ON_DISK);
             }
             local.store.await_replicas(*index);
-            self.pending.insert(*index, &local.store.jobs[*index], waiting);
+            self.pending.insert(*index, &local.store.jobs[*index], wait);
             local.store.set_due(*index, Due::Never);
         }
         let ids = jobs.iter().map(|index| local.store.jobs[*index].id).collect();
-        self.batches.by_number.insert(number, Batch { client, jobs: jobs.clone(), ids, ready: 0, waiting });
+        self.batches.by_number.insert(number, Batch { client, jobs: jobs.clone(), ids, ready: 0, wait });
         // Jobs of a group differ in their places, for which the common message has no room.
         if replication == Replication::Sync
             && bytes <= MAX_SINGLE_MESSAGE_BYTES
             && !local.store.jobs.lacks_sequence_number(jobs[0])
         {
-            send_together(local, &jobs, out);
-            replica_wait::plan_next_try(local, jobs[0], waiting);
-            return self.look_at_batch(local, number, out);
+            send_in_one_message(local, &jobs, out);
+            replica_wait::schedule_next_attempt(local, jobs[0], wait);
+            return self.complete_batch_if_ready(local, number, out);
         }
         batch_parts::mark(local, &jobs);
         for index in jobs {
-            self.wait_for_replicas(local, index, waiting, replication, out);
+            self.wait_for_replicas(local, index, wait, replication, out);
             // If no other node can be asked, the first job settles the whole batch.
             if !self.batches.by_number.contains_key(&number) {
                 break;
@@ -95,7 +95,7 @@ impl Replicator {
     }
 
     /// One of the jobs needs another try: so may the others.
-    pub(super) fn hurry_batch(&mut self, local: &mut Local, number: u64) {
+    pub(super) fn retry_batch_now(&mut self, local: &mut Local, number: u64) {
         let Some(batch) = self.batches.by_number.get(&number) else { return };
         batch_parts::mark(local, &batch.jobs);
         for index in batch.jobs.clone() {
@@ -107,7 +107,7 @@ impl Replicator {
 
     /// A node has no room for one of the jobs, and so for none.
     pub(super) fn batch_refused_by(&mut self, number: u64, node: NodeIndex) {
-        self.batches.by_number.entry(number).and_modify(|batch| batch.waiting.full.insert(node));
+        self.batches.by_number.entry(number).and_modify(|batch| batch.wait.refused_by.insert(node));
     }
 
     /// One of the jobs has its copies. It waits for the others.
@@ -118,49 +118,54 @@ impl Replicator {
         index: JobIndex,
         out: &mut Effects,
     ) {
-        let waiting = self.batches.by_number[&number].waiting;
-        self.pending.insert(index, &local.store.jobs[index], waiting);
+        let wait = self.batches.by_number[&number].wait;
+        self.pending.insert(index, &local.store.jobs[index], wait);
         local.store.set_due(index, Due::Attempt(local.store.now + RECHECK_INTERVAL));
-        self.look_at_batch(local, number, out);
+        self.complete_batch_if_ready(local, number, out);
     }
 
     /// If all jobs have their copies, they exist from now on.
-    fn look_at_batch(&mut self, local: &mut Local, number: u64, out: &mut Effects) {
+    fn complete_batch_if_ready(&mut self, local: &mut Local, number: u64, out: &mut Effects) {
         let Some(batch) = self.batches.by_number.get(&number) else { return };
-        let is_late = batch.waiting.deadline <= local.store.now;
+        let is_late = batch.wait.deadline <= local.store.now;
         let is_ready = |index: &JobIndex| {
             let is_enough =
-                is_late && local.store.jobs[*index].replicas().confirmed().len() >= batch.waiting.fewest;
+                is_late && local.store.jobs[*index].replicas().confirmed().len() >= batch.wait.min_replicas;
             (is_enough || self.has_enough_replicas(local, *index))
                 && !local.store.jobs.lacks_sequence_number(*index)
         };
         let ready =
             batch.ready + batch.jobs[batch.ready..].iter().take_while(|index| is_ready(index)).count();
         if ready == batch.jobs.len() {
-            self.batch_exists(local, number, out);
+            self.complete_batch(local, number, out);
         } else if let Some(batch) = self.batches.by_number.get_mut(&number) {
             batch.ready = ready;
         }
     }
 
-    fn batch_exists(&mut self, local: &mut Local, number: u64, out: &mut Effects) {
+    fn complete_batch(&mut self, local: &mut Local, number: u64, out: &mut Effects) {
         let Some(Batch { client, jobs, ids, .. }) = self.batches.by_number.remove(&number) else { return };
         if replica_sender::replication_of(&local.store, jobs[0]) == Replication::OnDisk {
             local.store.journal.hold_replies(Hold::Disk);
         }
         for index in jobs {
             batch_parts::unmark(&mut local.store, index);
-            self.end_waiting(local, index);
+            self.end_wait(local, index);
             self.finish_replication(local, index, out);
         }
         local.rt.blocked.answer(client, Reply::JobIds(ids), out);
     }
 
     /// Somebody has worked on a job whose copies are not confirmed here: it exists, and so do those that were added with it.
-    pub(super) fn exists_already(&mut self, local: &mut Local, index: JobIndex, out: &mut Effects) {
+    pub(super) fn complete_without_replicas(
+        &mut self,
+        local: &mut Local,
+        index: JobIndex,
+        out: &mut Effects,
+    ) {
         match self.pending.batch_of(index) {
-            Some(number) => self.batch_exists(local, number, out),
-            None => self.replicated(local, index, out),
+            Some(number) => self.complete_batch(local, number, out),
+            None => self.on_replicated(local, index, out),
         }
     }
 
@@ -178,7 +183,7 @@ impl Replicator {
     /// Asks the other holders to drop all jobs or none. The caller then abandons the batch.
     pub(super) fn withdraw_batch(&mut self, local: &mut Local, number: u64, out: &mut Effects) {
         let Some(batch) = self.batches.by_number.get(&number) else { return };
-        if !batch_parts::all_keep_batches_whole(local) {
+        if !batch_parts::all_support_whole_batches(local) {
             return;
         }
         let mut holders = NodeSet::EMPTY;
@@ -239,7 +244,7 @@ impl Replicator {
         for index in members {
             local.store.confirm_replicas(index, NodeSet::only(sender));
         }
-        self.look_at_batch(local, number, out);
+        self.complete_batch_if_ready(local, number, out);
     }
 
     /// REPLJOBS: another node wants copies of jobs that were added together.
@@ -254,49 +259,49 @@ impl Replicator {
         local.store.reclaim_memory(0);
         let name = local.store.queues.find(&first.queue);
         if !replica_receiver::accepts_replicas(local, first, name) {
-            replica_receiver::spare_producer(local, sender, first);
+            replica_receiver::report_refusal(local, sender, first);
             return others
                 .iter()
-                .for_each(|job| replica_receiver::spare_producer(local, sender, &job.image(first)));
+                .for_each(|job| replica_receiver::report_refusal(local, sender, &job.image(first)));
         }
         let purged = local.store.queues.is_image_purged(first, name);
         let name = local.store.queues.intern(&first.queue);
         // The name must go again if none of the jobs is kept.
         local.store.queues.retain(name);
         let holders = local.rows_of(&first.nodes);
-        let mut kept = Vec::with_capacity(others.len() + 1);
+        let mut stored = Vec::with_capacity(others.len() + 1);
         let first_body = Sibling { id: first.id, ctime: first.ctime, body: first.body.clone() };
         for job in std::iter::once(&first_body).chain(others) {
             let is_new = local.store.jobs.find(&job.id).is_none() && !local.store.was_removed(&job.id);
             if is_new && !purged {
                 self.keep_replica(local, sender, job.image(first), Some(name), holders);
-                kept.push(job.id);
+                stored.push(job.id);
             } else {
-                self.repl_job(local, sender, job.image(first), Confirm::Kept, out);
+                self.repl_job(local, sender, job.image(first), Confirm::Stored, out);
             }
         }
         local.store.queues.release(name);
-        if !kept.is_empty() {
+        if !stored.is_empty() {
             local.store.journal.hold_replies(Hold::Policy);
-            local.nodes.send(sender, Outgoing::Other(Box::new(Message::GotJobs { jobs: kept })), out);
+            local.nodes.send(sender, Outgoing::Other(Box::new(Message::GotJobs { jobs: stored })), out);
         }
     }
 }
 
 /// Asks other nodes for copies of new jobs, each node for copies of all.
-fn send_together(local: &mut Local, jobs: &[JobIndex], out: &mut Effects) {
+fn send_in_one_message(local: &mut Local, jobs: &[JobIndex], out: &mut Effects) {
     let (first, others) = jobs.split_first().expect("a batch has a job");
     let job = &local.store.jobs[*first];
     let wanted = u32::from(job.replicate()).saturating_sub(job.holders().len());
     let candidates = placement::candidates(local, Replication::Sync);
-    let chosen = match placement::needs_able_holders(&local.store, *first) {
+    let chosen = match placement::needs_capable_holders(&local.store, *first) {
         true => placement::choose_holders(local, *first, candidates, wanted),
         false => placement::choose(local, candidates, wanted),
     };
     for index in jobs {
         local.store.add_holders(*index, chosen);
     }
-    let receivers = chosen.intersection(takers_of(local, *first));
+    let receivers = chosen.intersection(possible_receivers(local, *first));
     if receivers.is_empty() {
         return;
     }

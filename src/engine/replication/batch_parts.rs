@@ -103,7 +103,8 @@ impl BatchParts {
 
 /// Makes the jobs of a batch name it, before they travel one by one. Older versions would keep the mark without its meaning.
 pub(super) fn mark(local: &mut Local, jobs: &[JobIndex]) {
-    if part_of(local.store.jobs.extras(&local.store.jobs[jobs[0]])).is_none() && all_keep_batches_whole(local)
+    if batch_of_part(local.store.jobs.extras(&local.store.jobs[jobs[0]])).is_none()
+        && all_support_whole_batches(local)
     {
         let value = [&local.store.jobs[jobs[0]].id.bytes()[..], &(jobs.len() as u32).to_le_bytes()].concat();
         jobs.iter().for_each(|index| local.store.jobs.set_extra(*index, BATCH_PART, &value));
@@ -111,20 +112,20 @@ pub(super) fn mark(local: &mut Local, jobs: &[JobIndex]) {
 }
 
 pub(super) fn unmark(store: &mut Store, index: JobIndex) {
-    if part_of(store.jobs.extras_at(index)).is_some() {
+    if batch_of_part(store.jobs.extras_at(index)).is_some() {
         let mut extras = store.jobs.extras_at(index).clone();
         extras.remove(BATCH_PART);
         store.jobs.set_extras(index, extras);
     }
 }
 
-pub(super) fn all_keep_batches_whole(local: &Local) -> bool {
+pub(super) fn all_support_whole_batches(local: &Local) -> bool {
     local.nodes.members_known_without(Features::EXTENSIONS).is_empty()
 }
 
 /// The first job of the batch that these extras name, and its size.
 #[inline]
-pub(super) fn part_of(extras: &Extras<'_>) -> Option<(JobId, usize)> {
+pub(super) fn batch_of_part(extras: &Extras<'_>) -> Option<(JobId, usize)> {
     let (id, len) = extras.get(BATCH_PART)?.split_first_chunk()?;
     Some((JobId::from_bytes(*id), u32::from_le_bytes(len.try_into().ok()?) as usize))
 }
@@ -132,7 +133,7 @@ pub(super) fn part_of(extras: &Extras<'_>) -> Option<(JobId, usize)> {
 /// The nodes that the first job of this job's batch has chosen, unless it is that job or belongs to no batch.
 #[inline]
 pub(super) fn holders_of_first(store: &Store, index: JobIndex) -> Option<NodeSet> {
-    let (first, _) = part_of(store.jobs.extras_at(index))?;
+    let (first, _) = batch_of_part(store.jobs.extras_at(index))?;
     store.jobs.find(&first).filter(|first| *first != index).map(|first| store.jobs[first].holders())
 }
 
@@ -140,7 +141,7 @@ impl Replicator {
     /// A replica has come that names its batch.
     #[cold]
     #[inline(never)]
-    pub(super) fn take_part(
+    pub(super) fn collect_part(
         &mut self,
         local: &mut Local,
         sender: NodeIndex,
@@ -148,7 +149,7 @@ impl Replicator {
         confirm: Confirm,
         out: &mut Effects,
     ) {
-        let Some((first, len)) = part_of(&image.extras) else { return };
+        let Some((first, len)) = batch_of_part(&image.extras) else { return };
         let mut image = image.to_static();
         image.extras.remove(BATCH_PART);
         let (bytes, until) = (size_of::<JobImage<'_>>() + image.body.len(), local.store.now + RETENTION_TIME);

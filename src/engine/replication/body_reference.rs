@@ -22,8 +22,8 @@ pub(super) fn choose(
     has_replica: bool,
 ) -> Option<JobId> {
     let (job, extras) = (&local.store.jobs[index], local.store.jobs.extras_at(index));
-    let is_worth_it = job.body().len() >= MIN_SHARED_LEN || job.body().spilled().is_some();
-    if !is_worth_it
+    let is_large = job.body().len() >= MIN_SHARED_LEN || job.body().spilled().is_some();
+    if !is_large
         || extras.get(BATCH_PART).is_some()
         || !local.nodes.members_with(Features::BODY_REFERENCES).contains(node)
     {

@@ -34,8 +34,8 @@ impl Replicator {
         }
         local.store.note_removed(id, Some(EndReason::Purged));
         let job = &local.store.jobs[index];
-        let able = local.nodes.members_with(Features::SKIPS).union(NodeSet::only(NodeIndex::MYSELF));
-        if !able.contains_all(job.holders()) && !job.is_at_most_once() {
+        let purging_nodes = local.nodes.members_with(Features::SKIPS).union(NodeSet::only(NodeIndex::MYSELF));
+        if !purging_nodes.contains_all(job.holders()) && !job.is_at_most_once() {
             local.store.acknowledge(index, EndReason::Purged);
             collect::collect(local, index, out);
         } else if is_counted_here(local, index) {

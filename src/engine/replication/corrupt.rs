@@ -1,6 +1,6 @@
 //! A replica whose spilled body is corrupt is dropped, and the other holders are asked to replace it.
 
-use super::pending::Then;
+use super::pending::Requester;
 use super::{Replicator, ownership};
 use crate::engine::api::{Effect, Effects, Refusal};
 use crate::engine::local::Local;
@@ -39,13 +39,13 @@ impl Replicator {
             other_holders = others.len(),
             "a spilled body is corrupt; this node drops its replica"
         );
-        let then = match local.store.jobs[index].phase {
-            Phase::Replicating => self.end_waiting(local, index),
-            _ => Then::Nothing,
+        let requester = match local.store.jobs[index].phase {
+            Phase::Replicating => self.end_wait(local, index),
+            _ => Requester::Nobody,
         };
         local.store.drop_record(index);
-        self.not_created(local, then, Refusal::GoneBeforeReplicated, out);
-        others.iter().for_each(|node| ownership::disown(local, node, id, out));
+        self.notify_not_created(local, requester, Refusal::GoneBeforeReplicated, out);
+        others.iter().for_each(|node| ownership::report_no_replica(local, node, id, out));
 
         true
     }

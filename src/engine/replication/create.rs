@@ -1,7 +1,7 @@
 //! Creating a job with its replicas, and reporting the result to whoever asked for the job.
 
 use super::images::ownership_of;
-use super::pending::{Then, Waiting};
+use super::pending::{ReplicaWait, Requester};
 use super::{Replicator, batch_parts, replica_wait};
 use crate::engine::api::{Effects, Hold, Refusal, Replication, Reply};
 use crate::engine::local::Local;
@@ -15,27 +15,33 @@ impl Replicator {
     ///
     /// Inlined, since a draft is large: ADDJOB fills it in, and moves nothing.
     #[inline(always)]
-    pub(crate) fn create(&mut self, local: &mut Local, draft: Draft, then: Then, out: &mut Effects) -> JobId {
+    pub(crate) fn create(
+        &mut self,
+        local: &mut Local,
+        draft: Draft,
+        requester: Requester,
+        out: &mut Effects,
+    ) -> JobId {
         let Draft { replicate, replication, is_stored_locally, .. } = draft;
-        let waiting = (needs_others(local, &draft) && replication != Replication::Async)
-            .then(|| replica_wait::wait_terms(&local.store, then, &draft));
+        let wait = (needs_others(local, &draft) && replication != Replication::Async)
+            .then(|| replica_wait::new_wait(&local.store, requester, &draft));
         let index = local.make(draft);
         let id = local.store.jobs[index].id;
-        if let Some(waiting) = waiting {
-            self.wait_for_replicas(local, index, waiting, replication, out);
+        if let Some(wait) = wait {
+            self.wait_for_replicas(local, index, wait, replication, out);
             return id;
         }
         if replication == Replication::OnDisk {
             local.store.journal.hold_replies(Hold::Disk);
         }
-        self.begin(local, index, replicate, is_stored_locally, out);
-        created(local, then, id, out);
+        self.start_without_waiting(local, index, replicate, is_stored_locally, out);
+        notify_created(local, requester, id, out);
         id
     }
 
     /// A new job whose producer waits for no copies can be delivered at once.
     #[inline(always)]
-    pub(crate) fn begin(
+    pub(crate) fn start_without_waiting(
         &mut self,
         local: &mut Local,
         index: JobIndex,
@@ -54,12 +60,18 @@ impl Replicator {
     }
 
     /// Tells who waits that there will be no job.
-    pub(crate) fn not_created(&mut self, local: &mut Local, then: Then, why: Refusal, out: &mut Effects) {
-        match then {
-            Then::Reply(client) => out.reply(client, Reply::Refused(why)),
-            Then::Nothing => {}
-            Then::HasKey(key) => local.store.emit(Event::KeyedJobRefused { key, why }),
-            Then::Batch(batch) => self.refuse_batch(local, batch, why, out),
+    pub(crate) fn notify_not_created(
+        &mut self,
+        local: &mut Local,
+        requester: Requester,
+        why: Refusal,
+        out: &mut Effects,
+    ) {
+        match requester {
+            Requester::Client(client) => out.reply(client, Reply::Refused(why)),
+            Requester::Nobody => {}
+            Requester::KeyLookup(key) => local.store.emit(Event::KeyedJobRefused { key, why }),
+            Requester::Batch(batch) => self.refuse_batch(local, batch, why, out),
         }
     }
 
@@ -91,23 +103,25 @@ impl Replicator {
         is_done: bool,
         out: &mut Effects,
     ) {
-        let waiting = self.pending.of(index);
-        let is_enough = local.store.jobs[index].replicas().confirmed().len() >= waiting.fewest;
-        match waiting.then {
-            Then::Reply(_) | Then::HasKey(_) | Then::Batch(_) if !is_done && !is_enough => {
+        let wait = self.pending.of(index);
+        let is_enough = local.store.jobs[index].replicas().confirmed().len() >= wait.min_replicas;
+        match wait.requester {
+            Requester::Client(_) | Requester::KeyLookup(_) | Requester::Batch(_)
+                if !is_done && !is_enough =>
+            {
                 self.pending.insert(
                     index,
                     &local.store.jobs[index],
-                    Waiting { then: Then::Nothing, ..waiting },
+                    ReplicaWait { requester: Requester::Nobody, ..wait },
                 );
-                if let Then::Reply(client) = waiting.then {
+                if let Requester::Client(client) = wait.requester {
                     local.rt.blocked.remove(client);
                 }
                 batch_parts::unmark(&mut local.store, index);
-                self.replicated(local, index, out);
-                self.not_created(local, waiting.then, Refusal::NotReplicated, out);
+                self.on_replicated(local, index, out);
+                self.notify_not_created(local, wait.requester, Refusal::NotReplicated, out);
             }
-            _ => self.exists_already(local, index, out),
+            _ => self.complete_without_replicas(local, index, out),
         }
     }
 }
@@ -122,12 +136,12 @@ pub(crate) fn needs_others(local: &Local, draft: &Draft) -> bool {
 
 /// Tells who waits that the job exists.
 #[inline]
-pub(crate) fn created(local: &mut Local, then: Then, id: JobId, out: &mut Effects) {
-    match then {
-        Then::Reply(client) => out.reply(client, Reply::JobId(id)),
-        Then::Nothing | Then::Batch(_) => {}
+pub(crate) fn notify_created(local: &mut Local, requester: Requester, id: JobId, out: &mut Effects) {
+    match requester {
+        Requester::Client(client) => out.reply(client, Reply::JobId(id)),
+        Requester::Nobody | Requester::Batch(_) => {}
 
-        Then::HasKey(key) => local.store.emit(Event::KeyedJobCreated { key, job: id }),
+        Requester::KeyLookup(key) => local.store.emit(Event::KeyedJobCreated { key, job: id }),
     }
 }
 

@@ -46,29 +46,29 @@ const TERM_TIMEOUT: Millis = Millis(10_000);
 
 /// A job whose copies are not confirmed yet.
 #[derive(Debug)]
-struct UnderWay {
+struct UnconfirmedJob {
     job: JobId,
     bytes: usize,
-    since: UnixMillis,
+    sent_at: UnixMillis,
 }
 
 /// How far a leaving node has come.
 #[derive(Debug, Default)]
 pub(crate) struct Drain {
     /// When it goes on; `None` if this node does not leave.
-    at: Option<UnixMillis>,
+    continue_at: Option<UnixMillis>,
     /// When this node begins to give jobs away.
     starts_at: UnixMillis,
     scan: JobScan,
-    under_way: VecDeque<UnderWay>,
+    unconfirmed: VecDeque<UnconfirmedJob>,
     /// Since when, until the node is empty for the first time.
-    begun: Option<UnixMillis>,
-    given: Given,
+    began_at: Option<UnixMillis>,
+    given_away: GivenAway,
 }
 
 /// What this node has given away since its process started. Holders that were out of reach still look for those jobs here.
 #[derive(Clone, Copy, Debug, Default)]
-struct Given {
+struct GivenAway {
     /// The nodes that got jobs.
     to: NodeSet,
     /// When the youngest of the jobs was created.
@@ -78,28 +78,28 @@ struct Given {
 impl Drain {
     /// When it goes on. Once this node was found empty, only a job that comes to it gives it work again.
     pub(crate) fn next_deadline(&self, has_jobs: bool) -> Option<UnixMillis> {
-        self.at.filter(|_| has_jobs || self.begun.is_some())
+        self.continue_at.filter(|_| has_jobs || self.began_at.is_some())
     }
 
     /// This node does not leave any more. What it gave away stays where it is.
     pub(crate) fn stop(&mut self) {
-        *self = Drain { given: self.given, ..Drain::default() };
+        *self = Drain { given_away: self.given_away, ..Drain::default() };
     }
 
     /// Whether this node has been leaving for so long that no at-most-once job is about to be transferred to it.
     pub(super) fn has_waited_for_terms(&self, now: UnixMillis) -> bool {
-        self.at.is_some() && now.since(self.starts_at) > TERM_TIMEOUT
+        self.continue_at.is_some() && now.since(self.starts_at) > TERM_TIMEOUT
     }
 
     /// How many more jobs and bytes may be sent.
     fn free_window(&self, store: &Store) -> (usize, usize) {
-        let bytes: usize = self.under_way.iter().map(|job| job.bytes).sum();
-        (WINDOW_JOBS.saturating_sub(self.under_way.len()), window_bytes(store).saturating_sub(bytes))
+        let bytes: usize = self.unconfirmed.iter().map(|job| job.bytes).sum();
+        (WINDOW_JOBS.saturating_sub(self.unconfirmed.len()), window_bytes(store).saturating_sub(bytes))
     }
 
     /// A node is no member any more, and its row will be freed.
     pub(crate) fn forget_node(&mut self, node: NodeIndex) {
-        self.given.to.remove(node);
+        self.given_away.to.remove(node);
     }
 }
 
@@ -108,11 +108,11 @@ impl Replicator {
     pub(super) fn begin_drain(&mut self, store: &mut Store) {
         let (now, starts_at) = (store.now, store.now + START_DELAY);
         self.drain = Drain {
-            at: Some(now),
+            continue_at: Some(now),
             starts_at,
             scan: JobScan::START,
-            begun: Some(now),
-            given: self.drain.given,
+            began_at: Some(now),
+            given_away: self.drain.given_away,
             ..Drain::default()
         };
         self.begin_outcome_transfer(store);
@@ -122,47 +122,47 @@ impl Replicator {
     /// Gives away some jobs, if it is time to.
     pub(super) fn continue_drain(&mut self, local: &mut Local, out: &mut Effects) {
         let now = local.store.now;
-        if self.drain.at.is_none_or(|at| at > now) {
+        if self.drain.continue_at.is_none_or(|at| at > now) {
             return;
         }
         if !local.nodes.is_leaving() {
             self.drain.stop();
             return;
         }
-        let mut under_way = std::mem::take(&mut self.drain.under_way);
-        under_way.retain(|job| {
-            now.since(job.since) < CONFIRMATION_TIMEOUT && local.store.jobs.find(&job.job).is_some()
+        let mut unconfirmed = std::mem::take(&mut self.drain.unconfirmed);
+        unconfirmed.retain(|job| {
+            now.since(job.sent_at) < CONFIRMATION_TIMEOUT && local.store.jobs.find(&job.job).is_some()
         });
-        self.drain.under_way = under_way;
+        self.drain.unconfirmed = unconfirmed;
         if now >= self.drain.starts_at {
             self.hand_over_outcomes(local, out);
         }
-        let pause = if self.drain.scan.is_running() {
-            self.drain_some(local, out);
+        let delay = if self.drain.scan.is_running() {
+            self.drain_batch(local, out);
             BATCH_INTERVAL
-        } else if !self.drain.under_way.is_empty() {
+        } else if !self.drain.unconfirmed.is_empty() {
             // Another pass would find the same jobs again.
             BATCH_INTERVAL
         } else {
             self.drain.scan = JobScan::START;
             SCAN_INTERVAL
         };
-        self.drain.at = Some(now + pause);
+        self.drain.continue_at = Some(now + delay);
     }
 
     /// This leaving node has nothing left. That is logged once, and not before jobs on their way here have had time to come.
     pub(crate) fn report_drained(&mut self, now: UnixMillis) {
         if now >= self.drain.starts_at
-            && let Some(begun) = self.drain.begun.take()
+            && let Some(began_at) = self.drain.began_at.take()
         {
-            let secs = now.since(begun).0 as f64 / 1000.0;
+            let secs = now.since(began_at).0 as f64 / 1000.0;
             tracing::info!(
                 "this node is leaving and holds no jobs any more, after {secs:.1} s: it can be stopped"
             );
         }
     }
 
-    fn drain_some(&mut self, local: &mut Local, out: &mut Effects) {
+    fn drain_batch(&mut self, local: &mut Local, out: &mut Effects) {
         let (jobs, bytes) = self.drain.free_window(&local.store);
         if jobs == 0 || bytes == 0 {
             return;
@@ -182,8 +182,9 @@ impl Replicator {
 
     fn drain_job(&mut self, local: &mut Local, index: JobIndex, out: &mut Effects) {
         let job = &local.store.jobs[index];
-        let able = job.replicas().confirmed().intersection(takers(local)).intersection(local.nodes.current());
-        if job.phase == Phase::Queued && !job.is_at_most_once() && !able.is_empty() {
+        let capable =
+            job.replicas().confirmed().intersection(target_nodes(local)).intersection(local.nodes.current());
+        if job.phase == Phase::Queued && !job.is_at_most_once() && !capable.is_empty() {
             transfer::hand_to_any(local, index, out);
         }
         let job = &local.store.jobs[index];
@@ -211,7 +212,7 @@ impl Replicator {
                     && (!job.has_extras() && local.store.queues.policy(job.queue).in_flight == 0
                         || !local.nodes.legacy().is_empty()) =>
             {
-                if !takers(local).is_empty() {
+                if !target_nodes(local).is_empty() {
                     collect::delete_everywhere(local, index, out)
                 }
             }
@@ -240,8 +241,8 @@ impl Replicator {
         {
             return;
         }
-        let takers = takers(local);
-        let holders = local.store.jobs[index].holders().intersection(takers).len();
+        let targets = target_nodes(local);
+        let holders = local.store.jobs[index].holders().intersection(targets).len();
         let missing = replicas_needed(local, index).saturating_sub(holders);
         replica_sender::verify_and_add_replicas(local, index, missing, out);
         self.note_unconfirmed_job(&mut local.store, index);
@@ -249,8 +250,8 @@ impl Replicator {
 
     fn note_unconfirmed_job(&mut self, store: &mut Store, index: JobIndex) {
         let job = &store.jobs[index];
-        let under_way = UnderWay { job: job.id, bytes: job.body().len(), since: store.now };
-        self.drain.under_way.push_back(under_way);
+        let unconfirmed = UnconfirmedJob { job: job.id, bytes: job.body().len(), sent_at: store.now };
+        self.drain.unconfirmed.push_back(unconfirmed);
     }
 
     /// A node has confirmed its copy of a job that this leaving node holds.
@@ -278,8 +279,8 @@ impl Replicator {
             _ => transfer::hand_to_any(local, index, out),
         };
         if is_handed_over {
-            let Given { to, youngest } = self.drain.given;
-            self.drain.given = Given { to: to.union(holders), youngest: youngest.max(created) };
+            let GivenAway { to, youngest } = self.drain.given_away;
+            self.drain.given_away = GivenAway { to: to.union(holders), youngest: youngest.max(created) };
             if !is_at_most_once {
                 replica_wait::give_up_replica(local, index, out);
             }
@@ -288,10 +289,10 @@ impl Replicator {
 
     /// A job has come that this node may have given away before. The sender may not know who took the job then, so all takers
     /// count as possible holders, and hear of the acknowledgement.
-    pub(crate) fn recall_takers(&mut self, local: &mut Local, index: JobIndex) {
-        let (given, job) = (self.drain.given, &local.store.jobs[index]);
-        if !given.to.is_empty() && job.ctime.millis() <= given.youngest && !job.is_at_most_once() {
-            local.store.add_holders(index, given.to.intersection(local.nodes.members()));
+    pub(crate) fn add_earlier_receivers(&mut self, local: &mut Local, index: JobIndex) {
+        let (given_away, job) = (self.drain.given_away, &local.store.jobs[index]);
+        if !given_away.to.is_empty() && job.ctime.millis() <= given_away.youngest && !job.is_at_most_once() {
+            local.store.add_holders(index, given_away.to.intersection(local.nodes.members()));
         }
     }
 
@@ -299,7 +300,7 @@ impl Replicator {
     /// drop such a message: its receiver may be leaving by now, and would remove the last copy.
     pub(crate) fn is_withdrawn(&self, store: &Store, message: &Message<'_>) -> bool {
         let confirmed = match message {
-            _ if self.drain.given.to.is_empty() => &[],
+            _ if self.drain.given_away.to.is_empty() => &[],
             Message::Notice { job, notice: Notice::GotJob } => std::slice::from_ref(job),
             Message::GotJobs { jobs } => jobs.as_slice(),
             _ => &[],
@@ -310,39 +311,39 @@ impl Replicator {
     /// A holder collects the acknowledgement of a job that is not here. If this node gave the job away while that holder was
     /// out of reach, the holder does not know who has the job now, and would forget that it is done: it is told to ask
     /// everybody.
-    pub(super) fn name_possible_takers(
+    pub(super) fn name_possible_receivers(
         &mut self,
         local: &mut Local,
         holder: NodeIndex,
         id: JobId,
         out: &mut Effects,
     ) {
-        let may_have_left = local.nodes.is_leaving() || !self.drain.given.to.is_empty();
+        let may_have_left = local.nodes.is_leaving() || !self.drain.given_away.to.is_empty();
         if may_have_left && local.nodes.extended().contains(holder) {
             // The node that took the job may be out of reach by now.
-            let earlier = self.drain.given.to.intersection(local.nodes.members());
-            let takers = takers(local).union(earlier).without(NodeSet::only(holder));
-            let nodes = takers.iter().map(|node| local.nodes.id(node)).collect::<Vec<_>>().into();
+            let earlier = self.drain.given_away.to.intersection(local.nodes.members());
+            let targets = target_nodes(local).union(earlier).without(NodeSet::only(holder));
+            let nodes = targets.iter().map(|node| local.nodes.id(node)).collect::<Vec<_>>().into();
             local.nodes.send(holder, Outgoing::Other(Box::new(Message::Holders { job: id, nodes })), out);
         }
     }
 }
 
 /// The nodes that jobs can be given to.
-pub(super) fn takers(local: &Local) -> NodeSet {
+pub(super) fn target_nodes(local: &Local) -> NodeSet {
     placement::candidates(local, Replication::Sync)
 }
 
 /// The others that hold a copy, or can be asked for one.
 fn possible_holders(local: &Local, index: JobIndex) -> NodeSet {
-    let able = takers(local);
+    let capable = target_nodes(local);
     // See `add_replicas`.
-    let news = if legacy::rc1_holders(local, index).is_empty() {
-        able
+    let new_holders = if legacy::rc1_holders(local, index).is_empty() {
+        capable
     } else {
-        able.intersection(local.nodes.extended())
+        capable.intersection(local.nodes.extended())
     };
-    able.intersection(local.store.jobs[index].holders()).union(news)
+    capable.intersection(local.store.jobs[index].holders()).union(new_holders)
 }
 
 /// How many copies there must be elsewhere before this node removes its own.
@@ -365,7 +366,7 @@ fn replicas_needed(local: &Local, index: JobIndex) -> u32 {
 }
 
 fn replicas_elsewhere(local: &Local, index: JobIndex) -> u32 {
-    local.store.jobs[index].replicas().confirmed().intersection(takers(local)).len()
+    local.store.jobs[index].replicas().confirmed().intersection(target_nodes(local)).len()
 }
 
 fn has_replicas_elsewhere(local: &Local, index: JobIndex) -> bool {

@@ -12,7 +12,7 @@
 //! they create no single successor: see `features/topics/fan_out.rs` and `drain.rs`.
 
 use super::ends::collect;
-use super::images::takers_of;
+use super::images::possible_receivers;
 use super::outcome::known_end;
 
 use super::{Replicator, ownership, replica_sender, send, unreadable};
@@ -37,9 +37,10 @@ impl Replicator {
             return;
         }
         let Some(index) = local.store.jobs.find(&successor_of(job, Derivation::DeadLetter)) else { return };
-        let letter = &local.store.jobs[index];
-        let was_fetched = letter.flags.contains(JobFlags::DELIVERED) || letter.stage() == Stage::Leased;
-        if letter.phase != Phase::Ended && !was_fetched {
+        let dead_letter = &local.store.jobs[index];
+        let was_fetched =
+            dead_letter.flags.contains(JobFlags::DELIVERED) || dead_letter.stage() == Stage::Leased;
+        if dead_letter.phase != Phase::Ended && !was_fetched {
             local.store.acknowledged_elsewhere(index, None);
             collect::collect(local, index, out);
         }
@@ -89,7 +90,7 @@ impl Replicator {
         debug_assert!(successor.is_stored_locally);
         let replicate = successor.replicate;
         let index = local.make(successor);
-        self.begin(local, index, replicate, true, out);
+        self.start_without_waiting(local, index, replicate, true, out);
         index
     }
 }
@@ -108,8 +109,12 @@ pub(crate) fn is_in_transit(local: &Local, source: &JobId) -> bool {
     local.store.jobs.find_ended(source).is_some_and(|index| {
         let job = &local.store.jobs[index];
         let awaited = job.holders().without(job.replicas().acknowledged());
-        let able = local.nodes.reachable().intersection(local.nodes.linked());
-        !awaited.intersection(able).without(local.nodes.full()).without(local.nodes.avoided()).is_empty()
+        let responsive = local.nodes.reachable().intersection(local.nodes.linked());
+        !awaited
+            .intersection(responsive)
+            .without(local.nodes.full())
+            .without(local.nodes.avoided())
+            .is_empty()
     })
 }
 
@@ -120,11 +125,11 @@ pub(super) fn has_successor(why: EndReason) -> bool {
 
 /// How the end of a job is to be sent to its holders.
 #[derive(Clone, Copy, Debug, Default)]
-pub(super) struct Notify {
+pub(super) struct EndPlan {
     /// The holders whose END says to keep the source unless they have the successor.
     pub(super) must_keep_source: NodeSet,
     /// The holders that get no END in this attempt.
-    pub(super) not_yet: NodeSet,
+    pub(super) postponed: NodeSet,
 }
 
 /// Sends the successor of an ended job to each of `nodes` that may lack it. Call this before sending END on the same links.
@@ -134,39 +139,39 @@ pub(super) fn send_successor_ahead(
     index: JobIndex,
     nodes: NodeSet,
     out: &mut Effects,
-) -> Notify {
+) -> EndPlan {
     let job = &local.store.jobs[index];
     let (id, is_repeated, nodes) = (job.id, job.flags.tries() > 0, nodes.intersection(local.nodes.linked()));
-    let mut notify = Notify::default();
+    let mut plan = EndPlan::default();
     if nodes.is_empty()
         || job.is_at_most_once()
         || job.is_ack_placeholder()
         || !job.end_reason().is_none_or(has_successor)
     {
-        return notify;
+        return plan;
     }
     for why in [Derivation::DeadLetter, Derivation::Move] {
-        let Some(next) = local.store.jobs.find_live(&successor_of(&id, why)) else { continue };
-        notify.must_keep_source = nodes;
+        let Some(successor) = local.store.jobs.find_live(&successor_of(&id, why)) else { continue };
+        plan.must_keep_source = nodes;
         let (legacy, confirmed) =
-            (nodes.intersection(local.nodes.legacy()), local.store.jobs[next].replicas().confirmed());
+            (nodes.intersection(local.nodes.legacy()), local.store.jobs[successor].replicas().confirmed());
         if is_repeated || !legacy.is_empty() || !confirmed.contains_all(nodes) {
-            local.store.jobs.reset_confirmation(next, nodes);
+            local.store.jobs.reset_confirmation(successor, nodes);
             // This node may have heard of some holders of the job only after it made the successor.
-            local.store.add_holders(next, nodes);
-            let missing = u32::from(local.store.jobs[next].replicate())
-                .saturating_sub(local.store.jobs[next].holders().len());
-            unreadable::note_source(local, next, id);
-            replica_sender::add_replicas(local, next, missing, out);
+            local.store.add_holders(successor, nodes);
+            let missing = u32::from(local.store.jobs[successor].replicate())
+                .saturating_sub(local.store.jobs[successor].holders().len());
+            unreadable::note_source(local, successor, id);
+            replica_sender::add_replicas(local, successor, missing, out);
             // A legacy node drops the source even if it has refused the successor, so it must confirm that first.
             let unconfirmed_legacy = legacy.intersection(local.nodes.reachable()).without(confirmed);
-            notify.not_yet = nodes.without(takers_of(local, next)).union(unconfirmed_legacy);
+            plan.postponed = nodes.without(possible_receivers(local, successor)).union(unconfirmed_legacy);
         }
     }
-    if notify.must_keep_source.is_empty() {
-        notify.must_keep_source = send_bound_jobs_ahead(local, index, nodes, out);
+    if plan.must_keep_source.is_empty() {
+        plan.must_keep_source = send_bound_jobs_ahead(local, index, nodes, out);
     }
-    notify
+    plan
 }
 
 /// Sends the jobs into which a successor has fanned out. Returns the nodes that have yet to confirm one of them.
@@ -203,8 +208,8 @@ fn find_bound_jobs(store: &mut Store, index: JobIndex) {
         Some(EndReason::Moved) => Derivation::Move,
         _ => return,
     };
-    let next = successor_of(&id, why);
-    if known_end(store, &next).is_none_or(|why| why == EndReason::Distributed) {
+    let successor = successor_of(&id, why);
+    if known_end(store, &successor).is_none_or(|why| why == EndReason::Distributed) {
         let queues = store.queues.policies.bound_queues().take(MAX_QUEUES_SEARCHED);
         store.outcomes.topic_successors.search(&store.jobs, id, why, queues);
     }
@@ -247,8 +252,9 @@ fn lacks_successor(local: &Local, job: &Job) -> bool {
         && !job.is_at_most_once()
         && !local.nodes.is_leaving()
         && ![Derivation::DeadLetter, Derivation::Move].map(|why| successor_of(&job.id, why)).iter().any(
-            |next| {
-                local.store.remembers(next) && known_end(&local.store, next) != Some(EndReason::Distributed)
+            |successor| {
+                local.store.remembers(successor)
+                    && known_end(&local.store, successor) != Some(EndReason::Distributed)
             },
         )
 }
@@ -284,9 +290,14 @@ pub(crate) fn resume_hand_off(local: &mut Local, index: JobIndex, out: &mut Effe
     store.begin_hand_off(index, HAND_OFF_TIMEOUT);
     // The creator of the successor ends the source. Before 0.6 it does so only when the successor has its replicas.
     let is_made_elsewhere = |why| {
-        let next = store.jobs.find(&successor_of(&store.jobs[index].id, why)).map(|next| &store.jobs[next]);
-        let maker = next.filter(|next| next.phase != Phase::Ended && next.term() == 0).and_then(Job::owner);
-        maker.is_some_and(|node| local.nodes.current().contains(node) && local.nodes.is_answering(node))
+        let successor = store
+            .jobs
+            .find(&successor_of(&store.jobs[index].id, why))
+            .map(|successor| &store.jobs[successor]);
+        let creator = successor
+            .filter(|successor| successor.phase != Phase::Ended && successor.term() == 0)
+            .and_then(Job::owner);
+        creator.is_some_and(|node| local.nodes.current().contains(node) && local.nodes.is_answering(node))
     };
     [Derivation::DeadLetter, Derivation::Move].into_iter().any(is_made_elsewhere)
         || follow_successor(local, index, out)

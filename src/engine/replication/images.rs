@@ -19,7 +19,7 @@ const MUTABLE_EXTRAS: [Tag; 8] =
 
 /// The nodes that a job can be sent to now, with everything that it has. On a new link a node is spoken to as one of RC1
 /// until it says what it knows, and would get the job without its extras: it is asked a moment later.
-pub(super) fn takers_of(local: &Local, index: JobIndex) -> NodeSet {
+pub(super) fn possible_receivers(local: &Local, index: JobIndex) -> NodeSet {
     let linked = local.nodes.linked();
     if local.store.jobs.extras_at(index).is_empty() {
         linked
@@ -96,11 +96,11 @@ pub(super) fn image_of(
     with_report: bool,
     out: &mut Effects,
 ) -> Image {
-    image_naming(local, index, delay, with_report, None, out)
+    image_with_reference(local, index, delay, with_report, None, out)
 }
 
 /// The same, without the body if the receiver is to take that of the job `body_of`.
-pub(super) fn image_naming(
+pub(super) fn image_with_reference(
     local: &Local,
     index: JobIndex,
     delay: Span32,

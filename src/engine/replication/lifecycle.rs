@@ -4,7 +4,7 @@ use super::batch_parts::BatchParts;
 use super::outcome_transfer::OutcomeTransfer;
 use super::repair::Repairs;
 use super::resync::Resync;
-use super::sequence::Places;
+use super::sequence::Sequencer;
 use super::{Replicator, handoff};
 use crate::engine::api::Effects;
 use crate::engine::cluster::references::NodeReferences;
@@ -19,14 +19,14 @@ impl Replicator {
             Lifecycle::NodeBack(node) => self.peer_is_back(&mut local.store, node),
             Lifecycle::NodeAnswers(node) => {
                 self.batch_parts.repeat_withdrawals(local, node, out);
-                self.body_requests.send_unsent(local, node, out);
+                self.body_requests.send_postponed(local, node, out);
                 self.repeat_bids(local, node, out);
-                self.link_can_be_used(local, node, out);
+                self.on_link_answered(local, node, out);
             }
             Lifecycle::NodeMeetsAgain(node) => self.member_meets_again(&mut local.store, node),
             Lifecycle::NodeSuspected(node) => self.peer_has_failed(&mut local.store, node),
             Lifecycle::NodeFailed(node) => {
-                self.takeovers.look_now(&mut local.store);
+                self.takeovers.check_owners_now(&mut local.store);
                 self.peer_has_failed(&mut local.store, node);
             }
             Lifecycle::NodeForgotten(node) => {
@@ -64,7 +64,7 @@ impl Replicator {
                 self.takeovers.clear();
                 self.repairs = Repairs::default();
                 self.numbering.reset(&mut local.store);
-                self.places = Places::default();
+                self.sequencer = Sequencer::default();
             }
             Lifecycle::CatchingUp(_) | Lifecycle::CoordinatorsChanged | Lifecycle::PolicyChanged => {}
         }
@@ -73,7 +73,7 @@ impl Replicator {
     /// STOPPING.
     pub(crate) fn stopping_message(&mut self, local: &mut Local, sender: NodeIndex) {
         local.nodes.stopping_message(sender, local.store.now);
-        self.takeovers.look_now(&mut local.store);
+        self.takeovers.check_owners_now(&mut local.store);
     }
 
     pub(crate) fn set_fast_takeover(&mut self, store: &mut Store, is_fast: bool) {
@@ -97,7 +97,7 @@ impl Replicator {
             self.shortage_scan.next_deadline(),
             local.nodes.references.next_check(),
             self.drain.next_deadline(has_jobs),
-            self.places.next_deadline(),
+            self.sequencer.next_deadline(),
             self.bids.next_deadline(),
             self.takeovers.next_deadline(),
             self.resignation.next_deadline(),

@@ -46,7 +46,7 @@ use pending::Pending;
 use recovery::Recovery;
 use repair::Repairs;
 use resync::Resync;
-use sequence::Places;
+use sequence::Sequencer;
 use shortage_scan::ShortageScan;
 use unreadable::BodyRequests;
 
@@ -59,7 +59,7 @@ pub(crate) struct Replicator {
     bids: Bids,
     takeovers: Takeovers,
     resignation: Resignation,
-    places: Places,
+    sequencer: Sequencer,
     repairs: Repairs,
     pub(super) shortage_scan: ShortageScan,
     resync: Resync,

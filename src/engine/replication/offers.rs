@@ -20,19 +20,19 @@ impl Replicator {
             return;
         }
         let name = job.queue;
-        let place = local.coordinator(name);
-        let unable = local.nodes.avoided().union(local.nodes.full());
-        if unable.iter().any(|node| place == Some(local.nodes.id(node))) {
+        let coordinator = local.coordinator(name);
+        let slow_or_full = local.nodes.avoided().union(local.nodes.full());
+        if slow_or_full.iter().any(|node| coordinator == Some(local.nodes.id(node))) {
             return;
         }
         let queue = local.store.queues.open(name, now);
         let waiting = queue.len() as u32;
-        if place != Some(local.nodes.me())
+        if coordinator != Some(local.nodes.me())
             && queue.line.is_empty()
             && queue.policy().pause == PauseState::NONE
             && queue.traffic_mut(now).demand.promise(waiting, now)
         {
-            queue.traffic_mut(now).demand.reported_to = place;
+            queue.traffic_mut(now).demand.reported_to = coordinator;
             local.store.jobs.marks(index).flags_mut().insert(JobFlags::OFFERED);
         }
     }
@@ -44,8 +44,8 @@ pub(super) fn notified_by_replica(local: &Local, index: JobIndex) -> NodeSet {
     if !job.flags.contains(JobFlags::OFFERED) {
         return NodeSet::EMPTY;
     }
-    let place = local.coordinator(job.queue).and_then(|id| local.nodes.find_member(&id));
-    place.map_or(NodeSet::EMPTY, NodeSet::only)
+    let coordinator = local.coordinator(job.queue).and_then(|id| local.nodes.find_member(&id));
+    coordinator.map_or(NodeSet::EMPTY, NodeSet::only)
 }
 
 /// The job has its copies, or will never have them.

@@ -25,7 +25,7 @@ const OFFER_TIMEOUT: Millis = Millis(1000);
 #[derive(Debug, Default)]
 struct Offer {
     /// The nodes that had the outcome already, and those that did not answer.
-    have: NodeSet,
+    had_it: NodeSet,
     silent: NodeSet,
     /// The node that was asked last, and when.
     asked: Option<(NodeIndex, UnixMillis)>,
@@ -39,14 +39,14 @@ pub(crate) struct OutcomeTransfer {
     /// The place of the first outcome that has not been offered; `None` when all have.
     cursor: Option<u64>,
     /// About how many outcomes lie ahead of the cursor.
-    ahead: usize,
+    remaining: usize,
     offers: BTreeMap<JobId, Offer>,
 }
 
 impl Replicator {
     pub(super) fn begin_outcome_transfer(&mut self, store: &mut Store) {
         self.outcome_transfer =
-            OutcomeTransfer { cursor: Some(0), ahead: store.outcomes.len(), offers: BTreeMap::new() };
+            OutcomeTransfer { cursor: Some(0), remaining: store.outcomes.len(), offers: BTreeMap::new() };
     }
 
     /// How many outcomes a leaving node still has to hand over. None if no member could ever take them.
@@ -56,7 +56,7 @@ impl Replicator {
         }
         let transfer = &self.outcome_transfer;
         transfer.offers.len()
-            + transfer.cursor.map_or(0, |_| transfer.ahead.max(1).min(local.store.outcomes.len()))
+            + transfer.cursor.map_or(0, |_| transfer.remaining.max(1).min(local.store.outcomes.len()))
     }
 
     /// This node has recorded an outcome while it is leaving.
@@ -67,8 +67,8 @@ impl Replicator {
 
     /// Offers the next outcomes, and repeats offers that were not answered.
     pub(super) fn hand_over_outcomes(&mut self, local: &mut Local, out: &mut Effects) {
-        let takers = drain::takers(local).intersection(local.nodes.members_with(Features::EXTENSIONS));
-        if takers.is_empty() {
+        let targets = drain::target_nodes(local).intersection(local.nodes.members_with(Features::EXTENSIONS));
+        if targets.is_empty() {
             return;
         }
         self.fill_outcome_window(&mut local.store);
@@ -82,7 +82,7 @@ impl Replicator {
                 Some((node, _)) => offer.silent.insert(node),
                 None => {}
             }
-            let lacking = takers.without(offer.have);
+            let lacking = targets.without(offer.had_it);
             if offer.silent.contains_all(lacking) {
                 offer.silent = NodeSet::EMPTY;
             }
@@ -106,14 +106,14 @@ impl Replicator {
         };
         let mut bytes: usize = transfer.offers.values().map(|offer| offer.bytes).sum();
         transfer.cursor = None;
-        for (place, id, outcome) in store.outcomes.from(cursor) {
+        for (position, id, outcome) in store.outcomes.from(cursor) {
             if transfer.offers.len() >= MAX_OPEN_OFFERS || bytes >= drain::window_bytes(store) {
-                transfer.cursor = Some(place);
+                transfer.cursor = Some(position);
                 break;
             }
             bytes += outcome.bytes();
             transfer.offers.entry(id).or_default().bytes = outcome.bytes();
-            transfer.ahead = transfer.ahead.saturating_sub(1);
+            transfer.remaining = transfer.remaining.saturating_sub(1);
         }
     }
 
@@ -123,7 +123,7 @@ impl Replicator {
         if is_new {
             offers.remove(&id);
         } else if let Some(offer) = offers.get_mut(&id) {
-            offer.have.insert(sender);
+            offer.had_it.insert(sender);
             offer.asked = None;
         }
     }

@@ -10,14 +10,14 @@ use crate::types::{KeyMark, NodeSet, UnixMillis};
 
 /// A job that waits for its copies, mostly with a client that waits for them too.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Waiting {
-    pub(crate) then: Then,
+pub(crate) struct ReplicaWait {
+    pub(crate) requester: Requester,
     pub(crate) deadline: UnixMillis,
     /// So many copies are enough if there are no more nodes, or if the others do not answer until `settles_at`.
-    pub(crate) fewest: u32,
-    pub(crate) settles_at: UnixMillis,
+    pub(crate) min_replicas: u32,
+    pub(crate) min_suffices_at: UnixMillis,
     /// The nodes that have said that they have no room, and are not waited for.
-    pub(crate) full: NodeSet,
+    pub(crate) refused_by: NodeSet,
     /// Whether the job counts against the length limit of its queue meanwhile.
     pub(crate) reserves_capacity: bool,
 }
@@ -25,7 +25,7 @@ pub(crate) struct Waiting {
 /// All jobs that wait for copies, and their clients.
 #[derive(Debug, Default)]
 pub(crate) struct Pending {
-    by_job: SlotMap<Waiting>,
+    by_job: SlotMap<ReplicaWait>,
     /// The room that these jobs have reserved in queues.
     reserved: BTreeMap<QueueId, Usage>,
 }
@@ -41,14 +41,14 @@ impl Pending {
     }
 
     /// What is known of a job that waits for copies.
-    pub(crate) fn of(&self, job: JobIndex) -> Waiting {
-        *self.by_job.get(job).expect("the job waits for copies")
+    pub(crate) fn of(&self, job: JobIndex) -> ReplicaWait {
+        *self.by_job.get(job).expect("the job waits for replicas")
     }
 
     /// The batch of a job that waits for copies together with others.
     pub(super) fn batch_of(&self, job: JobIndex) -> Option<u64> {
-        match self.by_job.get(job)?.then {
-            Then::Batch(batch) => Some(batch),
+        match self.by_job.get(job)?.requester {
+            Requester::Batch(batch) => Some(batch),
             _ => None,
         }
     }
@@ -59,8 +59,8 @@ impl Pending {
     }
 
     /// A job waits, from now on or on other terms.
-    pub(crate) fn insert(&mut self, index: JobIndex, job: &Job, waiting: Waiting) {
-        if self.by_job.insert(index, waiting).is_none() && waiting.reserves_capacity {
+    pub(crate) fn insert(&mut self, index: JobIndex, job: &Job, wait: ReplicaWait) {
+        if self.by_job.insert(index, wait).is_none() && wait.reserves_capacity {
             self.reserved.entry(job.queue).or_default().add(job);
         }
     }
@@ -70,9 +70,9 @@ impl Pending {
         self.reserved.get(&queue).copied().unwrap_or_default()
     }
 
-    pub(crate) fn remove(&mut self, index: JobIndex, job: &Job) -> Then {
-        let Some(waiting) = self.by_job.remove(index) else { return Then::Nothing };
-        if waiting.reserves_capacity
+    pub(crate) fn remove(&mut self, index: JobIndex, job: &Job) -> Requester {
+        let Some(wait) = self.by_job.remove(index) else { return Requester::Nobody };
+        if wait.reserves_capacity
             && let Some(usage) = self.reserved.get_mut(&job.queue)
         {
             usage.remove(job);
@@ -80,20 +80,20 @@ impl Pending {
                 self.reserved.remove(&job.queue);
             }
         }
-        waiting.then
+        wait.requester
     }
 }
 
 /// Who hears that the job exists, or that it does not.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Then {
+pub(crate) enum Requester {
     /// A client, whose reply this is.
-    Reply(ClientId),
+    Client(ClientId),
     /// Nobody: whoever wanted the job has been told that it exists.
-    Nothing,
+    Nobody,
 
     /// Those who look for the job with this key.
-    HasKey(KeyMark),
+    KeyLookup(KeyMark),
     /// The jobs that were added together with it, in the batch with this number.
     Batch(u64),
 }

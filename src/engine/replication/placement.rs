@@ -14,15 +14,15 @@ use crate::types::extras::{KEY, KEY_MARK_LEN};
 /// So many of the nodes for copies of a job that needs able ones. Of a job with a key those that are nearest to it.
 pub(super) fn choose_holders(local: &mut Local, index: JobIndex, nodes: NodeSet, wanted: u32) -> NodeSet {
     let job = &local.store.jobs[index];
-    let able = nodes.intersection(local.nodes.holders_of_keys());
-    let Some(key) = local.store.jobs.extras(job).get(KEY) else { return choose(local, able, wanted) };
+    let capable = nodes.intersection(local.nodes.holders_of_keys());
+    let Some(key) = local.store.jobs.extras(job).get(KEY) else { return choose(local, capable, wanted) };
     let rendezvous_key =
         RendezvousKey::within_queue(local.store.queues.name(job.queue), &key[KEY_MARK_LEN.min(key.len())..]);
-    local.nodes.top_ranked(rendezvous_key, able, wanted as usize)
+    local.nodes.top_ranked(rendezvous_key, capable, wanted as usize)
 }
 
 /// Whether only nodes can hold the job that know what its key is for, or what else it has.
-pub(super) fn needs_able_holders(store: &Store, index: JobIndex) -> bool {
+pub(super) fn needs_capable_holders(store: &Store, index: JobIndex) -> bool {
     let job = &store.jobs[index];
     job.has_extras()
         && (store.jobs.extras(job).get(KEY).is_some()
@@ -63,14 +63,14 @@ pub(super) fn prefer_healthy(local: &mut Local, nodes: NodeSet, wanted: u32, nee
 pub(crate) fn choose(local: &mut Local, mut nodes: NodeSet, wanted: u32) -> NodeSet {
     while nodes.len() > wanted {
         let nth = local.rt.rng.next_u64() % u64::from(nodes.len());
-        let out = nodes.iter().nth(nth as usize).expect("it is below their number");
-        nodes.remove(out);
+        let dropped = nodes.iter().nth(nth as usize).expect("it is below their number");
+        nodes.remove(dropped);
     }
     nodes
 }
 
 /// So many of the nodes, for copies of a job that this node has. If it has them on its disk, nodes with a disk come first.
-pub(super) fn choose_like_this_node(local: &mut Local, nodes: NodeSet, wanted: u32) -> NodeSet {
+pub(super) fn choose_preferring_disks(local: &mut Local, nodes: NodeSet, wanted: u32) -> NodeSet {
     if !local.store.journal.has_file() || nodes.len() <= wanted {
         return choose(local, nodes, wanted);
     }

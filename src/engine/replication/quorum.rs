@@ -40,8 +40,8 @@ pub(crate) fn note_timeouts(local: &mut Local, answered: NodeSet, asked_at: Unix
     }
 }
 
-pub(crate) fn send_group_message(local: &mut Local, nodes: NodeSet, word: &GroupWord, out: &mut Effects) {
+pub(crate) fn send_group_message(local: &mut Local, nodes: NodeSet, message: &GroupWord, out: &mut Effects) {
     for node in nodes.iter() {
-        local.nodes.send(node, Outgoing::Other(Box::new(Message::Group(Box::new(word.clone())))), out);
+        local.nodes.send(node, Outgoing::Other(Box::new(Message::Group(Box::new(message.clone())))), out);
     }
 }

@@ -24,12 +24,12 @@ pub(crate) struct Recovery {
     ask_until: Option<UnixMillis>,
     /// Nodes that have asked. When the next link to one of them comes up it is told once more: what was said on the one before
     /// may not have reached it, which was just started.
-    asked: NodeSet,
+    requesters: NodeSet,
 }
 
 impl Recovery {
     pub(crate) fn forget_node(&mut self, node: NodeIndex) {
-        self.asked.remove(node);
+        self.requesters.remove(node);
     }
 }
 
@@ -43,10 +43,10 @@ impl Replicator {
     }
 
     /// A link to a node has been answered for the first time: asks it, and tells it what it has asked.
-    pub(super) fn link_can_be_used(&mut self, local: &mut Local, node: NodeIndex, out: &mut Effects) {
-        if self.recovery.asked.contains(node) {
-            self.recovery.asked.remove(node);
-            self.peer_has_lost(&mut local.store, node);
+    pub(super) fn on_link_answered(&mut self, local: &mut Local, node: NodeIndex, out: &mut Effects) {
+        if self.recovery.requesters.contains(node) {
+            self.recovery.requesters.remove(node);
+            self.peer_has_lost_records(&mut local.store, node);
         }
         self.ask_about_losses(local, node, out);
     }
@@ -63,7 +63,7 @@ impl Replicator {
     /// LOSTJOBS: a node has lost records, or what it has said about some.
     pub(crate) fn lost_jobs(&mut self, local: &mut Local, sender: NodeIndex) {
         tracing::info!(node = %local.nodes.id(sender), "a node has lost records or messages, and is told of its jobs");
-        self.recovery.asked.insert(sender);
-        self.peer_has_lost(&mut local.store, sender);
+        self.recovery.requesters.insert(sender);
+        self.peer_has_lost_records(&mut local.store, sender);
     }
 }

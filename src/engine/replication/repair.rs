@@ -35,14 +35,14 @@ const CONFIRMATION_TIMEOUT: Millis = Millis(2000);
 #[derive(Debug, Default)]
 pub(crate) struct Repairs {
     due: BinaryHeap<Reverse<(UnixMillis, JobIndex)>>,
-    rests_until: UnixMillis,
+    paused_until: UnixMillis,
     /// The large jobs whose replicas are on their way, and the sum of their bytes.
-    unconfirmed: Vec<Sent>,
+    unconfirmed: Vec<UnconfirmedJob>,
     unconfirmed_bytes: u64,
 }
 
 #[derive(Debug)]
-struct Sent {
+struct UnconfirmedJob {
     id: JobId,
     bytes: u64,
     at: UnixMillis,
@@ -50,7 +50,7 @@ struct Sent {
 
 impl Repairs {
     pub(super) fn next_deadline(&self) -> Option<UnixMillis> {
-        self.due.peek().map(|Reverse((at, _))| self.rests_until.max(*at))
+        self.due.peek().map(|Reverse((at, _))| self.paused_until.max(*at))
     }
 
     /// Whether the replicas on their way fill the transfer window. They are in memory until a link has sent them.
@@ -77,12 +77,12 @@ impl Repairs {
             job.body().len() + store.jobs.extras(job).bytes().len() + store.queues.name(job.queue).len();
         if len >= LARGE_BODY {
             let bytes = len as u64 * u64::from(job.holders().len().saturating_sub(1));
-            self.unconfirmed.push(Sent { id: job.id, bytes, at: store.now });
+            self.unconfirmed.push(UnconfirmedJob { id: job.id, bytes, at: store.now });
             self.unconfirmed_bytes += bytes;
         }
     }
 
-    fn list(&mut self, local: &mut Local, index: JobIndex, delay: Millis) {
+    fn schedule(&mut self, local: &mut Local, index: JobIndex, delay: Millis) {
         local.store.jobs.marks(index).set_todo(Todo::Repair, true);
         self.due.push(Reverse((local.store.now + delay, index)));
         local.store.agenda.work_by(local.store.now + delay);
@@ -90,7 +90,7 @@ impl Repairs {
 }
 
 /// How many live replicas a job lacks, if this node has to make them and some node could take one.
-fn missing(local: &Local, job: &Job) -> Option<u32> {
+fn missing_replicas(local: &Local, job: &Job) -> Option<u32> {
     if matches!(job.phase, Phase::Ended | Phase::Replicating) || job.is_at_most_once() {
         return None;
     }
@@ -106,13 +106,13 @@ fn missing(local: &Local, job: &Job) -> Option<u32> {
 /// The holders or the owner of a job have changed: lists it if need be.
 #[inline]
 pub(crate) fn check_replicas(local: &mut Local, index: JobIndex) {
-    if missing(local, &local.store.jobs[index]).is_some() {
+    if missing_replicas(local, &local.store.jobs[index]).is_some() {
         local.store.emit(Event::ReplicasWanted(local.store.jobs[index].id));
     }
 }
 
 pub(super) fn needs_repair(local: &Local, job: &Job) -> bool {
-    missing(local, job).is_some()
+    missing_replicas(local, job).is_some()
 }
 
 impl Replicator {
@@ -126,7 +126,7 @@ impl Replicator {
         let mut job = local.store.jobs.marks(index);
         if !job.set_todo(Todo::Repair, true) || job.flags.tries() > 0 {
             job.flags_mut().set_tries(0);
-            self.repairs.list(local, index, FIRST_ATTEMPT_DELAY);
+            self.repairs.schedule(local, index, FIRST_ATTEMPT_DELAY);
         }
     }
 
@@ -134,20 +134,18 @@ impl Replicator {
     pub(crate) fn verify_replicas_later(&mut self, local: &mut Local, index: JobIndex) {
         // Those that were asked have had their chance by then.
         local.store.jobs.marks(index).flags_mut().set_tries(1);
-        self.repairs.list(local, index, VERIFY_AFTER);
+        self.repairs.schedule(local, index, VERIFY_AFTER);
     }
 
     pub(super) fn continue_repairs(&mut self, local: &mut Local, out: &mut Effects) {
-        let (now, mut copied) = (local.store.now, 0);
+        let (now, mut sent) = (local.store.now, 0);
         for _ in 0..CHECKS_PER_STEP {
             if self.repairs.next_deadline().is_none_or(|at| at > now) {
                 break;
             }
-            if copied == JOBS_PER_BATCH
-                || local.spiller.are_reads_behind
-                || self.repairs.is_window_full(local)
+            if sent == JOBS_PER_BATCH || local.spiller.are_reads_behind || self.repairs.is_window_full(local)
             {
-                self.repairs.rests_until = now + BATCH_INTERVAL;
+                self.repairs.paused_until = now + BATCH_INTERVAL;
                 break;
             }
             let Reverse((_, index)) = self.repairs.due.pop().expect("it is due");
@@ -156,27 +154,27 @@ impl Replicator {
                 && local.store.jobs.marks(index).set_todo(Todo::Repair, false)
             {
                 self.shortage_scan.request_if_short(local, index);
-                copied += usize::from(self.repair(local, index, out));
+                sent += usize::from(self.repair(local, index, out));
             }
         }
         if self.repairs.due.is_empty() {
-            self.repairs = Repairs { rests_until: self.repairs.rests_until, ..Repairs::default() };
+            self.repairs = Repairs { paused_until: self.repairs.paused_until, ..Repairs::default() };
         }
     }
 
     /// True if replicas were sent.
     fn repair(&mut self, local: &mut Local, index: JobIndex, out: &mut Effects) -> bool {
         let (job, now) = (&local.store.jobs[index], local.store.now);
-        let Some(missing) = missing(local, job) else { return false };
+        let Some(missing) = missing_replicas(local, job) else { return false };
         let tries = job.flags.tries();
         if tries == 1 && job.is_leased(now) && now.since(job.ctime.millis()).0 < 2 * VERIFY_AFTER.0 {
             // It will probably be acknowledged before copies are worth their bytes.
-            self.repairs.list(local, index, VERIFY_AFTER);
+            self.repairs.schedule(local, index, VERIFY_AFTER);
             return false;
         }
         if local.nodes.lagging().contains_all(local.nodes.reachable().without(job.replicas().confirmed())) {
             // The replicas would only pile up in the buffer of a link.
-            self.repairs.list(local, index, RETRY_BACKOFF.delay(0u8));
+            self.repairs.schedule(local, index, RETRY_BACKOFF.delay(0u8));
             return false;
         }
         // The holders without a replica are asked first, so that a job gains no more holders than it needs.
@@ -185,7 +183,7 @@ impl Replicator {
         local.store.jobs.marks(index).flags_mut().set_tries(tries + 1);
         replica_sender::add_replicas(local, index, others, out);
         self.repairs.note_sent(&local.store, index);
-        self.repairs.list(local, index, RETRY_BACKOFF.delay(tries));
+        self.repairs.schedule(local, index, RETRY_BACKOFF.delay(tries));
         true
     }
 }

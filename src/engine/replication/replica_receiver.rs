@@ -37,10 +37,10 @@ impl Replicator {
             || is_requested(local, sender, &image)
             || needs_no_capacity(local, &image);
         if !is_taken || (confirm == Confirm::OnDisk && !local.store.journal.has_file()) {
-            return spare_producer(local, sender, &image);
+            return report_refusal(local, sender, &image);
         }
-        if batch_parts::part_of(&image.extras).is_some() {
-            self.take_part(local, sender, &image, confirm, out);
+        if batch_parts::batch_of_part(&image.extras).is_some() {
+            self.collect_part(local, sender, &image, confirm, out);
         } else {
             self.take_replica(local, sender, image, name, confirm, out);
         }
@@ -71,7 +71,7 @@ impl Replicator {
             None => {
                 let others = local.rows_of(&image.nodes);
                 let index = self.keep_replica(local, sender, image, name, others);
-                self.recall_takers(local, index);
+                self.add_earlier_receivers(local, index);
                 if !id.is_from(&local.nodes.id(sender)) || local.store.jobs[index].owner() != Some(sender) {
                     announce_new_replica(local, sender, index, out);
                 } else if is_offer {
@@ -191,7 +191,7 @@ impl Replicator {
             None => {
                 let others = local.rows_of(&image.nodes).union(NodeSet::only(sender));
                 let index = self.keep_replica(local, sender, image, name, others);
-                self.recall_takers(local, index);
+                self.add_earlier_receivers(local, index);
                 index
             }
             Some(index) => {
@@ -264,7 +264,7 @@ fn needs_no_capacity(local: &Local, image: &JobImage<'_>) -> bool {
 
 /// A node that refuses a new job says that it lacks it. The producer would otherwise wait, and its node take this one for slow.
 #[cold]
-pub(super) fn spare_producer(local: &mut Local, sender: NodeIndex, image: &JobImage<'_>) {
+pub(super) fn report_refusal(local: &mut Local, sender: NodeIndex, image: &JobImage<'_>) {
     if image.state == JobState::WaitReplication as u8
         && local.nodes.current().contains(sender)
         && local.store.jobs.find(&image.id).is_none()
@@ -277,7 +277,7 @@ pub(super) fn spare_producer(local: &mut Local, sender: NodeIndex, image: &JobIm
 #[inline]
 pub(super) fn accepts_replicas(local: &Local, image: &JobImage<'_>, name: Option<QueueId>) -> bool {
     // A dead letter takes the place of its job, and so needs no more memory.
-    let takes_letter = || {
+    let takes_dead_letter = || {
         image.extras.get(DEAD_LETTER).is_some()
             && local.store.memory_level() <= MemoryLevel::High
             && !local.store.disk.fails
@@ -285,7 +285,7 @@ pub(super) fn accepts_replicas(local: &Local, image: &JobImage<'_>, name: Option
     };
     // A pause keeps new jobs out. It must not hold up repair, a drain, a hand-off or a status check.
     let is_new = || image.state == JobState::WaitReplication as u8 && !is_derived(&image.extras);
-    (has_capacity_for_replicas(&local.store) || takes_letter())
+    (has_capacity_for_replicas(&local.store) || takes_dead_letter())
         && !local.nodes.is_leaving()
         && image.expires_at > local.store.now
         && !(local.store.queues.policy_by_name(name, &image.queue).pause.input && is_new())

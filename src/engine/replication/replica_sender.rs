@@ -1,6 +1,6 @@
 //! Sends the replicas of a job: REPLJOB and SYNCJOB, to its new holders and to those that have not confirmed.
 
-use super::images::{image_naming, image_of, needs_report, takers_of};
+use super::images::{image_of, image_with_reference, needs_report, possible_receivers};
 use super::placement::{self, DISK_FEATURES};
 use super::{batch_parts, body_reference, legacy, offers};
 use crate::engine::api::{Effects, Hold, Outgoing, Replication};
@@ -18,7 +18,7 @@ pub(super) enum Resend {
     /// Also those who have not confirmed.
     Unconfirmed,
     /// As before, but nobody is new who speaks only RC1's dialect.
-    ToExtended,
+    UnconfirmedAddingNoRc1,
 }
 
 /// Copies that are missing, of a job that exists.
@@ -38,19 +38,23 @@ pub(super) fn add_replicas(local: &mut Local, index: JobIndex, missing: u32, out
 
 /// The same, and all other holders must confirm their copies again.
 pub(super) fn verify_and_add_replicas(local: &mut Local, index: JobIndex, missing: u32, out: &mut Effects) {
-    let doubted = local.store.jobs.reset_confirmations(index);
+    let confirmed_before = local.store.jobs.reset_confirmations(index);
     send_replicas(
         local,
         index,
         Demand { wanted: missing, needed: missing },
         resend_of_existing(local, index),
-        doubted,
+        confirmed_before,
         out,
     );
 }
 
 fn resend_of_existing(local: &Local, index: JobIndex) -> Resend {
-    if legacy::rc1_holders(local, index).is_empty() { Resend::Unconfirmed } else { Resend::ToExtended }
+    if legacy::rc1_holders(local, index).is_empty() {
+        Resend::Unconfirmed
+    } else {
+        Resend::UnconfirmedAddingNoRc1
+    }
 }
 
 /// Sends a job that exists to the holders that have not confirmed it.
@@ -60,7 +64,7 @@ pub(crate) fn send_to_unconfirmed(local: &mut Local, index: JobIndex, out: &mut 
 
 /// A holder could not use its copy.
 pub(super) fn resend_replica(local: &mut Local, index: JobIndex, node: NodeIndex, out: &mut Effects) {
-    let round = Round { is_first: false, has_late_holder: false, doubted: NodeSet::EMPTY };
+    let round = Round { is_first: false, has_late_holder: false, confirmed_before: NodeSet::EMPTY };
     send_to(local, index, NodeSet::only(node), round, out);
 }
 
@@ -78,35 +82,35 @@ pub(super) fn send_replicas(
     index: JobIndex,
     Demand { wanted, needed }: Demand,
     resend: Resend,
-    doubted: NodeSet,
+    confirmed_before: NodeSet,
     out: &mut Effects,
 ) {
     let replication = replication_of(&local.store, index);
     let candidates = placement::candidates(local, replication);
     let candidates = match resend {
-        Resend::ToExtended => candidates.intersection(local.nodes.extended()),
+        Resend::UnconfirmedAddingNoRc1 => candidates.intersection(local.nodes.extended()),
         Resend::Unconfirmed | Resend::No => candidates,
     };
     let unasked = candidates.without(local.store.jobs[index].holders());
-    let free = placement::prefer_healthy(local, unasked, wanted, needed);
-    let offered_to = offers::notified_by_replica(local, index).intersection(free);
+    let eligible = placement::prefer_healthy(local, unasked, wanted, needed);
+    let offered_to = offers::notified_by_replica(local, index).intersection(eligible);
     let chosen = match offered_to.is_empty() || wanted == 0 {
         _ if let Some(holders) = batch_parts::holders_of_first(&local.store, index) => {
             holders.intersection(unasked)
         }
-        true if placement::needs_able_holders(&local.store, index) => {
-            placement::choose_holders(local, index, free, wanted)
+        true if placement::needs_capable_holders(&local.store, index) => {
+            placement::choose_holders(local, index, eligible, wanted)
         }
-        true if resend != Resend::No => placement::choose_like_this_node(local, free, wanted),
-        true => placement::choose(local, free, wanted),
-        false => offered_to.union(placement::choose(local, free.without(offered_to), wanted - 1)),
+        true if resend != Resend::No => placement::choose_preferring_disks(local, eligible, wanted),
+        true => placement::choose(local, eligible, wanted),
+        false => offered_to.union(placement::choose(local, eligible.without(offered_to), wanted - 1)),
     };
     local.store.add_holders(index, chosen);
     let job = &local.store.jobs[index];
     let silent = job.holders().without(job.replicas().confirmed());
     let receivers = match (chosen.is_empty(), resend) {
         (false, _) => job.holders(),
-        (true, Resend::Unconfirmed | Resend::ToExtended) => silent,
+        (true, Resend::Unconfirmed | Resend::UnconfirmedAddingNoRc1) => silent,
         (true, Resend::No) => return,
     };
     let is_first = resend == Resend::No;
@@ -115,7 +119,7 @@ pub(super) fn send_replicas(
     if has_late_holder {
         local.store.journal.hold_replies(Hold::Policy);
     }
-    send_to(local, index, receivers, Round { is_first, has_late_holder, doubted }, out);
+    send_to(local, index, receivers, Round { is_first, has_late_holder, confirmed_before }, out);
 }
 
 /// One sending of a job's copies.
@@ -126,7 +130,7 @@ struct Round {
     /// The copies name a new holder, which this node must have logged before they leave.
     has_late_holder: bool,
     /// The holders that had confirmed their copies before this round.
-    doubted: NodeSet,
+    confirmed_before: NodeSet,
 }
 
 #[inline(always)]
@@ -136,7 +140,7 @@ fn send_to(local: &mut Local, index: JobIndex, receivers: NodeSet, round: Round,
         (local.store.jobs[index].replicas().confirmed(), delay_for_replicas(&local.store, index));
     let moves_from_disk = !round.is_first && local.nodes.is_leaving() && local.store.journal.has_file();
     let disks = if moves_from_disk { local.nodes.members_with(DISK_FEATURES) } else { NodeSet::EMPTY };
-    let receivers = receivers.intersection(takers_of(local, index));
+    let receivers = receivers.intersection(possible_receivers(local, index));
     let informed = if needs_report(local, index) {
         receivers.intersection(local.nodes.current())
     } else {
@@ -144,7 +148,7 @@ fn send_to(local: &mut Local, index: JobIndex, receivers: NodeSet, round: Round,
     };
     let may_refer = !round.is_first || local.store.jobs[index].id.may_be_derived();
     for (receivers, with_report) in [(informed, true), (receivers.without(informed), false)] {
-        let mut whole = None;
+        let mut full_image = None;
         for node in receivers.iter() {
             let no_reply = confirmed.contains(node);
             let is_for_disk = match replication {
@@ -155,11 +159,11 @@ fn send_to(local: &mut Local, index: JobIndex, receivers: NodeSet, round: Round,
                 // The copy on the disk of this node goes, and its producer may have been promised one on a disk.
                 _ => disks.contains(node),
             };
-            let has_replica = no_reply || round.doubted.contains(node);
+            let has_replica = no_reply || round.confirmed_before.contains(node);
             let named = may_refer.then(|| body_reference::choose(local, index, node, has_replica)).flatten();
             let image = match named {
-                Some(_) => image_naming(local, index, delay, with_report, named, out),
-                None => *whole.get_or_insert_with(|| image_of(local, index, delay, with_report, out)),
+                Some(_) => image_with_reference(local, index, delay, with_report, named, out),
+                None => *full_image.get_or_insert_with(|| image_of(local, index, delay, with_report, out)),
             };
             let message = if is_for_disk {
                 Outgoing::SyncJob { image, late_holder }
@@ -191,6 +195,6 @@ pub(super) fn delay_for_replicas(store: &Store, index: JobIndex) -> Span32 {
         return Span32::ZERO;
     }
     let is_first = matches!(job.stage(), Stage::Delayed | Stage::Prepared);
-    let beyond = if is_first { Millis(0) } else { job.holder_timeout() };
-    Span32::new(Millis(job.requeue_at().since(store.now).0.saturating_sub(beyond.0)))
+    let retry_time = if is_first { Millis(0) } else { job.holder_timeout() };
+    Span32::new(Millis(job.requeue_at().since(store.now).0.saturating_sub(retry_time.0)))
 }

@@ -6,7 +6,7 @@
 
 use super::ends::collect;
 use super::ownership::{self, transfer};
-use super::pending::{Then, Waiting};
+use super::pending::{ReplicaWait, Requester};
 use super::placement::{self, DISK_FEATURES};
 use super::replica_sender::{Demand, Resend, replication_of, send_replicas};
 use super::{Replicator, create, offers, repair};
@@ -38,7 +38,7 @@ pub(crate) enum Confirm {
     /// Nothing.
     No,
     /// That it keeps it.
-    Kept,
+    Stored,
     /// That it has it on its disk.
     OnDisk,
 }
@@ -49,82 +49,82 @@ impl Replicator {
         &mut self,
         local: &mut Local,
         index: JobIndex,
-        waiting: Waiting,
+        wait: ReplicaWait,
         replication: Replication,
         out: &mut Effects,
     ) {
         if replication == Replication::OnDisk {
             local.store.jobs.marks(index).flags_mut().insert(JobFlags::ON_DISK);
         }
-        self.begin_replication(local, index, waiting, out);
+        self.begin_replication(local, index, wait, out);
     }
 
     /// Finds other nodes for a job that was added without waiting to a node that keeps no copies. The job stays here
     /// until they have confirmed, and for good if nobody takes it: its producer has the ID already.
     pub(super) fn place_elsewhere(&mut self, local: &mut Local, index: JobIndex, out: &mut Effects) {
         let possible = if local.nodes.is_leaving() { local.nodes.members().len().max(1) } else { u32::MAX };
-        let (deadline, fewest) = (
+        let (deadline, min_replicas) = (
             local.store.now + ASYNC_PLACEMENT_TIMEOUT,
             possible.min(local.store.jobs[index].replicate().into()),
         );
-        let waiting = Waiting {
-            then: Then::Nothing,
+        let wait = ReplicaWait {
+            requester: Requester::Nobody,
             deadline,
-            fewest,
-            settles_at: deadline,
-            full: NodeSet::EMPTY,
+            min_replicas,
+            min_suffices_at: deadline,
+            refused_by: NodeSet::EMPTY,
             reserves_capacity: true,
         };
-        self.begin_replication(local, index, waiting, out);
+        self.begin_replication(local, index, wait, out);
     }
 
     pub(super) fn begin_replication(
         &mut self,
         local: &mut Local,
         index: JobIndex,
-        waiting: Waiting,
+        wait: ReplicaWait,
         out: &mut Effects,
     ) {
         local.store.await_replicas(index);
-        self.pending.insert(index, &local.store.jobs[index], waiting);
-        if let Then::Reply(client) = waiting.then {
+        self.pending.insert(index, &local.store.jobs[index], wait);
+        if let Requester::Client(client) = wait.requester {
             local.rt.blocked.insert(client, WaitsFor::Replicas(index));
         }
         if local.store.jobs.lacks_sequence_number(index) {
-            return self.wait_for_sequence_number(local, index, waiting);
+            return self.wait_for_sequence_number(local, index, wait);
         }
         let job = &local.store.jobs[index];
         let wanted = u32::from(job.replicate()).saturating_sub(job.holders().len());
         // The holders of the job from which this one follows are the first to be asked.
         let resend = if job.is_shared() { Resend::Unconfirmed } else { Resend::No };
-        if resend == Resend::No && !placement::needs_able_holders(&local.store, index) {
+        if resend == Resend::No && !placement::needs_capable_holders(&local.store, index) {
             self.offer_by_replica(local, index);
         }
-        let needed = needed_replicas(local, index, waiting, local.store.jobs[index].holders());
+        let needed = needed_replicas(local, index, wait, local.store.jobs[index].holders());
         send_replicas(local, index, Demand { wanted, needed }, resend, NodeSet::EMPTY, out);
         if self.has_enough_replicas(local, index) {
-            self.replicated(local, index, out);
+            self.on_replicated(local, index, out);
         } else {
-            plan_next_try(local, index, waiting);
+            schedule_next_attempt(local, index, wait);
         }
     }
 
     /// The job waits for copies no longer: who is to hear of it.
-    pub(super) fn end_waiting(&mut self, local: &mut Local, index: JobIndex) -> Then {
+    pub(super) fn end_wait(&mut self, local: &mut Local, index: JobIndex) -> Requester {
         offers::settle_offer(&mut local.store, index);
-        let then = self.pending.remove(index, &local.store.jobs[index]);
-        if let Then::Reply(client) = then {
+        let requester = self.pending.remove(index, &local.store.jobs[index]);
+        if let Requester::Client(client) = requester {
             local.rt.blocked.remove(client);
         }
-        then
+        requester
     }
 
     /// Whether a job that waits for copies has as many as its producer asked for, or all that can be made now, if that
     /// is enough for the producer.
     pub(super) fn has_enough_replicas(&self, local: &Local, index: JobIndex) -> bool {
         let job = &local.store.jobs[index];
-        let copies = job.replicas().confirmed().len();
-        if copies >= u32::from(job.replicate()) {
+        let confirmed = job.replicas().confirmed().len();
+        if confirmed >= u32::from(job.replicate()) {
             return true;
         }
         let silent = placement::candidates(local, replication_of(&local.store, index))
@@ -133,10 +133,10 @@ impl Replicator {
         if !silent.is_empty() && job.flags.tries() <= 1 {
             return false;
         }
-        let waiting = self.pending.of(index);
+        let wait = self.pending.of(index);
 
-        copies >= waiting.fewest
-            && (waiting.full.contains_all(silent) || waiting.settles_at <= local.store.now)
+        confirmed >= wait.min_replicas
+            && (wait.refused_by.contains_all(silent) || wait.min_suffices_at <= local.store.now)
     }
 
     /// A node has no room for a job that waits for copies. Only a job that may settle for fewer does without it.
@@ -147,20 +147,20 @@ impl Replicator {
         index: JobIndex,
         out: &mut Effects,
     ) {
-        let waiting = self.pending.of(index);
+        let wait = self.pending.of(index);
         if local.store.jobs.lacks_sequence_number(index) {
             return;
         }
-        if let Then::Batch(number) = waiting.then {
+        if let Requester::Batch(number) = wait.requester {
             self.batch_refused_by(number, sender);
         }
-        let full = waiting.full.union(NodeSet::only(sender));
-        self.pending.insert(index, &local.store.jobs[index], Waiting { full, ..waiting });
+        let refused_by = wait.refused_by.union(NodeSet::only(sender));
+        self.pending.insert(index, &local.store.jobs[index], ReplicaWait { refused_by, ..wait });
         let mut job = local.store.jobs.marks(index);
         let tries = job.flags.tries().max(2);
         job.flags_mut().set_tries(tries);
         if self.has_enough_replicas(local, index) {
-            self.replicated(local, index, out);
+            self.on_replicated(local, index, out);
         }
     }
 
@@ -193,32 +193,32 @@ impl Replicator {
         if local.store.jobs[index].requeue_at() > local.store.now {
             return;
         }
-        let waiting = self.pending.of(index);
+        let wait = self.pending.of(index);
         if local.store.jobs.lacks_sequence_number(index) {
-            return self.continue_waiting_for_sequence_number(local, index, waiting, out);
+            return self.continue_waiting_for_sequence_number(local, index, wait, out);
         }
-        if let Then::Batch(batch) = waiting.then {
-            self.hurry_batch(local, batch);
+        if let Requester::Batch(batch) = wait.requester {
+            self.retry_batch_now(local, batch);
         }
-        keep_after_all(local, index, waiting, out);
-        note_slow_holders(local, index, waiting);
+        keep_replica_if_stuck(local, index, wait, out);
+        note_slow_holders(local, index, wait);
 
-        let is_late = waiting.deadline <= local.store.now;
-        let is_enough = waiting.then == Then::Nothing
-            || local.store.jobs[index].replicas().confirmed().len() >= waiting.fewest;
+        let is_late = wait.deadline <= local.store.now;
+        let is_enough = wait.requester == Requester::Nobody
+            || local.store.jobs[index].replicas().confirmed().len() >= wait.min_replicas;
         if is_late && is_enough || self.has_enough_replicas(local, index) {
-            return self.replicated(local, index, out);
+            return self.on_replicated(local, index, out);
         }
-        if is_late && let Then::HasKey(key) = waiting.then {
+        if is_late && let Requester::KeyLookup(key) = wait.requester {
             local.store.emit(Event::KeyedJobLate { key, job: local.store.jobs[index].id });
-            return self.replicated(local, index, out);
+            return self.on_replicated(local, index, out);
         }
         if is_late {
             return self.fail_replication(local, index, Refusal::NotReplicated, out);
         }
         let missing = u32::from(local.store.jobs[index].replicate())
             .saturating_sub(local.store.jobs[index].holders().len());
-        let needed = needed_replicas(local, index, waiting, local.store.jobs[index].replicas().confirmed());
+        let needed = needed_replicas(local, index, wait, local.store.jobs[index].replicas().confirmed());
         send_replicas(
             local,
             index,
@@ -227,7 +227,7 @@ impl Replicator {
             NodeSet::EMPTY,
             out,
         );
-        plan_next_try(local, index, waiting);
+        schedule_next_attempt(local, index, wait);
     }
 
     /// The job will not come into being: its client is told, and those who may have a copy.
@@ -238,14 +238,14 @@ impl Replicator {
         why: Refusal,
         out: &mut Effects,
     ) {
-        let then = self.end_waiting(local, index);
-        self.not_created(local, then, why, out);
+        let requester = self.end_wait(local, index);
+        self.notify_not_created(local, requester, why, out);
         collect::delete_everywhere(local, index, out);
     }
 
     /// The client that waits for copies has gone: nobody learns the job's ID.
     pub(crate) fn abandon(&mut self, local: &mut Local, index: JobIndex, out: &mut Effects) {
-        self.end_waiting(local, index);
+        self.end_wait(local, index);
         collect::delete_everywhere(local, index, out);
     }
 
@@ -265,7 +265,7 @@ impl Replicator {
         local.store.confirm_replicas(index, NodeSet::only(sender));
         if phase == Phase::Replicating {
             if self.has_enough_replicas(local, index) {
-                self.replicated(local, index, out);
+                self.on_replicated(local, index, out);
             }
         } else if transfer::awaits_reservation(&local.store, index) {
             transfer::hand_over(local, index, sender, out);
@@ -276,20 +276,20 @@ impl Replicator {
 
     /// There are as many copies as were asked for: the job exists from now on. It may be gone afterwards, if this
     /// node keeps none.
-    pub(crate) fn replicated(&mut self, local: &mut Local, index: JobIndex, out: &mut Effects) {
+    pub(crate) fn on_replicated(&mut self, local: &mut Local, index: JobIndex, out: &mut Effects) {
         if replication_of(&local.store, index) == Replication::OnDisk {
             if !local.store.journal.has_file() {
                 return self.fail_replication(local, index, Refusal::NoFile, out);
             }
             local.store.journal.hold_replies(Hold::Disk);
         }
-        let then = self.end_waiting(local, index);
-        if let Then::Batch(batch) = then {
+        let requester = self.end_wait(local, index);
+        if let Requester::Batch(batch) = requester {
             return self.on_part_replicated(local, batch, index, out);
         }
         let id = local.store.jobs[index].id;
         self.finish_replication(local, index, out);
-        create::created(local, then, id, out);
+        create::notify_created(local, requester, id, out);
     }
 
     /// The job can be delivered: here, or, if this node keeps no copy, elsewhere.
@@ -297,7 +297,7 @@ impl Replicator {
     pub(super) fn finish_replication(&mut self, local: &mut Local, index: JobIndex, out: &mut Effects) {
         let keeps = local.store.jobs[index].holders().contains(NodeIndex::MYSELF);
         if !keeps {
-            if self.hand_on_new(local, index, out) {
+            if self.transfer_new_job(local, index, out) {
                 return;
             }
             // If nobody can take it, it is better here than nowhere.
@@ -322,7 +322,7 @@ impl Replicator {
                 learn_holders(local, index, nodes, out);
                 repair::check_replicas(local, index);
             }
-            None => ownership::disown(local, sender, id, out),
+            None => ownership::report_no_replica(local, sender, id, out),
         }
     }
 }
@@ -341,20 +341,21 @@ fn answer_late_holder(local: &mut Local, holder: NodeIndex, id: JobId, out: &mut
         Outgoing::Other(Box::new(Message::Holders { job: id, nodes: nodes.into() })),
         out,
     );
-    ownership::disown(local, holder, id, out);
+    ownership::report_no_replica(local, holder, id, out);
 }
 
 /// What is known of a job made from this draft while it waits for its replicas.
 #[inline(always)]
-pub(super) fn wait_terms(store: &Store, then: Then, draft: &Draft) -> Waiting {
-    let settles_at = store.now + REPLICA_TIMEOUT;
-    let (deadline, fewest) = (replication_deadline(store, draft.timeout), u32::from(draft.replicate_min));
-    Waiting {
-        then,
+pub(super) fn new_wait(store: &Store, requester: Requester, draft: &Draft) -> ReplicaWait {
+    let min_suffices_at = store.now + REPLICA_TIMEOUT;
+    let (deadline, min_replicas) =
+        (replication_deadline(store, draft.timeout), u32::from(draft.replicate_min));
+    ReplicaWait {
+        requester,
         deadline,
-        fewest,
-        settles_at,
-        full: NodeSet::EMPTY,
+        min_replicas,
+        min_suffices_at,
+        refused_by: NodeSet::EMPTY,
         reserves_capacity: draft.reserves_capacity,
     }
 }
@@ -366,10 +367,10 @@ pub(crate) fn replication_deadline(store: &Store, timeout: Millis) -> UnixMillis
 
 /// How many replicas a job needs beside those at these nodes before its producer can be answered.
 #[inline]
-fn needed_replicas(local: &Local, index: JobIndex, waiting: Waiting, counted: NodeSet) -> u32 {
+fn needed_replicas(local: &Local, index: JobIndex, wait: ReplicaWait, counted: NodeSet) -> u32 {
     let job = &local.store.jobs[index];
-    let fewest = if job.waits_for_disks() { job.replicate().into() } else { waiting.fewest };
-    fewest.saturating_sub(counted.len())
+    let min_replicas = if job.waits_for_disks() { job.replicate().into() } else { wait.min_replicas };
+    min_replicas.saturating_sub(counted.len())
 }
 
 /// The nodes that a job does not wait for if it may do with fewer replicas. A job with SYNC waits for all.
@@ -383,39 +384,39 @@ fn not_awaited(local: &Local, index: JobIndex) -> NodeSet {
 }
 
 /// Tells the cluster which holders have let a job wait in vain, so that the next jobs do not wait for them.
-fn note_slow_holders(local: &mut Local, index: JobIndex, waiting: Waiting) {
+fn note_slow_holders(local: &mut Local, index: JobIndex, wait: ReplicaWait) {
     /// After fewer attempts the job has spent its time on something else, such as its place in its group.
     const MIN_ATTEMPTS: u8 = 4;
     let (job, now) = (&local.store.jobs[index], local.store.now);
-    let is_over = waiting.settles_at.min(waiting.deadline) <= now;
-    if is_over && job.flags.tries() >= MIN_ATTEMPTS && !job.waits_for_disks() {
-        let slow = job.holders().without(job.replicas().confirmed()).without(waiting.full);
-        local.nodes.note_unconfirmed(slow, waiting.settles_at - REPLICA_TIMEOUT, now);
+    let has_timed_out = wait.min_suffices_at.min(wait.deadline) <= now;
+    if has_timed_out && job.flags.tries() >= MIN_ATTEMPTS && !job.waits_for_disks() {
+        let slow = job.holders().without(job.replicas().confirmed()).without(wait.refused_by);
+        local.nodes.note_unconfirmed(slow, wait.min_suffices_at - REPLICA_TIMEOUT, now);
     }
 }
 
-pub(super) fn plan_next_try(local: &mut Local, index: JobIndex, waiting: Waiting) {
+pub(super) fn schedule_next_attempt(local: &mut Local, index: JobIndex, wait: ReplicaWait) {
     let candidates = placement::candidates(local, replication_of(&local.store, index));
     let mut job = local.store.jobs.marks(index);
     let tries = job.flags.tries();
     job.flags_mut().set_tries(tries + 1);
     let candidates = candidates.without(job.holders());
-    let pause = if candidates.is_empty() {
+    let delay = if candidates.is_empty() {
         ExpBackoff::new(ATTEMPT_INTERVAL, MAX_ATTEMPT_INTERVAL).delay(tries)
     } else {
         ATTEMPT_INTERVAL
     };
-    let settles_at = Some(waiting.settles_at).filter(|at| *at > local.store.now);
-    let at = (local.store.now + pause).min(waiting.deadline).min(settles_at.unwrap_or(waiting.deadline));
+    let min_suffices_at = Some(wait.min_suffices_at).filter(|at| *at > local.store.now);
+    let at = (local.store.now + delay).min(wait.deadline).min(min_suffices_at.unwrap_or(wait.deadline));
     local.store.set_due(index, Due::Attempt(at));
 }
 
 /// Only jobs that follow from others, as status checks do, wait for their copies without a deadline and without a client.
 /// A node that was leaving, or short of memory, when it made such a job keeps no copy. It keeps one after all when that is
 /// over, or if there is no other node: else the job would wait for ever.
-fn keep_after_all(local: &mut Local, index: JobIndex, waiting: Waiting, out: &mut Effects) {
+fn keep_replica_if_stuck(local: &mut Local, index: JobIndex, wait: ReplicaWait, out: &mut Effects) {
     let job = &local.store.jobs[index];
-    let may_wait_for_ever = waiting.deadline.is_never() && !matches!(waiting.then, Then::Reply(_));
+    let may_wait_for_ever = wait.deadline.is_never() && !matches!(wait.requester, Requester::Client(_));
     if !may_wait_for_ever || job.holders().contains(NodeIndex::MYSELF) {
         return;
     }
@@ -440,28 +441,28 @@ pub(super) fn give_up_replica(local: &mut Local, index: JobIndex, out: &mut Effe
     let (id, holders) = (local.store.jobs[index].id, local.store.jobs[index].holders());
     local.store.drop_record(index);
     for node in holders.intersection(local.nodes.extended()).iter() {
-        ownership::disown(local, node, id, out);
+        ownership::report_no_replica(local, node, id, out);
     }
 }
 
 /// A job that is known here may be held by these nodes too.
 pub(crate) fn learn_holders(local: &mut Local, index: JobIndex, nodes: &[NodeId], out: &mut Effects) {
-    let news = local.rows_of(nodes).without(local.store.jobs[index].holders());
-    if news.is_empty() {
+    let new_holders = local.rows_of(nodes).without(local.store.jobs[index].holders());
+    if new_holders.is_empty() {
         return;
     }
     match local.store.jobs[index].state() {
         // A replica counts for the owner only on its holder's word.
-        JobState::WaitReplication => local.store.add_holders(index, news),
+        JobState::WaitReplication => local.store.add_holders(index, new_holders),
         JobState::Active | JobState::Queued if local.store.jobs[index].is_owned() => {
-            local.store.add_holders(index, news);
-            local.store.confirm_replicas(index, news.intersection(local.nodes.legacy()));
+            local.store.add_holders(index, new_holders);
+            local.store.confirm_replicas(index, new_holders.intersection(local.nodes.legacy()));
         }
-        JobState::Active | JobState::Queued => local.store.confirm_replicas(index, news),
+        JobState::Active | JobState::Queued => local.store.confirm_replicas(index, new_holders),
         // They have not confirmed the acknowledgement.
         JobState::Acked => {
-            local.store.add_holders(index, news.union(NodeSet::only(NodeIndex::MYSELF)));
-            collect::ask(local, index, news, out);
+            local.store.add_holders(index, new_holders.union(NodeSet::only(NodeIndex::MYSELF)));
+            collect::request_confirmation(local, index, new_holders, out);
         }
     }
 }

@@ -20,7 +20,7 @@ const BATCH_INTERVAL: Millis = Millis(10);
 
 /// What happened to nodes.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-struct Events {
+struct NodeEvents {
     /// They answer again.
     back: NodeSet,
     /// They were forgotten.
@@ -33,8 +33,8 @@ struct Events {
     doubted: Option<(NodeSet, Ctime, Ctime)>,
 }
 
-impl Events {
-    const NONE: Events = Events {
+impl NodeEvents {
+    const NONE: NodeEvents = NodeEvents {
         back: NodeSet::EMPTY,
         forgotten: NodeSet::EMPTY,
         failed: NodeSet::EMPTY,
@@ -60,10 +60,10 @@ impl Events {
 #[derive(Debug, Default)]
 pub(crate) struct Resync {
     /// What the pass under way is about.
-    running: Option<Events>,
+    running: Option<NodeEvents>,
     scan: JobScan,
     /// What the next pass is about.
-    next: Events,
+    next: NodeEvents,
     /// When it goes on, if there is anything to do.
     continue_at: Option<UnixMillis>,
 }
@@ -113,7 +113,7 @@ impl Replicator {
     }
 
     /// A member has lost records. The next pass tells it of all jobs that it should hold.
-    pub(super) fn peer_has_lost(&mut self, store: &mut Store, node: NodeIndex) {
+    pub(super) fn peer_has_lost_records(&mut self, store: &mut Store, node: NodeIndex) {
         self.resync.next.lost.insert(node);
         self.begin_resync(store);
     }
@@ -145,14 +145,14 @@ impl Replicator {
         }
         let events = match self.resync.running {
             Some(events) => events,
-            None => self.begin_pass(local),
+            None => self.begin_scan(local),
         };
-        let rest = self.scan_batch(local, events, out);
-        let busy = self.resync.running.is_some() || self.resync.next != Events::NONE;
-        self.resync.continue_at = busy.then(|| local.store.now + rest);
+        let delay = self.scan_batch(local, events, out);
+        let busy = self.resync.running.is_some() || self.resync.next != NodeEvents::NONE;
+        self.resync.continue_at = busy.then(|| local.store.now + delay);
     }
 
-    fn begin_pass(&mut self, local: &mut Local) -> Events {
+    fn begin_scan(&mut self, local: &mut Local) -> NodeEvents {
         let events = std::mem::take(&mut self.resync.next);
         self.resync.running = Some(events);
         self.resync.scan = JobScan::START;
@@ -164,7 +164,7 @@ impl Replicator {
     }
 
     /// Looks at some jobs. How long to rest afterwards.
-    fn scan_batch(&mut self, local: &mut Local, events: Events, out: &mut Effects) -> Millis {
+    fn scan_batch(&mut self, local: &mut Local, events: NodeEvents, out: &mut Effects) -> Millis {
         let (nodes, slots, mut referred) =
             (events.nodes(), local.store.agenda.scan_slots.take(), NodeSet::EMPTY);
         let mut scan = self.resync.scan;
@@ -184,13 +184,13 @@ impl Replicator {
             resync_job(local, *index, events, out);
         }
         if !self.resync.scan.is_running() {
-            self.end_pass(local, events);
+            self.end_scan(local, events);
         }
         if found.len() >= JOBS_PER_BATCH { BATCH_INTERVAL } else { Millis(0) }
     }
 
     /// The pass has seen all jobs. Frees the rows of nodes to which no job refers any more.
-    fn end_pass(&mut self, local: &mut Local, events: Events) {
+    fn end_scan(&mut self, local: &mut Local, events: NodeEvents) {
         self.resync.running = None;
         for node in events.forgotten.iter() {
             let gone = local.nodes.is_forgotten(node);
@@ -203,7 +203,7 @@ impl Replicator {
 }
 
 /// Does for one job what the events ask for.
-fn resync_job(local: &mut Local, index: JobIndex, events: Events, out: &mut Effects) {
+fn resync_job(local: &mut Local, index: JobIndex, events: NodeEvents, out: &mut Effects) {
     let (id, before) = (local.store.jobs[index].id, local.store.jobs[index].holders());
     // It may have given a replica to a node that the others could not reach.
     if !before.intersection(events.forgotten).is_empty() {

@@ -34,7 +34,7 @@ pub(super) struct BodyRequests {
 
 #[derive(Debug)]
 struct Request {
-    made: UnixMillis,
+    made_at: UnixMillis,
     /// The holders that had no link then. A message with the unreadable body has just closed it, for example.
     unsent: NodeSet,
 }
@@ -44,19 +44,19 @@ impl BodyRequests {
     fn admit(&mut self, id: JobId, at: SpilledBody, now: UnixMillis) -> bool {
         if self.period_ends <= now {
             (self.period_ends, self.period_bytes) = (now + REQUEST_PERIOD, 0);
-            self.open.retain(|_, request| now < request.made + ANSWER_TIMEOUT);
+            self.open.retain(|_, request| now < request.made_at + ANSWER_TIMEOUT);
         }
         let is_due = self
             .open
             .get(&id)
-            .map_or(self.open.len() < MAX_REQUESTS, |last| last.made + REQUEST_PERIOD <= now);
+            .map_or(self.open.len() < MAX_REQUESTS, |last| last.made_at + REQUEST_PERIOD <= now);
         let is_admitted = is_due && self.period_bytes < BYTES_PER_PERIOD;
         self.period_bytes += if is_admitted { at.size() } else { 0 };
         is_admitted
     }
 
     /// Sends a node the requests that have waited for its link.
-    pub(super) fn send_unsent(&mut self, local: &mut Local, node: NodeIndex, out: &mut Effects) {
+    pub(super) fn send_postponed(&mut self, local: &mut Local, node: NodeIndex, out: &mut Effects) {
         for (id, request) in self.open.iter_mut().filter(|(_, request)| request.unsent.contains(node)) {
             request.unsent.remove(node);
             local.nodes.send_if_supported(
@@ -81,7 +81,7 @@ impl Replicator {
             let (others, now) = (holders.without(NodeSet::only(NodeIndex::MYSELF)), store.now);
             if !others.is_empty() && self.body_requests.admit(id, at, now) {
                 let unsent = others.without(local.nodes.linked());
-                self.body_requests.open.insert(id, Request { made: now, unsent });
+                self.body_requests.open.insert(id, Request { made_at: now, unsent });
                 local.nodes.send_if_supported(others, &Message::NeedBody { job: id, lacking: None }, out);
             }
         }

@@ -36,7 +36,7 @@ impl Engine {
                 self.in_cluster(out, |nodes, step| nodes.fail_message(sender, node, step))
             }
             Message::ReplJob { job, no_reply: false } => {
-                replicator.repl_job(local, sender, job, Confirm::Kept, out)
+                replicator.repl_job(local, sender, job, Confirm::Stored, out)
             }
             Message::ReplJob { job, no_reply: true } => {
                 replicator.repl_job(local, sender, job, Confirm::No, out)

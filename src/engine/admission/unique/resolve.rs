@@ -13,7 +13,7 @@ use crate::engine::api::{AddJob, ClientId, Effects, Hold, OnceAdded, Refusal, Re
 use crate::engine::cluster::capabilities::KEYS;
 use crate::engine::delivery::groups::is_token_current;
 use crate::engine::local::Local;
-use crate::engine::replication::pending::Then;
+use crate::engine::replication::pending::Requester;
 use crate::engine::replication::{Replicator, create};
 use crate::engine::runtime::event::Suspension;
 use crate::engine::runtime::{Event, JobIndex};
@@ -265,7 +265,7 @@ impl Searches {
             at,
             extras,
         };
-        add::add(local, replicator, Spec { id, ..Spec::of(request) }, origin, Then::HasKey(key), out);
+        add::add(local, replicator, Spec { id, ..Spec::of(request) }, origin, Requester::KeyLookup(key), out);
     }
 
     /// Adds a job whose key is free on a node without peers. There is no node to wait for, so no search is
@@ -281,7 +281,7 @@ impl Searches {
         match admit::admit(local, replicator, Spec::of(job), Origin::Client) {
             Ok(draft) => {
                 debug_assert!(!create::needs_others(local, &draft), "admission refuses what needs a peer");
-                let id = replicator.create(local, draft, Then::Nothing, out);
+                let id = replicator.create(local, draft, Requester::Nobody, out);
                 self.totals.added += 1;
                 key_reply(unique, id, true)
             }

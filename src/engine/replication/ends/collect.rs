@@ -39,8 +39,8 @@ pub(in crate::engine::replication) fn delete_everywhere(
 /// An ended job's next attempt to collect, unless something happens before.
 pub(in crate::engine::replication) fn collect_later(local: &mut Local, index: JobIndex) {
     let jitter = local.rt.rng.next_u64() % MAX_JITTER_MS;
-    let pause = END_BACKOFF.delay(local.store.jobs[index].flags.tries()).0;
-    local.store.set_due(index, Due::Attempt(local.store.now + Millis(pause + jitter)));
+    let delay = END_BACKOFF.delay(local.store.jobs[index].flags.tries()).0;
+    local.store.set_due(index, Due::Attempt(local.store.now + Millis(delay + jitter)));
 }
 
 /// The time of an ended job has come: another attempt.
@@ -70,15 +70,15 @@ pub(crate) fn collect(local: &mut Local, index: JobIndex, out: &mut Effects) {
         return collect_later(local, index);
     }
     let asked = if job.is_ack_placeholder() { local.nodes.members() } else { job.holders() };
-    ask(local, index, asked.without(job.replicas().acknowledged()), out);
+    request_confirmation(local, index, asked.without(job.replicas().acknowledged()), out);
     collect_later(local, index);
 }
 
 /// Tells some nodes that the job is over, and wants to hear that they know. A node on a new link is told when it has said which
 /// protocol it speaks.
-pub(crate) fn ask(local: &mut Local, index: JobIndex, nodes: NodeSet, out: &mut Effects) {
-    let notify = handoff::send_successor_ahead(local, index, nodes, out);
-    let (nodes, job) = (nodes.without(notify.not_yet), &local.store.jobs[index]);
+pub(crate) fn request_confirmation(local: &mut Local, index: JobIndex, nodes: NodeSet, out: &mut Effects) {
+    let plan = handoff::send_successor_ahead(local, index, nodes, out);
+    let (nodes, job) = (nodes.without(plan.postponed), &local.store.jobs[index]);
     let (id, reason) = (job.id, job.end_reason());
     let digest = digest_of(local, job.holders());
     let end = End {
@@ -93,14 +93,14 @@ pub(crate) fn ask(local: &mut Local, index: JobIndex, nodes: NodeSet, out: &mut 
     // First, on the same link: who confirms the end knows the result.
     outcome::announce_outcome(local, nodes, id, out);
     for node in nodes.intersection(local.nodes.current()).iter() {
-        let end = End { has_successor: notify.must_keep_source.contains(node), ..end };
+        let end = End { has_successor: plan.must_keep_source.contains(node), ..end };
         local.nodes.send(node, Outgoing::End { job: id, end }, out);
     }
     legacy::send_end(local, nodes.intersection(local.nodes.legacy()), index, digest, out);
 }
 
 /// Tells those of these nodes that speak the protocol that a job is over, which this node does not hold.
-pub(in crate::engine::replication) fn notify(
+pub(in crate::engine::replication) fn send_end_as_non_holder(
     local: &mut Local,
     nodes: NodeSet,
     id: JobId,
@@ -194,9 +194,9 @@ pub(crate) fn send_end_to(local: &mut Local, node: NodeIndex, index: JobIndex, o
     }
     local.store.jobs.marks(index).flags_mut().remove(JobFlags::NUMBERED);
     let is_repeated = local.store.jobs[index].flags.tries() > 0;
-    let again =
+    let must_reconfirm =
         if is_repeated { local.store.jobs.reconfirm_end(index, NodeSet::only(node)) } else { NodeSet::EMPTY };
-    ask(local, index, again.union(NodeSet::only(node)), out);
+    request_confirmation(local, index, must_reconfirm.union(NodeSet::only(node)), out);
 }
 
 /// A node talks about a job that is unknown here; if it was forgotten a moment ago, it is over.
@@ -206,7 +206,7 @@ pub(crate) fn answer_for_removed_job(local: &mut Local, sender: NodeIndex, id: J
     }
     local.nodes.references.note_unanswered(NodeSet::only(sender));
     if local.nodes.current().contains(sender) {
-        notify(local, NodeSet::only(sender), id, known_end(&local.store, &id), out);
+        send_end_as_non_holder(local, NodeSet::only(sender), id, known_end(&local.store, &id), out);
     } else {
         legacy::send_end_of_removed_job(local, sender, id, out);
     }

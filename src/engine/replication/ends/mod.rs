@@ -101,7 +101,7 @@ impl Replicator {
         if job.is_shared() {
             local.store.acknowledge(index, why);
             self.bids.settle(&mut local.store, &id);
-            self.spread_end(local, index, out);
+            self.broadcast_end(local, index, out);
         } else {
             local.store.end(index, why);
         }
@@ -120,7 +120,13 @@ impl Replicator {
                 .is_none_or(|job| job.phase == Phase::Ended || job.is_held())
             {
                 // It may have a dead letter at other nodes, and DELJOB does not say that a worker has done it.
-                collect::notify(local, local.nodes.members(), id, Some(EndReason::Acknowledged), out);
+                collect::send_end_as_non_holder(
+                    local,
+                    local.nodes.members(),
+                    id,
+                    Some(EndReason::Acknowledged),
+                    out,
+                );
                 legacy::send_reason(local, local.nodes.legacy(), id, EndReason::Acknowledged, out);
             }
             count += i64::from(found.is_some());
@@ -162,10 +168,11 @@ impl Replicator {
                 _ => {
                     let job = &local.store.jobs[index];
                     // They go on with the job after its retry time, as they would if this node fell silent.
-                    let told = if job.is_owned() { job.holders() } else { NodeSet::EMPTY };
-                    told.intersection(local.nodes.current())
+                    let notified = if job.is_owned() { job.holders() } else { NodeSet::EMPTY };
+                    notified
+                        .intersection(local.nodes.current())
                         .iter()
-                        .for_each(|node| _ = legacy::disown(local, node, id, out));
+                        .for_each(|node| _ = legacy::send_no_replica(local, node, id, out));
                     local.store.end(index, EndReason::Deleted)
                 }
             }

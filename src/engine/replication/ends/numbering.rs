@@ -27,7 +27,7 @@ const STORED_TIMEOUT: Millis = Millis(500);
 const NUMBER_RETENTION: Millis = Millis(2000);
 
 #[derive(Clone, Copy, Debug)]
-struct Sent {
+struct SentEnd {
     job: JobIndex,
     id: JobId,
     to: NodeSet,
@@ -49,12 +49,12 @@ struct Peer {
 
 /// When a kind of message is sent next.
 #[derive(Debug, Default)]
-struct Pace {
+struct Throttle {
     due: Option<UnixMillis>,
     not_before: UnixMillis,
 }
 
-impl Pace {
+impl Throttle {
     #[inline]
     fn request(&mut self, local: &mut Local, at: UnixMillis) {
         let at = at.max(self.not_before);
@@ -64,7 +64,7 @@ impl Pace {
         }
     }
 
-    fn take_turn(&mut self, now: UnixMillis) -> bool {
+    fn take_if_due(&mut self, now: UnixMillis) -> bool {
         self.due.take_if(|due| *due <= now).inspect(|_| self.not_before = now + RANGE_INTERVAL).is_some()
     }
 }
@@ -72,10 +72,10 @@ impl Pace {
 /// The numbered ends of all links.
 #[derive(Debug, Default)]
 pub(crate) struct Numbering {
-    sent: VecDeque<Sent>,
+    sent: VecDeque<SentEnd>,
     peers: BTreeMap<u16, Peer>,
-    confirming: Pace,
-    settling: Pace,
+    confirming: Throttle,
+    settling: Throttle,
 }
 
 /// Adds a number to a range. Returns the range before it, if that is to be sent first.
@@ -90,14 +90,14 @@ fn extend(range: &mut Option<EndRange>, number: u32) -> Option<EndRange> {
     }
 }
 
-fn send(local: &mut Local, node: u16, message: Message<'static>, out: &mut Effects) {
+fn send_range(local: &mut Local, node: u16, message: Message<'static>, out: &mut Effects) {
     local.store.journal.hold_replies(Hold::Policy);
     local.nodes.send_if_supported(NodeSet::only(NodeIndex(node)), &message, out);
 }
 
 /// The ended job of an entry, if it is still here.
 #[inline]
-fn ended(store: &Store, index: JobIndex, id: &JobId) -> bool {
+fn is_still_ended(store: &Store, index: JobIndex, id: &JobId) -> bool {
     store.jobs.get(index).is_some_and(|job| job.id == *id && job.phase == Phase::Ended)
 }
 
@@ -109,7 +109,7 @@ impl Numbering {
     /// Leaves all ends to their timers.
     pub(in crate::engine::replication) fn reset(&mut self, store: &mut Store) {
         for sent in std::mem::take(self).sent {
-            if ended(store, sent.job, &sent.id) {
+            if is_still_ended(store, sent.job, &sent.id) {
                 store.jobs.marks(sent.job).flags_mut().remove(JobFlags::NUMBERED);
             }
         }
@@ -128,29 +128,29 @@ impl Numbering {
         let (peer, now) = (self.peers.entry(sender.0).or_default(), local.store.now);
         peer.received.push_back((number, id, now));
         if let Some(ends) = extend(&mut peer.to_confirm, number) {
-            send(local, sender.0, Message::Stored { ends }, out);
+            send_range(local, sender.0, Message::Stored { ends }, out);
         }
         self.confirming.request(local, now);
     }
 
     pub(in crate::engine::replication) fn advance(&mut self, local: &mut Local, out: &mut Effects) {
         let now = local.store.now;
-        if self.confirming.take_turn(now) {
+        if self.confirming.take_if_due(now) {
             for (node, peer) in &mut self.peers {
                 while peer.received.pop_front_if(|(.., at)| now.since(*at) > NUMBER_RETENTION).is_some() {}
                 peer.to_confirm
                     .take()
                     .into_iter()
-                    .for_each(|ends| send(local, *node, Message::Stored { ends }, out));
+                    .for_each(|ends| send_range(local, *node, Message::Stored { ends }, out));
             }
         }
-        if self.settling.take_turn(now) {
+        if self.settling.take_if_due(now) {
             self.settle(local, out);
             for (node, peer) in &mut self.peers {
                 peer.to_settle
                     .take()
                     .into_iter()
-                    .for_each(|ends| send(local, *node, Message::Settled { ends }, out));
+                    .for_each(|ends| send_range(local, *node, Message::Settled { ends }, out));
             }
             if let Some(oldest) = self.sent.front() {
                 self.settling.request(local, oldest.at + STORED_TIMEOUT);
@@ -160,8 +160,8 @@ impl Numbering {
 
     /// Forgets the oldest ends as far as all holders have confirmed them.
     fn settle(&mut self, local: &mut Local, out: &mut Effects) {
-        while let Some(&Sent { job: index, id, to, at }) = self.sent.front() {
-            let is_here = ended(&local.store, index, &id);
+        while let Some(&SentEnd { job: index, id, to, at }) = self.sent.front() {
+            let is_here = is_still_ended(&local.store, index, &id);
             let is_settled = is_here && collect::is_collected(local, index);
             let is_awaited =
                 is_here && !is_settled && local.store.jobs[index].flags.contains(JobFlags::NUMBERED);
@@ -179,7 +179,7 @@ impl Numbering {
                     peer.unconfirmed.pop_front();
                 }
                 if let Some(ends) = is_settled.then(|| extend(&mut peer.to_settle, number)).flatten() {
-                    send(local, node.0, Message::Settled { ends }, out);
+                    send_range(local, node.0, Message::Settled { ends }, out);
                 }
             }
             if is_settled {
@@ -201,7 +201,7 @@ impl Numbering {
 impl Replicator {
     /// Tells the other holders of a job that has just ended here.
     #[inline]
-    pub(super) fn spread_end(&mut self, local: &mut Local, index: JobIndex, out: &mut Effects) {
+    pub(super) fn broadcast_end(&mut self, local: &mut Local, index: JobIndex, out: &mut Effects) {
         let mut job = local.store.jobs.marks(index);
         let (id, reason, holders) = (job.id, job.end_reason(), job.holders());
         let to = holders.without(NodeSet::only(NodeIndex::MYSELF));
@@ -229,7 +229,7 @@ impl Replicator {
             peer.unconfirmed.push_back((index, id));
             local.nodes.send(node, Outgoing::End { job: id, end }, out);
         }
-        self.numbering.sent.push_back(Sent { job: index, id, to, at: local.store.now });
+        self.numbering.sent.push_back(SentEnd { job: index, id, to, at: local.store.now });
         self.numbering.settling.request(local, local.store.now + STORED_TIMEOUT);
         collect::collect_later(local, index);
     }
@@ -251,7 +251,7 @@ impl Replicator {
             let number = open.next().wrapping_sub(unconfirmed.len() as u32);
             let (index, id) = unconfirmed.pop_front().expect("it is not empty");
             if ends.contains(number)
-                && ended(&local.store, index, &id)
+                && is_still_ended(&local.store, index, &id)
                 && local.store.jobs[index].flags.contains(JobFlags::NUMBERED)
             {
                 local.store.jobs.confirm_end(index, NodeSet::only(sender));

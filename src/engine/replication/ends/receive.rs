@@ -63,11 +63,11 @@ fn mark_fan_out_uncertain(local: &mut Local, index: JobIndex) {
 }
 
 /// What has come of an end.
-pub(in crate::engine::replication) enum Taken {
+pub(in crate::engine::replication) enum Applied {
     /// The job is over here too, and the sender awaits a confirmation.
     Ended { index: JobIndex, is_news: bool },
     /// The sender has its answer, or is to get none.
-    Answered,
+    Handled,
 }
 
 impl Replicator {
@@ -83,7 +83,7 @@ impl Replicator {
         if end.reason == Some(EndReason::Distributed) && end.digest == 0 && awaits_owner(local, sender, &id) {
             return;
         }
-        let Taken::Ended { index, is_news } = self.take_end(local, sender, id, end, out) else { return };
+        let Applied::Ended { index, is_news } = self.apply_end(local, sender, id, end, out) else { return };
         if is_news {
             collect::collect_later(local, index);
         }
@@ -98,14 +98,14 @@ impl Replicator {
     }
 
     /// Ends a job on another node's word, in whichever protocol that came.
-    pub(in crate::engine::replication) fn take_end(
+    pub(in crate::engine::replication) fn apply_end(
         &mut self,
         local: &mut Local,
         sender: NodeIndex,
         id: JobId,
         end: End,
         out: &mut Effects,
-    ) -> Taken {
+    ) -> Applied {
         let (is_done, is_holder) = (end.reason == Some(EndReason::Acknowledged), end.digest != 0);
         local.store.journal.hold_replies(Hold::Policy);
         if is_done {
@@ -122,22 +122,22 @@ impl Replicator {
         let Some(index) = found.filter(|index| !is_holder || !local.store.jobs[*index].is_ack_placeholder())
         else {
             // The sender knows the holders, and collects.
-            found.into_iter().for_each(|dummy| local.store.drop_record(dummy));
+            found.into_iter().for_each(|placeholder| local.store.drop_record(placeholder));
             self.end_of_unknown(local, sender, id, end, out);
-            return Taken::Answered;
+            return Applied::Handled;
         };
         if local.store.jobs[index].phase == Phase::Replicating {
             self.ended_while_replicating(local, index, is_done, out);
             if local.store.jobs.find(&id) != Some(index) {
                 send::send_notice(local, sender, id, Notice::GotAck { known: true }, out);
-                return Taken::Answered;
+                return Applied::Handled;
             }
         }
 
         if end.has_successor && handoff::keep_until_replaced(local, sender, index)
             || handoff::is_kept_for_another(local, sender, index, end.reason)
         {
-            return Taken::Answered;
+            return Applied::Handled;
         }
         if let Some(why) = end.reason.filter(|_| end.is_uncounted && is_counted_here(local, index)) {
             local.store.count_end(index, why);
@@ -148,7 +148,7 @@ impl Replicator {
         if is_holder {
             local.store.add_holders(index, NodeSet::only(sender));
         }
-        Taken::Ended { index, is_news }
+        Applied::Ended { index, is_news }
     }
 
     fn end_of_unknown(
@@ -166,7 +166,7 @@ impl Replicator {
             handoff::refuse_late_dead_letter(local, &id);
         }
         if end.digest != 0 {
-            self.name_possible_takers(local, sender, id, out);
+            self.name_possible_receivers(local, sender, id, out);
         }
         send::send_notice(local, sender, id, Notice::GotAck { known: false }, out);
     }

@@ -49,7 +49,7 @@ fn job_of_holder_message(
 }
 
 /// Counters only grow, so the greater value is the right one; nodes that cannot tell theirs say what to add.
-fn count(store: &mut Store, index: JobIndex, counts: Counts, totals: Option<Totals>) {
+fn update_counters(store: &mut Store, index: JobIndex, counts: Counts, totals: Option<Totals>) {
     let mut job = store.jobs.marks(index);
     let before = (job.nacks(), job.additional_deliveries());
     let after = match totals {
@@ -66,7 +66,7 @@ fn count(store: &mut Store, index: JobIndex, counts: Counts, totals: Option<Tota
 }
 
 /// When this node takes a job that another has just reported, unless it hears more. Never sooner than it would have.
-fn next_silence(store: &Store, index: JobIndex, span: Millis) -> UnixMillis {
+fn takeover_time(store: &Store, index: JobIndex, span: Millis) -> UnixMillis {
     let job = &store.jobs[index];
     let earlier = Some(job.requeue_at())
         .filter(|at| !at.is_never() && !job.phase.is_parked() && job.phase != Phase::Queued);
@@ -74,7 +74,7 @@ fn next_silence(store: &Store, index: JobIndex, span: Millis) -> UnixMillis {
 }
 
 impl Replicator {
-    fn leave_to(
+    fn follow_legacy_owner(
         &mut self,
         local: &mut Local,
         sender: NodeIndex,
@@ -116,19 +116,19 @@ impl Replicator {
         let wins = compare_for_job(id, local.nodes.me(), local.nodes.id(sender)) != Ordering::Less;
         // Without a count it only says that it has queued the job some time ago.
         if job.phase == Phase::Queued && wins || counts == Counts::NONE && job.is_leased(now) {
-            count(&mut local.store, index, counts, totals);
+            update_counters(&mut local.store, index, counts, totals);
             local.store.next_step(index);
             ownership::report(local, local.store.jobs[index].holders(), index);
             return announce(local, NodeSet::only(sender), index, Counts::NONE, out);
         }
         // Whatever lease this node knew of is over if the job has been queued again.
         let due = if counts == Counts::NONE {
-            next_silence(&local.store, index, job.holder_timeout())
+            takeover_time(&local.store, index, job.holder_timeout())
         } else {
             now + job.holder_timeout()
         };
-        self.leave_to(local, sender, index, Stage::Waiting, due);
-        count(&mut local.store, index, counts, totals);
+        self.follow_legacy_owner(local, sender, index, Stage::Waiting, due);
+        update_counters(&mut local.store, index, counts, totals);
     }
 
     /// WORKING, and LEASE for one that outlasts the retry time.
@@ -142,8 +142,8 @@ impl Replicator {
     ) {
         if let Some(index) = job_of_holder_message(local, sender, id, out) {
             let due =
-                next_silence(&local.store, index, lease.unwrap_or(local.store.jobs[index].holder_timeout()));
-            self.leave_to(
+                takeover_time(&local.store, index, lease.unwrap_or(local.store.jobs[index].holder_timeout()));
+            self.follow_legacy_owner(
                 local,
                 sender,
                 index,
@@ -159,12 +159,12 @@ impl Replicator {
         local: &mut Local,
         sender: NodeIndex,
         id: JobId,
-        pause: Millis,
+        backoff: Millis,
         totals: Totals,
         out: &mut Effects,
     ) {
         let Some(index) = job_of_holder_message(local, sender, id, out) else { return };
-        let (job, due) = (&local.store.jobs[index], local.store.now + pause);
+        let (job, due) = (&local.store.jobs[index], local.store.now + backoff);
         let is_known =
             totals.nacks <= job.nacks() && totals.additional_deliveries <= job.additional_deliveries();
         let is_repeated = match job.stage() {
@@ -174,15 +174,15 @@ impl Replicator {
             Stage::Leased => job.is_owned(),
             _ => false,
         };
-        if !is_known || !is_repeated || pause == HAND_OFF_TIMEOUT {
-            self.leave_to(
+        if !is_known || !is_repeated || backoff == HAND_OFF_TIMEOUT {
+            self.follow_legacy_owner(
                 local,
                 sender,
                 index,
-                if pause == HAND_OFF_TIMEOUT { Stage::HandingOff } else { Stage::BackingOff },
+                if backoff == HAND_OFF_TIMEOUT { Stage::HandingOff } else { Stage::BackingOff },
                 due,
             );
-            count(&mut local.store, index, Counts::NONE, Some(totals));
+            update_counters(&mut local.store, index, Counts::NONE, Some(totals));
         }
     }
 
@@ -196,7 +196,7 @@ impl Replicator {
                 index,
                 None,
                 Stage::Waiting,
-                next_silence(&local.store, index, local.store.jobs[index].holder_timeout()),
+                takeover_time(&local.store, index, local.store.jobs[index].holder_timeout()),
             );
             self.watch(local, index);
         }

@@ -2,7 +2,7 @@
 
 use super::super::Replicator;
 use super::super::ends::collect;
-use super::super::ends::receive::{self, Taken};
+use super::super::ends::receive::{self, Applied};
 use crate::bus::Notice;
 use crate::bus::internal::{End, Message};
 use crate::engine::api::Effects;
@@ -75,7 +75,7 @@ pub(crate) fn reason_of(store: &Store, id: &JobId, is_holder: bool, done: bool) 
     let job = store.jobs.by_id(id);
     let is_for_topic =
         job.is_some_and(|job| job.has_extras() && store.jobs.extras(job).get(TARGETS).is_some());
-    let goes_on = |why| store.remembers(&successor_of(id, why));
+    let has_successor = |why| store.remembers(&successor_of(id, why));
     Some(match done {
         // A node that does not hold a job passes on any ACKJOB as done, which commits nothing.
         true if is_for_topic && (is_holder || job.is_some_and(|job| job.phase != Phase::Prepared)) => {
@@ -83,8 +83,8 @@ pub(crate) fn reason_of(store: &Store, id: &JobId, is_holder: bool, done: bool) 
         }
         true => EndReason::Acknowledged,
         false if store.tombstones.cancelled.contains(id, store.now) => EndReason::Cancelled,
-        false if goes_on(Derivation::DeadLetter) => EndReason::Dead,
-        false if goes_on(Derivation::Move) => EndReason::Moved,
+        false if has_successor(Derivation::DeadLetter) => EndReason::Dead,
+        false if has_successor(Derivation::Move) => EndReason::Moved,
         false => return None,
     })
 }
@@ -124,7 +124,7 @@ impl Replicator {
             age: 0,
             sent_at: None,
         };
-        let Taken::Ended { index, is_news } = self.take_end(local, sender, id, end, out) else { return };
+        let Applied::Ended { index, is_news } = self.apply_end(local, sender, id, end, out) else { return };
         if is_news {
             collect::collect_later(local, index);
         }

@@ -149,12 +149,12 @@ pub(super) fn announce(
 }
 
 /// A bid. They object if they have the job, and never consent.
-pub(super) fn warn(local: &mut Local, nodes: NodeSet, id: JobId, out: &mut Effects) {
+pub(super) fn send_bid(local: &mut Local, nodes: NodeSet, id: JobId, out: &mut Effects) {
     send::send_notice_to_all(local, nodes, id, Notice::WillQueue, out);
 }
 
 /// Tells a node that this one has no replica. False if it cannot be told now.
-pub(super) fn disown(local: &mut Local, node: NodeIndex, id: JobId, out: &mut Effects) -> bool {
+pub(super) fn send_no_replica(local: &mut Local, node: NodeIndex, id: JobId, out: &mut Effects) -> bool {
     let message = Message::Holders { job: id, nodes: Vec::new().into() };
     local.nodes.extended().contains(node) && local.nodes.send(node, Outgoing::Other(Box::new(message)), out)
 }
@@ -221,7 +221,7 @@ pub(super) fn ask_for_repair(local: &mut Local, index: JobIndex, out: &mut Effec
 pub(super) fn announce_as_holder(local: &mut Local, index: JobIndex, to: NodeSet, out: &mut Effects) {
     let job = &local.store.jobs[index];
     if !job.is_at_most_once() {
-        warn(local, rc1_holders(local, index).intersection(to), job.id, out);
+        send_bid(local, rc1_holders(local, index).intersection(to), job.id, out);
     }
 }
 

@@ -37,7 +37,7 @@ struct OpenBid {
     number: u32,
     awaited: NodeSet,
     /// The former owner has consented, so it had not delivered the job in silence.
-    owner_consents: bool,
+    owner_has_consented: bool,
 }
 
 /// This node's bids.
@@ -115,9 +115,9 @@ impl Replicator {
     /// Takes a job without asking, for a command on many jobs, if its owner is a legacy node or out of reach. True if it did.
     pub(crate) fn seize(&mut self, local: &mut Local, index: JobIndex) -> bool {
         let job = &local.store.jobs[index];
-        let is_possible = replica(&local.store, &job.id).is_some() && !job.is_at_most_once();
+        let is_possible = find_replica(&local.store, &job.id).is_some() && !job.is_at_most_once();
         if is_possible {
-            self.win(local, index);
+            self.take_over(local, index);
         }
         is_possible
     }
@@ -133,15 +133,15 @@ impl Replicator {
             awaited = awaited.without(local.nodes.legacy());
         }
         self.bids.last_number = number;
-        self.bids.open.insert(id, OpenBid { number, awaited, owner_consents: false });
+        self.bids.open.insert(id, OpenBid { number, awaited, owner_has_consented: false });
         self.bids.deadlines.push_back((now + BID_TIMEOUT, id, number));
         local.store.agenda.work_by(now + BID_TIMEOUT);
         if awaited.is_empty() {
-            self.win(local, index);
+            self.take_over(local, index);
         } else if self.bids.is_wanted(&id) && local.nodes.unanswering(now).contains_all(awaited) {
             // Their silence would count as consent, and a worker waits.
             self.send_bid(local, index, awaited, out);
-            self.win(local, index);
+            self.take_over(local, index);
         } else {
             self.send_bid(local, index, awaited, out);
         }
@@ -159,7 +159,7 @@ impl Replicator {
             .intersection(local.nodes.current())
             .iter()
             .for_each(|node| local.rt.outbox.bid(node, bid.clone()));
-        legacy::warn(local, nodes.intersection(local.nodes.legacy()), id, out);
+        legacy::send_bid(local, nodes.intersection(local.nodes.legacy()), id, out);
     }
 
     /// A link to a node has come up, which open bids could not reach.
@@ -170,7 +170,7 @@ impl Replicator {
         out: &mut Effects,
     ) {
         let open = self.bids.open.iter().filter(|(_, bid)| bid.awaited.contains(node));
-        for index in open.filter_map(|(id, _)| replica(&local.store, id)).collect::<Vec<_>>() {
+        for index in open.filter_map(|(id, _)| find_replica(&local.store, id)).collect::<Vec<_>>() {
             self.send_bid(local, index, NodeSet::only(node), out);
         }
     }
@@ -224,7 +224,7 @@ impl Replicator {
     /// CONSENT.
     pub(crate) fn consent_message(&mut self, local: &mut Local, sender: NodeIndex, bids: &[(JobId, u32)]) {
         for (id, number) in bids {
-            if let Some(index) = replica(&local.store, id) {
+            if let Some(index) = find_replica(&local.store, id) {
                 self.count_answer(local, index, sender, Some(*number));
             }
         }
@@ -245,12 +245,12 @@ impl Replicator {
             return;
         };
         bid.awaited.remove(node);
-        bid.owner_consents |= number.is_some() && job.owner() == Some(node);
+        bid.owner_has_consented |= number.is_some() && job.owner() == Some(node);
         if number.is_some() {
             local.store.confirm_replicas(index, NodeSet::only(node));
         }
         if bid.awaited.is_empty() {
-            self.win(local, index);
+            self.take_over(local, index);
         }
     }
 
@@ -265,7 +265,7 @@ impl Replicator {
             if open.is_some_and(|open| open != number) || open.is_none() && !self.bids.is_wanted(&id) {
                 continue;
             }
-            match replica(&local.store, &id) {
+            match find_replica(&local.store, &id) {
                 // `settle` looks only while there are deadlines.
                 None => {
                     self.bids.open.remove(&id);
@@ -286,7 +286,7 @@ impl Replicator {
                     if self.bids.is_wanted(&id) {
                         local.nodes.note_timeout(awaited, at - BID_TIMEOUT, now);
                     }
-                    self.win(local, index);
+                    self.take_over(local, index);
                 }
             }
         }
@@ -298,15 +298,15 @@ impl Replicator {
             self.bids.wanted.get(&local.store.jobs[index].id).is_some_and(|until| *until <= local.store.now);
         self.open_bid(local, index, out);
         if is_overdue && !local.store.jobs[index].is_owned() {
-            self.win(local, index);
+            self.take_over(local, index);
         }
     }
 
-    fn win(&mut self, local: &mut Local, index: JobIndex) {
+    fn take_over(&mut self, local: &mut Local, index: JobIndex) {
         let (job, now) = (&local.store.jobs[index], local.store.now);
         let (id, term, is_for_command) =
             (job.id, rules::term_after_bid(job.term()), self.bids.is_wanted(&job.id));
-        let consents = self.bids.open.remove(&id).is_some_and(|bid| bid.owner_consents);
+        let consents = self.bids.open.remove(&id).is_some_and(|bid| bid.owner_has_consented);
         let is_certain = job.has_announcing_owner()
             && (consents
                 || job
@@ -369,7 +369,7 @@ fn reset_silent_confirmations(local: &mut Local, index: JobIndex, silent: NodeSe
 }
 
 /// A job that can be bid for.
-fn replica(store: &Store, id: &JobId) -> Option<JobIndex> {
+fn find_replica(store: &Store, id: &JobId) -> Option<JobIndex> {
     store.jobs.find(id).filter(|index| {
         let job = &store.jobs[*index];
         !job.is_owned() && !matches!(job.phase, Phase::Ended | Phase::Replicating)

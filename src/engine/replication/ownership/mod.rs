@@ -98,13 +98,13 @@ pub(crate) fn live_job(
             collect::send_end_to(local, sender, index, out)
         }
         Some(index) => return Some(index),
-        None => disown(local, sender, id, out),
+        None => report_no_replica(local, sender, id, out),
     }
     None
 }
 
 /// Tells a node that a job is not here: it is over, or this node has no replica of it.
-pub(crate) fn disown(local: &mut Local, node: NodeIndex, id: JobId, out: &mut Effects) {
+pub(crate) fn report_no_replica(local: &mut Local, node: NodeIndex, id: JobId, out: &mut Effects) {
     if local.store.was_removed(&id) {
         return collect::answer_for_removed_job(local, node, id, out);
     }
@@ -112,19 +112,19 @@ pub(crate) fn disown(local: &mut Local, node: NodeIndex, id: JobId, out: &mut Ef
     local.store.tombstones.disowned.insert(id, local.store.now);
     if local.nodes.current().intersection(local.nodes.linked()).contains(node) {
         local.rt.outbox.report_missing(node, id);
-    } else if legacy::disown(local, node, id, out) {
+    } else if legacy::send_no_replica(local, node, id, out) {
         return;
     }
     local.nodes.references.note_unanswered(NodeSet::only(node));
 }
 
-fn role(job: &Job, told: &Ownership, now: UnixMillis) -> Role {
+fn role(job: &Job, received: &Ownership, now: UnixMillis) -> Role {
     if job.is_owned() {
         // A takeover counts one attempt. Anything more means that the worker has given the job back, or has a successor.
-        let outlasts = !matches!(told.stage, Stage::Leased | Stage::HandingOff)
-            && told.nacks <= job.nacks()
-            && told.additional_deliveries <= job.additional_deliveries().saturating_add(1);
-        let is_undone = told.stage == Stage::Prepared && job.phase != Phase::Prepared;
+        let outlasts = !matches!(received.stage, Stage::Leased | Stage::HandingOff)
+            && received.nacks <= job.nacks()
+            && received.additional_deliveries <= job.additional_deliveries().saturating_add(1);
+        let is_undone = received.stage == Stage::Prepared && job.phase != Phase::Prepared;
         Role::Owner { defends: job.is_leased(now) && outlasts || is_undone }
     } else if job.has_announcing_owner() || job.is_at_most_once() {
         Role::Replica { contested: job.is_contested() && !job.is_at_most_once() }
@@ -142,24 +142,24 @@ impl Replicator {
         jobs: &[JobReport],
         out: &mut Effects,
     ) {
-        for told in jobs {
-            let mut live = live_job(local, sender, told.job, out);
+        for received in jobs {
+            let mut live = live_job(local, sender, received.job, out);
             if live.take_if(|index| local.store.is_purged(&local.store.jobs[*index])).is_some() {
-                cancel::refuse_purged(local, sender, told.job, out);
+                cancel::refuse_purged(local, sender, received.job, out);
             }
             let Some(index) = live else {
-                let Ownership { version, stage, .. } = told.record;
+                let Ownership { version, stage, .. } = received.record;
                 if version.owner == local.nodes.me()
                     && stage == Stage::Waiting
-                    && local.store.has_ended(&told.job)
+                    && local.store.has_ended(&received.job)
                 {
-                    local.store.emit(Event::TransferredJobEnded(told.job));
+                    local.store.emit(Event::TransferredJobEnded(received.job));
                 }
                 continue;
             };
             let (was_stub, was_owned) =
                 (local.store.jobs[index].is_stub(), local.store.jobs[index].is_owned());
-            let merged = self.merge_report(local, sender, index, told);
+            let merged = self.merge_report(local, sender, index, received);
             let job = &local.store.jobs[index];
             let is_needless = job.is_at_most_once()
                 && !job.is_owned()
@@ -167,8 +167,8 @@ impl Replicator {
                 && (was_owned || self.drain.has_waited_for_terms(local.store.now));
             if was_stub && merged == Merge::Follow || is_needless {
                 local.store.drop_record(index);
-            } else if is_in_other_queue(local, index, told) {
-                self.yield_to_other_queue(local, sender, index, told, out);
+            } else if is_in_other_queue(local, index, received) {
+                self.yield_to_other_queue(local, sender, index, received, out);
             }
         }
     }
@@ -180,17 +180,17 @@ impl Replicator {
         local: &mut Local,
         sender: NodeIndex,
         index: JobIndex,
-        told: &JobReport,
+        received: &JobReport,
         out: &mut Effects,
     ) {
         let others = local.store.jobs[index].holders().intersection(local.nodes.current());
         others
             .without(NodeSet::only(sender))
             .iter()
-            .for_each(|node| local.rt.outbox.report(node, told.clone()));
+            .for_each(|node| local.rt.outbox.report(node, received.clone()));
         send::flush_outbox(local, out);
         replica_wait::give_up_replica(local, index, out);
-        self.bids.settle(&mut local.store, &told.job);
+        self.bids.settle(&mut local.store, &received.job);
     }
 
     /// Takes in what another node knows of a job that is not over here.
@@ -199,9 +199,9 @@ impl Replicator {
         local: &mut Local,
         sender: NodeIndex,
         index: JobIndex,
-        told: &JobReport,
+        received: &JobReport,
     ) -> Merge {
-        let (me, record, job) = (local.nodes.me(), &told.record, &local.store.jobs[index]);
+        let (me, record, job) = (local.nodes.me(), &received.record, &local.store.jobs[index]);
         if job.phase == Phase::Replicating {
             if ![me, Version::UNKNOWN_OWNER].contains(&record.version.owner) && !job.is_at_most_once() {
                 local.store.jobs.contest(index);
@@ -209,10 +209,10 @@ impl Replicator {
             return Merge::Ignore;
         }
         if record.stage == Stage::Prepared && job.stage() != Stage::Prepared && !job.is_owned() {
-            return self.merge_uncommitted(local, sender, index, told);
+            return self.merge_uncommitted(local, sender, index, received);
         }
         let may_be_restored = [job.step(), record.version.step].contains(&Version::RESTORED_STEP);
-        if may_be_restored && let Some(merged) = self.merge_restored(local, sender, index, told) {
+        if may_be_restored && let Some(merged) = self.merge_restored(local, sender, index, received) {
             return merged;
         }
         let job = &local.store.jobs[index];
@@ -222,20 +222,20 @@ impl Replicator {
             &ownership_of(local, index).version,
             &record.version,
         );
-        let confirmed = learn_holders(local, sender, index, told);
+        let confirmed = learn_holders(local, sender, index, received);
         let job = &local.store.jobs[index];
         let missed_commit = job.is_owned() && job.phase == Phase::Prepared && record.stage != Stage::Prepared;
         match merged {
             // A rival owner has committed the job, or this node before it lost records. No later term undoes that.
             Merge::Ignore | Merge::Correct | Merge::Reassert if missed_commit => {
                 let term = rules::term_after_bid(record.version.term.max(job.term()));
-                follow(local, index, told);
+                follow(local, index, received);
                 local.store.assume_ownership(index, term, record.stage);
                 local.store.announce(index, Counts::NONE);
             }
             Merge::Ignore => {}
             Merge::Correct => {
-                merge_counters(&mut local.store, index, told);
+                merge_counters(&mut local.store, index, received);
                 report_back(local, sender, index);
             }
             Merge::Reassert => local.store.reassert(index, rules::term_after_bid(record.version.term)),
@@ -248,7 +248,7 @@ impl Replicator {
             Merge::Follow
                 if record.version.owner == Version::UNKNOWN_OWNER && record.version.is_implied() => {}
             Merge::Follow => {
-                follow(local, index, told);
+                follow(local, index, received);
                 if record.version.owner == me && record.version.step == 0 && record.stage == Stage::Waiting {
                     // A transfer that needs a bid first. The coordinator has counted it against this node's demand.
                     note_arrival(&mut local.store, sender, index);
@@ -256,7 +256,7 @@ impl Replicator {
                 self.record_changed(local, sender, index);
             }
             Merge::Assume => {
-                follow(local, index, told);
+                follow(local, index, received);
                 let unconfirmed = local.store.jobs[index].holders().without(confirmed);
                 local.store.jobs.reset_confirmation(index, unconfirmed);
                 self.take_transfer(local, sender, index, record);
@@ -272,10 +272,10 @@ impl Replicator {
         local: &mut Local,
         sender: NodeIndex,
         index: JobIndex,
-        told: &JobReport,
+        received: &JobReport,
     ) -> Merge {
         let Ownership { stage, due, .. } = ownership_of(local, index);
-        let amended = JobReport { record: Ownership { stage, due, ..told.record }, ..told.clone() };
+        let amended = JobReport { record: Ownership { stage, due, ..received.record }, ..received.clone() };
         let merged = self.merge_report(local, sender, index, &amended);
         if matches!(merged, Merge::Follow | Merge::Assume) {
             report_back(local, sender, index);
@@ -383,25 +383,25 @@ fn note_arrival(store: &mut Store, from: NodeIndex, index: JobIndex) {
 }
 
 /// Whether this node follows an owner that has the job in another queue.
-fn is_in_other_queue(local: &Local, index: JobIndex, told: &JobReport) -> bool {
-    told.extras.get(QUEUE_CHECKSUM).is_some_and(|theirs| {
+fn is_in_other_queue(local: &Local, index: JobIndex, received: &JobReport) -> bool {
+    received.extras.get(QUEUE_CHECKSUM).is_some_and(|theirs| {
         let job = &local.store.jobs[index];
         job.phase != Phase::Replicating
             && job.owner().is_some_and(|owner| owner != NodeIndex::MYSELF)
-            && ownership_of(local, index).version == told.record.version
+            && ownership_of(local, index).version == received.record.version
             && queue_checksum(&local.store, index).is_some_and(|own| own != theirs)
     })
 }
 
-fn follow(local: &mut Local, index: JobIndex, told: &JobReport) {
-    local.follow(index, &told.record);
-    if !told.extras.is_empty() || local.store.jobs[index].has_extras() {
-        local.store.adopt_failures(index, &told.extras);
-        local.store.set_progress(index, told.extras.get(PROGRESS).unwrap_or_default());
-        if let Some(token) = told
+fn follow(local: &mut Local, index: JobIndex, received: &JobReport) {
+    local.follow(index, &received.record);
+    if !received.extras.is_empty() || local.store.jobs[index].has_extras() {
+        local.store.adopt_failures(index, &received.extras);
+        local.store.set_progress(index, received.extras.get(PROGRESS).unwrap_or_default());
+        if let Some(token) = received
             .extras
             .get(TOKEN)
-            .filter(|_| told.extras.number(TOKEN) > local.store.jobs.extras_at(index).number(TOKEN))
+            .filter(|_| received.extras.number(TOKEN) > local.store.jobs.extras_at(index).number(TOKEN))
         {
             local.store.jobs.set_extra(index, TOKEN, token);
         }
@@ -409,8 +409,8 @@ fn follow(local: &mut Local, index: JobIndex, told: &JobReport) {
 }
 
 /// The loser of a conflict between two owners may have counted more attempts than the winner.
-fn merge_counters(store: &mut Store, index: JobIndex, told: &JobReport) {
-    let (mut job, record) = (store.jobs.marks(index), &told.record);
+fn merge_counters(store: &mut Store, index: JobIndex, received: &JobReport) {
+    let (mut job, record) = (store.jobs.marks(index), &received.record);
     if job.stage() == Stage::Leased || record.stage == Stage::Prepared {
         return;
     }
@@ -419,26 +419,26 @@ fn merge_counters(store: &mut Store, index: JobIndex, told: &JobReport) {
         job.set_counters(nacks, job.additional_deliveries().max(record.additional_deliveries));
         store.journal.mark_changed(index, Change::Standing);
     }
-    store.merge_failures(index, &told.extras);
+    store.merge_failures(index, &received.extras);
 }
 
 /// Adds the holders that a report names. Returns those that it says have confirmed their replicas, and this node.
-fn learn_holders(local: &mut Local, sender: NodeIndex, index: JobIndex, told: &JobReport) -> NodeSet {
+fn learn_holders(local: &mut Local, sender: NodeIndex, index: JobIndex, received: &JobReport) -> NodeSet {
     let (job, myself) = (&local.store.jobs[index], NodeSet::only(NodeIndex::MYSELF));
     if job.is_at_most_once() {
         return myself;
     }
     let (known, is_owned) = (job.holders(), job.is_owned());
-    let confirmed = match told.holders.len() {
+    let confirmed = match received.holders.len() {
         0 if known.len() <= u32::from(job.replicate()) => known,
         0 => NodeSet::only(sender),
-        len => local.rows_of(&told.holders[..len.min(told.confirmed.into())]),
+        len => local.rows_of(&received.holders[..len.min(received.confirmed.into())]),
     };
-    let version = told.record.version;
+    let version = received.record.version;
     let owner = local.nodes.find_member(&version.owner).filter(|_| version.term > 0);
-    let mut named = local.rows_of(&told.holders).union(owner.map_or(NodeSet::EMPTY, NodeSet::only));
+    let mut named = local.rows_of(&received.holders).union(owner.map_or(NodeSet::EMPTY, NodeSet::only));
     // The sender counts more holders than this node knows, and may be one of those.
-    if told.holders.is_empty() && known.len() < u32::from(told.confirmed) {
+    if received.holders.is_empty() && known.len() < u32::from(received.confirmed) {
         named = named.union(NodeSet::only(sender));
     }
     local.store.add_holders(index, named);

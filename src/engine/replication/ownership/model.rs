@@ -234,34 +234,34 @@ impl State {
 }
 
 impl Protocol {
-    fn merge(&self, state: &mut State, (from, at): (usize, usize), told: Record) -> Merge {
+    fn merge(&self, state: &mut State, (from, at): (usize, usize), received: Record) -> Merge {
         let node = state.nodes[at];
         let role = match state.owns(at) {
-            true => Role::Owner { defends: node.record.is_leased && !told.is_leased },
+            true => Role::Owner { defends: node.record.is_leased && !received.is_leased },
             false => Role::Replica { contested: node.is_contested && self.voids_transfers },
         };
-        let merged = rules::merge(id(at), role, &node.record.version, &told.version);
+        let merged = rules::merge(id(at), role, &node.record.version, &received.version);
         match merged {
             Merge::Ignore => {}
             Merge::Correct => state.report(at, from),
             Merge::Reassert => {
-                state.assume(at, rules::term_after_bid(told.version.term));
+                state.assume(at, rules::term_after_bid(received.version.term));
                 state.announce(at);
             }
             Merge::Assume => {
-                state.nodes[at].record = told;
-                state.assume(at, told.version.term);
+                state.nodes[at].record = received;
+                state.assume(at, received.version.term);
             }
             Merge::Doubt | Merge::Follow => {
                 let version = if merged == Merge::Doubt {
                     Version { owner: id(at), ..node.record.version }
                 } else {
-                    told.version
+                    received.version
                 };
                 let is_contested =
                     version.leaves_contested(id(at), node.is_contested, node.record.version.term);
                 state.nodes[at] =
-                    Node { record: Record { version, ..told }, is_contested, bid: None, ..node };
+                    Node { record: Record { version, ..received }, is_contested, bid: None, ..node };
                 let owner = others(at).find(|owner| id(*owner) == version.owner && *owner != from);
                 owner.filter(|_| node.bid.is_some()).into_iter().for_each(|owner| state.report(at, owner));
             }
@@ -279,7 +279,7 @@ impl Protocol {
             }
             (Holding::Lost | Holding::Ended, _) => {}
             (Holding::Live, Message::End) => state.end(at),
-            (Holding::Live, Message::State(told)) => _ = self.merge(state, (from, at), told),
+            (Holding::Live, Message::State(received)) => _ = self.merge(state, (from, at), received),
             (Holding::Live, Message::Consent(number)) => state.count_answer(at, from, Some(number)),
             (Holding::Live, Message::Lack) => {
                 let owner = &mut state.nodes[at].record.version.owner;

@@ -31,7 +31,7 @@ impl Resignation {
 }
 
 /// Whether this node owns a job that another holder can take over.
-fn is_to_resign(job: &Job) -> bool {
+fn must_resign(job: &Job) -> bool {
     let others = job.replicas().confirmed().without(NodeSet::only(NodeIndex::MYSELF));
     job.is_owned()
         && !matches!(job.phase, Phase::Ended | Phase::Replicating)
@@ -41,22 +41,22 @@ fn is_to_resign(job: &Job) -> bool {
 
 impl Replicator {
     pub(in crate::engine::replication) fn continue_resigning(&mut self, local: &mut Local) {
-        let (pass, now) = (&mut self.resignation, local.store.now);
-        if pass.next_at.is_none_or(|at| at > now) {
+        let (resignation, now) = (&mut self.resignation, local.store.now);
+        if resignation.next_at.is_none_or(|at| at > now) {
             return;
         }
         if !local.nodes.is_removed() {
-            pass.next_at = None;
+            resignation.next_at = None;
             return;
         }
-        let owned = pass.scan.next(
+        let owned = resignation.scan.next(
             &local.store.jobs,
             local.store.agenda.scan_slots.take(),
             JOBS_PER_BATCH,
-            is_to_resign,
+            must_resign,
         );
-        if !pass.scan.is_running() {
-            *pass = Resignation { scan: JobScan::START, next_at: Some(now + SCAN_INTERVAL) };
+        if !resignation.scan.is_running() {
+            *resignation = Resignation { scan: JobScan::START, next_at: Some(now + SCAN_INTERVAL) };
         }
         for index in owned {
             let job = &local.store.jobs[index];

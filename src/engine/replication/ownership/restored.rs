@@ -33,23 +33,25 @@ impl Replicator {
         local: &mut Local,
         sender: NodeIndex,
         index: JobIndex,
-        told: &JobReport,
+        received: &JobReport,
     ) -> Option<Merge> {
         let (job, own) = (&local.store.jobs[index], ownership_of(local, index));
         if job.is_owned() || job.is_at_most_once() {
             None
-        } else if is_outdated(&told.record, &own) {
-            let record = Ownership { version: told.record.version, ..own };
-            let corrected = JobReport { record, extras: report_of(local, index).extras, ..told.clone() };
+        } else if is_outdated(&received.record, &own) {
+            let record = Ownership { version: received.record.version, ..own };
+            let corrected = JobReport { record, extras: report_of(local, index).extras, ..received.clone() };
             let merged = self.merge_report(local, sender, index, &corrected);
             report_back(local, sender, index);
             Some(merged)
-        } else if is_outdated(&own, &told.record) {
-            let corrected =
-                JobReport { record: Ownership { version: own.version, ..told.record }, ..told.clone() };
+        } else if is_outdated(&own, &received.record) {
+            let corrected = JobReport {
+                record: Ownership { version: own.version, ..received.record },
+                ..received.clone()
+            };
             follow(local, index, &corrected);
             self.record_changed(local, sender, index);
-            Some(self.merge_report(local, sender, index, told))
+            Some(self.merge_report(local, sender, index, received))
         } else {
             None
         }

@@ -34,18 +34,18 @@ pub(crate) enum Merge {
 }
 
 /// Merges the record `told` into a node's `own`.
-pub(crate) fn merge(me: NodeId, role: Role, own: &Version, told: &Version) -> Merge {
-    let names_me = told.owner == me;
-    match (told.order(own), role) {
+pub(crate) fn merge(me: NodeId, role: Role, own: &Version, received: &Version) -> Merge {
+    let names_me = received.owner == me;
+    match (received.order(own), role) {
         (Ordering::Less, _) => Merge::Correct,
-        (Ordering::Equal, _) if !told.is_implied() || told.owner == own.owner => Merge::Ignore,
+        (Ordering::Equal, _) if !received.is_implied() || received.owner == own.owner => Merge::Ignore,
         (Ordering::Equal, Role::Owner { .. }) => Merge::Correct,
         (Ordering::Equal, Role::Replica { .. }) if names_me => Merge::Doubt,
         (Ordering::Equal, Role::Timed { knows_owner: false }) => Merge::Follow,
         (Ordering::Equal, _) => Merge::Ignore,
         (Ordering::Greater, Role::Owner { defends }) if defends || names_me => Merge::Reassert,
         // A step above 0 was taken by this node before it lost its records.
-        (Ordering::Greater, Role::Replica { contested: false }) if names_me && told.step == 0 => {
+        (Ordering::Greater, Role::Replica { contested: false }) if names_me && received.step == 0 => {
             Merge::Assume
         }
         (Ordering::Greater, _) => Merge::Follow,

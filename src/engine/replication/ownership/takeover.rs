@@ -49,19 +49,19 @@ pub(crate) struct Takeovers {
     gone: NodeSet,
     /// The watched nodes from which transfers are recalled.
     late: NodeSet,
-    look_at: UnixMillis,
+    check_at: UnixMillis,
     scan: JobScan,
     needs_scan: bool,
     /// The replicas for which this node ranks highest, and the queue whose turn it was last.
-    first: BTreeMap<QueueId, BinaryHeap<Reverse<(Ctime, JobIndex)>>>,
+    top_ranked: BTreeMap<QueueId, BinaryHeap<Reverse<(Ctime, JobIndex)>>>,
     last_queue: QueueId,
     /// The others, and from when on. They go newest first, so that two holders meet in the middle.
-    second: Vec<JobIndex>,
-    second_at: UnixMillis,
+    lower_ranked: Vec<JobIndex>,
+    lower_ranked_at: UnixMillis,
     continue_at: UnixMillis,
     recheck: Recheck,
     /// Until then no restored job is resumed that a node outside the cluster holds too.
-    awaits_strangers_until: UnixMillis,
+    awaits_non_members_until: UnixMillis,
 }
 
 impl Default for Takeovers {
@@ -73,28 +73,33 @@ impl Default for Takeovers {
             absent: NodeSet::EMPTY,
             gone: NodeSet::EMPTY,
             late: NodeSet::EMPTY,
-            look_at: UnixMillis(0),
+            check_at: UnixMillis(0),
             scan: JobScan::default(),
             needs_scan: false,
-            first: BTreeMap::new(),
+            top_ranked: BTreeMap::new(),
             last_queue: QueueId::NONE,
-            second: Vec::new(),
-            second_at: UnixMillis(0),
+            lower_ranked: Vec::new(),
+            lower_ranked_at: UnixMillis(0),
             continue_at: UnixMillis(0),
             recheck: Recheck::default(),
-            awaits_strangers_until: UnixMillis(0),
+            awaits_non_members_until: UnixMillis(0),
         }
     }
 }
 
 impl Takeovers {
     pub(in crate::engine::replication) fn next_deadline(&self) -> Option<UnixMillis> {
-        let is_busy = self.needs_scan || self.scan.is_running() || !self.first.is_empty();
-        let second = (!self.second.is_empty()).then_some(self.second_at.max(self.continue_at));
-        [(!self.watched.is_empty()).then_some(self.look_at), is_busy.then_some(self.continue_at), second]
-            .into_iter()
-            .flatten()
-            .min()
+        let is_busy = self.needs_scan || self.scan.is_running() || !self.top_ranked.is_empty();
+        let lower_ranked =
+            (!self.lower_ranked.is_empty()).then_some(self.lower_ranked_at.max(self.continue_at));
+        [
+            (!self.watched.is_empty()).then_some(self.check_at),
+            is_busy.then_some(self.continue_at),
+            lower_ranked,
+        ]
+        .into_iter()
+        .flatten()
+        .min()
     }
 
     /// All jobs are gone.
@@ -110,13 +115,13 @@ impl Takeovers {
 
     /// The append-only file is loaded.
     pub(in crate::engine::replication) fn restored(&mut self, store: &mut Store) {
-        self.awaits_strangers_until = store.now + NON_MEMBER_TIMEOUT;
+        self.awaits_non_members_until = store.now + NON_MEMBER_TIMEOUT;
         self.scan_all(store);
     }
 
     /// Something has happened to a node.
-    pub(in crate::engine::replication) fn look_now(&mut self, store: &mut Store) {
-        self.look_at = store.now;
+    pub(in crate::engine::replication) fn check_owners_now(&mut self, store: &mut Store) {
+        self.check_at = store.now;
         store.agenda.work_by(store.now);
     }
 
@@ -132,7 +137,7 @@ impl Takeovers {
         if !self.watched.contains(owner) || holder_timeout < *known {
             *known = holder_timeout;
             self.watched.insert(owner);
-            store.agenda.work_by(self.look_at);
+            store.agenda.work_by(self.check_at);
         }
     }
 
@@ -161,7 +166,7 @@ impl Takeovers {
             Some(NodeIndex::MYSELF) if job.holders().intersection(local.nodes.non_members()).is_empty() => {
                 return Some(now);
             }
-            Some(NodeIndex::MYSELF) => return Some(now.max(self.awaits_strangers_until)),
+            Some(NodeIndex::MYSELF) => return Some(now.max(self.awaits_non_members_until)),
             _ if !job.has_announcing_owner() => UnixMillis(0),
             None if self.is_fast => return Some(now),
             Some(owner) if self.is_fast && local.nodes.is_gone(owner, now) => return Some(now),
@@ -181,39 +186,40 @@ impl Takeovers {
         Some(if at.is_never() { at } else { at + Millis(jitter) - BID_TIMEOUT })
     }
 
-    fn list(&mut self, local: &mut Local, index: JobIndex, is_first: bool) {
+    fn enqueue_bid(&mut self, local: &mut Local, index: JobIndex, is_first: bool) {
         let mut job = local.store.jobs.marks(index);
         if job.set_todo(Todo::Bid, true) {
             return;
         }
         if is_first {
-            self.first.entry(job.queue).or_default().push(Reverse((job.ctime, index)));
+            self.top_ranked.entry(job.queue).or_default().push(Reverse((job.ctime, index)));
         } else {
-            if self.second.is_empty() {
-                self.second_at = local.store.now + LOWER_RANK_DELAY;
+            if self.lower_ranked.is_empty() {
+                self.lower_ranked_at = local.store.now + LOWER_RANK_DELAY;
             }
-            self.second.push(index);
+            self.lower_ranked.push(index);
         }
         local.store.agenda.work_by(self.continue_at);
     }
 
     /// The next listed job: the queues take turns.
     fn pop(&mut self, now: UnixMillis) -> Option<JobIndex> {
-        let later = self.first.range(QueueId(self.last_queue.0.saturating_add(1))..).next();
-        let Some((&queue, _)) = later.or(self.first.first_key_value()) else {
-            return (!self.scan.is_running() && self.second_at <= now).then(|| self.second.pop())?;
+        let later = self.top_ranked.range(QueueId(self.last_queue.0.saturating_add(1))..).next();
+        let Some((&queue, _)) = later.or(self.top_ranked.first_key_value()) else {
+            return (!self.scan.is_running() && self.lower_ranked_at <= now)
+                .then(|| self.lower_ranked.pop())?;
         };
         self.last_queue = queue;
-        let jobs = self.first.get_mut(&queue)?;
+        let jobs = self.top_ranked.get_mut(&queue)?;
         let Reverse((_, index)) = jobs.pop()?;
         if jobs.is_empty() {
-            self.first.remove(&queue);
+            self.top_ranked.remove(&queue);
         }
         Some(index)
     }
 
     /// Starts a pass if an owner has fallen silent or is gone.
-    fn look_at_owners(&mut self, local: &mut Local) {
+    fn check_owners(&mut self, local: &mut Local) {
         let (now, mut absent, mut gone) = (local.store.now, NodeSet::EMPTY, NodeSet::EMPTY);
         let shortest = self
             .watched
@@ -236,7 +242,7 @@ impl Takeovers {
         {
             self.scan_all(&mut local.store);
         }
-        (self.absent, self.gone, self.late, self.look_at) = (absent, gone, late, now + CHECK_INTERVAL);
+        (self.absent, self.gone, self.late, self.check_at) = (absent, gone, late, now + CHECK_INTERVAL);
         local.nodes.watch_closely(self.watched, PING_INTERVAL.min(Millis(shortest.0 / 10 * 6)));
     }
 }
@@ -283,9 +289,9 @@ impl Replicator {
         let job = &local.store.jobs[index];
         match self.takeovers.bid_time(local, job) {
             _ if self.bids.is_open(&job.id) => {}
-            _ if self.bids.is_wanted(&job.id) => self.takeovers.list(local, index, true),
+            _ if self.bids.is_wanted(&job.id) => self.takeovers.enqueue_bid(local, index, true),
             Some(at) if at <= local.store.now => {
-                self.takeovers.list(local, index, has_waited || ranks_first(local, job))
+                self.takeovers.enqueue_bid(local, index, has_waited || ranks_first(local, job))
             }
             Some(at) => local.store.wake_by(index, at),
             None => {}
@@ -315,8 +321,8 @@ impl Replicator {
         out: &mut Effects,
     ) {
         let now = local.store.now;
-        if !self.takeovers.watched.is_empty() && self.takeovers.look_at <= now {
-            self.takeovers.look_at_owners(local);
+        if !self.takeovers.watched.is_empty() && self.takeovers.check_at <= now {
+            self.takeovers.check_owners(local);
         }
         if self.takeovers.continue_at > now {
             return;
@@ -336,21 +342,21 @@ impl Replicator {
         }
         // Before the start barrier opens, the links on which objections would come may not be up.
         let is_held_back = local.nodes.holds_back_shared_jobs();
-        let room = if local.rt.is_joining || is_held_back {
+        let free_bids = if local.rt.is_joining || is_held_back {
             0
         } else {
             self.bids.free_window(now).min(BIDS_PER_STEP)
         };
-        for _ in 0..room {
+        for _ in 0..free_bids {
             let Some(index) = self.takeovers.pop(now) else { break };
             self.bid_if_due(local, index, out);
         }
-        if room == 0 && !self.takeovers.scan.is_running() {
+        if free_bids == 0 && !self.takeovers.scan.is_running() {
             self.takeovers.continue_at =
                 now + if is_held_back && !local.rt.is_joining { CHECK_INTERVAL } else { Millis(1) };
         }
-        if self.takeovers.second.is_empty() {
-            self.takeovers.second = Vec::new();
+        if self.takeovers.lower_ranked.is_empty() {
+            self.takeovers.lower_ranked = Vec::new();
         }
     }
 

@@ -31,9 +31,9 @@ pub(crate) fn send_to_queue(local: &mut Local, jobs: &[JobIndex], to: NodeIndex,
     }
     let is_current = local.nodes.current().contains(to);
     let reserves = local.nodes.members_with(Features::EXTENSIONS).contains(to);
-    let (once, others): (Vec<JobIndex>, _) =
+    let (two_phase, others): (Vec<JobIndex>, _) =
         jobs.iter().partition(|index| reserves && local.store.jobs[**index].is_at_most_once());
-    once.into_iter().for_each(|index| reserve_at(local, index, to, out));
+    two_phase.into_iter().for_each(|index| reserve_at(local, index, to, out));
     let (mark, mut records, mut images) = (out.images_mark(), 0, 0);
     for index in others {
         let has_replica =
@@ -167,11 +167,12 @@ pub(in crate::engine::replication) fn hand_to_any(
     index: JobIndex,
     out: &mut Effects,
 ) -> bool {
-    let able = local.store.jobs[index]
+    let capable = local.store.jobs[index]
         .replicas()
         .confirmed()
         .intersection(placement::candidates(local, Replication::Sync));
-    let tiers = [able.intersection(local.nodes.current()), able.intersection(local.nodes.extended()), able];
+    let tiers =
+        [capable.intersection(local.nodes.current()), capable.intersection(local.nodes.extended()), capable];
     let best = tiers.into_iter().find(|nodes| !nodes.is_empty()).unwrap_or(NodeSet::EMPTY);
     placement::choose(local, best, 1).iter().next().is_some_and(|to| hand_over(local, index, to, out))
 }
@@ -191,7 +192,7 @@ pub(super) fn repeat_term(local: &mut Local, index: JobIndex, out: &mut Effects)
 
 impl Replicator {
     /// A job has its replicas, and this node is not to keep one. False if no holder can take the job.
-    pub(in crate::engine::replication) fn hand_on_new(
+    pub(in crate::engine::replication) fn transfer_new_job(
         &mut self,
         local: &mut Local,
         index: JobIndex,
