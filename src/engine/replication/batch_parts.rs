@@ -187,7 +187,7 @@ impl Replicator {
                 let job = &store.jobs[*index];
                 !job.is_owned()
                     && job.phase != Phase::Ended
-                    && job.term() == 0
+                    && job.is_in_first_term()
                     // Repair copies jobs one by one, to nodes that will not hear of the withdrawal.
                     && !job.is_under_repair()
                     && !job.flags.contains(JobFlags::DELIVERED)

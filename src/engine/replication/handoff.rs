@@ -141,7 +141,7 @@ pub(super) fn send_successor_ahead(
     out: &mut Effects,
 ) -> EndPlan {
     let job = &local.store.jobs[index];
-    let (id, is_repeated, nodes) = (job.id, job.flags.tries() > 0, nodes.intersection(local.nodes.linked()));
+    let (id, is_repeated, nodes) = (job.id, job.end_repeats() > 0, nodes.intersection(local.nodes.linked()));
     let mut plan = EndPlan::default();
     if nodes.is_empty()
         || job.is_at_most_once()
@@ -193,8 +193,8 @@ fn send_bound_jobs_ahead(local: &mut Local, index: JobIndex, nodes: NodeSet, out
     if !lacking.intersection(new).is_empty() {
         // The next attempt releases the job, so it must not wait out a long backoff.
         let mut job = local.store.jobs.marks(index);
-        let tries = job.flags.tries().min(1);
-        job.flags_mut().set_tries(tries);
+        let repeats = job.end_repeats().min(1);
+        job.set_end_repeats(repeats);
     }
     lacking
 }
@@ -295,7 +295,7 @@ pub(crate) fn resume_hand_off(local: &mut Local, index: JobIndex, out: &mut Effe
             .find(&successor_of(&store.jobs[index].id, why))
             .map(|successor| &store.jobs[successor]);
         let creator = successor
-            .filter(|successor| successor.phase != Phase::Ended && successor.term() == 0)
+            .filter(|successor| successor.phase != Phase::Ended && successor.is_in_first_term())
             .and_then(Job::owner);
         creator.is_some_and(|node| local.nodes.current().contains(node) && local.nodes.is_answering(node))
     };

@@ -124,8 +124,8 @@ impl Replicator {
             return;
         };
         let mut job = local.store.jobs.marks(index);
-        if !job.set_todo(Todo::Repair, true) || job.flags.tries() > 0 {
-            job.flags_mut().set_tries(0);
+        if !job.set_todo(Todo::Repair, true) || job.repair_attempts() > 0 {
+            job.set_repair_attempts(0);
             self.repairs.schedule(local, index, FIRST_ATTEMPT_DELAY);
         }
     }
@@ -133,7 +133,7 @@ impl Replicator {
     /// Looks later whether the copies of a new job exist, for which its producer did not wait.
     pub(crate) fn verify_replicas_later(&mut self, local: &mut Local, index: JobIndex) {
         // Those that were asked have had their chance by then.
-        local.store.jobs.marks(index).flags_mut().set_tries(1);
+        local.store.jobs.marks(index).set_repair_attempts(1);
         self.repairs.schedule(local, index, VERIFY_AFTER);
     }
 
@@ -166,8 +166,8 @@ impl Replicator {
     fn repair(&mut self, local: &mut Local, index: JobIndex, out: &mut Effects) -> bool {
         let (job, now) = (&local.store.jobs[index], local.store.now);
         let Some(missing) = missing_replicas(local, job) else { return false };
-        let tries = job.flags.tries();
-        if tries == 1 && job.is_leased(now) && now.since(job.ctime.millis()).0 < 2 * VERIFY_AFTER.0 {
+        let attempts = job.repair_attempts();
+        if attempts == 1 && job.is_leased(now) && now.since(job.ctime.millis()).0 < 2 * VERIFY_AFTER.0 {
             // It will probably be acknowledged before copies are worth their bytes.
             self.repairs.schedule(local, index, VERIFY_AFTER);
             return false;
@@ -179,11 +179,11 @@ impl Replicator {
         }
         // The holders without a replica are asked first, so that a job gains no more holders than it needs.
         let lacking = job.holders().without(job.replicas().confirmed()).intersection(local.nodes.reachable());
-        let others = if tries == 0 { missing.saturating_sub(lacking.len()) } else { missing };
-        local.store.jobs.marks(index).flags_mut().set_tries(tries + 1);
+        let others = if attempts == 0 { missing.saturating_sub(lacking.len()) } else { missing };
+        local.store.jobs.marks(index).set_repair_attempts(attempts + 1);
         replica_sender::add_replicas(local, index, others, out);
         self.repairs.note_sent(&local.store, index);
-        self.repairs.schedule(local, index, RETRY_BACKOFF.delay(tries));
+        self.repairs.schedule(local, index, RETRY_BACKOFF.delay(attempts));
         true
     }
 }

@@ -130,7 +130,7 @@ impl Replicator {
         let silent = placement::candidates(local, replication_of(&local.store, index))
             .without(job.replicas().confirmed().union(not_awaited(local, index)));
         // In the usual way others are about to confirm, and the producer's wishes need not be looked up.
-        if !silent.is_empty() && job.flags.tries() <= 1 {
+        if !silent.is_empty() && job.replication_attempts() <= 1 {
             return false;
         }
         let wait = self.pending.of(index);
@@ -157,8 +157,8 @@ impl Replicator {
         let refused_by = wait.refused_by.union(NodeSet::only(sender));
         self.pending.insert(index, &local.store.jobs[index], ReplicaWait { refused_by, ..wait });
         let mut job = local.store.jobs.marks(index);
-        let tries = job.flags.tries().max(2);
-        job.flags_mut().set_tries(tries);
+        let attempts = job.replication_attempts().max(2);
+        job.set_replication_attempts(attempts);
         if self.has_enough_replicas(local, index) {
             self.on_replicated(local, index, out);
         }
@@ -168,7 +168,7 @@ impl Replicator {
     pub(super) fn retry_replication_now(&mut self, store: &mut Store) {
         for index in self.pending.jobs() {
             let mut job = store.jobs.marks(index);
-            job.flags_mut().set_tries(1);
+            job.set_replication_attempts(1);
             store.set_due(index, Due::Attempt(store.now));
         }
     }
@@ -389,7 +389,7 @@ fn note_slow_holders(local: &mut Local, index: JobIndex, wait: ReplicaWait) {
     const MIN_ATTEMPTS: u8 = 4;
     let (job, now) = (&local.store.jobs[index], local.store.now);
     let has_timed_out = wait.min_suffices_at.min(wait.deadline) <= now;
-    if has_timed_out && job.flags.tries() >= MIN_ATTEMPTS && !job.waits_for_disks() {
+    if has_timed_out && job.replication_attempts() >= MIN_ATTEMPTS && !job.waits_for_disks() {
         let slow = job.holders().without(job.replicas().confirmed()).without(wait.refused_by);
         local.nodes.note_unconfirmed(slow, wait.min_suffices_at - REPLICA_TIMEOUT, now);
     }
@@ -398,11 +398,11 @@ fn note_slow_holders(local: &mut Local, index: JobIndex, wait: ReplicaWait) {
 pub(super) fn schedule_next_attempt(local: &mut Local, index: JobIndex, wait: ReplicaWait) {
     let candidates = placement::candidates(local, replication_of(&local.store, index));
     let mut job = local.store.jobs.marks(index);
-    let tries = job.flags.tries();
-    job.flags_mut().set_tries(tries + 1);
+    let attempts = job.replication_attempts();
+    job.set_replication_attempts(attempts + 1);
     let candidates = candidates.without(job.holders());
     let delay = if candidates.is_empty() {
-        ExpBackoff::new(ATTEMPT_INTERVAL, MAX_ATTEMPT_INTERVAL).delay(tries)
+        ExpBackoff::new(ATTEMPT_INTERVAL, MAX_ATTEMPT_INTERVAL).delay(attempts)
     } else {
         ATTEMPT_INTERVAL
     };

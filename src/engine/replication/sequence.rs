@@ -133,7 +133,7 @@ impl Replicator {
                 self.sequencer.jobs[order as usize].pop_front();
                 if let Some(index) = index {
                     local.store.assign_sequence_number(index);
-                    local.store.jobs.marks(index).flags_mut().set_tries(0);
+                    local.store.jobs.marks(index).set_replication_attempts(0);
                     self.begin_replication(local, index, self.pending.of(index), out);
                 }
             }

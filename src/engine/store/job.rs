@@ -89,6 +89,12 @@ impl Job {
         !self.holders().without(NodeSet::only(NodeIndex::MYSELF)).is_empty()
     }
 
+    /// Whether a live job still has its first owner, as far as this node knows.
+    #[inline]
+    pub(crate) fn is_in_first_term(&self) -> bool {
+        self.term() == 0
+    }
+
     /// Whether the job has extras: optional fields, which are stored in a side table.
     pub(crate) fn has_extras(&self) -> bool {
         self.flags.contains(JobFlags::EXTRAS)
@@ -257,14 +263,13 @@ impl JobFlags {
         self.0 as u8 & !(JobFlags::DELIVERED.0 as u8)
     }
 
-    /// Returns how often the current protocol step was attempted, such as sending replicas or collecting
-    /// acknowledgements.
-    pub(crate) fn tries(self) -> u8 {
+    /// Returns how often the current protocol step was attempted. `job_attempts.rs` names its meaning in each phase.
+    pub(super) fn tries(self) -> u8 {
         (self.0 >> JobFlags::TRIES_SHIFT) as u8
     }
 
     /// Sets [`JobFlags::tries`], saturating at its maximum.
-    pub(crate) fn set_tries(&mut self, tries: u8) {
+    pub(super) fn set_tries(&mut self, tries: u8) {
         let tries = u16::from(tries.min(JobFlags::MAX_TRIES));
         self.0 = self.0 & !(u16::from(JobFlags::MAX_TRIES) << JobFlags::TRIES_SHIFT)
             | tries << JobFlags::TRIES_SHIFT;

@@ -382,6 +382,11 @@ impl Marks<'_> {
     pub(crate) fn set_counters(&mut self, nacks: u16, additional_deliveries: u16) {
         self.0.set_counters(nacks, additional_deliveries);
     }
+
+    /// Sets [`Job::may_have_fanned_out`] for a topic job.
+    pub(crate) fn mark_possible_fan_out(&mut self) {
+        self.set_counters(self.nacks().max(1), self.additional_deliveries());
+    }
 }
 
 impl Deref for Marks<'_> {

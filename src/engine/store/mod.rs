@@ -16,6 +16,7 @@ pub(crate) mod failures;
 pub(crate) mod footprint;
 pub(crate) mod heap;
 pub(crate) mod job;
+mod job_attempts;
 mod job_content;
 pub(crate) mod job_fields;
 pub(crate) mod job_scan;

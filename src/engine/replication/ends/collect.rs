@@ -3,6 +3,7 @@
 use rand::Rng as _;
 
 use super::super::{handoff, legacy, outcome, resync};
+use super::{NOT_A_HOLDER, bare_end};
 use crate::bus::internal::End;
 use crate::bus::{Notice, holders_digest};
 use crate::engine::api::{Effects, Outgoing};
@@ -39,7 +40,7 @@ pub(in crate::engine::replication) fn delete_everywhere(
 /// An ended job's next attempt to collect, unless something happens before.
 pub(in crate::engine::replication) fn collect_later(local: &mut Local, index: JobIndex) {
     let jitter = local.rt.rng.next_u64() % MAX_JITTER_MS;
-    let delay = END_BACKOFF.delay(local.store.jobs[index].flags.tries()).0;
+    let delay = END_BACKOFF.delay(local.store.jobs[index].end_repeats()).0;
     local.store.set_due(index, Due::Attempt(local.store.now + Millis(delay + jitter)));
 }
 
@@ -54,8 +55,8 @@ pub(crate) fn on_timer(local: &mut Local, index: JobIndex, out: &mut Effects) {
     if !job.is_ack_placeholder() && !awaited.is_empty() && local.rt.catching_up.contains_all(awaited) {
         return collect_later(local, index);
     }
-    let tries = job.flags.tries();
-    local.store.jobs.marks(index).flags_mut().set_tries(tries + 1);
+    let repeats = job.end_repeats();
+    local.store.jobs.marks(index).set_end_repeats(repeats + 1);
     collect(local, index, out);
 }
 
@@ -82,13 +83,10 @@ pub(crate) fn request_confirmation(local: &mut Local, index: JobIndex, nodes: No
     let (id, reason) = (job.id, job.end_reason());
     let digest = digest_of(local, job.holders());
     let end = End {
-        reason,
         digest,
-        number: None,
-        has_successor: false,
         is_uncounted: job.is_ack_placeholder(),
         age: job.age_of_fan_out(local.store.now),
-        sent_at: None,
+        ..bare_end(reason)
     };
     // First, on the same link: who confirms the end knows the result.
     outcome::announce_outcome(local, nodes, id, out);
@@ -107,15 +105,7 @@ pub(in crate::engine::replication) fn send_end_as_non_holder(
     reason: Option<EndReason>,
     out: &mut Effects,
 ) {
-    let end = End {
-        reason,
-        digest: 0,
-        number: None,
-        has_successor: false,
-        is_uncounted: false,
-        age: 0,
-        sent_at: None,
-    };
+    let end = bare_end(reason);
     for node in nodes.intersection(local.nodes.current()).iter() {
         local.nodes.send(node, Outgoing::End { job: id, end }, out);
     }
@@ -123,16 +113,7 @@ pub(in crate::engine::replication) fn send_end_as_non_holder(
 
 /// Tells all nodes once that a worker has done an at-most-once job. Its dead letter may be at any of them.
 pub(super) fn broadcast_at_most_once_ack(local: &mut Local, id: JobId, out: &mut Effects) {
-    let reason = Some(EndReason::Acknowledged);
-    let end = End {
-        reason,
-        digest: 0,
-        number: None,
-        has_successor: false,
-        is_uncounted: true,
-        age: 0,
-        sent_at: None,
-    };
+    let end = End { is_uncounted: true, ..bare_end(Some(EndReason::Acknowledged)) };
     outcome::announce_outcome(local, local.nodes.members(), id, out);
     for node in local.nodes.current().iter() {
         local.nodes.send(node, Outgoing::End { job: id, end }, out);
@@ -156,7 +137,11 @@ pub(super) fn is_collected(local: &Local, index: JobIndex) -> bool {
 
 /// The digest of a set of holders; 0 for none, which stands for "does not know the job".
 pub(in crate::engine::replication) fn digest_of(local: &Local, nodes: NodeSet) -> u32 {
-    if nodes.is_empty() { 0 } else { holders_digest(nodes.iter().map(|node| local.nodes.id(node))) }
+    if nodes.is_empty() {
+        NOT_A_HOLDER
+    } else {
+        holders_digest(nodes.iter().map(|node| local.nodes.id(node)))
+    }
 }
 
 /// GOTACK: another node knows that the job is over, or does not know the job.
@@ -193,7 +178,7 @@ pub(crate) fn send_end_to(local: &mut Local, node: NodeIndex, index: JobIndex, o
         local.store.add_holders(index, NodeSet::only(node));
     }
     local.store.jobs.marks(index).flags_mut().remove(JobFlags::NUMBERED);
-    let is_repeated = local.store.jobs[index].flags.tries() > 0;
+    let is_repeated = local.store.jobs[index].end_repeats() > 0;
     let must_reconfirm =
         if is_repeated { local.store.jobs.reconfirm_end(index, NodeSet::only(node)) } else { NodeSet::EMPTY };
     request_confirmation(local, index, must_reconfirm.union(NodeSet::only(node)), out);

@@ -12,6 +12,7 @@ pub(super) mod receive;
 use super::outcome::known_end;
 use super::{Replicator, handoff, legacy};
 use crate::bus::Notice;
+use crate::bus::internal::End;
 use crate::engine::api::{Effects, Refusal, Reply};
 use crate::engine::local::Local;
 use crate::engine::replication::send;
@@ -21,6 +22,23 @@ use crate::engine::store::outcomes::{SHORT_KEEP, end_at};
 use crate::engine::store::{JobFlags, Phase, Store};
 use crate::types::extras::RESULT;
 use crate::types::{ArgList, EndReason, JobId, Millis, NodeSet};
+
+/// The digest of holders in an END whose sender does not hold the job.
+pub(super) const NOT_A_HOLDER: u32 = 0;
+
+/// Returns the END of a sender that does not hold the job. Other senders override its fields.
+#[inline(always)]
+pub(super) fn bare_end(reason: Option<EndReason>) -> End {
+    End {
+        reason,
+        digest: NOT_A_HOLDER,
+        number: None,
+        has_successor: false,
+        is_uncounted: false,
+        age: 0,
+        sent_at: None,
+    }
+}
 
 impl Replicator {
     /// ACKJOB: how many of the jobs were known here and not yet acknowledged.

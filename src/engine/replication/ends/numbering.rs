@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, VecDeque};
 use rand::Rng as _;
 
 use super::super::{Replicator, outcome};
-use super::collect;
+use super::{bare_end, collect};
 use crate::bus::Notice;
 use crate::bus::internal::{End, EndRange, Message};
 use crate::engine::api::{Effects, Hold, Outgoing};
@@ -216,15 +216,7 @@ impl Replicator {
         for node in to.iter() {
             let peer = self.numbering.peers.entry(node.0).or_default();
             let open = peer.open.get_or_insert_with(|| EndRange { first: local.rt.rng.next_u32(), len: 0 });
-            let end = End {
-                reason,
-                digest,
-                number: Some(open.next()),
-                has_successor: false,
-                is_uncounted: false,
-                age: 0,
-                sent_at: None,
-            };
+            let end = End { digest, number: Some(open.next()), ..bare_end(reason) };
             open.len += 1;
             peer.unconfirmed.push_back((index, id));
             local.nodes.send(node, Outgoing::End { job: id, end }, out);

@@ -1,7 +1,7 @@
 //! Another node says that a job is over.
 
 use super::super::{Replicator, handoff};
-use super::collect;
+use super::{NOT_A_HOLDER, collect};
 use crate::bus::Notice;
 use crate::bus::internal::{End, Message};
 use crate::engine::api::{Effects, Hold, Outgoing, Refusal};
@@ -80,7 +80,10 @@ impl Replicator {
         end: End,
         out: &mut Effects,
     ) {
-        if end.reason == Some(EndReason::Distributed) && end.digest == 0 && awaits_owner(local, sender, &id) {
+        if end.reason == Some(EndReason::Distributed)
+            && end.digest == NOT_A_HOLDER
+            && awaits_owner(local, sender, &id)
+        {
             return;
         }
         let Applied::Ended { index, is_news } = self.apply_end(local, sender, id, end, out) else { return };
@@ -106,7 +109,7 @@ impl Replicator {
         end: End,
         out: &mut Effects,
     ) -> Applied {
-        let (is_done, is_holder) = (end.reason == Some(EndReason::Acknowledged), end.digest != 0);
+        let (is_done, is_holder) = (end.reason == Some(EndReason::Acknowledged), end.digest != NOT_A_HOLDER);
         local.store.journal.hold_replies(Hold::Policy);
         if is_done {
             self.withdraw_dead_letter(local, &id, out);
@@ -165,7 +168,7 @@ impl Replicator {
         if end.reason == Some(EndReason::Acknowledged) && !id.is_at_least_once() {
             handoff::refuse_late_dead_letter(local, &id);
         }
-        if end.digest != 0 {
+        if end.digest != NOT_A_HOLDER {
             self.name_possible_receivers(local, sender, id, out);
         }
         send::send_notice(local, sender, id, Notice::GotAck { known: false }, out);
@@ -222,7 +225,7 @@ pub(in crate::engine::replication) fn confirm(
 ) {
     let job = &local.store.jobs[index];
     let (id, holders, is_ack_placeholder) = (job.id, job.holders(), job.is_ack_placeholder());
-    if digest != 0 && digest != collect::digest_of(local, holders) {
+    if digest != NOT_A_HOLDER && digest != collect::digest_of(local, holders) {
         // On a new link that cannot be said yet. The sender repeats the end.
         if !local.nodes.extended().contains(sender) {
             return;
@@ -237,7 +240,7 @@ pub(in crate::engine::replication) fn confirm(
     // A dummy of ours proves nothing: it must not make the sender stop looking.
     send::send_notice(local, sender, id, Notice::GotAck { known: !is_ack_placeholder }, out);
     // A sender that knows only of the end leaves the rest to this node.
-    if digest == 0 && !is_ack_placeholder {
+    if digest == NOT_A_HOLDER && !is_ack_placeholder {
         local.store.jobs.confirm_end(index, NodeSet::only(sender));
         collect::collect(local, index, out);
     }

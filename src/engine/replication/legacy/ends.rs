@@ -1,8 +1,8 @@
 //! The end of a job as legacy nodes tell it: SETACK, with one bit for the reason. ENDED or CANCELLED may come ahead of it.
 
 use super::super::Replicator;
-use super::super::ends::collect;
 use super::super::ends::receive::{self, Applied};
+use super::super::ends::{bare_end, collect};
 use crate::bus::Notice;
 use crate::bus::internal::{End, Message};
 use crate::engine::api::Effects;
@@ -115,14 +115,11 @@ impl Replicator {
     ) {
         let is_holder = nodes_known > 0;
         let reason = reason_of(&local.store, &id, is_holder, done);
+        // A holder that sends no digest gets a stand-in, so that it does not count as a node without a replica.
         let end = End {
-            reason,
             digest: digest.max(is_holder.into()),
-            number: None,
-            has_successor: false,
             is_uncounted: done && !is_holder,
-            age: 0,
-            sent_at: None,
+            ..bare_end(reason)
         };
         let Applied::Ended { index, is_news } = self.apply_end(local, sender, id, end, out) else { return };
         if is_news {

@@ -333,9 +333,9 @@ impl Replicator {
             _ => (stage, Counts::NONE),
         };
         let is_for_topic = job.has_extras() && local.store.jobs.extras(job).get(TARGETS).is_some();
-        let mut job = local.store.jobs.marks(index);
-        // See `Job::may_have_fanned_out`.
-        job.set_counters(job.nacks().max((is_for_topic && !is_certain).into()), job.additional_deliveries());
+        if is_for_topic && !is_certain {
+            local.store.jobs.marks(index).mark_possible_fan_out();
+        }
         local.store.count_attempt(index, counts);
         if counts.delivery || may_be_running && local.store.jobs[index].has_announcing_owner() {
             local.store.jobs.bring_forward(index, now);
@@ -361,7 +361,7 @@ impl Replicator {
 /// nodes that were asked to store the job. If its first owner was lost at that moment, they may never have received it.
 fn reset_silent_confirmations(local: &mut Local, index: JobIndex, silent: NodeSet) {
     let job = &local.store.jobs[index];
-    if job.term() == 0 {
+    if job.is_in_first_term() {
         // The former owner has had the job, and legacy nodes answer a bid only to object.
         let exempt = job.owner().map_or(NodeSet::EMPTY, NodeSet::only).union(local.nodes.legacy());
         local.store.jobs.reset_confirmation(index, silent.without(exempt));

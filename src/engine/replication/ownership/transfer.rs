@@ -152,7 +152,7 @@ pub(in crate::engine::replication) fn hand_over(
     }
     local.store.issue_term(index, (to, local.nodes.current().contains(to)), record.stage, record.due);
     if is_at_most_once {
-        local.store.jobs.marks(index).flags_mut().set_tries(0);
+        local.store.jobs.marks(index).set_term_repeats(0);
         repeat_term(local, index, out);
     } else {
         report(local, local.store.jobs[index].holders(), index);
@@ -181,9 +181,9 @@ pub(in crate::engine::replication) fn hand_to_any(
 pub(super) fn repeat_term(local: &mut Local, index: JobIndex, out: &mut Effects) {
     let mut job = local.store.jobs.marks(index);
     let Some(owner) = job.owner() else { return local.store.drop_record(index) };
-    let tries = job.flags.tries();
-    job.flags_mut().set_tries(tries + 1);
-    local.store.wake_by(index, local.store.now + STUB_BACKOFF.delay(tries));
+    let repeats = job.term_repeats();
+    job.set_term_repeats(repeats + 1);
+    local.store.wake_by(index, local.store.now + STUB_BACKOFF.delay(repeats));
     if !local.store.disk.fails {
         report(local, NodeSet::only(owner), index);
         legacy::release(local, index, owner, out);
