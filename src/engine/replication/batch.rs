@@ -9,7 +9,7 @@
 
 use std::collections::BTreeMap;
 
-use super::images::{image_of, possible_receivers};
+use super::images::{Report, image_of, possible_receivers};
 use super::pending::{ReplicaWait, Requester};
 use super::replica_wait::{self, Confirm};
 use super::{Replicator, batch_parts, placement, replica_receiver, replica_sender};
@@ -305,7 +305,13 @@ fn send_in_one_message(local: &mut Local, jobs: &[JobIndex], out: &mut Effects) 
     if receivers.is_empty() {
         return;
     }
-    let image = image_of(local, *first, replica_sender::delay_for_replicas(&local.store, *first), false, out);
+    let image = image_of(
+        local,
+        *first,
+        replica_sender::delay_for_replicas(&local.store, *first),
+        Report::Omitted,
+        out,
+    );
     let siblings = out.add_siblings(others.iter().map(|index| {
         let job = &local.store.jobs[*index];
         (job.id, job.ctime, job.body())

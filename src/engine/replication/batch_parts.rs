@@ -123,17 +123,27 @@ pub(super) fn all_support_whole_batches(local: &Local) -> bool {
     local.nodes.members_known_without(Features::EXTENSIONS).is_empty()
 }
 
-/// The first job of the batch that these extras name, and its size.
+/// Identifies the batch to which a replica belongs.
+pub(super) struct BatchName {
+    first_job: JobId,
+    /// The number of jobs in the batch.
+    len: usize,
+}
+
+/// Returns the batch that a job's extras name, if any.
 #[inline]
-pub(super) fn batch_of_part(extras: &Extras<'_>) -> Option<(JobId, usize)> {
+pub(super) fn batch_of_part(extras: &Extras<'_>) -> Option<BatchName> {
     let (id, len) = extras.get(BATCH_PART)?.split_first_chunk()?;
-    Some((JobId::from_bytes(*id), u32::from_le_bytes(len.try_into().ok()?) as usize))
+    Some(BatchName {
+        first_job: JobId::from_bytes(*id),
+        len: u32::from_le_bytes(len.try_into().ok()?) as usize,
+    })
 }
 
 /// The nodes that the first job of this job's batch has chosen, unless it is that job or belongs to no batch.
 #[inline]
 pub(super) fn holders_of_first(store: &Store, index: JobIndex) -> Option<NodeSet> {
-    let (first, _) = batch_of_part(store.jobs.extras_at(index))?;
+    let first = batch_of_part(store.jobs.extras_at(index))?.first_job;
     store.jobs.find(&first).filter(|first| *first != index).map(|first| store.jobs[first].holders())
 }
 
@@ -149,11 +159,11 @@ impl Replicator {
         confirm: Confirm,
         out: &mut Effects,
     ) {
-        let Some((first, len)) = batch_of_part(&image.extras) else { return };
+        let Some(BatchName { first_job, len }) = batch_of_part(&image.extras) else { return };
         let mut image = image.to_static();
         image.extras.remove(BATCH_PART);
         let (bytes, until) = (size_of::<JobImage<'_>>() + image.body.len(), local.store.now + RETENTION_TIME);
-        let parts = self.batch_parts.incomplete.entry(first).or_default();
+        let parts = self.batch_parts.incomplete.entry(first_job).or_default();
         parts.until = until;
         local.store.agenda.work_by(until);
         if parts.images.insert(image.id, image).is_none() {
@@ -162,7 +172,7 @@ impl Replicator {
         if parts.images.len() < len {
             return;
         }
-        let parts = self.batch_parts.incomplete.remove(&first).expect("it was just found");
+        let parts = self.batch_parts.incomplete.remove(&first_job).expect("it was just found");
         local.store.release(parts.reservation);
         let mut images: Vec<JobImage<'_>> = parts.images.into_values().collect();
         images.sort_by_key(|image| image.ctime);

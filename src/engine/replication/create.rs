@@ -140,7 +140,6 @@ pub(crate) fn notify_created(local: &mut Local, requester: Requester, id: JobId,
     match requester {
         Requester::Client(client) => out.reply(client, Reply::JobId(id)),
         Requester::Nobody | Requester::Batch(_) => {}
-
         Requester::KeyLookup(key) => local.store.emit(Event::KeyedJobCreated { key, job: id }),
     }
 }

@@ -75,6 +75,12 @@ struct GivenAway {
     youngest: UnixMillis,
 }
 
+/// How much more a drain may send before it waits for confirmations.
+struct FreeWindow {
+    jobs: usize,
+    bytes: usize,
+}
+
 impl Drain {
     /// When it goes on. Once this node was found empty, only a job that comes to it gives it work again.
     pub(crate) fn next_deadline(&self, has_jobs: bool) -> Option<UnixMillis> {
@@ -92,9 +98,12 @@ impl Drain {
     }
 
     /// How many more jobs and bytes may be sent.
-    fn free_window(&self, store: &Store) -> (usize, usize) {
+    fn free_window(&self, store: &Store) -> FreeWindow {
         let bytes: usize = self.unconfirmed.iter().map(|job| job.bytes).sum();
-        (WINDOW_JOBS.saturating_sub(self.unconfirmed.len()), window_bytes(store).saturating_sub(bytes))
+        FreeWindow {
+            jobs: WINDOW_JOBS.saturating_sub(self.unconfirmed.len()),
+            bytes: window_bytes(store).saturating_sub(bytes),
+        }
     }
 
     /// A node is no member any more, and its row will be freed.
@@ -163,7 +172,7 @@ impl Replicator {
     }
 
     fn drain_batch(&mut self, local: &mut Local, out: &mut Effects) {
-        let (jobs, bytes) = self.drain.free_window(&local.store);
+        let FreeWindow { jobs, bytes } = self.drain.free_window(&local.store);
         if jobs == 0 || bytes == 0 {
             return;
         }

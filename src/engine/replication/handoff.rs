@@ -14,7 +14,6 @@
 use super::ends::collect;
 use super::images::possible_receivers;
 use super::outcome::known_end;
-
 use super::{Replicator, ownership, replica_sender, send, unreadable};
 use crate::bus::Counts;
 use crate::engine::api::{Effects, JobState};
@@ -88,9 +87,9 @@ impl Replicator {
         out: &mut Effects,
     ) -> JobIndex {
         debug_assert!(successor.is_stored_locally);
-        let replicate = successor.replicate;
+        let (replicate, is_stored_locally) = (successor.replicate, true);
         let index = local.make(successor);
-        self.start_without_waiting(local, index, replicate, true, out);
+        self.start_without_waiting(local, index, replicate, is_stored_locally, out);
         index
     }
 }

@@ -87,16 +87,30 @@ pub(super) fn needs_report(local: &Local, index: JobIndex) -> bool {
     job.phase != Phase::Replicating && !(job.is_owned() && ownership_of(local, index).version.is_implied())
 }
 
+/// Whether an image carries this node's report of the job. Only nodes that speak the ownership protocol may get one.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Report {
+    Omitted,
+    Attached,
+}
+
+impl Report {
+    #[inline]
+    pub(super) fn attached_if(condition: bool) -> Report {
+        if condition { Report::Attached } else { Report::Omitted }
+    }
+}
+
 /// Writes a job down as it is sent, with the nodes that may hold it. `delay` is how long the receiver must wait
 /// before it may queue the job at all. Only nodes that speak the ownership protocol may get it `with_report`.
 pub(super) fn image_of(
     local: &Local,
     index: JobIndex,
     delay: Span32,
-    with_report: bool,
+    report: Report,
     out: &mut Effects,
 ) -> Image {
-    image_with_reference(local, index, delay, with_report, None, out)
+    image_with_reference(local, index, delay, report, None, out)
 }
 
 /// The same, without the body if the receiver is to take that of the job `body_of`.
@@ -104,7 +118,7 @@ pub(super) fn image_with_reference(
     local: &Local,
     index: JobIndex,
     delay: Span32,
-    with_report: bool,
+    report: Report,
     body_of: Option<JobId>,
     out: &mut Effects,
 ) -> Image {
@@ -127,14 +141,14 @@ pub(super) fn image_with_reference(
     // The receiver sees only what is left of the delay, but needs all of it to tell when half of the job's life is over.
     let is_long = job.delay().millis().0 > job.expires_at().since(job.ctime.millis()).0 / 100;
     let with_delay = delay != job.delay() && is_long && extras.get(ORIGINAL_DELAY).is_none();
-    if !with_delay && !with_report && body_of.is_none() {
+    if !with_delay && report == Report::Omitted && body_of.is_none() {
         return out.add_image(fields, queue, job.body(), nodes, extras);
     }
     let mut extras = extras.clone();
     if with_delay {
         extras.set(ORIGINAL_DELAY, &job.delay().millis().0.to_le_bytes());
     }
-    if with_report {
+    if report == Report::Attached {
         extras.set(OWNERSHIP, &report_of(local, index).to_bytes(local.store.now));
     }
     let Some(other) = body_of else { return out.add_image(fields, queue, job.body(), nodes, &extras) };

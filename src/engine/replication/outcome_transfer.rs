@@ -28,9 +28,16 @@ struct Offer {
     had_it: NodeSet,
     silent: NodeSet,
     /// The node that was asked last, and when.
-    asked: Option<(NodeIndex, UnixMillis)>,
+    asked: Option<Asked>,
     /// What it counts against the window.
     bytes: usize,
+}
+
+/// The node that was last asked to store an outcome, and when.
+#[derive(Clone, Copy, Debug)]
+struct Asked {
+    node: NodeIndex,
+    at: UnixMillis,
 }
 
 /// How far a leaving node has come.
@@ -78,8 +85,8 @@ impl Replicator {
                 return false;
             }
             match offer.asked {
-                Some((_, at)) if local.store.now.since(at) < OFFER_TIMEOUT => return true,
-                Some((node, _)) => offer.silent.insert(node),
+                Some(Asked { at, .. }) if local.store.now.since(at) < OFFER_TIMEOUT => return true,
+                Some(Asked { node, .. }) => offer.silent.insert(node),
                 None => {}
             }
             let lacking = targets.without(offer.had_it);
@@ -92,7 +99,7 @@ impl Replicator {
             else {
                 return false;
             };
-            offer.asked = Some((node, local.store.now));
+            offer.asked = Some(Asked { node, at: local.store.now });
             send_outcome(local, *id, node, &BodyReads::default(), out);
             true
         });

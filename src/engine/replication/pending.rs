@@ -91,7 +91,6 @@ pub(crate) enum Requester {
     Client(ClientId),
     /// Nobody: whoever wanted the job has been told that it exists.
     Nobody,
-
     /// Those who look for the job with this key.
     KeyLookup(KeyMark),
     /// The jobs that were added together with it, in the batch with this number.

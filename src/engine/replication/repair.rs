@@ -34,11 +34,18 @@ const CONFIRMATION_TIMEOUT: Millis = Millis(2000);
 /// The jobs that may lack replicas, by the time of their next attempt.
 #[derive(Debug, Default)]
 pub(crate) struct Repairs {
-    due: BinaryHeap<Reverse<(UnixMillis, JobIndex)>>,
+    due: BinaryHeap<Reverse<Attempt>>,
     paused_until: UnixMillis,
     /// The large jobs whose replicas are on their way, and the sum of their bytes.
     unconfirmed: Vec<UnconfirmedJob>,
     unconfirmed_bytes: u64,
+}
+
+/// A scheduled attempt to repair a job. Sorts by time.
+#[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
+struct Attempt {
+    at: UnixMillis,
+    index: JobIndex,
 }
 
 #[derive(Debug)]
@@ -50,7 +57,7 @@ struct UnconfirmedJob {
 
 impl Repairs {
     pub(super) fn next_deadline(&self) -> Option<UnixMillis> {
-        self.due.peek().map(|Reverse((at, _))| self.paused_until.max(*at))
+        self.due.peek().map(|Reverse(attempt)| self.paused_until.max(attempt.at))
     }
 
     /// Whether the replicas on their way fill the transfer window. They are in memory until a link has sent them.
@@ -84,7 +91,7 @@ impl Repairs {
 
     fn schedule(&mut self, local: &mut Local, index: JobIndex, delay: Millis) {
         local.store.jobs.marks(index).set_todo(Todo::Repair, true);
-        self.due.push(Reverse((local.store.now + delay, index)));
+        self.due.push(Reverse(Attempt { at: local.store.now + delay, index }));
         local.store.agenda.work_by(local.store.now + delay);
     }
 }
@@ -148,7 +155,7 @@ impl Replicator {
                 self.repairs.paused_until = now + BATCH_INTERVAL;
                 break;
             }
-            let Reverse((_, index)) = self.repairs.due.pop().expect("it is due");
+            let Reverse(Attempt { index, .. }) = self.repairs.due.pop().expect("it is due");
             // Another job may have the slot by now.
             if local.store.jobs.get(index).is_some()
                 && local.store.jobs.marks(index).set_todo(Todo::Repair, false)

@@ -7,14 +7,12 @@ use super::{Replicator, batch_parts, body_reference, cancel, legacy, offers};
 use crate::bus::Notice;
 use crate::bus::internal::{JobReport, Message};
 use crate::engine::api::{Effects, Hold, JobState};
-
 use crate::engine::local::Local;
 use crate::engine::replication::send;
 use crate::engine::runtime::{JobIndex, QueueId};
 use crate::engine::store::derived::predecessor_of;
 use crate::engine::store::{MemoryLevel, Phase, Store, is_derived};
-use crate::types::extras::REPEATABLE;
-use crate::types::extras::{DEAD_LETTER, OWNERSHIP};
+use crate::types::extras::{DEAD_LETTER, OWNERSHIP, REPEATABLE};
 use crate::types::ownership::{Stage, Version};
 use crate::types::{JobImage, NodeIndex, NodeSet};
 

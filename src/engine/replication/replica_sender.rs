@@ -1,6 +1,6 @@
 //! Sends the replicas of a job: REPLJOB and SYNCJOB, to its new holders and to those that have not confirmed.
 
-use super::images::{image_of, image_with_reference, needs_report, possible_receivers};
+use super::images::{Report, image_of, image_with_reference, needs_report, possible_receivers};
 use super::placement::{self, DISK_FEATURES};
 use super::{batch_parts, body_reference, legacy, offers};
 use crate::engine::api::{Effects, Hold, Outgoing, Replication};
@@ -141,13 +141,15 @@ fn send_to(local: &mut Local, index: JobIndex, receivers: NodeSet, round: Round,
     let moves_from_disk = !round.is_first && local.nodes.is_leaving() && local.store.journal.has_file();
     let disks = if moves_from_disk { local.nodes.members_with(DISK_FEATURES) } else { NodeSet::EMPTY };
     let receivers = receivers.intersection(possible_receivers(local, index));
-    let informed = if needs_report(local, index) {
+    let get_report = if needs_report(local, index) {
         receivers.intersection(local.nodes.current())
     } else {
         NodeSet::EMPTY
     };
     let may_refer = !round.is_first || local.store.jobs[index].id.may_be_derived();
-    for (receivers, with_report) in [(informed, true), (receivers.without(informed), false)] {
+    for (receivers, report) in
+        [(get_report, Report::Attached), (receivers.without(get_report), Report::Omitted)]
+    {
         let mut full_image = None;
         for node in receivers.iter() {
             let no_reply = confirmed.contains(node);
@@ -162,8 +164,8 @@ fn send_to(local: &mut Local, index: JobIndex, receivers: NodeSet, round: Round,
             let has_replica = no_reply || round.confirmed_before.contains(node);
             let named = may_refer.then(|| body_reference::choose(local, index, node, has_replica)).flatten();
             let image = match named {
-                Some(_) => image_with_reference(local, index, delay, with_report, named, out),
-                None => *full_image.get_or_insert_with(|| image_of(local, index, delay, with_report, out)),
+                Some(_) => image_with_reference(local, index, delay, report, named, out),
+                None => *full_image.get_or_insert_with(|| image_of(local, index, delay, report, out)),
             };
             let message = if is_for_disk {
                 Outgoing::SyncJob { image, late_holder }

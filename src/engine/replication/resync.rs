@@ -30,7 +30,15 @@ struct NodeEvents {
     /// They have lost records, and ask which jobs they should hold.
     lost: NodeSet,
     /// They may lack the bound jobs that were created between these two times.
-    doubted: Option<(NodeSet, Ctime, Ctime)>,
+    fan_outs: Option<UncertainFanOuts>,
+}
+
+/// The nodes that may lack the jobs which topics have fanned out into, and the range of those jobs' creation times.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+struct UncertainFanOuts {
+    nodes: NodeSet,
+    oldest: Ctime,
+    newest: Ctime,
 }
 
 impl NodeEvents {
@@ -39,15 +47,16 @@ impl NodeEvents {
         forgotten: NodeSet::EMPTY,
         failed: NodeSet::EMPTY,
         lost: NodeSet::EMPTY,
-        doubted: None,
+        fan_outs: None,
     };
 
     /// The holders that are to be asked whether they have this job.
     fn holders_to_verify(self, job: &Job) -> NodeSet {
-        let doubted = self
-            .doubted
-            .filter(|(_, from, to)| (*from..=*to).contains(&job.ctime) && job.phase != Phase::Ended);
-        doubted.map_or(NodeSet::EMPTY, |(nodes, ..)| nodes.intersection(job.holders()))
+        self.fan_outs
+            .filter(|uncertain| {
+                (uncertain.oldest..=uncertain.newest).contains(&job.ctime) && job.phase != Phase::Ended
+            })
+            .map_or(NodeSet::EMPTY, |uncertain| uncertain.nodes.intersection(job.holders()))
     }
 
     /// The nodes about whose jobs something is to be done.
@@ -120,9 +129,11 @@ impl Replicator {
 
     /// A holder may have lacked a job for a topic when it fanned out. The bound jobs have the creation time of that job.
     pub(crate) fn check_fan_out(&mut self, store: &mut Store, node: NodeIndex, created: Ctime) {
-        let (nodes, from, to) = self.resync.next.doubted.unwrap_or((NodeSet::EMPTY, created, created));
-        self.resync.next.doubted =
-            Some((nodes.union(NodeSet::only(node)), from.min(created), to.max(created)));
+        let none = UncertainFanOuts { nodes: NodeSet::EMPTY, oldest: created, newest: created };
+        let uncertain = self.resync.next.fan_outs.get_or_insert(none);
+        uncertain.nodes.insert(node);
+        uncertain.oldest = uncertain.oldest.min(created);
+        uncertain.newest = uncertain.newest.max(created);
         let at = *self.resync.continue_at.get_or_insert(store.now + FAN_OUT_CHECK_DELAY);
         store.agenda.work_by(at);
     }

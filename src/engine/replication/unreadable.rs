@@ -5,8 +5,7 @@
 
 use std::collections::BTreeMap;
 
-use super::images::image_of;
-
+use super::images::{Report, image_of};
 use super::{Replicator, replica_sender, replica_wait};
 use crate::bus::internal::Message;
 use crate::engine::api::spill::Purpose;
@@ -148,7 +147,7 @@ pub(crate) fn send_body(local: &mut Local, id: JobId, node: NodeIndex, reads: &B
             local,
             index,
             replica_sender::delay_for_replicas(&local.store, index),
-            local.nodes.current().contains(node),
+            Report::attached_if(local.nodes.current().contains(node)),
             out,
         );
         local.nodes.send(node, Outgoing::ReplJob { image, no_reply: true, late_holder: false }, out);

@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, VecDeque};
 
 use rand::Rng as _;
 
-use super::super::{Replicator, outcome};
+use super::super::{Replicator, handoff, outcome};
 use super::{bare_end, collect};
 use crate::bus::Notice;
 use crate::bus::internal::{End, EndRange, Message};
@@ -34,16 +34,31 @@ struct SentEnd {
     at: UnixMillis,
 }
 
+/// A job whose END a peer has yet to confirm. The ID reveals whether the slot was reused.
+#[derive(Clone, Copy, Debug)]
+struct UnconfirmedEnd {
+    index: JobIndex,
+    id: JobId,
+}
+
+/// A numbered END that this node has received.
+#[derive(Clone, Copy, Debug)]
+struct ReceivedEnd {
+    number: u32,
+    id: JobId,
+    at: UnixMillis,
+}
+
 /// The ends between this node and one other.
 #[derive(Debug, Default)]
 struct Peer {
     /// The numbers of the ends to it that are neither settled nor left out, counted from a random start.
     open: Option<EndRange>,
     /// The last of them, which it has not confirmed yet.
-    unconfirmed: VecDeque<(JobIndex, JobId)>,
+    unconfirmed: VecDeque<UnconfirmedEnd>,
     to_settle: Option<EndRange>,
     /// The ends from it that it has not settled.
-    received: VecDeque<(u32, JobId, UnixMillis)>,
+    received: VecDeque<ReceivedEnd>,
     to_confirm: Option<EndRange>,
 }
 
@@ -126,7 +141,7 @@ impl Numbering {
         out: &mut Effects,
     ) {
         let (peer, now) = (self.peers.entry(sender.0).or_default(), local.store.now);
-        peer.received.push_back((number, id, now));
+        peer.received.push_back(ReceivedEnd { number, id, at: now });
         if let Some(ends) = extend(&mut peer.to_confirm, number) {
             send_range(local, sender.0, Message::Stored { ends }, out);
         }
@@ -137,20 +152,18 @@ impl Numbering {
         let now = local.store.now;
         if self.confirming.take_if_due(now) {
             for (node, peer) in &mut self.peers {
-                while peer.received.pop_front_if(|(.., at)| now.since(*at) > NUMBER_RETENTION).is_some() {}
-                peer.to_confirm
-                    .take()
-                    .into_iter()
-                    .for_each(|ends| send_range(local, *node, Message::Stored { ends }, out));
+                while peer.received.pop_front_if(|end| now.since(end.at) > NUMBER_RETENTION).is_some() {}
+                if let Some(ends) = peer.to_confirm.take() {
+                    send_range(local, *node, Message::Stored { ends }, out);
+                }
             }
         }
         if self.settling.take_if_due(now) {
             self.settle(local, out);
             for (node, peer) in &mut self.peers {
-                peer.to_settle
-                    .take()
-                    .into_iter()
-                    .for_each(|ends| send_range(local, *node, Message::Settled { ends }, out));
+                if let Some(ends) = peer.to_settle.take() {
+                    send_range(local, *node, Message::Settled { ends }, out);
+                }
             }
             if let Some(oldest) = self.sent.front() {
                 self.settling.request(local, oldest.at + STORED_TIMEOUT);
@@ -205,8 +218,7 @@ impl Replicator {
         let mut job = local.store.jobs.marks(index);
         let (id, reason, holders) = (job.id, job.end_reason(), job.holders());
         let to = holders.without(NodeSet::only(NodeIndex::MYSELF));
-        if !local.nodes.current().contains_all(to) || reason.is_some_and(super::super::handoff::has_successor)
-        {
+        if !local.nodes.current().contains_all(to) || reason.is_some_and(handoff::has_successor) {
             return collect::collect(local, index, out);
         }
         job.flags_mut().insert(JobFlags::NUMBERED);
@@ -218,7 +230,7 @@ impl Replicator {
             let open = peer.open.get_or_insert_with(|| EndRange { first: local.rt.rng.next_u32(), len: 0 });
             let end = End { digest, number: Some(open.next()), ..bare_end(reason) };
             open.len += 1;
-            peer.unconfirmed.push_back((index, id));
+            peer.unconfirmed.push_back(UnconfirmedEnd { index, id });
             local.nodes.send(node, Outgoing::End { job: id, end }, out);
         }
         self.numbering.sent.push_back(SentEnd { job: index, id, to, at: local.store.now });
@@ -241,7 +253,7 @@ impl Replicator {
         let behind = open.next().wrapping_sub(ends.next()) as usize;
         while unconfirmed.len() > behind {
             let number = open.next().wrapping_sub(unconfirmed.len() as u32);
-            let (index, id) = unconfirmed.pop_front().expect("it is not empty");
+            let UnconfirmedEnd { index, id } = unconfirmed.pop_front().expect("it is not empty");
             if ends.contains(number)
                 && is_still_ended(&local.store, index, &id)
                 && local.store.jobs[index].flags.contains(JobFlags::NUMBERED)
@@ -265,9 +277,9 @@ impl Replicator {
     ) {
         let Some(peer) = self.numbering.peers.get_mut(&sender.0) else { return };
         let count =
-            peer.received.iter().rposition(|(number, ..)| ends.contains(*number)).map_or(0, |last| last + 1);
-        let settled = peer.received.drain(..count).filter(|(number, ..)| ends.contains(*number));
-        for id in settled.map(|(_, id, _)| id).collect::<Vec<_>>() {
+            peer.received.iter().rposition(|end| ends.contains(end.number)).map_or(0, |last| last + 1);
+        let settled = peer.received.drain(..count).filter(|end| ends.contains(end.number));
+        for id in settled.map(|end| end.id).collect::<Vec<_>>() {
             self.del_job_message(local, sender, id, out);
         }
     }

@@ -51,15 +51,19 @@ fn job_of_holder_message(
 /// Counters only grow, so the greater value is the right one; nodes that cannot tell theirs say what to add.
 fn update_counters(store: &mut Store, index: JobIndex, counts: Counts, totals: Option<Totals>) {
     let mut job = store.jobs.marks(index);
-    let before = (job.nacks(), job.additional_deliveries());
+    let before = Totals { nacks: job.nacks(), additional_deliveries: job.additional_deliveries() };
     let after = match totals {
-        Some(totals) => (before.0.max(totals.nacks), before.1.max(totals.additional_deliveries)),
-        None => {
-            (before.0.saturating_add(counts.nack.into()), before.1.saturating_add(counts.delivery.into()))
-        }
+        Some(totals) => Totals {
+            nacks: before.nacks.max(totals.nacks),
+            additional_deliveries: before.additional_deliveries.max(totals.additional_deliveries),
+        },
+        None => Totals {
+            nacks: before.nacks.saturating_add(counts.nack.into()),
+            additional_deliveries: before.additional_deliveries.saturating_add(counts.delivery.into()),
+        },
     };
     if before != after {
-        job.set_counters(after.0, after.1);
+        job.set_counters(after.nacks, after.additional_deliveries);
         store.journal.mark_changed(index, Change::Standing);
         store.clear_progress(index);
     }
@@ -174,14 +178,11 @@ impl Replicator {
             Stage::Leased => job.is_owned(),
             _ => false,
         };
-        if !is_known || !is_repeated || backoff == HAND_OFF_TIMEOUT {
-            self.follow_legacy_owner(
-                local,
-                sender,
-                index,
-                if backoff == HAND_OFF_TIMEOUT { Stage::HandingOff } else { Stage::BackingOff },
-                due,
-            );
+        // HELDBACK has no field for the stage. A hand-off is recognized by its duration.
+        let is_hand_off = backoff == HAND_OFF_TIMEOUT;
+        if !is_known || !is_repeated || is_hand_off {
+            let stage = if is_hand_off { Stage::HandingOff } else { Stage::BackingOff };
+            self.follow_legacy_owner(local, sender, index, stage, due);
             update_counters(&mut local.store, index, Counts::NONE, Some(totals));
         }
     }

@@ -13,6 +13,16 @@ use crate::engine::store::{JobFlags, Phase, Store, successor_of};
 use crate::types::extras::TARGETS;
 use crate::types::{Derivation, EndReason, JobId, NodeIndex, NodeSet};
 
+/// The fields of a received SETACK.
+pub(super) struct SetAck {
+    /// How many holders the sender knows, or 0 if it does not hold the job.
+    pub(super) nodes_known: u32,
+    /// The digest of those holders, or 0 if the sender does not send one.
+    pub(super) digest: u32,
+    /// Whether a worker has completed the job, or the job has fanned out.
+    pub(super) done: bool,
+}
+
 /// Tells these nodes that a job is over, and wants to hear that they know.
 pub(in crate::engine::replication) fn send_end(
     local: &mut Local,
@@ -109,8 +119,7 @@ impl Replicator {
         local: &mut Local,
         sender: NodeIndex,
         id: JobId,
-        (nodes_known, digest): (u32, u32),
-        done: bool,
+        SetAck { nodes_known, digest, done }: SetAck,
         out: &mut Effects,
     ) {
         let is_holder = nodes_known > 0;

@@ -7,7 +7,7 @@ mod arbitration;
 mod ends;
 
 use super::Replicator;
-use super::images::image_of;
+use super::images::{Report, image_of};
 use crate::bus::internal::Message;
 use crate::bus::{Counts, Features, Notice, Totals};
 use crate::engine::api::{Effects, Hold, Outgoing, PauseState};
@@ -50,16 +50,12 @@ impl Replicator {
             }
             Message::Release { job, delay } => self.released_to_me(local, sender, job, delay, out),
             Message::Released { job } => {
-                let is_its = |index: &JobIndex| {
-                    local.store.jobs[*index].is_stub() && local.store.jobs[*index].owner() == Some(sender)
-                };
-                local
-                    .store
-                    .jobs
-                    .find(&job)
-                    .filter(is_its)
-                    .into_iter()
-                    .for_each(|index| local.store.drop_record(index));
+                if let Some(index) = local.store.jobs.find(&job)
+                    && local.store.jobs[index].is_stub()
+                    && local.store.jobs[index].owner() == Some(sender)
+                {
+                    local.store.drop_record(index);
+                }
             }
             Message::LacksReplicas { job } => self.repair_soon(local, &job),
             Message::Ended { job, reason } => self.reason_message(local, job, reason, out),
@@ -87,7 +83,7 @@ impl Replicator {
             Notice::Working => self.leased_elsewhere(local, sender, id, None, out),
             Notice::WillQueue => arbitration::will_queue(local, sender, id, out),
             Notice::SetAck { nodes_known, digest, done } => {
-                self.set_ack(local, sender, id, (nodes_known, digest), done, out)
+                self.set_ack(local, sender, id, ends::SetAck { nodes_known, digest, done }, out)
             }
             Notice::GotJob | Notice::GotAck { .. } | Notice::DelJob => {
                 unreachable!("both protocols have them")
@@ -192,7 +188,7 @@ pub(super) fn hand_over(
     } else if delay.is_zero() {
         // RC1 refuses to queue a copy of an at-most-once job, but queues one that it imports, and that at once.
         let mark = out.images_mark();
-        image_of(local, index, Span32::ZERO, false, out);
+        image_of(local, index, Span32::ZERO, Report::Omitted, out);
         local.nodes.send(to, Outgoing::YourJobs { images: out.images_since(mark) }, out);
     } else {
         return false;

@@ -5,7 +5,7 @@
 use std::collections::{BTreeMap, VecDeque};
 
 use super::super::{Replicator, handoff, legacy, repair};
-use super::rules::{self, Answer, Rank};
+use super::rules::{self, Answer, Rank, ReceivedBid};
 use super::{live_job, report_back, transfer};
 use crate::bus::Counts;
 use crate::bus::internal::Bid;
@@ -38,6 +38,15 @@ struct OpenBid {
     awaited: NodeSet,
     /// The former owner has consented, so it had not delivered the job in silence.
     owner_has_consented: bool,
+}
+
+/// An answer that lets a bid proceed.
+#[derive(Clone, Copy, Debug)]
+pub(super) enum Approval {
+    /// CONSENT to the bid with this number.
+    Consent(u32),
+    /// LACKJOBS: the node has no replica, so it cannot object to any bid.
+    NoReplica,
 }
 
 /// This node's bids.
@@ -199,8 +208,9 @@ impl Replicator {
             .is_open(&id)
             .then(|| Rank::of(&id, local.nodes.me(), ownership_of(local, index).version.owner));
         let rank = Rank::of(&id, local.nodes.id(sender), bid.report.record.version.owner);
-        let can_hand_over = bid.is_for_command && local.nodes.current().contains(sender);
-        match rules::answer(job.is_owned(), merged, own_rank, rank, can_hand_over) {
+        let is_for_command = bid.is_for_command && local.nodes.current().contains(sender);
+        match rules::answer(ReceivedBid { is_owner: job.is_owned(), merged, own_rank, rank, is_for_command })
+        {
             Answer::HandOver => {
                 local.store.confirm_replicas(index, NodeSet::only(sender));
                 transfer::hand_over(local, index, sender, out);
@@ -225,30 +235,30 @@ impl Replicator {
     pub(crate) fn consent_message(&mut self, local: &mut Local, sender: NodeIndex, bids: &[(JobId, u32)]) {
         for (id, number) in bids {
             if let Some(index) = find_replica(&local.store, id) {
-                self.count_answer(local, index, sender, Some(*number));
+                self.count_approval(local, index, sender, Approval::Consent(*number));
             }
         }
     }
 
     /// A node consents to the bid with this number, or has no replica.
-    pub(super) fn count_answer(
+    pub(super) fn count_approval(
         &mut self,
         local: &mut Local,
         index: JobIndex,
         node: NodeIndex,
-        number: Option<u32>,
+        approval: Approval,
     ) {
         let job = &local.store.jobs[index];
-        let Some(bid) =
-            self.bids.open.get_mut(&job.id).filter(|bid| number.is_none_or(|number| number == bid.number))
-        else {
-            return;
-        };
-        bid.awaited.remove(node);
-        bid.owner_has_consented |= number.is_some() && job.owner() == Some(node);
-        if number.is_some() {
-            local.store.confirm_replicas(index, NodeSet::only(node));
+        let Some(bid) = self.bids.open.get_mut(&job.id) else { return };
+        match approval {
+            Approval::Consent(number) if number != bid.number => return,
+            Approval::Consent(_) => {
+                bid.owner_has_consented |= job.owner() == Some(node);
+                local.store.confirm_replicas(index, NodeSet::only(node));
+            }
+            Approval::NoReplica => {}
         }
+        bid.awaited.remove(node);
         if bid.awaited.is_empty() {
             self.take_over(local, index);
         }
@@ -269,11 +279,9 @@ impl Replicator {
                 // `settle` looks only while there are deadlines.
                 None => {
                     self.bids.open.remove(&id);
-                    self.bids
-                        .wanted
-                        .remove(&id)
-                        .into_iter()
-                        .for_each(|_| local.store.emit(Event::Acquired(id)));
+                    if self.bids.wanted.remove(&id).is_some() {
+                        local.store.emit(Event::Acquired(id));
+                    }
                 }
                 // This node did not run, and may not have read the answers.
                 Some(index) if open.is_none() || now.since(at) > BID_TIMEOUT => {

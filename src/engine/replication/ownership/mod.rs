@@ -26,6 +26,7 @@ use crate::engine::store::{Change, Job, Phase, Store};
 use crate::types::extras::{PROGRESS, QUEUE_CHECKSUM, TOKEN};
 use crate::types::ownership::{Ownership, Stage, Version};
 use crate::types::{JobId, NodeIndex, NodeSet, UnixMillis};
+use bids::Approval;
 use rules::{Merge, Role};
 
 /// Tells those of these nodes that speak the protocol what this node knows of a job.
@@ -373,7 +374,7 @@ impl Replicator {
             self.watch(local, index);
         }
         repair::check_replicas(local, index);
-        self.count_answer(local, index, sender, None);
+        self.count_approval(local, index, sender, Approval::NoReplica);
     }
 }
 

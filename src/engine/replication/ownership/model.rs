@@ -7,7 +7,7 @@ use std::collections::VecDeque;
 
 use stateright::{Checker, Model, Property};
 
-use super::rules::{self, Answer, Merge, Rank, Role};
+use super::rules::{self, Answer, Merge, Rank, ReceivedBid, Role};
 use crate::types::ownership::Version;
 use crate::types::{JobId, NodeId};
 
@@ -291,7 +291,13 @@ impl Protocol {
                 let node = state.nodes[at];
                 let own_rank = node.bid.map(|_| Rank::of(&JOB, id(at), node.record.version.owner));
                 let rank = Rank::of(&JOB, id(from), record.version.owner);
-                match rules::answer(state.owns(at), merged, own_rank, rank, is_for_command) {
+                match rules::answer(ReceivedBid {
+                    is_owner: state.owns(at),
+                    merged,
+                    own_rank,
+                    rank,
+                    is_for_command,
+                }) {
                     Answer::HandOver => {
                         state.issue_term(at, from);
                         state.announce(at);

@@ -67,32 +67,48 @@ pub(crate) enum Answer {
     Consent,
 }
 
-/// `own_rank` is that of the node's open bid.
-pub(crate) fn answer(
-    is_owner: bool,
-    merged: Merge,
-    own_rank: Option<Rank>,
-    rank: Rank,
-    is_for_command: bool,
-) -> Answer {
-    match merged {
-        _ if is_owner && is_for_command => Answer::HandOver,
-        _ if is_owner => Answer::Refuse,
+/// What a node knows when it answers a bid.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct ReceivedBid {
+    /// Whether the node owns the job.
+    pub(crate) is_owner: bool,
+    /// The result of merging the record that came with the bid.
+    pub(crate) merged: Merge,
+    /// The rank of the node's own bid for the job, if it has one open.
+    pub(crate) own_rank: Option<Rank>,
+    /// The rank of the received bid.
+    pub(crate) rank: Rank,
+    /// Whether the bidder needs the job in order to run a command.
+    pub(crate) is_for_command: bool,
+}
+
+/// Decides how a node answers a bid.
+pub(crate) fn answer(bid: ReceivedBid) -> Answer {
+    match bid.merged {
+        _ if bid.is_owner && bid.is_for_command => Answer::HandOver,
+        _ if bid.is_owner => Answer::Refuse,
         Merge::Correct => Answer::Nothing,
-        _ if own_rank.is_some_and(|own| own > rank) => Answer::Outbid,
+        _ if bid.own_rank.is_some_and(|own| own > bid.rank) => Answer::Outbid,
         _ => Answer::Consent,
     }
 }
 
 /// Decides between bids on one record: the node that it names comes first, and the others differ from job to job.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) struct Rank(bool, u64, NodeId);
+pub(crate) struct Rank {
+    /// Whether the record names the bidder as the owner.
+    is_named_owner: bool,
+    /// A hash of the job's and the bidder's IDs, which divides the jobs among their holders.
+    hash: u64,
+    bidder: NodeId,
+}
 
 impl Rank {
     pub(crate) fn of(job: &JobId, bidder: NodeId, owner: NodeId) -> Rank {
         let node = bidder.bytes().as_chunks().0.iter().fold(0, |sum, word| sum ^ u64::from_le_bytes(*word));
         let mixed = (job.words()[1] ^ node).wrapping_mul(0x9e37_79b9_7f4a_7c15);
-        Rank(bidder == owner, (mixed ^ mixed >> 32).wrapping_mul(0x9e37_79b9_7f4a_7c15), bidder)
+        let hash = (mixed ^ mixed >> 32).wrapping_mul(0x9e37_79b9_7f4a_7c15);
+        Rank { is_named_owner: bidder == owner, hash, bidder }
     }
 }
 

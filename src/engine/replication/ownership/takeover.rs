@@ -64,6 +64,24 @@ pub(crate) struct Takeovers {
     awaits_non_members_until: UnixMillis,
 }
 
+/// When a replica that is due for a bid gets it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum BidPriority {
+    /// As soon as possible.
+    Top,
+    /// After [`LOWER_RANK_DELAY`], in which a holder of higher rank can take the job.
+    Lower,
+}
+
+/// Why this node plans a bid.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum BidTrigger {
+    /// The replica or its owner has changed, which all holders notice at about the same time.
+    Change,
+    /// The replica's timer has fired. Its jitter has already separated the holders.
+    Timer,
+}
+
 impl Default for Takeovers {
     fn default() -> Takeovers {
         Takeovers {
@@ -186,12 +204,12 @@ impl Takeovers {
         Some(if at.is_never() { at } else { at + Millis(jitter) - BID_TIMEOUT })
     }
 
-    fn enqueue_bid(&mut self, local: &mut Local, index: JobIndex, is_first: bool) {
+    fn enqueue_bid(&mut self, local: &mut Local, index: JobIndex, priority: BidPriority) {
         let mut job = local.store.jobs.marks(index);
         if job.set_todo(Todo::Bid, true) {
             return;
         }
-        if is_first {
+        if priority == BidPriority::Top {
             self.top_ranked.entry(job.queue).or_default().push(Reverse((job.ctime, index)));
         } else {
             if self.lower_ranked.is_empty() {
@@ -267,9 +285,10 @@ impl Replicator {
     pub(crate) fn watch(&mut self, local: &mut Local, index: JobIndex) {
         let job = &local.store.jobs[index];
         if job.is_at_most_once() {
-            return if job.is_stub() {
-                local.store.wake_by(index, local.store.now + STUB_DELAY)
-            };
+            if job.is_stub() {
+                local.store.wake_by(index, local.store.now + STUB_DELAY);
+            }
+            return;
         }
         if let Some(owner) =
             job.owner().filter(|owner| job.has_announcing_owner() && *owner != NodeIndex::MYSELF)
@@ -281,17 +300,22 @@ impl Replicator {
                 return;
             }
         }
-        self.plan_bid(local, index, false);
+        self.plan_bid(local, index, BidTrigger::Change);
     }
 
     #[inline(never)]
-    fn plan_bid(&mut self, local: &mut Local, index: JobIndex, has_waited: bool) {
+    fn plan_bid(&mut self, local: &mut Local, index: JobIndex, trigger: BidTrigger) {
         let job = &local.store.jobs[index];
         match self.takeovers.bid_time(local, job) {
             _ if self.bids.is_open(&job.id) => {}
-            _ if self.bids.is_wanted(&job.id) => self.takeovers.enqueue_bid(local, index, true),
+            _ if self.bids.is_wanted(&job.id) => self.takeovers.enqueue_bid(local, index, BidPriority::Top),
             Some(at) if at <= local.store.now => {
-                self.takeovers.enqueue_bid(local, index, has_waited || ranks_first(local, job))
+                let is_top = trigger == BidTrigger::Timer || ranks_first(local, job);
+                self.takeovers.enqueue_bid(
+                    local,
+                    index,
+                    if is_top { BidPriority::Top } else { BidPriority::Lower },
+                )
             }
             Some(at) => local.store.wake_by(index, at),
             None => {}
@@ -311,7 +335,7 @@ impl Replicator {
         if job.is_stub() {
             transfer::repeat_term(local, index, out);
         } else if !job.is_at_most_once() {
-            self.plan_bid(local, index, true);
+            self.plan_bid(local, index, BidTrigger::Timer);
         }
     }
 

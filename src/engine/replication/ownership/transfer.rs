@@ -13,7 +13,7 @@ use crate::bus::Features;
 use crate::bus::internal::Message;
 use crate::engine::api::{Effects, Outgoing, Replication};
 use crate::engine::local::Local;
-use crate::engine::replication::images::{image_of, ownership_of};
+use crate::engine::replication::images::{Report, image_of, ownership_of};
 use crate::engine::replication::send;
 use crate::engine::runtime::{Event, JobIndex};
 use crate::engine::store::{Due, JobFlags, Phase, Store};
@@ -50,7 +50,7 @@ pub(crate) fn send_to_queue(local: &mut Local, jobs: &[JobIndex], to: NodeIndex,
             report(local, NodeSet::only(to), index);
             records += 1;
         } else {
-            image_of(local, index, Span32::ZERO, is_current, out);
+            image_of(local, index, Span32::ZERO, Report::attached_if(is_current), out);
             images += 1;
         }
         if is_at_most_once {
@@ -91,7 +91,7 @@ pub(super) fn repeat_with_job(local: &mut Local, index: JobIndex, to: NodeIndex,
             && local.nodes.current().intersection(local.nodes.reachable()).contains(to);
     if is_answer {
         let mark = out.images_mark();
-        image_of(local, index, Span32::ZERO, true, out);
+        image_of(local, index, Span32::ZERO, Report::Attached, out);
         local.nodes.send(to, Outgoing::YourJobs { images: out.images_since(mark) }, out);
     }
     is_answer
@@ -103,7 +103,8 @@ fn reserve_at(local: &mut Local, index: JobIndex, to: NodeIndex, out: &mut Effec
     local.store.set_due(index, Due::In(RESERVATION_TIMEOUT));
     local.store.jobs.marks(index).flags_mut().remove(JobFlags::ANNOUNCED);
     local.store.jobs.marks(index).flags_mut().insert(JobFlags::HANDED_ON);
-    let image = image_of(local, index, Span32::ZERO, local.nodes.current().contains(to), out);
+    let image =
+        image_of(local, index, Span32::ZERO, Report::attached_if(local.nodes.current().contains(to)), out);
     local.nodes.send(to, Outgoing::ReplJob { image, no_reply: false, late_holder: false }, out);
 }
 
