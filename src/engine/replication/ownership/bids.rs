@@ -5,9 +5,9 @@
 use std::collections::{BTreeMap, VecDeque};
 
 use super::super::{Replicator, handoff, legacy, repair};
+use super::resume::{NewDue, Resume, WonJob, resume};
 use super::rules::{self, Answer, Rank, ReceivedBid};
 use super::{live_job, report_back, transfer};
-use crate::bus::Counts;
 use crate::bus::internal::Bid;
 use crate::engine::api::Effects;
 use crate::engine::local::Local;
@@ -15,7 +15,6 @@ use crate::engine::replication::images::{ownership_of, report_of};
 use crate::engine::runtime::{Event, JobIndex};
 use crate::engine::store::{Phase, Store, Todo};
 use crate::types::extras::{FAN_OUT_DEFERRED, KEY, NO_FAN_OUT, TARGETS};
-use crate::types::ownership::Stage;
 use crate::types::{JobId, Millis, NodeIndex, NodeSet, UnixMillis};
 
 /// How long a bidder waits for objections. Must exceed a round trip.
@@ -310,45 +309,32 @@ impl Replicator {
         }
     }
 
+    /// Makes this node the owner of a job for which it has won a bid, or which it takes without one.
     fn take_over(&mut self, local: &mut Local, index: JobIndex) {
         let (job, now) = (&local.store.jobs[index], local.store.now);
-        let (id, term, is_for_command) =
-            (job.id, rules::term_after_bid(job.term()), self.bids.is_wanted(&job.id));
-        let consents = self.bids.open.remove(&id).is_some_and(|bid| bid.owner_has_consented);
-        let is_certain = job.has_announcing_owner()
-            && (consents
-                || job
-                    .owner()
-                    .is_some_and(|owner| owner == NodeIndex::MYSELF || local.nodes.has_stopped(owner)));
-        let (stage, is_due) = (job.stage(), job.requeue_at() <= now);
-        let may_be_running = !is_certain
-            && (stage == Stage::Waiting || is_due && matches!(stage, Stage::Delayed | Stage::BackingOff));
-        // The timer of a dead letter that waits in a topic looks for room to fan out.
-        let is_timed = stage == Stage::Dequeued
-            || !job.has_announcing_owner()
-            || local.store.jobs.extras(job).get(NO_FAN_OUT) == Some(FAN_OUT_DEFERRED);
-        let (stage, counts) = match stage {
-            _ if job.phase.is_parked() => (stage, Counts::NONE),
-            // The command may come from the worker that has the job.
-            _ if may_be_running && is_for_command => (Stage::Dequeued, Counts::NONE),
-            Stage::Dequeued if is_for_command || !is_due => (stage, Counts::NONE),
-            // The token of that worker must not be given out again. The timer then looks at the queue's pause.
-            _ if is_timed && (may_be_running || stage == Stage::Dequeued) => {
-                (Stage::BackingOff, Counts::DELIVERY)
-            }
-            Stage::BackingOff if may_be_running => (stage, Counts::DELIVERY),
-            _ if may_be_running => (Stage::Waiting, Counts::DELIVERY),
-            _ => (stage, Counts::NONE),
-        };
-        let is_for_topic = job.has_extras() && local.store.jobs.extras(job).get(TARGETS).is_some();
-        if is_for_topic && !is_certain {
+        let (id, term, extras) = (job.id, rules::term_after_bid(job.term()), local.store.jobs.extras(job));
+        let has_consented = self.bids.open.remove(&id).is_some_and(|bid| bid.owner_has_consented);
+        let has_stopped = |owner| owner == NodeIndex::MYSELF || local.nodes.has_stopped(owner);
+        let Resume { stage, counts, due, may_have_fanned_out } = resume(WonJob {
+            stage: job.stage(),
+            is_due: job.requeue_at() <= now,
+            is_parked: job.phase.is_parked(),
+            is_for_command: self.bids.is_wanted(&id),
+            has_announcing_owner: job.has_announcing_owner(),
+            owner_has_yielded: has_consented
+                || job.has_announcing_owner() && job.owner().is_some_and(has_stopped),
+            is_topic_job: extras.get(TARGETS).is_some(),
+            is_fan_out_deferred: extras.get(NO_FAN_OUT) == Some(FAN_OUT_DEFERRED),
+        });
+
+        if may_have_fanned_out {
             local.store.jobs.marks(index).mark_possible_fan_out();
         }
         local.store.count_attempt(index, counts);
-        if counts.delivery || may_be_running && local.store.jobs[index].has_announcing_owner() {
-            local.store.jobs.bring_forward(index, now);
-        } else if stage == Stage::HandingOff {
-            local.store.jobs.bring_forward(index, now + HAND_OFF_GRACE);
+        match due {
+            NewDue::Unchanged => {}
+            NewDue::Now => local.store.jobs.bring_forward(index, now),
+            NewDue::AfterHandOffGrace => local.store.jobs.bring_forward(index, now + HAND_OFF_GRACE),
         }
         if counts.delivery {
             local.store.clear_progress(index);

@@ -9,6 +9,7 @@ mod model;
 mod recheck;
 pub(super) mod resign;
 mod restored;
+mod resume;
 pub(crate) mod rules;
 pub(super) mod takeover;
 pub(crate) mod transfer;
