@@ -11,8 +11,8 @@ use std::collections::BTreeMap;
 
 use super::images::{Report, image_of, possible_receivers};
 use super::pending::{ReplicaWait, Requester};
-use super::replica_wait::{self, Confirm};
-use super::{Replicator, batch_parts, placement, replica_receiver, replica_sender};
+use super::replica_receiver::Confirm;
+use super::{Replicator, batch_parts, placement, replica_receiver, replica_sender, replica_wait};
 use crate::bus::Sibling;
 use crate::bus::internal::Message;
 use crate::engine::api::{ClientId, Effects, Hold, Outgoing, Refusal, Replication, Reply};

@@ -8,7 +8,7 @@
 use std::collections::{BTreeMap, VecDeque};
 
 use super::Replicator;
-use super::replica_wait::Confirm;
+use super::replica_receiver::Confirm;
 use crate::bus::Features;
 use crate::bus::internal::Message;
 use crate::engine::api::{Effects, Hold, Outgoing};

@@ -15,7 +15,7 @@ use std::collections::VecDeque;
 use super::ends::collect;
 use super::images::report_of;
 use super::ownership::transfer;
-use super::{Replicator, legacy, placement, replica_sender, replica_wait};
+use super::{Replicator, holders, legacy, placement, replica_sender};
 use crate::bus::Notice;
 use crate::bus::internal::{Bid, Message};
 use crate::engine::api::{Effects, JobState, Outgoing, Replication};
@@ -291,7 +291,7 @@ impl Replicator {
             let GivenAway { to, youngest } = self.drain.given_away;
             self.drain.given_away = GivenAway { to: to.union(holders), youngest: youngest.max(created) };
             if !is_at_most_once {
-                replica_wait::give_up_replica(local, index, out);
+                holders::give_up_replica(local, index, out);
             }
         }
     }

@@ -11,6 +11,7 @@ pub(crate) mod create;
 pub(crate) mod drain;
 pub(crate) mod ends;
 pub(crate) mod handoff;
+mod holders;
 pub(crate) mod images;
 mod inbox;
 pub(crate) mod legacy;

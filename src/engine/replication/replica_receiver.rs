@@ -2,8 +2,7 @@
 
 use super::ends::collect;
 use super::images::report_of;
-use super::replica_wait::{self, Confirm};
-use super::{Replicator, batch_parts, body_reference, cancel, legacy, offers};
+use super::{Replicator, batch_parts, body_reference, cancel, holders, legacy, offers};
 use crate::bus::Notice;
 use crate::bus::internal::{JobReport, Message};
 use crate::engine::api::{Effects, Hold, JobState};
@@ -15,6 +14,17 @@ use crate::engine::store::{MemoryLevel, Phase, Store, is_derived};
 use crate::types::extras::{DEAD_LETTER, OWNERSHIP, REPEATABLE};
 use crate::types::ownership::{Stage, Version};
 use crate::types::{JobImage, NodeIndex, NodeSet};
+
+/// What a node that is asked to keep a copy is to tell.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Confirm {
+    /// Nothing.
+    No,
+    /// That it keeps it.
+    Stored,
+    /// That it has it on its disk.
+    OnDisk,
+}
 
 impl Replicator {
     /// REPLJOB and SYNCJOB: another node wants a copy to be kept here.
@@ -150,7 +160,7 @@ impl Replicator {
         image: &JobImage<'_>,
         out: &mut Effects,
     ) {
-        replica_wait::learn_holders(local, index, &image.nodes, out);
+        holders::learn_holders(local, index, &image.nodes, out);
         local.store.merge_failures(index, &image.extras);
         if local.store.jobs[index].phase == Phase::Ended || !local.nodes.current().contains(sender) {
             return;

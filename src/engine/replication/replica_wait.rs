@@ -4,44 +4,28 @@
 //! While a client waits for the copies of its job, the job is in state `WaitReplication`, and its requeue time is
 //! when more is done about it: there is one clock per job.
 
+mod rules;
+
 use super::ends::collect;
-use super::ownership::{self, transfer};
+use super::holders::become_holder;
 use super::pending::{ReplicaWait, Requester};
-use super::placement::{self, DISK_FEATURES};
 use super::replica_sender::{Demand, Resend, replication_of, send_replicas};
-use super::{Replicator, create, offers, repair};
-use crate::bus::internal::Message;
-use crate::engine::api::{Effects, Hold, JobState, Outgoing, Refusal, Replication};
+use super::{Replicator, create, offers, placement};
+use crate::engine::api::{Effects, Hold, Refusal, Replication};
 use crate::engine::local::Local;
 use crate::engine::runtime::{Event, JobIndex, WaitsFor};
-use crate::engine::store::{Draft, Due, JobFlags, Phase, Store};
-use crate::types::{ExpBackoff, JobId, Millis, NodeId, NodeIndex, NodeSet, UnixMillis};
+use crate::engine::store::{Draft, Due, JobFlags, Store};
+use crate::types::{Millis, NodeIndex, NodeSet, UnixMillis};
+use rules::{NextStep, WaitStatus};
 
 /// RC1 checks timeouts on a tick of this length, so its clients got away with shorter ones.
 const MIN_PRODUCER_TIMEOUT: Millis = Millis(100);
-
-/// How long after the last try more nodes are asked, or the silent ones again.
-const ATTEMPT_INTERVAL: Millis = Millis(50);
-/// Longest time between two tries when there are no more nodes to ask. What a node that is up has not confirmed by
-/// then it has refused, and its reason takes time to pass.
-const MAX_ATTEMPT_INTERVAL: Millis = Millis(800);
 
 /// How long a node that keeps no copies tries to place a job whose producer does not wait.
 const ASYNC_PLACEMENT_TIMEOUT: Millis = Millis(1000);
 
 /// How long a job of ADDJOB without REPLICATE waits for a node that does not answer. Then fewer copies are enough.
 const REPLICA_TIMEOUT: Millis = Millis(1000);
-
-/// What a node that is asked to keep a copy is to tell.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Confirm {
-    /// Nothing.
-    No,
-    /// That it keeps it.
-    Stored,
-    /// That it has it on its disk.
-    OnDisk,
-}
 
 impl Replicator {
     /// The client waits until the job, which is new in the table, has its copies: `fewest` if there are no nodes for more.
@@ -133,10 +117,7 @@ impl Replicator {
         if !silent.is_empty() && job.replication_attempts() <= 1 {
             return false;
         }
-        let wait = self.pending.of(index);
-
-        confirmed >= wait.min_replicas
-            && (wait.refused_by.contains_all(silent) || wait.min_suffices_at <= local.store.now)
+        rules::accepts_fewer(&self.pending.of(index), confirmed, silent, local.store.now)
     }
 
     /// A node has no room for a job that waits for copies. Only a job that may settle for fewer does without it.
@@ -203,31 +184,21 @@ impl Replicator {
         keep_replica_if_stuck(local, index, wait, out);
         note_slow_holders(local, index, wait);
 
-        let is_late = wait.deadline <= local.store.now;
-        let is_enough = wait.requester == Requester::Nobody
-            || local.store.jobs[index].replicas().confirmed().len() >= wait.min_replicas;
-        if is_late && is_enough || self.has_enough_replicas(local, index) {
-            return self.on_replicated(local, index, out);
+        let status = WaitStatus {
+            requester: wait.requester,
+            is_past_deadline: wait.deadline <= local.store.now,
+            has_min_replicas: local.store.jobs[index].replicas().confirmed().len() >= wait.min_replicas,
+            has_enough_replicas: self.has_enough_replicas(local, index),
+        };
+        match rules::next_step(status) {
+            NextStep::Activate => self.on_replicated(local, index, out),
+            NextStep::ActivateLate(key) => {
+                local.store.emit(Event::KeyedJobLate { key, job: local.store.jobs[index].id });
+                self.on_replicated(local, index, out);
+            }
+            NextStep::Fail => self.fail_replication(local, index, Refusal::NotReplicated, out),
+            NextStep::AskAgain => ask_again(local, index, wait, out),
         }
-        if is_late && let Requester::KeyLookup(key) = wait.requester {
-            local.store.emit(Event::KeyedJobLate { key, job: local.store.jobs[index].id });
-            return self.on_replicated(local, index, out);
-        }
-        if is_late {
-            return self.fail_replication(local, index, Refusal::NotReplicated, out);
-        }
-        let missing = u32::from(local.store.jobs[index].replicate())
-            .saturating_sub(local.store.jobs[index].holders().len());
-        let needed = needed_replicas(local, index, wait, local.store.jobs[index].replicas().confirmed());
-        send_replicas(
-            local,
-            index,
-            Demand { wanted: missing.max(1), needed },
-            Resend::Unconfirmed,
-            NodeSet::EMPTY,
-            out,
-        );
-        schedule_next_attempt(local, index, wait);
     }
 
     /// The job will not come into being: its client is told, and those who may have a copy.
@@ -247,31 +218,6 @@ impl Replicator {
     pub(crate) fn abandon(&mut self, local: &mut Local, index: JobIndex, out: &mut Effects) {
         self.end_wait(local, index);
         collect::delete_everywhere(local, index, out);
-    }
-
-    /// GOTJOB: a node keeps a copy.
-    pub(crate) fn got_job(&mut self, local: &mut Local, sender: NodeIndex, id: JobId, out: &mut Effects) {
-        let Some(index) = local.store.jobs.find(&id) else {
-            return answer_late_holder(local, sender, id, out);
-        };
-        let job = &local.store.jobs[index];
-        let phase = job.phase;
-        if phase == Phase::Ended {
-            return collect::send_end_to(local, sender, index, out);
-        }
-        if job.waits_for_disks() && !local.nodes.members_with(DISK_FEATURES).contains(sender) {
-            return local.store.add_holders(index, NodeSet::only(sender));
-        }
-        local.store.confirm_replicas(index, NodeSet::only(sender));
-        if phase == Phase::Replicating {
-            if self.has_enough_replicas(local, index) {
-                self.on_replicated(local, index, out);
-            }
-        } else if transfer::awaits_reservation(&local.store, index) {
-            transfer::hand_over(local, index, sender, out);
-        } else if local.nodes.is_leaving() {
-            self.on_replicated_elsewhere(local, index, out);
-        }
     }
 
     /// There are as many copies as were asked for: the job exists from now on. It may be gone afterwards, if this
@@ -305,43 +251,6 @@ impl Replicator {
         }
         self.activate_new_job(local, index);
     }
-
-    /// HOLDERS: these nodes may hold the job too. No nodes: the sender does not know the job.
-    pub(crate) fn holders_message(
-        &mut self,
-        local: &mut Local,
-        sender: NodeIndex,
-        id: JobId,
-        nodes: &[NodeId],
-        out: &mut Effects,
-    ) {
-        match local.store.jobs.find(&id) {
-            Some(index) if nodes.is_empty() && self.owner_has_deleted(local, sender, index) => {}
-            _ if nodes.is_empty() => self.lack_message(local, sender, id, out),
-            Some(index) => {
-                learn_holders(local, index, nodes, out);
-                repair::check_replicas(local, index);
-            }
-            None => ownership::report_no_replica(local, sender, id, out),
-        }
-    }
-}
-
-/// A replica has arrived after this node gave the job away, or restarted without it. Its holder must not rely on this node, and
-/// does not know who got the job since.
-#[cold]
-fn answer_late_holder(local: &mut Local, holder: NodeIndex, id: JobId, out: &mut Effects) {
-    if !local.nodes.current().contains(holder) || !id.is_at_least_once() || local.store.has_ended(&id) {
-        return collect::answer_for_removed_job(local, holder, id, out);
-    }
-    let members = local.nodes.members().union(NodeSet::only(NodeIndex::MYSELF));
-    let nodes: Vec<NodeId> = members.iter().map(|node| local.nodes.id(node)).collect();
-    local.nodes.send(
-        holder,
-        Outgoing::Other(Box::new(Message::Holders { job: id, nodes: nodes.into() })),
-        out,
-    );
-    ownership::report_no_replica(local, holder, id, out);
 }
 
 /// What is known of a job made from this draft while it waits for its replicas.
@@ -363,6 +272,15 @@ pub(super) fn new_wait(store: &Store, requester: Requester, draft: &Draft) -> Re
 /// When a producer with this timeout gets NOREPL; never for 0.
 pub(crate) fn replication_deadline(store: &Store, timeout: Millis) -> UnixMillis {
     if timeout == Millis(0) { UnixMillis::NEVER } else { store.now + timeout.max(MIN_PRODUCER_TIMEOUT) }
+}
+
+/// Asks at least one more node for a replica, repeats the unconfirmed requests, and schedules the next attempt.
+fn ask_again(local: &mut Local, index: JobIndex, wait: ReplicaWait, out: &mut Effects) {
+    let job = &local.store.jobs[index];
+    let wanted = u32::from(job.replicate()).saturating_sub(job.holders().len()).max(1);
+    let needed = needed_replicas(local, index, wait, job.replicas().confirmed());
+    send_replicas(local, index, Demand { wanted, needed }, Resend::Unconfirmed, NodeSet::EMPTY, out);
+    schedule_next_attempt(local, index, wait);
 }
 
 /// How many replicas a job needs beside those at these nodes before its producer can be answered.
@@ -400,14 +318,7 @@ pub(super) fn schedule_next_attempt(local: &mut Local, index: JobIndex, wait: Re
     let mut job = local.store.jobs.marks(index);
     let attempts = job.replication_attempts();
     job.set_replication_attempts(attempts + 1);
-    let candidates = candidates.without(job.holders());
-    let delay = if candidates.is_empty() {
-        ExpBackoff::new(ATTEMPT_INTERVAL, MAX_ATTEMPT_INTERVAL).delay(attempts)
-    } else {
-        ATTEMPT_INTERVAL
-    };
-    let min_suffices_at = Some(wait.min_suffices_at).filter(|at| *at > local.store.now);
-    let at = (local.store.now + delay).min(wait.deadline).min(min_suffices_at.unwrap_or(wait.deadline));
+    let at = rules::next_attempt_at(&wait, attempts, candidates.without(job.holders()), local.store.now);
     local.store.set_due(index, Due::Attempt(at));
 }
 
@@ -422,47 +333,5 @@ fn keep_replica_if_stuck(local: &mut Local, index: JobIndex, wait: ReplicaWait, 
     }
     if local.nodes.reachable().is_empty() || !create::keeps_no_replica(local, u16::from(job.replicate())) {
         become_holder(local, index, out);
-    }
-}
-
-/// This node keeps a new job whose replicas do not list it. Their holders must learn that, or the job's end would miss this node.
-#[cold]
-fn become_holder(local: &mut Local, index: JobIndex, out: &mut Effects) {
-    let job = &local.store.jobs[index];
-    if !job.is_at_most_once() {
-        let message = Message::Holders { job: job.id, nodes: vec![local.nodes.me()].into() };
-        local.nodes.send_if_supported(job.holders(), &message, out);
-    }
-    local.store.confirm_replicas(index, NodeSet::only(NodeIndex::MYSELF));
-}
-
-/// Drops a replica of a job that lives on elsewhere. The other holders must not count on it, nor take this node for the owner.
-pub(super) fn give_up_replica(local: &mut Local, index: JobIndex, out: &mut Effects) {
-    let (id, holders) = (local.store.jobs[index].id, local.store.jobs[index].holders());
-    local.store.drop_record(index);
-    for node in holders.intersection(local.nodes.extended()).iter() {
-        ownership::report_no_replica(local, node, id, out);
-    }
-}
-
-/// A job that is known here may be held by these nodes too.
-pub(crate) fn learn_holders(local: &mut Local, index: JobIndex, nodes: &[NodeId], out: &mut Effects) {
-    let new_holders = local.rows_of(nodes).without(local.store.jobs[index].holders());
-    if new_holders.is_empty() {
-        return;
-    }
-    match local.store.jobs[index].state() {
-        // A replica counts for the owner only on its holder's word.
-        JobState::WaitReplication => local.store.add_holders(index, new_holders),
-        JobState::Active | JobState::Queued if local.store.jobs[index].is_owned() => {
-            local.store.add_holders(index, new_holders);
-            local.store.confirm_replicas(index, new_holders.intersection(local.nodes.legacy()));
-        }
-        JobState::Active | JobState::Queued => local.store.confirm_replicas(index, new_holders),
-        // They have not confirmed the acknowledgement.
-        JobState::Acked => {
-            local.store.add_holders(index, new_holders.union(NodeSet::only(NodeIndex::MYSELF)));
-            collect::request_confirmation(local, index, new_holders, out);
-        }
     }
 }

@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 
 use super::images::{Report, image_of};
-use super::{Replicator, replica_sender, replica_wait};
+use super::{Replicator, holders, replica_sender};
 use crate::bus::internal::Message;
 use crate::engine::api::spill::Purpose;
 use crate::engine::api::{Effects, Outgoing};
@@ -142,7 +142,7 @@ pub(crate) fn send_body(local: &mut Local, id: JobId, node: NodeIndex, reads: &B
     let to = local.nodes.id(node);
     reads.whole(&local.store.jobs[index]);
     if !reads.fetch_missing(|| Purpose::Body { id, to }, out) && !reads.has_failed() {
-        replica_wait::learn_holders(local, index, &[to], out);
+        holders::learn_holders(local, index, &[to], out);
         let image = image_of(
             local,
             index,

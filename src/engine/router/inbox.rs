@@ -16,7 +16,7 @@ use crate::engine::features::query::dashboard;
 use crate::engine::features::topics::fan_out;
 use crate::engine::internal::Engine;
 use crate::engine::replication::ends::collect;
-use crate::engine::replication::replica_wait::Confirm;
+use crate::engine::replication::replica_receiver::Confirm;
 use crate::engine::replication::{body_reference, legacy, outcome, outcome_transfer, unreadable};
 use crate::types::{EndReason, Filter, FilterError, JobId, NodeId, NodeIndex};
 

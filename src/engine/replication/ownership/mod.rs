@@ -16,7 +16,7 @@ pub(crate) mod transfer;
 
 use super::ends::collect;
 use super::images::{ownership_of, queue_checksum, report_of};
-use super::{Replicator, cancel, legacy, repair, replica_wait};
+use super::{Replicator, cancel, holders, legacy, repair};
 use crate::bus::Counts;
 use crate::bus::internal::{JobReport, Message};
 use crate::engine::api::{Effects, Hold};
@@ -191,7 +191,7 @@ impl Replicator {
             .iter()
             .for_each(|node| local.rt.outbox.report(node, received.clone()));
         send::flush_outbox(local, out);
-        replica_wait::give_up_replica(local, index, out);
+        holders::give_up_replica(local, index, out);
         self.bids.settle(&mut local.store, &received.job);
     }
 

@@ -6,7 +6,7 @@
 //! An at-most-once job is never taken over, so it moves in two phases. The receiver first confirms a replica. Then the sender issues
 //! the term, and keeps a stub that repeats it until the receiver confirms again.
 
-use super::super::{Replicator, legacy, placement, replica_wait};
+use super::super::{Replicator, holders, legacy, placement};
 use super::bids::BID_TIMEOUT;
 use super::report;
 use crate::bus::Features;
@@ -217,7 +217,7 @@ impl Replicator {
             if lacks_replicas {
                 legacy::ask_for_repair(local, index, out);
             }
-            replica_wait::give_up_replica(local, index, out);
+            holders::give_up_replica(local, index, out);
         }
         self.bids.settle(&mut local.store, &id);
         true

@@ -1,0 +1,122 @@
+//! Keeps a job's list of holders up to date: handles GOTJOB and HOLDERS, and notifies the other holders when this node
+//! joins or leaves the list.
+//!
+//! A holder is a node that may have a replica, and a confirmed holder is one that is believed to have it. The list only
+//! grows, because a node that it omits would miss the job's end and deliver the job again.
+
+use super::ends::collect;
+use super::ownership::{self, transfer};
+use super::placement::DISK_FEATURES;
+use super::{Replicator, repair};
+use crate::bus::internal::Message;
+use crate::engine::api::{Effects, JobState, Outgoing};
+use crate::engine::local::Local;
+use crate::engine::runtime::JobIndex;
+use crate::engine::store::Phase;
+use crate::types::{JobId, NodeId, NodeIndex, NodeSet};
+
+impl Replicator {
+    /// GOTJOB: a node keeps a copy.
+    pub(crate) fn got_job(&mut self, local: &mut Local, sender: NodeIndex, id: JobId, out: &mut Effects) {
+        let Some(index) = local.store.jobs.find(&id) else {
+            return answer_late_holder(local, sender, id, out);
+        };
+        let job = &local.store.jobs[index];
+        let phase = job.phase;
+        if phase == Phase::Ended {
+            return collect::send_end_to(local, sender, index, out);
+        }
+        if job.waits_for_disks() && !local.nodes.members_with(DISK_FEATURES).contains(sender) {
+            return local.store.add_holders(index, NodeSet::only(sender));
+        }
+        local.store.confirm_replicas(index, NodeSet::only(sender));
+        if phase == Phase::Replicating {
+            if self.has_enough_replicas(local, index) {
+                self.on_replicated(local, index, out);
+            }
+        } else if transfer::awaits_reservation(&local.store, index) {
+            transfer::hand_over(local, index, sender, out);
+        } else if local.nodes.is_leaving() {
+            self.on_replicated_elsewhere(local, index, out);
+        }
+    }
+
+    /// HOLDERS: these nodes may hold the job too. No nodes: the sender does not know the job.
+    pub(crate) fn holders_message(
+        &mut self,
+        local: &mut Local,
+        sender: NodeIndex,
+        id: JobId,
+        nodes: &[NodeId],
+        out: &mut Effects,
+    ) {
+        match local.store.jobs.find(&id) {
+            Some(index) if nodes.is_empty() && self.owner_has_deleted(local, sender, index) => {}
+            _ if nodes.is_empty() => self.lack_message(local, sender, id, out),
+            Some(index) => {
+                learn_holders(local, index, nodes, out);
+                repair::check_replicas(local, index);
+            }
+            None => ownership::report_no_replica(local, sender, id, out),
+        }
+    }
+}
+
+/// A job that is known here may be held by these nodes too.
+pub(super) fn learn_holders(local: &mut Local, index: JobIndex, nodes: &[NodeId], out: &mut Effects) {
+    let new_holders = local.rows_of(nodes).without(local.store.jobs[index].holders());
+    if new_holders.is_empty() {
+        return;
+    }
+    match local.store.jobs[index].state() {
+        // A replica counts for the owner only on its holder's word.
+        JobState::WaitReplication => local.store.add_holders(index, new_holders),
+        JobState::Active | JobState::Queued if local.store.jobs[index].is_owned() => {
+            local.store.add_holders(index, new_holders);
+            local.store.confirm_replicas(index, new_holders.intersection(local.nodes.legacy()));
+        }
+        JobState::Active | JobState::Queued => local.store.confirm_replicas(index, new_holders),
+        // They have not confirmed the acknowledgement.
+        JobState::Acked => {
+            local.store.add_holders(index, new_holders.union(NodeSet::only(NodeIndex::MYSELF)));
+            collect::request_confirmation(local, index, new_holders, out);
+        }
+    }
+}
+
+/// A replica has arrived after this node gave the job away, or restarted without it. Its holder must not rely on this node, and
+/// does not know who got the job since.
+#[cold]
+fn answer_late_holder(local: &mut Local, holder: NodeIndex, id: JobId, out: &mut Effects) {
+    if !local.nodes.current().contains(holder) || !id.is_at_least_once() || local.store.has_ended(&id) {
+        return collect::answer_for_removed_job(local, holder, id, out);
+    }
+    let members = local.nodes.members().union(NodeSet::only(NodeIndex::MYSELF));
+    let nodes: Vec<NodeId> = members.iter().map(|node| local.nodes.id(node)).collect();
+    local.nodes.send(
+        holder,
+        Outgoing::Other(Box::new(Message::Holders { job: id, nodes: nodes.into() })),
+        out,
+    );
+    ownership::report_no_replica(local, holder, id, out);
+}
+
+/// This node keeps a new job whose replicas do not list it. Their holders must learn that, or the job's end would miss this node.
+#[cold]
+pub(super) fn become_holder(local: &mut Local, index: JobIndex, out: &mut Effects) {
+    let job = &local.store.jobs[index];
+    if !job.is_at_most_once() {
+        let message = Message::Holders { job: job.id, nodes: vec![local.nodes.me()].into() };
+        local.nodes.send_if_supported(job.holders(), &message, out);
+    }
+    local.store.confirm_replicas(index, NodeSet::only(NodeIndex::MYSELF));
+}
+
+/// Drops a replica of a job that lives on elsewhere. The other holders must not count on it, nor take this node for the owner.
+pub(super) fn give_up_replica(local: &mut Local, index: JobIndex, out: &mut Effects) {
+    let (id, holders) = (local.store.jobs[index].id, local.store.jobs[index].holders());
+    local.store.drop_record(index);
+    for node in holders.intersection(local.nodes.extended()).iter() {
+        ownership::report_no_replica(local, node, id, out);
+    }
+}
