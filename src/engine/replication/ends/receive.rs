@@ -1,6 +1,7 @@
 //! Another node says that a job is over.
 
 use super::super::{Replicator, handoff};
+use super::rules::{self, Confirmation, IncomingEnd, OnEnd, SecondEnd, StoredEnd};
 use super::{NOT_A_HOLDER, collect};
 use crate::bus::Notice;
 use crate::bus::internal::{End, Message};
@@ -12,55 +13,6 @@ use crate::engine::replication::send;
 use crate::engine::runtime::{Event, JobIndex};
 use crate::engine::store::{JobFlags, Phase, Store};
 use crate::types::{EndReason, JobId, NodeId, NodeIndex, NodeSet};
-
-/// Of two ends that holders have made at the same time, all nodes report the one that comes first here, or else their own.
-const REASON_PRECEDENCE: [EndReason; 5] = [
-    EndReason::Distributed,
-    EndReason::Moved,
-    EndReason::Acknowledged,
-    EndReason::Dead,
-    EndReason::Cancelled,
-];
-
-/// A job that may be over already ends again. True if that changes the reason which this node reports. Unless the end
-/// `is_concurrent`, only the success of a worker whose job was given up does.
-pub(super) fn revise(store: &mut Store, id: JobId, why: EndReason, is_concurrent: bool) -> bool {
-    let Some(known) = known_end(store, &id) else { return false };
-    let rank =
-        |why| REASON_PRECEDENCE.iter().position(|ranked| *ranked == why).unwrap_or(REASON_PRECEDENCE.len());
-    let is_better = if is_concurrent {
-        rank(why) < rank(known)
-    } else {
-        (why, known) == (EndReason::Acknowledged, EndReason::Dead)
-    };
-    if is_better {
-        store.revise_end(id, why);
-    }
-    is_better
-}
-
-/// Whether this node holds a topic's job for another owner than `sender`. It makes its replicas of the bound jobs only on a holder's
-/// word, and must keep their source until then.
-#[cold]
-fn awaits_owner(local: &Local, sender: NodeIndex, id: &JobId) -> bool {
-    let job = local.store.jobs.by_id(id);
-    let owner = job.filter(|job| job.phase == Phase::AwaitingFanOut).and_then(|job| job.owner());
-    owner.is_some_and(|owner| {
-        ![sender, NodeIndex::MYSELF].contains(&owner)
-            && local.nodes.members().intersection(local.nodes.alive()).contains(owner)
-    })
-}
-
-/// Another holder has collected an end of its own, which may have reached the others before this node's fan-out did.
-fn mark_fan_out_uncertain(local: &mut Local, index: JobIndex) {
-    let job = &local.store.jobs[index];
-    if job.end_reason() == Some(EndReason::Distributed) && job.owner() == Some(NodeIndex::MYSELF) {
-        let (unconfirmed, created) = (job.holders().without(job.replicas().acknowledged()), job.ctime);
-        for node in unconfirmed.intersection(local.nodes.current()).iter() {
-            local.store.emit(Event::FanOutUnconfirmed { node, created });
-        }
-    }
-}
 
 /// What has come of an end.
 pub(in crate::engine::replication) enum Applied {
@@ -100,7 +52,7 @@ impl Replicator {
         }
     }
 
-    /// Ends a job on another node's word, in whichever protocol that came.
+    /// Applies an end that another node reports, by END or by a legacy node's SETACK.
     pub(in crate::engine::replication) fn apply_end(
         &mut self,
         local: &mut Local,
@@ -109,34 +61,44 @@ impl Replicator {
         end: End,
         out: &mut Effects,
     ) -> Applied {
-        let (is_done, is_holder) = (end.reason == Some(EndReason::Acknowledged), end.digest != NOT_A_HOLDER);
+        let (is_done, sender_is_holder) =
+            (end.reason == Some(EndReason::Acknowledged), end.digest != NOT_A_HOLDER);
         local.store.journal.hold_replies(Hold::Policy);
         if is_done {
             self.withdraw_dead_letter(local, &id, out);
         } else if end.reason == Some(EndReason::Cancelled) {
             self.note_cancelled(local, &id, out);
         }
-        let found = local.store.jobs.find(&id);
-        if let Some(why) =
-            end.reason.filter(|_| found.is_none_or(|index| local.store.jobs[index].phase == Phase::Ended))
-        {
-            revise(&mut local.store, id, why, is_holder);
-        }
-        let Some(index) = found.filter(|index| !is_holder || !local.store.jobs[*index].is_ack_placeholder())
-        else {
-            // The sender knows the holders, and collects.
-            found.into_iter().for_each(|placeholder| local.store.drop_record(placeholder));
+        let Some(index) = local.store.jobs.find(&id) else {
+            compare_reasons(&mut local.store, id, end.reason, sender_is_holder);
             self.end_of_unknown(local, sender, id, end, out);
             return Applied::Handled;
         };
-        if local.store.jobs[index].phase == Phase::Replicating {
-            self.ended_while_replicating(local, index, is_done, out);
-            if local.store.jobs.find(&id) != Some(index) {
-                send::send_notice(local, sender, id, Notice::GotAck { known: true }, out);
+        let job = &local.store.jobs[index];
+        match rules::on_end(IncomingEnd {
+            phase: job.phase,
+            is_placeholder: job.is_ack_placeholder(),
+            sender_is_holder,
+        }) {
+            OnEnd::End => {}
+            OnEnd::CompareReasons => compare_reasons(&mut local.store, id, end.reason, sender_is_holder),
+            OnEnd::DropPlaceholder => {
+                compare_reasons(&mut local.store, id, end.reason, sender_is_holder);
+                local.store.drop_record(index);
+                self.end_of_unknown(local, sender, id, end, out);
                 return Applied::Handled;
+            }
+            OnEnd::AnswerProducerFirst => {
+                self.ended_while_replicating(local, index, is_done, out);
+                // A node that was to keep no replica has given the job away.
+                if local.store.jobs.find(&id) != Some(index) {
+                    send::send_notice(local, sender, id, Notice::GotAck { known: true }, out);
+                    return Applied::Handled;
+                }
             }
         }
 
+        // The source of a hand-off stays, unconfirmed, for as long as this node lacks its successor.
         if end.has_successor && handoff::keep_until_replaced(local, sender, index)
             || handoff::is_kept_for_another(local, sender, index, end.reason)
         {
@@ -147,8 +109,7 @@ impl Replicator {
         }
         let is_news = local.store.acknowledged_elsewhere(index, end.reason);
         self.bids.settle(&mut local.store, &id);
-
-        if is_holder {
+        if sender_is_holder {
             local.store.add_holders(index, NodeSet::only(sender));
         }
         Applied::Ended { index, is_news }
@@ -185,21 +146,13 @@ impl Replicator {
         let Some(index) = local.store.jobs.find(&id) else {
             return local.store.tombstones.removed.insert(id, local.store.now);
         };
-        let job = &local.store.jobs[index];
-        match job.phase {
+        match local.store.jobs[index].phase {
             Phase::Replicating => {
                 local.store.tombstones.removed.insert(id, local.store.now);
                 return self.fail_replication(local, index, Refusal::GoneBeforeReplicated, out);
             }
             Phase::Ended => mark_fan_out_uncertain(local, index),
-            // A client has ended it at a node that does not hold it.
-            _ if local.store.tombstones.cancelled.contains(&id, local.store.now) => {
-                local.store.record_outcome(index, EndReason::Cancelled)
-            }
-            _ if job.flags.contains(JobFlags::DELIVERED) => {
-                local.store.record_outcome(index, EndReason::Acknowledged)
-            }
-            _ => {}
+            _ => record_implied_outcome(&mut local.store, index),
         }
         // A node that has taken the job over from the sender counts on this replica.
         let job = &local.store.jobs[index];
@@ -215,7 +168,9 @@ impl Replicator {
     }
 }
 
-/// Confirms one end. A sender whose digest differs is told the holders, since lists of equal length may differ.
+/// Confirms one END with GOTACK. `digest` is the sender's digest of the holders.
+///
+/// Digests are compared, and not lengths as in RC1, because lists of equal length may name different nodes.
 pub(in crate::engine::replication) fn confirm(
     local: &mut Local,
     sender: NodeIndex,
@@ -224,24 +179,84 @@ pub(in crate::engine::replication) fn confirm(
     out: &mut Effects,
 ) {
     let job = &local.store.jobs[index];
-    let (id, holders, is_ack_placeholder) = (job.id, job.holders(), job.is_ack_placeholder());
-    if digest != NOT_A_HOLDER && digest != collect::digest_of(local, holders) {
-        // On a new link that cannot be said yet. The sender repeats the end.
-        if !local.nodes.extended().contains(sender) {
-            return;
+    let (id, holders, is_placeholder) = (job.id, job.holders(), job.is_ack_placeholder());
+    let sender_is_holder = digest != NOT_A_HOLDER;
+    // A placeholder is no replica, so it must not make the sender stop looking for one.
+    let got_ack = Notice::GotAck { known: !is_placeholder };
+    match rules::confirmation(StoredEnd {
+        sender_is_holder,
+        holders_differ: sender_is_holder && digest != collect::digest_of(local, holders),
+        can_send_holders: local.nodes.extended().contains(sender),
+        is_placeholder,
+    }) {
+        Confirmation::Plain => send::send_notice(local, sender, id, got_ack, out),
+        Confirmation::WithHolders => {
+            let nodes: Vec<NodeId> = holders.iter().map(|node| local.nodes.id(node)).collect();
+            let message = Message::Holders { job: id, nodes: nodes.into() };
+            local.nodes.send(sender, Outgoing::Other(Box::new(message)), out);
+            send::send_notice(local, sender, id, got_ack, out);
         }
-        let nodes: Vec<NodeId> = holders.iter().map(|node| local.nodes.id(node)).collect();
-        local.nodes.send(
-            sender,
-            Outgoing::Other(Box::new(Message::Holders { job: id, nodes: nodes.into() })),
-            out,
+        Confirmation::AndCollect => {
+            send::send_notice(local, sender, id, got_ack, out);
+            local.store.jobs.confirm_end(index, NodeSet::only(sender));
+            collect::collect(local, index, out);
+        }
+        Confirmation::Withheld => {}
+    }
+}
+
+/// Handles a second end of a job, if this node knows of a first. Returns whether the reported reason has changed.
+pub(super) fn revise_reason(store: &mut Store, id: JobId, why: EndReason, second: SecondEnd) -> bool {
+    let is_replaced = known_end(store, &id).is_some_and(|known| rules::replaces_reason(known, why, second));
+    if is_replaced {
+        store.revise_end(id, why);
+    }
+    is_replaced
+}
+
+/// Revises the reason of a job that has ended here, by the reason in an END. A sender that does not hold the job only
+/// passes on a client's command.
+fn compare_reasons(store: &mut Store, id: JobId, received: Option<EndReason>, sender_is_holder: bool) {
+    if let Some(why) = received {
+        revise_reason(
+            store,
+            id,
+            why,
+            if sender_is_holder { SecondEnd::Concurrent } else { SecondEnd::Later },
         );
     }
-    // A dummy of ours proves nothing: it must not make the sender stop looking.
-    send::send_notice(local, sender, id, Notice::GotAck { known: !is_ack_placeholder }, out);
-    // A sender that knows only of the end leaves the rest to this node.
-    if digest == NOT_A_HOLDER && !is_ack_placeholder {
-        local.store.jobs.confirm_end(index, NodeSet::only(sender));
-        collect::collect(local, index, out);
+}
+
+/// Records the outcome of a live job that DELJOB removes. A client has ended it at a node that does not hold it, and
+/// DELJOB carries no reason.
+fn record_implied_outcome(store: &mut Store, index: JobIndex) {
+    let job = &store.jobs[index];
+    if store.tombstones.cancelled.contains(&job.id, store.now) {
+        store.record_outcome(index, EndReason::Cancelled);
+    } else if job.flags.contains(JobFlags::DELIVERED) {
+        store.record_outcome(index, EndReason::Acknowledged);
+    }
+}
+
+/// Whether this node holds a topic's job for another owner than `sender`. It makes its replicas of the bound jobs only on a holder's
+/// word, and must keep their source until then.
+#[cold]
+fn awaits_owner(local: &Local, sender: NodeIndex, id: &JobId) -> bool {
+    let job = local.store.jobs.by_id(id);
+    let owner = job.filter(|job| job.phase == Phase::AwaitingFanOut).and_then(|job| job.owner());
+    owner.is_some_and(|owner| {
+        ![sender, NodeIndex::MYSELF].contains(&owner)
+            && local.nodes.members().intersection(local.nodes.alive()).contains(owner)
+    })
+}
+
+/// Another holder has collected an end of its own, which may have reached the others before this node's fan-out did.
+fn mark_fan_out_uncertain(local: &mut Local, index: JobIndex) {
+    let job = &local.store.jobs[index];
+    if job.end_reason() == Some(EndReason::Distributed) && job.owner() == Some(NodeIndex::MYSELF) {
+        let (unconfirmed, created) = (job.holders().without(job.replicas().acknowledged()), job.ctime);
+        for node in unconfirmed.intersection(local.nodes.current()).iter() {
+            local.store.emit(Event::FanOutUnconfirmed { node, created });
+        }
     }
 }

@@ -1,0 +1,218 @@
+//! Ends jobs at this node, for ACKJOB, FASTACK and DELJOB, and for the features that end a job.
+
+use super::super::outcome::known_end;
+use super::super::{Replicator, handoff, legacy, send};
+use super::rules::SecondEnd;
+use super::{collect, receive};
+use crate::bus::Notice;
+use crate::engine::api::{Effects, Refusal, Reply};
+use crate::engine::local::Local;
+use crate::engine::runtime::JobIndex;
+use crate::engine::store::details::job_ids;
+use crate::engine::store::outcomes::{SHORT_KEEP, end_at};
+use crate::engine::store::{JobFlags, Phase, Store};
+use crate::types::extras::RESULT;
+use crate::types::{ArgList, EndReason, JobId, Millis, NodeSet};
+
+impl Replicator {
+    /// ACKJOB: how many of the jobs were known here and not yet acknowledged.
+    pub(crate) fn ack_jobs(
+        &mut self,
+        local: &mut Local,
+        ids: ArgList<'_>,
+        result: Option<&[u8]>,
+        out: &mut Effects,
+    ) -> Reply {
+        let store = &mut local.store;
+        if result.is_some_and(|result| store.journal.exceeds_limit(&store.memory, ids.len() * result.len())) {
+            return Reply::Refused(Refusal::RecordsTooLarge);
+        }
+        let mut count = 0;
+        // Also of what was done before: that may not be safe yet.
+        store.journal.hold_replies_to_ends();
+        for text in ids.iter() {
+            let Ok(id) = JobId::parse(text) else { continue };
+            count += i64::from(self.ack_job(local, id, result, out));
+        }
+        Reply::Int(count)
+    }
+
+    /// A worker has done a job. True if that was news.
+    pub(crate) fn ack_job(
+        &mut self,
+        local: &mut Local,
+        id: JobId,
+        result: Option<&[u8]>,
+        out: &mut Effects,
+    ) -> bool {
+        self.withdraw_dead_letter(local, &id, out);
+        if let Some(result) = result {
+            set_result(local, id, result);
+        }
+        self.end_by_id(local, id, EndReason::Acknowledged, out)
+    }
+
+    /// Ends a job, whether this node knows it or not; true if it does, and that was news.
+    pub(crate) fn end_by_id(
+        &mut self,
+        local: &mut Local,
+        id: JobId,
+        why: EndReason,
+        out: &mut Effects,
+    ) -> bool {
+        let Some(index) = local.store.jobs.find(&id) else {
+            end_unknown(local, id, why, out);
+            return false;
+        };
+        self.end_known(local, index, why, out)
+    }
+
+    pub(crate) fn end_known(
+        &mut self,
+        local: &mut Local,
+        index: JobIndex,
+        why: EndReason,
+        out: &mut Effects,
+    ) -> bool {
+        let id = local.store.jobs[index].id;
+        if local.store.jobs[index].phase == Phase::Replicating {
+            self.ended_while_replicating(local, index, why == EndReason::Acknowledged, out);
+            if local.store.jobs.find(&id) != Some(index) {
+                end_unknown(local, id, why, out);
+                return true;
+            }
+        }
+        let job = &local.store.jobs[index];
+        if job.phase == Phase::Ended {
+            if receive::revise_reason(&mut local.store, id, why, SecondEnd::Later) {
+                local.store.jobs.reset_confirmations(index);
+            }
+            collect::collect(local, index, out);
+            return false;
+        }
+        if job.is_shared() {
+            local.store.acknowledge(index, why);
+            self.bids.settle(&mut local.store, &id);
+            self.broadcast_end(local, index, out);
+        } else {
+            local.store.end(index, why);
+        }
+        true
+    }
+
+    /// FASTACK: deletes jobs everywhere, as well as one message to each node can.
+    pub(crate) fn fast_ack_jobs(&mut self, local: &mut Local, ids: ArgList<'_>, out: &mut Effects) -> Reply {
+        let mut count = 0;
+        local.store.journal.hold_replies_to_ends();
+        for id in job_ids(ids) {
+            self.withdraw_dead_letter(local, &id, out);
+            let found = local.store.jobs.find(&id);
+            if found
+                .map(|index| &local.store.jobs[index])
+                .is_none_or(|job| job.phase == Phase::Ended || job.is_held())
+            {
+                // It may have a dead letter at other nodes, and DELJOB does not say that a worker has done it.
+                collect::send_end_as_non_holder(
+                    local,
+                    local.nodes.members(),
+                    id,
+                    Some(EndReason::Acknowledged),
+                    out,
+                );
+                legacy::send_reason(local, local.nodes.legacy(), id, EndReason::Acknowledged, out);
+            }
+            count += i64::from(found.is_some());
+            match found {
+                // All holders must hear how it ended.
+                Some(index) if local.store.jobs.keep_of(index, local.store.now).is_some() => {
+                    _ = self.end_known(local, index, EndReason::Acknowledged, out)
+                }
+                Some(index) if local.store.jobs[index].phase == Phase::Replicating => {
+                    self.fail_replication(local, index, Refusal::GoneBeforeReplicated, out)
+                }
+                Some(index) => {
+                    local.store.count_end(index, EndReason::Acknowledged);
+                    collect::delete_everywhere(local, index, out);
+                }
+                None if local.nodes.is_alone() => {}
+                None => {
+                    // A replica of it may be on its way here.
+                    let why = known_end(&local.store, &id).unwrap_or(EndReason::Acknowledged);
+                    local.store.note_removed(id, Some(why));
+                    send::send_notice_to_all(local, local.nodes.members(), id, Notice::DelJob, out);
+                }
+            }
+        }
+        Reply::Int(count)
+    }
+
+    /// DELJOB: deletes jobs from this node only.
+    pub(crate) fn delete_jobs(&mut self, local: &mut Local, ids: ArgList<'_>, out: &mut Effects) -> Reply {
+        local.store.journal.hold_replies_to_ends();
+        let mut count = 0;
+        for id in job_ids(ids) {
+            let Some(index) = local.store.jobs.find(&id) else { continue };
+            count += 1;
+            match local.store.jobs[index].phase {
+                Phase::Replicating => self.fail_replication(local, index, Refusal::GoneBeforeReplicated, out),
+                // A holder that has not heard of the end must not bring the job back.
+                Phase::Ended => local.store.remove_with_tombstone(index),
+                _ => {
+                    let job = &local.store.jobs[index];
+                    // They go on with the job after its retry time, as they would if this node fell silent.
+                    let notified = if job.is_owned() { job.holders() } else { NodeSet::EMPTY };
+                    notified
+                        .intersection(local.nodes.current())
+                        .iter()
+                        .for_each(|node| _ = legacy::send_no_replica(local, node, id, out));
+                    local.store.end(index, EndReason::Deleted)
+                }
+            }
+        }
+        Reply::Int(count)
+    }
+}
+
+/// What came out of a job goes into its outcome when it ends. If this node does not know the job, others may.
+fn set_result(local: &mut Local, id: JobId, result: &[u8]) {
+    let store = &mut local.store;
+    match store.jobs.find(&id) {
+        Some(index) if store.jobs[index].phase != Phase::Ended => store.jobs.set_extra(index, RESULT, result),
+        _ if known_end(store, &id) == Some(EndReason::Dead) => record_foreign_outcome(store, id, result),
+        None if !local.nodes.is_alone() && !store.was_removed(&id) => {
+            record_foreign_outcome(store, id, result);
+        }
+        _ => {}
+    }
+}
+
+/// The end of a job that this node does not know: others may know it, now or when they are back. A leaving node remembers the end
+/// as well, until everybody has heard of it: nobody else would.
+fn end_unknown(local: &mut Local, id: JobId, why: EndReason, out: &mut Effects) {
+    receive::revise_reason(&mut local.store, id, why, SecondEnd::Later);
+    // No node will deliver an at-most-once job again, so nothing need be remembered. Its only holder may miss the message, though,
+    // and would then deliver one that is cancelled.
+    if !id.is_at_least_once() && why == EndReason::Acknowledged {
+        if !local.nodes.extended().is_empty() {
+            handoff::refuse_late_dead_letter(local, &id);
+        }
+        return collect::broadcast_at_most_once_ack(local, id, out);
+    }
+    // Also if the job was removed here a moment ago: that does not prove that all holders know of its end.
+    if local.nodes.is_alone() && collect::knows_all_members(local) {
+        return;
+    }
+    // The ID tells the time to live in whole minutes, rounded down.
+    let life = Millis::from_secs((u64::from(id.ttl_minutes()) + 1) * 60);
+    let index = local.store.remember_unknown_ack(id, Some(why), life);
+    if why == EndReason::Acknowledged {
+        local.store.jobs.marks(index).flags_mut().insert(JobFlags::DONE);
+    }
+    collect::collect(local, index, out);
+}
+
+/// A client says what came out of a job that this node does not hold: its holders are told.
+fn record_foreign_outcome(store: &mut Store, id: JobId, result: &[u8]) {
+    let outcome = end_at(store.now, EndReason::Acknowledged, Some(result));
+    store.keep_outcome(id, store.now + SHORT_KEEP, outcome);
+}
