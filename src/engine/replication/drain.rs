@@ -10,6 +10,8 @@
 //! A pass goes through all jobs, and a bounded number of them is under way at a time. What nobody took is tried again by
 //! the next pass.
 
+mod rules;
+
 use std::collections::VecDeque;
 
 use super::ends::collect;
@@ -23,6 +25,7 @@ use crate::engine::local::Local;
 use crate::engine::runtime::JobIndex;
 use crate::engine::store::{JobScan, Phase, Store};
 use crate::types::{JobId, Millis, NodeIndex, NodeSet, UnixMillis};
+use rules::{DrainStep, HeldJob, Owner};
 
 /// Most jobs that are under way at a time.
 const WINDOW_JOBS: usize = 1000;
@@ -196,47 +199,46 @@ impl Replicator {
         if job.phase == Phase::Queued && !job.is_at_most_once() && !capable.is_empty() {
             transfer::hand_to_any(local, index, out);
         }
+        if local.store.now < self.drain.starts_at {
+            return;
+        }
+        match rules::drain_step(self.held_job(local, index)) {
+            DrainStep::Wait => {}
+            DrainStep::Replicate => self.replicate_elsewhere(local, index, out),
+            DrainStep::AskOwner(owner) => {
+                let bid = Bid { number: 0, is_for_command: false, report: report_of(local, index) };
+                local.rt.outbox.bid(owner, bid);
+            }
+            DrainStep::DropRecord => local.store.drop_record(index),
+            // A node that no other could relieve keeps all of its jobs.
+            DrainStep::DeleteEverywhere if target_nodes(local).is_empty() => {}
+            DrainStep::DeleteEverywhere => collect::delete_everywhere(local, index, out),
+        }
+    }
+
+    /// Gathers the inputs of the decision about one job.
+    fn held_job(&self, local: &Local, index: JobIndex) -> HeldJob {
         let job = &local.store.jobs[index];
-        match job.phase {
-            _ if local.store.now < self.drain.starts_at => {}
-            // The next pass finds it with its replicas, or ended by its successor.
-            Phase::Replicating | Phase::HandingOff => {}
-            // It goes when all holders have heard of its end. Who is away would deliver the job again.
-            Phase::Ended => {}
-            _ if job.is_at_most_once() && !job.is_owned() => {
-                match job.owner().filter(|owner| local.nodes.alive().contains(*owner)) {
-                    Some(_) if job.is_stub() => {}
-                    _ if !job.is_stub() && !self.drain.has_waited_for_terms(local.store.now) => {}
-                    // Its term may still be on its way. A bid is answered behind that.
-                    Some(owner) if local.nodes.current().contains(owner) => {
-                        let bid = Bid { number: 0, is_for_command: false, report: report_of(local, index) };
-                        local.rt.outbox.bid(owner, bid);
-                    }
-                    _ => local.store.drop_record(index),
-                }
-            }
-            // It is never delivered again, and many workers do not acknowledge such jobs. But it may hold a key or a permit.
-            Phase::Leased
-                if job.is_at_most_once()
-                    && (!job.has_extras() && local.store.queues.policy(job.queue).in_flight == 0
-                        || !local.nodes.legacy().is_empty()) =>
-            {
-                if !target_nodes(local).is_empty() {
-                    collect::delete_everywhere(local, index, out)
-                }
-            }
-            Phase::Leased if job.is_at_most_once() => self.replicate_elsewhere(local, index, out),
-            Phase::Leased if has_replicas_elsewhere(local, index) => {}
-            // The job could not leave before the file says so, and this node must not seem empty meanwhile.
-            _ if local.store.disk.fails && job.is_at_most_once() => {}
-            Phase::Leased
-            | Phase::Queued
-            | Phase::Standby
-            | Phase::Delayed
-            | Phase::BackingOff
-            | Phase::Suspended
-            | Phase::Prepared
-            | Phase::AwaitingFanOut => self.replicate_elsewhere(local, index, out),
+        let (is_leased, is_at_most_once) = (job.phase == Phase::Leased, job.is_at_most_once());
+        let may_hold_key_or_permit =
+            || job.has_extras() || local.store.queues.policy(job.queue).in_flight != 0;
+        HeldJob {
+            phase: job.phase,
+            is_at_most_once,
+            is_owned: job.is_owned(),
+            is_stub: job.is_stub(),
+            owner: match job.owner().filter(|owner| local.nodes.alive().contains(*owner)) {
+                Some(owner) if local.nodes.current().contains(owner) => Owner::Answering(owner),
+                Some(_) => Owner::Alive,
+                None => Owner::Lost,
+            },
+            has_waited_for_terms: self.drain.has_waited_for_terms(local.store.now),
+            is_worth_moving: is_leased
+                && is_at_most_once
+                && may_hold_key_or_permit()
+                && local.nodes.legacy().is_empty(),
+            has_replicas_elsewhere: is_leased && !is_at_most_once && has_replicas_elsewhere(local, index),
+            disk_fails: local.store.disk.fails,
         }
     }
 
