@@ -1,0 +1,236 @@
+//! Sends legacy nodes the equivalents of the ownership protocol's messages.
+
+use super::super::images::{Report, image_of};
+use super::super::send;
+use crate::bus::internal::Message;
+use crate::bus::{Counts, Features, Notice, Totals};
+use crate::engine::api::{Effects, Hold, Outgoing, PauseState};
+use crate::engine::local::Local;
+use crate::engine::runtime::JobIndex;
+use crate::engine::store::Phase;
+use crate::types::extras::{COMMITTED, DELIVERIES, LAST_ERROR, PROGRESS, TIMEOUTS};
+use crate::types::ownership::{Ownership, Stage};
+use crate::types::{Extras, JobId, Millis, NodeIndex, NodeSet, Span32};
+
+/// What the owner of a job knows when it announces the job's state to legacy nodes.
+#[derive(Clone, Copy, Debug)]
+struct OwnedJob {
+    phase: Phase,
+    stage: Stage,
+    /// Whether the announcement reports a new attempt: a NACK or a further delivery.
+    counts_attempt: bool,
+    /// Whether the job was prepared and has been committed.
+    is_committed: bool,
+    /// Whether the job is due later than a legacy holder would assume from its retry time.
+    outlasts_retry: bool,
+}
+
+/// The messages that announce a job's state to legacy nodes, in the order in which they are sent.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+struct Announcement {
+    /// HELDBACK, for the nodes that support it. They get none of the other messages.
+    held_back: bool,
+    queued: bool,
+    working: bool,
+    lease: bool,
+}
+
+/// Decides which messages announce a job's state. WORKING also stands in for HELDBACK, since it keeps a holder from
+/// queueing the job for one more retry time.
+fn announcement(job: OwnedJob) -> Announcement {
+    let (is_leased, is_suspended) = (job.stage == Stage::Leased, job.phase == Phase::Suspended);
+    let held_back = job.phase.is_held() && !is_suspended || job.stage == Stage::Delayed && job.is_committed;
+    Announcement {
+        held_back,
+        queued: job.phase == Phase::Queued || job.counts_attempt,
+        working: is_leased || (held_back || is_suspended) && !job.counts_attempt,
+        lease: is_leased && job.outlasts_retry,
+    }
+}
+
+/// Tells these nodes where a job is that this node owns. `counts` is what nodes add that know no totals.
+pub(in crate::engine::replication) fn announce(
+    local: &mut Local,
+    nodes: NodeSet,
+    index: JobIndex,
+    counts: Counts,
+    out: &mut Effects,
+) {
+    let store = &local.store;
+    let job = &store.jobs[index];
+    if nodes.is_empty() || !job.is_owned() {
+        return;
+    }
+    let (id, left, extras) = (job.id, job.requeue_at().since(store.now), store.jobs.extras(job).clone());
+    let totals = Totals { nacks: job.nacks(), additional_deliveries: job.additional_deliveries() };
+    let earlier_attempts = store.jobs.earlier_attempts(index);
+    let Announcement { held_back, queued, working, lease } = announcement(OwnedJob {
+        phase: job.phase,
+        stage: job.stage(),
+        counts_attempt: counts != Counts::NONE,
+        is_committed: extras.get(COMMITTED).is_some(),
+        outlasts_retry: left > job.holder_timeout() && !job.is_at_most_once(),
+    });
+
+    let mut failures = Extras::NONE;
+    for (tag, value) in extras.iter().filter(|(tag, _)| [TIMEOUTS, DELIVERIES, LAST_ERROR].contains(tag)) {
+        failures.set(tag, value);
+    }
+    if !failures.is_empty() {
+        local.nodes.send_if_supported(nodes, &Message::Failures { job: id, extras: failures }, out);
+    }
+    let get_held_back =
+        if held_back { nodes.intersection(local.nodes.members_with_backoff()) } else { NodeSet::EMPTY };
+    local.nodes.send_all(get_held_back, &Message::HeldBack { job: id, pause: left, totals }, out);
+    let nodes = nodes.without(get_held_back);
+    if queued {
+        send::send_notice_to_all(local, nodes, id, Notice::Queued { counts, totals: Some(totals) }, out);
+    }
+    if working {
+        send::send_notice_to_all(local, nodes, id, Notice::Working, out);
+    }
+    if lease {
+        local.nodes.send_if_supported(nodes, &Message::Lease { job: id, left }, out);
+    }
+    if let Some(text) = extras.get(PROGRESS) {
+        let message = Message::Progress { job: id, earlier_attempts, text: text.to_vec() };
+        local.nodes.send_if_supported(nodes, &message, out);
+    }
+}
+
+/// A bid. They object if they have the job, and never consent.
+pub(in crate::engine::replication) fn send_bid(
+    local: &mut Local,
+    nodes: NodeSet,
+    id: JobId,
+    out: &mut Effects,
+) {
+    send::send_notice_to_all(local, nodes, id, Notice::WillQueue, out);
+}
+
+/// Tells a node that this one has no replica. False if it cannot be told now.
+pub(in crate::engine::replication) fn send_no_replica(
+    local: &mut Local,
+    node: NodeIndex,
+    id: JobId,
+    out: &mut Effects,
+) -> bool {
+    let message = Message::Holders { job: id, nodes: Vec::new().into() };
+    local.nodes.extended().contains(node) && local.nodes.send(node, Outgoing::Other(Box::new(message)), out)
+}
+
+/// Tells nodes that know no policies how a queue is paused.
+pub(crate) fn send_pause(local: &mut Local, nodes: NodeSet, queue: &[u8], out: &mut Effects) {
+    let PauseState { input, output } = local.store.queues.policies.untimed_pause(queue);
+    local.nodes.send_all(nodes, &Message::Pause { queue: queue.to_vec().into(), input, output }, out);
+}
+
+/// Asks a holder to queue a job when it is due. False if it could not do that.
+pub(in crate::engine::replication) fn hand_over(
+    local: &mut Local,
+    index: JobIndex,
+    to: NodeIndex,
+    record: &Ownership,
+    out: &mut Effects,
+) -> bool {
+    let job = &local.store.jobs[index];
+    let (id, left) = (job.id, record.due.since(local.store.now));
+    let delay = match record.stage {
+        Stage::Leased | Stage::HandingOff => return false,
+        Stage::Waiting => Span32::ZERO,
+        // A short wait for replicas leaves whole seconds as they are, which is all that RC1 can be told.
+        _ if job.phase == Phase::Replicating && job.delay().millis().0 < left.0 + 50 => job.delay(),
+        // With a delay the node looks at the queue's pause.
+        _ => Span32::new(left.max(Millis(1))),
+    };
+    if !job.is_at_most_once() {
+        send::send_notice(local, to, id, Notice::Enqueue { delay }, out);
+    } else if local.nodes.members_with(Features::EXTENSIONS).contains(to) {
+        // The stub sends RELEASE.
+    } else if local.nodes.extended().contains(to) && job.phase != Phase::Queued {
+        send::send_notice(local, to, id, Notice::Enqueue { delay }, out);
+    } else if delay.is_zero() {
+        // RC1 refuses to queue a copy of an at-most-once job, but queues one that it imports, and that at once.
+        let mark = out.images_mark();
+        image_of(local, index, Span32::ZERO, Report::Omitted, out);
+        local.nodes.send(to, Outgoing::YourJobs { images: out.images_since(mark) }, out);
+    } else {
+        return false;
+    }
+    true
+}
+
+/// A stub tells the new owner of an at-most-once job to queue its replica.
+pub(in crate::engine::replication) fn release(
+    local: &mut Local,
+    index: JobIndex,
+    owner: NodeIndex,
+    out: &mut Effects,
+) {
+    let (job, to) = (&local.store.jobs[index], NodeSet::only(owner).intersection(local.nodes.legacy()));
+    let delay =
+        if job.stage() == Stage::Waiting { Millis(0) } else { job.requeue_at().since(local.store.now) };
+    let message = Message::Release { job: job.id, delay };
+    local.store.journal.hold_replies(Hold::Policy);
+    local.nodes.send_if_supported(to, &message, out);
+}
+
+/// The new owner of a job has too few replicas, which only a legacy node cannot tell.
+pub(in crate::engine::replication) fn ask_for_repair(local: &mut Local, index: JobIndex, out: &mut Effects) {
+    let job = &local.store.jobs[index];
+    let owner = job.owner().map_or(NodeSet::EMPTY, NodeSet::only).intersection(local.nodes.legacy());
+    local.nodes.send_if_supported(owner, &Message::LacksReplicas { job: job.id }, out);
+}
+
+/// Tells holders among these nodes that speak only RC1's dialect that this one is a holder: WILLQUEUE does so.
+pub(in crate::engine::replication) fn announce_as_holder(
+    local: &mut Local,
+    index: JobIndex,
+    to: NodeSet,
+    out: &mut Effects,
+) {
+    let job = &local.store.jobs[index];
+    if !job.is_at_most_once() {
+        send_bid(local, rc1_holders(local, index).intersection(to), job.id, out);
+    }
+}
+
+/// Other holders that speak only RC1's dialect, as far as is known.
+pub(in crate::engine::replication) fn rc1_holders(local: &Local, index: JobIndex) -> NodeSet {
+    local.store.jobs[index].holders().without(local.nodes.extended().union(NodeSet::only(NodeIndex::MYSELF)))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn each_state_has_its_legacy_messages() {
+        let job = |phase, stage| OwnedJob {
+            phase,
+            stage,
+            counts_attempt: false,
+            is_committed: false,
+            outlasts_retry: false,
+        };
+        let (leased, backing_off) =
+            (job(Phase::Leased, Stage::Leased), job(Phase::BackingOff, Stage::BackingOff));
+        let (delayed, nothing) = (job(Phase::Delayed, Stage::Delayed), Announcement::default());
+        let working = Announcement { working: true, ..nothing };
+        for (job, expected) in [
+            (job(Phase::Queued, Stage::Waiting), Announcement { queued: true, ..nothing }),
+            (leased, working),
+            (OwnedJob { outlasts_retry: true, ..leased }, Announcement { lease: true, ..working }),
+            (backing_off, Announcement { held_back: true, ..working }),
+            (
+                OwnedJob { counts_attempt: true, ..backing_off },
+                Announcement { held_back: true, queued: true, ..nothing },
+            ),
+            (job(Phase::Suspended, Stage::BackingOff), working),
+            (delayed, nothing),
+            (OwnedJob { is_committed: true, ..delayed }, Announcement { held_back: true, ..working }),
+        ] {
+            assert_eq!(announcement(job), expected, "{job:?}");
+        }
+    }
+}
