@@ -5,9 +5,10 @@
 use std::collections::{BTreeMap, VecDeque};
 
 use super::super::{Replicator, handoff, legacy, repair};
+use super::reports::{live_job, report_back};
 use super::resume::{NewDue, Resume, WonJob, resume};
 use super::rules::{self, Answer, Rank, ReceivedBid};
-use super::{live_job, report_back, transfer};
+use super::transfer;
 use crate::bus::internal::Bid;
 use crate::engine::api::Effects;
 use crate::engine::local::Local;

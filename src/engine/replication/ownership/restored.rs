@@ -4,8 +4,9 @@
 //! end of the file. The record may then describe a lease or a backoff that ended long ago, and the job would wait for it again.
 
 use super::super::Replicator;
+use super::merge::follow;
+use super::reports::report_back;
 use super::rules::Merge;
-use super::{follow, report_back};
 use crate::bus::internal::JobReport;
 use crate::engine::local::Local;
 use crate::engine::replication::images::{ownership_of, report_of};

@@ -1,0 +1,283 @@
+//! Merges reports.
+
+use super::super::images::{ownership_of, queue_checksum};
+use super::super::{Replicator, cancel, holders, repair, send};
+use super::reports::{live_job, report, report_back};
+use super::rules::{self, Merge, Role};
+use crate::bus::Counts;
+use crate::bus::internal::JobReport;
+use crate::engine::api::Effects;
+use crate::engine::local::Local;
+use crate::engine::runtime::{Event, JobIndex};
+use crate::engine::store::{Change, Job, Phase, Store};
+use crate::types::extras::{PROGRESS, QUEUE_CHECKSUM, TOKEN};
+use crate::types::ownership::{Ownership, Stage, Version};
+use crate::types::{NodeIndex, NodeSet, UnixMillis};
+
+impl Replicator {
+    /// STATE.
+    pub(crate) fn state_message(
+        &mut self,
+        local: &mut Local,
+        sender: NodeIndex,
+        jobs: &[JobReport],
+        out: &mut Effects,
+    ) {
+        for received in jobs {
+            let mut live = live_job(local, sender, received.job, out);
+            if live.take_if(|index| local.store.is_purged(&local.store.jobs[*index])).is_some() {
+                cancel::refuse_purged(local, sender, received.job, out);
+            }
+            let Some(index) = live else {
+                let Ownership { version, stage, .. } = received.record;
+                if version.owner == local.nodes.me()
+                    && stage == Stage::Waiting
+                    && local.store.has_ended(&received.job)
+                {
+                    local.store.emit(Event::TransferredJobEnded(received.job));
+                }
+                continue;
+            };
+            let (was_stub, was_owned) =
+                (local.store.jobs[index].is_stub(), local.store.jobs[index].is_owned());
+            let merged = self.merge_report(local, sender, index, received);
+            let job = &local.store.jobs[index];
+            let is_needless = job.is_at_most_once()
+                && !job.is_owned()
+                && !job.is_stub()
+                && (was_owned || self.drain.has_waited_for_terms(local.store.now));
+            if was_stub && merged == Merge::Follow || is_needless {
+                local.store.drop_record(index);
+            } else if is_in_other_queue(local, index, received) {
+                self.yield_to_other_queue(local, sender, index, received, out);
+            }
+        }
+    }
+
+    /// The owner's queue counts. This node passes its report on to the holders that it knows, and drops its own replica.
+    #[cold]
+    fn yield_to_other_queue(
+        &mut self,
+        local: &mut Local,
+        sender: NodeIndex,
+        index: JobIndex,
+        received: &JobReport,
+        out: &mut Effects,
+    ) {
+        let others = local.store.jobs[index].holders().intersection(local.nodes.current());
+        others
+            .without(NodeSet::only(sender))
+            .iter()
+            .for_each(|node| local.rt.outbox.report(node, received.clone()));
+        send::flush_outbox(local, out);
+        holders::give_up_replica(local, index, out);
+        self.bids.settle(&mut local.store, &received.job);
+    }
+
+    /// Takes in what another node knows of a job that is not over here.
+    pub(in crate::engine::replication) fn merge_report(
+        &mut self,
+        local: &mut Local,
+        sender: NodeIndex,
+        index: JobIndex,
+        received: &JobReport,
+    ) -> Merge {
+        let (me, record, job) = (local.nodes.me(), &received.record, &local.store.jobs[index]);
+        if job.phase == Phase::Replicating {
+            if ![me, Version::UNKNOWN_OWNER].contains(&record.version.owner) && !job.is_at_most_once() {
+                local.store.jobs.contest(index);
+            }
+            return Merge::Ignore;
+        }
+        if record.stage == Stage::Prepared && job.stage() != Stage::Prepared && !job.is_owned() {
+            return self.merge_uncommitted(local, sender, index, received);
+        }
+        let may_be_restored = [job.step(), record.version.step].contains(&Version::RESTORED_STEP);
+        if may_be_restored && let Some(merged) = self.merge_restored(local, sender, index, received) {
+            return merged;
+        }
+        let job = &local.store.jobs[index];
+        let merged = rules::merge(
+            me,
+            role(job, record, local.store.now),
+            &ownership_of(local, index).version,
+            &record.version,
+        );
+        let confirmed = merge_holders(local, sender, index, received);
+        let job = &local.store.jobs[index];
+        let missed_commit = job.is_owned() && job.phase == Phase::Prepared && record.stage != Stage::Prepared;
+        match merged {
+            // A rival owner has committed the job, or this node before it lost records. No later term undoes that.
+            Merge::Ignore | Merge::Correct | Merge::Reassert if missed_commit => {
+                let term = rules::term_after_bid(record.version.term.max(job.term()));
+                follow(local, index, received);
+                local.store.assume_ownership(index, term, record.stage);
+                local.store.announce(index, Counts::NONE);
+            }
+            Merge::Ignore => {}
+            Merge::Correct => {
+                merge_counters(&mut local.store, index, received);
+                report_back(local, sender, index);
+            }
+            Merge::Reassert => local.store.reassert(index, rules::term_after_bid(record.version.term)),
+            Merge::Doubt if local.store.jobs[index].is_at_most_once() => {}
+            Merge::Doubt => {
+                let job = &local.store.jobs[index];
+                local.store.mark_ownership_uncertain(index, job.stage(), job.requeue_at());
+                self.record_changed(local, sender, index);
+            }
+            Merge::Follow
+                if record.version.owner == Version::UNKNOWN_OWNER && record.version.is_implied() => {}
+            Merge::Follow => {
+                follow(local, index, received);
+                if record.version.owner == me && record.version.step == 0 && record.stage == Stage::Waiting {
+                    // A transfer that needs a bid first. The coordinator has counted it against this node's demand.
+                    note_arrival(&mut local.store, sender, index);
+                }
+                self.record_changed(local, sender, index);
+            }
+            Merge::Assume => {
+                follow(local, index, received);
+                let unconfirmed = local.store.jobs[index].holders().without(confirmed);
+                local.store.jobs.reset_confirmation(index, unconfirmed);
+                self.take_transfer(local, sender, index, record);
+            }
+        }
+        merged
+    }
+
+    /// A record lacks the commit that this replica knows of. The replica keeps its stage, and tells the sender.
+    #[cold]
+    fn merge_uncommitted(
+        &mut self,
+        local: &mut Local,
+        sender: NodeIndex,
+        index: JobIndex,
+        received: &JobReport,
+    ) -> Merge {
+        let Ownership { stage, due, .. } = ownership_of(local, index);
+        let amended = JobReport { record: Ownership { stage, due, ..received.record }, ..received.clone() };
+        let merged = self.merge_report(local, sender, index, &amended);
+        if matches!(merged, Merge::Follow | Merge::Assume) {
+            report_back(local, sender, index);
+        }
+        merged
+    }
+
+    /// The owner has issued a term to this node.
+    fn take_transfer(&mut self, local: &mut Local, sender: NodeIndex, index: JobIndex, record: &Ownership) {
+        local.store.assume_ownership(index, record.version.term, record.stage);
+        let job = &local.store.jobs[index];
+        let id = job.id;
+        if job.is_at_most_once() {
+            // The sender drops its stub when it sees the first step of this term.
+            local.store.jobs.remove_holders(index, NodeSet::only(sender));
+            report_back(local, sender, index);
+        } else if record.stage != Stage::Waiting {
+            local.store.announce(index, Counts::NONE);
+        }
+        if local.store.jobs[index].phase == Phase::Queued {
+            note_arrival(&mut local.store, sender, index);
+        }
+        repair::check_replicas(local, index);
+        self.bids.settle(&mut local.store, &id);
+    }
+
+    /// A replica has a new record, so an open bid is out of date.
+    pub(super) fn record_changed(&mut self, local: &mut Local, sender: NodeIndex, index: JobIndex) {
+        let job = &local.store.jobs[index];
+        if self.bids.withdraw(&job.id)
+            && let Some(owner) = job.owner().filter(|owner| *owner != sender)
+        {
+            // The reason for the bid may have been that this very owner lacks the job.
+            report(local, NodeSet::only(owner), index);
+        }
+        self.watch(local, index);
+    }
+}
+
+fn role(job: &Job, received: &Ownership, now: UnixMillis) -> Role {
+    if job.is_owned() {
+        // A takeover counts one attempt. Anything more means that the worker has given the job back, or has a successor.
+        let outlasts = !matches!(received.stage, Stage::Leased | Stage::HandingOff)
+            && received.nacks <= job.nacks()
+            && received.additional_deliveries <= job.additional_deliveries().saturating_add(1);
+        let is_undone = received.stage == Stage::Prepared && job.phase != Phase::Prepared;
+        Role::Owner { defends: job.is_leased(now) && outlasts || is_undone }
+    } else if job.has_announcing_owner() || job.is_at_most_once() {
+        Role::Replica { contested: job.is_contested() && !job.is_at_most_once() }
+    } else {
+        Role::Timed { knows_owner: job.owner().is_some() }
+    }
+}
+
+fn note_arrival(store: &mut Store, from: NodeIndex, index: JobIndex) {
+    let job = &store.jobs[index];
+    store.emit(Event::JobArrived { queue: job.queue, created: job.ctime.millis(), from });
+}
+
+/// Whether this node follows an owner that has the job in another queue.
+fn is_in_other_queue(local: &Local, index: JobIndex, received: &JobReport) -> bool {
+    received.extras.get(QUEUE_CHECKSUM).is_some_and(|theirs| {
+        let job = &local.store.jobs[index];
+        job.phase != Phase::Replicating
+            && job.owner().is_some_and(|owner| owner != NodeIndex::MYSELF)
+            && ownership_of(local, index).version == received.record.version
+            && queue_checksum(&local.store, index).is_some_and(|own| own != theirs)
+    })
+}
+
+pub(super) fn follow(local: &mut Local, index: JobIndex, received: &JobReport) {
+    local.follow(index, &received.record);
+    if !received.extras.is_empty() || local.store.jobs[index].has_extras() {
+        local.store.adopt_failures(index, &received.extras);
+        local.store.set_progress(index, received.extras.get(PROGRESS).unwrap_or_default());
+        if let Some(token) = received
+            .extras
+            .get(TOKEN)
+            .filter(|_| received.extras.number(TOKEN) > local.store.jobs.extras_at(index).number(TOKEN))
+        {
+            local.store.jobs.set_extra(index, TOKEN, token);
+        }
+    }
+}
+
+/// The loser of a conflict between two owners may have counted more attempts than the winner.
+fn merge_counters(store: &mut Store, index: JobIndex, received: &JobReport) {
+    let (mut job, record) = (store.jobs.marks(index), &received.record);
+    if job.stage() == Stage::Leased || record.stage == Stage::Prepared {
+        return;
+    }
+    if record.nacks > job.nacks() || record.additional_deliveries > job.additional_deliveries() {
+        let nacks = job.nacks().max(record.nacks);
+        job.set_counters(nacks, job.additional_deliveries().max(record.additional_deliveries));
+        store.journal.mark_changed(index, Change::Standing);
+    }
+    store.merge_failures(index, &received.extras);
+}
+
+/// Adds the holders that a report names. Returns those that it says have confirmed their replicas, and this node.
+fn merge_holders(local: &mut Local, sender: NodeIndex, index: JobIndex, received: &JobReport) -> NodeSet {
+    let (job, myself) = (&local.store.jobs[index], NodeSet::only(NodeIndex::MYSELF));
+    if job.is_at_most_once() {
+        return myself;
+    }
+    let (known, is_owned) = (job.holders(), job.is_owned());
+    let confirmed = match received.holders.len() {
+        0 if known.len() <= u32::from(job.replicate()) => known,
+        0 => NodeSet::only(sender),
+        len => local.rows_of(&received.holders[..len.min(received.confirmed.into())]),
+    };
+    let version = received.record.version;
+    let owner = local.nodes.find_member(&version.owner).filter(|_| version.term > 0);
+    let mut named = local.rows_of(&received.holders).union(owner.map_or(NodeSet::EMPTY, NodeSet::only));
+    // The sender counts more holders than this node knows, and may be one of those.
+    if received.holders.is_empty() && known.len() < u32::from(received.confirmed) {
+        named = named.union(NodeSet::only(sender));
+    }
+    local.store.add_holders(index, named);
+    if !is_owned {
+        local.store.confirm_replicas(index, confirmed.without(known));
+    }
+    confirmed.union(myself)
+}

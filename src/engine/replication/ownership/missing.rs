@@ -1,0 +1,74 @@
+//! Handles a node's answer that it has no replica of a job.
+
+use super::super::{Replicator, repair};
+use super::bids::Approval;
+use super::transfer;
+use crate::engine::api::Effects;
+use crate::engine::local::Local;
+use crate::engine::runtime::JobIndex;
+use crate::engine::store::Phase;
+use crate::types::{JobId, NodeIndex, NodeSet};
+
+impl Replicator {
+    /// LACKJOBS: a node has no replica of a job.
+    pub(crate) fn lack_message(
+        &mut self,
+        local: &mut Local,
+        sender: NodeIndex,
+        id: JobId,
+        out: &mut Effects,
+    ) {
+        let Some(index) = local.store.jobs.find_live(&id) else {
+            return;
+        };
+        let job = &local.store.jobs[index];
+        if job.phase == Phase::Replicating
+            && self.pending.is_waited_for(index)
+            && !job.replicas().confirmed().contains(sender)
+        {
+            return self.on_replica_refused(local, sender, index, out);
+        }
+        let is_owner = job.owner() == Some(sender);
+        if job.is_at_most_once() && is_owner {
+            // It may have delivered the job.
+            return local.store.drop_record(index);
+        }
+        if is_owner && transfer::repeat_with_job(local, index, sender, out) {
+            return;
+        }
+        local.store.jobs.reset_confirmation(index, NodeSet::only(sender));
+        if is_owner
+            && local.store.jobs[index].has_announcing_owner()
+            && local.nodes.current().contains(sender)
+        {
+            local.store.jobs.forget_owner(index);
+            self.watch(local, index);
+        }
+        repair::check_replicas(local, index);
+        self.count_approval(local, index, sender, Approval::NoReplica);
+    }
+
+    /// A holder has dropped its replica without a successor. True if it was the owner: the job then waits for its retry time.
+    pub(in crate::engine::replication) fn owner_has_deleted(
+        &mut self,
+        local: &mut Local,
+        sender: NodeIndex,
+        index: JobIndex,
+    ) -> bool {
+        let job = &local.store.jobs[index];
+        let was_owner = job.phase != Phase::Ended
+            && job.owner() == Some(sender)
+            && job.has_announcing_owner()
+            && !job.is_at_most_once();
+        if was_owner {
+            local.store.follow_legacy(
+                index,
+                None,
+                job.stage(),
+                job.requeue_at().max(local.store.now + job.holder_timeout()),
+            );
+            self.watch(local, index);
+        }
+        was_owner
+    }
+}
