@@ -60,6 +60,8 @@ impl Replicator {
         bytes: usize,
         out: &mut Effects,
     ) {
+        debug_assert!(!jobs.is_empty());
+        debug_assert_ne!(draft.replication, Replication::Async);
         self.batches.last += 1;
         let number = self.batches.last;
         local.rt.blocked.insert(client, WaitsFor::Batch(number));

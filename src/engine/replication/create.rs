@@ -6,7 +6,7 @@ use super::{Replicator, batch_parts, replica_wait};
 use crate::engine::api::{Effects, Hold, Refusal, Replication, Reply};
 use crate::engine::local::Local;
 use crate::engine::runtime::{Event, JobIndex};
-use crate::engine::store::{Draft, MemoryLevel};
+use crate::engine::store::{Draft, MemoryLevel, Phase};
 use crate::types::JobId;
 use crate::types::extras::GROUP;
 
@@ -103,6 +103,7 @@ impl Replicator {
         is_done: bool,
         out: &mut Effects,
     ) {
+        debug_assert_eq!(local.store.jobs[index].phase, Phase::Replicating);
         let wait = self.pending.of(index);
         let is_enough = local.store.jobs[index].replicas().confirmed().len() >= wait.min_replicas;
         match wait.requester {

@@ -245,6 +245,7 @@ impl Replicator {
     /// Has all other holders confirm their copies, and asks more nodes if they are too few. Only the node that made a
     /// copy knows whether it was confirmed then, and a holder may have left since: what this node believes is not enough.
     fn replicate_elsewhere(&mut self, local: &mut Local, index: JobIndex, out: &mut Effects) {
+        debug_assert!(!matches!(local.store.jobs[index].phase, Phase::Ended | Phase::Replicating));
         let possible = possible_holders(local, index);
         let stays = replicas_needed(local, index) > possible.len();
         if possible.is_empty()
@@ -267,6 +268,7 @@ impl Replicator {
 
     /// A node has confirmed its copy of a job that this leaving node holds.
     pub(super) fn on_replicated_elsewhere(&mut self, local: &mut Local, index: JobIndex, out: &mut Effects) {
+        debug_assert!(local.nodes.is_leaving());
         let state = local.store.jobs[index].state();
         // Before the others know that this node leaves, they may count on it.
         if self.drain.starts_at > local.store.now {

@@ -96,6 +96,7 @@ impl Replicator {
 
 /// Ends a source whose successor exists, and tells its holders.
 fn end_source(local: &mut Local, source: JobIndex, why: EndReason, out: &mut Effects) {
+    debug_assert!(has_successor(why), "{why:?}");
     local.store.acknowledge(source, why);
     collect::collect(local, source, out);
 }

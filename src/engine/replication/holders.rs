@@ -104,6 +104,7 @@ fn answer_late_holder(local: &mut Local, holder: NodeIndex, id: JobId, out: &mut
 /// This node keeps a new job whose replicas do not list it. Their holders must learn that, or the job's end would miss this node.
 #[cold]
 pub(super) fn become_holder(local: &mut Local, index: JobIndex, out: &mut Effects) {
+    debug_assert!(!local.store.jobs[index].holders().contains(NodeIndex::MYSELF));
     let job = &local.store.jobs[index];
     if !job.is_at_most_once() {
         let message = Message::Holders { job: job.id, nodes: vec![local.nodes.me()].into() };
@@ -114,6 +115,7 @@ pub(super) fn become_holder(local: &mut Local, index: JobIndex, out: &mut Effect
 
 /// Drops a replica of a job that lives on elsewhere. The other holders must not count on it, nor take this node for the owner.
 pub(super) fn give_up_replica(local: &mut Local, index: JobIndex, out: &mut Effects) {
+    debug_assert!(!local.store.jobs[index].is_owned(), "the job would have no owner");
     let (id, holders) = (local.store.jobs[index].id, local.store.jobs[index].holders());
     local.store.drop_record(index);
     for node in holders.intersection(local.nodes.extended()).iter() {

@@ -13,6 +13,7 @@ use crate::types::extras::{KEY, KEY_MARK_LEN};
 
 /// So many of the nodes for copies of a job that needs able ones. Of a job with a key those that are nearest to it.
 pub(super) fn choose_holders(local: &mut Local, index: JobIndex, nodes: NodeSet, wanted: u32) -> NodeSet {
+    debug_assert!(needs_capable_holders(&local.store, index));
     let job = &local.store.jobs[index];
     let capable = nodes.intersection(local.nodes.holders_of_keys());
     let Some(key) = local.store.jobs.extras(job).get(KEY) else { return choose(local, capable, wanted) };

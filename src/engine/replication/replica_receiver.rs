@@ -115,6 +115,7 @@ impl Replicator {
         name: Option<QueueId>,
         others: NodeSet,
     ) -> JobIndex {
+        debug_assert!(local.store.jobs.find(&image.id).is_none(), "{} is here already", image.id);
         let report = report_in(&local.store, &image);
         let index = local.store.insert_replica(image, name, others, sender);
         let is_current = report.is_some() || local.nodes.current().contains(sender);

@@ -14,7 +14,7 @@ use super::{Replicator, create, offers, placement};
 use crate::engine::api::{Effects, Hold, Refusal, Replication};
 use crate::engine::local::Local;
 use crate::engine::runtime::{Event, JobIndex, WaitsFor};
-use crate::engine::store::{Draft, Due, JobFlags, Store};
+use crate::engine::store::{Draft, Due, JobFlags, Phase, Store};
 use crate::types::{Millis, NodeIndex, NodeSet, UnixMillis};
 use rules::{NextStep, WaitStatus};
 
@@ -37,6 +37,7 @@ impl Replicator {
         replication: Replication,
         out: &mut Effects,
     ) {
+        debug_assert_ne!(replication, Replication::Async);
         if replication == Replication::OnDisk {
             local.store.jobs.marks(index).flags_mut().insert(JobFlags::ON_DISK);
         }
@@ -46,6 +47,7 @@ impl Replicator {
     /// Finds other nodes for a job that was added without waiting to a node that keeps no copies. The job stays here
     /// until they have confirmed, and for good if nobody takes it: its producer has the ID already.
     pub(super) fn place_elsewhere(&mut self, local: &mut Local, index: JobIndex, out: &mut Effects) {
+        debug_assert!(!local.store.jobs[index].holders().contains(NodeIndex::MYSELF));
         let possible = if local.nodes.is_leaving() { local.nodes.members().len().max(1) } else { u32::MAX };
         let (deadline, min_replicas) = (
             local.store.now + ASYNC_PLACEMENT_TIMEOUT,
@@ -69,6 +71,7 @@ impl Replicator {
         wait: ReplicaWait,
         out: &mut Effects,
     ) {
+        debug_assert_ne!(local.store.jobs[index].phase, Phase::Ended);
         local.store.await_replicas(index);
         self.pending.insert(index, &local.store.jobs[index], wait);
         if let Requester::Client(client) = wait.requester {
@@ -128,6 +131,7 @@ impl Replicator {
         index: JobIndex,
         out: &mut Effects,
     ) {
+        debug_assert_eq!(local.store.jobs[index].phase, Phase::Replicating);
         let wait = self.pending.of(index);
         if local.store.jobs.lacks_sequence_number(index) {
             return;
@@ -171,6 +175,7 @@ impl Replicator {
 
     /// The time of a job whose client waits has come: more nodes, or the end.
     pub(crate) fn continue_replication(&mut self, local: &mut Local, index: JobIndex, out: &mut Effects) {
+        debug_assert_eq!(local.store.jobs[index].phase, Phase::Replicating);
         if local.store.jobs[index].requeue_at() > local.store.now {
             return;
         }
@@ -209,6 +214,7 @@ impl Replicator {
         why: Refusal,
         out: &mut Effects,
     ) {
+        debug_assert_eq!(local.store.jobs[index].phase, Phase::Replicating);
         let requester = self.end_wait(local, index);
         self.notify_not_created(local, requester, why, out);
         collect::delete_everywhere(local, index, out);
@@ -223,6 +229,7 @@ impl Replicator {
     /// There are as many copies as were asked for: the job exists from now on. It may be gone afterwards, if this
     /// node keeps none.
     pub(crate) fn on_replicated(&mut self, local: &mut Local, index: JobIndex, out: &mut Effects) {
+        debug_assert_eq!(local.store.jobs[index].phase, Phase::Replicating);
         if replication_of(&local.store, index) == Replication::OnDisk {
             if !local.store.journal.has_file() {
                 return self.fail_replication(local, index, Refusal::NoFile, out);

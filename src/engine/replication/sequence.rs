@@ -13,6 +13,7 @@ use crate::engine::api::policy::values::GroupOrder;
 use crate::engine::api::{Effects, Refusal};
 use crate::engine::local::Local;
 use crate::engine::runtime::{Event, JobIndex};
+use crate::engine::store::Phase;
 use crate::types::{JobId, Millis, NodeId, NodeIndex, NodeSet, UnixMillis};
 
 /// How often the node asks again while jobs wait: a question or an answer may be lost with its link.
@@ -45,6 +46,8 @@ impl Sequencer {
 impl Replicator {
     /// A new job waits for its place before it waits for its copies.
     pub(super) fn wait_for_sequence_number(&mut self, local: &mut Local, index: JobIndex, wait: ReplicaWait) {
+        debug_assert_eq!(local.store.jobs[index].phase, Phase::Replicating);
+        debug_assert!(local.store.jobs.lacks_sequence_number(index));
         let request = local.store.next_group_number();
         let job = &local.store.jobs[index];
         let order = local.store.queues.policy(job.queue).group_order;

@@ -39,6 +39,7 @@ pub(in crate::engine::replication) fn delete_everywhere(
 
 /// An ended job's next attempt to collect, unless something happens before.
 pub(in crate::engine::replication) fn collect_later(local: &mut Local, index: JobIndex) {
+    debug_assert_eq!(local.store.jobs[index].phase, Phase::Ended);
     let jitter = local.rt.rng.next_u64() % MAX_JITTER_MS;
     let delay = END_BACKOFF.delay(local.store.jobs[index].end_repeats()).0;
     local.store.set_due(index, Due::Attempt(local.store.now + Millis(delay + jitter)));
@@ -46,6 +47,7 @@ pub(in crate::engine::replication) fn collect_later(local: &mut Local, index: Jo
 
 /// The time of an ended job has come: another attempt.
 pub(crate) fn on_timer(local: &mut Local, index: JobIndex, out: &mut Effects) {
+    debug_assert_eq!(local.store.jobs[index].phase, Phase::Ended);
     let job = &local.store.jobs[index];
     if job.requeue_at() > local.store.now {
         return;
@@ -62,6 +64,7 @@ pub(crate) fn on_timer(local: &mut Local, index: JobIndex, out: &mut Effects) {
 
 /// Forgets an ended job once every node that may hold a copy has confirmed, else asks those that have not.
 pub(crate) fn collect(local: &mut Local, index: JobIndex, out: &mut Effects) {
+    debug_assert_eq!(local.store.jobs[index].phase, Phase::Ended);
     if is_collected(local, index) {
         return delete_everywhere(local, index, out);
     }
@@ -78,6 +81,7 @@ pub(crate) fn collect(local: &mut Local, index: JobIndex, out: &mut Effects) {
 /// Tells some nodes that the job is over, and wants to hear that they know. A node on a new link is told when it has said which
 /// protocol it speaks.
 pub(crate) fn request_confirmation(local: &mut Local, index: JobIndex, nodes: NodeSet, out: &mut Effects) {
+    debug_assert_eq!(local.store.jobs[index].phase, Phase::Ended);
     let plan = handoff::send_successor_ahead(local, index, nodes, out);
     let (nodes, job) = (nodes.without(plan.postponed), &local.store.jobs[index]);
     let (id, reason) = (job.id, job.end_reason());
@@ -174,6 +178,7 @@ pub(crate) fn got_ack(local: &mut Local, sender: NodeIndex, id: JobId, known: bo
 
 /// Tells one node, which does not seem to know, that the job is over.
 pub(crate) fn send_end_to(local: &mut Local, node: NodeIndex, index: JobIndex, out: &mut Effects) {
+    debug_assert_eq!(local.store.jobs[index].phase, Phase::Ended);
     if !local.store.jobs[index].is_ack_placeholder() {
         local.store.add_holders(index, NodeSet::only(node));
     }

@@ -215,6 +215,8 @@ impl Replicator {
     /// Tells the other holders of a job that has just ended here.
     #[inline]
     pub(super) fn broadcast_end(&mut self, local: &mut Local, index: JobIndex, out: &mut Effects) {
+        debug_assert_eq!(local.store.jobs[index].phase, Phase::Ended);
+        debug_assert!(local.store.jobs[index].is_shared());
         let mut job = local.store.jobs.marks(index);
         let (id, reason, holders) = (job.id, job.end_reason(), job.holders());
         let to = holders.without(NodeSet::only(NodeIndex::MYSELF));

@@ -178,6 +178,7 @@ pub(in crate::engine::replication) fn confirm(
     digest: u32,
     out: &mut Effects,
 ) {
+    debug_assert_eq!(local.store.jobs[index].phase, Phase::Ended);
     let job = &local.store.jobs[index];
     let (id, holders, is_placeholder) = (job.id, job.holders(), job.is_ack_placeholder());
     let sender_is_holder = digest != NOT_A_HOLDER;

@@ -133,6 +133,8 @@ impl Replicator {
 
     /// Bids for a replica, in place of any earlier bid.
     pub(super) fn open_bid(&mut self, local: &mut Local, index: JobIndex, out: &mut Effects) {
+        debug_assert!(!local.store.jobs[index].is_owned());
+        debug_assert!(!matches!(local.store.jobs[index].phase, Phase::Ended | Phase::Replicating));
         let (job, now) = (&local.store.jobs[index], local.store.now);
         let (id, number) = (job.id, self.bids.last_number.wrapping_add(1));
         let mut awaited = job.holders().without(NodeSet::only(NodeIndex::MYSELF));
@@ -312,6 +314,7 @@ impl Replicator {
 
     /// Makes this node the owner of a job for which it has won a bid, or which it takes without one.
     fn take_over(&mut self, local: &mut Local, index: JobIndex) {
+        debug_assert_ne!(local.store.jobs[index].phase, Phase::Ended);
         let (job, now) = (&local.store.jobs[index], local.store.now);
         let (id, term, extras) = (job.id, rules::term_after_bid(job.term()), local.store.jobs.extras(job));
         let has_consented = self.bids.open.remove(&id).is_some_and(|bid| bid.owner_has_consented);

@@ -82,6 +82,7 @@ impl Replicator {
         index: JobIndex,
         received: &JobReport,
     ) -> Merge {
+        debug_assert_ne!(local.store.jobs[index].phase, Phase::Ended);
         let (me, record, job) = (local.nodes.me(), &received.record, &local.store.jobs[index]);
         if job.phase == Phase::Replicating {
             if ![me, Version::UNKNOWN_OWNER].contains(&record.version.owner) && !job.is_at_most_once() {
@@ -166,6 +167,7 @@ impl Replicator {
 
     /// The owner has issued a term to this node.
     fn take_transfer(&mut self, local: &mut Local, sender: NodeIndex, index: JobIndex, record: &Ownership) {
+        debug_assert_eq!(record.version.owner, local.nodes.me());
         local.store.assume_ownership(index, record.version.term, record.stage);
         let job = &local.store.jobs[index];
         let id = job.id;

@@ -331,6 +331,7 @@ impl Replicator {
 
     /// The timer of a replica has fired.
     pub(crate) fn on_replica_timer(&mut self, local: &mut Local, index: JobIndex, out: &mut Effects) {
+        debug_assert!(is_replica(&local.store.jobs[index]));
         let job = &local.store.jobs[index];
         if job.is_stub() {
             transfer::repeat_term(local, index, out);

@@ -99,6 +99,7 @@ pub(super) fn repeat_with_job(local: &mut Local, index: JobIndex, to: NodeIndex,
 
 /// The first phase for an at-most-once job.
 fn reserve_at(local: &mut Local, index: JobIndex, to: NodeIndex, out: &mut Effects) {
+    debug_assert!(local.store.jobs[index].is_at_most_once());
     local.store.add_holders(index, NodeSet::only(to));
     local.store.set_due(index, Due::In(RESERVATION_TIMEOUT));
     local.store.jobs.marks(index).flags_mut().remove(JobFlags::ANNOUNCED);
@@ -130,6 +131,7 @@ pub(in crate::engine::replication) fn hand_over(
     to: NodeIndex,
     out: &mut Effects,
 ) -> bool {
+    debug_assert_ne!(local.store.jobs[index].phase, Phase::Ended);
     let record = ownership_of(local, index);
     let job = &local.store.jobs[index];
     let (id, is_at_most_once, is_new) = (job.id, job.is_at_most_once(), job.phase == Phase::Replicating);
@@ -180,6 +182,7 @@ pub(in crate::engine::replication) fn hand_to_any(
 
 /// A stub tells the new owner of its term, and will again.
 pub(super) fn repeat_term(local: &mut Local, index: JobIndex, out: &mut Effects) {
+    debug_assert!(local.store.jobs[index].is_stub());
     let mut job = local.store.jobs.marks(index);
     let Some(owner) = job.owner() else { return local.store.drop_record(index) };
     let repeats = job.term_repeats();
@@ -199,6 +202,7 @@ impl Replicator {
         index: JobIndex,
         out: &mut Effects,
     ) -> bool {
+        debug_assert!(!local.store.jobs[index].holders().contains(NodeIndex::MYSELF));
         let (id, is_at_most_once) = (local.store.jobs[index].id, local.store.jobs[index].is_at_most_once());
         let lacks_replicas = local.store.jobs[index].lacks_replicas();
         let (job, queue) = (&local.store.jobs[index], local.store.jobs[index].queue);
