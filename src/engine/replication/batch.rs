@@ -1,11 +1,11 @@
-//! Replicating a batch: jobs that ADDJOBS adds together, all or none.
+//! Replicates a batch: the jobs of one ADDJOBS, which are added all or none.
 //!
-//! One message brings all of them to each node that is to keep copies, and one message confirms them. None is delivered
-//! before each has its copies, and if one cannot get them, none comes into being. A node keeps all jobs of such a message or
-//! none, so the same holds if the node that adds them dies before its client has an answer.
+//! One REPLJOBS carries all jobs to each new holder, and one GOTJOBS confirms them. No job is delivered before all have
+//! their replicas, and if one fails, all fail. A receiver stores all jobs of the message or none, so the batch also
+//! stays whole if this node dies before it has answered its client.
 //!
-//! While they wait, each of them is a job that waits for its copies as any other. So whatever is silent at first is asked for
-//! each job alone (`batch_parts.rs`), and whatever else may happen to a waiting job may happen to one of these: then it happens to all.
+//! Each job of the batch waits like a single job (`replica_wait.rs`). If a node does not answer the first message, the
+//! jobs are therefore resent one by one (`batch_parts.rs`). Whatever ends the wait of one job ends it for all.
 
 use std::collections::BTreeMap;
 
@@ -21,26 +21,27 @@ use crate::engine::runtime::{JobIndex, WaitsFor};
 use crate::engine::store::{Draft, Due, JobFlags, Phase};
 use crate::types::{JobId, JobImage, Millis, NodeIndex, NodeSet};
 
-/// Most bytes of bodies that are sent in one message. Longer ones travel alone, so that nothing else waits for them.
+/// The most body bytes in one REPLJOBS. A larger batch is sent job by job, so that it does not block the link.
 const MAX_SINGLE_MESSAGE_BYTES: usize = 1 << 20;
-/// How long a job that has its copies waits for the others before it is looked at again.
+/// How often a job that has its replicas checks whether the rest of its batch has them too.
 const RECHECK_INTERVAL: Millis = Millis(50);
 
-/// Jobs that were added together and do not all have their copies yet.
+/// A batch in which some jobs still lack replicas.
 #[derive(Debug)]
 struct Batch {
     client: ClientId,
     jobs: Vec<JobIndex>,
     ids: Vec<JobId>,
-    /// So many from the first on have their copies.
+    /// How many jobs, counted from the first, are known to have their replicas.
     ready: usize,
     wait: ReplicaWait,
 }
 
-/// All of them, by number.
+/// The batches that wait for replicas.
 #[derive(Debug, Default)]
 pub(crate) struct Batches {
     by_number: BTreeMap<u64, Batch>,
+    /// The number of the newest batch.
     last: u64,
 }
 
@@ -51,6 +52,8 @@ impl Batches {
 }
 
 impl Replicator {
+    /// Sends the replicas of a new batch, and blocks `client` until they are confirmed. `bytes` is the size of the
+    /// bodies.
     pub(crate) fn wait_for_batch(
         &mut self,
         local: &mut Local,
@@ -77,7 +80,7 @@ impl Replicator {
         }
         let ids = jobs.iter().map(|index| local.store.jobs[*index].id).collect();
         self.batches.by_number.insert(number, Batch { client, jobs: jobs.clone(), ids, ready: 0, wait });
-        // Jobs of a group differ in their places, for which the common message has no room.
+        // Each job of an ordered group has its own sequence number, which REPLJOBS cannot carry.
         if replication == Replication::Sync
             && bytes <= MAX_SINGLE_MESSAGE_BYTES
             && !local.store.jobs.lacks_sequence_number(jobs[0])
@@ -89,14 +92,14 @@ impl Replicator {
         batch_parts::mark(local, &jobs);
         for index in jobs {
             self.wait_for_replicas(local, index, wait, replication, out);
-            // If no other node can be asked, the first job settles the whole batch.
+            // If no other node can be asked, the first job completes or fails the whole batch.
             if !self.batches.by_number.contains_key(&number) {
                 break;
             }
         }
     }
 
-    /// One of the jobs needs another try: so may the others.
+    /// Makes all jobs of a batch repeat their requests, one by one, because one of them needs another attempt.
     pub(super) fn retry_batch_now(&mut self, local: &mut Local, number: u64) {
         let Some(batch) = self.batches.by_number.get(&number) else { return };
         batch_parts::mark(local, &batch.jobs);
@@ -107,12 +110,12 @@ impl Replicator {
         }
     }
 
-    /// A node has no room for one of the jobs, and so for none.
+    /// Records that a node has refused one job of a batch, and thereby all of them.
     pub(super) fn batch_refused_by(&mut self, number: u64, node: NodeIndex) {
         self.batches.by_number.entry(number).and_modify(|batch| batch.wait.refused_by.insert(node));
     }
 
-    /// One of the jobs has its copies. It waits for the others.
+    /// Makes a job that has its replicas wait for the rest of its batch.
     pub(super) fn on_part_replicated(
         &mut self,
         local: &mut Local,
@@ -126,7 +129,7 @@ impl Replicator {
         self.complete_batch_if_ready(local, number, out);
     }
 
-    /// If all jobs have their copies, they exist from now on.
+    /// Completes a batch if all of its jobs have their replicas.
     fn complete_batch_if_ready(&mut self, local: &mut Local, number: u64, out: &mut Effects) {
         let Some(batch) = self.batches.by_number.get(&number) else { return };
         let is_late = batch.wait.deadline <= local.store.now;
@@ -145,6 +148,7 @@ impl Replicator {
         }
     }
 
+    /// Activates all jobs of a batch, and replies with their IDs.
     fn complete_batch(&mut self, local: &mut Local, number: u64, out: &mut Effects) {
         let Some(Batch { client, jobs, ids, .. }) = self.batches.by_number.remove(&number) else { return };
         if replica_sender::replication_of(&local.store, jobs[0]) == Replication::OnDisk {
@@ -158,7 +162,8 @@ impl Replicator {
         local.rt.blocked.answer(client, Reply::JobIds(ids), out);
     }
 
-    /// Somebody has worked on a job whose copies are not confirmed here: it exists, and so do those that were added with it.
+    /// Activates a waiting job, and the rest of its batch, without further confirmations. A worker may already have
+    /// processed the job, so it must count as added.
     pub(super) fn complete_without_replicas(
         &mut self,
         local: &mut Local,
@@ -171,9 +176,10 @@ impl Replicator {
         }
     }
 
-    /// One of the jobs will not come into being: none will.
+    /// Fails a whole batch because one of its jobs has failed, and replies with the refusal.
     pub(super) fn refuse_batch(&mut self, local: &mut Local, number: u64, why: Refusal, out: &mut Effects) {
-        // Otherwise a client has deleted one of them, or they expire: no holder is to keep any.
+        // After a withdrawal, a holder may still deliver the batch. That must not happen if a client has deleted one of
+        // the jobs or they have expired, so then the holders get DELJOB.
         if why == Refusal::NotReplicated {
             self.withdraw_batch(local, number, out);
         }
@@ -182,7 +188,7 @@ impl Replicator {
         }
     }
 
-    /// Asks the other holders to drop all jobs or none. The caller then abandons the batch.
+    /// Asks the other holders to drop all jobs of a batch or none. The caller then abandons the batch.
     pub(super) fn withdraw_batch(&mut self, local: &mut Local, number: u64, out: &mut Effects) {
         let Some(batch) = self.batches.by_number.get(&number) else { return };
         if !batch_parts::all_support_whole_batches(local) {
@@ -198,13 +204,13 @@ impl Replicator {
             };
             let others = store.jobs[index].holders().without(NodeSet::only(NodeIndex::MYSELF));
             holders = holders.union(others);
-            // So no DELJOB is sent, and no tombstone stays.
+            // Without other holders, abandoning the job sends no DELJOB and leaves no tombstone.
             store.jobs.remove_holders(index, others);
         }
         self.batch_parts.withdraw(local, &batch.ids, holders, out);
     }
 
-    /// Gives the jobs up, and says who waited for them.
+    /// Deletes the waiting jobs of a batch. Returns the client that waited for them.
     pub(super) fn abandon_batch(
         &mut self,
         local: &mut Local,
@@ -213,7 +219,7 @@ impl Replicator {
     ) -> Option<ClientId> {
         let Batch { client, jobs, .. } = self.batches.by_number.remove(&number)?;
         for index in jobs {
-            // The one that brought the others down is seen to by whoever gave it up.
+            // The job that made the batch fail has stopped waiting, and the code that failed it handles it.
             if self.pending.is_waited_for(index) {
                 self.abandon(local, index, out);
             }
@@ -221,7 +227,7 @@ impl Replicator {
         Some(client)
     }
 
-    /// GOTJOBS: a node keeps copies of these jobs, which it got together.
+    /// Handles GOTJOBS: a node has stored the replicas of a batch.
     pub(crate) fn got_jobs(
         &mut self,
         local: &mut Local,
@@ -249,7 +255,7 @@ impl Replicator {
         self.complete_batch_if_ready(local, number, out);
     }
 
-    /// REPLJOBS: another node wants copies of jobs that were added together.
+    /// Handles REPLJOBS: stores the replicas of a batch, all or none, and confirms them.
     pub(crate) fn repl_jobs(
         &mut self,
         local: &mut Local,
@@ -268,7 +274,7 @@ impl Replicator {
         }
         let purged = local.store.queues.is_image_purged(first, name);
         let name = local.store.queues.intern(&first.queue);
-        // The name must go again if none of the jobs is kept.
+        // The reference is released below, which removes the queue's name again if no job was stored.
         local.store.queues.retain(name);
         let holders = local.rows_of(&first.nodes);
         let mut stored = Vec::with_capacity(others.len() + 1);
@@ -290,7 +296,7 @@ impl Replicator {
     }
 }
 
-/// Asks other nodes for copies of new jobs, each node for copies of all.
+/// Chooses the same holders for all jobs of a batch, and sends each of them one REPLJOBS.
 fn send_in_one_message(local: &mut Local, jobs: &[JobIndex], out: &mut Effects) {
     let (first, others) = jobs.split_first().expect("a batch has a job");
     let job = &local.store.jobs[*first];

@@ -1,9 +1,11 @@
-//! What keeps a batch whole on the other holders when it does not travel in one message, or is withdrawn.
+//! Keeps a batch (the jobs of one ADDJOBS, see `batch.rs`) whole on the other holders when it is sent job by job, or is
+//! withdrawn.
 //!
-//! Each replica then names its batch. A holder collects the parts, and keeps and confirms all of them or none.
+//! A replica that is sent alone is a *part*, and names its batch. The receiver collects the parts, and stores and
+//! confirms them only when it has all.
 //!
-//! A refused batch is withdrawn in one message, and leaves no tombstones. A holder that has not begun to deliver or repair it
-//! drops all of it; one that has, or never hears of the withdrawal, delivers all of it.
+//! A batch that fails is withdrawn in one message, and leaves no tombstones. A holder that has not begun to deliver or
+//! repair it drops all of it. A holder that has begun, or that misses the withdrawal, delivers all of it.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -18,18 +20,19 @@ use crate::engine::store::{JobFlags, Phase, Reservation, Store};
 use crate::types::extras::BATCH_PART;
 use crate::types::{Extras, JobId, JobImage, Millis, NodeIndex, NodeSet, UnixMillis};
 
-/// How long an incomplete batch is kept after its last part, and a withdrawal for holders that were out of reach.
+/// How long an incomplete batch is kept after its latest part, and a withdrawal for holders that were unreachable.
 const RETENTION_TIME: Millis = Millis(60_000);
 const MAX_WITHDRAWALS: usize = 100;
 
-/// Incomplete batches of other nodes, and the withdrawn batches of this one.
+/// The incomplete batches of other nodes, and the withdrawn batches of this node.
 #[derive(Debug, Default)]
 pub(crate) struct BatchParts {
-    /// By the ID of the batch's first job.
+    /// Keyed by the ID of the batch's first job.
     incomplete: BTreeMap<JobId, Parts>,
     withdrawn: VecDeque<Withdrawal>,
 }
 
+/// The parts of one batch that have arrived so far.
 #[derive(Debug, Default)]
 struct Parts {
     images: BTreeMap<JobId, JobImage<'static>>,
@@ -37,6 +40,7 @@ struct Parts {
     until: UnixMillis,
 }
 
+/// A withdrawal that may have to be repeated.
 #[derive(Debug)]
 struct Withdrawal {
     message: Message<'static>,
@@ -58,7 +62,7 @@ impl BatchParts {
         while self.withdrawn.pop_front_if(|withdrawal| withdrawal.until <= now).is_some() {}
     }
 
-    /// Asks the holders to drop a batch.
+    /// Asks the holders to drop a batch, and remembers the request so that it can be repeated.
     pub(super) fn withdraw(
         &mut self,
         local: &mut Local,
@@ -77,7 +81,8 @@ impl BatchParts {
         local.store.agenda.work_by(until);
     }
 
-    /// A node has confirmed these jobs. If they are withdrawn, they reached it after the withdrawal, on an older link.
+    /// Repeats the withdrawal of jobs that a node has just confirmed, if they were withdrawn. They have then reached
+    /// the node on an older link, after the withdrawal.
     pub(super) fn withdraw_again(
         &self,
         local: &mut Local,
@@ -92,7 +97,7 @@ impl BatchParts {
         }
     }
 
-    /// A node answers on a new link, and may have missed withdrawals.
+    /// Repeats the recent withdrawals to a node that has a new link, since it may have missed them.
     pub(super) fn repeat_withdrawals(&self, local: &mut Local, node: NodeIndex, out: &mut Effects) {
         let to = NodeSet::only(node).intersection(local.nodes.members_with(Features::EXTENSIONS));
         for withdrawal in &self.withdrawn {
@@ -101,7 +106,8 @@ impl BatchParts {
     }
 }
 
-/// Makes the jobs of a batch name it, before they travel one by one. Older versions would keep the mark without its meaning.
+/// Adds the batch's name to its jobs, before they are sent one by one. Does nothing if a member runs an older version,
+/// which would store the name without knowing its meaning.
 pub(super) fn mark(local: &mut Local, jobs: &[JobIndex]) {
     if batch_of_part(local.store.jobs.extras(&local.store.jobs[jobs[0]])).is_none()
         && all_support_whole_batches(local)
@@ -111,6 +117,7 @@ pub(super) fn mark(local: &mut Local, jobs: &[JobIndex]) {
     }
 }
 
+/// Removes the batch's name from a job.
 pub(super) fn unmark(store: &mut Store, index: JobIndex) {
     if batch_of_part(store.jobs.extras_at(index)).is_some() {
         let mut extras = store.jobs.extras_at(index).clone();
@@ -119,6 +126,7 @@ pub(super) fn unmark(store: &mut Store, index: JobIndex) {
     }
 }
 
+/// Whether no member is known to lack support for parts and withdrawals.
 pub(super) fn all_support_whole_batches(local: &Local) -> bool {
     local.nodes.members_known_without(Features::EXTENSIONS).is_empty()
 }
@@ -140,7 +148,8 @@ pub(super) fn batch_of_part(extras: &Extras<'_>) -> Option<BatchName> {
     })
 }
 
-/// The nodes that the first job of this job's batch has chosen, unless it is that job or belongs to no batch.
+/// Returns the holders of the first job of this job's batch, so that all parts go to the same nodes. Returns `None` for
+/// the first job itself, and for a job that names no batch.
 #[inline]
 pub(super) fn holders_of_first(store: &Store, index: JobIndex) -> Option<NodeSet> {
     let first = batch_of_part(store.jobs.extras_at(index))?.first_job;
@@ -148,7 +157,7 @@ pub(super) fn holders_of_first(store: &Store, index: JobIndex) -> Option<NodeSet
 }
 
 impl Replicator {
-    /// A replica has come that names its batch.
+    /// Collects a replica that names its batch. With the last part, stores and confirms the whole batch.
     #[cold]
     #[inline(never)]
     pub(super) fn collect_part(
@@ -187,7 +196,7 @@ impl Replicator {
         }
     }
 
-    /// The node that added these jobs together has refused them.
+    /// Handles the withdrawal of a batch: drops all of its jobs, unless one has been delivered, repaired or taken over.
     pub(crate) fn batch_withdrawn(&mut self, store: &mut Store, first: JobId, others: &[JobId]) {
         if let Some(parts) = self.batch_parts.incomplete.remove(&first) {
             store.release(parts.reservation);
@@ -198,7 +207,7 @@ impl Replicator {
                 !job.is_owned()
                     && job.phase != Phase::Ended
                     && job.is_in_first_term()
-                    // Repair copies jobs one by one, to nodes that will not hear of the withdrawal.
+                    // Repair replicates jobs singly, to nodes that will not receive the withdrawal.
                     && !job.is_under_repair()
                     && !job.flags.contains(JobFlags::DELIVERED)
                     && (job.phase == Phase::Prepared || (job.nacks(), job.additional_deliveries()) == (0, 0))

@@ -1,7 +1,9 @@
-//! A replica leaves out a body that its receiver probably has, and names the job that has it.
+//! Saves bandwidth by omitting a body that the receiver of a replica probably has. The replica names a job with that
+//! body instead.
 //!
-//! That is the job itself for a holder that is to confirm again, or another job of the same fan-out. A receiver without that job
-//! answers NEEDBODY, so a wrong guess costs a round trip and nothing else.
+//! For a holder that only has to confirm its replica again, that is the job itself. Otherwise it is another job from
+//! the same fan-out of a topic. A receiver that lacks the named job answers NEEDBODY, so a wrong guess costs only a
+//! round trip.
 
 use super::replica_sender;
 use crate::bus::Features;
@@ -14,7 +16,8 @@ use crate::engine::store::memory::bodies::MIN_SHARED_LEN;
 use crate::types::extras::{BATCH_PART, KEY};
 use crate::types::{JobId, JobImage, NodeIndex, NodeSet};
 
-/// The job that a replica for this node can name in place of its body. `has_replica`: the node has confirmed one.
+/// Returns the job that a replica for `node` can name in place of its body, if any. `has_replica` says that the node
+/// has confirmed a replica before.
 pub(super) fn choose(
     local: &mut Local,
     index: JobIndex,
@@ -32,12 +35,12 @@ pub(super) fn choose(
     if has_replica {
         return Some(job.id);
     }
-    // The ID of a job with a key does not determine its body.
+    // The ID of a job with a deduplication key does not determine its body.
     let may_share = job.id.may_be_derived() && extras.get(KEY).is_none();
     may_share.then(|| local.rt.sent_bodies.carrier(job.body(), node, job.id))?
 }
 
-/// Whether a replica of a job that is new here names a body that is not here. If so, its sender is told.
+/// Whether the replica of an unknown job names a body that this node lacks. If so, sends NEEDBODY.
 #[inline]
 pub(super) fn is_unresolved(
     local: &mut Local,
@@ -54,7 +57,8 @@ pub(super) fn is_unresolved(
     is_missing
 }
 
-/// NEEDBODY from a node that has neither the job, nor the one that its replica has named.
+/// Handles NEEDBODY from a node that has neither the job nor the job `lacking` that its replica named: resends the
+/// replica.
 pub(crate) fn send_again(local: &mut Local, node: NodeIndex, id: JobId, lacking: JobId, out: &mut Effects) {
     let Some(index) = local.store.jobs.find(&id) else { return };
     let job = &local.store.jobs[index];

@@ -1,7 +1,8 @@
-//! Ending jobs on the word of an operator.
+//! Ends jobs for CANCEL and for the purge of a queue.
 //!
-//! CANCEL is an acknowledgement with another reason, and reaches all holders the same way. Each holder of a purged job
-//! removes its own replica. Workers learn of both from the reply to WORKING.
+//! CANCEL is an acknowledgement with a different reason, and reaches the holders in the same way (`ends/`). A purge
+//! reaches every node as a queue policy, so each holder removes its own replica. Workers learn of both from the reply
+//! to WORKING.
 
 use super::Replicator;
 use super::ends::collect;
@@ -14,11 +15,12 @@ use crate::engine::runtime::JobIndex;
 use crate::engine::store::{Job, Phase, Store};
 use crate::types::{ArgList, EndReason, JobId, Millis, NodeIndex, NodeSet, UnixMillis};
 
-/// The longest time for which a holder expects the end of a job that fans out.
+/// How long before and after a topic job's due time a holder expects the END that reports its fan-out.
 const FAN_OUT_END_TIMEOUT: Millis = Millis(1000);
 
 impl Replicator {
-    /// Removes the record of a job. The other holders do the same for themselves, but for those that know of no purge.
+    /// Removes a job of a purged queue. The other holders do the same on their own. If some of them do not support
+    /// purges, the job ends like an acknowledged one, so that they are notified.
     pub(crate) fn end_purged(&mut self, local: &mut Local, index: JobIndex, out: &mut Effects) {
         let job = &local.store.jobs[index];
         let id = job.id;
@@ -46,27 +48,28 @@ impl Replicator {
         }
     }
 
-    /// CANCEL: how many of the jobs were known here and not over yet.
+    /// Runs CANCEL. Replies with the number of jobs that were known here and had not ended.
     pub(crate) fn cancel_jobs(&mut self, local: &mut Local, ids: ArgList<'_>, out: &mut Effects) -> Reply {
         let ids: Vec<JobId> = ids.iter().filter_map(|text| JobId::parse(text).ok()).collect();
         Reply::Int(self.cancel(local, &ids, out))
     }
 
-    /// Ends these jobs everywhere. Returns how many were known here and not over yet.
+    /// Cancels jobs on all nodes. Returns how many were known here and had not ended.
     pub(crate) fn cancel(&mut self, local: &mut Local, ids: &[JobId], out: &mut Effects) -> i64 {
         local.store.journal.hold_replies(Hold::Policy);
         local.store.tombstones.cancel(ids, local.store.now);
-        // First, so that the holders know why the jobs end.
+        // This precedes the ends, so that the holders know their reason.
         broadcast_cancelled(local, ids, out);
 
         ids.iter().map(|id| i64::from(self.end_by_id(local, *id, EndReason::Cancelled, out))).sum()
     }
 
-    /// Another node has cancelled a job, whose end follows.
+    /// Records that another node has cancelled a job. The job's end follows.
     pub(crate) fn note_cancelled(&mut self, local: &mut Local, id: &JobId, out: &mut Effects) {
         local.store.tombstones.cancel(&[*id], local.store.now);
 
-        // The replica of an at-most-once job does not list its creator, which would send the job again.
+        // The replica of an at-most-once job does not list its creator, which would miss the end and send the job
+        // again.
         if let Some(index) = local.store.jobs.find(id)
             && local.store.jobs[index].phase == Phase::Replicating
             && local.store.jobs[index].is_at_most_once()
@@ -76,26 +79,26 @@ impl Replicator {
     }
 }
 
-/// Until when a replica of a topic's job outlasts a purge. Its owner may have fanned it out just before, and this node makes its
-/// replicas of the bound jobs from it.
+/// Returns until when the replica of a topic job must outlast a purge. Its owner may have fanned it out just before,
+/// and this node creates its replicas of the resulting jobs from it.
 fn awaits_fan_out_until(store: &Store, job: &Job) -> Option<UnixMillis> {
     let (now, due) = (store.now, job.end_of_delay(store.now));
     let is_near = due < now + FAN_OUT_END_TIMEOUT && now < due + FAN_OUT_END_TIMEOUT;
     (job.phase == Phase::AwaitingFanOut && !job.is_owned() && is_near).then_some(due + FAN_OUT_END_TIMEOUT)
 }
 
-/// A running job ends when its attempt does, at whichever node owns it then.
+/// Makes a running job end when its current attempt does, at whichever node owns it then.
 pub(crate) fn forbid_retry(local: &mut Local, id: JobId, out: &mut Effects) {
     local.store.tombstones.cancel(&[id], local.store.now);
     broadcast_cancelled(local, &[id], out);
 }
 
-/// Tells all nodes that these jobs are cancelled, since their workers may ask any of them.
+/// Notifies all members that jobs are cancelled, because their workers may send WORKING to any node.
 fn broadcast_cancelled(local: &mut Local, ids: &[JobId], out: &mut Effects) {
     local.nodes.send_if_supported(local.nodes.members(), &Message::Cancelled { jobs: ids.to_vec() }, out);
 }
 
-/// A node sends a job of a queue that was purged after the job was created: it is over, and the sender shall know.
+/// Refuses a job whose queue was purged after the job's creation, and notifies the sender that the job has ended.
 pub(crate) fn refuse_purged(local: &mut Local, sender: NodeIndex, id: JobId, out: &mut Effects) {
     local.store.note_removed(id, Some(EndReason::Purged));
     collect::answer_for_removed_job(local, sender, id, out);

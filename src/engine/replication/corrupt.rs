@@ -1,4 +1,4 @@
-//! A replica whose spilled body is corrupt is dropped, and the other holders are asked to replace it.
+//! Drops a replica whose body was spilled to disk and is corrupt there, and has the other holders replace it.
 
 use super::pending::Requester;
 use super::{Replicator, ownership};
@@ -8,7 +8,7 @@ use crate::engine::store::Phase;
 use crate::types::{JobId, NodeIndex, NodeSet, SpilledBody};
 
 impl Replicator {
-    /// A spilled body is corrupt: drops the job or the retained job that it belongs to.
+    /// Drops the job, or the retained job, to which a corrupt spilled body belongs.
     pub(crate) fn drop_corrupt_body(
         &mut self,
         local: &mut Local,
@@ -25,7 +25,8 @@ impl Replicator {
         }
     }
 
-    /// Drops a job if its body is still at this place. It is not acknowledged and leaves no tombstone, since it is not over.
+    /// Drops a job if its body is still stored at `at`, and returns whether it did. The job has not ended, so it is not
+    /// acknowledged and leaves no tombstone.
     fn drop_corrupt(&mut self, local: &mut Local, id: JobId, at: SpilledBody, out: &mut Effects) -> bool {
         let index =
             local.store.jobs.find(&id).filter(|index| local.store.jobs[*index].body().spilled() == Some(at));

@@ -1,4 +1,6 @@
-//! Creating a job with its replicas, and reporting the result to whoever asked for the job.
+//! Creates a job, starts its replication, and reports the result to whoever requested the job.
+//!
+//! A job that must wait for other nodes continues in `replica_wait.rs`.
 
 use super::images::ownership_of;
 use super::pending::{ReplicaWait, Requester};
@@ -11,9 +13,10 @@ use crate::types::JobId;
 use crate::types::extras::GROUP;
 
 impl Replicator {
-    /// Makes a job, and has it copied. It can be delivered once it has its copies, or at once if nobody waits for them.
+    /// Creates a job and replicates it. It becomes deliverable when it has its replicas, or at once if the producer
+    /// does not wait for them.
     ///
-    /// Inlined, since a draft is large: ADDJOB fills it in, and moves nothing.
+    /// Always inlined, so that ADDJOB builds the large draft in place instead of moving it.
     #[inline(always)]
     pub(crate) fn create(
         &mut self,
@@ -39,7 +42,7 @@ impl Replicator {
         id
     }
 
-    /// A new job whose producer waits for no copies can be delivered at once.
+    /// Starts a new job whose producer does not wait for replicas. If this node stores it, it is deliverable at once.
     #[inline(always)]
     pub(crate) fn start_without_waiting(
         &mut self,
@@ -59,7 +62,7 @@ impl Replicator {
         }
     }
 
-    /// Tells who waits that there will be no job.
+    /// Notifies the requester that its job was refused.
     pub(crate) fn notify_not_created(
         &mut self,
         local: &mut Local,
@@ -75,9 +78,9 @@ impl Replicator {
         }
     }
 
-    /// A job has its copies: it exists from now on, and this node holds one of them.
+    /// Activates a job that has its replicas, with this node as one of its holders.
     pub(super) fn activate_new_job(&mut self, local: &mut Local, index: JobIndex) {
-        // Another node has created the same job, or has taken this one over meanwhile.
+        // If another node has created the same job, or has taken this one over meanwhile, this node must bid for it.
         let rival = local.store.jobs[index].is_contested().then(|| ownership_of(local, index));
         local.store.activate(index);
         if local.store.jobs[index].lacks_replicas() {
@@ -92,10 +95,11 @@ impl Replicator {
         }
     }
 
-    /// A job has ended somewhere while its producer waits for its replicas. The producer hears first.
+    /// Ends the wait of a job that has already ended somewhere, so that its producer is answered first. `is_done` says
+    /// that a worker has completed the job.
     ///
-    /// If a worker has done the job, it needs no replicas. Otherwise it may live on as a dead letter or in another queue, with
-    /// no more replicas than it has now: then the producer gets the ID only if those are enough.
+    /// A completed job needs no replicas. Any other may live on as a dead letter or in another queue, with no more
+    /// replicas than it has now. Its producer gets the ID only if those are enough.
     pub(super) fn ended_while_replicating(
         &mut self,
         local: &mut Local,
@@ -127,7 +131,7 @@ impl Replicator {
     }
 }
 
-/// Whether other nodes must keep copies of a new job, or have a say in its place in its group.
+/// Whether a new job needs other nodes: to store replicas, or to agree on its sequence number in an ordered group.
 #[inline(always)]
 pub(crate) fn needs_others(local: &Local, draft: &Draft) -> bool {
     draft.replicate > 1
@@ -135,7 +139,7 @@ pub(crate) fn needs_others(local: &Local, draft: &Draft) -> bool {
         || (!draft.extras.is_empty() && !local.nodes.is_alone() && draft.extras.get(GROUP).is_some())
 }
 
-/// Tells who waits that the job exists.
+/// Notifies the requester that its job exists. A batch replies by itself, once for all of its jobs.
 #[inline]
 pub(crate) fn notify_created(local: &mut Local, requester: Requester, id: JobId, out: &mut Effects) {
     match requester {
@@ -145,8 +149,9 @@ pub(crate) fn notify_created(local: &mut Local, requester: Requester, id: JobId,
     }
 }
 
-/// Whether this node keeps no copy of a new job, only asks others to: when it leaves, and when it is short of memory
-/// while there are enough others. Too few others do not make it refuse jobs for which it has room.
+/// Whether this node places all replicas of a new job on other nodes. It does so while it is leaving, and while it is
+/// short of memory if there are enough other nodes. With too few, it keeps accepting the jobs for which it has
+/// capacity.
 pub(crate) fn keeps_no_replica(local: &Local, replicate: u16) -> bool {
     let others = local.nodes.reachable();
     let enough_others = !others.is_empty() && u32::from(replicate) <= others.len();

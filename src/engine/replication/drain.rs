@@ -1,14 +1,15 @@
-//! A node that leaves gives all that it holds to the others.
+//! Drains a leaving node: gives all of its jobs to the other nodes.
 //!
-//! Waiting jobs go to other holders at once. Each job then gets as many copies elsewhere as its producer asked for, or as there
-//! are nodes to keep them, and this node hands it over and removes its record. A job that a worker has stays here until the lease
-//! ends, so that the worker can renew and acknowledge it. Its replicas are made meanwhile, in case the node is stopped earlier.
+//! Queued jobs are transferred to another holder at once. Each job then gets as many replicas elsewhere as its producer
+//! requested, or as there are nodes to store them. When they are confirmed, this node transfers the job and removes its
+//! record. A leased job stays until its lease ends, so that the worker can renew and acknowledge it. Its replicas are
+//! made meanwhile, in case this node is stopped earlier.
 //!
-//! A holder of RC1 is not told that this node's copy is gone, and never makes up for it. So a job that such a node holds
-//! stays here, too, until it is over, unless others have as many copies as its producer asked for.
+//! A holder that runs Disque 1.0-rc1 (RC1) is not notified that this node's replica is gone, and never replaces it. So
+//! a job with such a holder also stays until it ends, unless the other nodes have all requested replicas.
 //!
-//! A pass goes through all jobs, and a bounded number of them is under way at a time. What nobody took is tried again by
-//! the next pass.
+//! The drain scans the job table repeatedly, and limits the number of jobs that await confirmation. A job that no node
+//! has taken is tried again in the next scan. `drain/rules.rs` decides what happens to each job.
 
 mod rules;
 
@@ -27,27 +28,31 @@ use crate::engine::store::{JobScan, Phase, Store};
 use crate::types::{JobId, Millis, NodeIndex, NodeSet, UnixMillis};
 use rules::{DrainStep, HeldJob, Owner};
 
-/// Most jobs that are under way at a time.
+/// The most jobs that await confirmation at a time.
 const WINDOW_JOBS: usize = 1000;
 
-/// Most bytes of their bodies, or of outcomes: the transfer window, up to what links carry in a few milliseconds.
+/// Returns the most bytes of bodies, or of outcomes, that await confirmation at a time: the transfer window, limited to
+/// what links carry in a few milliseconds.
 pub(super) fn window_bytes(store: &Store) -> usize {
     store.memory.transfer_window().clamp(256 << 10, 8 << 20) as usize
 }
 
-/// The pause after each piece of a pass, and after a whole pass.
+/// The pause after each batch of a scan.
 const BATCH_INTERVAL: Millis = Millis(2);
+/// The pause between two scans.
 const SCAN_INTERVAL: Millis = Millis(100);
-/// How long a copy may be unconfirmed before the job is left to the next pass.
+/// How long a replica may stay unconfirmed before its job is left to the next scan.
 const CONFIRMATION_TIMEOUT: Millis = Millis(1000);
-/// How long a leaving node waits before it gives replicas away. Two nodes that leave at the same time must know of each other
-/// first, or each would give its jobs to the other.
+/// How long a leaving node waits before it gives replicas away. Two nodes that leave at the same time must learn of
+/// each other first, or each would give its jobs to the other.
 const START_DELAY: Millis = Millis(500);
+/// How long another leaving node may leave a ping unanswered before it counts as cut off.
 const SILENCE_TIMEOUT: Millis = Millis(500);
-/// A copy of an at-most-once job is set free a moment after it was made, or never.
+/// How long the replica of an at-most-once job may wait for the term that makes this node its owner. The sender issues
+/// the term soon after the replica is confirmed, or never.
 const TERM_TIMEOUT: Millis = Millis(10_000);
 
-/// A job whose copies are not confirmed yet.
+/// A job whose new replicas are not confirmed yet.
 #[derive(Debug)]
 struct UnconfirmedJob {
     job: JobId,
@@ -55,26 +60,27 @@ struct UnconfirmedJob {
     sent_at: UnixMillis,
 }
 
-/// How far a leaving node has come.
+/// The progress of a leaving node.
 #[derive(Debug, Default)]
 pub(crate) struct Drain {
-    /// When it goes on; `None` if this node does not leave.
+    /// When the drain continues, or `None` if this node is not leaving.
     continue_at: Option<UnixMillis>,
-    /// When this node begins to give jobs away.
+    /// When this node begins to give replicas away.
     starts_at: UnixMillis,
     scan: JobScan,
     unconfirmed: VecDeque<UnconfirmedJob>,
-    /// Since when, until the node is empty for the first time.
+    /// When the drain began. Cleared when the node is empty for the first time.
     began_at: Option<UnixMillis>,
     given_away: GivenAway,
 }
 
-/// What this node has given away since its process started. Holders that were out of reach still look for those jobs here.
+/// What this node has given away since its process started. Holders that were unreachable then still look for those
+/// jobs here.
 #[derive(Clone, Copy, Debug, Default)]
 struct GivenAway {
-    /// The nodes that got jobs.
+    /// The nodes that received jobs.
     to: NodeSet,
-    /// When the youngest of the jobs was created.
+    /// The creation time of the newest of those jobs.
     youngest: UnixMillis,
 }
 
@@ -85,22 +91,22 @@ struct FreeWindow {
 }
 
 impl Drain {
-    /// When it goes on. Once this node was found empty, only a job that comes to it gives it work again.
+    /// Returns when the drain continues. Once this node was found empty, it has work again only if a job arrives.
     pub(crate) fn next_deadline(&self, has_jobs: bool) -> Option<UnixMillis> {
         self.continue_at.filter(|_| has_jobs || self.began_at.is_some())
     }
 
-    /// This node does not leave any more. What it gave away stays where it is.
+    /// Stops the drain. The jobs that were given away stay where they are.
     pub(crate) fn stop(&mut self) {
         *self = Drain { given_away: self.given_away, ..Drain::default() };
     }
 
-    /// Whether this node has been leaving for so long that no at-most-once job is about to be transferred to it.
+    /// Whether this node has been leaving for so long that no at-most-once job can still be in transfer to it.
     pub(super) fn has_waited_for_terms(&self, now: UnixMillis) -> bool {
         self.continue_at.is_some() && now.since(self.starts_at) > TERM_TIMEOUT
     }
 
-    /// How many more jobs and bytes may be sent.
+    /// Returns how many more jobs and bytes may be sent.
     fn free_window(&self, store: &Store) -> FreeWindow {
         let bytes: usize = self.unconfirmed.iter().map(|job| job.bytes).sum();
         FreeWindow {
@@ -109,14 +115,14 @@ impl Drain {
         }
     }
 
-    /// A node is no member any more, and its row will be freed.
+    /// Removes a former member, whose row in the node table is about to be freed.
     pub(crate) fn forget_node(&mut self, node: NodeIndex) {
         self.given_away.to.remove(node);
     }
 }
 
 impl Replicator {
-    /// This node leaves from now on, or has left when it was stopped.
+    /// Starts the drain, because this node begins to leave or has restarted while leaving.
     pub(super) fn begin_drain(&mut self, store: &mut Store) {
         let (now, starts_at) = (store.now, store.now + START_DELAY);
         self.drain = Drain {
@@ -131,7 +137,7 @@ impl Replicator {
         store.agenda.work_by(now);
     }
 
-    /// Gives away some jobs, if it is time to.
+    /// Does the next batch of the drain, if it is due.
     pub(super) fn continue_drain(&mut self, local: &mut Local, out: &mut Effects) {
         let now = local.store.now;
         if self.drain.continue_at.is_none_or(|at| at > now) {
@@ -153,7 +159,7 @@ impl Replicator {
             self.drain_batch(local, out);
             BATCH_INTERVAL
         } else if !self.drain.unconfirmed.is_empty() {
-            // Another pass would find the same jobs again.
+            // Another scan would only find the unconfirmed jobs again.
             BATCH_INTERVAL
         } else {
             self.drain.scan = JobScan::START;
@@ -162,7 +168,8 @@ impl Replicator {
         self.drain.continue_at = Some(now + delay);
     }
 
-    /// This leaving node has nothing left. That is logged once, and not before jobs on their way here have had time to come.
+    /// Logs that this leaving node is empty. Does so once, and not before the jobs in transit to it have had time to
+    /// arrive.
     pub(crate) fn report_drained(&mut self, now: UnixMillis) {
         if now >= self.drain.starts_at
             && let Some(began_at) = self.drain.began_at.take()
@@ -174,6 +181,7 @@ impl Replicator {
         }
     }
 
+    /// Scans as many jobs as the window allows.
     fn drain_batch(&mut self, local: &mut Local, out: &mut Effects) {
         let FreeWindow { jobs, bytes } = self.drain.free_window(&local.store);
         if jobs == 0 || bytes == 0 {
@@ -192,6 +200,7 @@ impl Replicator {
         }
     }
 
+    /// Transfers a queued job to a confirmed holder, and takes the next step towards removing the job's record.
     fn drain_job(&mut self, local: &mut Local, index: JobIndex, out: &mut Effects) {
         let job = &local.store.jobs[index];
         let capable =
@@ -210,7 +219,7 @@ impl Replicator {
                 local.rt.outbox.bid(owner, bid);
             }
             DrainStep::DropRecord => local.store.drop_record(index),
-            // A node that no other could relieve keeps all of its jobs.
+            // Without a node to drain to, the job stays like all the others.
             DrainStep::DeleteEverywhere if target_nodes(local).is_empty() => {}
             DrainStep::DeleteEverywhere => collect::delete_everywhere(local, index, out),
         }
@@ -242,8 +251,10 @@ impl Replicator {
         }
     }
 
-    /// Has all other holders confirm their copies, and asks more nodes if they are too few. Only the node that made a
-    /// copy knows whether it was confirmed then, and a holder may have left since: what this node believes is not enough.
+    /// Has all other holders confirm their replicas again, and adds holders if there are too few.
+    ///
+    /// This node's own list of confirmations is not enough: only the node that sent a replica knows whether it was
+    /// confirmed, and a holder may have left since.
     fn replicate_elsewhere(&mut self, local: &mut Local, index: JobIndex, out: &mut Effects) {
         debug_assert!(!matches!(local.store.jobs[index].phase, Phase::Ended | Phase::Replicating));
         let possible = possible_holders(local, index);
@@ -266,11 +277,11 @@ impl Replicator {
         self.drain.unconfirmed.push_back(unconfirmed);
     }
 
-    /// A node has confirmed its copy of a job that this leaving node holds.
+    /// Gives a job away if the confirmation that has just arrived was the last one that it needed.
     pub(super) fn on_replicated_elsewhere(&mut self, local: &mut Local, index: JobIndex, out: &mut Effects) {
         debug_assert!(local.nodes.is_leaving());
         let state = local.store.jobs[index].state();
-        // Before the others know that this node leaves, they may count on it.
+        // The other nodes may rely on this replica until they know that this node is leaving.
         if self.drain.starts_at > local.store.now {
             return;
         }
@@ -279,12 +290,13 @@ impl Replicator {
         }
     }
 
-    /// Enough others hold the job: one of them does what this node would have done next.
+    /// Gives away a job that has enough replicas elsewhere: transfers its ownership if this node has that, and drops
+    /// the replica.
     fn hand_over(&mut self, local: &mut Local, index: JobIndex, out: &mut Effects) {
         let job = &local.store.jobs[index];
         let (holders, created, is_at_most_once) = (job.holders(), job.ctime.millis(), job.is_at_most_once());
         let is_handed_over = match job.phase {
-            // The command that is acquiring the job would find it gone.
+            // A command is acquiring the job, and would find it gone.
             _ if self.bids.is_wanted(&job.id) => false,
             _ if !job.is_owned() => job.owner() != Some(NodeIndex::MYSELF) && !is_at_most_once,
             Phase::HandingOff => false,
@@ -300,8 +312,8 @@ impl Replicator {
         }
     }
 
-    /// A job has come that this node may have given away before. The sender may not know who took the job then, so all takers
-    /// count as possible holders, and hear of the acknowledgement.
+    /// Adds the nodes to which this node has given jobs to the holders of an arriving job, which may have been one of
+    /// them. The sender may not know who took the job then, and that node must receive the job's end.
     pub(crate) fn add_earlier_receivers(&mut self, local: &mut Local, index: JobIndex) {
         let (given_away, job) = (self.drain.given_away, &local.store.jobs[index]);
         if !given_away.to.is_empty() && job.ctime.millis() <= given_away.youngest && !job.is_at_most_once() {
@@ -309,8 +321,8 @@ impl Replicator {
         }
     }
 
-    /// Whether a message that has waited for the disk confirms a copy that this node has given away meanwhile. The shell must
-    /// drop such a message: its receiver may be leaving by now, and would remove the last copy.
+    /// Whether a message that has waited for the disk confirms a replica that this node has given away meanwhile. The
+    /// event loop must drop such a message: its receiver may be leaving by now, and would remove the last replica.
     pub(crate) fn is_withdrawn(&self, store: &Store, message: &Message<'_>) -> bool {
         let confirmed = match message {
             _ if self.drain.given_away.to.is_empty() => &[],
@@ -321,9 +333,11 @@ impl Replicator {
         confirmed.iter().any(|job| store.jobs.find(job).is_none())
     }
 
-    /// A holder collects the acknowledgement of a job that is not here. If this node gave the job away while that holder was
-    /// out of reach, the holder does not know who has the job now, and would forget that it is done: it is told to ask
-    /// everybody.
+    /// Answers a holder that reports the end of a job which this node lacks, with all nodes that may have received the
+    /// job.
+    ///
+    /// If this node gave the job away while that holder was unreachable, the holder does not know who has it now. It
+    /// would remove its record before the end has reached that node.
     pub(super) fn name_possible_receivers(
         &mut self,
         local: &mut Local,
@@ -333,7 +347,7 @@ impl Replicator {
     ) {
         let may_have_left = local.nodes.is_leaving() || !self.drain.given_away.to.is_empty();
         if may_have_left && local.nodes.extended().contains(holder) {
-            // The node that took the job may be out of reach by now.
+            // The node that took the job may be unreachable by now.
             let earlier = self.drain.given_away.to.intersection(local.nodes.members());
             let targets = target_nodes(local).union(earlier).without(NodeSet::only(holder));
             let nodes = targets.iter().map(|node| local.nodes.id(node)).collect::<Vec<_>>().into();
@@ -342,15 +356,15 @@ impl Replicator {
     }
 }
 
-/// The nodes that jobs can be given to.
+/// Returns the nodes that can be given jobs.
 pub(super) fn target_nodes(local: &Local) -> NodeSet {
     placement::candidates(local, Replication::Sync)
 }
 
-/// The others that hold a copy, or can be asked for one.
+/// Returns the target nodes that hold a replica of the job, or can be asked for one.
 fn possible_holders(local: &Local, index: JobIndex) -> NodeSet {
     let capable = target_nodes(local);
-    // See `add_replicas`.
+    // A job with an RC1 holder gains no other RC1 holder: see `resend_of_existing` in `replica_sender.rs`.
     let new_holders = if legacy::rc1_holders(local, index).is_empty() {
         capable
     } else {
@@ -359,17 +373,18 @@ fn possible_holders(local: &Local, index: JobIndex) -> NodeSet {
     capable.intersection(local.store.jobs[index].holders()).union(new_holders)
 }
 
-/// How many copies there must be elsewhere before this node removes its own.
+/// Returns how many replicas other nodes must have before this node removes its own.
 fn replicas_needed(local: &Local, index: JobIndex) -> u32 {
     let job = &local.store.jobs[index];
     let wanted = u32::from(job.replicate()).max(1);
     if !job.holders().intersection(local.nodes.rc1_members()).is_empty() {
         return wanted;
     }
-    // A node that restarts, or that only a minority cannot reach, takes jobs again soon. One that has failed counts no longer.
+    // A node that is restarting, or that only a minority cannot reach, will soon take jobs again. A failed node will
+    // not.
     let alive = local.nodes.alive().intersection(local.nodes.members());
     let mut expected_back = local.nodes.without_leaving(alive);
-    // One that is cut off may have stopped leaving since.
+    // A leaving node that is cut off may have stopped leaving since.
     for node in
         alive.without(expected_back).iter().filter(|node| !local.nodes.is_gone(*node, local.store.now))
     {

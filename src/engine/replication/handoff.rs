@@ -1,15 +1,18 @@
-//! The hand-off protocol: replaces a *source* job by a *successor*, which is its dead letter or the same job in another queue.
+//! The hand-off protocol: replaces a *source* job by a *successor*, which is its dead letter or the same job in another
+//! queue.
 //!
-//! The owner creates the successor and ends the source in one step. The successor is an ordinary job from its first moment:
-//! it is logged, deliverable and repaired. One rule protects the replicas:
+//! The owner creates the successor and ends the source in one step. The successor is an ordinary job from the start: it
+//! is logged, deliverable and repaired. One rule protects the replicas:
 //!
 //! **Each holder receives the successor ahead of the END, and keeps the source for as long as it lacks the successor.**
 //!
-//! An at-most-once job takes the reverse order: its end is logged first, so that it is rather lost than delivered twice.
+//! An at-most-once job takes the reverse order: its end is logged first, so that a crash loses it instead of
+//! duplicating it. A successor in a topic fans out at once into *bound jobs*, one for each bound queue, which are then
+//! sent in its place.
 //!
-//! The successor's ID derives from the source's ID alone. So a hand-off that is repeated, by another holder after a crash or
-//! on the other side of a partition, creates the same job. Fan-out and drain protect the replicas by their own messages, since
-//! they create no single successor: see `features/topics/fan_out.rs` and `drain.rs`.
+//! The successor's ID derives from the source's ID alone. So a hand-off that is repeated, by another holder after a
+//! crash or on the other side of a partition, creates the same job. Fan-out and drain protect the replicas by their own
+//! messages, since they create no single successor: see `features/topics/fan_out.rs` and `drain.rs`.
 
 use super::ends::collect;
 use super::images::possible_receivers;
@@ -24,13 +27,15 @@ use crate::types::extras::{DEAD_LETTER, KEY};
 use crate::types::ownership::Stage;
 use crate::types::{Derivation, EndReason, JobId, Millis, NodeIndex, NodeSet};
 
-/// How long no node delivers a source whose hand-off has begun. Then its owner looks whether the successor exists.
+/// How long no node delivers a source whose hand-off has begun. After that, its owner checks whether the successor
+/// exists.
 pub(crate) const HAND_OFF_TIMEOUT: Millis = Millis(30_000);
-/// Each costs a hash per job. Bound jobs in further queues depend on the node that made them, and on repair.
+/// The most queues that are searched for a successor's bound jobs, since each costs a hash per job. Bound jobs in
+/// further queues depend on the node that created them, and on repair.
 const MAX_QUEUES_SEARCHED: usize = 256;
 
 impl Replicator {
-    /// A worker has done a job. If it was given up meanwhile, its dead letter is withdrawn, unless somebody has that already.
+    /// Ends the dead letter of a job that a worker has completed after all, unless another worker has fetched it.
     pub(super) fn withdraw_dead_letter(&mut self, local: &mut Local, job: &JobId, out: &mut Effects) {
         if !local.store.jobs.has_dead_letters() {
             return;
@@ -77,7 +82,7 @@ impl Replicator {
         end_source(local, source, why, out);
     }
 
-    /// Creates a dead letter or a moved job, which can be delivered at once.
+    /// Creates a dead letter or a moved job, which is deliverable at once.
     ///
     /// The holders of the source get their replicas from [`send_successor_ahead`], or from repair.
     pub(crate) fn create_successor(
@@ -94,17 +99,17 @@ impl Replicator {
     }
 }
 
-/// Ends a source whose successor exists, and tells its holders.
+/// Ends a source whose successor exists, and notifies its holders.
 fn end_source(local: &mut Local, source: JobIndex, why: EndReason, out: &mut Effects) {
     debug_assert!(has_successor(why), "{why:?}");
     local.store.acknowledge(source, why);
     collect::collect(local, source, out);
 }
 
-/// Whether a holder that can take the successor of this source has yet to confirm the end of the source.
+/// Whether a holder that can store the successor of this source has yet to confirm the source's end.
 ///
-/// Bulk commands bound the number of such sources, and with it the replicas in transit. A holder that is down, slow or full
-/// keeps its sources, and does not hold up the command.
+/// Bulk commands limit the number of such sources, and thereby the replicas in transit. A holder that is down, slow or
+/// full keeps its sources, and does not delay the command.
 pub(crate) fn is_in_transit(local: &Local, source: &JobId) -> bool {
     local.store.jobs.find_ended(source).is_some_and(|index| {
         let job = &local.store.jobs[index];
@@ -123,10 +128,10 @@ pub(super) fn has_successor(why: EndReason) -> bool {
     matches!(why, EndReason::Dead | EndReason::Moved)
 }
 
-/// How the end of a job is to be sent to its holders.
+/// How the END of a job is to be sent to its holders.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct EndPlan {
-    /// The holders whose END says to keep the source unless they have the successor.
+    /// The holders whose END instructs them to keep the source unless they have the successor.
     pub(super) must_keep_source: NodeSet,
     /// The holders that get no END in this attempt.
     pub(super) postponed: NodeSet,
@@ -157,7 +162,7 @@ pub(super) fn send_successor_ahead(
             (nodes.intersection(local.nodes.legacy()), local.store.jobs[successor].replicas().confirmed());
         if is_repeated || !legacy.is_empty() || !confirmed.contains_all(nodes) {
             local.store.jobs.reset_confirmation(successor, nodes);
-            // This node may have heard of some holders of the job only after it made the successor.
+            // This node may have learned of some holders of the source only after it created the successor.
             local.store.add_holders(successor, nodes);
             let missing = u32::from(local.store.jobs[successor].replicate())
                 .saturating_sub(local.store.jobs[successor].holders().len());
@@ -191,7 +196,7 @@ fn send_bound_jobs_ahead(local: &mut Local, index: JobIndex, nodes: NodeSet, out
         }
     }
     if !lacking.intersection(new).is_empty() {
-        // The next attempt releases the job, so it must not wait out a long backoff.
+        // The holders drop the source only at the next END, which must therefore not wait for a long backoff.
         let mut job = local.store.jobs.marks(index);
         let repeats = job.end_repeats().min(1);
         job.set_end_repeats(repeats);
@@ -199,8 +204,8 @@ fn send_bound_jobs_ahead(local: &mut Local, index: JobIndex, nodes: NodeSet, out
     lacking
 }
 
-/// Looks for the jobs into which the successor of an ended job has fanned out. This node has not noted them if another node
-/// ended the job, if the fan-out came first, or if it has restarted since.
+/// Searches for the jobs into which the successor of an ended job has fanned out. This node has not recorded them if
+/// another node ended the job, if the fan-out came first, or if it has restarted since.
 fn find_bound_jobs(store: &mut Store, index: JobIndex) {
     let id = store.jobs[index].id;
     let why = match store.jobs[index].end_reason() {
@@ -215,8 +220,8 @@ fn find_bound_jobs(store: &mut Store, index: JobIndex) {
     }
 }
 
-/// Another node has replaced the job. If this node lacks the successor, it keeps the job without delivering it, and returns true.
-/// The sender gets no confirmation, so it offers the successor again.
+/// Keeps a source that another node has replaced, without delivering it, if this node lacks the successor. Returns
+/// whether it does. The sender then gets no confirmation, and sends the successor again.
 #[cold]
 pub(super) fn keep_until_replaced(local: &mut Local, sender: NodeIndex, index: JobIndex) -> bool {
     let job = &local.store.jobs[index];
@@ -228,7 +233,8 @@ pub(super) fn keep_until_replaced(local: &mut Local, sender: NodeIndex, index: J
     keeps
 }
 
-/// Whether the job is kept on the word of another node than `sender`. Only that one knows which bound jobs are missing here.
+/// Whether this node keeps a source on the instruction of a node other than `sender`. Only that node knows which bound
+/// jobs are missing here, so only its END can remove the source.
 #[inline]
 pub(super) fn is_kept_for_another(
     local: &Local,
@@ -247,6 +253,8 @@ pub(super) fn is_kept_for_another(
     }
 }
 
+/// Whether this node must keep a live source because it has neither the successor nor a record of its end. A fan-out
+/// does not count as an end here, since the bound jobs may be missing. A leaving node keeps no source.
 fn lacks_successor(local: &Local, job: &Job) -> bool {
     matches!(job.state(), JobState::Active | JobState::Queued)
         && !job.is_at_most_once()
@@ -259,14 +267,14 @@ fn lacks_successor(local: &Local, job: &Job) -> bool {
         )
 }
 
-/// Ends a source for which another holder bids, if this node has its successor. The bidder may have no room for the successor,
-/// and would deliver the source as well. False if there is none.
+/// Ends a source for which another holder bids, if this node has its successor. Returns whether it did. The bidder may
+/// have no capacity for the successor, and would deliver the source as well.
 pub(super) fn end_if_replaced(local: &mut Local, index: JobIndex, out: &mut Effects) -> bool {
     let job = &local.store.jobs[index];
     job.stage() == Stage::HandingOff && !job.is_at_most_once() && follow_successor(local, index, out)
 }
 
-/// Ends a job if it has a successor, or had one a moment ago. False if there is none.
+/// Ends a job if its successor exists here, or was removed recently. Returns whether it did.
 pub(crate) fn follow_successor(local: &mut Local, index: JobIndex, out: &mut Effects) -> bool {
     let id = local.store.jobs[index].id;
     let ends = [(Derivation::DeadLetter, EndReason::Dead), (Derivation::Move, EndReason::Moved)];
@@ -275,20 +283,21 @@ pub(crate) fn follow_successor(local: &mut Local, index: JobIndex, out: &mut Eff
     found.inspect(|(_, why)| end_source(local, index, *why, out)).is_some()
 }
 
-/// A job of which this node keeps no record is done or moved. A dead letter of it that arrives later is refused.
+/// Leaves a tombstone for the dead letter of a job that was completed or moved, and of which this node keeps no record.
+/// A dead letter that arrives later is then refused.
 #[cold]
 pub(crate) fn refuse_late_dead_letter(local: &mut Local, job: &JobId) {
     local.store.tombstones.removed.insert(successor_of(job, Derivation::DeadLetter), local.store.now);
 }
 
-/// Goes on with a hand-off of this job that was begun before, here or elsewhere. False if there is none.
+/// Continues a hand-off of this job that began earlier, here or elsewhere. Returns false if there is none.
 pub(crate) fn resume_hand_off(local: &mut Local, index: JobIndex, out: &mut Effects) -> bool {
     let store = &mut local.store;
     if !is_replaced(store, &store.jobs[index].id) {
         return false;
     }
     store.begin_hand_off(index, HAND_OFF_TIMEOUT);
-    // The creator of the successor ends the source. Before 0.6 it does so only when the successor has its replicas.
+    // The creator of the successor ends the source. Versions before 0.6 do so only when the successor has its replicas.
     let is_made_elsewhere = |why| {
         let successor = store
             .jobs
@@ -308,11 +317,12 @@ pub(crate) fn is_replaced(store: &Store, id: &JobId) -> bool {
     [Derivation::DeadLetter, Derivation::Move].into_iter().any(|why| is_known(store, successor_of(id, why)))
 }
 
+/// Whether this node has a record or a tombstone of the job.
 fn is_known(store: &Store, id: JobId) -> bool {
     store.jobs.find(&id).is_some() || store.was_removed(&id)
 }
 
-/// Whether a job is certainly a dead letter or a moved job. For audits.
+/// Whether a job is certainly a dead letter or a moved job. Only audits use this.
 pub(super) fn is_successor(store: &Store, job: &Job) -> bool {
     // A random ID looks derived if the job lives for 45 days or more. Jobs with keys and status checks have derived IDs too.
     let (extras, life) = (store.jobs.extras(job), job.expires_at().since(job.ctime.millis()));

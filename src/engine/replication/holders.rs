@@ -16,7 +16,7 @@ use crate::engine::store::Phase;
 use crate::types::{JobId, NodeId, NodeIndex, NodeSet};
 
 impl Replicator {
-    /// GOTJOB: a node keeps a copy.
+    /// Handles GOTJOB: a node has stored a replica. Continues whatever was waiting for that confirmation.
     pub(crate) fn got_job(&mut self, local: &mut Local, sender: NodeIndex, id: JobId, out: &mut Effects) {
         let Some(index) = local.store.jobs.find(&id) else {
             return answer_late_holder(local, sender, id, out);
@@ -26,6 +26,7 @@ impl Replicator {
         if phase == Phase::Ended {
             return collect::send_end_to(local, sender, index, out);
         }
+        // A job with SYNC needs its replicas on disk, so a node without an AOF is a holder but does not count.
         if job.waits_for_disks() && !local.nodes.members_with(DISK_FEATURES).contains(sender) {
             return local.store.add_holders(index, NodeSet::only(sender));
         }
@@ -41,7 +42,7 @@ impl Replicator {
         }
     }
 
-    /// HOLDERS: these nodes may hold the job too. No nodes: the sender does not know the job.
+    /// Handles HOLDERS: `nodes` may hold the job too. An empty list means that the sender has no replica.
     pub(crate) fn holders_message(
         &mut self,
         local: &mut Local,
@@ -62,21 +63,22 @@ impl Replicator {
     }
 }
 
-/// A job that is known here may be held by these nodes too.
+/// Adds `nodes` to the holders of a job.
 pub(super) fn learn_holders(local: &mut Local, index: JobIndex, nodes: &[NodeId], out: &mut Effects) {
     let new_holders = local.rows_of(nodes).without(local.store.jobs[index].holders());
     if new_holders.is_empty() {
         return;
     }
     match local.store.jobs[index].state() {
-        // A replica counts for the owner only on its holder's word.
+        // The owner counts a replica only when its holder has confirmed it, unless that is a legacy node. The other
+        // holders take the list on trust.
         JobState::WaitReplication => local.store.add_holders(index, new_holders),
         JobState::Active | JobState::Queued if local.store.jobs[index].is_owned() => {
             local.store.add_holders(index, new_holders);
             local.store.confirm_replicas(index, new_holders.intersection(local.nodes.legacy()));
         }
         JobState::Active | JobState::Queued => local.store.confirm_replicas(index, new_holders),
-        // They have not confirmed the acknowledgement.
+        // The new holders have yet to confirm the job's end.
         JobState::Acked => {
             local.store.add_holders(index, new_holders.union(NodeSet::only(NodeIndex::MYSELF)));
             collect::request_confirmation(local, index, new_holders, out);
@@ -84,8 +86,8 @@ pub(super) fn learn_holders(local: &mut Local, index: JobIndex, nodes: &[NodeId]
     }
 }
 
-/// A replica has arrived after this node gave the job away, or restarted without it. Its holder must not rely on this node, and
-/// does not know who got the job since.
+/// Answers GOTJOB for a job that this node has given away, or has lost in a restart. The holder must not rely on this
+/// node. It does not know who has the job now either, so it is sent all members as possible holders.
 #[cold]
 fn answer_late_holder(local: &mut Local, holder: NodeIndex, id: JobId, out: &mut Effects) {
     if !local.nodes.current().contains(holder) || !id.is_at_least_once() || local.store.has_ended(&id) {
@@ -101,7 +103,8 @@ fn answer_late_holder(local: &mut Local, holder: NodeIndex, id: JobId, out: &mut
     ownership::report_no_replica(local, holder, id, out);
 }
 
-/// This node keeps a new job whose replicas do not list it. Their holders must learn that, or the job's end would miss this node.
+/// Makes this node a holder of a new job whose replicas do not list it. Notifies the other holders, or the job's end
+/// would miss this node.
 #[cold]
 pub(super) fn become_holder(local: &mut Local, index: JobIndex, out: &mut Effects) {
     debug_assert!(!local.store.jobs[index].holders().contains(NodeIndex::MYSELF));
@@ -113,7 +116,8 @@ pub(super) fn become_holder(local: &mut Local, index: JobIndex, out: &mut Effect
     local.store.confirm_replicas(index, NodeSet::only(NodeIndex::MYSELF));
 }
 
-/// Drops a replica of a job that lives on elsewhere. The other holders must not count on it, nor take this node for the owner.
+/// Drops the replica of a job that lives on elsewhere. Notifies the other holders, so that they neither count this
+/// replica nor take this node for the owner.
 pub(super) fn give_up_replica(local: &mut Local, index: JobIndex, out: &mut Effects) {
     debug_assert!(!local.store.jobs[index].is_owned(), "the job would have no owner");
     let (id, holders) = (local.store.jobs[index].id, local.store.jobs[index].holders());

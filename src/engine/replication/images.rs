@@ -1,4 +1,9 @@
-//! How a job and its ownership record are written down for other nodes.
+//! Encodes a job, and this node's view of it, for other nodes.
+//!
+//! - An *image* is the whole job, as REPLJOB and YOURJOBS carry it.
+//! - The *ownership record* names the job's owner and its stage there (`ownership/mod.rs`).
+//! - A *report* is the ownership record, the holders and the extras that can change. STATE and BID carry one, and an
+//!   image may.
 
 use crate::bus::internal::JobReport;
 use crate::engine::api::effect::{Image, ImageFields};
@@ -13,12 +18,12 @@ use crate::types::extras::{
 use crate::types::ownership::{Ownership, Version};
 use crate::types::{Extras, JobId, NodeIndex, NodeSet, Span32};
 
-/// The extras that the owner changes while a job lives.
+/// The extras that the owner changes while a job is live.
 const MUTABLE_EXTRAS: [Tag; 8] =
     [TIMEOUTS, DELIVERIES, MORE_ATTEMPTS, POSTPONED, LAST_ERROR, HISTORY, TOKEN, PROGRESS];
 
-/// The nodes that a job can be sent to now, with everything that it has. On a new link a node is spoken to as one of RC1
-/// until it says what it knows, and would get the job without its extras: it is asked a moment later.
+/// Returns the nodes that can be sent the whole job now. A node on a new link is treated as Disque 1.0-rc1 until it has
+/// announced its features, and would get the job without its extras. A later attempt reaches it.
 pub(super) fn possible_receivers(local: &Local, index: JobIndex) -> NodeSet {
     let linked = local.nodes.linked();
     if local.store.jobs.extras_at(index).is_empty() {
@@ -28,7 +33,7 @@ pub(super) fn possible_receivers(local: &Local, index: JobIndex) -> NodeSet {
     }
 }
 
-/// The record as other nodes are told it. What a legacy node does has no version.
+/// Returns a job's ownership record as it is sent. A legacy owner issues no versions, so its record has the lowest.
 pub(super) fn ownership_of(local: &Local, index: JobIndex) -> Ownership {
     let job = &local.store.jobs[index];
     let (term, step) = (job.term(), job.step());
@@ -47,7 +52,8 @@ pub(super) fn ownership_of(local: &Local, index: JobIndex) -> Ownership {
     Ownership { version, stage, due, nacks: job.nacks(), additional_deliveries: job.additional_deliveries() }
 }
 
-/// What this node knows of a job that is not over.
+/// Returns this node's report of a live job. It lists the holders, confirmed ones first, unless there are exactly as
+/// many as requested and all have confirmed.
 pub(super) fn report_of(local: &Local, index: JobIndex) -> JobReport {
     let job = &local.store.jobs[index];
     let (holders, confirmed) = (job.holders(), job.replicas().confirmed().intersection(job.holders()));
@@ -69,7 +75,8 @@ pub(super) fn report_of(local: &Local, index: JobIndex) -> JobReport {
     }
 }
 
-/// A checksum of the queue's name, if the job may be a successor: two sides of a partition can make one in different queues.
+/// Returns a checksum of the queue's name if the job may be the successor of a hand-off, because the two sides of a
+/// partition can create the same successor in different queues.
 pub(super) fn queue_checksum(store: &Store, index: JobIndex) -> Option<[u8; 4]> {
     let job = &store.jobs[index];
     let may_differ = job.id.may_be_derived()
@@ -80,7 +87,7 @@ pub(super) fn queue_checksum(store: &Store, index: JobIndex) -> Option<[u8; 4]> 
     may_differ.then(|| crc32c::crc32c(store.queues.name(job.queue)).to_le_bytes())
 }
 
-/// Whether a replica must bring the job's ownership record, since it is not that of a new job of this node.
+/// Whether a replica must carry a report. Without one, the receiver assumes a new job that the sender owns.
 #[inline]
 pub(super) fn needs_report(local: &Local, index: JobIndex) -> bool {
     let job = &local.store.jobs[index];
@@ -101,8 +108,7 @@ impl Report {
     }
 }
 
-/// Writes a job down as it is sent, with the nodes that may hold it. `delay` is how long the receiver must wait
-/// before it may queue the job at all. Only nodes that speak the ownership protocol may get it `with_report`.
+/// Encodes a job and its holders into `out`. `delay` is how long the receiver must wait before it may queue the job.
 pub(super) fn image_of(
     local: &Local,
     index: JobIndex,
@@ -113,7 +119,7 @@ pub(super) fn image_of(
     image_with_reference(local, index, delay, report, None, out)
 }
 
-/// The same, without the body if the receiver is to take that of the job `body_of`.
+/// Like [`image_of`], but omits the body if the receiver is to take that of the job `body_of`.
 pub(super) fn image_with_reference(
     local: &Local,
     index: JobIndex,
@@ -138,7 +144,8 @@ pub(super) fn image_with_reference(
     };
     let nodes = job.holders().iter().map(|node| local.nodes.id(node));
     let (queue, extras) = (local.store.queues.name_of(job).unwrap_or_default(), local.store.jobs.extras(job));
-    // The receiver sees only what is left of the delay, but needs all of it to tell when half of the job's life is over.
+    // The receiver sees only the remaining delay, but needs the whole delay to compute when half of the job's life is
+    // over.
     let is_long = job.delay().millis().0 > job.expires_at().since(job.ctime.millis()).0 / 100;
     let with_delay = delay != job.delay() && is_long && extras.get(ORIGINAL_DELAY).is_none();
     if !with_delay && report == Report::Omitted && body_of.is_none() {

@@ -1,4 +1,4 @@
-//! The messages about the owner and the end of a job, but for those that every job needs.
+//! Dispatches the messages about a job's owner and end. The router dispatches those that every job needs by itself.
 
 use super::Replicator;
 use crate::bus::internal::Message;
@@ -9,7 +9,7 @@ use crate::engine::store::Phase;
 use crate::types::NodeIndex;
 
 impl Replicator {
-    /// Takes in such a message. Returns any other.
+    /// Handles a message of the replication protocol. Returns any other message to the caller.
     pub(crate) fn message<'a>(
         &mut self,
         local: &mut Local,

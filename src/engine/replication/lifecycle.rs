@@ -1,4 +1,4 @@
-//! What replication does when the cluster or this node changes.
+//! Dispatches changes of the cluster and of this node to the parts of replication, and runs their background work.
 
 use super::batch_parts::BatchParts;
 use super::outcome_transfer::OutcomeTransfer;
@@ -36,7 +36,7 @@ impl Replicator {
                 self.recovery.forget_node(node);
                 self.takeovers.forget_node(&mut local.store, node);
                 self.peer_is_forgotten(&mut local.store, node);
-                // Its row may be given to another node, so the offers begin anew.
+                // The open offers refer to the node's row, which may be reused, so the transfer starts again.
                 if local.nodes.is_leaving() {
                     self.begin_outcome_transfer(&mut local.store);
                 }
@@ -70,25 +70,26 @@ impl Replicator {
         }
     }
 
-    /// STOPPING.
+    /// Handles STOPPING: a node is shutting down, so its jobs can be taken over at once.
     pub(crate) fn stopping_message(&mut self, local: &mut Local, sender: NodeIndex) {
         local.nodes.stopping_message(sender, local.store.now);
         self.takeovers.check_owners_now(&mut local.store);
     }
 
+    /// Applies the setting `cluster-fast-takeover`.
     pub(crate) fn set_fast_takeover(&mut self, store: &mut Store, is_fast: bool) {
         if std::mem::replace(&mut self.takeovers.is_fast, is_fast) != is_fast {
             self.takeovers.scan_all(store);
         }
     }
 
-    /// CLUSTER RESET has freed the rows of all other nodes.
+    /// Discards the references to other nodes, after CLUSTER RESET has freed their rows in the node table.
     pub(crate) fn reset_repair(&mut self, local: &mut Local) {
         self.resync = Resync::default();
         local.nodes.references = NodeReferences::default();
     }
 
-    /// When replication has background work next.
+    /// Returns when replication next has background work.
     pub(crate) fn next_replication_work(&self, local: &Local) -> Option<UnixMillis> {
         let has_jobs = local.store.jobs.len() + self.outcomes_to_hand_over(local) > 0;
         let times = [
@@ -107,6 +108,7 @@ impl Replicator {
         times.into_iter().flatten().min()
     }
 
+    /// Does a bounded amount of each kind of background work that is due.
     pub(crate) fn do_replication_work(&mut self, local: &mut Local, out: &mut Effects) {
         self.numbering.advance(local, out);
         self.time_out_bids(local, out);
@@ -121,7 +123,7 @@ impl Replicator {
         self.batch_parts.expire(&mut local.store);
     }
 
-    /// The producer of a job that waits for its replicas has disconnected.
+    /// Deletes the job or batch whose producer has disconnected while waiting for replicas.
     pub(crate) fn producer_gone(&mut self, local: &mut Local, what: WaitsFor, out: &mut Effects) {
         match what {
             WaitsFor::Replicas(job) => self.abandon(local, job, out),
@@ -133,12 +135,12 @@ impl Replicator {
         }
     }
 
-    /// The jobs that will enter a limited queue as soon as they have their replicas.
+    /// Returns the capacity that jobs waiting for their replicas have reserved in a queue.
     pub(crate) fn reserved_in(&self, queue: QueueId) -> Usage {
         self.pending.reserved_in(queue)
     }
 
-    /// Checks that exactly the jobs that are being replicated are waited for, and that no successor is among them.
+    /// Checks that exactly the jobs in `Phase::Replicating` have a registered wait, and that none is a successor.
     pub(crate) fn audit_pending(&self, store: &Store) -> Result<(), String> {
         let mut waiting = store.jobs.iter().filter(|(_, job)| job.phase == Phase::Replicating);
         if let Some((_, job)) = waiting.find(|(_, job)| handoff::is_successor(store, job)) {

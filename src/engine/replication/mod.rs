@@ -1,6 +1,50 @@
-//! Replication: a job gets its replicas, one of its holders owns it, and its end reaches all of them.
+//! Replication: gives each job its replicas, lets one node own it, and carries its end to every replica.
 //!
-//! Most of the protocol needs no state beyond the job's record, and consists of functions over the store.
+//! docs/internals/protocol/jobs.md specifies the messages, with diagrams. Most of the protocol's state is in the job's
+//! record, so most of the code consists of functions over the store. [`Replicator`] has the rest.
+//!
+//! # Terms
+//!
+//! - A job's *holders* are the nodes that may have a replica. A holder is *confirmed* if it is believed to have one.
+//! - The *owner* is the one holder that queues, delivers and times the job. Each change of owner begins a new *term*. A
+//!   holder *bids* in order to become the owner.
+//! - A job *ends* when it is acknowledged, cancelled, dead-lettered, moved or fanned out. A *tombstone* remembers it
+//!   for a minute or two after its record is removed.
+//! - A *hand-off* replaces a *source* job by a *successor*: its dead letter, or the same job in another queue.
+//! - A job that is added to a topic *fans out* into one *bound job* for each queue that is bound to the topic.
+//! - An *at-most-once* job has `RETRY 0`. It may be lost, but is never delivered twice.
+//! - An *image* is a job as a message carries it, and *extras* are a job's optional fields.
+//! - *RC1* is Disque 1.0-rc1. The cluster calls a member `legacy` if it lacks the ownership protocol (RC1, and versions
+//!   before 0.4), `current` if it has that protocol, and `extended` if it has any extension to RC1. On a new link a
+//!   member is none of these until it has announced its features.
+//!
+//! # Invariants
+//!
+//! - A job is in `Phase::Replicating` exactly while it is listed in `pending.rs`, and no node delivers it meanwhile. A
+//!   successor is never in that phase. `audit_pending` checks the list.
+//! - A job's list of holders only grows, because an omitted holder would miss the end. The exceptions are forgotten
+//!   nodes, the sender of an at-most-once job, and a withdrawn batch.
+//! - While messages arrive, a job has at most one owner. Each side of a network partition may have one, except for an
+//!   at-most-once job, which is never taken over.
+//! - An end overrides every ownership record. An ended job's record stays until all holders have confirmed the end.
+//! - A holder keeps the source of a hand-off for as long as it lacks the successor.
+//!
+//! # Reading order
+//!
+//! 1. Adding a job: `create.rs`, `pending.rs`, `replica_wait.rs`, `replica_sender.rs`, `placement.rs`, `images.rs`,
+//!    `replica_receiver.rs` and `holders.rs`.
+//! 2. Ending it: `ends/`, then `cancel.rs`, `outcome.rs` and `responsibility.rs`.
+//! 3. Changing its owner: `ownership/`.
+//! 4. Replacing it by a successor: `handoff.rs`.
+//! 5. Restoring lost replicas: `repair.rs`, `resync.rs`, `recovery.rs`, `unreadable.rs`, `corrupt.rs` and
+//!    `shortage_scan.rs`.
+//! 6. Leaving the cluster: `drain.rs` and `outcome_transfer.rs`.
+//! 7. Variants of adding: `batch.rs` and `batch_parts.rs` for ADDJOBS, `sequence.rs` and `quorum.rs` for ordered
+//!    groups, and the optimizations in `offers.rs` and `body_reference.rs`.
+//! 8. Older nodes: `legacy/`.
+//!
+//! `inbox.rs` and `lifecycle.rs` dispatch messages and events to these files, and `send.rs` has helpers for sending. A
+//! file named `rules.rs` has decisions as pure functions, which the files around it apply.
 
 pub(crate) mod batch;
 pub(crate) mod batch_parts;
@@ -51,7 +95,7 @@ use sequence::Sequencer;
 use shortage_scan::ShortageScan;
 use unreadable::BodyRequests;
 
-/// The replication work that is under way.
+/// The state of the replication work in progress, apart from what the job records hold.
 #[derive(Default)]
 pub(crate) struct Replicator {
     pending: Pending,

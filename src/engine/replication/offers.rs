@@ -1,4 +1,7 @@
-//! A replica that doubles as an offer: it goes to the coordinator of its queue, which so learns that the job needs a worker.
+//! Lets a replica double as an OFFER, which saves a message per new job.
+//!
+//! A queue's coordinator is the node that matches its jobs with workers on other nodes, and an OFFER tells it that a
+//! job has no local worker. A new job sends one of its replicas to the coordinator instead, with the flag `OFFERED`.
 
 use super::Replicator;
 use crate::engine::api::PauseState;
@@ -8,8 +11,7 @@ use crate::engine::store::{JobFlags, Store};
 use crate::types::{NodeIndex, NodeSet};
 
 impl Replicator {
-    /// A new job waits for its copies. If nobody here waits for it, one of them goes to the coordinator of its queue,
-    /// which then knows about the job without a further message.
+    /// Flags a new job as an offer, if no worker waits for it here and the coordinator can take a replica.
     pub(super) fn offer_by_replica(&mut self, local: &mut Local, index: JobIndex) {
         let (now, job) = (local.store.now, &local.store.jobs[index]);
         if !local.coordinators.can_poll(&local.nodes)
@@ -38,7 +40,7 @@ impl Replicator {
     }
 }
 
-/// The node that learns by its copy that the job waits for a worker.
+/// Returns the coordinator that must get a replica of a job flagged as an offer. Empty for other jobs.
 pub(super) fn notified_by_replica(local: &Local, index: JobIndex) -> NodeSet {
     let job = &local.store.jobs[index];
     if !job.flags.contains(JobFlags::OFFERED) {
@@ -48,7 +50,7 @@ pub(super) fn notified_by_replica(local: &Local, index: JobIndex) -> NodeSet {
     coordinator.map_or(NodeSet::EMPTY, NodeSet::only)
 }
 
-/// The job has its copies, or will never have them.
+/// Clears the flag of a job whose wait for replicas has ended, and has the queue's supply reviewed.
 pub(super) fn settle_offer(store: &mut Store, index: JobIndex) {
     let mut job = store.jobs.marks(index);
     if job.flags.contains(JobFlags::OFFERED) {
@@ -60,7 +62,7 @@ pub(super) fn settle_offer(store: &mut Store, index: JobIndex) {
     }
 }
 
-/// A copy has come that says that nobody waits for the job where it was added.
+/// Counts a flagged replica as an offer from its sender, if this node is the queue's coordinator.
 pub(super) fn treat_replica_as_offer(local: &mut Local, sender: NodeIndex, index: JobIndex) {
     let (me, mut job) = (local.nodes.me(), local.store.jobs.marks(index));
     job.flags_mut().remove(JobFlags::OFFERED);

@@ -1,4 +1,5 @@
-//! Telling other nodes how a job ended.
+//! Exchanges outcomes with other nodes. An outcome records how a job ended, and its result. It outlives the job's
+//! record.
 
 use crate::bus::Features;
 use crate::bus::internal::Message;
@@ -10,15 +11,15 @@ use crate::engine::store::{Job, Phase, Store};
 use crate::types::extras::{ENDED, KEPT, SPILLED};
 use crate::types::{EndReason, Extras, JobId, Millis, NodeIndex, NodeSet};
 
-/// What a peer must announce to be told of outcomes.
+/// The features that a node needs in order to receive outcomes.
 const OUTCOME_FEATURES: Features = Features::BATCH.and(Features::SKIPS);
 
-/// Tells some nodes how a job ended, if that is known. Nodes of older versions are not told: they keep no outcomes.
+/// Sends `nodes` a job's outcome, if this node has one. Older versions keep no outcomes, and are skipped.
 pub(super) fn announce_outcome(local: &mut Local, nodes: NodeSet, id: JobId, out: &mut Effects) {
     let Some(outcome) = local.store.outcomes.get(&id) else { return };
     let (left, mut extras) = (outcome.until.since(local.store.now), outcome.extras.clone());
     if extras.get(KEPT).is_some() {
-        // Who holds the job has its body.
+        // A holder of the job has the body, and can retain it by itself.
         extras.remove(KEPT);
         extras.remove(SPILLED);
     }
@@ -26,7 +27,7 @@ pub(super) fn announce_outcome(local: &mut Local, nodes: NodeSet, id: JobId, out
     local.nodes.send_all(nodes, &Message::Trace { job: id, left, extras }, out);
 }
 
-/// TRACE: how a job ended. Without reason and time: the job is known, and not over.
+/// Handles TRACE, which carries a job's outcome. An empty one means that the sender knows the job and it has not ended.
 pub(crate) fn outcome_message(store: &mut Store, id: JobId, left: Millis, extras: &Extras<'_>) {
     if extras.is_empty() {
         return store.emit(Event::JobIsOpen(id));
@@ -34,11 +35,11 @@ pub(crate) fn outcome_message(store: &mut Store, id: JobId, left: Millis, extras
     let mut extras = extras.without(SPILLED).to_static();
     let keep = match store.jobs.find(&id) {
         Some(index) => {
-            // The sender may know no more of the job than its ID.
+            // Add the key and the queue, because the sender may know only the job's ID.
             store.jobs.note_key(index, &mut extras, store.now);
             store.note_queue(index, &mut extras);
             let why = extras.get(ENDED).and_then(EndReason::from_name);
-            // The record of a job that is over has no body any more.
+            // An ended job's record has no body to retain.
             if let Some(why) = why.filter(|_| store.jobs[index].phase != Phase::Ended) {
                 store.note_retained(index, why, &mut extras);
             }
@@ -47,14 +48,14 @@ pub(crate) fn outcome_message(store: &mut Store, id: JobId, left: Millis, extras
         None if store.outcomes.is_watched(id) => {
             return store.keep_admitted_outcome(id, store.now + left.min(SHORT_KEEP), extras);
         }
-        // A late acknowledgement brings its result.
+        // A late acknowledgement adds its result to the existing outcome.
         None if store.outcomes.get(&id).is_some() => Millis(0),
         None => return,
     };
     store.keep_outcome(id, store.now + keep, extras);
 }
 
-/// ASKEND: another node has clients that wait for the end of a job.
+/// Handles ASKEND: another node has clients that wait for the end of a job.
 pub(crate) fn ask_end(local: &mut Local, sender: NodeIndex, id: JobId, out: &mut Effects) {
     if local.store.outcomes.get(&id).is_some() {
         return announce_outcome(local, NodeSet::only(sender), id, out);
@@ -65,13 +66,13 @@ pub(crate) fn ask_end(local: &mut Local, sender: NodeIndex, id: JobId, out: &mut
     local.nodes.send(sender, Outgoing::Other(Box::new(message)), out);
 }
 
-/// Asks all other nodes how a job ended, or whether it is known at all.
+/// Asks all other nodes how a job ended, or whether they know it at all.
 pub(crate) fn ask_for_end(local: &mut Local, id: JobId, out: &mut Effects) {
     let nodes = local.nodes.members().intersection(local.nodes.members_with(OUTCOME_FEATURES));
     local.nodes.send_all(nodes, &Message::AskEnd { job: id }, out);
 }
 
-/// Why a job has ended, if this node knows that it has.
+/// Returns why a job ended, from its record, its outcome or its tombstone.
 pub(super) fn known_end(store: &Store, id: &JobId) -> Option<EndReason> {
     let ended = store.jobs.by_id(id).filter(|job| job.phase == Phase::Ended);
     let recorded = || EndReason::from_name(store.outcomes.get(id)?.extras.get(ENDED)?);

@@ -1,7 +1,8 @@
-//! A leaving node hands over the outcomes of finished jobs: results, keys that are still taken, and retained bodies.
+//! Transfers a leaving node's outcomes: the records of ended jobs, with their results, reserved keys and retained
+//! bodies.
 //!
-//! An outcome has no list of holders. So it is offered to the other nodes one after the other, until one that lacked it has
-//! stored it, or all have it. That keeps the number of its copies.
+//! An outcome has no list of holders. So it is offered to one node after another, until one that lacked it has stored
+//! it, or all have it. That preserves its number of replicas.
 
 use std::collections::BTreeMap;
 
@@ -17,19 +18,21 @@ use crate::engine::store::{BodyReads, MemoryLevel, Store};
 use crate::types::extras::{PLACE, SPILLED, TOKEN};
 use crate::types::{Extras, JobId, Millis, NodeIndex, NodeSet, UnixMillis};
 
-/// Most outcomes that wait for a confirmation at a time.
+/// The most outcomes that await confirmation at a time.
 const MAX_OPEN_OFFERS: usize = 1000;
-/// After this time without a confirmation the next node is asked.
+/// How long an offer may stay unanswered before the next node is asked.
 const OFFER_TIMEOUT: Millis = Millis(1000);
 
+/// The progress of one outcome.
 #[derive(Debug, Default)]
 struct Offer {
-    /// The nodes that had the outcome already, and those that did not answer.
+    /// The nodes that already had the outcome.
     had_it: NodeSet,
+    /// The nodes that did not answer.
     silent: NodeSet,
-    /// The node that was asked last, and when.
+    /// The offer that awaits an answer.
     asked: Option<Asked>,
-    /// What it counts against the window.
+    /// The outcome's size, which counts against the transfer window.
     bytes: usize,
 }
 
@@ -40,12 +43,12 @@ struct Asked {
     at: UnixMillis,
 }
 
-/// How far a leaving node has come.
+/// The progress of a leaving node.
 #[derive(Debug, Default)]
 pub(crate) struct OutcomeTransfer {
-    /// The place of the first outcome that has not been offered; `None` when all have.
+    /// The position of the first outcome that has not been offered, or `None` if all have been.
     cursor: Option<u64>,
-    /// About how many outcomes lie ahead of the cursor.
+    /// An estimate of the number of outcomes from the cursor on.
     remaining: usize,
     offers: BTreeMap<JobId, Offer>,
 }
@@ -56,7 +59,7 @@ impl Replicator {
             OutcomeTransfer { cursor: Some(0), remaining: store.outcomes.len(), offers: BTreeMap::new() };
     }
 
-    /// How many outcomes a leaving node still has to hand over. None if no member could ever take them.
+    /// Returns how many outcomes a leaving node still has to transfer. Returns 0 if no member could ever take them.
     pub(crate) fn outcomes_to_hand_over(&self, local: &Local) -> usize {
         if !local.nodes.is_leaving() || local.nodes.members_maybe_with(Features::EXTENSIONS).is_empty() {
             return 0;
@@ -66,7 +69,7 @@ impl Replicator {
             + transfer.cursor.map_or(0, |_| transfer.remaining.max(1).min(local.store.outcomes.len()))
     }
 
-    /// This node has recorded an outcome while it is leaving.
+    /// Adds an outcome that this node has recorded while leaving.
     pub(crate) fn offer_outcome(&mut self, store: &mut Store, id: JobId) {
         self.outcome_transfer.offers.insert(id, Offer::default());
         store.agenda.work_by(store.now);
@@ -106,6 +109,7 @@ impl Replicator {
         self.outcome_transfer.offers = offers;
     }
 
+    /// Opens offers for further outcomes, once fewer than half of the allowed number are open.
     fn fill_outcome_window(&mut self, store: &mut Store) {
         let transfer = &mut self.outcome_transfer;
         let Some(cursor) = transfer.cursor.filter(|_| transfer.offers.len() < MAX_OPEN_OFFERS / 2) else {
@@ -124,7 +128,7 @@ impl Replicator {
         }
     }
 
-    /// A node has an outcome that this node has offered to it.
+    /// Handles the answer to an offer. `is_new` says that the node lacked the outcome, which completes its transfer.
     pub(crate) fn outcome_stored(&mut self, sender: NodeIndex, id: JobId, is_new: bool) {
         let offers = &mut self.outcome_transfer.offers;
         if is_new {
@@ -136,7 +140,7 @@ impl Replicator {
     }
 }
 
-/// Offers an outcome with its retained body. If that cannot be read, the offer times out and is repeated.
+/// Offers an outcome with its retained body. If the body cannot be read, the offer times out and is repeated.
 pub(crate) fn send_outcome(
     local: &mut Local,
     id: JobId,
@@ -153,7 +157,7 @@ pub(crate) fn send_outcome(
     }
 }
 
-/// Another node wants an outcome to be kept here. Silence makes it ask somebody else.
+/// Stores an outcome that a leaving node offers. A node that cannot store it stays silent, so the sender asks another.
 pub(crate) fn outcome_offered(
     local: &mut Local,
     sender: NodeIndex,
@@ -170,7 +174,7 @@ pub(crate) fn outcome_offered(
     local.nodes.send_if_supported(NodeSet::only(sender), &Message::OutcomeStored { job: id, is_new }, out);
 }
 
-/// Takes over an outcome from another node. False if this node knew all of it.
+/// Merges another node's outcome into this node's. Returns whether it added anything.
 fn adopt_outcome(local: &mut Local, id: JobId, until: UnixMillis, extras: &Extras<'_>) -> bool {
     let (mut merged, known_until) = match local.store.outcomes.get(&id) {
         Some(known) => (known.extras.clone(), known.until),
@@ -178,7 +182,7 @@ fn adopt_outcome(local: &mut Local, id: JobId, until: UnixMillis, extras: &Extra
     };
     let mut is_new = false;
     for (tag, value) in extras.iter().filter(|(tag, _)| *tag != SPILLED) {
-        // The records of groups and rates hold numbers that only grow.
+        // The records of groups and rate limits hold counters that only grow, so the higher value wins.
         let is_higher = [PLACE, TOKEN].contains(&tag) && extras.number(tag) > merged.number(tag);
         if is_higher || merged.get(tag).is_none() {
             merged.set(tag, value);

@@ -1,4 +1,4 @@
-//! The jobs that wait for their copies, and the clients that wait with them.
+//! Lists the new jobs that wait for their replicas, with the terms of each wait. `replica_wait.rs` runs the waits.
 
 use std::collections::BTreeMap;
 
@@ -8,25 +8,27 @@ use crate::engine::store::slot_map::SlotMap;
 use crate::engine::store::{Job, Usage};
 use crate::types::{KeyMark, NodeSet, UnixMillis};
 
-/// A job that waits for its copies, mostly with a client that waits for them too.
+/// The terms on which a new job waits for its replicas.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct ReplicaWait {
     pub(crate) requester: Requester,
+    /// When the producer's timeout passes.
     pub(crate) deadline: UnixMillis,
-    /// So many copies are enough if there are no more nodes, or if the others do not answer until `settles_at`.
+    /// The fewest replicas that the producer accepts. They suffice if no other node can store one.
     pub(crate) min_replicas: u32,
+    /// From this time on, `min_replicas` also suffice if other nodes are merely silent.
     pub(crate) min_suffices_at: UnixMillis,
-    /// The nodes that have said that they have no room, and are not waited for.
+    /// The nodes that have refused a replica. The job does not wait for them.
     pub(crate) refused_by: NodeSet,
-    /// Whether the job counts against the length limit of its queue meanwhile.
+    /// Whether the job counts against its queue's length limit while it waits.
     pub(crate) reserves_capacity: bool,
 }
 
-/// All jobs that wait for copies, and their clients.
+/// All jobs that wait for replicas.
 #[derive(Debug, Default)]
 pub(crate) struct Pending {
     by_job: SlotMap<ReplicaWait>,
-    /// The room that these jobs have reserved in queues.
+    /// The capacity that these jobs have reserved in their queues.
     reserved: BTreeMap<QueueId, Usage>,
 }
 
@@ -35,17 +37,17 @@ impl Pending {
         *self = Pending::default();
     }
 
-    /// The jobs that wait for copies, in the order of their slots.
+    /// Returns the waiting jobs, in the order of their slots.
     pub(crate) fn jobs(&self) -> Vec<JobIndex> {
         self.by_job.iter().map(|(job, _)| job).collect()
     }
 
-    /// What is known of a job that waits for copies.
+    /// Returns the wait of a job, which must be waiting.
     pub(crate) fn of(&self, job: JobIndex) -> ReplicaWait {
         *self.by_job.get(job).expect("the job waits for replicas")
     }
 
-    /// The batch of a job that waits for copies together with others.
+    /// Returns the number of the batch in which a job waits, if any.
     pub(super) fn batch_of(&self, job: JobIndex) -> Option<u64> {
         match self.by_job.get(job)?.requester {
             Requester::Batch(batch) => Some(batch),
@@ -53,23 +55,24 @@ impl Pending {
         }
     }
 
-    /// Whether the job waits for copies.
+    /// Whether the job waits for replicas.
     pub(crate) fn is_waited_for(&self, job: JobIndex) -> bool {
         self.by_job.get(job).is_some()
     }
 
-    /// A job waits, from now on or on other terms.
+    /// Registers a job's wait, or replaces its terms.
     pub(crate) fn insert(&mut self, index: JobIndex, job: &Job, wait: ReplicaWait) {
         if self.by_job.insert(index, wait).is_none() && wait.reserves_capacity {
             self.reserved.entry(job.queue).or_default().add(job);
         }
     }
 
-    /// The jobs that will enter a limited queue as soon as they have their replicas.
+    /// Returns the capacity that waiting jobs have reserved in a queue.
     pub(crate) fn reserved_in(&self, queue: QueueId) -> Usage {
         self.reserved.get(&queue).copied().unwrap_or_default()
     }
 
+    /// Unregisters a job's wait, and returns its requester.
     pub(crate) fn remove(&mut self, index: JobIndex, job: &Job) -> Requester {
         let Some(wait) = self.by_job.remove(index) else { return Requester::Nobody };
         if wait.reserves_capacity
@@ -84,15 +87,15 @@ impl Pending {
     }
 }
 
-/// Who hears that the job exists, or that it does not.
+/// Who is notified when a new job has been created or refused.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Requester {
-    /// A client, whose reply this is.
+    /// A blocked client, which gets its reply.
     Client(ClientId),
-    /// Nobody: whoever wanted the job has been told that it exists.
+    /// Nobody. Whoever requested the job has already been told that it exists.
     Nobody,
-    /// Those who look for the job with this key.
+    /// The producers that are looking up this deduplication key.
     KeyLookup(KeyMark),
-    /// The jobs that were added together with it, in the batch with this number.
+    /// The batch with this number, to which the job belongs.
     Batch(u64),
 }

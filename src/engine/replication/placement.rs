@@ -1,4 +1,4 @@
-//! Choosing the nodes that hold the replicas of a job.
+//! Chooses the nodes that store the replicas of a job.
 
 use rand::Rng as _;
 
@@ -11,7 +11,8 @@ use crate::engine::store::Store;
 use crate::types::NodeSet;
 use crate::types::extras::{KEY, KEY_MARK_LEN};
 
-/// So many of the nodes for copies of a job that needs able ones. Of a job with a key those that are nearest to it.
+/// Chooses `wanted` of `nodes` for a job that [`needs_capable_holders`]. A job with a deduplication key goes to the
+/// nodes that rank highest for the key, which a lookup asks first.
 pub(super) fn choose_holders(local: &mut Local, index: JobIndex, nodes: NodeSet, wanted: u32) -> NodeSet {
     debug_assert!(needs_capable_holders(&local.store, index));
     let job = &local.store.jobs[index];
@@ -22,7 +23,8 @@ pub(super) fn choose_holders(local: &mut Local, index: JobIndex, nodes: NodeSet,
     local.nodes.top_ranked(rendezvous_key, capable, wanted as usize)
 }
 
-/// Whether only nodes can hold the job that know what its key is for, or what else it has.
+/// Whether a job needs holders that support deduplication keys. Jobs with a key do, and so do members of ordered
+/// groups, prepared jobs and topic jobs.
 pub(super) fn needs_capable_holders(store: &Store, index: JobIndex) -> bool {
     let job = &store.jobs[index];
     job.has_extras()
@@ -31,12 +33,13 @@ pub(super) fn needs_capable_holders(store: &Store, index: JobIndex) -> bool {
             || store.jobs.is_prepared_or_topic_job(index))
 }
 
-/// The other nodes that can be asked for a copy now.
+/// Returns the other nodes that can be asked for a replica now.
 pub(crate) fn candidates(local: &Local, replication: Replication) -> NodeSet {
     let mut reachable = local.nodes.reachable().intersection(local.nodes.mutual_members());
     let extended = local.nodes.extended();
     if !extended.contains_all(reachable) {
-        // One that is just back has not said yet what it understands: the attributes of a job would not get there.
+        // Exclude a node that has just returned and has not announced its features, since it would not get the job's
+        // attributes.
         let old = local.nodes.members_known_without(Features::BATCH);
         reachable = reachable.intersection(extended.union(old));
     }
@@ -46,8 +49,8 @@ pub(crate) fn candidates(local: &Local, replication: Replication) -> NodeSet {
     }
 }
 
-/// Those of these nodes from which `wanted` new holders are chosen. Nodes that are full make up for a lack of healthy ones, since
-/// they refuse at once. Nodes that are slow do so only for the `needed` replicas that the job cannot do without.
+/// Narrows `nodes` to those from which `wanted` new holders are chosen. If too few are healthy, full nodes fill the
+/// gap, since they refuse at once. Slow nodes are used only for the `needed` replicas that the job cannot do without.
 #[inline]
 pub(super) fn prefer_healthy(local: &mut Local, nodes: NodeSet, wanted: u32, needed: u32) -> NodeSet {
     let slow = nodes.intersection(local.nodes.avoided());
@@ -60,7 +63,7 @@ pub(super) fn prefer_healthy(local: &mut Local, nodes: NodeSet, wanted: u32, nee
     healthy.union(slow).union(choose(local, full, wanted.saturating_sub(healthy.len() + slow.len())))
 }
 
-/// So many of the nodes, by chance.
+/// Chooses `wanted` of `nodes` at random, or all of them if there are no more.
 pub(crate) fn choose(local: &mut Local, mut nodes: NodeSet, wanted: u32) -> NodeSet {
     while nodes.len() > wanted {
         let nth = local.rt.rng.next_u64() % u64::from(nodes.len());
@@ -70,7 +73,7 @@ pub(crate) fn choose(local: &mut Local, mut nodes: NodeSet, wanted: u32) -> Node
     nodes
 }
 
-/// So many of the nodes, for copies of a job that this node has. If it has them on its disk, nodes with a disk come first.
+/// Like [`choose`], but prefers nodes with an AOF if this node has one, so that new replicas are as durable as its own.
 pub(super) fn choose_preferring_disks(local: &mut Local, nodes: NodeSet, wanted: u32) -> NodeSet {
     if !local.store.journal.has_file() || nodes.len() <= wanted {
         return choose(local, nodes, wanted);
@@ -80,5 +83,5 @@ pub(super) fn choose_preferring_disks(local: &mut Local, nodes: NodeSet, wanted:
     with_disks.union(others)
 }
 
-/// What a node must be able to do to be asked for a copy on its disk.
+/// The features that a node needs in order to be asked for a replica on disk.
 pub(crate) const DISK_FEATURES: Features = Features::BATCH.and(Features::DISK);

@@ -1,4 +1,6 @@
-//! When enough nodes have answered a request about a group.
+//! Decides when enough nodes have answered a request about an ordered group.
+//!
+//! Both the request for a sequence number (`sequence.rs`) and the vote on a delivery (`delivery/groups`) use this rule.
 
 use crate::bus::internal::Message;
 use crate::bus::{Features, GroupWord};
@@ -7,15 +9,18 @@ use crate::engine::api::{Effects, Outgoing};
 use crate::engine::local::Local;
 use crate::types::{Millis, NodeSet, UnixMillis};
 
-/// How long a node waits for a silent node before the answers of the others are enough.
+/// How long a request waits for a silent node before the answers of the others suffice.
 pub(crate) const QUORUM_TIMEOUT: Millis = Millis(500);
 
-/// The other nodes that this node asks now. Every version that knows keys knows groups.
+/// Returns the other nodes to which requests are sent. Every version that supports keys also supports groups.
 pub(crate) fn voters(local: &Local) -> NodeSet {
     local.nodes.mutual_members().intersection(local.nodes.members_with(Features::KEYS))
 }
 
-/// Whether enough other nodes have answered a question that was first asked at `since`.
+/// Whether the nodes in `answered` suffice for a request that was first sent at `since`.
+///
+/// The request waits up to [`QUORUM_TIMEOUT`] for all connected nodes, and then needs a majority. A soft group does
+/// without the majority if none of the silent members can be expected to answer.
 pub(crate) fn is_quorum(local: &Local, answered: NodeSet, since: UnixMillis, order: GroupOrder) -> bool {
     let members = local.nodes.members();
     let silent = members.without(answered).without(local.nodes.members_known_without(Features::KEYS));
@@ -27,13 +32,13 @@ pub(crate) fn is_quorum(local: &Local, answered: NodeSet, since: UnixMillis, ord
         return false;
     }
     let is_majority = answered.intersection(members).len() + 1 >= u32::from(local.nodes.majority());
-    // A node that has just started has no links yet, and must not take that for a cut.
+    // A node that has just started has no links yet, and must not mistake that for a network partition.
     let is_cut_off =
         silent.intersection(local.nodes.reachable()).without(local.nodes.exited(local.store.now)).is_empty();
     is_majority || (order == GroupOrder::Soft && is_cut_off)
 }
 
-/// Marks the nodes as lagging that have not answered a question from `asked_at` in time.
+/// Marks the nodes as lagging that have not answered a request from `asked_at` in time.
 pub(crate) fn note_timeouts(local: &mut Local, answered: NodeSet, asked_at: UnixMillis) {
     if asked_at + QUORUM_TIMEOUT <= local.store.now {
         local.nodes.note_timeout(voters(local).without(answered), asked_at, local.store.now);

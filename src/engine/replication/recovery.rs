@@ -1,12 +1,13 @@
-//! After a start on a damaged file, a node asks the others which jobs it should hold.
+//! Asks the other nodes which jobs this node should hold, after it has started from a damaged AOF.
 //!
-//! A record that cannot be read may have been a job, or the end of one. The other nodes do not notice the loss, since this node
-//! answers again. So it sends LOSTJOBS on every link that comes up for a while. A node that is asked goes through its jobs
-//! (`resync.rs`). For each job that it believes to be held by this node it sends STATE, or END if the job is over. If this node
-//! lacks the job, it says so, and the owner makes a new copy, here or elsewhere. A job that this node still has costs one
-//! message that was not needed.
+//! An unreadable record may have been a job, or the end of one. The other nodes do not notice the loss, since this node
+//! answers again. So for a while it sends LOSTJOBS on every link that comes up. The receiver scans its jobs
+//! (`resync.rs`), and for each that this node should hold it sends STATE, or END if the job has ended. If this node
+//! lacks the job, it says so, and the owner creates a new replica, here or elsewhere. A job that was not lost costs one
+//! needless message.
 //!
-//! A node asks in the same way on a new link if an unconfirmed DELJOB, or its answer about a job that it lacks, may have been lost.
+//! A node also sends LOSTJOBS on a new link if the previous link may have lost a message that nobody confirms: DELJOB,
+//! or the answer that it lacks a job.
 
 use super::Replicator;
 use crate::bus::Features;
@@ -15,15 +16,16 @@ use crate::engine::api::{Effects, Outgoing};
 use crate::engine::local::Local;
 use crate::types::{Millis, NodeIndex, NodeSet, UnixMillis};
 
-/// How long after a start a node asks the others. By then each of them has most likely had a link to it.
+/// For how long after a start LOSTJOBS is sent. By then every other node has most likely had a link to this one.
 const LOSS_REPORT_PERIOD: Millis = Millis(10 * 60 * 1000);
 
-/// Losses of this node, and of others that have asked.
+/// The state of the LOSTJOBS requests, sent and received.
 #[derive(Debug, Default)]
 pub(crate) struct Recovery {
+    /// Until when this node sends LOSTJOBS on new links.
     ask_until: Option<UnixMillis>,
-    /// Nodes that have asked. When the next link to one of them comes up it is told once more: what was said on the one before
-    /// may not have reached it, which was just started.
+    /// The nodes that have sent LOSTJOBS. Each is answered once more when the next link to it comes up, because it has
+    /// just started and may have missed the answers on the previous link.
     requesters: NodeSet,
 }
 
@@ -34,7 +36,7 @@ impl Recovery {
 }
 
 impl Replicator {
-    /// The file lacked records.
+    /// Starts sending LOSTJOBS, because the AOF lacked records.
     pub(crate) fn records_were_lost(&mut self, local: &mut Local, out: &mut Effects) {
         self.recovery.ask_until = Some(local.store.now + LOSS_REPORT_PERIOD);
         for node in local.nodes.linked().iter() {
@@ -42,7 +44,7 @@ impl Replicator {
         }
     }
 
-    /// A link to a node has been answered for the first time: asks it, and tells it what it has asked.
+    /// Handles the first answer on a new link: repeats the answers to the node's LOSTJOBS, and sends this node's own.
     pub(super) fn on_link_answered(&mut self, local: &mut Local, node: NodeIndex, out: &mut Effects) {
         if self.recovery.requesters.contains(node) {
             self.recovery.requesters.remove(node);
@@ -51,7 +53,7 @@ impl Replicator {
         self.ask_about_losses(local, node, out);
     }
 
-    /// Asks one node, if there is something to ask and the node knows the question.
+    /// Sends a node LOSTJOBS, if something may have been lost and the node supports the message.
     fn ask_about_losses(&mut self, local: &mut Local, node: NodeIndex, out: &mut Effects) {
         let asks = local.nodes.references.take_unanswered(node)
             || self.recovery.ask_until.is_some_and(|until| local.store.now < until);
@@ -60,7 +62,7 @@ impl Replicator {
         }
     }
 
-    /// LOSTJOBS: a node has lost records, or what it has said about some.
+    /// Handles LOSTJOBS: the sender has lost records, or its messages about some.
     pub(crate) fn lost_jobs(&mut self, local: &mut Local, sender: NodeIndex) {
         tracing::info!(node = %local.nodes.id(sender), "a node has lost records or messages, and is told of its jobs");
         self.recovery.requesters.insert(sender);

@@ -1,6 +1,8 @@
-//! The owner of a job sees to its replicas: it lists each job that has too few confirmations, and asks until it has enough.
+//! Replaces missing replicas. The owner schedules each job that has too few confirmed replicas, and sends it to other
+//! nodes until it has enough.
 //!
-//! A job is listed only while some node could take a replica. When a node comes or fails, `resync.rs` looks at all jobs again.
+//! A job stays scheduled only while some node could take a replica. When a node returns or fails, `resync.rs` checks
+//! all jobs again.
 
 use std::cmp::Reverse;
 use std::collections::BinaryHeap;
@@ -13,31 +15,33 @@ use crate::engine::runtime::{Event, JobIndex};
 use crate::engine::store::{Job, Phase, Store, Todo};
 use crate::types::{ExpBackoff, JobId, Millis, UnixMillis};
 
-/// How long a job waits for its first attempt. A confirmation may be on its way.
+/// The delay before the first attempt, since a confirmation may be on its way.
 const FIRST_ATTEMPT_DELAY: Millis = Millis(100);
-/// The same for a new job whose producer has not waited for its replicas.
+/// The delay before the first attempt for a new job whose producer has not waited for all replicas.
 const VERIFY_AFTER: Millis = Millis(3000);
-/// The delay before replicas are asked for again.
+/// The delay between attempts.
 const RETRY_BACKOFF: ExpBackoff = ExpBackoff::new(Millis(2000), Millis(30_000));
-/// A job that lives no longer than this is not copied again.
+/// A job that expires within this time is not repaired.
 const MIN_REMAINING_TTL: Millis = Millis(1000);
 
-/// The list rests after so many jobs were copied, and for this long: 20,000 jobs per second.
+/// After sending this many jobs, repair pauses for [`BATCH_INTERVAL`]. That limits it to 20,000 jobs per second.
 const JOBS_PER_BATCH: usize = 200;
 const BATCH_INTERVAL: Millis = Millis(10);
+/// The most scheduled jobs that one step checks.
 const CHECKS_PER_STEP: usize = 2000;
-/// From this size on a job counts against the transfer window. A burst of smaller ones is below a megabyte.
+/// From this size on, a job counts against the transfer window. A batch of smaller jobs is below a megabyte.
 const LARGE_BODY: usize = 4096;
-/// Replicas that are not confirmed in this time were refused or lost, and count no more.
+/// Replicas that are not confirmed in this time were refused or lost, and leave the transfer window.
 const CONFIRMATION_TIMEOUT: Millis = Millis(2000);
 
-/// The jobs that may lack replicas, by the time of their next attempt.
+/// The jobs that may lack replicas, ordered by the time of their next attempt.
 #[derive(Debug, Default)]
 pub(crate) struct Repairs {
     due: BinaryHeap<Reverse<Attempt>>,
     paused_until: UnixMillis,
-    /// The large jobs whose replicas are on their way, and the sum of their bytes.
+    /// The large jobs whose replicas are in transit.
     unconfirmed: Vec<UnconfirmedJob>,
+    /// The total size of those replicas.
     unconfirmed_bytes: u64,
 }
 
@@ -48,6 +52,7 @@ struct Attempt {
     index: JobIndex,
 }
 
+/// A large job whose replicas were sent at `at`.
 #[derive(Debug)]
 struct UnconfirmedJob {
     id: JobId,
@@ -60,7 +65,7 @@ impl Repairs {
         self.due.peek().map(|Reverse(attempt)| self.paused_until.max(attempt.at))
     }
 
-    /// Whether the replicas on their way fill the transfer window. They are in memory until a link has sent them.
+    /// Whether the replicas in transit fill the transfer window. They take memory until a link has sent them.
     fn is_window_full(&mut self, local: &Local) -> bool {
         if self.unconfirmed_bytes <= local.store.memory.transfer_window() {
             return false;
@@ -74,7 +79,7 @@ impl Repairs {
                     .is_some_and(|index| needs_repair(local, &local.store.jobs[index]))
         });
         self.unconfirmed_bytes = self.unconfirmed.iter().map(|sent| sent.bytes).sum();
-        // With half of the window free, the list is not searched again for each job.
+        // Resume only when half of the window is free, so that the list is not searched again for each job.
         self.unconfirmed_bytes > local.store.memory.transfer_window() / 2
     }
 
@@ -96,21 +101,22 @@ impl Repairs {
     }
 }
 
-/// How many live replicas a job lacks, if this node has to make them and some node could take one.
+/// Returns how many replicas a job lacks on trusted nodes, if this node is responsible for them and some node could
+/// take one.
 fn missing_replicas(local: &Local, job: &Job) -> Option<u32> {
     if matches!(job.phase, Phase::Ended | Phase::Replicating) || job.is_at_most_once() {
         return None;
     }
     let live = job.replicas().confirmed().intersection(local.nodes.trusted());
     let missing = u32::from(job.replicate()).checked_sub(live.len()).filter(|missing| *missing > 0)?;
-    // Legacy nodes leave it to the holder that wins the comparison.
+    // Legacy nodes know no owners, and leave repair to the holder of the highest rank.
     let is_responsible = job.is_owned() || !job.has_announcing_owner() && is_first_of(local, live, job.id);
     let is_possible = !live.contains_all(local.nodes.reachable())
         && job.expires_at().since(local.store.now) > MIN_REMAINING_TTL;
     (is_responsible && is_possible).then_some(missing)
 }
 
-/// The holders or the owner of a job have changed: lists it if need be.
+/// Requests the repair of a job if it needs one. Call this after its holders or its owner have changed.
 #[inline]
 pub(crate) fn check_replicas(local: &mut Local, index: JobIndex) {
     if missing_replicas(local, &local.store.jobs[index]).is_some() {
@@ -123,7 +129,8 @@ pub(super) fn needs_repair(local: &Local, job: &Job) -> bool {
 }
 
 impl Replicator {
-    /// Something has changed, so a job that is listed already need not wait out its backoff.
+    /// Schedules a job that needs repair. One that is already scheduled skips its backoff, because something has
+    /// changed.
     pub(crate) fn repair_soon(&mut self, local: &mut Local, id: &JobId) {
         let Some(index) =
             local.store.jobs.find(id).filter(|index| needs_repair(local, &local.store.jobs[*index]))
@@ -137,13 +144,15 @@ impl Replicator {
         }
     }
 
-    /// Looks later whether the copies of a new job exist, for which its producer did not wait.
+    /// Schedules a check of a new job whose producer has not waited for all replicas.
     pub(crate) fn verify_replicas_later(&mut self, local: &mut Local, index: JobIndex) {
-        // Those that were asked have had their chance by then.
+        // The first replicas count as an attempt, so the check adds new holders instead of asking only the same ones
+        // again.
         local.store.jobs.marks(index).set_repair_attempts(1);
         self.repairs.schedule(local, index, VERIFY_AFTER);
     }
 
+    /// Repairs the jobs that are due, within the limits on rate and memory.
     pub(super) fn continue_repairs(&mut self, local: &mut Local, out: &mut Effects) {
         let (now, mut sent) = (local.store.now, 0);
         for _ in 0..CHECKS_PER_STEP {
@@ -156,7 +165,7 @@ impl Replicator {
                 break;
             }
             let Reverse(Attempt { index, .. }) = self.repairs.due.pop().expect("it is due");
-            // Another job may have the slot by now.
+            // Another job may have the slot by now. The flag shows whether the job in it is scheduled.
             if local.store.jobs.get(index).is_some()
                 && local.store.jobs.marks(index).set_todo(Todo::Repair, false)
             {
@@ -169,22 +178,22 @@ impl Replicator {
         }
     }
 
-    /// True if replicas were sent.
+    /// Makes one attempt to repair a job, and schedules the next. Returns whether it sent replicas.
     fn repair(&mut self, local: &mut Local, index: JobIndex, out: &mut Effects) -> bool {
         let (job, now) = (&local.store.jobs[index], local.store.now);
         let Some(missing) = missing_replicas(local, job) else { return false };
         let attempts = job.repair_attempts();
         if attempts == 1 && job.is_leased(now) && now.since(job.ctime.millis()).0 < 2 * VERIFY_AFTER.0 {
-            // It will probably be acknowledged before copies are worth their bytes.
+            // A worker has this new job, and will probably acknowledge it soon.
             self.repairs.schedule(local, index, VERIFY_AFTER);
             return false;
         }
         if local.nodes.lagging().contains_all(local.nodes.reachable().without(job.replicas().confirmed())) {
-            // The replicas would only pile up in the buffer of a link.
+            // All possible receivers are lagging, so the replicas would only pile up in the links' buffers.
             self.repairs.schedule(local, index, RETRY_BACKOFF.delay(0u8));
             return false;
         }
-        // The holders without a replica are asked first, so that a job gains no more holders than it needs.
+        // The first attempt relies on the unconfirmed holders, so that the job gains no more holders than it needs.
         let lacking = job.holders().without(job.replicas().confirmed()).intersection(local.nodes.reachable());
         let others = if attempts == 0 { missing.saturating_sub(lacking.len()) } else { missing };
         local.store.jobs.marks(index).set_repair_attempts(attempts + 1);

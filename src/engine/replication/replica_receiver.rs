@@ -1,4 +1,7 @@
-//! The receiving side of replication: whether this node keeps a copy that another one sends, and its confirmation.
+//! Receives replicas: decides whether this node stores one, stores it, and confirms it.
+//!
+//! A replica arrives as an *image* of the job. The image may carry a *report* with the job's ownership record
+//! (`images.rs`). Without one, the job is new and its sender owns it.
 
 use super::ends::collect;
 use super::images::report_of;
@@ -15,19 +18,20 @@ use crate::types::extras::{DEAD_LETTER, OWNERSHIP, REPEATABLE};
 use crate::types::ownership::{Stage, Version};
 use crate::types::{JobImage, NodeIndex, NodeSet};
 
-/// What a node that is asked to keep a copy is to tell.
+/// The confirmation that the sender of a replica expects.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Confirm {
-    /// Nothing.
+    /// None.
     No,
-    /// That it keeps it.
+    /// GOTJOB, once the replica is as durable as this node's AOF policy requires.
     Stored,
-    /// That it has it on its disk.
+    /// GOTJOB, once the replica is on disk.
     OnDisk,
 }
 
 impl Replicator {
-    /// REPLJOB and SYNCJOB: another node wants a copy to be kept here.
+    /// Handles REPLJOB and SYNCJOB: stores the replica, or refuses it. Without a confirmation, the sender asks another
+    /// node.
     pub(crate) fn repl_job(
         &mut self,
         local: &mut Local,
@@ -38,7 +42,6 @@ impl Replicator {
     ) {
         self.take_requested_body(&mut local.store, &image);
         local.store.reclaim_memory(0);
-        // Without a confirmation, the other node asks somebody else.
         let name = local.store.queues.find(&image.queue);
         let is_taken = accepts_replicas(local, &image, name)
             || takes_successor(local, &image, name)
@@ -54,7 +57,8 @@ impl Replicator {
         }
     }
 
-    /// Keeps a replica for which there is room. `name` is its queue, if this node knows that.
+    /// Stores and confirms an accepted replica, unless its job has ended. `name` is its queue, if this node knows the
+    /// queue.
     #[inline]
     pub(super) fn take_replica(
         &mut self,
@@ -87,12 +91,13 @@ impl Replicator {
                 }
             }
         }
-        // A copy that was here before may not be safe yet.
+        // Wait for the AOF even if the replica was here before, since it may not be durable yet.
         local.store.journal.hold_replies(if confirm == Confirm::OnDisk { Hold::Disk } else { Hold::Policy });
         let ended = known
             .and_then(|_| local.store.jobs.find(&id))
             .filter(|index| local.store.jobs[*index].phase == Phase::Ended);
-        // The sender would deliver the job between its last confirmation and the end. A legacy one expects that order.
+        // If the job has ended here, END precedes GOTJOB, or the sender could deliver the job between the two. A legacy
+        // node expects the opposite order.
         let is_end_first = ended.is_some() && local.nodes.current().contains(sender);
         if let Some(index) = ended.filter(|_| is_end_first) {
             collect::send_end_to(local, sender, index, out);
@@ -105,7 +110,8 @@ impl Replicator {
         }
     }
 
-    /// Keeps a replica of a job that is new here, and that these other nodes hold. Without a report, its sender is its first owner.
+    /// Inserts the replica of a job that is new here, and that `others` hold too. Without a report, the sender is its
+    /// first owner.
     #[inline]
     pub(super) fn keep_replica(
         &mut self,
@@ -127,6 +133,7 @@ impl Replicator {
         index
     }
 
+    /// Applies the report that came with a new replica.
     #[inline(never)]
     fn begin_with_report(
         &mut self,
@@ -136,6 +143,8 @@ impl Replicator {
         report: &JobReport,
     ) {
         let record = &report.record;
+        // This node has recently answered that it lacks the job, which counts as consent to a bid. So a transfer to it
+        // may have been outbid.
         if local.store.tombstones.disowned.contains(&report.job, local.store.now) {
             local.store.jobs.contest(index);
         }
@@ -151,7 +160,7 @@ impl Replicator {
         self.watch(local, index);
     }
 
-    /// Another replica has come of a job that is here.
+    /// Merges the holders, failures and ownership record of a replica into the job that this node already has.
     #[inline(never)]
     fn merge_image(
         &mut self,
@@ -177,7 +186,8 @@ impl Replicator {
         self.merge_report(local, sender, index, &report);
     }
 
-    /// YOURJOBS: a job comes from the queue of another node, with the term that its sender has issued unless that is a legacy node.
+    /// Handles a job of YOURJOBS, which moves from another node's queue to this node's. Its report has the term that
+    /// makes this node the owner, unless the sender is a legacy node.
     pub(crate) fn import(
         &mut self,
         local: &mut Local,
@@ -210,7 +220,7 @@ impl Replicator {
                     return collect::send_end_to(local, sender, index, out);
                 }
                 if image.nacks < job.nacks() && job.is_held() {
-                    // A late NACK has asked for a pause while this message waited for the sender's disk.
+                    // A late NACK has started a backoff while this message waited for the sender's disk.
                     return;
                 }
                 index
@@ -219,7 +229,8 @@ impl Replicator {
         if (!is_legacy || self.import_from_legacy(local, sender, index, out))
             && !local.store.jobs[index].is_at_most_once()
         {
-            // Only RC1 has not noted this holder when it sent the job.
+            // Make this node known to the other holders. The sender has listed it already, unless it runs Disque
+            // 1.0-rc1.
             legacy::announce_as_holder(local, index, local.store.jobs[index].holders(), out);
             let others = local.store.jobs[index].holders().without(NodeSet::only(sender));
             local.nodes.send_if_supported(
@@ -231,12 +242,14 @@ impl Replicator {
     }
 }
 
+/// Returns the report that an image carries, if it is valid.
 #[inline]
 fn report_in(store: &Store, image: &JobImage<'_>) -> Option<JobReport> {
     JobReport::from_bytes(image.extras.get(OWNERSHIP)?, store.now).filter(|report| report.job == image.id)
 }
 
-/// The creator of a job tells all holders whom it chose. A node that makes copies later may not reach all, or be no owner.
+/// Makes this node known as a holder to the owner and to Disque 1.0-rc1 holders. A job's creator sends all holders the
+/// full list, but a node that adds replicas later may not reach all of them, and may not be the owner.
 fn announce_new_replica(local: &mut Local, sender: NodeIndex, index: JobIndex, out: &mut Effects) {
     let job = &local.store.jobs[index];
     let (id, others) = (job.id, job.holders().without(NodeSet::only(sender)));
@@ -247,7 +260,8 @@ fn announce_new_replica(local: &mut Local, sender: NodeIndex, index: JobIndex, o
     }
 }
 
-/// Whether this is the replica of an at-most-once job that comes for the workers here. It is taken even if memory is short.
+/// Whether this is the replica of an at-most-once job that is being transferred for this node's workers. It is accepted
+/// even if memory is short.
 fn is_requested(local: &Local, sender: NodeIndex, image: &JobImage<'_>) -> bool {
     image.retry.is_zero()
         && image.state == JobState::Active as u8
@@ -257,7 +271,7 @@ fn is_requested(local: &Local, sender: NodeIndex, image: &JobImage<'_>) -> bool 
         && image.expires_at > local.store.now
 }
 
-/// Whether the replica is here already, and stays.
+/// Whether this node already has the replica and will keep it, so that confirming it takes no memory.
 #[cold]
 fn needs_no_capacity(local: &Local, image: &JobImage<'_>) -> bool {
     !local.store.disk.fails
@@ -271,7 +285,8 @@ fn needs_no_capacity(local: &Local, image: &JobImage<'_>) -> bool {
             .is_some_and(|index| matches!(local.store.jobs[index].phase, Phase::Standby | Phase::Queued))
 }
 
-/// A node that refuses a new job says that it lacks it. The producer would otherwise wait, and its node take this one for slow.
+/// Answers a refused new job with LACKJOBS. Otherwise the producer would wait, and its node would take this one for
+/// slow.
 #[cold]
 pub(super) fn report_refusal(local: &mut Local, sender: NodeIndex, image: &JobImage<'_>) {
     if image.state == JobState::WaitReplication as u8
@@ -282,17 +297,17 @@ pub(super) fn report_refusal(local: &mut Local, sender: NodeIndex, image: &JobIm
     }
 }
 
-/// Whether copies of such jobs are kept here.
+/// Whether this node accepts the replica under the ordinary rules.
 #[inline]
 pub(super) fn accepts_replicas(local: &Local, image: &JobImage<'_>, name: Option<QueueId>) -> bool {
-    // A dead letter takes the place of its job, and so needs no more memory.
+    // A dead letter replaces its source job, so it needs no additional memory.
     let takes_dead_letter = || {
         image.extras.get(DEAD_LETTER).is_some()
             && local.store.memory_level() <= MemoryLevel::High
             && !local.store.disk.fails
             && local.store.disk.allows_successor(2 * (image.body.bytes().len() + image.extras.bytes().len()))
     };
-    // A pause keeps new jobs out. It must not hold up repair, a drain, a hand-off or a status check.
+    // A pause keeps only new jobs out. It must not block repair, a drain, a hand-off or a transaction status check.
     let is_new = || image.state == JobState::WaitReplication as u8 && !is_derived(&image.extras);
     (has_capacity_for_replicas(&local.store) || takes_dead_letter())
         && !local.nodes.is_leaving()
@@ -300,9 +315,10 @@ pub(super) fn accepts_replicas(local: &Local, image: &JobImage<'_>, name: Option
         && !(local.store.queues.policy_by_name(name, &image.queue).pause.input && is_new())
 }
 
-/// Whether the replica is of a new successor of THEN, for which the headroom of a full node suffices.
+/// Accepts the replica of a new job of `ACKJOB … THEN`, for which a full node may use its headroom. Returns whether
+/// there is capacity for it.
 ///
-/// Its predecessor ends as soon as it has its replicas. Without them, workers could not empty a full cluster.
+/// The preceding job ends as soon as this one has its replicas. Without them, workers could not empty a full cluster.
 #[cold]
 fn takes_successor(local: &mut Local, image: &JobImage<'_>, name: Option<QueueId>) -> bool {
     let (store, bytes) = (&mut local.store, image.body.len() + image.extras.bytes().len());
@@ -316,7 +332,7 @@ fn takes_successor(local: &mut Local, image: &JobImage<'_>, name: Option<QueueId
         && store.disk.take_for_successor(2 * bytes)
 }
 
-/// Whether memory and disk allow for the replicas of new jobs.
+/// Whether memory and disk have capacity for the replicas of new jobs.
 #[inline]
 pub(crate) fn has_capacity_for_replicas(store: &Store) -> bool {
     store.memory_level() < MemoryLevel::High && !store.disk.fails && !store.disk.budget.is_low

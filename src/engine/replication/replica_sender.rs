@@ -1,4 +1,7 @@
-//! Sends the replicas of a job: REPLJOB and SYNCJOB, to its new holders and to those that have not confirmed.
+//! Sends the replicas of a job, as REPLJOB or SYNCJOB, to new holders and to those that have not confirmed.
+//!
+//! A holder is a node that may have a replica. Every replica lists all holders, so when one is added, the others are
+//! sent the job again. `placement.rs` chooses the new holders, and `replica_receiver.rs` is the other side.
 
 use super::images::{Report, image_of, image_with_reference, needs_report, possible_receivers};
 use super::placement::{self, DISK_FEATURES};
@@ -10,21 +13,18 @@ use crate::engine::store::{Phase, Store};
 use crate::types::ownership::Stage;
 use crate::types::{Millis, NodeIndex, NodeSet, Span32};
 
-/// Who gets a copy when not everybody confirms.
+/// Whether replicas are sent again to holders that have not confirmed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Resend {
-    /// Only those who are new, and, when somebody is new, all who should know it.
+    /// No: these are the job's first replicas. They are sent only if a holder is added.
     No,
-    /// Also those who have not confirmed.
+    /// Yes.
     Unconfirmed,
-    /// As before, but nobody is new who speaks only RC1's dialect.
+    /// Yes, and no node that speaks only the protocol of Disque 1.0-rc1 (RC1) becomes a new holder.
     UnconfirmedAddingNoRc1,
 }
 
-/// Copies that are missing, of a job that exists.
-///
-/// Acknowledgements of RC1 compare how many holders there are and not who they are. New holders must therefore make
-/// themselves known to those that speak only its dialect, which one that speaks only that itself does not do.
+/// Adds up to `missing` holders to an active job, and resends it to those that have not confirmed.
 pub(super) fn add_replicas(local: &mut Local, index: JobIndex, missing: u32, out: &mut Effects) {
     send_replicas(
         local,
@@ -36,7 +36,7 @@ pub(super) fn add_replicas(local: &mut Local, index: JobIndex, missing: u32, out
     );
 }
 
-/// The same, and all other holders must confirm their copies again.
+/// Like [`add_replicas`], but all other holders must also confirm their replicas again.
 pub(super) fn verify_and_add_replicas(local: &mut Local, index: JobIndex, missing: u32, out: &mut Effects) {
     let confirmed_before = local.store.jobs.reset_confirmations(index);
     send_replicas(
@@ -49,6 +49,10 @@ pub(super) fn verify_and_add_replicas(local: &mut Local, index: JobIndex, missin
     );
 }
 
+/// Keeps a job that an RC1 node holds from gaining another RC1 holder.
+///
+/// RC1 compares only the number of holders when it collects acknowledgements, and not their IDs. A new holder must
+/// therefore make itself known to the RC1 holders, which an RC1 node does not do.
 fn resend_of_existing(local: &Local, index: JobIndex) -> Resend {
     if legacy::rc1_holders(local, index).is_empty() {
         Resend::Unconfirmed
@@ -57,26 +61,28 @@ fn resend_of_existing(local: &Local, index: JobIndex) -> Resend {
     }
 }
 
-/// Sends a job that exists to the holders that have not confirmed it.
+/// Sends an active job to the holders that have not confirmed it.
 pub(crate) fn send_to_unconfirmed(local: &mut Local, index: JobIndex, out: &mut Effects) {
     add_replicas(local, index, 0, out);
 }
 
-/// A holder could not use its copy.
+/// Sends a job again to one holder, which could not use its replica.
 pub(super) fn resend_replica(local: &mut Local, index: JobIndex, node: NodeIndex, out: &mut Effects) {
     let round = Round { is_first: false, has_late_holder: false, confirmed_before: NodeSet::EMPTY };
     send_to(local, index, NodeSet::only(node), round, out);
 }
 
-/// How many more holders a job should get, and how many of them it cannot do without.
+/// How many holders to add to a job.
 #[derive(Clone, Copy)]
 pub(super) struct Demand {
+    /// How many it should get.
     pub(super) wanted: u32,
+    /// How many of those it cannot do without. Slow nodes are chosen only to reach this number.
     pub(super) needed: u32,
 }
 
-/// Asks so many more nodes to keep a copy, as far as there are any, and tells all holders about them. `doubted` are as in
-/// [`Round`].
+/// Adds holders to a job, as far as nodes are available, and sends the replicas. `confirmed_before` are the holders
+/// whose confirmations the caller has just discarded.
 pub(super) fn send_replicas(
     local: &mut Local,
     index: JobIndex,
@@ -95,6 +101,7 @@ pub(super) fn send_replicas(
     let eligible = placement::prefer_healthy(local, unasked, wanted, needed);
     let offered_to = offers::notified_by_replica(local, index).intersection(eligible);
     let chosen = match offered_to.is_empty() || wanted == 0 {
+        // All jobs of a batch have the same holders.
         _ if let Some(holders) = batch_parts::holders_of_first(&local.store, index) => {
             holders.intersection(unasked)
         }
@@ -103,6 +110,7 @@ pub(super) fn send_replicas(
         }
         true if resend != Resend::No => placement::choose_preferring_disks(local, eligible, wanted),
         true => placement::choose(local, eligible, wanted),
+        // The queue's coordinator must get one of the replicas (`offers.rs`).
         false => offered_to.union(placement::choose(local, eligible.without(offered_to), wanted - 1)),
     };
     local.store.add_holders(index, chosen);
@@ -114,7 +122,7 @@ pub(super) fn send_replicas(
         (true, Resend::No) => return,
     };
     let is_first = resend == Resend::No;
-    // A job that waits for its first copies has nothing to lose yet.
+    // A job that still waits for its first replicas is not in the AOF yet, so a restart cannot lose a holder of it.
     let has_late_holder = !chosen.is_empty() && !is_first && job.phase != Phase::Replicating;
     if has_late_holder {
         local.store.journal.hold_replies(Hold::Policy);
@@ -122,17 +130,18 @@ pub(super) fn send_replicas(
     send_to(local, index, receivers, Round { is_first, has_late_holder, confirmed_before }, out);
 }
 
-/// One sending of a job's copies.
+/// The properties of one round of sending a job's replicas.
 #[derive(Clone, Copy)]
 struct Round {
-    /// No other node has got the job yet.
+    /// Whether no other node has been sent the job before.
     is_first: bool,
-    /// The copies name a new holder, which this node must have logged before they leave.
+    /// Whether the replicas name a new holder of an active job. This node must log that holder before they leave.
     has_late_holder: bool,
-    /// The holders that had confirmed their copies before this round.
+    /// The holders that had confirmed their replicas before this round, and so probably have the body.
     confirmed_before: NodeSet,
 }
 
+/// Sends each of `receivers` the job's image. The receivers that need the same image share one encoding of it.
 #[inline(always)]
 fn send_to(local: &mut Local, index: JobIndex, receivers: NodeSet, round: Round, out: &mut Effects) {
     let (replication, late_holder) = (replication_of(&local.store, index), round.has_late_holder);
@@ -156,9 +165,9 @@ fn send_to(local: &mut Local, index: JobIndex, receivers: NodeSet, round: Round,
             let is_for_disk = match replication {
                 _ if no_reply => false,
                 Replication::OnDisk if placement::candidates(local, replication).contains(node) => true,
-                // It has turned its file off meanwhile: its confirmation would prove nothing.
+                // The node has turned its AOF off meanwhile, so its confirmation would prove nothing.
                 Replication::OnDisk => continue,
-                // The copy on the disk of this node goes, and its producer may have been promised one on a disk.
+                // A leaving node takes its AOF along, and the producer may have been promised a replica on disk.
                 _ => disks.contains(node),
             };
             let has_replica = no_reply || round.confirmed_before.contains(node);
@@ -177,19 +186,20 @@ fn send_to(local: &mut Local, index: JobIndex, receivers: NodeSet, round: Round,
     }
 }
 
-/// How the copies of a job are to be made. Whether its producer waits for them is another question.
+/// Returns whether a job's replicas must be on disk. The result does not say whether the producer waits for them.
 pub(super) fn replication_of(store: &Store, index: JobIndex) -> Replication {
     if store.jobs[index].waits_for_disks() { Replication::OnDisk } else { Replication::Sync }
 }
 
-/// What the holder of a new copy is told as DELAY: RC1's safety net is delay and retry after reception, so for a
-/// job that was queued already it is nothing, and else what is left.
+/// Returns the DELAY to send in a replica. An RC1 holder queues the job itself when that delay and the retry time have
+/// passed since it received the replica. So this is zero for a job that is already queued, and otherwise the remaining
+/// time.
 pub(super) fn delay_for_replicas(store: &Store, index: JobIndex) -> Span32 {
     let job = &store.jobs[index];
     if job.phase == Phase::Replicating {
         return job.delay();
     }
-    // A parked job that is new has no time yet.
+    // A new job that waits for its commit or its fan-out has no due time yet.
     if job.phase == Phase::Ended
         || job.stage() == Stage::Waiting
         || job.requeue_at().is_never() && job.phase.is_parked()

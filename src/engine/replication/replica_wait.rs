@@ -1,8 +1,12 @@
-//! Copies on other nodes: REPLJOB and GOTJOB until there are as many as were asked for, further nodes when some stay
-//! silent, and giving up (docs/internals/protocol/jobs.md, "Adding a job with copies").
+//! Makes a new job wait until other nodes have confirmed its replicas (docs/internals/protocol/jobs.md, "Adding a job
+//! with copies").
 //!
-//! While a client waits for the copies of its job, the job is in state `WaitReplication`, and its requeue time is
-//! when more is done about it: there is one clock per job.
+//! This node sends REPLJOB, and each receiver answers GOTJOB (`holders.rs`). While too few have answered, each attempt
+//! asks one more node. The wait ends in [`Replicator::on_replicated`], in [`Replicator::fail_replication`], or in
+//! [`Replicator::abandon`] if the producer has gone.
+//!
+//! A waiting job is in `Phase::Replicating`, and `pending.rs` has the terms of its wait. A job has only one timer, so
+//! its requeue time holds the time of the next attempt.
 
 mod rules;
 
@@ -18,17 +22,19 @@ use crate::engine::store::{Draft, Due, JobFlags, Phase, Store};
 use crate::types::{Millis, NodeIndex, NodeSet, UnixMillis};
 use rules::{NextStep, WaitStatus};
 
-/// RC1 checks timeouts on a tick of this length, so its clients got away with shorter ones.
+/// The lower limit of a producer's timeout. Disque 1.0-rc1 checks timeouts only this often, so its clients may rely on
+/// shorter ones being extended.
 const MIN_PRODUCER_TIMEOUT: Millis = Millis(100);
 
-/// How long a node that keeps no copies tries to place a job whose producer does not wait.
+/// How long a node that keeps no replica looks for other holders of an ASYNC job.
 const ASYNC_PLACEMENT_TIMEOUT: Millis = Millis(1000);
 
-/// How long a job of ADDJOB without REPLICATE waits for a node that does not answer. Then fewer copies are enough.
+/// How long a job waits for a silent node before its minimum of replicas suffices. The minimum is below the requested
+/// number only if ADDJOB has no REPLICATE.
 const REPLICA_TIMEOUT: Millis = Millis(1000);
 
 impl Replicator {
-    /// The client waits until the job, which is new in the table, has its copies: `fewest` if there are no nodes for more.
+    /// Starts the wait of a job that was just inserted, and whose producer waits for its replicas.
     pub(super) fn wait_for_replicas(
         &mut self,
         local: &mut Local,
@@ -44,8 +50,8 @@ impl Replicator {
         self.begin_replication(local, index, wait, out);
     }
 
-    /// Finds other nodes for a job that was added without waiting to a node that keeps no copies. The job stays here
-    /// until they have confirmed, and for good if nobody takes it: its producer has the ID already.
+    /// Finds other holders for an ASYNC job that this node is not to keep. The job stays here until they have
+    /// confirmed. If none does, it stays permanently, because its producer already has the ID.
     pub(super) fn place_elsewhere(&mut self, local: &mut Local, index: JobIndex, out: &mut Effects) {
         debug_assert!(!local.store.jobs[index].holders().contains(NodeIndex::MYSELF));
         let possible = if local.nodes.is_leaving() { local.nodes.members().len().max(1) } else { u32::MAX };
@@ -64,6 +70,8 @@ impl Replicator {
         self.begin_replication(local, index, wait, out);
     }
 
+    /// Registers a job's wait and sends its first replicas. A job of an ordered group first waits for its sequence
+    /// number, and then comes here again.
     pub(super) fn begin_replication(
         &mut self,
         local: &mut Local,
@@ -82,7 +90,7 @@ impl Replicator {
         }
         let job = &local.store.jobs[index];
         let wanted = u32::from(job.replicate()).saturating_sub(job.holders().len());
-        // The holders of the job from which this one follows are the first to be asked.
+        // A job that derives from another job inherits that job's holders, which are asked first.
         let resend = if job.is_shared() { Resend::Unconfirmed } else { Resend::No };
         if resend == Resend::No && !placement::needs_capable_holders(&local.store, index) {
             self.offer_by_replica(local, index);
@@ -96,7 +104,7 @@ impl Replicator {
         }
     }
 
-    /// The job waits for copies no longer: who is to hear of it.
+    /// Unregisters a job's wait. Returns who must be notified of the result.
     pub(super) fn end_wait(&mut self, local: &mut Local, index: JobIndex) -> Requester {
         offers::settle_offer(&mut local.store, index);
         let requester = self.pending.remove(index, &local.store.jobs[index]);
@@ -106,8 +114,7 @@ impl Replicator {
         requester
     }
 
-    /// Whether a job that waits for copies has as many as its producer asked for, or all that can be made now, if that
-    /// is enough for the producer.
+    /// Whether a waiting job has the requested number of replicas, or else its minimum and all that it can get now.
     pub(super) fn has_enough_replicas(&self, local: &Local, index: JobIndex) -> bool {
         let job = &local.store.jobs[index];
         let confirmed = job.replicas().confirmed().len();
@@ -116,14 +123,15 @@ impl Replicator {
         }
         let silent = placement::candidates(local, replication_of(&local.store, index))
             .without(job.replicas().confirmed().union(not_awaited(local, index)));
-        // In the usual way others are about to confirm, and the producer's wishes need not be looked up.
+        // Fast path: during the first attempt more confirmations are expected, so the wait need not be looked up.
         if !silent.is_empty() && job.replication_attempts() <= 1 {
             return false;
         }
         rules::accepts_fewer(&self.pending.of(index), confirmed, silent, local.store.now)
     }
 
-    /// A node has no room for a job that waits for copies. Only a job that may settle for fewer does without it.
+    /// Records that a node has no capacity for a waiting job. A job that has its minimum of replicas stops waiting for
+    /// that node.
     pub(super) fn on_replica_refused(
         &mut self,
         local: &mut Local,
@@ -141,6 +149,7 @@ impl Replicator {
         }
         let refused_by = wait.refused_by.union(NodeSet::only(sender));
         self.pending.insert(index, &local.store.jobs[index], ReplicaWait { refused_by, ..wait });
+        // Count a second attempt, so that `has_enough_replicas` skips its fast path and sees the refusal.
         let mut job = local.store.jobs.marks(index);
         let attempts = job.replication_attempts().max(2);
         job.set_replication_attempts(attempts);
@@ -149,7 +158,7 @@ impl Replicator {
         }
     }
 
-    /// A node can be talked to again: jobs that wait for copies may get them there.
+    /// Makes all waiting jobs try again at once, because a node has become reachable.
     pub(super) fn retry_replication_now(&mut self, store: &mut Store) {
         for index in self.pending.jobs() {
             let mut job = store.jobs.marks(index);
@@ -158,7 +167,7 @@ impl Replicator {
         }
     }
 
-    /// Copies for a job whose producer does not wait.
+    /// Sends the replicas of an active job whose producer does not wait. Repair checks them later.
     pub(super) fn replicate_in_background(&mut self, local: &mut Local, index: JobIndex, out: &mut Effects) {
         let wanted = u32::from(local.store.jobs[index].replicate())
             .saturating_sub(local.store.jobs[index].holders().len());
@@ -173,7 +182,7 @@ impl Replicator {
         self.verify_replicas_later(local, index);
     }
 
-    /// The time of a job whose client waits has come: more nodes, or the end.
+    /// Handles the timer of a waiting job: asks more nodes, or ends the wait.
     pub(crate) fn continue_replication(&mut self, local: &mut Local, index: JobIndex, out: &mut Effects) {
         debug_assert_eq!(local.store.jobs[index].phase, Phase::Replicating);
         if local.store.jobs[index].requeue_at() > local.store.now {
@@ -206,7 +215,7 @@ impl Replicator {
         }
     }
 
-    /// The job will not come into being: its client is told, and those who may have a copy.
+    /// Fails a waiting job: notifies its requester, and deletes it here and on the nodes that may have a replica.
     pub(crate) fn fail_replication(
         &mut self,
         local: &mut Local,
@@ -220,14 +229,14 @@ impl Replicator {
         collect::delete_everywhere(local, index, out);
     }
 
-    /// The client that waits for copies has gone: nobody learns the job's ID.
+    /// Deletes a waiting job without a reply, because its requester has gone and nobody will learn its ID.
     pub(crate) fn abandon(&mut self, local: &mut Local, index: JobIndex, out: &mut Effects) {
         self.end_wait(local, index);
         collect::delete_everywhere(local, index, out);
     }
 
-    /// There are as many copies as were asked for: the job exists from now on. It may be gone afterwards, if this
-    /// node keeps none.
+    /// Ends a job's wait successfully, and notifies its requester. If this node keeps no replica, `index` may be
+    /// invalid afterwards.
     pub(crate) fn on_replicated(&mut self, local: &mut Local, index: JobIndex, out: &mut Effects) {
         debug_assert_eq!(local.store.jobs[index].phase, Phase::Replicating);
         if replication_of(&local.store, index) == Replication::OnDisk {
@@ -245,7 +254,7 @@ impl Replicator {
         create::notify_created(local, requester, id, out);
     }
 
-    /// The job can be delivered: here, or, if this node keeps no copy, elsewhere.
+    /// Makes a job deliverable: here, or at another holder if this node keeps no replica.
     #[inline]
     pub(super) fn finish_replication(&mut self, local: &mut Local, index: JobIndex, out: &mut Effects) {
         let keeps = local.store.jobs[index].holders().contains(NodeIndex::MYSELF);
@@ -253,14 +262,14 @@ impl Replicator {
             if self.transfer_new_job(local, index, out) {
                 return;
             }
-            // If nobody can take it, it is better here than nowhere.
+            // No other holder can take the job, so this node keeps it rather than lose it.
             become_holder(local, index, out);
         }
         self.activate_new_job(local, index);
     }
 }
 
-/// What is known of a job made from this draft while it waits for its replicas.
+/// Returns the terms on which a job made from `draft` waits for its replicas.
 #[inline(always)]
 pub(super) fn new_wait(store: &Store, requester: Requester, draft: &Draft) -> ReplicaWait {
     let min_suffices_at = store.now + REPLICA_TIMEOUT;
@@ -276,7 +285,7 @@ pub(super) fn new_wait(store: &Store, requester: Requester, draft: &Draft) -> Re
     }
 }
 
-/// When a producer with this timeout gets NOREPL; never for 0.
+/// Returns when a producer with this timeout gets NOREPL. A timeout of 0 means never.
 pub(crate) fn replication_deadline(store: &Store, timeout: Millis) -> UnixMillis {
     if timeout == Millis(0) { UnixMillis::NEVER } else { store.now + timeout.max(MIN_PRODUCER_TIMEOUT) }
 }
@@ -290,7 +299,7 @@ fn ask_again(local: &mut Local, index: JobIndex, wait: ReplicaWait, out: &mut Ef
     schedule_next_attempt(local, index, wait);
 }
 
-/// How many replicas a job needs beside those at these nodes before its producer can be answered.
+/// Returns how many replicas a job needs, besides those at `counted`, before its producer can be answered.
 #[inline]
 fn needed_replicas(local: &Local, index: JobIndex, wait: ReplicaWait, counted: NodeSet) -> u32 {
     let job = &local.store.jobs[index];
@@ -298,7 +307,8 @@ fn needed_replicas(local: &Local, index: JobIndex, wait: ReplicaWait, counted: N
     min_replicas.saturating_sub(counted.len())
 }
 
-/// The nodes that a job does not wait for if it may do with fewer replicas. A job with SYNC waits for all.
+/// Returns the slow and full nodes, for which a job that has its minimum of replicas does not wait. A job with SYNC
+/// waits for all nodes.
 #[inline]
 fn not_awaited(local: &Local, index: JobIndex) -> NodeSet {
     if local.store.jobs[index].waits_for_disks() {
@@ -308,9 +318,9 @@ fn not_awaited(local: &Local, index: JobIndex) -> NodeSet {
     }
 }
 
-/// Tells the cluster which holders have let a job wait in vain, so that the next jobs do not wait for them.
+/// Reports the holders that have neither confirmed nor refused in time, so that later jobs do not wait for them.
 fn note_slow_holders(local: &mut Local, index: JobIndex, wait: ReplicaWait) {
-    /// After fewer attempts the job has spent its time on something else, such as its place in its group.
+    /// With fewer attempts, the job has spent its time on something else, such as getting its sequence number.
     const MIN_ATTEMPTS: u8 = 4;
     let (job, now) = (&local.store.jobs[index], local.store.now);
     let has_timed_out = wait.min_suffices_at.min(wait.deadline) <= now;
@@ -320,6 +330,7 @@ fn note_slow_holders(local: &mut Local, index: JobIndex, wait: ReplicaWait) {
     }
 }
 
+/// Counts an attempt, and sets the job's timer for the next one.
 pub(super) fn schedule_next_attempt(local: &mut Local, index: JobIndex, wait: ReplicaWait) {
     let candidates = placement::candidates(local, replication_of(&local.store, index));
     let mut job = local.store.jobs.marks(index);
@@ -329,9 +340,11 @@ pub(super) fn schedule_next_attempt(local: &mut Local, index: JobIndex, wait: Re
     local.store.set_due(index, Due::Attempt(at));
 }
 
-/// Only jobs that follow from others, as status checks do, wait for their copies without a deadline and without a client.
-/// A node that was leaving, or short of memory, when it made such a job keeps no copy. It keeps one after all when that is
-/// over, or if there is no other node: else the job would wait for ever.
+/// Makes this node a holder of a job that could otherwise wait forever.
+///
+/// Only jobs that derive from others, such as transaction status checks, wait without a deadline and without a client.
+/// A node that was leaving or short of memory when it created one keeps no replica. It does keep one once that
+/// condition has ended, or if no other node is reachable.
 fn keep_replica_if_stuck(local: &mut Local, index: JobIndex, wait: ReplicaWait, out: &mut Effects) {
     let job = &local.store.jobs[index];
     let may_wait_for_ever = wait.deadline.is_never() && !matches!(wait.requester, Requester::Client(_));

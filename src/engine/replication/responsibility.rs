@@ -1,4 +1,7 @@
-//! Which of the holders of a job acts for all.
+//! Selects the one holder of a job that performs a task for all of them, such as counting the job's expiry.
+//!
+//! A holder is a node that may have a replica. Holders are ranked by comparing their IDs with the job's ID, as Disque
+//! 1.0-rc1 does, so they agree without exchanging messages.
 
 use std::cmp::Ordering;
 
@@ -8,7 +11,7 @@ use crate::engine::runtime::JobIndex;
 use crate::engine::store::{Job, JobFlags, Phase};
 use crate::types::{JobId, NodeIndex, NodeSet};
 
-/// Whether this node wins the comparison among the holders: one of them is to act.
+/// Whether this node ranks above every other node in `holders` for this job.
 pub(crate) fn is_first_of(local: &Local, holders: NodeSet, id: JobId) -> bool {
     let me = local.nodes.me();
     holders
@@ -17,13 +20,14 @@ pub(crate) fn is_first_of(local: &Local, holders: NodeSet, id: JobId) -> bool {
         .all(|node| compare_for_job(id, me, local.nodes.id(node)) == Ordering::Greater)
 }
 
-/// Whether this node does a task that one of the job's holders must do, if these other nodes could do it too.
+/// Whether this node performs a task that one holder must do, given that the holders among `others` could do it too.
+/// Nodes that are leaving are not considered.
 pub(crate) fn acts_for_holders(local: &Local, job: &Job, others: NodeSet) -> bool {
     is_first_of(local, local.nodes.without_leaving(job.holders().intersection(others)), job.id)
 }
 
-/// Whether this node counts an end that all holders see, such as an expiry: the owner does, or else the holder that wins the
-/// comparison. A job that may be delivered once, and was, has had all that it could get.
+/// Whether this node counts an end that all holders see, such as an expiry. The owner counts it, or else the holder of
+/// the highest rank. An at-most-once job that was delivered is not counted, since it has had its only delivery.
 pub(crate) fn is_counted_here(local: &Local, index: JobIndex) -> bool {
     let job = &local.store.jobs[index];
     if job.is_at_most_once() {
@@ -31,7 +35,7 @@ pub(crate) fn is_counted_here(local: &Local, index: JobIndex) -> bool {
     }
     let (now, legacy) = (local.store.now, job.holders().intersection(local.nodes.legacy()));
     match job.owner() {
-        // Legacy nodes go by the comparison alone.
+        // Legacy nodes know no owners, so with one among the holders only the rank decides.
         Some(NodeIndex::MYSELF) if legacy.is_empty() => true,
         Some(owner)
             if legacy.is_empty() && job.has_announcing_owner() && !local.nodes.is_gone(owner, now) =>

@@ -1,8 +1,10 @@
-//! The pass over all jobs after something has happened to a node. It shows a node that is back all jobs and ends that the two
-//! share, removes a node that was forgotten from the jobs, and finds the jobs that lack replicas.
+//! Scans all jobs after a change to another node.
 //!
-//! A pass looks at every slot of the job table once. An event during a pass starts another one after it. One call does a
-//! bounded piece of the work, and the pass rests when it has sent many messages.
+//! The scan sends a node that has returned the state of all jobs and ends that the two share. It also removes a
+//! forgotten node from the jobs' holders, and finds the jobs that lack replicas.
+//!
+//! A scan visits every slot of the job table once, in bounded batches, and pauses when it has sent many messages. An
+//! event during a scan starts another scan after it.
 
 use super::ends::collect;
 use super::{Replicator, legacy, ownership, repair};
@@ -14,22 +16,22 @@ use crate::engine::runtime::{Event, JobIndex, Lifecycle};
 use crate::engine::store::{Job, JobFlags, JobScan, Phase, Store};
 use crate::types::{Ctime, Millis, NodeId, NodeIndex, NodeSet, UnixMillis};
 
-/// A pass rests after it has told others about this many jobs, and for this long: 20,000 jobs per second.
+/// After handling this many jobs, the scan pauses for [`BATCH_INTERVAL`]. That limits it to 20,000 jobs per second.
 const JOBS_PER_BATCH: usize = 200;
 const BATCH_INTERVAL: Millis = Millis(10);
 
-/// What happened to nodes.
+/// The events that one scan handles.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 struct NodeEvents {
-    /// They answer again.
+    /// The nodes that answer again.
     back: NodeSet,
-    /// They were forgotten.
+    /// The nodes that were removed from the cluster.
     forgotten: NodeSet,
-    /// Their copies are lost, or as good as lost.
+    /// The nodes that are suspected or have failed, so that their replicas do not count.
     failed: NodeSet,
-    /// They have lost records, and ask which jobs they should hold.
+    /// The nodes that have lost records, and have asked which jobs they should hold (`recovery.rs`).
     lost: NodeSet,
-    /// They may lack the bound jobs that were created between these two times.
+    /// The fan-outs that some nodes may have missed.
     fan_outs: Option<UncertainFanOuts>,
 }
 
@@ -50,7 +52,8 @@ impl NodeEvents {
         fan_outs: None,
     };
 
-    /// The holders that are to be asked whether they have this job.
+    /// Returns the holders that must be asked whether they have this job, because it may stem from an uncertain
+    /// fan-out.
     fn holders_to_verify(self, job: &Job) -> NodeSet {
         self.fan_outs
             .filter(|uncertain| {
@@ -59,27 +62,27 @@ impl NodeEvents {
             .map_or(NodeSet::EMPTY, |uncertain| uncertain.nodes.intersection(job.holders()))
     }
 
-    /// The nodes about whose jobs something is to be done.
+    /// Returns the nodes all of whose jobs the scan handles.
     fn nodes(self) -> NodeSet {
         self.back.union(self.forgotten).union(self.failed).union(self.lost)
     }
 }
 
-/// How far the pass has come, and what the next one is for.
+/// The progress of the running scan, and the events for the next.
 #[derive(Debug, Default)]
 pub(crate) struct Resync {
-    /// What the pass under way is about.
+    /// The events of the running scan, if there is one.
     running: Option<NodeEvents>,
     scan: JobScan,
-    /// What the next pass is about.
+    /// The events of the next scan.
     next: NodeEvents,
-    /// When it goes on, if there is anything to do.
+    /// When the work continues, if there is any.
     continue_at: Option<UnixMillis>,
 }
 
-/// How long the doubts about fan-outs are gathered for one pass.
+/// How long uncertain fan-outs are collected, so that one scan checks many.
 const FAN_OUT_CHECK_DELAY: Millis = Millis(200);
-/// How long a handshake takes at most after a MEET.
+/// The longest time that a handshake takes after a MEET.
 const HANDSHAKE_TIME: Millis = Millis(500);
 
 impl Resync {
@@ -87,47 +90,51 @@ impl Resync {
         self.continue_at
     }
 
-    /// Whether a pass is running or planned because something has happened to a node.
+    /// Whether a scan is running or planned because of a change to a node.
     pub(super) fn follows_node_change(&self) -> bool {
         self.running.into_iter().chain([self.next]).any(|events| !events.nodes().is_empty())
     }
 }
 
 impl Replicator {
-    /// A member answers again. The next pass tells it what it may have missed.
+    /// Schedules a scan that sends a returning member what it may have missed.
     pub(super) fn peer_is_back(&mut self, store: &mut Store, node: NodeIndex) {
         self.resync.next.back.insert(node);
         self.begin_resync(store);
         self.retry_replication_now(store);
     }
 
-    /// A member introduces itself as strangers do: it had forgotten this node, with all that this node said meanwhile.
+    /// Like `peer_is_back`, for a member that has sent MEET. It had forgotten this node, and has ignored its messages
+    /// meanwhile.
     pub(super) fn member_meets_again(&mut self, store: &mut Store, node: NodeIndex) {
         self.resync.next.back.insert(node);
-        // Before its handshake is over it would not listen.
+        // The member keeps ignoring this node until its handshake is complete.
         let at = *self.resync.continue_at.get_or_insert(store.now + HANDSHAKE_TIME);
         store.agenda.work_by(at);
     }
 
-    /// A member was forgotten: it confirms nothing any more, and its copies do not count.
+    /// Schedules a scan that removes a forgotten member from all jobs. Its replicas do not count, and it will confirm
+    /// nothing.
     pub(super) fn peer_is_forgotten(&mut self, store: &mut Store, node: NodeIndex) {
         self.resync.next.forgotten.insert(node);
         self.begin_resync(store);
     }
 
-    /// A member is suspected or has failed: its replicas do not count. Repair needs no majority, since a surplus replica is harmless.
+    /// Schedules a scan for the jobs of a suspected or failed member, whose replicas do not count. Repair needs no
+    /// majority, since a surplus replica is harmless.
     pub(super) fn peer_has_failed(&mut self, store: &mut Store, node: NodeIndex) {
         self.resync.next.failed.insert(node);
         self.begin_resync(store);
     }
 
-    /// A member has lost records. The next pass tells it of all jobs that it should hold.
+    /// Schedules a scan that reports to a member all jobs that it should hold.
     pub(super) fn peer_has_lost_records(&mut self, store: &mut Store, node: NodeIndex) {
         self.resync.next.lost.insert(node);
         self.begin_resync(store);
     }
 
-    /// A holder may have lacked a job for a topic when it fanned out. The bound jobs have the creation time of that job.
+    /// Schedules a check that `node` has the jobs into which a topic job has fanned out, since it may have lacked the
+    /// topic job. Those jobs have the topic job's creation time, `created`.
     pub(crate) fn check_fan_out(&mut self, store: &mut Store, node: NodeIndex, created: Ctime) {
         let none = UncertainFanOuts { nodes: NodeSet::EMPTY, oldest: created, newest: created };
         let uncertain = self.resync.next.fan_outs.get_or_insert(none);
@@ -145,7 +152,7 @@ impl Replicator {
         }
     }
 
-    /// Goes on with the pass under way, or begins the next.
+    /// Continues the running scan, or begins the next, if that is due.
     pub(super) fn continue_resync(&mut self, local: &mut Local, out: &mut Effects) {
         if local.nodes.references.take_due_check(local.store.now) {
             local.nodes.ask_about_non_members(out);
@@ -174,7 +181,7 @@ impl Replicator {
         events
     }
 
-    /// Looks at some jobs. How long to rest afterwards.
+    /// Handles the next batch of jobs. Returns how long to pause afterwards.
     fn scan_batch(&mut self, local: &mut Local, events: NodeEvents, out: &mut Effects) -> Millis {
         let (nodes, slots, mut referred) =
             (events.nodes(), local.store.agenda.scan_slots.take(), NodeSet::EMPTY);
@@ -182,7 +189,7 @@ impl Replicator {
         let found = scan.next(&local.store.jobs, slots, JOBS_PER_BATCH, |job| {
             let named = job.named_nodes();
             referred = referred.union(named);
-            // It was taken with fewer copies than it should have, while nodes were away.
+            // A job that was added while nodes were away may have too few replicas, which a returning node can take.
             let lacks_replicas = !events.back.is_empty() && repair::needs_repair(local, job);
             !named.intersection(nodes).is_empty()
                 || lacks_replicas
@@ -200,7 +207,7 @@ impl Replicator {
         if found.len() >= JOBS_PER_BATCH { BATCH_INTERVAL } else { Millis(0) }
     }
 
-    /// The pass has seen all jobs. Frees the rows of nodes to which no job refers any more.
+    /// Ends a scan that has seen all jobs, and frees the rows of the node table to which no job refers any more.
     fn end_scan(&mut self, local: &mut Local, events: NodeEvents) {
         self.resync.running = None;
         for node in events.forgotten.iter() {
@@ -213,10 +220,10 @@ impl Replicator {
     }
 }
 
-/// Does for one job what the events ask for.
+/// Applies the events to one job.
 fn resync_job(local: &mut Local, index: JobIndex, events: NodeEvents, out: &mut Effects) {
     let (id, before) = (local.store.jobs[index].id, local.store.jobs[index].holders());
-    // It may have given a replica to a node that the others could not reach.
+    // A forgotten holder may have given a replica to a node that the others could not reach.
     if !before.intersection(events.forgotten).is_empty() {
         suspect_unknown_holders(local, index);
     }
@@ -232,13 +239,13 @@ fn resync_job(local: &mut Local, index: JobIndex, events: NodeEvents, out: &mut 
         local.store.jobs.reset_confirmation(index, events.lost);
         local.store.jobs.reconfirm_end(index, back);
         if local.store.jobs[index].holders() != before {
-            // The forgotten node may be back before long, under whatever name, with its copy.
+            // The forgotten node may soon return with its replica, possibly under another ID.
             local.store.note_removed(id, reason);
         }
         return collect::collect(local, index, out);
     }
     if job.phase == Phase::Replicating {
-        // They may have lost a replica that they confirmed, and the next attempt asks them again.
+        // These nodes may have lost a replica that they had confirmed, so the next attempt asks them again.
         local.store.jobs.reset_confirmation(index, events.back.union(events.lost));
     } else {
         let peers = job
@@ -251,7 +258,8 @@ fn resync_job(local: &mut Local, index: JobIndex, events: NodeEvents, out: &mut 
     }
 }
 
-/// Legacy nodes may have queued the job meanwhile, or know it no more. One that gets the holders and has no replica says so.
+/// Sends legacy nodes the state of a job, since they may have queued or lost it meanwhile. One that gets the list of
+/// holders and has no replica says so.
 fn remind_legacy(local: &mut Local, index: JobIndex, nodes: NodeSet, out: &mut Effects) {
     if nodes.is_empty() || local.store.jobs[index].is_at_most_once() {
         return;
@@ -265,8 +273,10 @@ fn remind_legacy(local: &mut Local, index: JobIndex, nodes: NodeSet, out: &mut E
     }
 }
 
-/// A holder has lost its state, and with it the knowledge of replicas that it made. Their holders make themselves known if they
-/// can, so only the nodes that are out of reach must be counted in, to hear of the job's end.
+/// Adds all unresponsive members to a job's holders, so that they receive its end.
+///
+/// Call this when a holder has lost its state, and with it the list of the replicas that it created. Reachable nodes
+/// with such a replica make themselves known.
 pub(super) fn suspect_unknown_holders(local: &mut Local, index: JobIndex) {
     if local.store.jobs[index].id.is_at_least_once() {
         local.store.add_holders(index, local.nodes.unresponsive());

@@ -1,11 +1,11 @@
-//! Sending notices about single jobs, and the lists of the outbox.
+//! Sends notices, which are the short messages about one job, and the messages that the outbox has batched.
 
 use crate::bus::Notice;
 use crate::engine::api::{Effects, Outgoing};
 use crate::engine::local::Local;
 use crate::types::{JobId, NodeIndex, NodeSet};
 
-/// Sends what the outbox has collected.
+/// Sends the messages in the outbox to those of their receivers that support them.
 pub(crate) fn flush_outbox(local: &mut Local, out: &mut Effects) {
     for (node, messages) in local.rt.outbox.take() {
         for message in messages {
@@ -16,12 +16,12 @@ pub(crate) fn flush_outbox(local: &mut Local, out: &mut Effects) {
     }
 }
 
-/// Tells one node something about a job.
+/// Sends one node a notice about a job.
 pub(crate) fn send_notice(local: &mut Local, node: NodeIndex, job: JobId, notice: Notice, out: &mut Effects) {
     local.nodes.send(node, Outgoing::Notice { job, notice }, out);
 }
 
-/// Tells several nodes something about a job; this node is not among them even if it is in the set.
+/// Sends a notice about a job to those of `nodes` that have a link, which excludes this node.
 pub(crate) fn send_notice_to_all(
     local: &mut Local,
     nodes: NodeSet,

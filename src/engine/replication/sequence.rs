@@ -1,8 +1,9 @@
-//! A new job draws its place in its group.
+//! Assigns a new job its sequence number in its ordered group.
 //!
-//! The place must be above the place of every job whose producer had its answer before, at whichever node, and whatever the wall
-//! clocks say. So the node reads the logical clocks of the others first. The job waits meanwhile as it does for its copies, which
-//! are made once it has its place. One question serves all jobs that a turn of the event loop has added.
+//! The number must exceed that of every job whose producer was answered earlier, at any node and whatever the wall
+//! clocks show. So this node first reads the logical clocks of the others (ASKCLOCK and CLOCK). Meanwhile the job waits
+//! as it does for its replicas, which are sent once it has its number. One request serves all jobs that an iteration of
+//! the event loop has added.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -16,23 +17,24 @@ use crate::engine::runtime::{Event, JobIndex};
 use crate::engine::store::Phase;
 use crate::types::{JobId, Millis, NodeId, NodeIndex, NodeSet, UnixMillis};
 
-/// How often the node asks again while jobs wait: a question or an answer may be lost with its link.
+/// How often the request is repeated while jobs wait, since it or an answer may be lost with its link.
 const REQUEST_INTERVAL: Millis = Millis(100);
 
+/// A job that waits for its sequence number.
 #[derive(Clone, Copy, Debug)]
 struct UnnumberedJob {
     job: JobId,
-    /// Answers count from this question on.
+    /// Only the answers to this request or a later one count for the job.
     request: u64,
     since: UnixMillis,
 }
 
-/// The jobs that wait for their places.
+/// The jobs that wait for their sequence numbers.
 #[derive(Debug, Default)]
 pub(crate) struct Sequencer {
-    /// In the order of their arrival, by [`GroupOrder`]: strict jobs must not hold up soft ones.
+    /// The jobs in order of arrival, indexed by [`GroupOrder`], so that strict groups do not block soft ones.
     jobs: [VecDeque<UnnumberedJob>; 2],
-    /// The last question that each node has answered.
+    /// The last request that each node has answered.
     answered: BTreeMap<NodeId, u64>,
     ask_at: Option<UnixMillis>,
 }
@@ -44,7 +46,7 @@ impl Sequencer {
 }
 
 impl Replicator {
-    /// A new job waits for its place before it waits for its copies.
+    /// Makes a new job wait for its sequence number, before it waits for its replicas.
     pub(super) fn wait_for_sequence_number(&mut self, local: &mut Local, index: JobIndex, wait: ReplicaWait) {
         debug_assert_eq!(local.store.jobs[index].phase, Phase::Replicating);
         debug_assert!(local.store.jobs.lacks_sequence_number(index));
@@ -62,7 +64,7 @@ impl Replicator {
         replica_wait::schedule_next_attempt(local, index, wait);
     }
 
-    /// The timer of a job without a place has fired.
+    /// Handles the timer of a job that has no sequence number yet.
     pub(super) fn continue_waiting_for_sequence_number(
         &mut self,
         local: &mut Local,
@@ -74,7 +76,7 @@ impl Replicator {
             let Requester::KeyLookup(key) = wait.requester else {
                 return self.fail_replication(local, index, Refusal::NotReplicated, out);
             };
-            // Other producers of the key may know the job's ID, so the job must come into being some time.
+            // Other producers of the key may know the job's ID, so the job must be created eventually.
             local.store.emit(Event::KeyedJobLate { key, job: local.store.jobs[index].id });
             wait = ReplicaWait { requester: Requester::Nobody, deadline: UnixMillis::NEVER, ..wait };
             self.pending.insert(index, &local.store.jobs[index], wait);
@@ -82,7 +84,7 @@ impl Replicator {
         replica_wait::schedule_next_attempt(local, index, wait);
     }
 
-    /// Asks the other nodes for their clocks, if it is time to.
+    /// Asks the other nodes for their clocks, if that is due.
     pub(super) fn ask_for_clocks(&mut self, local: &mut Local, out: &mut Effects) {
         if self.sequencer.ask_at.is_none_or(|at| at > local.store.now) {
             return;
@@ -102,6 +104,7 @@ impl Replicator {
         );
     }
 
+    /// Handles CLOCK, a node's answer to the request with the number `request`.
     pub(crate) fn on_clock_received(
         &mut self,
         local: &mut Local,
@@ -110,14 +113,15 @@ impl Replicator {
         clock: u64,
         out: &mut Effects,
     ) {
-        // The answer may be meant for an earlier process of this node: later questions must differ from its question.
+        // The answer may be meant for an earlier process of this node, so later requests must have higher numbers than
+        // this one.
         local.store.group_clock.observe(clock.max(request));
         local.nodes.note_answer(sender);
         self.sequencer.answered.insert(local.nodes.id(sender), request);
         self.assign_sequence_numbers(local, out);
     }
 
-    /// Gives places to the jobs for which enough nodes have answered, and has these jobs copied.
+    /// Numbers the jobs for which enough nodes have answered, and starts their replication.
     fn assign_sequence_numbers(&mut self, local: &mut Local, out: &mut Effects) {
         for order in [GroupOrder::Soft, GroupOrder::Strict] {
             while let Some(&UnnumberedJob { job, request, since }) =

@@ -1,7 +1,8 @@
-//! Counts the jobs that have fewer replicas than they should, for operators. No decision of the engine depends on it.
+//! Counts the jobs that have fewer replicas than requested, for monitoring. No decision of the engine depends on it.
 //!
-//! The count comes from a paced scan of the job table, so that jobs need no counter of their own. A scan runs after a node has
-//! come or gone, when repair meets such a job, and again for as long as there are any. A healthy cluster runs none.
+//! The count comes from a paced scan of the job table, so that jobs need no counter of their own. A scan runs after a
+//! node has come or gone, when repair finds such a job, and again for as long as there are any. A healthy cluster runs
+//! none.
 
 use super::responsibility::is_first_of;
 use crate::engine::local::Local;
@@ -9,22 +10,24 @@ use crate::engine::runtime::JobIndex;
 use crate::engine::store::{Job, JobScan, Phase};
 use crate::types::{Millis, NodeIndex, NodeSet, UnixMillis};
 
-/// The pause between two steps of a scan. It limits a scan to a few percent of the time, and 800,000 jobs per second.
+/// The pause between two batches of a scan. It limits a scan to a few percent of the time, and to 800,000 jobs per
+/// second.
 const BATCH_INTERVAL: Millis = Millis(5);
 
-/// The pause before a scan. It lets the answers to the last reports about jobs arrive.
+/// The delay before a scan, in which the answers to the latest reports about jobs can arrive.
 const SCAN_DELAY: Millis = Millis(300);
 
-/// For this long after a job's creation, a holder that has not confirmed it yet is expected to.
+/// For this long after a job's creation, a replica counts even if its holder has not confirmed it yet.
 const TIME_TO_CONFIRM: Millis = Millis(3000);
 
 /// The result of the last scan.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct ReplicaShortage {
-    /// The jobs of this node with too few replicas. Each job counts at one node, so the numbers of all nodes add up.
+    /// The number of this node's jobs with too few replicas. Each job counts at one node, so the numbers of all nodes
+    /// add up.
     pub jobs: u64,
-    /// A node has come or gone since, and `jobs` may be too low.
+    /// Whether a node has come or gone since the scan, so that `jobs` may be too low.
     pub is_outdated: bool,
 }
 
@@ -63,11 +66,13 @@ impl CountedNodes {
     }
 }
 
+/// The state of the scan, and its last result.
 #[derive(Debug, Default)]
 pub(crate) struct ShortageScan {
     last: ReplicaShortage,
     nodes: CountedNodes,
     scan: JobScan,
+    /// The count of the running scan so far.
     found: u64,
     /// Whether another scan must follow the running one.
     is_requested: bool,
@@ -79,6 +84,7 @@ impl ShortageScan {
         self.next_at
     }
 
+    /// Returns the result of the last scan.
     pub(crate) fn shortage(&self, local: &Local) -> ReplicaShortage {
         if local.store.jobs.len() == 0 || local.nodes.is_alone() {
             return ReplicaShortage::default();
@@ -89,7 +95,8 @@ impl ShortageScan {
         }
     }
 
-    /// Does the next step if it is due. While the repair scan `is_resyncing`, holders may still turn out to lack their replicas.
+    /// Scans the next batch if it is due. While `is_resyncing`, holders may still turn out to lack their replicas
+    /// (`resync.rs`), so the scan starts again.
     pub(super) fn advance(&mut self, local: &mut Local, is_resyncing: bool) {
         let (now, nodes) = (local.store.now, CountedNodes::of(local));
         if local.store.jobs.len() == 0 || local.nodes.is_alone() {
@@ -119,7 +126,7 @@ impl ShortageScan {
         };
     }
 
-    /// Requests a scan if this job has too few replicas, and none is planned.
+    /// Requests a scan if this job has too few replicas and none is requested yet.
     pub(super) fn request_if_short(&mut self, local: &mut Local, index: JobIndex) {
         if !self.is_requested && CountedNodes::of(local).counts(local, &local.store.jobs[index]) {
             self.is_requested = true;

@@ -1,7 +1,7 @@
-//! A replica whose spilled body cannot be read gets the body again from another holder.
+//! Fetches a body from another holder when it was spilled to disk and cannot be read back.
 //!
-//! The fault may pass, and the other holders may have it too. So the replica stays as it is until a body has arrived.
-//! A request that is lost or cannot be answered is repeated when a later read fails.
+//! The fault may be temporary, and the other holders may have it too. So the replica stays unchanged until a body has
+//! arrived. A request that is lost or cannot be answered is repeated when a later read fails.
 
 use std::collections::BTreeMap;
 
@@ -15,11 +15,11 @@ use crate::engine::runtime::JobIndex;
 use crate::engine::store::{BodyReads, MemoryLevel, Phase, Store, successor_of};
 use crate::types::{Derivation, JobId, JobImage, Millis, NodeIndex, NodeSet, SpilledBody, UnixMillis};
 
-/// A body is requested once in this time at most.
+/// Each body is requested at most once in this time.
 const REQUEST_PERIOD: Millis = Millis(1000);
-/// The requests of one period end with the one that reaches this many bytes, since each holder reads them into memory.
+/// No more bodies are requested in a period once they total this many bytes, since each holder reads them into memory.
 const BYTES_PER_PERIOD: u64 = 8 << 20;
-/// How long an answer is awaited.
+/// How long a request stays open.
 const ANSWER_TIMEOUT: Millis = Millis(60_000);
 const MAX_REQUESTS: usize = 10_000;
 
@@ -34,7 +34,8 @@ pub(super) struct BodyRequests {
 #[derive(Debug)]
 struct Request {
     made_at: UnixMillis,
-    /// The holders that had no link then. A message with the unreadable body has just closed it, for example.
+    /// The holders that had no link when the request was made. A message with the unreadable body may just have closed
+    /// it.
     unsent: NodeSet,
 }
 
@@ -68,12 +69,13 @@ impl BodyRequests {
 }
 
 impl Replicator {
-    /// Asks the other holders for a job's body, if it is still at this place.
+    /// Asks the other holders for a job's body, if it is still stored at `at`.
     pub(crate) fn request_body(&mut self, local: &mut Local, id: JobId, at: SpilledBody, out: &mut Effects) {
         let store = &local.store;
         let index = store.jobs.find(&id).filter(|index| store.jobs[*index].body().spilled() == Some(at));
         let Some(index) = index else { return };
-        // The other holders may not have a dead letter or a moved job yet, but its source, which has the same body.
+        // The other holders may not have a dead letter or a moved job yet, but they have its source, with the same
+        // body.
         let source = local.spiller.sources.remove(&id);
         for id in source.into_iter().chain(has_replicas(store, index).then_some(id)) {
             let holders = store.jobs.find(&id).map_or(NodeSet::EMPTY, |index| store.jobs[index].holders());
@@ -86,7 +88,7 @@ impl Replicator {
         }
     }
 
-    /// A replica has arrived. Takes its body if that was requested.
+    /// Takes the body of an arriving replica, if this node has requested it.
     #[inline]
     pub(super) fn take_requested_body(&mut self, store: &mut Store, image: &JobImage<'_>) {
         if !self.body_requests.open.is_empty()
@@ -98,7 +100,7 @@ impl Replicator {
     }
 }
 
-/// Gives the body of a replica to its job, and to a job that replaces that one.
+/// Gives the body of a replica to its job, and to that job's dead letter or moved job.
 #[cold]
 fn replace_body(store: &mut Store, image: &JobImage<'_>) {
     let successors = [Derivation::DeadLetter, Derivation::Move].map(|why| successor_of(&image.id, why));
@@ -112,7 +114,8 @@ fn replace_body(store: &mut Store, image: &JobImage<'_>) {
     }
 }
 
-/// The successor of an ended job is about to be sent to holders that may have only that job.
+/// Remembers the source of a dead letter or moved job with a spilled body, before that job is sent to holders that may
+/// have only the source.
 pub(super) fn note_source(local: &mut Local, successor: JobIndex, source: JobId) {
     let (job, sources) = (&local.store.jobs[successor], &mut local.spiller.sources);
     if job.body().spilled().is_some() {
@@ -123,18 +126,19 @@ pub(super) fn note_source(local: &mut Local, successor: JobIndex, source: JobId)
     }
 }
 
-/// Whether the job is one of which several nodes may keep the body.
+/// Whether several nodes may store the job's body.
 fn has_replicas(store: &Store, index: JobIndex) -> bool {
     let job = &store.jobs[index];
     !matches!(job.phase, Phase::Ended | Phase::Replicating) && !job.is_at_most_once()
 }
 
-/// Another holder cannot read the body of a job.
+/// Handles NEEDBODY from a holder that cannot read the body of a job.
 pub(crate) fn body_requested(local: &mut Local, sender: NodeIndex, id: JobId, out: &mut Effects) {
     send_body(local, id, sender, &BodyReads::default(), out);
 }
 
-/// Answers a request with a replica. A spilled body is read first, because a message that cannot get its body closes the link.
+/// Answers a request with a replica. A spilled body is read first, because a message whose body cannot be read closes
+/// the link.
 pub(crate) fn send_body(local: &mut Local, id: JobId, node: NodeIndex, reads: &BodyReads, out: &mut Effects) {
     let Some(index) = local.store.jobs.find(&id).filter(|index| has_replicas(&local.store, *index)) else {
         return;

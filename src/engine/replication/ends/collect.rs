@@ -1,4 +1,8 @@
-//! Telling the holders of a job that it is over, until each has confirmed that.
+//! Sends END to the holders of an ended job, and repeats it until each has confirmed it with GOTACK. Then DELJOB
+//! removes the job on all of them.
+//!
+//! A placeholder is the record of an end for a job that this node knows only by its ID. It asks all members, until a
+//! holder answers or none has the job.
 
 use rand::Rng as _;
 
@@ -14,13 +18,13 @@ use crate::engine::runtime::{Event, JobIndex};
 use crate::engine::store::{Due, JobFlags, Phase};
 use crate::types::{EndReason, ExpBackoff, JobId, Millis, NodeIndex, NodeSet};
 
-/// The delay between two attempts to collect.
+/// The delay before an unconfirmed END is repeated.
 const END_BACKOFF: ExpBackoff = ExpBackoff::new(Millis(1000), Millis(180_000));
 
-/// Widest addition to a pause, so that many jobs do not come at once.
+/// The most that is added to that delay at random, so that the ENDs of many jobs are spread out.
 const MAX_JITTER_MS: u64 = 500;
 
-/// Forgets a job here, and tells the nodes that may hold a copy to do so too.
+/// Removes a job here, and sends DELJOB to its other holders.
 pub(in crate::engine::replication) fn delete_everywhere(
     local: &mut Local,
     index: JobIndex,
@@ -30,14 +34,14 @@ pub(in crate::engine::replication) fn delete_everywhere(
     let (id, holders, is_known_elsewhere) =
         (job.id, job.holders(), job.is_shared() || job.is_ack_placeholder());
     if job.phase != Phase::Ended {
-        // Nobody confirms this, so a link that breaks may take it along.
+        // DELJOB is not confirmed, so a link that breaks may lose it. The next link then asks again (`recovery.rs`).
         local.nodes.references.note_unanswered(holders);
     }
     send::send_notice_to_all(local, holders, id, Notice::DelJob, out);
     if is_known_elsewhere { local.store.remove_with_tombstone(index) } else { local.store.drop_record(index) }
 }
 
-/// An ended job's next attempt to collect, unless something happens before.
+/// Sets the timer that repeats an ended job's END.
 pub(in crate::engine::replication) fn collect_later(local: &mut Local, index: JobIndex) {
     debug_assert_eq!(local.store.jobs[index].phase, Phase::Ended);
     let jitter = local.rt.rng.next_u64() % MAX_JITTER_MS;
@@ -45,14 +49,14 @@ pub(in crate::engine::replication) fn collect_later(local: &mut Local, index: Jo
     local.store.set_due(index, Due::Attempt(local.store.now + Millis(delay + jitter)));
 }
 
-/// The time of an ended job has come: another attempt.
+/// Handles the timer of an ended job: repeats its END.
 pub(crate) fn on_timer(local: &mut Local, index: JobIndex, out: &mut Effects) {
     debug_assert_eq!(local.store.jobs[index].phase, Phase::Ended);
     let job = &local.store.jobs[index];
     if job.requeue_at() > local.store.now {
         return;
     }
-    // The timers of a large backlog would flood a node that is catching up, which gets its ends at its own pace.
+    // A node that is catching up gets its ends at its own pace. The timers of a large backlog would flood it.
     let awaited = job.holders().without(job.replicas().acknowledged());
     if !job.is_ack_placeholder() && !awaited.is_empty() && local.rt.catching_up.contains_all(awaited) {
         return collect_later(local, index);
@@ -62,7 +66,7 @@ pub(crate) fn on_timer(local: &mut Local, index: JobIndex, out: &mut Effects) {
     collect(local, index, out);
 }
 
-/// Forgets an ended job once every node that may hold a copy has confirmed, else asks those that have not.
+/// Deletes an ended job if all holders have confirmed the end. Otherwise sends END to those that have not.
 pub(crate) fn collect(local: &mut Local, index: JobIndex, out: &mut Effects) {
     debug_assert_eq!(local.store.jobs[index].phase, Phase::Ended);
     if is_collected(local, index) {
@@ -70,7 +74,8 @@ pub(crate) fn collect(local: &mut Local, index: JobIndex, out: &mut Effects) {
     }
     let job = &local.store.jobs[index];
     if local.store.disk.fails && job.is_ack_placeholder() && job.id.is_from(&local.nodes.me()) {
-        // The file may still have the job as active. Other nodes would take it for gone, and confirm that to its worker.
+        // The AOF may still have the job as active. Other nodes would consider it ended, and confirm that to its
+        // worker.
         return collect_later(local, index);
     }
     let asked = if job.is_ack_placeholder() { local.nodes.members() } else { job.holders() };
@@ -78,8 +83,7 @@ pub(crate) fn collect(local: &mut Local, index: JobIndex, out: &mut Effects) {
     collect_later(local, index);
 }
 
-/// Tells some nodes that the job is over, and wants to hear that they know. A node on a new link is told when it has said which
-/// protocol it speaks.
+/// Sends END to `nodes`, each in its own protocol. A node on a new link is skipped until it has announced its protocol.
 pub(crate) fn request_confirmation(local: &mut Local, index: JobIndex, nodes: NodeSet, out: &mut Effects) {
     debug_assert_eq!(local.store.jobs[index].phase, Phase::Ended);
     let plan = handoff::send_successor_ahead(local, index, nodes, out);
@@ -92,7 +96,7 @@ pub(crate) fn request_confirmation(local: &mut Local, index: JobIndex, nodes: No
         age: job.age_of_fan_out(local.store.now),
         ..bare_end(reason)
     };
-    // First, on the same link: who confirms the end knows the result.
+    // The outcome goes first on the same link, so a node that confirms the end has the result.
     outcome::announce_outcome(local, nodes, id, out);
     for node in nodes.intersection(local.nodes.current()).iter() {
         let end = End { has_successor: plan.must_keep_source.contains(node), ..end };
@@ -101,7 +105,7 @@ pub(crate) fn request_confirmation(local: &mut Local, index: JobIndex, nodes: No
     legacy::send_end(local, nodes.intersection(local.nodes.legacy()), index, digest, out);
 }
 
-/// Tells those of these nodes that speak the protocol that a job is over, which this node does not hold.
+/// Sends END for a job that this node does not hold, to those of `nodes` that speak the ownership protocol.
 pub(in crate::engine::replication) fn send_end_as_non_holder(
     local: &mut Local,
     nodes: NodeSet,
@@ -115,7 +119,7 @@ pub(in crate::engine::replication) fn send_end_as_non_holder(
     }
 }
 
-/// Tells all nodes once that a worker has done an at-most-once job. Its dead letter may be at any of them.
+/// Notifies all members, once, that a worker has completed an at-most-once job. Any of them may have its dead letter.
 pub(super) fn broadcast_at_most_once_ack(local: &mut Local, id: JobId, out: &mut Effects) {
     let end = End { is_uncounted: true, ..bare_end(Some(EndReason::Acknowledged)) };
     outcome::announce_outcome(local, local.nodes.members(), id, out);
@@ -125,21 +129,22 @@ pub(super) fn broadcast_at_most_once_ack(local: &mut Local, id: JobId, out: &mut
     legacy::send_at_most_once_ack(local, local.nodes.members().without(local.nodes.current()), id, out);
 }
 
-/// Whether a job that no member has exists nowhere.
+/// Whether this node knows the whole cluster, so that a job which no member has exists nowhere.
 pub(crate) fn knows_all_members(local: &Local) -> bool {
     !local.rt.is_joining && !local.nodes.has_unmet_members(local.store.now)
 }
 
+/// Whether all nodes that may hold an ended job have confirmed its end.
 pub(super) fn is_collected(local: &Local, index: JobIndex) -> bool {
     let job = &local.store.jobs[index];
-    // A job that nobody knows is not looked for any more when everybody has said so. A failing node may know it.
+    // A placeholder needs the answer of every member, including failing ones, since any of them may have the job.
     if job.is_ack_placeholder() {
         return knows_all_members(local) && job.replicas().acknowledged().contains_all(local.nodes.members());
     }
     job.replicas().acknowledged().contains_all(job.holders())
 }
 
-/// The digest of a set of holders; 0 for none, which stands for "does not know the job".
+/// Returns the digest of a set of holders. The empty set of a placeholder has the digest [`NOT_A_HOLDER`].
 pub(in crate::engine::replication) fn digest_of(local: &Local, nodes: NodeSet) -> u32 {
     if nodes.is_empty() {
         NOT_A_HOLDER
@@ -148,20 +153,22 @@ pub(in crate::engine::replication) fn digest_of(local: &Local, nodes: NodeSet) -
     }
 }
 
-/// GOTACK: another node knows that the job is over, or does not know the job.
+/// Handles GOTACK: the sender has recorded the job's end. `known` says that it holds the job.
 pub(crate) fn got_ack(local: &mut Local, sender: NodeIndex, id: JobId, known: bool, out: &mut Effects) {
     let Some(index) = local.store.jobs.find_ended(&id) else {
         return;
     };
     let job = &local.store.jobs[index];
     if job.is_ack_placeholder() && known {
+        // A holder collects the confirmations from now on, so the placeholder is no longer needed.
         return local.store.remove_with_tombstone(index);
     }
     if job.end_reason() == Some(EndReason::Distributed)
         && !job.is_ack_placeholder()
         && local.nodes.current().contains(sender)
     {
-        // A holder that has made its replicas of the bound jobs usually confirms with STORED.
+        // A holder that has created its replicas of a topic's bound jobs usually confirms with STORED, so this one may
+        // lack them.
         local.store.emit(Event::FanOutUnconfirmed { node: sender, created: job.ctime });
     }
     let job = &local.store.jobs[index];
@@ -176,7 +183,7 @@ pub(crate) fn got_ack(local: &mut Local, sender: NodeIndex, id: JobId, known: bo
     }
 }
 
-/// Tells one node, which does not seem to know, that the job is over.
+/// Sends END to a node that treats an ended job as live, and adds that node to the holders.
 pub(crate) fn send_end_to(local: &mut Local, node: NodeIndex, index: JobIndex, out: &mut Effects) {
     debug_assert_eq!(local.store.jobs[index].phase, Phase::Ended);
     if !local.store.jobs[index].is_ack_placeholder() {
@@ -189,7 +196,8 @@ pub(crate) fn send_end_to(local: &mut Local, node: NodeIndex, index: JobIndex, o
     request_confirmation(local, index, must_reconfirm.union(NodeSet::only(node)), out);
 }
 
-/// A node talks about a job that is unknown here; if it was forgotten a moment ago, it is over.
+/// Answers a message about a job that has no record here. If the job has a tombstone, notifies the sender that it has
+/// ended.
 pub(crate) fn answer_for_removed_job(local: &mut Local, sender: NodeIndex, id: JobId, out: &mut Effects) {
     if !local.store.was_removed(&id) {
         return;

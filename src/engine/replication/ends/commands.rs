@@ -15,7 +15,7 @@ use crate::types::extras::RESULT;
 use crate::types::{ArgList, EndReason, JobId, Millis, NodeSet};
 
 impl Replicator {
-    /// ACKJOB: how many of the jobs were known here and not yet acknowledged.
+    /// Runs ACKJOB. Replies with the number of jobs that were known here and had not ended.
     pub(crate) fn ack_jobs(
         &mut self,
         local: &mut Local,
@@ -28,7 +28,7 @@ impl Replicator {
             return Reply::Refused(Refusal::RecordsTooLarge);
         }
         let mut count = 0;
-        // Also of what was done before: that may not be safe yet.
+        // Wait for the AOF even if the jobs had already ended, since that may not be durable yet.
         store.journal.hold_replies_to_ends();
         for text in ids.iter() {
             let Ok(id) = JobId::parse(text) else { continue };
@@ -37,7 +37,7 @@ impl Replicator {
         Reply::Int(count)
     }
 
-    /// A worker has done a job. True if that was news.
+    /// Ends a job that a worker has completed. Returns whether it was known here and had not ended.
     pub(crate) fn ack_job(
         &mut self,
         local: &mut Local,
@@ -52,7 +52,7 @@ impl Replicator {
         self.end_by_id(local, id, EndReason::Acknowledged, out)
     }
 
-    /// Ends a job, whether this node knows it or not; true if it does, and that was news.
+    /// Ends a job, whether or not this node has a record of it. Returns whether it was known here and had not ended.
     pub(crate) fn end_by_id(
         &mut self,
         local: &mut Local,
@@ -67,6 +67,7 @@ impl Replicator {
         self.end_known(local, index, why, out)
     }
 
+    /// Ends a job of which this node has a record, and notifies its holders. Returns false if it had already ended.
     pub(crate) fn end_known(
         &mut self,
         local: &mut Local,
@@ -77,6 +78,7 @@ impl Replicator {
         let id = local.store.jobs[index].id;
         if local.store.jobs[index].phase == Phase::Replicating {
             self.ended_while_replicating(local, index, why == EndReason::Acknowledged, out);
+            // A node that was to keep no replica has given the job away.
             if local.store.jobs.find(&id) != Some(index) {
                 end_unknown(local, id, why, out);
                 return true;
@@ -100,7 +102,7 @@ impl Replicator {
         true
     }
 
-    /// FASTACK: deletes jobs everywhere, as well as one message to each node can.
+    /// Runs FASTACK: deletes jobs on all nodes with one message each, without waiting for confirmations.
     pub(crate) fn fast_ack_jobs(&mut self, local: &mut Local, ids: ArgList<'_>, out: &mut Effects) -> Reply {
         let mut count = 0;
         local.store.journal.hold_replies_to_ends();
@@ -111,7 +113,8 @@ impl Replicator {
                 .map(|index| &local.store.jobs[index])
                 .is_none_or(|job| job.phase == Phase::Ended || job.is_held())
             {
-                // It may have a dead letter at other nodes, and DELJOB does not say that a worker has done it.
+                // Other nodes may have a dead letter of the job to withdraw, and DELJOB does not say that a worker has
+                // completed it.
                 collect::send_end_as_non_holder(
                     local,
                     local.nodes.members(),
@@ -123,7 +126,7 @@ impl Replicator {
             }
             count += i64::from(found.is_some());
             match found {
-                // All holders must hear how it ended.
+                // The job's outcome is to be kept, so all holders must learn how it ended.
                 Some(index) if local.store.jobs.keep_of(index, local.store.now).is_some() => {
                     _ = self.end_known(local, index, EndReason::Acknowledged, out)
                 }
@@ -136,7 +139,7 @@ impl Replicator {
                 }
                 None if local.nodes.is_alone() => {}
                 None => {
-                    // A replica of it may be on its way here.
+                    // Leave a tombstone, because a replica may be on its way here.
                     let why = known_end(&local.store, &id).unwrap_or(EndReason::Acknowledged);
                     local.store.note_removed(id, Some(why));
                     send::send_notice_to_all(local, local.nodes.members(), id, Notice::DelJob, out);
@@ -146,7 +149,7 @@ impl Replicator {
         Reply::Int(count)
     }
 
-    /// DELJOB: deletes jobs from this node only.
+    /// Runs DELJOB: deletes jobs from this node only.
     pub(crate) fn delete_jobs(&mut self, local: &mut Local, ids: ArgList<'_>, out: &mut Effects) -> Reply {
         local.store.journal.hold_replies_to_ends();
         let mut count = 0;
@@ -155,11 +158,11 @@ impl Replicator {
             count += 1;
             match local.store.jobs[index].phase {
                 Phase::Replicating => self.fail_replication(local, index, Refusal::GoneBeforeReplicated, out),
-                // A holder that has not heard of the end must not bring the job back.
+                // The tombstone keeps a holder that has missed the end from bringing the job back.
                 Phase::Ended => local.store.remove_with_tombstone(index),
                 _ => {
                     let job = &local.store.jobs[index];
-                    // They go on with the job after its retry time, as they would if this node fell silent.
+                    // The other holders continue the job after its retry time, as they would if this node fell silent.
                     let notified = if job.is_owned() { job.holders() } else { NodeSet::EMPTY };
                     notified
                         .intersection(local.nodes.current())
@@ -173,7 +176,8 @@ impl Replicator {
     }
 }
 
-/// What came out of a job goes into its outcome when it ends. If this node does not know the job, others may.
+/// Stores a job's result, which becomes part of its outcome when it ends. If this node does not know the job, the
+/// result is kept for the nodes that do.
 fn set_result(local: &mut Local, id: JobId, result: &[u8]) {
     let store = &mut local.store;
     match store.jobs.find(&id) {
@@ -186,23 +190,23 @@ fn set_result(local: &mut Local, id: JobId, result: &[u8]) {
     }
 }
 
-/// The end of a job that this node does not know: others may know it, now or when they are back. A leaving node remembers the end
-/// as well, until everybody has heard of it: nobody else would.
+/// Ends a job of which this node has no record. Other nodes may have it, now or when they return, so this node keeps a
+/// placeholder until they have answered. A leaving node does so too, since no other node would.
 fn end_unknown(local: &mut Local, id: JobId, why: EndReason, out: &mut Effects) {
     receive::revise_reason(&mut local.store, id, why, SecondEnd::Later);
-    // No node will deliver an at-most-once job again, so nothing need be remembered. Its only holder may miss the message, though,
-    // and would then deliver one that is cancelled.
+    // No node delivers an acknowledged at-most-once job again, so one message suffices. A cancelled one needs the
+    // placeholder, because its only holder may miss the message and deliver it.
     if !id.is_at_least_once() && why == EndReason::Acknowledged {
         if !local.nodes.extended().is_empty() {
             handoff::refuse_late_dead_letter(local, &id);
         }
         return collect::broadcast_at_most_once_ack(local, id, out);
     }
-    // Also if the job was removed here a moment ago: that does not prove that all holders know of its end.
+    // Only a node that is alone can stop here. A tombstone does not prove that all holders know of the end.
     if local.nodes.is_alone() && collect::knows_all_members(local) {
         return;
     }
-    // The ID tells the time to live in whole minutes, rounded down.
+    // The ID has the time to live in whole minutes, rounded down.
     let life = Millis::from_secs((u64::from(id.ttl_minutes()) + 1) * 60);
     let index = local.store.remember_unknown_ack(id, Some(why), life);
     if why == EndReason::Acknowledged {
@@ -211,7 +215,7 @@ fn end_unknown(local: &mut Local, id: JobId, why: EndReason, out: &mut Effects) 
     collect::collect(local, index, out);
 }
 
-/// A client says what came out of a job that this node does not hold: its holders are told.
+/// Records the result of a job that this node does not hold, so that it is sent to the holders ahead of the END.
 fn record_foreign_outcome(store: &mut Store, id: JobId, result: &[u8]) {
     let outcome = end_at(store.now, EndReason::Acknowledged, Some(result));
     store.keep_outcome(id, store.now + SHORT_KEEP, outcome);

@@ -1,9 +1,24 @@
-//! Ending jobs everywhere (docs/internals/protocol/jobs.md, "Ends"). Any holder may end a job, and an end beats every ownership
-//! record.
+//! Ends a job on all of its holders (docs/internals/protocol/jobs.md, "Ends").
 //!
-//! An ended job is kept, without its body, until every node that may hold a replica has confirmed the end; else a holder that was
-//! away would deliver the job again. This file has the commands, `receive.rs` takes in ENDs, `collect.rs` gathers confirmations one
-//! by one, and `numbering.rs` many at a time.
+//! A job ends when it is acknowledged, cancelled, dead-lettered, moved or fanned out. The node that ends it sends END
+//! to the other holders, and *collects* their confirmations. An END has a *digest* of the sender's list of holders,
+//! which reveals if the lists differ. A node that must end a job which it does not hold stores a *placeholder*, and
+//! sends END to all members.
+//!
+//! # Invariants
+//!
+//! - Any holder may end a job. An end is irreversible, and overrides every ownership record.
+//! - An ended job's record stays, without its body, until every holder has confirmed the end. Otherwise a holder that
+//!   was away would deliver the job again. Only expiry, FASTACK and DELJOB remove it earlier.
+//! - Every holder of an ended job has a timer that repeats the END, so the end survives the loss of its first sender.
+//! - A job's outcome, and the successor that replaces it, precede its END on the same link.
+//!
+//! # Reading order
+//!
+//! 1. `commands.rs` ends a job at this node.
+//! 2. `collect.rs` sends END, and collects the confirmations one by one.
+//! 3. `receive.rs` handles END and DELJOB, with the decisions in `rules.rs`.
+//! 4. `numbering.rs` confirms many ends with one message, which is the usual path.
 
 pub(crate) mod collect;
 mod commands;

@@ -1,7 +1,9 @@
-//! Confirming and settling many ends with one message each.
+//! Confirms and removes many ended jobs with one message each.
 //!
-//! An END bears a number that counts the ENDs to its receiver. STORED confirms a range of them, and SETTLED lets the receiver forget a
-//! range. An end that is irregular, or whose confirmation is late, is left out of the ranges and goes the way of `collect.rs`.
+//! Each END gets a number that counts the ENDs to its receiver. The receiver confirms a range of numbers with STORED.
+//! When all holders have confirmed, the sender *settles* the ends: SETTLED lets the receiver delete the jobs of a
+//! range. An end that is irregular, or whose confirmation is late, is left out of the ranges, and `collect.rs` handles
+//! it singly.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -18,14 +20,16 @@ use crate::engine::runtime::JobIndex;
 use crate::engine::store::{JobFlags, Phase, Store};
 use crate::types::{JobId, Millis, NodeIndex, NodeSet, UnixMillis};
 
-/// The shortest time between two rounds of STORED, or of SETTLED, unless a range has this many ends.
+/// The shortest time between two rounds of STORED, or of SETTLED.
 const RANGE_INTERVAL: Millis = Millis(50);
+/// A range with this many ends is sent without waiting for the next round.
 const MAX_RANGE_LEN: u32 = 1000;
-/// How long an end waits for its confirmations before later ones are settled without it.
+/// How long an end waits for its confirmations before later ends are settled without it.
 const STORED_TIMEOUT: Millis = Millis(500);
-/// How long a receiver remembers the number of an end. By then it has begun to collect by itself.
+/// How long a receiver remembers the number of an end. By then it has begun to repeat the END itself.
 const NUMBER_RETENTION: Millis = Millis(2000);
 
+/// A numbered END that this node has sent to the nodes `to`.
 #[derive(Clone, Copy, Debug)]
 struct SentEnd {
     job: JobIndex,
@@ -49,20 +53,22 @@ struct ReceivedEnd {
     at: UnixMillis,
 }
 
-/// The ends between this node and one other.
+/// The numbered ends between this node and one other.
 #[derive(Debug, Default)]
 struct Peer {
-    /// The numbers of the ends to it that are neither settled nor left out, counted from a random start.
+    /// The numbers of the ends sent to the peer that are neither settled nor left out. They count from a random start.
     open: Option<EndRange>,
-    /// The last of them, which it has not confirmed yet.
+    /// The newest of those ends, which the peer has not confirmed yet.
     unconfirmed: VecDeque<UnconfirmedEnd>,
+    /// The range for the next SETTLED to the peer.
     to_settle: Option<EndRange>,
-    /// The ends from it that it has not settled.
+    /// The ends received from the peer that it has not settled yet.
     received: VecDeque<ReceivedEnd>,
+    /// The range for the next STORED to the peer.
     to_confirm: Option<EndRange>,
 }
 
-/// When a kind of message is sent next.
+/// Schedules one kind of message, at most once per [`RANGE_INTERVAL`].
 #[derive(Debug, Default)]
 struct Throttle {
     due: Option<UnixMillis>,
@@ -70,6 +76,7 @@ struct Throttle {
 }
 
 impl Throttle {
+    /// Schedules a round for `at`, or as soon after it as the interval allows.
     #[inline]
     fn request(&mut self, local: &mut Local, at: UnixMillis) {
         let at = at.max(self.not_before);
@@ -79,6 +86,7 @@ impl Throttle {
         }
     }
 
+    /// Whether a round is due. If so, starts the next interval.
     fn take_if_due(&mut self, now: UnixMillis) -> bool {
         self.due.take_if(|due| *due <= now).inspect(|_| self.not_before = now + RANGE_INTERVAL).is_some()
     }
@@ -87,13 +95,15 @@ impl Throttle {
 /// The numbered ends of all links.
 #[derive(Debug, Default)]
 pub(crate) struct Numbering {
+    /// The open ends, oldest first.
     sent: VecDeque<SentEnd>,
+    /// Keyed by the peer's row in the node table.
     peers: BTreeMap<u16, Peer>,
     confirming: Throttle,
     settling: Throttle,
 }
 
-/// Adds a number to a range. Returns the range before it, if that is to be sent first.
+/// Adds a number to a range. If it does not fit, starts a new range and returns the old one, which must be sent now.
 #[inline]
 fn extend(range: &mut Option<EndRange>, number: u32) -> Option<EndRange> {
     match range {
@@ -105,12 +115,13 @@ fn extend(range: &mut Option<EndRange>, number: u32) -> Option<EndRange> {
     }
 }
 
+/// Sends STORED or SETTLED, once the AOF is as durable as its policy requires.
 fn send_range(local: &mut Local, node: u16, message: Message<'static>, out: &mut Effects) {
     local.store.journal.hold_replies(Hold::Policy);
     local.nodes.send_if_supported(NodeSet::only(NodeIndex(node)), &message, out);
 }
 
-/// The ended job of an entry, if it is still here.
+/// Whether the slot `index` still holds the ended job `id`.
 #[inline]
 fn is_still_ended(store: &Store, index: JobIndex, id: &JobId) -> bool {
     store.jobs.get(index).is_some_and(|job| job.id == *id && job.phase == Phase::Ended)
@@ -121,7 +132,7 @@ impl Numbering {
         self.confirming.due.into_iter().chain(self.settling.due).min()
     }
 
-    /// Leaves all ends to their timers.
+    /// Discards all numbers. The timers of the ended jobs then repeat their ENDs singly.
     pub(in crate::engine::replication) fn reset(&mut self, store: &mut Store) {
         for sent in std::mem::take(self).sent {
             if is_still_ended(store, sent.job, &sent.id) {
@@ -130,7 +141,7 @@ impl Numbering {
         }
     }
 
-    /// This node has stored an end.
+    /// Adds a numbered END that this node has stored to the next STORED for its sender.
     #[inline]
     pub(super) fn note_stored(
         &mut self,
@@ -148,6 +159,7 @@ impl Numbering {
         self.confirming.request(local, now);
     }
 
+    /// Sends the rounds of STORED and SETTLED that are due.
     pub(in crate::engine::replication) fn advance(&mut self, local: &mut Local, out: &mut Effects) {
         let now = local.store.now;
         if self.confirming.take_if_due(now) {
@@ -171,7 +183,8 @@ impl Numbering {
         }
     }
 
-    /// Forgets the oldest ends as far as all holders have confirmed them.
+    /// Closes the open ends, oldest first, until one still awaits a confirmation. Removes the jobs that all holders
+    /// have confirmed, and leaves the others to their timers.
     fn settle(&mut self, local: &mut Local, out: &mut Effects) {
         while let Some(&SentEnd { job: index, id, to, at }) = self.sent.front() {
             let is_here = is_still_ended(&local.store, index, &id);
@@ -187,7 +200,7 @@ impl Numbering {
                 let open = peer.open.as_mut().expect("an end was sent to it");
                 let number = open.first;
                 *open = EndRange { first: number.wrapping_add(1), len: open.len - 1 };
-                // It may still confirm an end that was left out.
+                // The peer may still confirm an end that was left out, and that must be ignored.
                 if peer.unconfirmed.len() > open.len as usize {
                     peer.unconfirmed.pop_front();
                 }
@@ -196,6 +209,7 @@ impl Numbering {
                 }
             }
             if is_settled {
+                // Holders that became known after the END was sent have no number for it.
                 send::send_notice_to_all(
                     local,
                     local.store.jobs[index].holders().without(to),
@@ -212,7 +226,8 @@ impl Numbering {
 }
 
 impl Replicator {
-    /// Tells the other holders of a job that has just ended here.
+    /// Sends a numbered END to the other holders of a job that has just ended here. Falls back to single confirmations
+    /// if a holder does not support numbers, or if the job has a successor.
     #[inline]
     pub(super) fn broadcast_end(&mut self, local: &mut Local, index: JobIndex, out: &mut Effects) {
         debug_assert_eq!(local.store.jobs[index].phase, Phase::Ended);
@@ -224,7 +239,7 @@ impl Replicator {
             return collect::collect(local, index, out);
         }
         job.flags_mut().insert(JobFlags::NUMBERED);
-        // First, on the same link: who confirms the end knows the result.
+        // The outcome goes first on the same link, so a node that confirms the end has the result.
         outcome::announce_outcome(local, to, id, out);
         let digest = collect::digest_of(local, holders);
         for node in to.iter() {
@@ -240,7 +255,7 @@ impl Replicator {
         collect::collect_later(local, index);
     }
 
-    /// STORED.
+    /// Handles STORED: the sender confirms a range of ends.
     pub(crate) fn stored_message(
         &mut self,
         local: &mut Local,
@@ -251,7 +266,7 @@ impl Replicator {
         let Some(Peer { open: Some(open), unconfirmed, .. }) = self.numbering.peers.get_mut(&sender.0) else {
             return;
         };
-        // The numbers in the list end where the open ones do.
+        // `unconfirmed` has the last numbers of `open`. This many of them follow the confirmed range, and stay.
         let behind = open.next().wrapping_sub(ends.next()) as usize;
         while unconfirmed.len() > behind {
             let number = open.next().wrapping_sub(unconfirmed.len() as u32);
@@ -269,7 +284,7 @@ impl Replicator {
         }
     }
 
-    /// SETTLED.
+    /// Handles SETTLED, which has the effect of DELJOB for each job of a range.
     pub(crate) fn settled_message(
         &mut self,
         local: &mut Local,

@@ -1,4 +1,6 @@
-//! Another node says that a job is over.
+//! Handles END and DELJOB, by which another node reports that a job has ended or is to be removed.
+//!
+//! `rules.rs` has the decisions, and `mod.rs` defines digests and placeholders.
 
 use super::super::{Replicator, handoff};
 use super::rules::{self, Confirmation, IncomingEnd, OnEnd, SecondEnd, StoredEnd};
@@ -14,16 +16,17 @@ use crate::engine::runtime::{Event, JobIndex};
 use crate::engine::store::{JobFlags, Phase, Store};
 use crate::types::{EndReason, JobId, NodeId, NodeIndex, NodeSet};
 
-/// What has come of an end.
+/// The result of applying another node's end.
 pub(in crate::engine::replication) enum Applied {
-    /// The job is over here too, and the sender awaits a confirmation.
+    /// The job has ended here too, and the caller must confirm that. `is_news` says that it was live until now.
     Ended { index: JobIndex, is_news: bool },
-    /// The sender has its answer, or is to get none.
+    /// The sender has been answered, or must get no answer.
     Handled,
 }
 
 impl Replicator {
-    /// END.
+    /// Handles END: ends the job, and confirms that. The confirmation is part of a range if the END is numbered, is
+    /// news, and lists the same holders as this node.
     pub(crate) fn end_message(
         &mut self,
         local: &mut Local,
@@ -115,6 +118,7 @@ impl Replicator {
         Applied::Ended { index, is_news }
     }
 
+    /// Answers the end of a job that this node does not hold.
     fn end_of_unknown(
         &mut self,
         local: &mut Local,
@@ -123,7 +127,7 @@ impl Replicator {
         end: End,
         out: &mut Effects,
     ) {
-        // A copy of it may still be on its way here.
+        // Leave a tombstone, because a replica may still be on its way here.
         let reason = known_end(&local.store, &id).or(end.reason);
         local.store.note_removed(id, reason);
         if end.reason == Some(EndReason::Acknowledged) && !id.is_at_least_once() {
@@ -135,7 +139,7 @@ impl Replicator {
         send::send_notice(local, sender, id, Notice::GotAck { known: false }, out);
     }
 
-    /// DELJOB: the job is to be forgotten, whatever its state.
+    /// Handles DELJOB: removes the job, in whatever phase it is.
     pub(crate) fn del_job_message(
         &mut self,
         local: &mut Local,
@@ -154,7 +158,7 @@ impl Replicator {
             Phase::Ended => mark_fan_out_uncertain(local, index),
             _ => record_implied_outcome(&mut local.store, index),
         }
-        // A node that has taken the job over from the sender counts on this replica.
+        // A node that has taken the job over from the sender counts on this replica, so it must be notified.
         let job = &local.store.jobs[index];
         let new_owner = job
             .owner()
@@ -239,8 +243,8 @@ fn record_implied_outcome(store: &mut Store, index: JobIndex) {
     }
 }
 
-/// Whether this node holds a topic's job for another owner than `sender`. It makes its replicas of the bound jobs only on a holder's
-/// word, and must keep their source until then.
+/// Whether this node holds a topic job for a live owner other than `sender`. It creates its replicas of the jobs that
+/// the topic job fans out into only on a holder's END, and must keep the topic job until then.
 #[cold]
 fn awaits_owner(local: &Local, sender: NodeIndex, id: &JobId) -> bool {
     let job = local.store.jobs.by_id(id);
@@ -251,7 +255,8 @@ fn awaits_owner(local: &Local, sender: NodeIndex, id: &JobId) -> bool {
     })
 }
 
-/// Another holder has collected an end of its own, which may have reached the others before this node's fan-out did.
+/// Has this node's fan-out verified with the holders that have not confirmed it. Another holder has collected a
+/// different end of the topic job, which may have reached them first.
 fn mark_fan_out_uncertain(local: &mut Local, index: JobIndex) {
     let job = &local.store.jobs[index];
     if job.end_reason() == Some(EndReason::Distributed) && job.owner() == Some(NodeIndex::MYSELF) {

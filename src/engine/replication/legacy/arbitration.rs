@@ -1,5 +1,7 @@
-//! What legacy nodes say about queueing a job. QUEUED, WORKING and HELDBACK make the sender its owner, and the other messages hand it
-//! to this node.
+//! Handles the messages by which legacy nodes, which know no owners, agree on who queues a job.
+//!
+//! QUEUED, WORKING and HELDBACK make their sender the owner in this node's record. ENQUEUE, TAKEJOBS, RELEASE and
+//! YOURJOBS pass the job to this node.
 
 use std::cmp::Ordering;
 
@@ -18,7 +20,7 @@ use crate::engine::store::{Change, Phase, Store};
 use crate::types::ownership::Stage;
 use crate::types::{JobId, Millis, NodeIndex, NodeSet, UnixMillis};
 
-/// WILLQUEUE: a holder is about to queue the job.
+/// Handles WILLQUEUE: a holder is about to queue the job. This node objects if it has the job.
 pub(super) fn will_queue(local: &mut Local, sender: NodeIndex, id: JobId, out: &mut Effects) {
     if local.store.jobs.find(&id).is_none() {
         return super::super::ends::collect::answer_for_removed_job(local, sender, id, out);
@@ -26,10 +28,11 @@ pub(super) fn will_queue(local: &mut Local, sender: NodeIndex, id: JobId, out: &
     let Some(index) = job_of_holder_message(local, sender, id, out) else { return };
     let job = &local.store.jobs[index];
     match job.phase {
-        // Nobody may deliver a job before it has its replicas. The sender would take WORKING for the commit of a prepared one.
+        // No node may deliver a job before it has its replicas. A prepared job gets no objection, because the sender
+        // would take WORKING for its commit.
         Phase::Replicating if ownership_of(local, index).stage == Stage::Prepared => {}
         Phase::Replicating => send::send_notice(local, sender, id, Notice::Working, out),
-        // The other holders are about to ask too.
+        // Answer all legacy holders, since their timers are about to fire too.
         Phase::Queued => {
             let nodes = job.holders().intersection(local.nodes.legacy()).union(NodeSet::only(sender));
             announce(local, nodes, index, Counts::NONE, out)
@@ -38,7 +41,8 @@ pub(super) fn will_queue(local: &mut Local, sender: NodeIndex, id: JobId, out: &
     }
 }
 
-/// The job of which a node speaks as a holder, unless it is over. That node must hear of the job's end.
+/// Returns the live job that a holder's message is about. Adds the sender to the holders, so that it receives the job's
+/// end.
 fn job_of_holder_message(
     local: &mut Local,
     sender: NodeIndex,
@@ -48,7 +52,8 @@ fn job_of_holder_message(
     live_job(local, sender, id, out).inspect(|index| local.store.add_holders(*index, NodeSet::only(sender)))
 }
 
-/// Counters only grow, so the greater value is the right one; nodes that cannot tell theirs say what to add.
+/// Updates a job's attempt counters. They only grow, so the greater total wins. A node that sends no `totals` sends the
+/// increments in `counts`.
 fn update_counters(store: &mut Store, index: JobIndex, counts: Counts, totals: Option<Totals>) {
     let mut job = store.jobs.marks(index);
     let before = Totals { nacks: job.nacks(), additional_deliveries: job.additional_deliveries() };
@@ -69,7 +74,8 @@ fn update_counters(store: &mut Store, index: JobIndex, counts: Counts, totals: O
     }
 }
 
-/// When this node takes a job that another has just reported, unless it hears more. Never sooner than it would have.
+/// Returns when this node takes over a job that a legacy node has just reported, unless it is reported again: after
+/// `span`, but never earlier than already planned.
 fn takeover_time(store: &Store, index: JobIndex, span: Millis) -> UnixMillis {
     let job = &store.jobs[index];
     let earlier = Some(job.requeue_at())
@@ -78,6 +84,8 @@ fn takeover_time(store: &Store, index: JobIndex, span: Millis) -> UnixMillis {
 }
 
 impl Replicator {
+    /// Records that the legacy node `sender` owns a job, and withdraws any bid for it. Does nothing for a job that
+    /// still waits for its replicas, or an at-most-once job that this node has delivered or transferred.
     fn follow_legacy_owner(
         &mut self,
         local: &mut Local,
@@ -98,7 +106,7 @@ impl Replicator {
         self.watch(local, index);
     }
 
-    /// QUEUED.
+    /// Handles QUEUED. If both nodes have queued the job, the one that ranks higher for it keeps it.
     pub(super) fn queued_elsewhere(
         &mut self,
         local: &mut Local,
@@ -108,7 +116,7 @@ impl Replicator {
         totals: Option<Totals>,
         out: &mut Effects,
     ) {
-        // One node has an at-most-once job. The sender was it, and has handed it on since.
+        // Only one node has an at-most-once job. A sender that is no longer a holder has passed it on since.
         let is_outdated = |index: JobIndex| {
             local.store.jobs[index].is_at_most_once() && !local.store.jobs[index].holders().contains(sender)
         };
@@ -118,14 +126,15 @@ impl Replicator {
         let Some(index) = job_of_holder_message(local, sender, id, out) else { return };
         let (job, now) = (&local.store.jobs[index], local.store.now);
         let wins = compare_for_job(id, local.nodes.me(), local.nodes.id(sender)) != Ordering::Less;
-        // Without a count it only says that it has queued the job some time ago.
+        // Without an increment, the message only says that the sender queued the job some time ago, so a lease here is
+        // newer.
         if job.phase == Phase::Queued && wins || counts == Counts::NONE && job.is_leased(now) {
             update_counters(&mut local.store, index, counts, totals);
             local.store.next_step(index);
             ownership::report(local, local.store.jobs[index].holders(), index);
             return announce(local, NodeSet::only(sender), index, Counts::NONE, out);
         }
-        // Whatever lease this node knew of is over if the job has been queued again.
+        // With an increment the job was queued again, so any lease that this node knew of has ended.
         let due = if counts == Counts::NONE {
             takeover_time(&local.store, index, job.holder_timeout())
         } else {
@@ -135,7 +144,7 @@ impl Replicator {
         update_counters(&mut local.store, index, counts, totals);
     }
 
-    /// WORKING, and LEASE for one that outlasts the retry time.
+    /// Handles WORKING, and LEASE, which adds the duration of a lease that outlasts the retry time.
     pub(super) fn leased_elsewhere(
         &mut self,
         local: &mut Local,
@@ -157,7 +166,7 @@ impl Replicator {
         }
     }
 
-    /// HELDBACK: no node queues the job before `pause` is over.
+    /// Handles HELDBACK: no node may queue the job before `backoff` has passed.
     pub(super) fn on_backoff_message(
         &mut self,
         local: &mut Local,
@@ -187,7 +196,7 @@ impl Replicator {
         }
     }
 
-    /// INTRANSIT: the job is on its way to the queue of another node.
+    /// Handles INTRANSIT: the job is on its way to another node's queue, so this node withdraws its bid.
     pub(super) fn in_transit(&mut self, local: &mut Local, id: JobId) {
         if self.bids.withdraw(&id)
             && let Some(index) =
@@ -203,7 +212,7 @@ impl Replicator {
         }
     }
 
-    /// ENQUEUE: a node that keeps no copy itself asks this one to queue the job after a delay.
+    /// Handles ENQUEUE: a node that keeps no replica asks this node to queue the job after `delay`.
     pub(super) fn enqueue_here(&mut self, local: &mut Local, id: JobId, delay: Millis) {
         if let Some(index) =
             local.store.jobs.find(&id).filter(|index| can_accept_transfer(&local.store, *index))
@@ -212,7 +221,7 @@ impl Replicator {
         }
     }
 
-    /// TAKEJOBS: a job for the workers here, of which this node has confirmed a copy.
+    /// Handles a job of TAKEJOBS, which is for this node's workers. This node has confirmed a replica before.
     pub(super) fn take_job(&mut self, local: &mut Local, sender: NodeIndex, id: JobId, out: &mut Effects) {
         match local.store.jobs.find(&id) {
             Some(index) if local.store.is_purged(&local.store.jobs[index]) => {
@@ -225,7 +234,8 @@ impl Replicator {
         }
     }
 
-    /// RELEASE: a node has given up an at-most-once job, of which this node keeps a replica. It may say so again.
+    /// Handles RELEASE: the sender passes on an at-most-once job of which this node has a replica. The message may be
+    /// repeated.
     pub(super) fn released_to_me(
         &mut self,
         local: &mut Local,
@@ -249,7 +259,8 @@ impl Replicator {
         }
     }
 
-    /// Queues a job that comes from the queue of a legacy node. False if it is queued here already, or with a worker.
+    /// Queues a job that comes from the queue of a legacy node. Returns false if it is already queued here, or a worker
+    /// has it.
     pub(in crate::engine::replication) fn import_from_legacy(
         &mut self,
         local: &mut Local,
@@ -258,7 +269,7 @@ impl Replicator {
         out: &mut Effects,
     ) -> bool {
         if local.store.jobs[index].is_at_most_once() {
-            // It has forgotten it, and names itself still.
+            // The sender has deleted the job, although it still lists itself as a holder.
             local.store.jobs.remove_holders(index, NodeSet::only(sender));
         } else {
             local.store.add_holders(index, NodeSet::only(sender));
@@ -281,6 +292,7 @@ impl Replicator {
         true
     }
 
+    /// Makes this node the owner of a job that a legacy node has passed to it, to be queued after `delay`.
     fn take_from_legacy(&mut self, local: &mut Local, index: JobIndex, delay: Millis) {
         let job = &local.store.jobs[index];
         let (id, term) = (job.id, rules::term_after_bid(job.term()));
@@ -296,6 +308,7 @@ impl Replicator {
     }
 }
 
+/// Whether the job is active here, and neither queued nor with a worker.
 fn can_accept_transfer(store: &Store, index: JobIndex) -> bool {
     let job = &store.jobs[index];
     let is_running = job.is_leased(store.now) || job.is_in_flight() && job.is_at_most_once();

@@ -1,4 +1,6 @@
-//! The end of a job as legacy nodes tell it: SETACK, with one bit for the reason. ENDED or CANCELLED may come ahead of it.
+//! Translates the end of a job for legacy nodes (Disque 1.0-rc1, or RC1, and versions before 0.4).
+//!
+//! They send SETACK instead of END. It has a single bit for the reason, so ENDED or CANCELLED may precede it.
 
 use super::super::Replicator;
 use super::super::ends::receive::{self, Applied};
@@ -23,7 +25,7 @@ pub(super) struct SetAck {
     pub(super) done: bool,
 }
 
-/// Tells these nodes that a job is over, and wants to hear that they know.
+/// Sends SETACK to `nodes`, which confirm it with GOTACK.
 pub(in crate::engine::replication) fn send_end(
     local: &mut Local,
     nodes: NodeSet,
@@ -42,6 +44,7 @@ pub(in crate::engine::replication) fn send_end(
     send::send_notice_to_all(local, nodes, id, Notice::SetAck { nodes_known, digest, done }, out);
 }
 
+/// Sends ENDED, with a reason that SETACK cannot express, to those of `nodes` that support it.
 pub(in crate::engine::replication) fn send_reason(
     local: &mut Local,
     nodes: NodeSet,
@@ -52,7 +55,8 @@ pub(in crate::engine::replication) fn send_reason(
     local.nodes.send_if_supported(nodes, &Message::Ended { job, reason }, out);
 }
 
-/// A worker has done an at-most-once job that this node does not know. Only SETACK says so.
+/// Reports that a worker has completed an at-most-once job that this node does not know. Only SETACK can say that it
+/// was completed. RC1 gets DELJOB.
 pub(in crate::engine::replication) fn send_at_most_once_ack(
     local: &mut Local,
     nodes: NodeSet,
@@ -70,7 +74,7 @@ pub(in crate::engine::replication) fn send_at_most_once_ack(
     send::send_notice_to_all(local, nodes.without(extended), id, Notice::DelJob, out);
 }
 
-/// A job is over of which this node has no record any more.
+/// Sends SETACK for an ended job of which this node no longer has a record.
 pub(in crate::engine::replication) fn send_end_of_removed_job(
     local: &mut Local,
     node: NodeIndex,
@@ -80,14 +84,15 @@ pub(in crate::engine::replication) fn send_end_of_removed_job(
     send::send_notice(local, node, id, Notice::SetAck { nodes_known: 0, digest: 0, done: false }, out);
 }
 
-/// The most likely reason for a SETACK.
+/// Infers the most likely reason for a SETACK.
 pub(crate) fn reason_of(store: &Store, id: &JobId, is_holder: bool, done: bool) -> Option<EndReason> {
     let job = store.jobs.by_id(id);
     let is_for_topic =
         job.is_some_and(|job| job.has_extras() && store.jobs.extras(job).get(TARGETS).is_some());
     let has_successor = |why| store.remembers(&successor_of(id, why));
     Some(match done {
-        // A node that does not hold a job passes on any ACKJOB as done, which commits nothing.
+        // For a topic job, `done` means that it has fanned out. But a node that does not hold a job passes on any
+        // ACKJOB as done, which must not commit a prepared job.
         true if is_for_topic && (is_holder || job.is_some_and(|job| job.phase != Phase::Prepared)) => {
             EndReason::Distributed
         }
@@ -100,7 +105,7 @@ pub(crate) fn reason_of(store: &Store, id: &JobId, is_holder: bool, done: bool) 
 }
 
 impl Replicator {
-    /// ENDED.
+    /// Handles ENDED, which has the reason for a job's end.
     pub(super) fn reason_message(&mut self, local: &mut Local, id: JobId, why: EndReason, out: &mut Effects) {
         if why == EndReason::Acknowledged {
             return self.withdraw_dead_letter(local, &id, out);
@@ -113,7 +118,8 @@ impl Replicator {
         }
     }
 
-    /// SETACK. RC1 tells no digest, only how many holders it knows: the one that knows most collects.
+    /// Handles SETACK. RC1 sends no digest, only the number of holders that it knows. The node that knows the most
+    /// collects the confirmations.
     pub(super) fn set_ack(
         &mut self,
         local: &mut Local,

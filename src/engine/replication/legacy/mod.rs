@@ -1,7 +1,22 @@
-//! The adapter for Disque 1.0-rc1 and versions before 0.4 (docs/internals/protocol/jobs.md, "Older nodes").
+//! The adapter for *legacy* nodes: Disque 1.0-rc1 (RC1) and versions before 0.4 (docs/internals/protocol/jobs.md,
+//! "Older nodes").
 //!
-//! Those nodes know no owners. Each holder runs a timer, and announces what it does. This file says the ownership protocol in their
-//! words, and `arbitration.rs` and `ends.rs` take their messages in.
+//! Those nodes know no owners. Each holder runs its own timer, sends WILLQUEUE shortly before it queues a job, and
+//! announces what it does. The adapter translates between that and the ownership protocol (`ownership/`).
+//!
+//! # Invariants
+//!
+//! - A legacy node that reports having a job becomes its owner in this node's record. Such a record has no version, and
+//!   this node runs a timer for it.
+//! - A job that a legacy node passes to this node begins a new term, as a won bid does.
+//! - A legacy node never consents to a bid. It objects if it has the job, and is silent otherwise.
+//!
+//! # Reading order
+//!
+//! 1. This file dispatches the messages of legacy nodes.
+//! 2. `outgoing.rs` translates the ownership protocol for them.
+//! 3. `arbitration.rs` handles their messages about who queues a job.
+//! 4. `ends.rs` translates ends in both directions.
 
 mod arbitration;
 mod ends;
@@ -23,7 +38,7 @@ pub(super) use outgoing::{
 };
 
 impl Replicator {
-    /// Takes in a message that only legacy nodes send. Returns any other.
+    /// Handles a message that only legacy nodes send. Returns any other message to the caller.
     pub(crate) fn legacy_message<'a>(
         &mut self,
         local: &mut Local,
@@ -93,7 +108,8 @@ impl Replicator {
     }
 }
 
-/// A legacy node passes on a report. It may arrive after the next attempt has begun.
+/// Stores a worker's progress report that a legacy node has passed on. Ignores it if the next attempt has begun
+/// meanwhile.
 fn progress_message(store: &mut Store, id: JobId, attempts_before: u64, text: &[u8]) {
     let is_current = |index: &JobIndex| {
         store.jobs[*index].phase != Phase::Ended && store.jobs.earlier_attempts(*index) <= attempts_before

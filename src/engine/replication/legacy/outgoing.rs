@@ -1,4 +1,5 @@
-//! Sends legacy nodes the equivalents of the ownership protocol's messages.
+//! Sends legacy nodes, which know no owners, the equivalents of the ownership protocol's messages. RC1 is Disque
+//! 1.0-rc1, the oldest of them.
 
 use super::super::images::{Report, image_of};
 use super::super::send;
@@ -48,7 +49,8 @@ fn announcement(job: OwnedJob) -> Announcement {
     }
 }
 
-/// Tells these nodes where a job is that this node owns. `counts` is what nodes add that know no totals.
+/// Sends the equivalent of STATE for a job that this node owns. `counts` is what a node that does not support totals
+/// adds to its counters.
 pub(in crate::engine::replication) fn announce(
     local: &mut Local,
     nodes: NodeSet,
@@ -98,7 +100,7 @@ pub(in crate::engine::replication) fn announce(
     }
 }
 
-/// A bid. They object if they have the job, and never consent.
+/// Sends the equivalent of BID, which is WILLQUEUE. The receivers object if they have the job, and never consent.
 pub(in crate::engine::replication) fn send_bid(
     local: &mut Local,
     nodes: NodeSet,
@@ -108,7 +110,7 @@ pub(in crate::engine::replication) fn send_bid(
     send::send_notice_to_all(local, nodes, id, Notice::WillQueue, out);
 }
 
-/// Tells a node that this one has no replica. False if it cannot be told now.
+/// Notifies a node that this node has no replica, by an empty HOLDERS. Returns false if that cannot be sent now.
 pub(in crate::engine::replication) fn send_no_replica(
     local: &mut Local,
     node: NodeIndex,
@@ -119,13 +121,14 @@ pub(in crate::engine::replication) fn send_no_replica(
     local.nodes.extended().contains(node) && local.nodes.send(node, Outgoing::Other(Box::new(message)), out)
 }
 
-/// Tells nodes that know no policies how a queue is paused.
+/// Sends a queue's pause state to nodes that do not support queue policies.
 pub(crate) fn send_pause(local: &mut Local, nodes: NodeSet, queue: &[u8], out: &mut Effects) {
     let PauseState { input, output } = local.store.queues.policies.untimed_pause(queue);
     local.nodes.send_all(nodes, &Message::Pause { queue: queue.to_vec().into(), input, output }, out);
 }
 
-/// Asks a holder to queue a job when it is due. False if it could not do that.
+/// Asks a legacy holder to queue a job when it is due. Returns false if the node cannot continue the job from its
+/// stage.
 pub(in crate::engine::replication) fn hand_over(
     local: &mut Local,
     index: JobIndex,
@@ -138,19 +141,20 @@ pub(in crate::engine::replication) fn hand_over(
     let delay = match record.stage {
         Stage::Leased | Stage::HandingOff => return false,
         Stage::Waiting => Span32::ZERO,
-        // A short wait for replicas leaves whole seconds as they are, which is all that RC1 can be told.
+        // After a short wait for replicas, send the original delay. It may be in whole seconds, which is all that RC1
+        // supports.
         _ if job.phase == Phase::Replicating && job.delay().millis().0 < left.0 + 50 => job.delay(),
-        // With a delay the node looks at the queue's pause.
+        // The delay must not be zero, because only a delayed job makes the node check the queue's pause.
         _ => Span32::new(left.max(Millis(1))),
     };
     if !job.is_at_most_once() {
         send::send_notice(local, to, id, Notice::Enqueue { delay }, out);
     } else if local.nodes.members_with(Features::EXTENSIONS).contains(to) {
-        // The stub sends RELEASE.
+        // This node keeps a stub of the job, which sends RELEASE.
     } else if local.nodes.extended().contains(to) && job.phase != Phase::Queued {
         send::send_notice(local, to, id, Notice::Enqueue { delay }, out);
     } else if delay.is_zero() {
-        // RC1 refuses to queue a copy of an at-most-once job, but queues one that it imports, and that at once.
+        // RC1 refuses to queue its replica of an at-most-once job. It does queue one that it imports, but only at once.
         let mark = out.images_mark();
         image_of(local, index, Span32::ZERO, Report::Omitted, out);
         local.nodes.send(to, Outgoing::YourJobs { images: out.images_since(mark) }, out);
@@ -160,7 +164,8 @@ pub(in crate::engine::replication) fn hand_over(
     true
 }
 
-/// A stub tells the new owner of an at-most-once job to queue its replica.
+/// Sends RELEASE, which makes a legacy node queue its replica of an at-most-once job. This node repeats it for as long
+/// as it keeps the job's stub (`ownership/transfer.rs`).
 pub(in crate::engine::replication) fn release(
     local: &mut Local,
     index: JobIndex,
@@ -175,14 +180,15 @@ pub(in crate::engine::replication) fn release(
     local.nodes.send_if_supported(to, &message, out);
 }
 
-/// The new owner of a job has too few replicas, which only a legacy node cannot tell.
+/// Notifies a job's new owner that the job has too few replicas, if that is a legacy node. Other owners see that in the
+/// report.
 pub(in crate::engine::replication) fn ask_for_repair(local: &mut Local, index: JobIndex, out: &mut Effects) {
     let job = &local.store.jobs[index];
     let owner = job.owner().map_or(NodeSet::EMPTY, NodeSet::only).intersection(local.nodes.legacy());
     local.nodes.send_if_supported(owner, &Message::LacksReplicas { job: job.id }, out);
 }
 
-/// Tells holders among these nodes that speak only RC1's dialect that this one is a holder: WILLQUEUE does so.
+/// Makes this node known as a holder to the RC1 holders among `to`. RC1 adds the sender of WILLQUEUE to its list.
 pub(in crate::engine::replication) fn announce_as_holder(
     local: &mut Local,
     index: JobIndex,
@@ -195,7 +201,7 @@ pub(in crate::engine::replication) fn announce_as_holder(
     }
 }
 
-/// Other holders that speak only RC1's dialect, as far as is known.
+/// Returns the other holders that are not known to support any extension to RC1.
 pub(in crate::engine::replication) fn rc1_holders(local: &Local, index: JobIndex) -> NodeSet {
     local.store.jobs[index].holders().without(local.nodes.extended().union(NodeSet::only(NodeIndex::MYSELF)))
 }

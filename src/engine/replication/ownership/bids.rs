@@ -1,6 +1,9 @@
-//! Taking a job from its owner: a holder bids, and owns the job once all other holders have consented or stayed silent.
+//! Takes a job from its owner: a holder sends BID to the other holders, and owns the job once each has consented or
+//! stayed silent.
 //!
-//! A live owner refuses, unless the bid is for a command: then it hands the job over, so that each command runs at the owner.
+//! A live owner refuses the bid. If the bid is for a client's command, the owner transfers the job instead, so that
+//! each command runs at the owner. `takeover.rs` decides when to bid without a command, and `resume.rs` how the winner
+//! continues the job.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -20,23 +23,28 @@ use crate::types::{JobId, Millis, NodeIndex, NodeSet, UnixMillis};
 
 /// How long a bidder waits for objections. Must exceed a round trip.
 pub(super) const BID_TIMEOUT: Millis = Millis(500);
-/// How long a command waits for its job in all. Then it takes the job, whoever objects.
+/// How long a command waits for its job in total. Then this node takes the job despite any objection.
 const COMMAND_TIMEOUT: Millis = Millis(2000);
-/// How long a holder that has consented leaves the job to the bidder.
+/// How long a holder that has consented to a bid waits before it bids itself.
 const DELAY_AFTER_CONSENT: Millis = Millis(1500);
-/// How long a hand-off waits after a takeover for its successor to show up.
+/// How long the new owner of a job that was being dead-lettered or moved waits for its successor to arrive.
 const HAND_OFF_GRACE: Millis = Millis(2000);
 
-/// Most open bids while the holders answer, so that a busy one is not taken for silent; and while one is silent.
+/// The most open bids while the holders answer. More could keep a holder so busy that it appears silent.
 const MAX_OPEN_BIDS: usize = 2000;
+/// The most open bids while a holder is silent, so that each bid takes the whole timeout.
 const MAX_OPEN_BIDS_IF_SILENT: usize = 50_000;
+/// The most deadlines that one step handles.
 const TIMEOUTS_PER_STEP: usize = 1000;
 
+/// A bid that awaits answers.
 #[derive(Debug)]
 struct OpenBid {
+    /// Distinguishes this bid from earlier ones for the same job.
     number: u32,
+    /// The holders that have not answered yet.
     awaited: NodeSet,
-    /// The former owner has consented, so it had not delivered the job in silence.
+    /// Whether the former owner has consented, which proves that it has no unannounced lease.
     owner_has_consented: bool,
 }
 
@@ -53,11 +61,12 @@ pub(super) enum Approval {
 #[derive(Debug, Default)]
 pub(crate) struct Bids {
     open: BTreeMap<JobId, OpenBid>,
+    /// The deadline, job and number of each recent bid, oldest first. An entry outlasts a bid that ends early.
     deadlines: VecDeque<(UnixMillis, JobId, u32)>,
-    /// The jobs that commands wait for, and until when.
+    /// The jobs that commands wait for, each with the end of its [`COMMAND_TIMEOUT`].
     wanted: BTreeMap<JobId, UnixMillis>,
     last_number: u32,
-    /// Until then a holder is taken to be silent.
+    /// Until this time some holder counts as silent, because a bid has timed out.
     silent_until: UnixMillis,
 }
 
@@ -66,7 +75,7 @@ impl Bids {
         self.deadlines.front().map(|(at, ..)| *at)
     }
 
-    /// How many more bids may be opened.
+    /// Returns how many more bids may be opened.
     pub(super) fn free_window(&self, now: UnixMillis) -> usize {
         (if now < self.silent_until { MAX_OPEN_BIDS_IF_SILENT } else { MAX_OPEN_BIDS })
             .saturating_sub(self.open.len())
@@ -76,16 +85,17 @@ impl Bids {
         !self.open.is_empty() && self.open.contains_key(id)
     }
 
+    /// Whether a command waits for the job.
     pub(in crate::engine::replication) fn is_wanted(&self, id: &JobId) -> bool {
         !self.wanted.is_empty() && self.wanted.contains_key(id)
     }
 
-    /// True if there was a bid.
+    /// Withdraws the bid for a job. Returns whether there was one. A waiting command keeps waiting.
     pub(in crate::engine::replication) fn withdraw(&mut self, id: &JobId) -> bool {
         self.open.remove(id).is_some()
     }
 
-    /// A job is this node's, or is over: commands may go on.
+    /// Closes the bid for a job that this node now owns, or that has ended, and resumes the commands that wait for it.
     #[inline]
     pub(in crate::engine::replication) fn settle(&mut self, store: &mut Store, id: &JobId) {
         if !self.deadlines.is_empty() {
@@ -96,7 +106,7 @@ impl Bids {
         }
     }
 
-    /// All jobs are gone.
+    /// Discards all bids and resumes all waiting commands, after all jobs were removed.
     pub(in crate::engine::replication) fn clear(&mut self, store: &mut Store) {
         std::mem::take(self).wanted.into_keys().for_each(|id| store.emit(Event::Acquired(id)));
     }
@@ -107,7 +117,8 @@ impl Bids {
 }
 
 impl Replicator {
-    /// Makes this node the owner of a job for a command. If that takes a moment it returns false, and `Event::Acquired` follows.
+    /// Makes this node the owner of a job for a command. Returns whether the command can run now. If not,
+    /// `Event::Acquired` follows.
     pub(crate) fn acquire(&mut self, local: &mut Local, index: JobIndex, out: &mut Effects) -> bool {
         let job = &local.store.jobs[index];
         if job.is_owned() || job.is_at_most_once() || matches!(job.phase, Phase::Ended | Phase::Replicating) {
@@ -121,7 +132,8 @@ impl Replicator {
         local.store.jobs[index].is_owned()
     }
 
-    /// Takes a job without asking, for a command on many jobs, if its owner is a legacy node or out of reach. True if it did.
+    /// Takes a job without a bid, for a bulk command whose job has a legacy or unreachable owner. Returns whether it
+    /// did.
     pub(crate) fn seize(&mut self, local: &mut Local, index: JobIndex) -> bool {
         let job = &local.store.jobs[index];
         let is_possible = find_replica(&local.store, &job.id).is_some() && !job.is_at_most_once();
@@ -131,7 +143,7 @@ impl Replicator {
         is_possible
     }
 
-    /// Bids for a replica, in place of any earlier bid.
+    /// Bids for a replica, replacing any earlier bid. Wins at once if no holder can answer.
     pub(super) fn open_bid(&mut self, local: &mut Local, index: JobIndex, out: &mut Effects) {
         debug_assert!(!local.store.jobs[index].is_owned());
         debug_assert!(!matches!(local.store.jobs[index].phase, Phase::Ended | Phase::Replicating));
@@ -140,7 +152,7 @@ impl Replicator {
         let mut awaited = job.holders().without(NodeSet::only(NodeIndex::MYSELF));
         awaited.iter().for_each(|node| awaited.set(node, !local.nodes.is_gone(node, now)));
         if self.bids.is_wanted(&id) {
-            // They could only refuse. They hear of the command's effect.
+            // Legacy nodes could only object. They are notified of the command's effect instead.
             awaited = awaited.without(local.nodes.legacy());
         }
         self.bids.last_number = number;
@@ -150,7 +162,8 @@ impl Replicator {
         if awaited.is_empty() {
             self.take_over(local, index);
         } else if self.bids.is_wanted(&id) && local.nodes.unanswering(now).contains_all(awaited) {
-            // Their silence would count as consent, and a worker waits.
+            // These holders answer no pings and their silence would count as consent, so do not keep the client
+            // waiting.
             self.send_bid(local, index, awaited, out);
             self.take_over(local, index);
         } else {
@@ -158,6 +171,7 @@ impl Replicator {
         }
     }
 
+    /// Sends the open bid for a job to `nodes`, each in its own protocol.
     fn send_bid(&mut self, local: &mut Local, index: JobIndex, nodes: NodeSet, out: &mut Effects) {
         let id = local.store.jobs[index].id;
         let Some(open) = self.bids.open.get(&id) else { return };
@@ -173,7 +187,7 @@ impl Replicator {
         legacy::send_bid(local, nodes.intersection(local.nodes.legacy()), id, out);
     }
 
-    /// A link to a node has come up, which open bids could not reach.
+    /// Sends the open bids that await a node again, because its link has just come up.
     pub(in crate::engine::replication) fn repeat_bids(
         &mut self,
         local: &mut Local,
@@ -186,10 +200,11 @@ impl Replicator {
         }
     }
 
-    /// BID.
+    /// Handles one bid of a BID message: merges its report, and answers as [`rules::answer`] decides.
     pub(crate) fn bid_message(&mut self, local: &mut Local, sender: NodeIndex, bid: &Bid, out: &mut Effects) {
         let id = bid.report.job;
-        // Other bids come after the sender's probes, which have the same effect.
+        // A bid proves that its sender is running. Bids without a command follow the sender's probes, which have
+        // already proved that.
         if bid.is_for_command {
             local.nodes.note_running(sender);
         }
@@ -233,7 +248,7 @@ impl Replicator {
         }
     }
 
-    /// CONSENT.
+    /// Handles CONSENT, which lists jobs with the numbers of their bids.
     pub(crate) fn consent_message(&mut self, local: &mut Local, sender: NodeIndex, bids: &[(JobId, u32)]) {
         for (id, number) in bids {
             if let Some(index) = find_replica(&local.store, id) {
@@ -242,7 +257,7 @@ impl Replicator {
         }
     }
 
-    /// A node consents to the bid with this number, or has no replica.
+    /// Counts a node's answer to the open bid for a job, and takes the job if it was the last answer awaited.
     pub(super) fn count_approval(
         &mut self,
         local: &mut Local,
@@ -266,7 +281,7 @@ impl Replicator {
         }
     }
 
-    /// Silence counts as consent.
+    /// Wins the bids whose timeout has passed, since silence counts as consent.
     pub(in crate::engine::replication) fn time_out_bids(&mut self, local: &mut Local, out: &mut Effects) {
         let now = local.store.now;
         for _ in 0..TIMEOUTS_PER_STEP {
@@ -278,14 +293,16 @@ impl Replicator {
                 continue;
             }
             match find_replica(&local.store, &id) {
-                // `settle` looks only while there are deadlines.
+                // The job is no longer a replica. `Bids::settle` cannot be used, since it does nothing once the last
+                // deadline is gone.
                 None => {
                     self.bids.open.remove(&id);
                     if self.bids.wanted.remove(&id).is_some() {
                         local.store.emit(Event::Acquired(id));
                     }
                 }
-                // This node did not run, and may not have read the answers.
+                // Either a command still waits after its bid was withdrawn, or this node has stalled and may not have
+                // read the answers.
                 Some(index) if open.is_none() || now.since(at) > BID_TIMEOUT => {
                     self.bid_again(local, index, out)
                 }
@@ -302,7 +319,7 @@ impl Replicator {
         }
     }
 
-    /// A bid has ended without a result, and its reason may still hold.
+    /// Repeats a bid that has ended without a result. Takes the job at once if a command has waited too long for it.
     pub(super) fn bid_again(&mut self, local: &mut Local, index: JobIndex, out: &mut Effects) {
         let is_overdue =
             self.bids.wanted.get(&local.store.jobs[index].id).is_some_and(|until| *until <= local.store.now);
@@ -355,18 +372,19 @@ impl Replicator {
     }
 }
 
-/// Stops counting the replicas of the holders that have not answered a bid, so that repair asks them. A replica only lists the
-/// nodes that were asked to store the job. If its first owner was lost at that moment, they may never have received it.
+/// Discards the confirmations of the holders that have not answered a bid, so that repair asks them. A replica lists
+/// the nodes that were asked to store the job. If the first owner was lost at that moment, they may never have received
+/// it.
 fn reset_silent_confirmations(local: &mut Local, index: JobIndex, silent: NodeSet) {
     let job = &local.store.jobs[index];
     if job.is_in_first_term() {
-        // The former owner has had the job, and legacy nodes answer a bid only to object.
+        // The former owner certainly had the job, and legacy nodes answer a bid only to object.
         let exempt = job.owner().map_or(NodeSet::EMPTY, NodeSet::only).union(local.nodes.legacy());
         local.store.jobs.reset_confirmation(index, silent.without(exempt));
     }
 }
 
-/// A job that can be bid for.
+/// Returns a job if this node can bid for it: it is active, and another node may own it.
 fn find_replica(store: &Store, id: &JobId) -> Option<JobIndex> {
     store.jobs.find(id).filter(|index| {
         let job = &store.jobs[*index];

@@ -1,4 +1,8 @@
-//! Merges reports.
+//! Merges another node's report into this node's ownership record. `mod.rs` defines reports, records and terms.
+//!
+//! [`rules::merge`] decides by the two versions. This file gathers its inputs, applies its decision, and handles the
+//! cases that versions do not settle: prepared jobs, and a job that exists in two queues. A *stub* is what the sender
+//! of an at-most-once job keeps until the new owner confirms the transfer (`transfer.rs`).
 
 use super::super::images::{ownership_of, queue_checksum};
 use super::super::{Replicator, cancel, holders, repair, send};
@@ -15,7 +19,7 @@ use crate::types::ownership::{Ownership, Stage, Version};
 use crate::types::{NodeIndex, NodeSet, UnixMillis};
 
 impl Replicator {
-    /// STATE.
+    /// Handles STATE, which has the reports of one or more jobs.
     pub(crate) fn state_message(
         &mut self,
         local: &mut Local,
@@ -42,6 +46,8 @@ impl Replicator {
                 (local.store.jobs[index].is_stub(), local.store.jobs[index].is_owned());
             let merged = self.merge_report(local, sender, index, received);
             let job = &local.store.jobs[index];
+            // The replica of an at-most-once job is useless once another node owns the job, or no term can still arrive
+            // for it.
             let is_needless = job.is_at_most_once()
                 && !job.is_owned()
                 && !job.is_stub()
@@ -54,7 +60,8 @@ impl Replicator {
         }
     }
 
-    /// The owner's queue counts. This node passes its report on to the holders that it knows, and drops its own replica.
+    /// Drops a replica that is in a different queue than at its owner, whose queue counts. First passes the owner's
+    /// report on to the holders that this node knows.
     #[cold]
     fn yield_to_other_queue(
         &mut self,
@@ -74,7 +81,7 @@ impl Replicator {
         self.bids.settle(&mut local.store, &received.job);
     }
 
-    /// Takes in what another node knows of a job that is not over here.
+    /// Merges another node's report of a job that is live here. Returns the decision that it applied.
     pub(in crate::engine::replication) fn merge_report(
         &mut self,
         local: &mut Local,
@@ -84,6 +91,7 @@ impl Replicator {
     ) -> Merge {
         debug_assert_ne!(local.store.jobs[index].phase, Phase::Ended);
         let (me, record, job) = (local.nodes.me(), &received.record, &local.store.jobs[index]);
+        // A job that still waits for its replicas only notes a rival, and bids when it is activated.
         if job.phase == Phase::Replicating {
             if ![me, Version::UNKNOWN_OWNER].contains(&record.version.owner) && !job.is_at_most_once() {
                 local.store.jobs.contest(index);
@@ -108,7 +116,8 @@ impl Replicator {
         let job = &local.store.jobs[index];
         let missed_commit = job.is_owned() && job.phase == Phase::Prepared && record.stage != Stage::Prepared;
         match merged {
-            // A rival owner has committed the job, or this node before it lost records. No later term undoes that.
+            // The job was committed, by a rival owner or by this node before it lost records. No later term undoes
+            // that.
             Merge::Ignore | Merge::Correct | Merge::Reassert if missed_commit => {
                 let term = rules::term_after_bid(record.version.term.max(job.term()));
                 follow(local, index, received);
@@ -132,7 +141,8 @@ impl Replicator {
             Merge::Follow => {
                 follow(local, index, received);
                 if record.version.owner == me && record.version.step == 0 && record.stage == Stage::Waiting {
-                    // A transfer that needs a bid first. The coordinator has counted it against this node's demand.
+                    // This transfer needs a bid first, but the queue's coordinator has already counted it against this
+                    // node's demand.
                     note_arrival(&mut local.store, sender, index);
                 }
                 self.record_changed(local, sender, index);
@@ -147,7 +157,8 @@ impl Replicator {
         merged
     }
 
-    /// A record lacks the commit that this replica knows of. The replica keeps its stage, and tells the sender.
+    /// Merges a report that lacks the commit which this replica knows of. The replica keeps its stage, and notifies the
+    /// sender.
     #[cold]
     fn merge_uncommitted(
         &mut self,
@@ -165,14 +176,14 @@ impl Replicator {
         merged
     }
 
-    /// The owner has issued a term to this node.
+    /// Makes this node the owner, in the term that the former owner has issued to it.
     fn take_transfer(&mut self, local: &mut Local, sender: NodeIndex, index: JobIndex, record: &Ownership) {
         debug_assert_eq!(record.version.owner, local.nodes.me());
         local.store.assume_ownership(index, record.version.term, record.stage);
         let job = &local.store.jobs[index];
         let id = job.id;
         if job.is_at_most_once() {
-            // The sender drops its stub when it sees the first step of this term.
+            // The sender drops its stub when it receives the first step of this term.
             local.store.jobs.remove_holders(index, NodeSet::only(sender));
             report_back(local, sender, index);
         } else if record.stage != Stage::Waiting {
@@ -185,22 +196,24 @@ impl Replicator {
         self.bids.settle(&mut local.store, &id);
     }
 
-    /// A replica has a new record, so an open bid is out of date.
+    /// Withdraws any bid for a replica whose record has changed, and plans the next bid by the new record.
     pub(super) fn record_changed(&mut self, local: &mut Local, sender: NodeIndex, index: JobIndex) {
         let job = &local.store.jobs[index];
         if self.bids.withdraw(&job.id)
             && let Some(owner) = job.owner().filter(|owner| *owner != sender)
         {
-            // The reason for the bid may have been that this very owner lacks the job.
+            // This node may have bid because this very owner lacks the job. If so, the owner will say that again.
             report(local, NodeSet::only(owner), index);
         }
         self.watch(local, index);
     }
 }
 
+/// Returns this node's role in a job, for merging the record `received`.
 fn role(job: &Job, received: &Ownership, now: UnixMillis) -> Role {
     if job.is_owned() {
-        // A takeover counts one attempt. Anything more means that the worker has given the job back, or has a successor.
+        // A takeover counts one attempt. A record with more means that the worker has returned the job, or that another
+        // worker has got it.
         let outlasts = !matches!(received.stage, Stage::Leased | Stage::HandingOff)
             && received.nacks <= job.nacks()
             && received.additional_deliveries <= job.additional_deliveries().saturating_add(1);
@@ -213,12 +226,14 @@ fn role(job: &Job, received: &Ownership, now: UnixMillis) -> Role {
     }
 }
 
+/// Reports to routing that a job has arrived from another node's queue.
 fn note_arrival(store: &mut Store, from: NodeIndex, index: JobIndex) {
     let job = &store.jobs[index];
     store.emit(Event::JobArrived { queue: job.queue, created: job.ctime.millis(), from });
 }
 
-/// Whether this node follows an owner that has the job in another queue.
+/// Whether this node follows an owner that has the job in a different queue. That happens if both sides of a partition
+/// have moved or dead-lettered the same job.
 fn is_in_other_queue(local: &Local, index: JobIndex, received: &JobReport) -> bool {
     received.extras.get(QUEUE_CHECKSUM).is_some_and(|theirs| {
         let job = &local.store.jobs[index];
@@ -229,6 +244,7 @@ fn is_in_other_queue(local: &Local, index: JobIndex, received: &JobReport) -> bo
     })
 }
 
+/// Adopts the record of a report, with the failures, progress and fencing token in its extras.
 pub(super) fn follow(local: &mut Local, index: JobIndex, received: &JobReport) {
     local.follow(index, &received.record);
     if !received.extras.is_empty() || local.store.jobs[index].has_extras() {
@@ -244,7 +260,8 @@ pub(super) fn follow(local: &mut Local, index: JobIndex, received: &JobReport) {
     }
 }
 
-/// The loser of a conflict between two owners may have counted more attempts than the winner.
+/// Takes the higher attempt counters from an outdated report, because the loser of a conflict between two owners may
+/// have counted more attempts than the winner.
 fn merge_counters(store: &mut Store, index: JobIndex, received: &JobReport) {
     let (mut job, record) = (store.jobs.marks(index), &received.record);
     if job.stage() == Stage::Leased || record.stage == Stage::Prepared {
@@ -258,13 +275,14 @@ fn merge_counters(store: &mut Store, index: JobIndex, received: &JobReport) {
     store.merge_failures(index, &received.extras);
 }
 
-/// Adds the holders that a report names. Returns those that it says have confirmed their replicas, and this node.
+/// Adds the holders that a report names. Returns those that it lists as confirmed, and this node.
 fn merge_holders(local: &mut Local, sender: NodeIndex, index: JobIndex, received: &JobReport) -> NodeSet {
     let (job, myself) = (&local.store.jobs[index], NodeSet::only(NodeIndex::MYSELF));
     if job.is_at_most_once() {
         return myself;
     }
     let (known, is_owned) = (job.holders(), job.is_owned());
+    // An empty list means that the job has the requested number of holders, and that all have confirmed.
     let confirmed = match received.holders.len() {
         0 if known.len() <= u32::from(job.replicate()) => known,
         0 => NodeSet::only(sender),
@@ -273,7 +291,7 @@ fn merge_holders(local: &mut Local, sender: NodeIndex, index: JobIndex, received
     let version = received.record.version;
     let owner = local.nodes.find_member(&version.owner).filter(|_| version.term > 0);
     let mut named = local.rows_of(&received.holders).union(owner.map_or(NodeSet::EMPTY, NodeSet::only));
-    // The sender counts more holders than this node knows, and may be one of those.
+    // The sender counts more holders than this node knows, and may be one of the unknown ones.
     if received.holders.is_empty() && known.len() < u32::from(received.confirmed) {
         named = named.union(NodeSet::only(sender));
     }

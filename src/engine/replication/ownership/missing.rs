@@ -1,4 +1,7 @@
 //! Handles a node's answer that it has no replica of a job.
+//!
+//! Depending on the job, that is the refusal of a new replica, the loss of a replica or of the owner, or the answer to
+//! a bid.
 
 use super::super::{Replicator, repair};
 use super::bids::Approval;
@@ -10,7 +13,7 @@ use crate::engine::store::Phase;
 use crate::types::{JobId, NodeIndex, NodeSet};
 
 impl Replicator {
-    /// LACKJOBS: a node has no replica of a job.
+    /// Handles a job of LACKJOBS: the sender has no replica of it.
     pub(crate) fn lack_message(
         &mut self,
         local: &mut Local,
@@ -30,7 +33,7 @@ impl Replicator {
         }
         let is_owner = job.owner() == Some(sender);
         if job.is_at_most_once() && is_owner {
-            // It may have delivered the job.
+            // The owner may have delivered the job, so no other node may.
             return local.store.drop_record(index);
         }
         if is_owner && transfer::repeat_with_job(local, index, sender, out) {
@@ -48,7 +51,8 @@ impl Replicator {
         self.count_approval(local, index, sender, Approval::NoReplica);
     }
 
-    /// A holder has dropped its replica without a successor. True if it was the owner: the job then waits for its retry time.
+    /// Handles the notice that a client has deleted the job at `sender`. If that was the owner, the job waits for its
+    /// retry time before this node bids. Returns whether it was.
     pub(in crate::engine::replication) fn owner_has_deleted(
         &mut self,
         local: &mut Local,

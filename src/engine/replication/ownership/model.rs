@@ -1,7 +1,8 @@
-//! A specification of ownership, takeover and end for one job with three holders, checked exhaustively.
+//! A model of ownership, takeover and end for one job with three holders, which is checked exhaustively.
 //!
-//! Every decision is made by the engine's own functions in `rules.rs`. Links keep the order of messages, and may lose any of them.
-//! A link that has lost one comes up again at some time, and its sender then repeats what it knows, as `resync.rs` does.
+//! The engine's own functions in `rules.rs` make every decision. Links keep the order of messages, and may lose any of
+//! them. A link that has lost one eventually comes up again, and its sender then repeats what it knows, as `resync.rs`
+//! does.
 
 use std::collections::VecDeque;
 
@@ -66,7 +67,7 @@ struct Node {
 
 const NEW: Node = Node { holding: Holding::Live, record: FIRST, is_contested: false, bid: None, last_bid: 0 };
 
-/// How often each thing may still happen.
+/// How often each kind of action may still happen, which bounds the state space.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 struct Budget {
     suspicions: u8,
@@ -85,14 +86,15 @@ struct State {
     links: [[VecDeque<Message>; NODES]; NODES],
     needs_resync: [[bool; NODES]; NODES],
     budget: Budget,
-    /// Silence has counted as consent.
+    /// Whether silence has counted as consent to some bid.
     has_timed_out: bool,
 }
 
+/// What a node finds in its AOF when it restarts.
 #[derive(Clone, Copy, Debug, PartialEq)]
 enum Disk {
     Current,
-    /// It has nothing that came after the job itself.
+    /// The job, without any later record.
     Stale,
     Empty,
 }
@@ -102,10 +104,10 @@ enum Action {
     Receive(usize, usize),
     Lose(usize, usize),
     Resync(usize, usize),
-    /// A holder takes the owner for gone, rightly or not.
+    /// A holder bids because it believes that the owner is gone, rightly or not.
     Suspect(usize),
     Command(usize),
-    /// A holder knows of no owner that it could rely on.
+    /// A holder bids because its record names no owner that it could rely on.
     Claim(usize),
     TimeOut(usize),
     Transfer(usize, usize),
@@ -116,7 +118,8 @@ enum Action {
 
 struct Protocol {
     budget: Budget,
-    /// Without this rule, a node that has consented to a bid still takes a transfer from the former owner.
+    /// Whether a node that has consented to a bid ignores a transfer from the former owner. One test turns this rule
+    /// off.
     voids_transfers: bool,
 }
 
@@ -333,7 +336,7 @@ impl Model for Protocol {
         let left = state.budget;
         for at in 0..NODES {
             let (node, owns) = (state.nodes[at], state.owns(at));
-            // A holder that has consented lets the bid run its course first.
+            // A holder that has consented waits for the result of that bid first.
             let defers = state.nodes.iter().any(|node| node.bid.is_some()) && node.last_bid > 0;
             allow(state.must_bid(at) && !defers && node.last_bid < 3, 1, Action::Claim(at));
             allow(state.may_bid(at), left.suspicions, Action::Suspect(at));
@@ -430,7 +433,7 @@ fn check(budget: Budget) {
     checker.assert_properties();
 }
 
-/// These have up to 200,000 states each.
+/// Checks a budget of up to 200,000 states, which is too slow for quick test runs.
 fn check_in_full_runs(budget: Budget) {
     if testkit::budget::is_full() {
         check(budget);

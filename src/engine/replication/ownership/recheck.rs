@@ -1,23 +1,24 @@
-//! A slow pass that shows overdue replicas to their owners, at a rate that does not depend on the backlog.
+//! Slowly scans the replicas, and reports overdue ones to their owners, at a rate that does not depend on the backlog.
 //!
-//! Links that come up start a full comparison (`resync.rs`). This pass finds what happened without one: a frame that was dropped
-//! as corrupt, or DEBUG FLUSHALL at the owner. It also finds out which nodes still own replicas here.
+//! A link that comes up starts a full comparison (`resync.rs`). This scan finds the losses that happen without one: a
+//! frame that was dropped as corrupt, or DEBUG FLUSHALL at the owner. It also finds out which nodes still own replicas
+//! here, so that `takeover.rs` can stop watching the others.
 
 use super::report;
 use crate::engine::local::Local;
 use crate::engine::store::{JobScan, Phase};
 use crate::types::{Millis, NodeIndex, NodeSet, UnixMillis};
 
-/// One piece in this time, which reports so many jobs at most.
+/// The time between two batches of a scan.
 const BATCH_INTERVAL: Millis = Millis(1000);
 const REPORTS_PER_BATCH: usize = 100;
-/// The limits of the time from the start of one pass to that of the next, unless the pass itself takes longer.
+/// The limits of the time between the starts of two scans, unless a scan itself takes longer.
 const MIN_SCAN_INTERVAL: Millis = Millis(5000);
 const MAX_SCAN_INTERVAL: Millis = Millis(60_000);
 
 #[derive(Debug, Default)]
 pub(super) struct Recheck {
-    /// The owners of the replicas that the pass has met, or that have come since it began.
+    /// The owners of the replicas that the scan has visited, or that have arrived since it began.
     pub(super) seen: NodeSet,
     scan: JobScan,
     began_at: UnixMillis,
@@ -25,7 +26,7 @@ pub(super) struct Recheck {
 }
 
 impl Recheck {
-    /// Does the next piece if it is due. Returns those of the `watched` nodes that may still own replicas.
+    /// Scans the next batch if it is due. Returns those of the `watched` nodes that may still own replicas.
     pub(super) fn advance(&mut self, local: &mut Local, watched: NodeSet, holder_timeout: Millis) -> NodeSet {
         let store = &mut local.store;
         let now = store.now;

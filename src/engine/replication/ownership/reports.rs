@@ -1,4 +1,7 @@
-//! Sends reports.
+//! Sends reports, and answers messages about jobs that are not live here.
+//!
+//! A report has this node's ownership record of a job, which names the owner and the job's stage (`mod.rs`). Reports
+//! wait in the outbox, which sends many in one STATE.
 
 use super::super::ends::collect;
 use super::super::images::{ownership_of, report_of};
@@ -12,7 +15,7 @@ use crate::engine::runtime::JobIndex;
 use crate::engine::store::Phase;
 use crate::types::{JobId, NodeIndex, NodeSet, UnixMillis};
 
-/// Tells those of these nodes that speak the protocol what this node knows of a job.
+/// Sends this node's report of a job to those of `nodes` that speak the ownership protocol.
 pub(crate) fn report(local: &mut Local, nodes: NodeSet, index: JobIndex) {
     let nodes = nodes.intersection(local.nodes.current());
     if !nodes.is_empty() {
@@ -21,14 +24,17 @@ pub(crate) fn report(local: &mut Local, nodes: NodeSet, index: JobIndex) {
     }
 }
 
-/// The same for a node that has just spoken the protocol, whatever this node's link to it has heard so far.
+/// Sends a report to a node that has just used the ownership protocol, even if it has not yet announced that protocol
+/// on this node's link to it.
 pub(super) fn report_back(local: &mut Local, node: NodeIndex, index: JobIndex) {
     let report = issue_report(local, index);
     local.rt.outbox.report(node, report);
 }
 
+/// Returns a report for sending. The report of an at-most-once job must wait for the AOF, since it may transfer the
+/// job.
 fn issue_report(local: &mut Local, index: JobIndex) -> JobReport {
-    // Nobody would adopt an implied record.
+    // No receiver would adopt an implied record, so the owner advances its version first.
     if local.store.jobs[index].is_owned() && ownership_of(local, index).version.is_implied() {
         local.store.next_step(index);
     }
@@ -38,7 +44,7 @@ fn issue_report(local: &mut Local, index: JobIndex) -> JobReport {
     report_of(local, index)
 }
 
-/// Tells all holders of a change that this node has made as the owner.
+/// Notifies all holders of a change that this node has made as the owner.
 pub(crate) fn announce(local: &mut Local, id: &JobId, counts: Counts, out: &mut Effects) {
     if let Some(index) = local.store.jobs.find_live(id) {
         let holders = local.store.jobs[index].holders();
@@ -47,7 +53,8 @@ pub(crate) fn announce(local: &mut Local, id: &JobId, counts: Counts, out: &mut 
     }
 }
 
-/// This node is about to stop. Whatever it has not announced as leased, the other holders may deliver at once.
+/// Announces all leases and then STOPPING, before this node shuts down. The other holders may then deliver its other
+/// jobs at once.
 pub(crate) fn announce_stop(local: &mut Local, out: &mut Effects) {
     if local.nodes.is_alone() {
         return;
@@ -59,7 +66,8 @@ pub(crate) fn announce_stop(local: &mut Local, out: &mut Effects) {
         }
     }
     let store = &local.store;
-    // The other holders rely on this node for a job that it has just sent to a node which they do not know as a holder.
+    // The other holders are not notified of a transfer, and still rely on this node. They may not know the new owner as
+    // a holder.
     let is_recent = |at: UnixMillis| store.now.since(at) < BID_TIMEOUT;
     let sent =
         store.jobs.iter().filter(|(_, job)| !job.is_owned() && job.transferred_at().is_some_and(is_recent));
@@ -70,7 +78,8 @@ pub(crate) fn announce_stop(local: &mut Local, out: &mut Effects) {
     local.nodes.send_all(local.nodes.current(), &Message::Stopping, out);
 }
 
-/// The job that a node speaks of, unless it is over or not here. Then the node is told so.
+/// Returns the job that a message from `sender` is about, if it is live here. Otherwise notifies the sender that the
+/// job has ended, or that this node has no replica.
 pub(crate) fn live_job(
     local: &mut Local,
     sender: NodeIndex,
@@ -87,7 +96,7 @@ pub(crate) fn live_job(
     None
 }
 
-/// Tells a node that a job is not here: it is over, or this node has no replica of it.
+/// Notifies a node that this node has no replica of a job, or that the job has ended if it has a tombstone.
 pub(in crate::engine::replication) fn report_no_replica(
     local: &mut Local,
     node: NodeIndex,
@@ -97,12 +106,13 @@ pub(in crate::engine::replication) fn report_no_replica(
     if local.store.was_removed(&id) {
         return collect::answer_for_removed_job(local, node, id, out);
     }
-    // That counts as consent to any bid, so a transfer that is still on its way here is void.
+    // The answer counts as consent to any bid, so a transfer that is still on its way here is void.
     local.store.tombstones.disowned.insert(id, local.store.now);
     if local.nodes.current().intersection(local.nodes.linked()).contains(node) {
         local.rt.outbox.report_missing(node, id);
     } else if legacy::send_no_replica(local, node, id, out) {
         return;
     }
+    // The answer is not confirmed and may be lost, so the next link asks again (`recovery.rs`).
     local.nodes.references.note_unanswered(NodeSet::only(node));
 }

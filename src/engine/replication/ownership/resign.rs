@@ -1,21 +1,23 @@
-//! A node that was removed from its cluster gives up the ownership of its shared jobs, since the other holders take them over.
+//! Makes a node that was removed from its cluster give up the ownership of its replicated jobs, since the other holders
+//! take them over.
 //!
-//! It keeps them as replicas, and bids for them if it becomes a member again or an operator makes it a cluster of its own.
+//! It keeps them as replicas, and bids for them if it becomes a member again or an operator makes it a cluster of its
+//! own.
 
 use super::super::Replicator;
 use crate::engine::local::Local;
 use crate::engine::store::{Job, JobScan, Phase, Store};
 use crate::types::{Millis, NodeIndex, NodeSet, UnixMillis};
 
-/// The pause between two passes. A command such as NACK makes this node the owner of a job again.
+/// The pause between two scans. Scans repeat because a command such as NACK makes this node the owner of a job again.
 const SCAN_INTERVAL: Millis = Millis(5000);
 const JOBS_PER_BATCH: usize = 1000;
 
-/// The passes over the jobs of a removed node.
+/// The state of the scans over a removed node's jobs.
 #[derive(Debug, Default)]
 pub(crate) struct Resignation {
     scan: JobScan,
-    /// `None` while this node is a member.
+    /// When the scan continues, or `None` while this node is a member.
     next_at: Option<UnixMillis>,
 }
 

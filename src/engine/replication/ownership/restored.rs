@@ -1,7 +1,8 @@
-//! Corrects the record that an owner has restored from its AOF, if the other holders know more.
+//! Corrects the ownership record that an owner has restored from its AOF, if the other holders know more.
 //!
-//! The AOF does not store the steps of a term, so a restored record outranks all others of its term. But a power loss can take the
-//! end of the file. The record may then describe a lease or a backoff that ended long ago, and the job would wait for it again.
+//! The AOF does not store the steps within a term, so a restored record outranks all others of its term. But a power
+//! loss can cut off the end of the AOF. The record may then describe a lease or a backoff that ended long ago, and the
+//! job would wait for it again.
 
 use super::super::Replicator;
 use super::merge::follow;

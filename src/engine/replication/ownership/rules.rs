@@ -1,39 +1,43 @@
-//! The decisions of the ownership protocol, as pure functions. The engine and the model checker (`model.rs`) both call them.
+//! The decisions of the ownership protocol, as pure functions. The engine and the model checker (`model.rs`) both call
+//! them.
+//!
+//! `mod.rs` defines records, terms, transfers and bids.
 
 use std::cmp::Ordering;
 
 use crate::types::ownership::Version;
 use crate::types::{JobId, NodeId};
 
-/// What a node is to a job that is not over.
+/// A node's role in a live job.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Role {
-    /// It may deliver the job. It `defends` that against a later record if stepping down would cut a lease short or undo a commit.
+    /// It may deliver the job. It `defends` the job against a later record if yielding would cut a lease short or undo
+    /// a commit.
     Owner { defends: bool },
-    /// It relies on the owner to tell it of changes. If it is `contested`, a transfer to it may have been outbid.
+    /// It relies on the owner to announce changes. If it is `contested`, a transfer to it may have been outbid.
     Replica { contested: bool },
-    /// It runs its own timer, since the owner is a legacy node or not known.
+    /// It runs its own timer, because the owner is a legacy node or unknown.
     Timed { knows_owner: bool },
 }
 
-/// What a node does with a record that it is told.
+/// What a node does with a record that it receives.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Merge {
-    /// It is no news.
+    /// It does nothing, because the record is not newer.
     Ignore,
-    /// It is out of date: the node answers with its own.
+    /// It answers with its own record, because the received one is outdated.
     Correct,
-    /// The node keeps the job, in a term above the record's.
+    /// It keeps the job, in a term above the record's.
     Reassert,
-    /// The node adopts the record. If that names it, it has to bid.
+    /// It adopts the record. If that names this node as the owner, it must bid.
     Follow,
-    /// The record hands the job to the node, which owns it from now on.
+    /// It becomes the owner, because the record transfers the job to it.
     Assume,
-    /// Another holder relies on the node, which relies on another in turn. A bid finds the owner.
+    /// It bids in order to find the owner, because the sender takes it for the owner while it relies on another node.
     Doubt,
 }
 
-/// Merges the record `told` into a node's `own`.
+/// Decides what the node `me`, whose record has the version `own`, does with a record of the version `received`.
 pub(crate) fn merge(me: NodeId, role: Role, own: &Version, received: &Version) -> Merge {
     let names_me = received.owner == me;
     match (received.order(own), role) {
@@ -44,7 +48,7 @@ pub(crate) fn merge(me: NodeId, role: Role, own: &Version, received: &Version) -
         (Ordering::Equal, Role::Timed { knows_owner: false }) => Merge::Follow,
         (Ordering::Equal, _) => Merge::Ignore,
         (Ordering::Greater, Role::Owner { defends }) if defends || names_me => Merge::Reassert,
-        // A step above 0 was taken by this node before it lost its records.
+        // A transfer has step 0. A higher step is one that this node took before it lost its records.
         (Ordering::Greater, Role::Replica { contested: false }) if names_me && received.step == 0 => {
             Merge::Assume
         }
@@ -52,14 +56,14 @@ pub(crate) fn merge(me: NodeId, role: Role, own: &Version, received: &Version) -
     }
 }
 
-/// What a node answers to a bid, once it has merged the bid's record.
+/// How a node answers a bid, after it has merged the bid's record.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Answer {
     /// The owner sends a later record, which ends the bid.
     Refuse,
     /// The owner issues the next term to the bidder.
     HandOver,
-    /// The merge has answered with a later record already.
+    /// The node sends nothing more, because the merge has already answered with a later record.
     Nothing,
     /// The node repeats its own bid, which ranks higher.
     Outbid,
@@ -93,7 +97,7 @@ pub(crate) fn answer(bid: ReceivedBid) -> Answer {
     }
 }
 
-/// Decides between bids on one record: the node that it names comes first, and the others differ from job to job.
+/// Orders competing bids for one job. The fields are compared in order, and the greater rank wins.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Rank {
     /// Whether the record names the bidder as the owner.
@@ -112,7 +116,7 @@ impl Rank {
     }
 }
 
-/// The term of a node that has won a bid. It lies above the one that the former owner may have issued meanwhile.
+/// Returns the term of a node that has won a bid. It skips the one that the former owner may have issued meanwhile.
 pub(crate) fn term_after_bid(term: u32) -> u32 {
     term.saturating_add(2)
 }

@@ -1,7 +1,13 @@
-//! When a holder bids for a job (docs/internals/protocol/jobs.md, "Takeover").
+//! Decides when this node bids for a replica, in order to take it over from its owner (docs/internals/protocol/jobs.md,
+//! "Takeover").
 //!
-//! Replicas run no timers while their owner answers pings. When it falls silent, a pass sets a timer for each of them. When it is
-//! gone, the pass lists them all at once. Bids go out from the oldest job of each queue in turn, while the pass is still running.
+//! Replicas run no timers while their owner answers pings. When the owner falls silent, a scan sets a timer for each of
+//! its jobs. When it is *gone* (stopped, refusing connections, silent for a majority or forgotten), the scan makes them
+//! all due at once. The bids start while the scan is still running, with the oldest job of each queue, and the queues
+//! take turns.
+//!
+//! The holders of a job are ranked by a hash. Only the one of the top rank bids at once, which divides the jobs among
+//! them.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BinaryHeap};
@@ -19,48 +25,57 @@ use crate::engine::store::{Job, JobScan, Phase, Store, Todo};
 use crate::types::ownership::{Stage, Version};
 use crate::types::{Ctime, JobId, Millis, NodeIndex, NodeSet, UnixMillis};
 
-/// How often the owners are looked at.
+/// How often the owners are checked.
 const CHECK_INTERVAL: Millis = Millis(100);
+/// How soon the stub of a transferred at-most-once job repeats its term, once it is watched (`transfer.rs`).
 const STUB_DELAY: Millis = Millis(100);
 /// The longest time between two pings to an owner.
 const PING_INTERVAL: Millis = Millis(1000);
-/// The shortest time for which a ping is unanswered before its node counts as silent.
+/// The shortest time for which a ping must be unanswered before its node counts as silent.
 const MIN_SILENCE_TIMEOUT: Millis = Millis(250);
-/// How long a ping is unanswered before its node loses the jobs that were sent to it after its last answer.
+/// How long a ping must be unanswered before its node loses the jobs that were transferred to it after its last answer.
 const RECALL_AFTER: Millis = Millis(2000);
-/// Widest addition to a timer, so that the holders of a job do not bid at the same instant.
+/// The most that is added to a replica's timer, so that the holders of a job do not bid at the same instant.
 const MAX_JITTER_MS: u64 = 500;
-/// How long a holder leaves a job to one that ranks higher.
+/// How long a holder leaves a job to one of higher rank.
 const LOWER_RANK_DELAY: Millis = Millis(1000);
-/// How long after a start a holder that is not a member has to meet this node.
+/// How long after a start this node waits for holders that are not members to rejoin it.
 const NON_MEMBER_TIMEOUT: Millis = Millis(3000);
 const BIDS_PER_STEP: usize = 500;
 
 /// The owners of this node's replicas, and the replicas that wait for a bid.
 #[derive(Debug)]
 pub(crate) struct Takeovers {
-    /// Whether a node that is gone loses its jobs before their retry time.
+    /// Whether a node that is gone loses its jobs before their retry time (`cluster-fast-takeover`).
     pub(crate) is_fast: bool,
+    /// The nodes that may own replicas that this node holds.
     watched: NodeSet,
-    /// The shortest retry time among the replicas of each watched node.
+    /// The shortest retry time among the replicas of each watched node, indexed by its row in the node table.
     holder_timeouts: [Millis; NodeSet::CAPACITY as usize],
-    /// The watched nodes whose replicas have timers or are listed; and those among them that are gone.
+    /// The watched nodes that cannot be relied on, so that their replicas have timers or wait for a bid.
     absent: NodeSet,
+    /// The absent nodes that are gone.
     gone: NodeSet,
-    /// The watched nodes from which transfers are recalled.
+    /// The watched nodes that have been silent for [`RECALL_AFTER`].
     late: NodeSet,
+    /// When the owners are checked next.
     check_at: UnixMillis,
     scan: JobScan,
+    /// Whether a scan of all replicas must start, after the running one if there is one.
     needs_scan: bool,
-    /// The replicas for which this node ranks highest, and the queue whose turn it was last.
+    /// The replicas to bid for at once, by queue and oldest first.
     top_ranked: BTreeMap<QueueId, BinaryHeap<Reverse<(Ctime, JobIndex)>>>,
+    /// The queue that the last of those bids came from.
     last_queue: QueueId,
-    /// The others, and from when on. They go newest first, so that two holders meet in the middle.
+    /// The replicas for which another holder ranks higher. They are taken newest first, so that the two holders work
+    /// from opposite ends.
     lower_ranked: Vec<JobIndex>,
+    /// When the bids for `lower_ranked` may begin.
     lower_ranked_at: UnixMillis,
+    /// The earliest time at which the scan and the bids continue.
     continue_at: UnixMillis,
     recheck: Recheck,
-    /// Until then no restored job is resumed that a node outside the cluster holds too.
+    /// Until this time, this node does not bid for a restored job that a non-member holds too.
     awaits_non_members_until: UnixMillis,
 }
 
@@ -120,24 +135,24 @@ impl Takeovers {
         .min()
     }
 
-    /// All jobs are gone.
+    /// Resets the state, after all jobs were removed.
     pub(in crate::engine::replication) fn clear(&mut self) {
         *self = Takeovers { is_fast: self.is_fast, ..Takeovers::default() };
     }
 
-    /// All replicas are looked at again.
+    /// Requests a scan that plans the bid of every replica again.
     pub(in crate::engine::replication) fn scan_all(&mut self, store: &mut Store) {
         self.needs_scan |= store.jobs.len() > 0;
         store.agenda.work_by(self.continue_at);
     }
 
-    /// The append-only file is loaded.
+    /// Plans the bids for the jobs that were loaded from the AOF.
     pub(in crate::engine::replication) fn restored(&mut self, store: &mut Store) {
         self.awaits_non_members_until = store.now + NON_MEMBER_TIMEOUT;
         self.scan_all(store);
     }
 
-    /// Something has happened to a node.
+    /// Checks the owners in the next step, because the state of a node has changed.
     pub(in crate::engine::replication) fn check_owners_now(&mut self, store: &mut Store) {
         self.check_at = store.now;
         store.agenda.work_by(store.now);
@@ -148,6 +163,7 @@ impl Takeovers {
         self.scan_all(store);
     }
 
+    /// Watches `owner`, closely enough for a replica with this timeout.
     #[inline]
     fn note_owner(&mut self, store: &mut Store, owner: NodeIndex, holder_timeout: Millis) {
         self.recheck.seen.insert(owner);
@@ -159,6 +175,8 @@ impl Takeovers {
         }
     }
 
+    /// Returns since when an owner has been silent, or has been ignoring this node, if that has lasted long enough to
+    /// matter for its replicas.
     fn silent_since(&self, local: &Local, node: NodeIndex) -> Option<UnixMillis> {
         let timeout =
             self.holder_timeouts[usize::from(node.0)].0.saturating_sub(PING_INTERVAL.0 + BID_TIMEOUT.0);
@@ -167,19 +185,21 @@ impl Takeovers {
         silent.or_else(|| local.nodes.ignoring_since(node, local.rt.settings.node_timeout.max(RECALL_AFTER)))
     }
 
+    /// Returns since when an owner has been silent, if its latest transfers are to be recalled.
     fn late_since(&self, local: &Local, node: NodeIndex) -> Option<UnixMillis> {
         local.nodes.silent_since(node, RECALL_AFTER, local.store.now).filter(|_| self.is_fast)
     }
 
-    /// Whether a job has gone to a node that has probably never read it.
+    /// Whether a job was transferred to a node that has probably never received it.
     fn is_recalled(&self, local: &Local, job: &Job, owner: NodeIndex) -> bool {
         self.late_since(local, owner).is_some_and(|since| job.transferred_at().is_some_and(|at| at >= since))
     }
 
-    /// When to bid for a replica; `None` while its owner can be relied on.
+    /// Returns when to bid for a replica, or `None` while its owner can be relied on.
     fn bid_time(&self, local: &Local, job: &Job) -> Option<UnixMillis> {
         let (now, is_reliable) =
             (local.store.now, |owner| local.nodes.members().without(local.nodes.legacy()).contains(owner));
+        // The time since which the owner has been silent. An owner that announces nothing counts as always silent.
         let since = match job.owner() {
             Some(NodeIndex::MYSELF) if job.holders().intersection(local.nodes.non_members()).is_empty() => {
                 return Some(now);
@@ -192,7 +212,7 @@ impl Takeovers {
             Some(owner) if is_reliable(owner) => self.silent_since(local, owner)?,
             _ => UnixMillis(0),
         };
-        // Late enough to hear that the owner has queued the job.
+        // Wait long enough after the due time to learn that the owner has queued the job.
         let grace = match job.stage() {
             Stage::Waiting | Stage::Dequeued => Millis(0),
             Stage::Leased | Stage::BackingOff | Stage::HandingOff => MIN_HOLDER_TIMEOUT,
@@ -201,9 +221,11 @@ impl Takeovers {
         let jitter =
             (job.id.words()[1] ^ u64::from(u32::from_le_bytes(local.nodes.me().prefix()))) % MAX_JITTER_MS;
         let at = (job.requeue_at() + grace).max(since + job.holder_timeout());
+        // The bid starts one timeout early, so that it is won on time.
         Some(if at.is_never() { at } else { at + Millis(jitter) - BID_TIMEOUT })
     }
 
+    /// Adds a replica to those that wait for a bid, unless it is among them.
     fn enqueue_bid(&mut self, local: &mut Local, index: JobIndex, priority: BidPriority) {
         let mut job = local.store.jobs.marks(index);
         if job.set_todo(Todo::Bid, true) {
@@ -220,7 +242,7 @@ impl Takeovers {
         local.store.agenda.work_by(self.continue_at);
     }
 
-    /// The next listed job: the queues take turns.
+    /// Returns the next replica to bid for. The queues take turns, and the replicas of lower rank come last.
     fn pop(&mut self, now: UnixMillis) -> Option<JobIndex> {
         let later = self.top_ranked.range(QueueId(self.last_queue.0.saturating_add(1))..).next();
         let Some((&queue, _)) = later.or(self.top_ranked.first_key_value()) else {
@@ -236,7 +258,7 @@ impl Takeovers {
         Some(index)
     }
 
-    /// Starts a pass if an owner has fallen silent or is gone.
+    /// Updates the state of the owners, and requests a scan if one has become absent, gone or late.
     fn check_owners(&mut self, local: &mut Local) {
         let (now, mut absent, mut gone) = (local.store.now, NodeSet::EMPTY, NodeSet::EMPTY);
         let shortest = self
@@ -275,12 +297,13 @@ fn ranks_first(local: &Local, job: &Job) -> bool {
     job.owner() == Some(NodeIndex::MYSELF) || rivals.all(|node| rank(node) < own && !local.nodes.is_leaving())
 }
 
+/// Whether a job is active, and another node may own it.
 fn is_replica(job: &Job) -> bool {
     !job.is_owned() && !matches!(job.phase, Phase::Ended | Phase::Replicating)
 }
 
 impl Replicator {
-    /// A replica is new or has a new record: sees to it that this node bids for it in time.
+    /// Ensures that this node bids for a replica in time. Call this when a replica is new or its record has changed.
     #[inline]
     pub(crate) fn watch(&mut self, local: &mut Local, index: JobIndex) {
         let job = &local.store.jobs[index];
@@ -303,6 +326,7 @@ impl Replicator {
         self.plan_bid(local, index, BidTrigger::Change);
     }
 
+    /// Makes a replica wait for a bid if that is due, and otherwise sets its timer if it needs one.
     #[inline(never)]
     fn plan_bid(&mut self, local: &mut Local, index: JobIndex, trigger: BidTrigger) {
         let job = &local.store.jobs[index];
@@ -322,14 +346,14 @@ impl Replicator {
         }
     }
 
-    /// The job is a replica now, unless it has changed again.
+    /// Watches a job that this node no longer owns, unless it has changed again since.
     pub(crate) fn became_replica(&mut self, local: &mut Local, id: &JobId) {
         if let Some(index) = local.store.jobs.find(id).filter(|index| is_replica(&local.store.jobs[*index])) {
             self.watch(local, index);
         }
     }
 
-    /// The timer of a replica has fired.
+    /// Handles the timer of a replica.
     pub(crate) fn on_replica_timer(&mut self, local: &mut Local, index: JobIndex, out: &mut Effects) {
         debug_assert!(is_replica(&local.store.jobs[index]));
         let job = &local.store.jobs[index];
@@ -340,6 +364,7 @@ impl Replicator {
         }
     }
 
+    /// Checks the owners, continues the scan, and opens the bids that are due.
     pub(in crate::engine::replication) fn continue_takeovers(
         &mut self,
         local: &mut Local,
@@ -365,7 +390,8 @@ impl Replicator {
                 self.watch(local, index);
             }
         }
-        // Before the start barrier opens, the links on which objections would come may not be up.
+        // Do not bid while this node is joining or has just restarted: the links on which objections would arrive may
+        // not be up.
         let is_held_back = local.nodes.holds_back_shared_jobs();
         let free_bids = if local.rt.is_joining || is_held_back {
             0
@@ -380,13 +406,15 @@ impl Replicator {
             self.takeovers.continue_at =
                 now + if is_held_back && !local.rt.is_joining { CHECK_INTERVAL } else { Millis(1) };
         }
+        // Free the list's memory.
         if self.takeovers.lower_ranked.is_empty() {
             self.takeovers.lower_ranked = Vec::new();
         }
     }
 
+    /// Bids for a replica that has waited for its turn, if the reason still holds.
     fn bid_if_due(&mut self, local: &mut Local, index: JobIndex, out: &mut Effects) {
-        // Another job may have the slot by now.
+        // Another job may have the slot by now. The flag shows whether the job in it waits for a bid.
         if !local.store.jobs.get(index).is_some_and(is_replica)
             || !local.store.jobs.marks(index).set_todo(Todo::Bid, false)
         {

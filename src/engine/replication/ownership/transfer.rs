@@ -1,10 +1,12 @@
-//! The owner hands a job to another node by issuing the next term to it.
+//! Transfers a job: its owner issues the next term, and with it the ownership, to another node.
 //!
-//! A node with a confirmed replica gets only the record, and any other gets the job with it. The former owner keeps a replica, so
-//! the other holders need not be told: whoever relies on it relies on its successor.
+//! A node with a confirmed replica gets only the ownership record, and any other node gets the whole job with it. The
+//! former owner keeps a replica, so the other holders need not be notified: they rely on the former owner, which relies
+//! on the new one.
 //!
-//! An at-most-once job is never taken over, so it moves in two phases. The receiver first confirms a replica. Then the sender issues
-//! the term, and keeps a stub that repeats it until the receiver confirms again.
+//! An at-most-once job is never taken over, so it moves in two phases. First the receiver confirms a replica, which is
+//! called its *reservation*. Then the sender issues the term, and keeps a *stub* of the job that repeats the term until
+//! the receiver confirms it.
 
 use super::super::{Replicator, holders, legacy, placement};
 use super::bids::BID_TIMEOUT;
@@ -20,11 +22,13 @@ use crate::engine::store::{Due, JobFlags, Phase, Store};
 use crate::types::ownership::Stage;
 use crate::types::{ExpBackoff, Millis, NodeIndex, NodeSet, Span32, UnixMillis};
 
-/// How long an at-most-once job waits for the first confirmation before it is queued here again.
+/// How long an at-most-once job waits for the confirmation of its reservation before it is queued here again.
 const RESERVATION_TIMEOUT: Millis = Millis(2000);
+/// The delay before a stub repeats its term.
 const STUB_BACKOFF: ExpBackoff = ExpBackoff::new(Millis(200), Millis(1600));
 
-/// Sends jobs that have just left their queue to the queue of another node, in this order. Returns the number of messages.
+/// Transfers jobs that have just left their queue to the queue of another node, in the given order. Returns the number
+/// of messages.
 pub(crate) fn send_to_queue(local: &mut Local, jobs: &[JobIndex], to: NodeIndex, out: &mut Effects) -> u64 {
     if let Some(first) = jobs.first() {
         send_removed_bindings(local, *first, to, out);
@@ -36,6 +40,7 @@ pub(crate) fn send_to_queue(local: &mut Local, jobs: &[JobIndex], to: NodeIndex,
     two_phase.into_iter().for_each(|index| reserve_at(local, index, to, out));
     let (mark, mut records, mut images) = (out.images_mark(), 0, 0);
     for index in others {
+        // Records are sent ahead of images, so after the first image all jobs need one in order to keep their order.
         let has_replica =
             is_current && images == 0 && local.store.jobs[index].replicas().confirmed().contains(to);
         local.store.confirm_replicas(index, NodeSet::only(to));
@@ -66,7 +71,7 @@ pub(crate) fn send_to_queue(local: &mut Local, jobs: &[JobIndex], to: NodeIndex,
     u64::from(records > 0) + u64::from(images > 0)
 }
 
-/// Tells a node which bindings of a job's queue were removed, ahead of the job. A node that has missed the QUNBIND would
+/// Sends a node the removed bindings of a job's queue, ahead of the job. A node that has missed the QUNBIND would
 /// otherwise conclude that the job has missed the binding, and fan it out.
 fn send_removed_bindings(local: &mut Local, index: JobIndex, to: NodeIndex, out: &mut Effects) {
     const ROWS_PER_MESSAGE: usize = 200;
@@ -84,7 +89,8 @@ fn send_removed_bindings(local: &mut Local, index: JobIndex, to: NodeIndex, out:
     }
 }
 
-/// A node has no replica of a job that it owns by this node's record. If that is its answer to a transfer, it is sent the job.
+/// Sends the whole job to a new owner that has answered a recent transfer by saying that it has no replica. Returns
+/// false if there was no such transfer.
 pub(super) fn repeat_with_job(local: &mut Local, index: JobIndex, to: NodeIndex, out: &mut Effects) -> bool {
     let is_answer =
         local.store.jobs[index].transferred_at().is_some_and(|at| local.store.now.since(at) < BID_TIMEOUT)
@@ -97,7 +103,7 @@ pub(super) fn repeat_with_job(local: &mut Local, index: JobIndex, to: NodeIndex,
     is_answer
 }
 
-/// The first phase for an at-most-once job.
+/// Starts the first phase of an at-most-once job's transfer: sends the replica.
 fn reserve_at(local: &mut Local, index: JobIndex, to: NodeIndex, out: &mut Effects) {
     debug_assert!(local.store.jobs[index].is_at_most_once());
     local.store.add_holders(index, NodeSet::only(to));
@@ -115,7 +121,8 @@ pub(in crate::engine::replication) fn awaits_reservation(store: &Store, index: J
     job.is_at_most_once() && job.phase == Phase::Delayed && job.flags.contains(JobFlags::HANDED_ON)
 }
 
-/// Whether an at-most-once job could expire while its term is on the way. Neither node would make its dead letter then.
+/// Whether an at-most-once job could expire while its term is in transit. Neither node would create its dead letter
+/// then.
 fn may_expire_in_transit(store: &Store, index: JobIndex) -> bool {
     let job = &store.jobs[index];
     let margin = BID_TIMEOUT.min(Millis(job.expires_at().since(job.ctime.millis()).0 / 10));
@@ -123,8 +130,8 @@ fn may_expire_in_transit(store: &Store, index: JobIndex) -> bool {
         && store.queues.policy(job.queue).dead_letters_expired(store.jobs.extras_at(index))
 }
 
-/// Hands a job, in whatever stage, to a node that has confirmed its replica. The record may be gone afterwards. False if that node
-/// cannot take it.
+/// Transfers a job, in any stage, to a node that has confirmed its replica. Returns false if that node cannot take it.
+/// The job's record may be gone afterwards.
 pub(in crate::engine::replication) fn hand_over(
     local: &mut Local,
     index: JobIndex,
@@ -135,13 +142,13 @@ pub(in crate::engine::replication) fn hand_over(
     let record = ownership_of(local, index);
     let job = &local.store.jobs[index];
     let (id, is_at_most_once, is_new) = (job.id, job.is_at_most_once(), job.phase == Phase::Replicating);
-    // While the disk fails, messages do not wait for it, and a restart could find the job here again.
+    // While the disk fails, messages do not wait for the AOF, so a restart could find the job here again.
     if is_at_most_once && (local.store.disk.fails || may_expire_in_transit(&local.store, index)) {
         return false;
     }
     send_removed_bindings(local, index, to, out);
     let is_current = local.nodes.current().contains(to);
-    // A node without a link, or on a new one, is neither.
+    // A node without a link, or on a new link, is neither current nor legacy, and cannot take the job.
     if !(is_current || local.nodes.legacy().contains(to) && legacy::hand_over(local, index, to, &record, out))
     {
         return false;
@@ -164,7 +171,8 @@ pub(in crate::engine::replication) fn hand_over(
     true
 }
 
-/// Hands a job to any node that has confirmed its replica and can be counted on, if there is one.
+/// Transfers a job to a random reachable node that has confirmed its replica, preferring newer protocols. Returns
+/// whether it did.
 pub(in crate::engine::replication) fn hand_to_any(
     local: &mut Local,
     index: JobIndex,
@@ -180,7 +188,7 @@ pub(in crate::engine::replication) fn hand_to_any(
     placement::choose(local, best, 1).iter().next().is_some_and(|to| hand_over(local, index, to, out))
 }
 
-/// A stub tells the new owner of its term, and will again.
+/// Sends the new owner of a stub's job its term, and schedules the next repetition.
 pub(super) fn repeat_term(local: &mut Local, index: JobIndex, out: &mut Effects) {
     debug_assert!(local.store.jobs[index].is_stub());
     let mut job = local.store.jobs.marks(index);
@@ -195,7 +203,8 @@ pub(super) fn repeat_term(local: &mut Local, index: JobIndex, out: &mut Effects)
 }
 
 impl Replicator {
-    /// A job has its replicas, and this node is not to keep one. False if no holder can take the job.
+    /// Transfers a new job that has its replicas, and of which this node is to keep none. Returns false if no holder
+    /// can take it.
     pub(in crate::engine::replication) fn transfer_new_job(
         &mut self,
         local: &mut Local,
@@ -206,7 +215,8 @@ impl Replicator {
         let (id, is_at_most_once) = (local.store.jobs[index].id, local.store.jobs[index].is_at_most_once());
         let lacks_replicas = local.store.jobs[index].lacks_replicas();
         let (job, queue) = (&local.store.jobs[index], local.store.jobs[index].queue);
-        // The new owner takes it for a job that has changed its queue, and a legacy one for a new job.
+        // The new owner counts the job as imported, so this node counts it as added. A legacy owner counts it as added
+        // itself.
         let is_counted_here = job.delay().is_zero()
             && !local.store.jobs.is_prepared_or_topic_job(index)
             && local.nodes.current().contains_all(job.holders());
