@@ -116,13 +116,8 @@ impl Replicator {
         let job = &local.store.jobs[index];
         let missed_commit = job.is_owned() && job.phase == Phase::Prepared && record.stage != Stage::Prepared;
         match merged {
-            // The job was committed, by a rival owner or by this node before it lost records. No later term undoes
-            // that.
             Merge::Ignore | Merge::Correct | Merge::Reassert if missed_commit => {
-                let term = rules::term_after_bid(record.version.term.max(job.term()));
-                follow(local, index, received);
-                local.store.assume_ownership(index, term, record.stage);
-                local.store.announce(index, Counts::NONE);
+                adopt_commit(local, index, received)
             }
             Merge::Ignore => {}
             Merge::Correct => {
@@ -224,6 +219,15 @@ fn role(job: &Job, received: &Ownership, now: UnixMillis) -> Role {
     } else {
         Role::Timed { knows_owner: job.owner().is_some() }
     }
+}
+
+/// Adopts the record of a prepared job that a rival owner has committed, or this node before it lost records. No later
+/// term undoes a commit, so this node keeps the job, in a term above both records.
+fn adopt_commit(local: &mut Local, index: JobIndex, received: &JobReport) {
+    let term = rules::term_after_bid(received.record.version.term.max(local.store.jobs[index].term()));
+    follow(local, index, received);
+    local.store.assume_ownership(index, term, received.record.stage);
+    local.store.announce(index, Counts::NONE);
 }
 
 /// Reports to routing that a job has arrived from another node's queue.
