@@ -1,18 +1,18 @@
-//! Replicating a batch: jobs that ADDJOBS adds together, all or none.
+//! Replicates a batch: the jobs of one ADDJOBS, which are added all or none.
 //!
-//! One message brings all of them to each node that is to keep copies, and one message confirms them. None is delivered
-//! before each has its copies, and if one cannot get them, none comes into being. A node keeps all jobs of such a message or
-//! none, so the same holds if the node that adds them dies before its client has an answer.
+//! One REPLJOBS carries all jobs to each new holder, and one GOTJOBS confirms them. No job is delivered before all have
+//! their replicas, and if one fails, all fail. A receiver stores all jobs of the message or none, so the batch also
+//! stays whole if this node dies before it has answered its client.
 //!
-//! While they wait, each of them is a job that waits for its copies as any other. So whatever is silent at first is asked for
-//! each job alone (`batch_parts.rs`), and whatever else may happen to a waiting job may happen to one of these: then it happens to all.
+//! Each job of the batch waits like a single job (`replica_wait.rs`). If a node does not answer the first message, the
+//! jobs are therefore resent one by one (`batch_parts.rs`). Whatever ends the wait of one job ends it for all.
 
 use std::collections::BTreeMap;
 
-use super::copy::{self, Confirm};
-use super::images::{image_of, takers_of};
-use super::pending::{Then, Waiting};
-use super::{Replicator, batch_parts, distribute, placement, replica};
+use super::images::{Report, image_of, possible_receivers};
+use super::pending::{ReplicaWait, Requester};
+use super::replica_receiver::Confirm;
+use super::{Replicator, batch_parts, placement, replica_receiver, replica_sender, replica_wait};
 use crate::bus::Sibling;
 use crate::bus::internal::Message;
 use crate::engine::api::{ClientId, Effects, Hold, Outgoing, Refusal, Replication, Reply};
@@ -21,26 +21,27 @@ use crate::engine::runtime::{JobIndex, WaitsFor};
 use crate::engine::store::{Draft, Due, JobFlags, Phase};
 use crate::types::{JobId, JobImage, Millis, NodeIndex, NodeSet};
 
-/// Most bytes of bodies that are sent in one message. Longer ones travel alone, so that nothing else waits for them.
-const TOGETHER: usize = 1 << 20;
-/// How long a job that has its copies waits for the others before it is looked at again.
-const LOOK_AGAIN: Millis = Millis(50);
+/// The most body bytes in one REPLJOBS. A larger batch is sent job by job, so that it does not block the link.
+const MAX_SINGLE_MESSAGE_BYTES: usize = 1 << 20;
+/// How often a job that has its replicas checks whether the rest of its batch has them too.
+const RECHECK_INTERVAL: Millis = Millis(50);
 
-/// Jobs that were added together and do not all have their copies yet.
+/// A batch in which some jobs still lack replicas.
 #[derive(Debug)]
 struct Batch {
     client: ClientId,
     jobs: Vec<JobIndex>,
     ids: Vec<JobId>,
-    /// So many from the first on have their copies.
+    /// How many jobs, counted from the first, are known to have their replicas.
     ready: usize,
-    waiting: Waiting,
+    wait: ReplicaWait,
 }
 
-/// All of them, by number.
+/// The batches that wait for replicas.
 #[derive(Debug, Default)]
 pub(crate) struct Batches {
     by_number: BTreeMap<u64, Batch>,
+    /// The number of the newest batch.
     last: u64,
 }
 
@@ -51,6 +52,8 @@ impl Batches {
 }
 
 impl Replicator {
+    /// Sends the replicas of a new batch, and blocks `client` until they are confirmed. `bytes` is the size of the
+    /// bodies.
     pub(crate) fn wait_for_batch(
         &mut self,
         local: &mut Local,
@@ -60,42 +63,44 @@ impl Replicator {
         bytes: usize,
         out: &mut Effects,
     ) {
+        debug_assert!(!jobs.is_empty());
+        debug_assert_ne!(draft.replication, Replication::Async);
         self.batches.last += 1;
         let number = self.batches.last;
         local.rt.blocked.insert(client, WaitsFor::Batch(number));
-        let (then, replication) = (Then::Batch(number), draft.replication);
-        let waiting = copy::wait_terms(&local.store, then, draft);
+        let (requester, replication) = (Requester::Batch(number), draft.replication);
+        let wait = replica_wait::new_wait(&local.store, requester, draft);
         for index in &jobs {
             if replication == Replication::OnDisk {
                 local.store.jobs.marks(*index).flags_mut().insert(JobFlags::ON_DISK);
             }
             local.store.await_replicas(*index);
-            self.pending.insert(*index, &local.store.jobs[*index], waiting);
+            self.pending.insert(*index, &local.store.jobs[*index], wait);
             local.store.set_due(*index, Due::Never);
         }
         let ids = jobs.iter().map(|index| local.store.jobs[*index].id).collect();
-        self.batches.by_number.insert(number, Batch { client, jobs: jobs.clone(), ids, ready: 0, waiting });
-        // Jobs of a group differ in their places, for which the common message has no room.
+        self.batches.by_number.insert(number, Batch { client, jobs: jobs.clone(), ids, ready: 0, wait });
+        // Each job of an ordered group has its own sequence number, which REPLJOBS cannot carry.
         if replication == Replication::Sync
-            && bytes <= TOGETHER
+            && bytes <= MAX_SINGLE_MESSAGE_BYTES
             && !local.store.jobs.lacks_sequence_number(jobs[0])
         {
-            send_together(local, &jobs, out);
-            copy::plan_next_try(local, jobs[0], waiting);
-            return self.look_at_batch(local, number, out);
+            send_in_one_message(local, &jobs, out);
+            replica_wait::schedule_next_attempt(local, jobs[0], wait);
+            return self.complete_batch_if_ready(local, number, out);
         }
         batch_parts::mark(local, &jobs);
         for index in jobs {
-            self.wait_for_replicas(local, index, waiting, replication, out);
-            // If no other node can be asked, the first job settles the whole batch.
+            self.wait_for_replicas(local, index, wait, replication, out);
+            // If no other node can be asked, the first job completes or fails the whole batch.
             if !self.batches.by_number.contains_key(&number) {
                 break;
             }
         }
     }
 
-    /// One of the jobs needs another try: so may the others.
-    pub(super) fn hurry_batch(&mut self, local: &mut Local, number: u64) {
+    /// Makes all jobs of a batch repeat their requests, one by one, because one of them needs another attempt.
+    pub(super) fn retry_batch_now(&mut self, local: &mut Local, number: u64) {
         let Some(batch) = self.batches.by_number.get(&number) else { return };
         batch_parts::mark(local, &batch.jobs);
         for index in batch.jobs.clone() {
@@ -105,12 +110,12 @@ impl Replicator {
         }
     }
 
-    /// A node has no room for one of the jobs, and so for none.
+    /// Records that a node has refused one job of a batch, and thereby all of them.
     pub(super) fn batch_refused_by(&mut self, number: u64, node: NodeIndex) {
-        self.batches.by_number.entry(number).and_modify(|batch| batch.waiting.full.insert(node));
+        self.batches.by_number.entry(number).and_modify(|batch| batch.wait.refused_by.insert(node));
     }
 
-    /// One of the jobs has its copies. It waits for the others.
+    /// Makes a job that has its replicas wait for the rest of its batch.
     pub(super) fn on_part_replicated(
         &mut self,
         local: &mut Local,
@@ -118,55 +123,63 @@ impl Replicator {
         index: JobIndex,
         out: &mut Effects,
     ) {
-        let waiting = self.batches.by_number[&number].waiting;
-        self.pending.insert(index, &local.store.jobs[index], waiting);
-        local.store.set_due(index, Due::Attempt(local.store.now + LOOK_AGAIN));
-        self.look_at_batch(local, number, out);
+        let wait = self.batches.by_number[&number].wait;
+        self.pending.insert(index, &local.store.jobs[index], wait);
+        local.store.set_due(index, Due::Attempt(local.store.now + RECHECK_INTERVAL));
+        self.complete_batch_if_ready(local, number, out);
     }
 
-    /// If all jobs have their copies, they exist from now on.
-    fn look_at_batch(&mut self, local: &mut Local, number: u64, out: &mut Effects) {
+    /// Completes a batch if all of its jobs have their replicas.
+    fn complete_batch_if_ready(&mut self, local: &mut Local, number: u64, out: &mut Effects) {
         let Some(batch) = self.batches.by_number.get(&number) else { return };
-        let is_late = batch.waiting.deadline <= local.store.now;
+        let is_late = batch.wait.deadline <= local.store.now;
         let is_ready = |index: &JobIndex| {
             let is_enough =
-                is_late && local.store.jobs[*index].replicas().confirmed().len() >= batch.waiting.fewest;
+                is_late && local.store.jobs[*index].replicas().confirmed().len() >= batch.wait.min_replicas;
             (is_enough || self.has_enough_replicas(local, *index))
                 && !local.store.jobs.lacks_sequence_number(*index)
         };
         let ready =
             batch.ready + batch.jobs[batch.ready..].iter().take_while(|index| is_ready(index)).count();
         if ready == batch.jobs.len() {
-            self.batch_exists(local, number, out);
+            self.complete_batch(local, number, out);
         } else if let Some(batch) = self.batches.by_number.get_mut(&number) {
             batch.ready = ready;
         }
     }
 
-    fn batch_exists(&mut self, local: &mut Local, number: u64, out: &mut Effects) {
+    /// Activates all jobs of a batch, and replies with their IDs.
+    fn complete_batch(&mut self, local: &mut Local, number: u64, out: &mut Effects) {
         let Some(Batch { client, jobs, ids, .. }) = self.batches.by_number.remove(&number) else { return };
-        if distribute::replication_of(&local.store, jobs[0]) == Replication::OnDisk {
+        if replica_sender::replication_of(&local.store, jobs[0]) == Replication::OnDisk {
             local.store.journal.hold_replies(Hold::Disk);
         }
         for index in jobs {
             batch_parts::unmark(&mut local.store, index);
-            self.end_waiting(local, index);
+            self.end_wait(local, index);
             self.finish_replication(local, index, out);
         }
         local.rt.blocked.answer(client, Reply::JobIds(ids), out);
     }
 
-    /// Somebody has worked on a job whose copies are not confirmed here: it exists, and so do those that were added with it.
-    pub(super) fn exists_already(&mut self, local: &mut Local, index: JobIndex, out: &mut Effects) {
+    /// Activates a waiting job, and the rest of its batch, without further confirmations. A worker may already have
+    /// processed the job, so it must count as added.
+    pub(super) fn complete_without_replicas(
+        &mut self,
+        local: &mut Local,
+        index: JobIndex,
+        out: &mut Effects,
+    ) {
         match self.pending.batch_of(index) {
-            Some(number) => self.batch_exists(local, number, out),
-            None => self.replicated(local, index, out),
+            Some(number) => self.complete_batch(local, number, out),
+            None => self.on_replicated(local, index, out),
         }
     }
 
-    /// One of the jobs will not come into being: none will.
+    /// Fails a whole batch because one of its jobs has failed, and replies with the refusal.
     pub(super) fn refuse_batch(&mut self, local: &mut Local, number: u64, why: Refusal, out: &mut Effects) {
-        // Otherwise a client has deleted one of them, or they expire: no holder is to keep any.
+        // After a withdrawal, a holder may still deliver the batch. That must not happen if a client has deleted one of
+        // the jobs or they have expired, so then the holders get DELJOB.
         if why == Refusal::NotReplicated {
             self.withdraw_batch(local, number, out);
         }
@@ -175,10 +188,10 @@ impl Replicator {
         }
     }
 
-    /// Asks the other holders to drop all jobs or none. The caller then abandons the batch.
+    /// Asks the other holders to drop all jobs of a batch or none. The caller then abandons the batch.
     pub(super) fn withdraw_batch(&mut self, local: &mut Local, number: u64, out: &mut Effects) {
         let Some(batch) = self.batches.by_number.get(&number) else { return };
-        if !batch_parts::all_keep_batches_whole(local) {
+        if !batch_parts::all_support_whole_batches(local) {
             return;
         }
         let mut holders = NodeSet::EMPTY;
@@ -191,13 +204,13 @@ impl Replicator {
             };
             let others = store.jobs[index].holders().without(NodeSet::only(NodeIndex::MYSELF));
             holders = holders.union(others);
-            // So no DELJOB is sent, and no tombstone stays.
+            // Without other holders, abandoning the job sends no DELJOB and leaves no tombstone.
             store.jobs.remove_holders(index, others);
         }
         self.batch_parts.withdraw(local, &batch.ids, holders, out);
     }
 
-    /// Gives the jobs up, and says who waited for them.
+    /// Deletes the waiting jobs of a batch. Returns the client that waited for them.
     pub(super) fn abandon_batch(
         &mut self,
         local: &mut Local,
@@ -206,7 +219,7 @@ impl Replicator {
     ) -> Option<ClientId> {
         let Batch { client, jobs, .. } = self.batches.by_number.remove(&number)?;
         for index in jobs {
-            // The one that brought the others down is seen to by whoever gave it up.
+            // The job that made the batch fail has stopped waiting, and the code that failed it handles it.
             if self.pending.is_waited_for(index) {
                 self.abandon(local, index, out);
             }
@@ -214,7 +227,7 @@ impl Replicator {
         Some(client)
     }
 
-    /// GOTJOBS: a node keeps copies of these jobs, which it got together.
+    /// Handles GOTJOBS: a node has stored the replicas of a batch.
     pub(crate) fn got_jobs(
         &mut self,
         local: &mut Local,
@@ -239,10 +252,10 @@ impl Replicator {
         for index in members {
             local.store.confirm_replicas(index, NodeSet::only(sender));
         }
-        self.look_at_batch(local, number, out);
+        self.complete_batch_if_ready(local, number, out);
     }
 
-    /// REPLJOBS: another node wants copies of jobs that were added together.
+    /// Handles REPLJOBS: stores the replicas of a batch, all or none, and confirms them.
     pub(crate) fn repl_jobs(
         &mut self,
         local: &mut Local,
@@ -253,52 +266,60 @@ impl Replicator {
     ) {
         local.store.reclaim_memory(0);
         let name = local.store.queues.find(&first.queue);
-        if !replica::accepts_replicas(local, first, name) {
-            replica::spare_producer(local, sender, first);
-            return others.iter().for_each(|job| replica::spare_producer(local, sender, &job.image(first)));
+        if !replica_receiver::accepts_replicas(local, first, name) {
+            replica_receiver::report_refusal(local, sender, first);
+            return others
+                .iter()
+                .for_each(|job| replica_receiver::report_refusal(local, sender, &job.image(first)));
         }
         let purged = local.store.queues.is_image_purged(first, name);
         let name = local.store.queues.intern(&first.queue);
-        // The name must go again if none of the jobs is kept.
+        // The reference is released below, which removes the queue's name again if no job was stored.
         local.store.queues.retain(name);
         let holders = local.rows_of(&first.nodes);
-        let mut kept = Vec::with_capacity(others.len() + 1);
+        let mut stored = Vec::with_capacity(others.len() + 1);
         let first_body = Sibling { id: first.id, ctime: first.ctime, body: first.body.clone() };
         for job in std::iter::once(&first_body).chain(others) {
             let is_new = local.store.jobs.find(&job.id).is_none() && !local.store.was_removed(&job.id);
             if is_new && !purged {
                 self.keep_replica(local, sender, job.image(first), Some(name), holders);
-                kept.push(job.id);
+                stored.push(job.id);
             } else {
-                self.repl_job(local, sender, job.image(first), Confirm::Kept, out);
+                self.repl_job(local, sender, job.image(first), Confirm::Stored, out);
             }
         }
         local.store.queues.release(name);
-        if !kept.is_empty() {
+        if !stored.is_empty() {
             local.store.journal.hold_replies(Hold::Policy);
-            local.nodes.send(sender, Outgoing::Other(Box::new(Message::GotJobs { jobs: kept })), out);
+            local.nodes.send(sender, Outgoing::Other(Box::new(Message::GotJobs { jobs: stored })), out);
         }
     }
 }
 
-/// Asks other nodes for copies of new jobs, each node for copies of all.
-fn send_together(local: &mut Local, jobs: &[JobIndex], out: &mut Effects) {
+/// Chooses the same holders for all jobs of a batch, and sends each of them one REPLJOBS.
+fn send_in_one_message(local: &mut Local, jobs: &[JobIndex], out: &mut Effects) {
     let (first, others) = jobs.split_first().expect("a batch has a job");
     let job = &local.store.jobs[*first];
     let wanted = u32::from(job.replicate()).saturating_sub(job.holders().len());
     let candidates = placement::candidates(local, Replication::Sync);
-    let chosen = match placement::needs_able_holders(&local.store, *first) {
+    let chosen = match placement::needs_capable_holders(&local.store, *first) {
         true => placement::choose_holders(local, *first, candidates, wanted),
         false => placement::choose(local, candidates, wanted),
     };
     for index in jobs {
         local.store.add_holders(*index, chosen);
     }
-    let receivers = chosen.intersection(takers_of(local, *first));
+    let receivers = chosen.intersection(possible_receivers(local, *first));
     if receivers.is_empty() {
         return;
     }
-    let image = image_of(local, *first, distribute::delay_for_replicas(&local.store, *first), false, out);
+    let image = image_of(
+        local,
+        *first,
+        replica_sender::delay_for_replicas(&local.store, *first),
+        Report::Omitted,
+        out,
+    );
     let siblings = out.add_siblings(others.iter().map(|index| {
         let job = &local.store.jobs[*index];
         (job.id, job.ctime, job.body())

@@ -1,14 +1,16 @@
-//! What keeps a batch whole on the other holders when it does not travel in one message, or is withdrawn.
+//! Keeps a batch (the jobs of one ADDJOBS, see `batch.rs`) whole on the other holders when it is sent job by job, or is
+//! withdrawn.
 //!
-//! Each replica then names its batch. A holder collects the parts, and keeps and confirms all of them or none.
+//! A replica that is sent alone is a *part*, and names its batch. The receiver collects the parts, and stores and
+//! confirms them only when it has all.
 //!
-//! A refused batch is withdrawn in one message, and leaves no tombstones. A holder that has not begun to deliver or repair it
-//! drops all of it; one that has, or never hears of the withdrawal, delivers all of it.
+//! A batch that fails is withdrawn in one message, and leaves no tombstones. A holder that has not begun to deliver or
+//! repair it drops all of it. A holder that has begun, or that misses the withdrawal, delivers all of it.
 
 use std::collections::{BTreeMap, VecDeque};
 
 use super::Replicator;
-use super::copy::Confirm;
+use super::replica_receiver::Confirm;
 use crate::bus::Features;
 use crate::bus::internal::Message;
 use crate::engine::api::{Effects, Hold, Outgoing};
@@ -18,18 +20,19 @@ use crate::engine::store::{JobFlags, Phase, Reservation, Store};
 use crate::types::extras::BATCH_PART;
 use crate::types::{Extras, JobId, JobImage, Millis, NodeIndex, NodeSet, UnixMillis};
 
-/// How long an incomplete batch is kept after its last part, and a withdrawal for holders that were out of reach.
-const KEPT_FOR: Millis = Millis(60_000);
-const MOST_WITHDRAWALS: usize = 100;
+/// How long an incomplete batch is kept after its latest part, and a withdrawal for holders that were unreachable.
+const RETENTION_TIME: Millis = Millis(60_000);
+const MAX_WITHDRAWALS: usize = 100;
 
-/// Incomplete batches of other nodes, and the withdrawn batches of this one.
+/// The incomplete batches of other nodes, and the withdrawn batches of this node.
 #[derive(Debug, Default)]
 pub(crate) struct BatchParts {
-    /// By the ID of the batch's first job.
+    /// Keyed by the ID of the batch's first job.
     incomplete: BTreeMap<JobId, Parts>,
     withdrawn: VecDeque<Withdrawal>,
 }
 
+/// The parts of one batch that have arrived so far.
 #[derive(Debug, Default)]
 struct Parts {
     images: BTreeMap<JobId, JobImage<'static>>,
@@ -37,6 +40,7 @@ struct Parts {
     until: UnixMillis,
 }
 
+/// A withdrawal that may have to be repeated.
 #[derive(Debug)]
 struct Withdrawal {
     message: Message<'static>,
@@ -58,7 +62,7 @@ impl BatchParts {
         while self.withdrawn.pop_front_if(|withdrawal| withdrawal.until <= now).is_some() {}
     }
 
-    /// Asks the holders to drop a batch.
+    /// Asks the holders to drop a batch, and remembers the request so that it can be repeated.
     pub(super) fn withdraw(
         &mut self,
         local: &mut Local,
@@ -69,15 +73,16 @@ impl BatchParts {
         let [first, others @ ..] = jobs else { return };
         let message = Message::Withdrawn { job: *first, others: others.to_vec() };
         local.nodes.send_if_supported(holders, &message, out);
-        if self.withdrawn.len() == MOST_WITHDRAWALS {
+        if self.withdrawn.len() == MAX_WITHDRAWALS {
             self.withdrawn.pop_front();
         }
-        let until = local.store.now + KEPT_FOR;
+        let until = local.store.now + RETENTION_TIME;
         self.withdrawn.push_back(Withdrawal { message, holders, until });
         local.store.agenda.work_by(until);
     }
 
-    /// A node has confirmed these jobs. If they are withdrawn, they reached it after the withdrawal, on an older link.
+    /// Repeats the withdrawal of jobs that a node has just confirmed, if they were withdrawn. They have then reached
+    /// the node on an older link, after the withdrawal.
     pub(super) fn withdraw_again(
         &self,
         local: &mut Local,
@@ -92,7 +97,7 @@ impl BatchParts {
         }
     }
 
-    /// A node answers on a new link, and may have missed withdrawals.
+    /// Repeats the recent withdrawals to a node that has a new link, since it may have missed them.
     pub(super) fn repeat_withdrawals(&self, local: &mut Local, node: NodeIndex, out: &mut Effects) {
         let to = NodeSet::only(node).intersection(local.nodes.members_with(Features::EXTENSIONS));
         for withdrawal in &self.withdrawn {
@@ -101,46 +106,61 @@ impl BatchParts {
     }
 }
 
-/// Makes the jobs of a batch name it, before they travel one by one. Older versions would keep the mark without its meaning.
+/// Adds the batch's name to its jobs, before they are sent one by one. Does nothing if a member runs an older version,
+/// which would store the name without knowing its meaning.
 pub(super) fn mark(local: &mut Local, jobs: &[JobIndex]) {
-    if part_of(local.store.jobs.extras(&local.store.jobs[jobs[0]])).is_none() && all_keep_batches_whole(local)
+    if batch_of_part(local.store.jobs.extras(&local.store.jobs[jobs[0]])).is_none()
+        && all_support_whole_batches(local)
     {
         let value = [&local.store.jobs[jobs[0]].id.bytes()[..], &(jobs.len() as u32).to_le_bytes()].concat();
         jobs.iter().for_each(|index| local.store.jobs.set_extra(*index, BATCH_PART, &value));
     }
 }
 
+/// Removes the batch's name from a job.
 pub(super) fn unmark(store: &mut Store, index: JobIndex) {
-    if part_of(store.jobs.extras_at(index)).is_some() {
+    if batch_of_part(store.jobs.extras_at(index)).is_some() {
         let mut extras = store.jobs.extras_at(index).clone();
         extras.remove(BATCH_PART);
         store.jobs.set_extras(index, extras);
     }
 }
 
-pub(super) fn all_keep_batches_whole(local: &Local) -> bool {
+/// Whether no member is known to lack support for parts and withdrawals.
+pub(super) fn all_support_whole_batches(local: &Local) -> bool {
     local.nodes.members_known_without(Features::EXTENSIONS).is_empty()
 }
 
-/// The first job of the batch that these extras name, and its size.
-#[inline]
-pub(super) fn part_of(extras: &Extras<'_>) -> Option<(JobId, usize)> {
-    let (id, len) = extras.get(BATCH_PART)?.split_first_chunk()?;
-    Some((JobId::from_bytes(*id), u32::from_le_bytes(len.try_into().ok()?) as usize))
+/// Identifies the batch to which a replica belongs.
+pub(super) struct BatchName {
+    first_job: JobId,
+    /// The number of jobs in the batch.
+    len: usize,
 }
 
-/// The nodes that the first job of this job's batch has chosen, unless it is that job or belongs to no batch.
+/// Returns the batch that a job's extras name, if any.
+#[inline]
+pub(super) fn batch_of_part(extras: &Extras<'_>) -> Option<BatchName> {
+    let (id, len) = extras.get(BATCH_PART)?.split_first_chunk()?;
+    Some(BatchName {
+        first_job: JobId::from_bytes(*id),
+        len: u32::from_le_bytes(len.try_into().ok()?) as usize,
+    })
+}
+
+/// Returns the holders of the first job of this job's batch, so that all parts go to the same nodes. Returns `None` for
+/// the first job itself, and for a job that names no batch.
 #[inline]
 pub(super) fn holders_of_first(store: &Store, index: JobIndex) -> Option<NodeSet> {
-    let (first, _) = part_of(store.jobs.extras_at(index))?;
+    let first = batch_of_part(store.jobs.extras_at(index))?.first_job;
     store.jobs.find(&first).filter(|first| *first != index).map(|first| store.jobs[first].holders())
 }
 
 impl Replicator {
-    /// A replica has come that names its batch.
+    /// Collects a replica that names its batch. With the last part, stores and confirms the whole batch.
     #[cold]
     #[inline(never)]
-    pub(super) fn take_part(
+    pub(super) fn collect_part(
         &mut self,
         local: &mut Local,
         sender: NodeIndex,
@@ -148,11 +168,11 @@ impl Replicator {
         confirm: Confirm,
         out: &mut Effects,
     ) {
-        let Some((first, len)) = part_of(&image.extras) else { return };
+        let Some(BatchName { first_job, len }) = batch_of_part(&image.extras) else { return };
         let mut image = image.to_static();
         image.extras.remove(BATCH_PART);
-        let (bytes, until) = (size_of::<JobImage<'_>>() + image.body.len(), local.store.now + KEPT_FOR);
-        let parts = self.batch_parts.incomplete.entry(first).or_default();
+        let (bytes, until) = (size_of::<JobImage<'_>>() + image.body.len(), local.store.now + RETENTION_TIME);
+        let parts = self.batch_parts.incomplete.entry(first_job).or_default();
         parts.until = until;
         local.store.agenda.work_by(until);
         if parts.images.insert(image.id, image).is_none() {
@@ -161,7 +181,7 @@ impl Replicator {
         if parts.images.len() < len {
             return;
         }
-        let parts = self.batch_parts.incomplete.remove(&first).expect("it was just found");
+        let parts = self.batch_parts.incomplete.remove(&first_job).expect("it was just found");
         local.store.release(parts.reservation);
         let mut images: Vec<JobImage<'_>> = parts.images.into_values().collect();
         images.sort_by_key(|image| image.ctime);
@@ -176,7 +196,7 @@ impl Replicator {
         }
     }
 
-    /// The node that added these jobs together has refused them.
+    /// Handles the withdrawal of a batch: drops all of its jobs, unless one has been delivered, repaired or taken over.
     pub(crate) fn batch_withdrawn(&mut self, store: &mut Store, first: JobId, others: &[JobId]) {
         if let Some(parts) = self.batch_parts.incomplete.remove(&first) {
             store.release(parts.reservation);
@@ -186,8 +206,8 @@ impl Replicator {
                 let job = &store.jobs[*index];
                 !job.is_owned()
                     && job.phase != Phase::Ended
-                    && job.term() == 0
-                    // Repair copies jobs one by one, to nodes that will not hear of the withdrawal.
+                    && job.is_in_first_term()
+                    // Repair replicates jobs singly, to nodes that will not receive the withdrawal.
                     && !job.is_under_repair()
                     && !job.flags.contains(JobFlags::DELIVERED)
                     && (job.phase == Phase::Prepared || (job.nacks(), job.additional_deliveries()) == (0, 0))

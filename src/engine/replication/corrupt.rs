@@ -1,6 +1,6 @@
-//! A replica whose spilled body is corrupt is dropped, and the other holders are asked to replace it.
+//! Drops a replica whose body was spilled to disk and is corrupt there, and has the other holders replace it.
 
-use super::pending::Then;
+use super::pending::Requester;
 use super::{Replicator, ownership};
 use crate::engine::api::{Effect, Effects, Refusal};
 use crate::engine::local::Local;
@@ -8,7 +8,7 @@ use crate::engine::store::Phase;
 use crate::types::{JobId, NodeIndex, NodeSet, SpilledBody};
 
 impl Replicator {
-    /// A spilled body is corrupt: drops the job or the retained job that it belongs to.
+    /// Drops the job, or the retained job, to which a corrupt spilled body belongs.
     pub(crate) fn drop_corrupt_body(
         &mut self,
         local: &mut Local,
@@ -25,7 +25,8 @@ impl Replicator {
         }
     }
 
-    /// Drops a job if its body is still at this place. It is not acknowledged and leaves no tombstone, since it is not over.
+    /// Drops a job if its body is still stored at `at`, and returns whether it did. The job has not ended, so it is not
+    /// acknowledged and leaves no tombstone.
     fn drop_corrupt(&mut self, local: &mut Local, id: JobId, at: SpilledBody, out: &mut Effects) -> bool {
         let index =
             local.store.jobs.find(&id).filter(|index| local.store.jobs[*index].body().spilled() == Some(at));
@@ -39,13 +40,13 @@ impl Replicator {
             other_holders = others.len(),
             "a spilled body is corrupt; this node drops its replica"
         );
-        let then = match local.store.jobs[index].phase {
-            Phase::Replicating => self.end_waiting(local, index),
-            _ => Then::Nothing,
+        let requester = match local.store.jobs[index].phase {
+            Phase::Replicating => self.end_wait(local, index),
+            _ => Requester::Nobody,
         };
         local.store.drop_record(index);
-        self.not_created(local, then, Refusal::GoneBeforeReplicated, out);
-        others.iter().for_each(|node| ownership::disown(local, node, id, out));
+        self.notify_not_created(local, requester, Refusal::GoneBeforeReplicated, out);
+        others.iter().for_each(|node| ownership::report_no_replica(local, node, id, out));
 
         true
     }

@@ -1,41 +1,50 @@
-//! Creating a job with its replicas, and reporting the result to whoever asked for the job.
+//! Creates a job, starts its replication, and reports the result to whoever requested the job.
+//!
+//! A job that must wait for other nodes continues in `replica_wait.rs`.
 
 use super::images::ownership_of;
-use super::pending::{Then, Waiting};
-use super::{Replicator, batch_parts, copy};
+use super::pending::{ReplicaWait, Requester};
+use super::{Replicator, batch_parts, replica_wait};
 use crate::engine::api::{Effects, Hold, Refusal, Replication, Reply};
 use crate::engine::local::Local;
 use crate::engine::runtime::{Event, JobIndex};
-use crate::engine::store::{Draft, MemoryLevel};
+use crate::engine::store::{Draft, MemoryLevel, Phase};
 use crate::types::JobId;
 use crate::types::extras::GROUP;
 
 impl Replicator {
-    /// Makes a job, and has it copied. It can be delivered once it has its copies, or at once if nobody waits for them.
+    /// Creates a job and replicates it. It becomes deliverable when it has its replicas, or at once if the producer
+    /// does not wait for them.
     ///
-    /// Inlined, since a draft is large: ADDJOB fills it in, and moves nothing.
+    /// Always inlined, so that ADDJOB builds the large draft in place instead of moving it.
     #[inline(always)]
-    pub(crate) fn create(&mut self, local: &mut Local, draft: Draft, then: Then, out: &mut Effects) -> JobId {
+    pub(crate) fn create(
+        &mut self,
+        local: &mut Local,
+        draft: Draft,
+        requester: Requester,
+        out: &mut Effects,
+    ) -> JobId {
         let Draft { replicate, replication, is_stored_locally, .. } = draft;
-        let waiting = (needs_others(local, &draft) && replication != Replication::Async)
-            .then(|| copy::wait_terms(&local.store, then, &draft));
+        let wait = (needs_others(local, &draft) && replication != Replication::Async)
+            .then(|| replica_wait::new_wait(&local.store, requester, &draft));
         let index = local.make(draft);
         let id = local.store.jobs[index].id;
-        if let Some(waiting) = waiting {
-            self.wait_for_replicas(local, index, waiting, replication, out);
+        if let Some(wait) = wait {
+            self.wait_for_replicas(local, index, wait, replication, out);
             return id;
         }
         if replication == Replication::OnDisk {
             local.store.journal.hold_replies(Hold::Disk);
         }
-        self.begin(local, index, replicate, is_stored_locally, out);
-        created(local, then, id, out);
+        self.start_without_waiting(local, index, replicate, is_stored_locally, out);
+        notify_created(local, requester, id, out);
         id
     }
 
-    /// A new job whose producer waits for no copies can be delivered at once.
+    /// Starts a new job whose producer does not wait for replicas. If this node stores it, it is deliverable at once.
     #[inline(always)]
-    pub(crate) fn begin(
+    pub(crate) fn start_without_waiting(
         &mut self,
         local: &mut Local,
         index: JobIndex,
@@ -53,19 +62,25 @@ impl Replicator {
         }
     }
 
-    /// Tells who waits that there will be no job.
-    pub(crate) fn not_created(&mut self, local: &mut Local, then: Then, why: Refusal, out: &mut Effects) {
-        match then {
-            Then::Reply(client) => out.reply(client, Reply::Refused(why)),
-            Then::Nothing => {}
-            Then::HasKey(key) => local.store.emit(Event::KeyedJobRefused { key, why }),
-            Then::Batch(batch) => self.refuse_batch(local, batch, why, out),
+    /// Notifies the requester that its job was refused.
+    pub(crate) fn notify_not_created(
+        &mut self,
+        local: &mut Local,
+        requester: Requester,
+        why: Refusal,
+        out: &mut Effects,
+    ) {
+        match requester {
+            Requester::Client(client) => out.reply(client, Reply::Refused(why)),
+            Requester::Nobody => {}
+            Requester::KeyLookup(key) => local.store.emit(Event::KeyedJobRefused { key, why }),
+            Requester::Batch(batch) => self.refuse_batch(local, batch, why, out),
         }
     }
 
-    /// A job has its copies: it exists from now on, and this node holds one of them.
+    /// Activates a job that has its replicas, with this node as one of its holders.
     pub(super) fn activate_new_job(&mut self, local: &mut Local, index: JobIndex) {
-        // Another node has created the same job, or has taken this one over meanwhile.
+        // If another node has created the same job, or has taken this one over meanwhile, this node must bid for it.
         let rival = local.store.jobs[index].is_contested().then(|| ownership_of(local, index));
         local.store.activate(index);
         if local.store.jobs[index].lacks_replicas() {
@@ -80,10 +95,11 @@ impl Replicator {
         }
     }
 
-    /// A job has ended somewhere while its producer waits for its replicas. The producer hears first.
+    /// Ends the wait of a job that has already ended somewhere, so that its producer is answered first. `is_done` says
+    /// that a worker has completed the job.
     ///
-    /// If a worker has done the job, it needs no replicas. Otherwise it may live on as a dead letter or in another queue, with
-    /// no more replicas than it has now: then the producer gets the ID only if those are enough.
+    /// A completed job needs no replicas. Any other may live on as a dead letter or in another queue, with no more
+    /// replicas than it has now. Its producer gets the ID only if those are enough.
     pub(super) fn ended_while_replicating(
         &mut self,
         local: &mut Local,
@@ -91,28 +107,31 @@ impl Replicator {
         is_done: bool,
         out: &mut Effects,
     ) {
-        let waiting = self.pending.of(index);
-        let is_enough = local.store.jobs[index].replicas().confirmed().len() >= waiting.fewest;
-        match waiting.then {
-            Then::Reply(_) | Then::HasKey(_) | Then::Batch(_) if !is_done && !is_enough => {
+        debug_assert_eq!(local.store.jobs[index].phase, Phase::Replicating);
+        let wait = self.pending.of(index);
+        let is_enough = local.store.jobs[index].replicas().confirmed().len() >= wait.min_replicas;
+        match wait.requester {
+            Requester::Client(_) | Requester::KeyLookup(_) | Requester::Batch(_)
+                if !is_done && !is_enough =>
+            {
                 self.pending.insert(
                     index,
                     &local.store.jobs[index],
-                    Waiting { then: Then::Nothing, ..waiting },
+                    ReplicaWait { requester: Requester::Nobody, ..wait },
                 );
-                if let Then::Reply(client) = waiting.then {
+                if let Requester::Client(client) = wait.requester {
                     local.rt.blocked.remove(client);
                 }
                 batch_parts::unmark(&mut local.store, index);
-                self.replicated(local, index, out);
-                self.not_created(local, waiting.then, Refusal::NotReplicated, out);
+                self.on_replicated(local, index, out);
+                self.notify_not_created(local, wait.requester, Refusal::NotReplicated, out);
             }
-            _ => self.exists_already(local, index, out),
+            _ => self.complete_without_replicas(local, index, out),
         }
     }
 }
 
-/// Whether other nodes must keep copies of a new job, or have a say in its place in its group.
+/// Whether a new job needs other nodes: to store replicas, or to agree on its sequence number in an ordered group.
 #[inline(always)]
 pub(crate) fn needs_others(local: &Local, draft: &Draft) -> bool {
     draft.replicate > 1
@@ -120,19 +139,19 @@ pub(crate) fn needs_others(local: &Local, draft: &Draft) -> bool {
         || (!draft.extras.is_empty() && !local.nodes.is_alone() && draft.extras.get(GROUP).is_some())
 }
 
-/// Tells who waits that the job exists.
+/// Notifies the requester that its job exists. A batch replies by itself, once for all of its jobs.
 #[inline]
-pub(crate) fn created(local: &mut Local, then: Then, id: JobId, out: &mut Effects) {
-    match then {
-        Then::Reply(client) => out.reply(client, Reply::JobId(id)),
-        Then::Nothing | Then::Batch(_) => {}
-
-        Then::HasKey(key) => local.store.emit(Event::KeyedJobCreated { key, job: id }),
+pub(crate) fn notify_created(local: &mut Local, requester: Requester, id: JobId, out: &mut Effects) {
+    match requester {
+        Requester::Client(client) => out.reply(client, Reply::JobId(id)),
+        Requester::Nobody | Requester::Batch(_) => {}
+        Requester::KeyLookup(key) => local.store.emit(Event::KeyedJobCreated { key, job: id }),
     }
 }
 
-/// Whether this node keeps no copy of a new job, only asks others to: when it leaves, and when it is short of memory
-/// while there are enough others. Too few others do not make it refuse jobs for which it has room.
+/// Whether this node places all replicas of a new job on other nodes. It does so while it is leaving, and while it is
+/// short of memory if there are enough other nodes. With too few, it keeps accepting the jobs for which it has
+/// capacity.
 pub(crate) fn keeps_no_replica(local: &Local, replicate: u16) -> bool {
     let others = local.nodes.reachable();
     let enough_others = !others.is_empty() && u32::from(replicate) <= others.len();

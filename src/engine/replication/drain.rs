@@ -1,21 +1,24 @@
-//! A node that leaves gives all that it holds to the others.
+//! Drains a leaving node: gives all of its jobs to the other nodes.
 //!
-//! Waiting jobs go to other holders at once. Each job then gets as many copies elsewhere as its producer asked for, or as there
-//! are nodes to keep them, and this node hands it over and removes its record. A job that a worker has stays here until the lease
-//! ends, so that the worker can renew and acknowledge it. Its replicas are made meanwhile, in case the node is stopped earlier.
+//! Queued jobs are transferred to another holder at once. Each job then gets as many replicas elsewhere as its producer
+//! requested, or as there are nodes to store them. When they are confirmed, this node transfers the job and removes its
+//! record. A leased job stays until its lease ends, so that the worker can renew and acknowledge it. Its replicas are
+//! made meanwhile, in case this node is stopped earlier.
 //!
-//! A holder of RC1 is not told that this node's copy is gone, and never makes up for it. So a job that such a node holds
-//! stays here, too, until it is over, unless others have as many copies as its producer asked for.
+//! A holder that runs Disque 1.0-rc1 (RC1) is not notified that this node's replica is gone, and never replaces it. So
+//! a job with such a holder also stays until it ends, unless the other nodes have all requested replicas.
 //!
-//! A pass goes through all jobs, and a bounded number of them is under way at a time. What nobody took is tried again by
-//! the next pass.
+//! The drain scans the job table repeatedly, and limits the number of jobs that await confirmation. A job that no node
+//! has taken is tried again in the next scan. `drain/rules.rs` decides what happens to each job.
+
+mod rules;
 
 use std::collections::VecDeque;
 
 use super::ends::collect;
 use super::images::report_of;
 use super::ownership::transfer;
-use super::{Replicator, copy, distribute, legacy, placement};
+use super::{Replicator, holders, legacy, placement, replica_sender};
 use crate::bus::Notice;
 use crate::bus::internal::{Bid, Message};
 use crate::engine::api::{Effects, JobState, Outgoing, Replication};
@@ -23,144 +26,164 @@ use crate::engine::local::Local;
 use crate::engine::runtime::JobIndex;
 use crate::engine::store::{JobScan, Phase, Store};
 use crate::types::{JobId, Millis, NodeIndex, NodeSet, UnixMillis};
+use rules::{DrainStep, HeldJob, Owner};
 
-/// Most jobs that are under way at a time.
+/// The most jobs that await confirmation at a time.
 const WINDOW_JOBS: usize = 1000;
 
-/// Most bytes of their bodies, or of outcomes: the transfer window, up to what links carry in a few milliseconds.
+/// Returns the most bytes of bodies, or of outcomes, that await confirmation at a time: the transfer window, limited to
+/// what links carry in a few milliseconds.
 pub(super) fn window_bytes(store: &Store) -> usize {
     store.memory.transfer_window().clamp(256 << 10, 8 << 20) as usize
 }
 
-/// The pause after each piece of a pass, and after a whole pass.
-const TICK: Millis = Millis(2);
-const PASS_PAUSE: Millis = Millis(100);
-/// How long a copy may be unconfirmed before the job is left to the next pass.
-const PATIENCE: Millis = Millis(1000);
-/// How long a leaving node waits before it gives replicas away. Two nodes that leave at the same time must know of each other
-/// first, or each would give its jobs to the other.
-const NOTICE: Millis = Millis(500);
-/// A copy of an at-most-once job is set free a moment after it was made, or never.
-const PARKING: Millis = Millis(10_000);
+/// The pause after each batch of a scan.
+const BATCH_INTERVAL: Millis = Millis(2);
+/// The pause between two scans.
+const SCAN_INTERVAL: Millis = Millis(100);
+/// How long a replica may stay unconfirmed before its job is left to the next scan.
+const CONFIRMATION_TIMEOUT: Millis = Millis(1000);
+/// How long a leaving node waits before it gives replicas away. Two nodes that leave at the same time must learn of
+/// each other first, or each would give its jobs to the other.
+const START_DELAY: Millis = Millis(500);
+/// How long another leaving node may leave a ping unanswered before it counts as cut off.
+const SILENCE_TIMEOUT: Millis = Millis(500);
+/// How long the replica of an at-most-once job may wait for the term that makes this node its owner. The sender issues
+/// the term soon after the replica is confirmed, or never.
+const TERM_TIMEOUT: Millis = Millis(10_000);
 
-/// A job whose copies are not confirmed yet.
+/// A job whose new replicas are not confirmed yet.
 #[derive(Debug)]
-struct UnderWay {
+struct UnconfirmedJob {
     job: JobId,
     bytes: usize,
-    since: UnixMillis,
+    sent_at: UnixMillis,
 }
 
-/// How far a leaving node has come.
+/// The progress of a leaving node.
 #[derive(Debug, Default)]
 pub(crate) struct Drain {
-    /// When it goes on; `None` if this node does not leave.
-    at: Option<UnixMillis>,
-    /// When this node begins to give jobs away.
+    /// When the drain continues, or `None` if this node is not leaving.
+    continue_at: Option<UnixMillis>,
+    /// When this node begins to give replicas away.
     starts_at: UnixMillis,
     scan: JobScan,
-    under_way: VecDeque<UnderWay>,
-    /// Since when, until the node is empty for the first time.
-    begun: Option<UnixMillis>,
-    given: Given,
+    unconfirmed: VecDeque<UnconfirmedJob>,
+    /// When the drain began. Cleared when the node is empty for the first time.
+    began_at: Option<UnixMillis>,
+    given_away: GivenAway,
 }
 
-/// What this node has given away since its process started. Holders that were out of reach still look for those jobs here.
+/// What this node has given away since its process started. Holders that were unreachable then still look for those
+/// jobs here.
 #[derive(Clone, Copy, Debug, Default)]
-struct Given {
-    /// The nodes that got jobs.
+struct GivenAway {
+    /// The nodes that received jobs.
     to: NodeSet,
-    /// When the youngest of the jobs was created.
+    /// The creation time of the newest of those jobs.
     youngest: UnixMillis,
 }
 
+/// How much more a drain may send before it waits for confirmations.
+struct FreeWindow {
+    jobs: usize,
+    bytes: usize,
+}
+
 impl Drain {
-    /// When it goes on. Once this node was found empty, only a job that comes to it gives it work again.
+    /// Returns when the drain continues. Once this node was found empty, it has work again only if a job arrives.
     pub(crate) fn next_deadline(&self, has_jobs: bool) -> Option<UnixMillis> {
-        self.at.filter(|_| has_jobs || self.begun.is_some())
+        self.continue_at.filter(|_| has_jobs || self.began_at.is_some())
     }
 
-    /// This node does not leave any more. What it gave away stays where it is.
+    /// Stops the drain. The jobs that were given away stay where they are.
     pub(crate) fn stop(&mut self) {
-        *self = Drain { given: self.given, ..Drain::default() };
+        *self = Drain { given_away: self.given_away, ..Drain::default() };
     }
 
-    /// Whether this node has been leaving for so long that no at-most-once job is about to be transferred to it.
+    /// Whether this node has been leaving for so long that no at-most-once job can still be in transfer to it.
     pub(super) fn has_waited_for_terms(&self, now: UnixMillis) -> bool {
-        self.at.is_some() && now.since(self.starts_at) > PARKING
+        self.continue_at.is_some() && now.since(self.starts_at) > TERM_TIMEOUT
     }
 
-    /// How many more jobs and bytes may be sent.
-    fn free_window(&self, store: &Store) -> (usize, usize) {
-        let bytes: usize = self.under_way.iter().map(|job| job.bytes).sum();
-        (WINDOW_JOBS.saturating_sub(self.under_way.len()), window_bytes(store).saturating_sub(bytes))
+    /// Returns how many more jobs and bytes may be sent.
+    fn free_window(&self, store: &Store) -> FreeWindow {
+        let bytes: usize = self.unconfirmed.iter().map(|job| job.bytes).sum();
+        FreeWindow {
+            jobs: WINDOW_JOBS.saturating_sub(self.unconfirmed.len()),
+            bytes: window_bytes(store).saturating_sub(bytes),
+        }
     }
 
-    /// A node is no member any more, and its row will be freed.
+    /// Removes a former member, whose row in the node table is about to be freed.
     pub(crate) fn forget_node(&mut self, node: NodeIndex) {
-        self.given.to.remove(node);
+        self.given_away.to.remove(node);
     }
 }
 
 impl Replicator {
-    /// This node leaves from now on, or has left when it was stopped.
+    /// Starts the drain, because this node begins to leave or has restarted while leaving.
     pub(super) fn begin_drain(&mut self, store: &mut Store) {
-        let (now, starts_at) = (store.now, store.now + NOTICE);
+        let (now, starts_at) = (store.now, store.now + START_DELAY);
         self.drain = Drain {
-            at: Some(now),
+            continue_at: Some(now),
             starts_at,
             scan: JobScan::START,
-            begun: Some(now),
-            given: self.drain.given,
+            began_at: Some(now),
+            given_away: self.drain.given_away,
             ..Drain::default()
         };
         self.begin_outcome_transfer(store);
         store.agenda.work_by(now);
     }
 
-    /// Gives away some jobs, if it is time to.
+    /// Does the next batch of the drain, if it is due.
     pub(super) fn continue_drain(&mut self, local: &mut Local, out: &mut Effects) {
         let now = local.store.now;
-        if self.drain.at.is_none_or(|at| at > now) {
+        if self.drain.continue_at.is_none_or(|at| at > now) {
             return;
         }
         if !local.nodes.is_leaving() {
             self.drain.stop();
             return;
         }
-        let mut under_way = std::mem::take(&mut self.drain.under_way);
-        under_way.retain(|job| now.since(job.since) < PATIENCE && local.store.jobs.find(&job.job).is_some());
-        self.drain.under_way = under_way;
+        let mut unconfirmed = std::mem::take(&mut self.drain.unconfirmed);
+        unconfirmed.retain(|job| {
+            now.since(job.sent_at) < CONFIRMATION_TIMEOUT && local.store.jobs.find(&job.job).is_some()
+        });
+        self.drain.unconfirmed = unconfirmed;
         if now >= self.drain.starts_at {
             self.hand_over_outcomes(local, out);
         }
-        let pause = if self.drain.scan.is_running() {
-            self.drain_some(local, out);
-            TICK
-        } else if !self.drain.under_way.is_empty() {
-            // Another pass would find the same jobs again.
-            TICK
+        let delay = if self.drain.scan.is_running() {
+            self.drain_batch(local, out);
+            BATCH_INTERVAL
+        } else if !self.drain.unconfirmed.is_empty() {
+            // Another scan would only find the unconfirmed jobs again.
+            BATCH_INTERVAL
         } else {
             self.drain.scan = JobScan::START;
-            PASS_PAUSE
+            SCAN_INTERVAL
         };
-        self.drain.at = Some(now + pause);
+        self.drain.continue_at = Some(now + delay);
     }
 
-    /// This leaving node has nothing left. That is logged once, and not before jobs on their way here have had time to come.
+    /// Logs that this leaving node is empty. Does so once, and not before the jobs in transit to it have had time to
+    /// arrive.
     pub(crate) fn report_drained(&mut self, now: UnixMillis) {
         if now >= self.drain.starts_at
-            && let Some(begun) = self.drain.begun.take()
+            && let Some(began_at) = self.drain.began_at.take()
         {
-            let secs = now.since(begun).0 as f64 / 1000.0;
+            let secs = now.since(began_at).0 as f64 / 1000.0;
             tracing::info!(
                 "this node is leaving and holds no jobs any more, after {secs:.1} s: it can be stopped"
             );
         }
     }
 
-    fn drain_some(&mut self, local: &mut Local, out: &mut Effects) {
-        let (jobs, bytes) = self.drain.free_window(&local.store);
+    /// Scans as many jobs as the window allows.
+    fn drain_batch(&mut self, local: &mut Local, out: &mut Effects) {
+        let FreeWindow { jobs, bytes } = self.drain.free_window(&local.store);
         if jobs == 0 || bytes == 0 {
             return;
         }
@@ -177,59 +200,63 @@ impl Replicator {
         }
     }
 
+    /// Transfers a queued job to a confirmed holder, and takes the next step towards removing the job's record.
     fn drain_job(&mut self, local: &mut Local, index: JobIndex, out: &mut Effects) {
         let job = &local.store.jobs[index];
-        let able = job.replicas().confirmed().intersection(takers(local)).intersection(local.nodes.current());
-        if job.phase == Phase::Queued && !job.is_at_most_once() && !able.is_empty() {
+        let capable =
+            job.replicas().confirmed().intersection(target_nodes(local)).intersection(local.nodes.current());
+        if job.phase == Phase::Queued && !job.is_at_most_once() && !capable.is_empty() {
             transfer::hand_to_any(local, index, out);
         }
-        let job = &local.store.jobs[index];
-        match job.phase {
-            _ if local.store.now < self.drain.starts_at => {}
-            // The next pass finds it with its replicas, or ended by its successor.
-            Phase::Replicating | Phase::HandingOff => {}
-            // It goes when all holders have heard of its end. Who is away would deliver the job again.
-            Phase::Ended => {}
-            _ if job.is_at_most_once() && !job.is_owned() => {
-                match job.owner().filter(|owner| local.nodes.alive().contains(*owner)) {
-                    Some(_) if job.is_stub() => {}
-                    _ if !job.is_stub() && !self.drain.has_waited_for_terms(local.store.now) => {}
-                    // Its term may still be on its way. A bid is answered behind that.
-                    Some(owner) if local.nodes.current().contains(owner) => {
-                        let bid = Bid { number: 0, is_for_command: false, report: report_of(local, index) };
-                        local.rt.outbox.bid(owner, bid);
-                    }
-                    _ => local.store.drop_record(index),
-                }
+        if local.store.now < self.drain.starts_at {
+            return;
+        }
+        match rules::drain_step(self.held_job(local, index)) {
+            DrainStep::Wait => {}
+            DrainStep::Replicate => self.replicate_elsewhere(local, index, out),
+            DrainStep::AskOwner(owner) => {
+                let bid = Bid { number: 0, is_for_command: false, report: report_of(local, index) };
+                local.rt.outbox.bid(owner, bid);
             }
-            // It is never delivered again, and many workers do not acknowledge such jobs. But it may hold a key or a permit.
-            Phase::Leased
-                if job.is_at_most_once()
-                    && (!job.has_extras() && local.store.queues.policy(job.queue).in_flight == 0
-                        || !local.nodes.legacy().is_empty()) =>
-            {
-                if !takers(local).is_empty() {
-                    collect::delete_everywhere(local, index, out)
-                }
-            }
-            Phase::Leased if job.is_at_most_once() => self.replicate_elsewhere(local, index, out),
-            Phase::Leased if has_replicas_elsewhere(local, index) => {}
-            // The job could not leave before the file says so, and this node must not seem empty meanwhile.
-            _ if local.store.disk.fails && job.is_at_most_once() => {}
-            Phase::Leased
-            | Phase::Queued
-            | Phase::Standby
-            | Phase::Delayed
-            | Phase::BackingOff
-            | Phase::Suspended
-            | Phase::Prepared
-            | Phase::AwaitingFanOut => self.replicate_elsewhere(local, index, out),
+            DrainStep::DropRecord => local.store.drop_record(index),
+            // Without a node to drain to, the job stays like all the others.
+            DrainStep::DeleteEverywhere if target_nodes(local).is_empty() => {}
+            DrainStep::DeleteEverywhere => collect::delete_everywhere(local, index, out),
         }
     }
 
-    /// Has all other holders confirm their copies, and asks more nodes if they are too few. Only the node that made a
-    /// copy knows whether it was confirmed then, and a holder may have left since: what this node believes is not enough.
+    /// Gathers the inputs of the decision about one job.
+    fn held_job(&self, local: &Local, index: JobIndex) -> HeldJob {
+        let job = &local.store.jobs[index];
+        let (is_leased, is_at_most_once) = (job.phase == Phase::Leased, job.is_at_most_once());
+        let may_hold_key_or_permit =
+            || job.has_extras() || local.store.queues.policy(job.queue).in_flight != 0;
+        HeldJob {
+            phase: job.phase,
+            is_at_most_once,
+            is_owned: job.is_owned(),
+            is_stub: job.is_stub(),
+            owner: match job.owner().filter(|owner| local.nodes.alive().contains(*owner)) {
+                Some(owner) if local.nodes.current().contains(owner) => Owner::Answering(owner),
+                Some(_) => Owner::Alive,
+                None => Owner::Lost,
+            },
+            has_waited_for_terms: self.drain.has_waited_for_terms(local.store.now),
+            is_worth_moving: is_leased
+                && is_at_most_once
+                && may_hold_key_or_permit()
+                && local.nodes.legacy().is_empty(),
+            has_replicas_elsewhere: is_leased && !is_at_most_once && has_replicas_elsewhere(local, index),
+            disk_fails: local.store.disk.fails,
+        }
+    }
+
+    /// Has all other holders confirm their replicas again, and adds holders if there are too few.
+    ///
+    /// This node's own list of confirmations is not enough: only the node that sent a replica knows whether it was
+    /// confirmed, and a holder may have left since.
     fn replicate_elsewhere(&mut self, local: &mut Local, index: JobIndex, out: &mut Effects) {
+        debug_assert!(!matches!(local.store.jobs[index].phase, Phase::Ended | Phase::Replicating));
         let possible = possible_holders(local, index);
         let stays = replicas_needed(local, index) > possible.len();
         if possible.is_empty()
@@ -237,23 +264,24 @@ impl Replicator {
         {
             return;
         }
-        let takers = takers(local);
-        let holders = local.store.jobs[index].holders().intersection(takers).len();
+        let targets = target_nodes(local);
+        let holders = local.store.jobs[index].holders().intersection(targets).len();
         let missing = replicas_needed(local, index).saturating_sub(holders);
-        distribute::verify_and_add_replicas(local, index, missing, out);
+        replica_sender::verify_and_add_replicas(local, index, missing, out);
         self.note_unconfirmed_job(&mut local.store, index);
     }
 
     fn note_unconfirmed_job(&mut self, store: &mut Store, index: JobIndex) {
         let job = &store.jobs[index];
-        let under_way = UnderWay { job: job.id, bytes: job.body().len(), since: store.now };
-        self.drain.under_way.push_back(under_way);
+        let unconfirmed = UnconfirmedJob { job: job.id, bytes: job.body().len(), sent_at: store.now };
+        self.drain.unconfirmed.push_back(unconfirmed);
     }
 
-    /// A node has confirmed its copy of a job that this leaving node holds.
+    /// Gives a job away if the confirmation that has just arrived was the last one that it needed.
     pub(super) fn on_replicated_elsewhere(&mut self, local: &mut Local, index: JobIndex, out: &mut Effects) {
+        debug_assert!(local.nodes.is_leaving());
         let state = local.store.jobs[index].state();
-        // Before the others know that this node leaves, they may count on it.
+        // The other nodes may rely on this replica until they know that this node is leaving.
         if self.drain.starts_at > local.store.now {
             return;
         }
@@ -262,12 +290,13 @@ impl Replicator {
         }
     }
 
-    /// Enough others hold the job: one of them does what this node would have done next.
+    /// Gives away a job that has enough replicas elsewhere: transfers its ownership if this node has that, and drops
+    /// the replica.
     fn hand_over(&mut self, local: &mut Local, index: JobIndex, out: &mut Effects) {
         let job = &local.store.jobs[index];
         let (holders, created, is_at_most_once) = (job.holders(), job.ctime.millis(), job.is_at_most_once());
         let is_handed_over = match job.phase {
-            // The command that is acquiring the job would find it gone.
+            // A command is acquiring the job, and would find it gone.
             _ if self.bids.is_wanted(&job.id) => false,
             _ if !job.is_owned() => job.owner() != Some(NodeIndex::MYSELF) && !is_at_most_once,
             Phase::HandingOff => false,
@@ -275,28 +304,28 @@ impl Replicator {
             _ => transfer::hand_to_any(local, index, out),
         };
         if is_handed_over {
-            let Given { to, youngest } = self.drain.given;
-            self.drain.given = Given { to: to.union(holders), youngest: youngest.max(created) };
+            let GivenAway { to, youngest } = self.drain.given_away;
+            self.drain.given_away = GivenAway { to: to.union(holders), youngest: youngest.max(created) };
             if !is_at_most_once {
-                copy::give_up_replica(local, index, out);
+                holders::give_up_replica(local, index, out);
             }
         }
     }
 
-    /// A job has come that this node may have given away before. The sender may not know who took the job then, so all takers
-    /// count as possible holders, and hear of the acknowledgement.
-    pub(crate) fn recall_takers(&mut self, local: &mut Local, index: JobIndex) {
-        let (given, job) = (self.drain.given, &local.store.jobs[index]);
-        if !given.to.is_empty() && job.ctime.millis() <= given.youngest && !job.is_at_most_once() {
-            local.store.add_holders(index, given.to.intersection(local.nodes.members()));
+    /// Adds the nodes to which this node has given jobs to the holders of an arriving job, which may have been one of
+    /// them. The sender may not know who took the job then, and that node must receive the job's end.
+    pub(crate) fn add_earlier_receivers(&mut self, local: &mut Local, index: JobIndex) {
+        let (given_away, job) = (self.drain.given_away, &local.store.jobs[index]);
+        if !given_away.to.is_empty() && job.ctime.millis() <= given_away.youngest && !job.is_at_most_once() {
+            local.store.add_holders(index, given_away.to.intersection(local.nodes.members()));
         }
     }
 
-    /// Whether a message that has waited for the disk confirms a copy that this node has given away meanwhile. The shell must
-    /// drop such a message: its receiver may be leaving by now, and would remove the last copy.
+    /// Whether a message that has waited for the disk confirms a replica that this node has given away meanwhile. The
+    /// event loop must drop such a message: its receiver may be leaving by now, and would remove the last replica.
     pub(crate) fn is_withdrawn(&self, store: &Store, message: &Message<'_>) -> bool {
         let confirmed = match message {
-            _ if self.drain.given.to.is_empty() => &[],
+            _ if self.drain.given_away.to.is_empty() => &[],
             Message::Notice { job, notice: Notice::GotJob } => std::slice::from_ref(job),
             Message::GotJobs { jobs } => jobs.as_slice(),
             _ => &[],
@@ -304,65 +333,68 @@ impl Replicator {
         confirmed.iter().any(|job| store.jobs.find(job).is_none())
     }
 
-    /// A holder collects the acknowledgement of a job that is not here. If this node gave the job away while that holder was
-    /// out of reach, the holder does not know who has the job now, and would forget that it is done: it is told to ask
-    /// everybody.
-    pub(super) fn name_possible_takers(
+    /// Answers a holder that reports the end of a job which this node lacks, with all nodes that may have received the
+    /// job.
+    ///
+    /// If this node gave the job away while that holder was unreachable, the holder does not know who has it now. It
+    /// would remove its record before the end has reached that node.
+    pub(super) fn name_possible_receivers(
         &mut self,
         local: &mut Local,
         holder: NodeIndex,
         id: JobId,
         out: &mut Effects,
     ) {
-        let may_have_left = local.nodes.is_leaving() || !self.drain.given.to.is_empty();
+        let may_have_left = local.nodes.is_leaving() || !self.drain.given_away.to.is_empty();
         if may_have_left && local.nodes.extended().contains(holder) {
-            // The node that took the job may be out of reach by now.
-            let earlier = self.drain.given.to.intersection(local.nodes.members());
-            let takers = takers(local).union(earlier).without(NodeSet::only(holder));
-            let nodes = takers.iter().map(|node| local.nodes.id(node)).collect::<Vec<_>>().into();
+            // The node that took the job may be unreachable by now.
+            let earlier = self.drain.given_away.to.intersection(local.nodes.members());
+            let targets = target_nodes(local).union(earlier).without(NodeSet::only(holder));
+            let nodes = targets.iter().map(|node| local.nodes.id(node)).collect::<Vec<_>>().into();
             local.nodes.send(holder, Outgoing::Other(Box::new(Message::Holders { job: id, nodes })), out);
         }
     }
 }
 
-/// The nodes that jobs can be given to.
-pub(super) fn takers(local: &Local) -> NodeSet {
+/// Returns the nodes that can be given jobs.
+pub(super) fn target_nodes(local: &Local) -> NodeSet {
     placement::candidates(local, Replication::Sync)
 }
 
-/// The others that hold a copy, or can be asked for one.
+/// Returns the target nodes that hold a replica of the job, or can be asked for one.
 fn possible_holders(local: &Local, index: JobIndex) -> NodeSet {
-    let able = takers(local);
-    // See `add_replicas`.
-    let news = if legacy::rc1_holders(local, index).is_empty() {
-        able
+    let capable = target_nodes(local);
+    // A job with an RC1 holder gains no other RC1 holder: see `resend_of_existing` in `replica_sender.rs`.
+    let new_holders = if legacy::rc1_holders(local, index).is_empty() {
+        capable
     } else {
-        able.intersection(local.nodes.extended())
+        capable.intersection(local.nodes.extended())
     };
-    able.intersection(local.store.jobs[index].holders()).union(news)
+    capable.intersection(local.store.jobs[index].holders()).union(new_holders)
 }
 
-/// How many copies there must be elsewhere before this node removes its own.
+/// Returns how many replicas other nodes must have before this node removes its own.
 fn replicas_needed(local: &Local, index: JobIndex) -> u32 {
     let job = &local.store.jobs[index];
     let wanted = u32::from(job.replicate()).max(1);
     if !job.holders().intersection(local.nodes.rc1_members()).is_empty() {
         return wanted;
     }
-    // A node that restarts, or that only a minority cannot reach, takes jobs again soon. One that has failed counts no longer.
+    // A node that is restarting, or that only a minority cannot reach, will soon take jobs again. A failed node will
+    // not.
     let alive = local.nodes.alive().intersection(local.nodes.members());
     let mut expected_back = local.nodes.without_leaving(alive);
-    // One that is cut off may have stopped leaving since.
+    // A leaving node that is cut off may have stopped leaving since.
     for node in
         alive.without(expected_back).iter().filter(|node| !local.nodes.is_gone(*node, local.store.now))
     {
-        expected_back.set(node, local.nodes.silent_since(node, NOTICE, local.store.now).is_some());
+        expected_back.set(node, local.nodes.silent_since(node, SILENCE_TIMEOUT, local.store.now).is_some());
     }
     wanted.min(possible_holders(local, index).union(expected_back).len()).max(1)
 }
 
 fn replicas_elsewhere(local: &Local, index: JobIndex) -> u32 {
-    local.store.jobs[index].replicas().confirmed().intersection(takers(local)).len()
+    local.store.jobs[index].replicas().confirmed().intersection(target_nodes(local)).len()
 }
 
 fn has_replicas_elsewhere(local: &Local, index: JobIndex) -> bool {

@@ -1,10 +1,10 @@
-//! What replication does when the cluster or this node changes.
+//! Dispatches changes of the cluster and of this node to the parts of replication, and runs their background work.
 
 use super::batch_parts::BatchParts;
 use super::outcome_transfer::OutcomeTransfer;
 use super::repair::Repairs;
 use super::resync::Resync;
-use super::sequence::Places;
+use super::sequence::Sequencer;
 use super::{Replicator, handoff};
 use crate::engine::api::Effects;
 use crate::engine::cluster::references::NodeReferences;
@@ -19,14 +19,14 @@ impl Replicator {
             Lifecycle::NodeBack(node) => self.peer_is_back(&mut local.store, node),
             Lifecycle::NodeAnswers(node) => {
                 self.batch_parts.repeat_withdrawals(local, node, out);
-                self.body_requests.send_unsent(local, node, out);
+                self.body_requests.send_postponed(local, node, out);
                 self.repeat_bids(local, node, out);
-                self.link_can_be_used(local, node, out);
+                self.on_link_answered(local, node, out);
             }
             Lifecycle::NodeMeetsAgain(node) => self.member_meets_again(&mut local.store, node),
             Lifecycle::NodeSuspected(node) => self.peer_has_failed(&mut local.store, node),
             Lifecycle::NodeFailed(node) => {
-                self.takeovers.look_now(&mut local.store);
+                self.takeovers.check_owners_now(&mut local.store);
                 self.peer_has_failed(&mut local.store, node);
             }
             Lifecycle::NodeForgotten(node) => {
@@ -36,7 +36,7 @@ impl Replicator {
                 self.recovery.forget_node(node);
                 self.takeovers.forget_node(&mut local.store, node);
                 self.peer_is_forgotten(&mut local.store, node);
-                // Its row may be given to another node, so the offers begin anew.
+                // The open offers refer to the node's row, which may be reused, so the transfer starts again.
                 if local.nodes.is_leaving() {
                     self.begin_outcome_transfer(&mut local.store);
                 }
@@ -64,40 +64,41 @@ impl Replicator {
                 self.takeovers.clear();
                 self.repairs = Repairs::default();
                 self.numbering.reset(&mut local.store);
-                self.places = Places::default();
+                self.sequencer = Sequencer::default();
             }
             Lifecycle::CatchingUp(_) | Lifecycle::CoordinatorsChanged | Lifecycle::PolicyChanged => {}
         }
     }
 
-    /// STOPPING.
+    /// Handles STOPPING: a node is shutting down, so its jobs can be taken over at once.
     pub(crate) fn stopping_message(&mut self, local: &mut Local, sender: NodeIndex) {
         local.nodes.stopping_message(sender, local.store.now);
-        self.takeovers.look_now(&mut local.store);
+        self.takeovers.check_owners_now(&mut local.store);
     }
 
+    /// Applies the setting `cluster-fast-takeover`.
     pub(crate) fn set_fast_takeover(&mut self, store: &mut Store, is_fast: bool) {
         if std::mem::replace(&mut self.takeovers.is_fast, is_fast) != is_fast {
             self.takeovers.scan_all(store);
         }
     }
 
-    /// CLUSTER RESET has freed the rows of all other nodes.
+    /// Discards the references to other nodes, after CLUSTER RESET has freed their rows in the node table.
     pub(crate) fn reset_repair(&mut self, local: &mut Local) {
         self.resync = Resync::default();
         local.nodes.references = NodeReferences::default();
     }
 
-    /// When replication has background work next.
+    /// Returns when replication next has background work.
     pub(crate) fn next_replication_work(&self, local: &Local) -> Option<UnixMillis> {
         let has_jobs = local.store.jobs.len() + self.outcomes_to_hand_over(local) > 0;
         let times = [
             self.resync.next_deadline(),
             self.repairs.next_deadline(),
-            self.census.next_deadline(),
+            self.shortage_scan.next_deadline(),
             local.nodes.references.next_check(),
             self.drain.next_deadline(has_jobs),
-            self.places.next_deadline(),
+            self.sequencer.next_deadline(),
             self.bids.next_deadline(),
             self.takeovers.next_deadline(),
             self.resignation.next_deadline(),
@@ -107,6 +108,7 @@ impl Replicator {
         times.into_iter().flatten().min()
     }
 
+    /// Does a bounded amount of each kind of background work that is due.
     pub(crate) fn do_replication_work(&mut self, local: &mut Local, out: &mut Effects) {
         self.numbering.advance(local, out);
         self.time_out_bids(local, out);
@@ -114,14 +116,14 @@ impl Replicator {
         self.continue_resigning(local);
         let was_resyncing = self.resync.follows_node_change();
         self.continue_resync(local, out);
-        self.census.advance(local, was_resyncing);
+        self.shortage_scan.advance(local, was_resyncing);
         self.continue_repairs(local, out);
         self.continue_drain(local, out);
         self.ask_for_clocks(local, out);
         self.batch_parts.expire(&mut local.store);
     }
 
-    /// The producer of a job that waits for its replicas has disconnected.
+    /// Deletes the job or batch whose producer has disconnected while waiting for replicas.
     pub(crate) fn producer_gone(&mut self, local: &mut Local, what: WaitsFor, out: &mut Effects) {
         match what {
             WaitsFor::Replicas(job) => self.abandon(local, job, out),
@@ -133,12 +135,12 @@ impl Replicator {
         }
     }
 
-    /// The jobs that will enter a limited queue as soon as they have their replicas.
+    /// Returns the capacity that jobs waiting for their replicas have reserved in a queue.
     pub(crate) fn reserved_in(&self, queue: QueueId) -> Usage {
         self.pending.reserved_in(queue)
     }
 
-    /// Checks that exactly the jobs that are being replicated are waited for, and that no successor is among them.
+    /// Checks that exactly the jobs in `Phase::Replicating` have a registered wait, and that none is a successor.
     pub(crate) fn audit_pending(&self, store: &Store) -> Result<(), String> {
         let mut waiting = store.jobs.iter().filter(|(_, job)| job.phase == Phase::Replicating);
         if let Some((_, job)) = waiting.find(|(_, job)| handoff::is_successor(store, job)) {

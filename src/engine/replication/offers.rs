@@ -1,4 +1,7 @@
-//! A replica that doubles as an offer: it goes to the coordinator of its queue, which so learns that the job needs a worker.
+//! Lets a replica double as an OFFER, which saves a message per new job.
+//!
+//! A queue's coordinator is the node that matches its jobs with workers on other nodes, and an OFFER tells it that a
+//! job has no local worker. A new job sends one of its replicas to the coordinator instead, with the flag `OFFERED`.
 
 use super::Replicator;
 use crate::engine::api::PauseState;
@@ -8,8 +11,7 @@ use crate::engine::store::{JobFlags, Store};
 use crate::types::{NodeIndex, NodeSet};
 
 impl Replicator {
-    /// A new job waits for its copies. If nobody here waits for it, one of them goes to the coordinator of its queue,
-    /// which then knows about the job without a further message.
+    /// Flags a new job as an offer, if no worker waits for it here and the coordinator can take a replica.
     pub(super) fn offer_by_replica(&mut self, local: &mut Local, index: JobIndex) {
         let (now, job) = (local.store.now, &local.store.jobs[index]);
         if !local.coordinators.can_poll(&local.nodes)
@@ -20,35 +22,35 @@ impl Replicator {
             return;
         }
         let name = job.queue;
-        let place = local.coordinator(name);
-        let unable = local.nodes.avoided().union(local.nodes.full());
-        if unable.iter().any(|node| place == Some(local.nodes.id(node))) {
+        let coordinator = local.coordinator(name);
+        let slow_or_full = local.nodes.avoided().union(local.nodes.full());
+        if slow_or_full.iter().any(|node| coordinator == Some(local.nodes.id(node))) {
             return;
         }
         let queue = local.store.queues.open(name, now);
         let waiting = queue.len() as u32;
-        if place != Some(local.nodes.me())
+        if coordinator != Some(local.nodes.me())
             && queue.line.is_empty()
             && queue.policy().pause == PauseState::NONE
             && queue.traffic_mut(now).demand.promise(waiting, now)
         {
-            queue.traffic_mut(now).demand.reported_to = place;
+            queue.traffic_mut(now).demand.reported_to = coordinator;
             local.store.jobs.marks(index).flags_mut().insert(JobFlags::OFFERED);
         }
     }
 }
 
-/// The node that learns by its copy that the job waits for a worker.
+/// Returns the coordinator that must get a replica of a job flagged as an offer. Empty for other jobs.
 pub(super) fn notified_by_replica(local: &Local, index: JobIndex) -> NodeSet {
     let job = &local.store.jobs[index];
     if !job.flags.contains(JobFlags::OFFERED) {
         return NodeSet::EMPTY;
     }
-    let place = local.coordinator(job.queue).and_then(|id| local.nodes.find_member(&id));
-    place.map_or(NodeSet::EMPTY, NodeSet::only)
+    let coordinator = local.coordinator(job.queue).and_then(|id| local.nodes.find_member(&id));
+    coordinator.map_or(NodeSet::EMPTY, NodeSet::only)
 }
 
-/// The job has its copies, or will never have them.
+/// Clears the flag of a job whose wait for replicas has ended, and has the queue's supply reviewed.
 pub(super) fn settle_offer(store: &mut Store, index: JobIndex) {
     let mut job = store.jobs.marks(index);
     if job.flags.contains(JobFlags::OFFERED) {
@@ -60,7 +62,7 @@ pub(super) fn settle_offer(store: &mut Store, index: JobIndex) {
     }
 }
 
-/// A copy has come that says that nobody waits for the job where it was added.
+/// Counts a flagged replica as an offer from its sender, if this node is the queue's coordinator.
 pub(super) fn treat_replica_as_offer(local: &mut Local, sender: NodeIndex, index: JobIndex) {
     let (me, mut job) = (local.nodes.me(), local.store.jobs.marks(index));
     job.flags_mut().remove(JobFlags::OFFERED);

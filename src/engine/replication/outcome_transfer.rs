@@ -1,7 +1,8 @@
-//! A leaving node hands over the outcomes of finished jobs: results, keys that are still taken, and retained bodies.
+//! Transfers a leaving node's outcomes: the records of ended jobs, with their results, reserved keys and retained
+//! bodies.
 //!
-//! An outcome has no list of holders. So it is offered to the other nodes one after the other, until one that lacked it has
-//! stored it, or all have it. That keeps the number of its copies.
+//! An outcome has no list of holders. So it is offered to one node after another, until one that lacked it has stored
+//! it, or all have it. That preserves its number of replicas.
 
 use std::collections::BTreeMap;
 
@@ -17,49 +18,58 @@ use crate::engine::store::{BodyReads, MemoryLevel, Store};
 use crate::types::extras::{PLACE, SPILLED, TOKEN};
 use crate::types::{Extras, JobId, Millis, NodeIndex, NodeSet, UnixMillis};
 
-/// Most outcomes that wait for a confirmation at a time.
-const WINDOW: usize = 1000;
-/// After this time without a confirmation the next node is asked.
-const TIMEOUT: Millis = Millis(1000);
+/// The most outcomes that await confirmation at a time.
+const MAX_OPEN_OFFERS: usize = 1000;
+/// How long an offer may stay unanswered before the next node is asked.
+const OFFER_TIMEOUT: Millis = Millis(1000);
 
+/// The progress of one outcome.
 #[derive(Debug, Default)]
 struct Offer {
-    /// The nodes that had the outcome already, and those that did not answer.
-    have: NodeSet,
+    /// The nodes that already had the outcome.
+    had_it: NodeSet,
+    /// The nodes that did not answer.
     silent: NodeSet,
-    /// The node that was asked last, and when.
-    asked: Option<(NodeIndex, UnixMillis)>,
-    /// What it counts against the window.
+    /// The offer that awaits an answer.
+    asked: Option<Asked>,
+    /// The outcome's size, which counts against the transfer window.
     bytes: usize,
 }
 
-/// How far a leaving node has come.
+/// The node that was last asked to store an outcome, and when.
+#[derive(Clone, Copy, Debug)]
+struct Asked {
+    node: NodeIndex,
+    at: UnixMillis,
+}
+
+/// The progress of a leaving node.
 #[derive(Debug, Default)]
 pub(crate) struct OutcomeTransfer {
-    /// The place of the first outcome that has not been offered; `None` when all have.
+    /// The position of the first outcome that has not been offered, or `None` if all have been.
     cursor: Option<u64>,
-    /// About how many outcomes lie ahead of the cursor.
-    ahead: usize,
+    /// An estimate of the number of outcomes from the cursor on.
+    remaining: usize,
     offers: BTreeMap<JobId, Offer>,
 }
 
 impl Replicator {
     pub(super) fn begin_outcome_transfer(&mut self, store: &mut Store) {
         self.outcome_transfer =
-            OutcomeTransfer { cursor: Some(0), ahead: store.outcomes.len(), offers: BTreeMap::new() };
+            OutcomeTransfer { cursor: Some(0), remaining: store.outcomes.len(), offers: BTreeMap::new() };
     }
 
-    /// How many outcomes a leaving node still has to hand over. None if no member could ever take them.
+    /// Returns how many outcomes a leaving node still has to transfer. Returns 0 if no member could ever take them.
     pub(crate) fn outcomes_to_hand_over(&self, local: &Local) -> usize {
         if !local.nodes.is_leaving() || local.nodes.members_maybe_with(Features::EXTENSIONS).is_empty() {
             return 0;
         }
         let transfer = &self.outcome_transfer;
         transfer.offers.len()
-            + transfer.cursor.map_or(0, |_| transfer.ahead.max(1).min(local.store.outcomes.len()))
+            + transfer.cursor.map_or(0, |_| transfer.remaining.max(1).min(local.store.outcomes.len()))
     }
 
-    /// This node has recorded an outcome while it is leaving.
+    /// Adds an outcome that this node has recorded while leaving.
     pub(crate) fn offer_outcome(&mut self, store: &mut Store, id: JobId) {
         self.outcome_transfer.offers.insert(id, Offer::default());
         store.agenda.work_by(store.now);
@@ -67,8 +77,8 @@ impl Replicator {
 
     /// Offers the next outcomes, and repeats offers that were not answered.
     pub(super) fn hand_over_outcomes(&mut self, local: &mut Local, out: &mut Effects) {
-        let takers = drain::takers(local).intersection(local.nodes.members_with(Features::EXTENSIONS));
-        if takers.is_empty() {
+        let targets = drain::target_nodes(local).intersection(local.nodes.members_with(Features::EXTENSIONS));
+        if targets.is_empty() {
             return;
         }
         self.fill_outcome_window(&mut local.store);
@@ -78,11 +88,11 @@ impl Replicator {
                 return false;
             }
             match offer.asked {
-                Some((_, at)) if local.store.now.since(at) < TIMEOUT => return true,
-                Some((node, _)) => offer.silent.insert(node),
+                Some(Asked { at, .. }) if local.store.now.since(at) < OFFER_TIMEOUT => return true,
+                Some(Asked { node, .. }) => offer.silent.insert(node),
                 None => {}
             }
-            let lacking = takers.without(offer.have);
+            let lacking = targets.without(offer.had_it);
             if offer.silent.contains_all(lacking) {
                 offer.silent = NodeSet::EMPTY;
             }
@@ -92,42 +102,45 @@ impl Replicator {
             else {
                 return false;
             };
-            offer.asked = Some((node, local.store.now));
+            offer.asked = Some(Asked { node, at: local.store.now });
             send_outcome(local, *id, node, &BodyReads::default(), out);
             true
         });
         self.outcome_transfer.offers = offers;
     }
 
+    /// Opens offers for further outcomes, once fewer than half of the allowed number are open.
     fn fill_outcome_window(&mut self, store: &mut Store) {
         let transfer = &mut self.outcome_transfer;
-        let Some(cursor) = transfer.cursor.filter(|_| transfer.offers.len() < WINDOW / 2) else { return };
+        let Some(cursor) = transfer.cursor.filter(|_| transfer.offers.len() < MAX_OPEN_OFFERS / 2) else {
+            return;
+        };
         let mut bytes: usize = transfer.offers.values().map(|offer| offer.bytes).sum();
         transfer.cursor = None;
-        for (place, id, outcome) in store.outcomes.from(cursor) {
-            if transfer.offers.len() >= WINDOW || bytes >= drain::window_bytes(store) {
-                transfer.cursor = Some(place);
+        for (position, id, outcome) in store.outcomes.from(cursor) {
+            if transfer.offers.len() >= MAX_OPEN_OFFERS || bytes >= drain::window_bytes(store) {
+                transfer.cursor = Some(position);
                 break;
             }
             bytes += outcome.bytes();
             transfer.offers.entry(id).or_default().bytes = outcome.bytes();
-            transfer.ahead = transfer.ahead.saturating_sub(1);
+            transfer.remaining = transfer.remaining.saturating_sub(1);
         }
     }
 
-    /// A node has an outcome that this node has offered to it.
+    /// Handles the answer to an offer. `is_new` says that the node lacked the outcome, which completes its transfer.
     pub(crate) fn outcome_stored(&mut self, sender: NodeIndex, id: JobId, is_new: bool) {
         let offers = &mut self.outcome_transfer.offers;
         if is_new {
             offers.remove(&id);
         } else if let Some(offer) = offers.get_mut(&id) {
-            offer.have.insert(sender);
+            offer.had_it.insert(sender);
             offer.asked = None;
         }
     }
 }
 
-/// Offers an outcome with its retained body. If that cannot be read, the offer times out and is repeated.
+/// Offers an outcome with its retained body. If the body cannot be read, the offer times out and is repeated.
 pub(crate) fn send_outcome(
     local: &mut Local,
     id: JobId,
@@ -144,7 +157,7 @@ pub(crate) fn send_outcome(
     }
 }
 
-/// Another node wants an outcome to be kept here. Silence makes it ask somebody else.
+/// Stores an outcome that a leaving node offers. A node that cannot store it stays silent, so the sender asks another.
 pub(crate) fn outcome_offered(
     local: &mut Local,
     sender: NodeIndex,
@@ -161,7 +174,7 @@ pub(crate) fn outcome_offered(
     local.nodes.send_if_supported(NodeSet::only(sender), &Message::OutcomeStored { job: id, is_new }, out);
 }
 
-/// Takes over an outcome from another node. False if this node knew all of it.
+/// Merges another node's outcome into this node's. Returns whether it added anything.
 fn adopt_outcome(local: &mut Local, id: JobId, until: UnixMillis, extras: &Extras<'_>) -> bool {
     let (mut merged, known_until) = match local.store.outcomes.get(&id) {
         Some(known) => (known.extras.clone(), known.until),
@@ -169,7 +182,7 @@ fn adopt_outcome(local: &mut Local, id: JobId, until: UnixMillis, extras: &Extra
     };
     let mut is_new = false;
     for (tag, value) in extras.iter().filter(|(tag, _)| *tag != SPILLED) {
-        // The records of groups and rates hold numbers that only grow.
+        // The records of groups and rate limits hold counters that only grow, so the higher value wins.
         let is_higher = [PLACE, TOKEN].contains(&tag) && extras.number(tag) > merged.number(tag);
         if is_higher || merged.get(tag).is_none() {
             merged.set(tag, value);

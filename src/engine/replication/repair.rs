@@ -1,48 +1,60 @@
-//! The owner of a job sees to its replicas: it lists each job that has too few confirmations, and asks until it has enough.
+//! Replaces missing replicas. The owner schedules each job that has too few confirmed replicas, and sends it to other
+//! nodes until it has enough.
 //!
-//! A job is listed only while some node could take a replica. When a node comes or fails, `resync.rs` looks at all jobs again.
+//! A job stays scheduled only while some node could take a replica. When a node returns or fails, `resync.rs` checks
+//! all jobs again.
 
 use std::cmp::Reverse;
 use std::collections::BinaryHeap;
 
-use super::acting::is_first_of;
-use super::{Replicator, distribute};
+use super::responsibility::is_first_of;
+use super::{Replicator, replica_sender};
 use crate::engine::api::Effects;
 use crate::engine::local::Local;
 use crate::engine::runtime::{Event, JobIndex};
 use crate::engine::store::{Job, Phase, Store, Todo};
 use crate::types::{ExpBackoff, JobId, Millis, UnixMillis};
 
-/// How long a job waits for its first attempt. A confirmation may be on its way.
-const SOON: Millis = Millis(100);
-/// The same for a new job whose producer has not waited for its replicas.
+/// The delay before the first attempt, since a confirmation may be on its way.
+const FIRST_ATTEMPT_DELAY: Millis = Millis(100);
+/// The delay before the first attempt for a new job whose producer has not waited for all replicas.
 const VERIFY_AFTER: Millis = Millis(3000);
-/// The delay before replicas are asked for again.
-const RETRY: ExpBackoff = ExpBackoff::new(Millis(2000), Millis(30_000));
-/// A job that lives no longer than this is not copied again.
-const WORTH_COPYING: Millis = Millis(1000);
+/// The delay between attempts.
+const RETRY_BACKOFF: ExpBackoff = ExpBackoff::new(Millis(2000), Millis(30_000));
+/// A job that expires within this time is not repaired.
+const MIN_REMAINING_TTL: Millis = Millis(1000);
 
-/// The list rests after so many jobs were copied, and for this long: 20,000 jobs per second.
-const BURST: usize = 200;
-const REST: Millis = Millis(10);
-const LOOKS_AT_ONCE: usize = 2000;
-/// From this size on a job counts against the transfer window. A burst of smaller ones is below a megabyte.
+/// After sending this many jobs, repair pauses for [`BATCH_INTERVAL`]. That limits it to 20,000 jobs per second.
+const JOBS_PER_BATCH: usize = 200;
+const BATCH_INTERVAL: Millis = Millis(10);
+/// The most scheduled jobs that one step checks.
+const CHECKS_PER_STEP: usize = 2000;
+/// From this size on, a job counts against the transfer window. A batch of smaller jobs is below a megabyte.
 const LARGE_BODY: usize = 4096;
-/// Replicas that are not confirmed in this time were refused or lost, and count no more.
-const CONFIRMED_WITHIN: Millis = Millis(2000);
+/// Replicas that are not confirmed in this time were refused or lost, and leave the transfer window.
+const CONFIRMATION_TIMEOUT: Millis = Millis(2000);
 
-/// The jobs that may lack replicas, by the time of their next attempt.
+/// The jobs that may lack replicas, ordered by the time of their next attempt.
 #[derive(Debug, Default)]
 pub(crate) struct Repairs {
-    due: BinaryHeap<Reverse<(UnixMillis, JobIndex)>>,
-    rests_until: UnixMillis,
-    /// The large jobs whose replicas are on their way, and the sum of their bytes.
-    unconfirmed: Vec<Sent>,
+    due: BinaryHeap<Reverse<Attempt>>,
+    paused_until: UnixMillis,
+    /// The large jobs whose replicas are in transit.
+    unconfirmed: Vec<UnconfirmedJob>,
+    /// The total size of those replicas.
     unconfirmed_bytes: u64,
 }
 
+/// A scheduled attempt to repair a job. Sorts by time.
+#[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
+struct Attempt {
+    at: UnixMillis,
+    index: JobIndex,
+}
+
+/// A large job whose replicas were sent at `at`.
 #[derive(Debug)]
-struct Sent {
+struct UnconfirmedJob {
     id: JobId,
     bytes: u64,
     at: UnixMillis,
@@ -50,16 +62,16 @@ struct Sent {
 
 impl Repairs {
     pub(super) fn next_deadline(&self) -> Option<UnixMillis> {
-        self.due.peek().map(|Reverse((at, _))| self.rests_until.max(*at))
+        self.due.peek().map(|Reverse(attempt)| self.paused_until.max(attempt.at))
     }
 
-    /// Whether the replicas on their way fill the transfer window. They are in memory until a link has sent them.
+    /// Whether the replicas in transit fill the transfer window. They take memory until a link has sent them.
     fn is_window_full(&mut self, local: &Local) -> bool {
         if self.unconfirmed_bytes <= local.store.memory.transfer_window() {
             return false;
         }
         self.unconfirmed.retain(|sent| {
-            local.store.now.since(sent.at) < CONFIRMED_WITHIN
+            local.store.now.since(sent.at) < CONFIRMATION_TIMEOUT
                 && local
                     .store
                     .jobs
@@ -67,7 +79,7 @@ impl Repairs {
                     .is_some_and(|index| needs_repair(local, &local.store.jobs[index]))
         });
         self.unconfirmed_bytes = self.unconfirmed.iter().map(|sent| sent.bytes).sum();
-        // With half of the window free, the list is not searched again for each job.
+        // Resume only when half of the window is free, so that the list is not searched again for each job.
         self.unconfirmed_bytes > local.store.memory.transfer_window() / 2
     }
 
@@ -77,46 +89,48 @@ impl Repairs {
             job.body().len() + store.jobs.extras(job).bytes().len() + store.queues.name(job.queue).len();
         if len >= LARGE_BODY {
             let bytes = len as u64 * u64::from(job.holders().len().saturating_sub(1));
-            self.unconfirmed.push(Sent { id: job.id, bytes, at: store.now });
+            self.unconfirmed.push(UnconfirmedJob { id: job.id, bytes, at: store.now });
             self.unconfirmed_bytes += bytes;
         }
     }
 
-    fn list(&mut self, local: &mut Local, index: JobIndex, delay: Millis) {
+    fn schedule(&mut self, local: &mut Local, index: JobIndex, delay: Millis) {
         local.store.jobs.marks(index).set_todo(Todo::Repair, true);
-        self.due.push(Reverse((local.store.now + delay, index)));
+        self.due.push(Reverse(Attempt { at: local.store.now + delay, index }));
         local.store.agenda.work_by(local.store.now + delay);
     }
 }
 
-/// How many live replicas a job lacks, if this node has to make them and some node could take one.
-fn missing(local: &Local, job: &Job) -> Option<u32> {
+/// Returns how many replicas a job lacks on trusted nodes, if this node is responsible for them and some node could
+/// take one.
+fn missing_replicas(local: &Local, job: &Job) -> Option<u32> {
     if matches!(job.phase, Phase::Ended | Phase::Replicating) || job.is_at_most_once() {
         return None;
     }
     let live = job.replicas().confirmed().intersection(local.nodes.trusted());
     let missing = u32::from(job.replicate()).checked_sub(live.len()).filter(|missing| *missing > 0)?;
-    // Legacy nodes leave it to the holder that wins the comparison.
+    // Legacy nodes know no owners, and leave repair to the holder of the highest rank.
     let is_responsible = job.is_owned() || !job.has_announcing_owner() && is_first_of(local, live, job.id);
     let is_possible = !live.contains_all(local.nodes.reachable())
-        && job.expires_at().since(local.store.now) > WORTH_COPYING;
+        && job.expires_at().since(local.store.now) > MIN_REMAINING_TTL;
     (is_responsible && is_possible).then_some(missing)
 }
 
-/// The holders or the owner of a job have changed: lists it if need be.
+/// Requests the repair of a job if it needs one. Call this after its holders or its owner have changed.
 #[inline]
 pub(crate) fn check_replicas(local: &mut Local, index: JobIndex) {
-    if missing(local, &local.store.jobs[index]).is_some() {
+    if missing_replicas(local, &local.store.jobs[index]).is_some() {
         local.store.emit(Event::ReplicasWanted(local.store.jobs[index].id));
     }
 }
 
 pub(super) fn needs_repair(local: &Local, job: &Job) -> bool {
-    missing(local, job).is_some()
+    missing_replicas(local, job).is_some()
 }
 
 impl Replicator {
-    /// Something has changed, so a job that is listed already need not wait out its backoff.
+    /// Schedules a job that needs repair. One that is already scheduled skips its backoff, because something has
+    /// changed.
     pub(crate) fn repair_soon(&mut self, local: &mut Local, id: &JobId) {
         let Some(index) =
             local.store.jobs.find(id).filter(|index| needs_repair(local, &local.store.jobs[*index]))
@@ -124,65 +138,68 @@ impl Replicator {
             return;
         };
         let mut job = local.store.jobs.marks(index);
-        if !job.set_todo(Todo::Repair, true) || job.flags.tries() > 0 {
-            job.flags_mut().set_tries(0);
-            self.repairs.list(local, index, SOON);
+        if !job.set_todo(Todo::Repair, true) || job.repair_attempts() > 0 {
+            job.set_repair_attempts(0);
+            self.repairs.schedule(local, index, FIRST_ATTEMPT_DELAY);
         }
     }
 
-    /// Looks later whether the copies of a new job exist, for which its producer did not wait.
+    /// Schedules a check of a new job whose producer has not waited for all replicas.
     pub(crate) fn verify_replicas_later(&mut self, local: &mut Local, index: JobIndex) {
-        // Those that were asked have had their chance by then.
-        local.store.jobs.marks(index).flags_mut().set_tries(1);
-        self.repairs.list(local, index, VERIFY_AFTER);
+        // The first replicas count as an attempt, so the check adds new holders instead of asking only the same ones
+        // again.
+        local.store.jobs.marks(index).set_repair_attempts(1);
+        self.repairs.schedule(local, index, VERIFY_AFTER);
     }
 
+    /// Repairs the jobs that are due, within the limits on rate and memory.
     pub(super) fn continue_repairs(&mut self, local: &mut Local, out: &mut Effects) {
-        let (now, mut copied) = (local.store.now, 0);
-        for _ in 0..LOOKS_AT_ONCE {
+        let (now, mut sent) = (local.store.now, 0);
+        for _ in 0..CHECKS_PER_STEP {
             if self.repairs.next_deadline().is_none_or(|at| at > now) {
                 break;
             }
-            if copied == BURST || local.spiller.are_reads_behind || self.repairs.is_window_full(local) {
-                self.repairs.rests_until = now + REST;
+            if sent == JOBS_PER_BATCH || local.spiller.are_reads_behind || self.repairs.is_window_full(local)
+            {
+                self.repairs.paused_until = now + BATCH_INTERVAL;
                 break;
             }
-            let Reverse((_, index)) = self.repairs.due.pop().expect("it is due");
-            // Another job may have the slot by now.
+            let Reverse(Attempt { index, .. }) = self.repairs.due.pop().expect("it is due");
+            // Another job may have the slot by now. The flag shows whether the job in it is scheduled.
             if local.store.jobs.get(index).is_some()
                 && local.store.jobs.marks(index).set_todo(Todo::Repair, false)
             {
-                self.census.notice(local, index);
-                copied += usize::from(self.repair(local, index, out));
+                self.shortage_scan.request_if_short(local, index);
+                sent += usize::from(self.repair(local, index, out));
             }
         }
         if self.repairs.due.is_empty() {
-            self.repairs = Repairs { rests_until: self.repairs.rests_until, ..Repairs::default() };
+            self.repairs = Repairs { paused_until: self.repairs.paused_until, ..Repairs::default() };
         }
     }
 
-    /// True if replicas were sent.
+    /// Makes one attempt to repair a job, and schedules the next. Returns whether it sent replicas.
     fn repair(&mut self, local: &mut Local, index: JobIndex, out: &mut Effects) -> bool {
         let (job, now) = (&local.store.jobs[index], local.store.now);
-        let Some(missing) = missing(local, job) else { return false };
-        let tries = job.flags.tries();
-        if tries == 1 && job.is_leased(now) && now.since(job.ctime.millis()).0 < 2 * VERIFY_AFTER.0 {
-            // It will probably be acknowledged before copies are worth their bytes.
-            self.repairs.list(local, index, VERIFY_AFTER);
+        let Some(missing) = missing_replicas(local, job) else { return false };
+        let attempts = job.repair_attempts();
+        if attempts == 1 && job.is_leased(now) && now.since(job.ctime.millis()).0 < 2 * VERIFY_AFTER.0 {
+            // A worker has this new job, and will probably acknowledge it soon.
+            self.repairs.schedule(local, index, VERIFY_AFTER);
             return false;
         }
         if local.nodes.lagging().contains_all(local.nodes.reachable().without(job.replicas().confirmed())) {
-            // The replicas would only pile up in the buffer of a link.
-            self.repairs.list(local, index, RETRY.delay(0u8));
+            // All possible receivers are lagging, so the replicas would only pile up in the links' buffers.
+            self.repairs.schedule(local, index, RETRY_BACKOFF.delay(0u8));
             return false;
         }
-        // The holders without a replica are asked first, so that a job gains no more holders than it needs.
+        // The first attempt relies on the unconfirmed holders, so that the job gains no more holders than it needs.
         let lacking = job.holders().without(job.replicas().confirmed()).intersection(local.nodes.reachable());
-        let others = if tries == 0 { missing.saturating_sub(lacking.len()) } else { missing };
-        local.store.jobs.marks(index).flags_mut().set_tries(tries + 1);
-        distribute::add_replicas(local, index, others, out);
+        let others = if attempts == 0 { missing.saturating_sub(lacking.len()) } else { missing };
+        local.store.jobs.marks(index).set_repair_attempts(attempts + 1);
+        replica_sender::add_replicas(local, index, others, out);
         self.repairs.note_sent(&local.store, index);
-        self.repairs.list(local, index, RETRY.delay(tries));
+        self.repairs.schedule(local, index, RETRY_BACKOFF.delay(attempts));
         true
     }
 }

@@ -1,136 +1,154 @@
-//! A new job draws its place in its group.
+//! Assigns a new job its sequence number in its ordered group.
 //!
-//! The place must be above the place of every job whose producer had its answer before, at whichever node, and whatever the wall
-//! clocks say. So the node reads the logical clocks of the others first. The job waits meanwhile as it does for its copies, which
-//! are made once it has its place. One question serves all jobs that a turn of the event loop has added.
+//! The number must exceed that of every job whose producer was answered earlier, at any node and whatever the wall
+//! clocks show. So this node first reads the logical clocks of the others (ASKCLOCK and CLOCK). Meanwhile the job waits
+//! as it does for its replicas, which are sent once it has its number. One request serves all jobs that an iteration of
+//! the event loop has added.
 
 use std::collections::{BTreeMap, VecDeque};
 
-use super::pending::{Then, Waiting};
-use super::{Replicator, copy, quorum};
+use super::pending::{ReplicaWait, Requester};
+use super::{Replicator, quorum, replica_wait};
 use crate::bus::GroupWord;
 use crate::engine::api::policy::values::GroupOrder;
 use crate::engine::api::{Effects, Refusal};
 use crate::engine::local::Local;
 use crate::engine::runtime::{Event, JobIndex};
+use crate::engine::store::Phase;
 use crate::types::{JobId, Millis, NodeId, NodeIndex, NodeSet, UnixMillis};
 
-/// How often the node asks again while jobs wait: a question or an answer may be lost with its link.
-const ASK_EVERY: Millis = Millis(100);
+/// How often the request is repeated while jobs wait, since it or an answer may be lost with its link.
+const REQUEST_INTERVAL: Millis = Millis(100);
 
+/// A job that waits for its sequence number.
 #[derive(Clone, Copy, Debug)]
-struct Unplaced {
+struct UnnumberedJob {
     job: JobId,
-    /// Answers count from this question on.
-    question: u64,
+    /// Only the answers to this request or a later one count for the job.
+    request: u64,
     since: UnixMillis,
 }
 
-/// The jobs that wait for their places.
+/// The jobs that wait for their sequence numbers.
 #[derive(Debug, Default)]
-pub(crate) struct Places {
-    /// In the order of their arrival, by [`GroupOrder`]: strict jobs must not hold up soft ones.
-    jobs: [VecDeque<Unplaced>; 2],
-    /// The last question that each node has answered.
+pub(crate) struct Sequencer {
+    /// The jobs in order of arrival, indexed by [`GroupOrder`], so that strict groups do not block soft ones.
+    jobs: [VecDeque<UnnumberedJob>; 2],
+    /// The last request that each node has answered.
     answered: BTreeMap<NodeId, u64>,
     ask_at: Option<UnixMillis>,
 }
 
-impl Places {
+impl Sequencer {
     pub(crate) fn next_deadline(&self) -> Option<UnixMillis> {
         self.ask_at
     }
 }
 
 impl Replicator {
-    /// A new job waits for its place before it waits for its copies.
-    pub(super) fn wait_for_sequence_number(&mut self, local: &mut Local, index: JobIndex, waiting: Waiting) {
-        let question = local.store.next_group_number();
+    /// Makes a new job wait for its sequence number, before it waits for its replicas.
+    pub(super) fn wait_for_sequence_number(&mut self, local: &mut Local, index: JobIndex, wait: ReplicaWait) {
+        debug_assert_eq!(local.store.jobs[index].phase, Phase::Replicating);
+        debug_assert!(local.store.jobs.lacks_sequence_number(index));
+        let request = local.store.next_group_number();
         let job = &local.store.jobs[index];
         let order = local.store.queues.policy(job.queue).group_order;
-        let places = &mut self.places;
-        places.jobs[order as usize].push_back(Unplaced { job: job.id, question, since: local.store.now });
-        places.ask_at = Some(local.store.now);
+        let sequencer = &mut self.sequencer;
+        sequencer.jobs[order as usize].push_back(UnnumberedJob {
+            job: job.id,
+            request,
+            since: local.store.now,
+        });
+        sequencer.ask_at = Some(local.store.now);
         local.store.agenda.work_by(local.store.now);
-        copy::plan_next_try(local, index, waiting);
+        replica_wait::schedule_next_attempt(local, index, wait);
     }
 
-    /// The timer of a job without a place has fired.
+    /// Handles the timer of a job that has no sequence number yet.
     pub(super) fn continue_waiting_for_sequence_number(
         &mut self,
         local: &mut Local,
         index: JobIndex,
-        mut waiting: Waiting,
+        mut wait: ReplicaWait,
         out: &mut Effects,
     ) {
-        if waiting.deadline <= local.store.now {
-            let Then::HasKey(key) = waiting.then else {
+        if wait.deadline <= local.store.now {
+            let Requester::KeyLookup(key) = wait.requester else {
                 return self.fail_replication(local, index, Refusal::NotReplicated, out);
             };
-            // Other producers of the key may know the job's ID, so the job must come into being some time.
+            // Other producers of the key may know the job's ID, so the job must be created eventually.
             local.store.emit(Event::KeyedJobLate { key, job: local.store.jobs[index].id });
-            waiting = Waiting { then: Then::Nothing, deadline: UnixMillis::NEVER, ..waiting };
-            self.pending.insert(index, &local.store.jobs[index], waiting);
+            wait = ReplicaWait { requester: Requester::Nobody, deadline: UnixMillis::NEVER, ..wait };
+            self.pending.insert(index, &local.store.jobs[index], wait);
         }
-        copy::plan_next_try(local, index, waiting);
+        replica_wait::schedule_next_attempt(local, index, wait);
     }
 
-    /// Asks the other nodes for their clocks, if it is time to.
+    /// Asks the other nodes for their clocks, if that is due.
     pub(super) fn ask_for_clocks(&mut self, local: &mut Local, out: &mut Effects) {
-        if self.places.ask_at.is_none_or(|at| at > local.store.now) {
+        if self.sequencer.ask_at.is_none_or(|at| at > local.store.now) {
             return;
         }
         self.assign_sequence_numbers(local, out);
-        if self.places.jobs.iter().all(VecDeque::is_empty) {
-            self.places = Places::default();
+        if self.sequencer.jobs.iter().all(VecDeque::is_empty) {
+            self.sequencer = Sequencer::default();
             return;
         }
-        self.places.ask_at = Some(local.store.now + ASK_EVERY);
-        let question = local.store.next_group_number();
-        quorum::send_group_message(local, quorum::voters(local), &GroupWord::AskClock { question }, out);
+        self.sequencer.ask_at = Some(local.store.now + REQUEST_INTERVAL);
+        let request = local.store.next_group_number();
+        quorum::send_group_message(
+            local,
+            quorum::voters(local),
+            &GroupWord::AskClock { question: request },
+            out,
+        );
     }
 
+    /// Handles CLOCK, a node's answer to the request with the number `request`.
     pub(crate) fn on_clock_received(
         &mut self,
         local: &mut Local,
         sender: NodeIndex,
-        question: u64,
+        request: u64,
         clock: u64,
         out: &mut Effects,
     ) {
-        // The answer may be meant for an earlier process of this node: later questions must differ from its question.
-        local.store.group_clock.observe(clock.max(question));
+        // The answer may be meant for an earlier process of this node, so later requests must have higher numbers than
+        // this one.
+        local.store.group_clock.observe(clock.max(request));
         local.nodes.note_answer(sender);
-        self.places.answered.insert(local.nodes.id(sender), question);
+        self.sequencer.answered.insert(local.nodes.id(sender), request);
         self.assign_sequence_numbers(local, out);
     }
 
-    /// Gives places to the jobs for which enough nodes have answered, and has these jobs copied.
+    /// Numbers the jobs for which enough nodes have answered, and starts their replication.
     fn assign_sequence_numbers(&mut self, local: &mut Local, out: &mut Effects) {
         for order in [GroupOrder::Soft, GroupOrder::Strict] {
-            while let Some(&Unplaced { job, question, since }) = self.places.jobs[order as usize].front() {
+            while let Some(&UnnumberedJob { job, request, since }) =
+                self.sequencer.jobs[order as usize].front()
+            {
                 let index = local.store.jobs.find(&job).filter(|index| {
                     self.pending.is_waited_for(*index) && local.store.jobs.lacks_sequence_number(*index)
                 });
                 if index.is_some() {
-                    let answered = self.nodes_that_answered(local, question);
+                    let answered = self.nodes_that_answered(local, request);
                     quorum::note_timeouts(local, answered, since);
                     if !quorum::is_quorum(local, answered, since, order) {
                         break;
                     }
                 }
-                self.places.jobs[order as usize].pop_front();
+                self.sequencer.jobs[order as usize].pop_front();
                 if let Some(index) = index {
                     local.store.assign_sequence_number(index);
-                    local.store.jobs.marks(index).flags_mut().set_tries(0);
+                    local.store.jobs.marks(index).set_replication_attempts(0);
                     self.begin_replication(local, index, self.pending.of(index), out);
                 }
             }
         }
     }
 
-    fn nodes_that_answered(&self, local: &Local, question: u64) -> NodeSet {
-        let nodes = self.places.answered.iter().filter(|(_, last)| **last >= question);
+    fn nodes_that_answered(&self, local: &Local, request: u64) -> NodeSet {
+        let nodes = self.sequencer.answered.iter().filter(|(_, last)| **last >= request);
         nodes
             .filter_map(|(id, _)| local.nodes.find_member(id))
             .map(NodeSet::only)

@@ -15,8 +15,8 @@ use crate::engine::features::qconf::gossip;
 use crate::engine::features::query::dashboard;
 use crate::engine::features::topics::fan_out;
 use crate::engine::internal::Engine;
-use crate::engine::replication::copy::Confirm;
 use crate::engine::replication::ends::collect;
+use crate::engine::replication::replica_receiver::Confirm;
 use crate::engine::replication::{body_reference, legacy, outcome, outcome_transfer, unreadable};
 use crate::types::{EndReason, Filter, FilterError, JobId, NodeId, NodeIndex};
 
@@ -36,7 +36,7 @@ impl Engine {
                 self.in_cluster(out, |nodes, step| nodes.fail_message(sender, node, step))
             }
             Message::ReplJob { job, no_reply: false } => {
-                replicator.repl_job(local, sender, job, Confirm::Kept, out)
+                replicator.repl_job(local, sender, job, Confirm::Stored, out)
             }
             Message::ReplJob { job, no_reply: true } => {
                 replicator.repl_job(local, sender, job, Confirm::No, out)

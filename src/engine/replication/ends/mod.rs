@@ -1,219 +1,47 @@
-//! Ending jobs everywhere (docs/internals/protocol/jobs.md, "Ends"). Any holder may end a job, and an end beats every ownership
-//! record.
+//! Ends a job on all of its holders (docs/internals/protocol/jobs.md, "Ends").
 //!
-//! An ended job is kept, without its body, until every node that may hold a replica has confirmed the end; else a holder that was
-//! away would deliver the job again. This file has the commands, `receive.rs` takes in ENDs, `collect.rs` gathers confirmations one
-//! by one, and `numbering.rs` many at a time.
+//! A job ends when it is acknowledged, cancelled, dead-lettered, moved or fanned out. The node that ends it sends END
+//! to the other holders, and *collects* their confirmations. An END has a *digest* of the sender's list of holders,
+//! which reveals if the lists differ. A node that must end a job which it does not hold stores a *placeholder*, and
+//! sends END to all members.
+//!
+//! # Invariants
+//!
+//! - Any holder may end a job. An end is irreversible, and overrides every ownership record.
+//! - An ended job's record stays, without its body, until every holder has confirmed the end. Otherwise a holder that
+//!   was away would deliver the job again. Only expiry, FASTACK and DELJOB remove it earlier.
+//! - Every holder of an ended job has a timer that repeats the END, so the end survives the loss of its first sender.
+//! - A job's outcome, and the successor that replaces it, precede its END on the same link.
+//!
+//! # Reading order
+//!
+//! 1. `commands.rs` ends a job at this node.
+//! 2. `collect.rs` sends END, and collects the confirmations one by one.
+//! 3. `receive.rs` handles END and DELJOB, with the decisions in `rules.rs`.
+//! 4. `numbering.rs` confirms many ends with one message, which is the usual path.
 
 pub(crate) mod collect;
+mod commands;
 pub(super) mod numbering;
 pub(super) mod receive;
+mod rules;
 
-use super::outcome::known_end;
-use super::{Replicator, handoff, legacy};
-use crate::bus::Notice;
-use crate::engine::api::{Effects, Refusal, Reply};
-use crate::engine::local::Local;
-use crate::engine::replication::send;
-use crate::engine::runtime::JobIndex;
-use crate::engine::store::details::job_ids;
-use crate::engine::store::outcomes::{SHORT_KEEP, end_at};
-use crate::engine::store::{JobFlags, Phase, Store};
-use crate::types::extras::RESULT;
-use crate::types::{ArgList, EndReason, JobId, Millis, NodeSet};
+use crate::bus::internal::End;
+use crate::types::EndReason;
 
-impl Replicator {
-    /// ACKJOB: how many of the jobs were known here and not yet acknowledged.
-    pub(crate) fn ack_jobs(
-        &mut self,
-        local: &mut Local,
-        ids: ArgList<'_>,
-        result: Option<&[u8]>,
-        out: &mut Effects,
-    ) -> Reply {
-        let store = &mut local.store;
-        if result.is_some_and(|result| store.journal.exceeds_limit(&store.memory, ids.len() * result.len())) {
-            return Reply::Refused(Refusal::RecordsTooLarge);
-        }
-        let mut count = 0;
-        // Also of what was done before: that may not be safe yet.
-        store.journal.hold_replies_to_ends();
-        for text in ids.iter() {
-            let Ok(id) = JobId::parse(text) else { continue };
-            count += i64::from(self.ack_job(local, id, result, out));
-        }
-        Reply::Int(count)
-    }
+/// The digest of holders in an END whose sender does not hold the job.
+pub(super) const NOT_A_HOLDER: u32 = 0;
 
-    /// A worker has done a job. True if that was news.
-    pub(crate) fn ack_job(
-        &mut self,
-        local: &mut Local,
-        id: JobId,
-        result: Option<&[u8]>,
-        out: &mut Effects,
-    ) -> bool {
-        self.withdraw_dead_letter(local, &id, out);
-        if let Some(result) = result {
-            set_result(local, id, result);
-        }
-        self.end_by_id(local, id, EndReason::Acknowledged, out)
+/// Returns the END of a sender that does not hold the job. Other senders override its fields.
+#[inline(always)]
+pub(super) fn bare_end(reason: Option<EndReason>) -> End {
+    End {
+        reason,
+        digest: NOT_A_HOLDER,
+        number: None,
+        has_successor: false,
+        is_uncounted: false,
+        age: 0,
+        sent_at: None,
     }
-
-    /// Ends a job, whether this node knows it or not; true if it does, and that was news.
-    pub(crate) fn end_by_id(
-        &mut self,
-        local: &mut Local,
-        id: JobId,
-        why: EndReason,
-        out: &mut Effects,
-    ) -> bool {
-        let Some(index) = local.store.jobs.find(&id) else {
-            end_unknown(local, id, why, out);
-            return false;
-        };
-        self.end_known(local, index, why, out)
-    }
-
-    pub(crate) fn end_known(
-        &mut self,
-        local: &mut Local,
-        index: JobIndex,
-        why: EndReason,
-        out: &mut Effects,
-    ) -> bool {
-        let id = local.store.jobs[index].id;
-        if local.store.jobs[index].phase == Phase::Replicating {
-            self.ended_while_replicating(local, index, why == EndReason::Acknowledged, out);
-            if local.store.jobs.find(&id) != Some(index) {
-                end_unknown(local, id, why, out);
-                return true;
-            }
-        }
-        let job = &local.store.jobs[index];
-        if job.phase == Phase::Ended {
-            if receive::revise(&mut local.store, id, why, false) {
-                local.store.jobs.reset_confirmations(index);
-            }
-            collect::collect(local, index, out);
-            return false;
-        }
-        if job.is_shared() {
-            local.store.acknowledge(index, why);
-            self.bids.settle(&mut local.store, &id);
-            self.spread_end(local, index, out);
-        } else {
-            local.store.end(index, why);
-        }
-        true
-    }
-
-    /// FASTACK: deletes jobs everywhere, as well as one message to each node can.
-    pub(crate) fn fast_ack_jobs(&mut self, local: &mut Local, ids: ArgList<'_>, out: &mut Effects) -> Reply {
-        let mut count = 0;
-        local.store.journal.hold_replies_to_ends();
-        for id in job_ids(ids) {
-            self.withdraw_dead_letter(local, &id, out);
-            let found = local.store.jobs.find(&id);
-            if found
-                .map(|index| &local.store.jobs[index])
-                .is_none_or(|job| job.phase == Phase::Ended || job.is_held())
-            {
-                // It may have a dead letter at other nodes, and DELJOB does not say that a worker has done it.
-                collect::notify(local, local.nodes.members(), id, Some(EndReason::Acknowledged), out);
-                legacy::send_reason(local, local.nodes.legacy(), id, EndReason::Acknowledged, out);
-            }
-            count += i64::from(found.is_some());
-            match found {
-                // All holders must hear how it ended.
-                Some(index) if local.store.jobs.keep_of(index, local.store.now).is_some() => {
-                    _ = self.end_known(local, index, EndReason::Acknowledged, out)
-                }
-                Some(index) if local.store.jobs[index].phase == Phase::Replicating => {
-                    self.fail_replication(local, index, Refusal::GoneBeforeReplicated, out)
-                }
-                Some(index) => {
-                    local.store.count_end(index, EndReason::Acknowledged);
-                    collect::delete_everywhere(local, index, out);
-                }
-                None if local.nodes.is_alone() => {}
-                None => {
-                    // A replica of it may be on its way here.
-                    let why = known_end(&local.store, &id).unwrap_or(EndReason::Acknowledged);
-                    local.store.note_removed(id, Some(why));
-                    send::send_notice_to_all(local, local.nodes.members(), id, Notice::DelJob, out);
-                }
-            }
-        }
-        Reply::Int(count)
-    }
-
-    /// DELJOB: deletes jobs from this node only.
-    pub(crate) fn delete_jobs(&mut self, local: &mut Local, ids: ArgList<'_>, out: &mut Effects) -> Reply {
-        local.store.journal.hold_replies_to_ends();
-        let mut count = 0;
-        for id in job_ids(ids) {
-            let Some(index) = local.store.jobs.find(&id) else { continue };
-            count += 1;
-            match local.store.jobs[index].phase {
-                Phase::Replicating => self.fail_replication(local, index, Refusal::GoneBeforeReplicated, out),
-                // A holder that has not heard of the end must not bring the job back.
-                Phase::Ended => local.store.remove_with_tombstone(index),
-                _ => {
-                    let job = &local.store.jobs[index];
-                    // They go on with the job after its retry time, as they would if this node fell silent.
-                    let told = if job.is_owned() { job.holders() } else { NodeSet::EMPTY };
-                    told.intersection(local.nodes.current())
-                        .iter()
-                        .for_each(|node| _ = legacy::disown(local, node, id, out));
-                    local.store.end(index, EndReason::Deleted)
-                }
-            }
-        }
-        Reply::Int(count)
-    }
-}
-
-/// What came out of a job goes into its outcome when it ends. If this node does not know the job, others may.
-fn set_result(local: &mut Local, id: JobId, result: &[u8]) {
-    let store = &mut local.store;
-    match store.jobs.find(&id) {
-        Some(index) if store.jobs[index].phase != Phase::Ended => store.jobs.set_extra(index, RESULT, result),
-        _ if known_end(store, &id) == Some(EndReason::Dead) => record_foreign_outcome(store, id, result),
-        None if !local.nodes.is_alone() && !store.was_removed(&id) => {
-            record_foreign_outcome(store, id, result);
-        }
-        _ => {}
-    }
-}
-
-/// The end of a job that this node does not know: others may know it, now or when they are back. A leaving node remembers the end
-/// as well, until everybody has heard of it: nobody else would.
-fn end_unknown(local: &mut Local, id: JobId, why: EndReason, out: &mut Effects) {
-    receive::revise(&mut local.store, id, why, false);
-    // No node will deliver an at-most-once job again, so nothing need be remembered. Its only holder may miss the message, though,
-    // and would then deliver one that is cancelled.
-    if !id.is_at_least_once() && why == EndReason::Acknowledged {
-        if !local.nodes.extended().is_empty() {
-            handoff::refuse_late_dead_letter(local, &id);
-        }
-        return collect::broadcast_at_most_once_ack(local, id, out);
-    }
-    // Also if the job was removed here a moment ago: that does not prove that all holders know of its end.
-    if local.nodes.is_alone() && collect::knows_all_members(local) {
-        return;
-    }
-    // The ID tells the time to live in whole minutes, rounded down.
-    let life = Millis::from_secs((u64::from(id.ttl_minutes()) + 1) * 60);
-    let index = local.store.remember_unknown_ack(id, Some(why), life);
-    if why == EndReason::Acknowledged {
-        local.store.jobs.marks(index).flags_mut().insert(JobFlags::DONE);
-    }
-    collect::collect(local, index, out);
-}
-
-/// A client says what came out of a job that this node does not hold: its holders are told.
-fn record_foreign_outcome(store: &mut Store, id: JobId, result: &[u8]) {
-    let outcome = end_at(store.now, EndReason::Acknowledged, Some(result));
-    store.keep_outcome(id, store.now + SHORT_KEEP, outcome);
 }

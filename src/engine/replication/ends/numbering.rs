@@ -1,14 +1,16 @@
-//! Confirming and settling many ends with one message each.
+//! Confirms and removes many ended jobs with one message each.
 //!
-//! An END bears a number that counts the ENDs to its receiver. STORED confirms a range of them, and SETTLED lets the receiver forget a
-//! range. An end that is irregular, or whose confirmation is late, is left out of the ranges and goes the way of `collect.rs`.
+//! Each END gets a number that counts the ENDs to its receiver. The receiver confirms a range of numbers with STORED.
+//! When all holders have confirmed, the sender *settles* the ends: SETTLED lets the receiver delete the jobs of a
+//! range. An end that is irregular, or whose confirmation is late, is left out of the ranges, and `collect.rs` handles
+//! it singly.
 
 use std::collections::{BTreeMap, VecDeque};
 
 use rand::Rng as _;
 
-use super::super::{Replicator, outcome};
-use super::collect;
+use super::super::{Replicator, handoff, outcome};
+use super::{bare_end, collect};
 use crate::bus::Notice;
 use crate::bus::internal::{End, EndRange, Message};
 use crate::engine::api::{Effects, Hold, Outgoing};
@@ -18,43 +20,63 @@ use crate::engine::runtime::JobIndex;
 use crate::engine::store::{JobFlags, Phase, Store};
 use crate::types::{JobId, Millis, NodeIndex, NodeSet, UnixMillis};
 
-/// The shortest time between two rounds of STORED, or of SETTLED, unless a range has this many ends.
-const PERIOD: Millis = Millis(50);
-const LONGEST_RANGE: u32 = 1000;
-/// How long an end waits for its confirmations before later ones are settled without it.
-const PATIENCE: Millis = Millis(500);
-/// How long a receiver remembers the number of an end. By then it has begun to collect by itself.
-const MEMORY: Millis = Millis(2000);
+/// The shortest time between two rounds of STORED, or of SETTLED.
+const RANGE_INTERVAL: Millis = Millis(50);
+/// A range with this many ends is sent without waiting for the next round.
+const MAX_RANGE_LEN: u32 = 1000;
+/// How long an end waits for its confirmations before later ends are settled without it.
+const STORED_TIMEOUT: Millis = Millis(500);
+/// How long a receiver remembers the number of an end. By then it has begun to repeat the END itself.
+const NUMBER_RETENTION: Millis = Millis(2000);
 
+/// A numbered END that this node has sent to the nodes `to`.
 #[derive(Clone, Copy, Debug)]
-struct Sent {
+struct SentEnd {
     job: JobIndex,
     id: JobId,
     to: NodeSet,
     at: UnixMillis,
 }
 
-/// The ends between this node and one other.
+/// A job whose END a peer has yet to confirm. The ID reveals whether the slot was reused.
+#[derive(Clone, Copy, Debug)]
+struct UnconfirmedEnd {
+    index: JobIndex,
+    id: JobId,
+}
+
+/// A numbered END that this node has received.
+#[derive(Clone, Copy, Debug)]
+struct ReceivedEnd {
+    number: u32,
+    id: JobId,
+    at: UnixMillis,
+}
+
+/// The numbered ends between this node and one other.
 #[derive(Debug, Default)]
 struct Peer {
-    /// The numbers of the ends to it that are neither settled nor left out, counted from a random start.
+    /// The numbers of the ends sent to the peer that are neither settled nor left out. They count from a random start.
     open: Option<EndRange>,
-    /// The last of them, which it has not confirmed yet.
-    unconfirmed: VecDeque<(JobIndex, JobId)>,
+    /// The newest of those ends, which the peer has not confirmed yet.
+    unconfirmed: VecDeque<UnconfirmedEnd>,
+    /// The range for the next SETTLED to the peer.
     to_settle: Option<EndRange>,
-    /// The ends from it that it has not settled.
-    received: VecDeque<(u32, JobId, UnixMillis)>,
+    /// The ends received from the peer that it has not settled yet.
+    received: VecDeque<ReceivedEnd>,
+    /// The range for the next STORED to the peer.
     to_confirm: Option<EndRange>,
 }
 
-/// When a kind of message is sent next.
+/// Schedules one kind of message, at most once per [`RANGE_INTERVAL`].
 #[derive(Debug, Default)]
-struct Pace {
+struct Throttle {
     due: Option<UnixMillis>,
     not_before: UnixMillis,
 }
 
-impl Pace {
+impl Throttle {
+    /// Schedules a round for `at`, or as soon after it as the interval allows.
     #[inline]
     fn request(&mut self, local: &mut Local, at: UnixMillis) {
         let at = at.max(self.not_before);
@@ -64,25 +86,28 @@ impl Pace {
         }
     }
 
-    fn take_turn(&mut self, now: UnixMillis) -> bool {
-        self.due.take_if(|due| *due <= now).inspect(|_| self.not_before = now + PERIOD).is_some()
+    /// Whether a round is due. If so, starts the next interval.
+    fn take_if_due(&mut self, now: UnixMillis) -> bool {
+        self.due.take_if(|due| *due <= now).inspect(|_| self.not_before = now + RANGE_INTERVAL).is_some()
     }
 }
 
 /// The numbered ends of all links.
 #[derive(Debug, Default)]
 pub(crate) struct Numbering {
-    sent: VecDeque<Sent>,
+    /// The open ends, oldest first.
+    sent: VecDeque<SentEnd>,
+    /// Keyed by the peer's row in the node table.
     peers: BTreeMap<u16, Peer>,
-    confirming: Pace,
-    settling: Pace,
+    confirming: Throttle,
+    settling: Throttle,
 }
 
-/// Adds a number to a range. Returns the range before it, if that is to be sent first.
+/// Adds a number to a range. If it does not fit, starts a new range and returns the old one, which must be sent now.
 #[inline]
 fn extend(range: &mut Option<EndRange>, number: u32) -> Option<EndRange> {
     match range {
-        Some(range) if range.next() == number && range.len < LONGEST_RANGE => {
+        Some(range) if range.next() == number && range.len < MAX_RANGE_LEN => {
             range.len += 1;
             None
         }
@@ -90,14 +115,15 @@ fn extend(range: &mut Option<EndRange>, number: u32) -> Option<EndRange> {
     }
 }
 
-fn send(local: &mut Local, node: u16, message: Message<'static>, out: &mut Effects) {
+/// Sends STORED or SETTLED, once the AOF is as durable as its policy requires.
+fn send_range(local: &mut Local, node: u16, message: Message<'static>, out: &mut Effects) {
     local.store.journal.hold_replies(Hold::Policy);
     local.nodes.send_if_supported(NodeSet::only(NodeIndex(node)), &message, out);
 }
 
-/// The ended job of an entry, if it is still here.
+/// Whether the slot `index` still holds the ended job `id`.
 #[inline]
-fn ended(store: &Store, index: JobIndex, id: &JobId) -> bool {
+fn is_still_ended(store: &Store, index: JobIndex, id: &JobId) -> bool {
     store.jobs.get(index).is_some_and(|job| job.id == *id && job.phase == Phase::Ended)
 }
 
@@ -106,16 +132,16 @@ impl Numbering {
         self.confirming.due.into_iter().chain(self.settling.due).min()
     }
 
-    /// Leaves all ends to their timers.
+    /// Discards all numbers. The timers of the ended jobs then repeat their ENDs singly.
     pub(in crate::engine::replication) fn reset(&mut self, store: &mut Store) {
         for sent in std::mem::take(self).sent {
-            if ended(store, sent.job, &sent.id) {
+            if is_still_ended(store, sent.job, &sent.id) {
                 store.jobs.marks(sent.job).flags_mut().remove(JobFlags::NUMBERED);
             }
         }
     }
 
-    /// This node has stored an end.
+    /// Adds a numbered END that this node has stored to the next STORED for its sender.
     #[inline]
     pub(super) fn note_stored(
         &mut self,
@@ -126,46 +152,46 @@ impl Numbering {
         out: &mut Effects,
     ) {
         let (peer, now) = (self.peers.entry(sender.0).or_default(), local.store.now);
-        peer.received.push_back((number, id, now));
+        peer.received.push_back(ReceivedEnd { number, id, at: now });
         if let Some(ends) = extend(&mut peer.to_confirm, number) {
-            send(local, sender.0, Message::Stored { ends }, out);
+            send_range(local, sender.0, Message::Stored { ends }, out);
         }
         self.confirming.request(local, now);
     }
 
+    /// Sends the rounds of STORED and SETTLED that are due.
     pub(in crate::engine::replication) fn advance(&mut self, local: &mut Local, out: &mut Effects) {
         let now = local.store.now;
-        if self.confirming.take_turn(now) {
+        if self.confirming.take_if_due(now) {
             for (node, peer) in &mut self.peers {
-                while peer.received.pop_front_if(|(.., at)| now.since(*at) > MEMORY).is_some() {}
-                peer.to_confirm
-                    .take()
-                    .into_iter()
-                    .for_each(|ends| send(local, *node, Message::Stored { ends }, out));
+                while peer.received.pop_front_if(|end| now.since(end.at) > NUMBER_RETENTION).is_some() {}
+                if let Some(ends) = peer.to_confirm.take() {
+                    send_range(local, *node, Message::Stored { ends }, out);
+                }
             }
         }
-        if self.settling.take_turn(now) {
+        if self.settling.take_if_due(now) {
             self.settle(local, out);
             for (node, peer) in &mut self.peers {
-                peer.to_settle
-                    .take()
-                    .into_iter()
-                    .for_each(|ends| send(local, *node, Message::Settled { ends }, out));
+                if let Some(ends) = peer.to_settle.take() {
+                    send_range(local, *node, Message::Settled { ends }, out);
+                }
             }
             if let Some(oldest) = self.sent.front() {
-                self.settling.request(local, oldest.at + PATIENCE);
+                self.settling.request(local, oldest.at + STORED_TIMEOUT);
             }
         }
     }
 
-    /// Forgets the oldest ends as far as all holders have confirmed them.
+    /// Closes the open ends, oldest first, until one still awaits a confirmation. Removes the jobs that all holders
+    /// have confirmed, and leaves the others to their timers.
     fn settle(&mut self, local: &mut Local, out: &mut Effects) {
-        while let Some(&Sent { job: index, id, to, at }) = self.sent.front() {
-            let is_here = ended(&local.store, index, &id);
+        while let Some(&SentEnd { job: index, id, to, at }) = self.sent.front() {
+            let is_here = is_still_ended(&local.store, index, &id);
             let is_settled = is_here && collect::is_collected(local, index);
             let is_awaited =
                 is_here && !is_settled && local.store.jobs[index].flags.contains(JobFlags::NUMBERED);
-            if is_awaited && local.store.now < at + PATIENCE {
+            if is_awaited && local.store.now < at + STORED_TIMEOUT {
                 return;
             }
             self.sent.pop_front();
@@ -174,15 +200,16 @@ impl Numbering {
                 let open = peer.open.as_mut().expect("an end was sent to it");
                 let number = open.first;
                 *open = EndRange { first: number.wrapping_add(1), len: open.len - 1 };
-                // It may still confirm an end that was left out.
+                // The peer may still confirm an end that was left out, and that must be ignored.
                 if peer.unconfirmed.len() > open.len as usize {
                     peer.unconfirmed.pop_front();
                 }
                 if let Some(ends) = is_settled.then(|| extend(&mut peer.to_settle, number)).flatten() {
-                    send(local, node.0, Message::Settled { ends }, out);
+                    send_range(local, node.0, Message::Settled { ends }, out);
                 }
             }
             if is_settled {
+                // Holders that became known after the END was sent have no number for it.
                 send::send_notice_to_all(
                     local,
                     local.store.jobs[index].holders().without(to),
@@ -199,42 +226,36 @@ impl Numbering {
 }
 
 impl Replicator {
-    /// Tells the other holders of a job that has just ended here.
+    /// Sends a numbered END to the other holders of a job that has just ended here. Falls back to single confirmations
+    /// if a holder does not support numbers, or if the job has a successor.
     #[inline]
-    pub(super) fn spread_end(&mut self, local: &mut Local, index: JobIndex, out: &mut Effects) {
+    pub(super) fn broadcast_end(&mut self, local: &mut Local, index: JobIndex, out: &mut Effects) {
+        debug_assert_eq!(local.store.jobs[index].phase, Phase::Ended);
+        debug_assert!(local.store.jobs[index].is_shared());
         let mut job = local.store.jobs.marks(index);
         let (id, reason, holders) = (job.id, job.end_reason(), job.holders());
         let to = holders.without(NodeSet::only(NodeIndex::MYSELF));
-        if !local.nodes.current().contains_all(to) || reason.is_some_and(super::super::handoff::has_successor)
-        {
+        if !local.nodes.current().contains_all(to) || reason.is_some_and(handoff::has_successor) {
             return collect::collect(local, index, out);
         }
         job.flags_mut().insert(JobFlags::NUMBERED);
-        // First, on the same link: who confirms the end knows the result.
+        // The outcome goes first on the same link, so a node that confirms the end has the result.
         outcome::announce_outcome(local, to, id, out);
         let digest = collect::digest_of(local, holders);
         for node in to.iter() {
             let peer = self.numbering.peers.entry(node.0).or_default();
             let open = peer.open.get_or_insert_with(|| EndRange { first: local.rt.rng.next_u32(), len: 0 });
-            let end = End {
-                reason,
-                digest,
-                number: Some(open.next()),
-                has_successor: false,
-                is_uncounted: false,
-                age: 0,
-                sent_at: None,
-            };
+            let end = End { digest, number: Some(open.next()), ..bare_end(reason) };
             open.len += 1;
-            peer.unconfirmed.push_back((index, id));
+            peer.unconfirmed.push_back(UnconfirmedEnd { index, id });
             local.nodes.send(node, Outgoing::End { job: id, end }, out);
         }
-        self.numbering.sent.push_back(Sent { job: index, id, to, at: local.store.now });
-        self.numbering.settling.request(local, local.store.now + PATIENCE);
+        self.numbering.sent.push_back(SentEnd { job: index, id, to, at: local.store.now });
+        self.numbering.settling.request(local, local.store.now + STORED_TIMEOUT);
         collect::collect_later(local, index);
     }
 
-    /// STORED.
+    /// Handles STORED: the sender confirms a range of ends.
     pub(crate) fn stored_message(
         &mut self,
         local: &mut Local,
@@ -245,13 +266,13 @@ impl Replicator {
         let Some(Peer { open: Some(open), unconfirmed, .. }) = self.numbering.peers.get_mut(&sender.0) else {
             return;
         };
-        // The numbers in the list end where the open ones do.
+        // `unconfirmed` has the last numbers of `open`. This many of them follow the confirmed range, and stay.
         let behind = open.next().wrapping_sub(ends.next()) as usize;
         while unconfirmed.len() > behind {
             let number = open.next().wrapping_sub(unconfirmed.len() as u32);
-            let (index, id) = unconfirmed.pop_front().expect("it is not empty");
+            let UnconfirmedEnd { index, id } = unconfirmed.pop_front().expect("it is not empty");
             if ends.contains(number)
-                && ended(&local.store, index, &id)
+                && is_still_ended(&local.store, index, &id)
                 && local.store.jobs[index].flags.contains(JobFlags::NUMBERED)
             {
                 local.store.jobs.confirm_end(index, NodeSet::only(sender));
@@ -263,7 +284,7 @@ impl Replicator {
         }
     }
 
-    /// SETTLED.
+    /// Handles SETTLED, which has the effect of DELJOB for each job of a range.
     pub(crate) fn settled_message(
         &mut self,
         local: &mut Local,
@@ -273,9 +294,9 @@ impl Replicator {
     ) {
         let Some(peer) = self.numbering.peers.get_mut(&sender.0) else { return };
         let count =
-            peer.received.iter().rposition(|(number, ..)| ends.contains(*number)).map_or(0, |last| last + 1);
-        let settled = peer.received.drain(..count).filter(|(number, ..)| ends.contains(*number));
-        for id in settled.map(|(_, id, _)| id).collect::<Vec<_>>() {
+            peer.received.iter().rposition(|end| ends.contains(end.number)).map_or(0, |last| last + 1);
+        let settled = peer.received.drain(..count).filter(|end| ends.contains(end.number));
+        for id in settled.map(|end| end.id).collect::<Vec<_>>() {
             self.del_job_message(local, sender, id, out);
         }
     }

@@ -1,8 +1,10 @@
-//! The end of a job as legacy nodes tell it: SETACK, with one bit for the reason. ENDED or CANCELLED may come ahead of it.
+//! Translates the end of a job for legacy nodes (Disque 1.0-rc1, or RC1, and versions before 0.4).
+//!
+//! They send SETACK instead of END. It has a single bit for the reason, so ENDED or CANCELLED may precede it.
 
 use super::super::Replicator;
-use super::super::ends::collect;
-use super::super::ends::receive::{self, Taken};
+use super::super::ends::receive::{self, Applied};
+use super::super::ends::{bare_end, collect};
 use crate::bus::Notice;
 use crate::bus::internal::{End, Message};
 use crate::engine::api::Effects;
@@ -13,7 +15,17 @@ use crate::engine::store::{JobFlags, Phase, Store, successor_of};
 use crate::types::extras::TARGETS;
 use crate::types::{Derivation, EndReason, JobId, NodeIndex, NodeSet};
 
-/// Tells these nodes that a job is over, and wants to hear that they know.
+/// The fields of a received SETACK.
+pub(super) struct SetAck {
+    /// How many holders the sender knows, or 0 if it does not hold the job.
+    pub(super) nodes_known: u32,
+    /// The digest of those holders, or 0 if the sender does not send one.
+    pub(super) digest: u32,
+    /// Whether a worker has completed the job, or the job has fanned out.
+    pub(super) done: bool,
+}
+
+/// Sends SETACK to `nodes`, which confirm it with GOTACK.
 pub(in crate::engine::replication) fn send_end(
     local: &mut Local,
     nodes: NodeSet,
@@ -32,6 +44,7 @@ pub(in crate::engine::replication) fn send_end(
     send::send_notice_to_all(local, nodes, id, Notice::SetAck { nodes_known, digest, done }, out);
 }
 
+/// Sends ENDED, with a reason that SETACK cannot express, to those of `nodes` that support it.
 pub(in crate::engine::replication) fn send_reason(
     local: &mut Local,
     nodes: NodeSet,
@@ -42,7 +55,8 @@ pub(in crate::engine::replication) fn send_reason(
     local.nodes.send_if_supported(nodes, &Message::Ended { job, reason }, out);
 }
 
-/// A worker has done an at-most-once job that this node does not know. Only SETACK says so.
+/// Reports that a worker has completed an at-most-once job that this node does not know. Only SETACK can say that it
+/// was completed. RC1 gets DELJOB.
 pub(in crate::engine::replication) fn send_at_most_once_ack(
     local: &mut Local,
     nodes: NodeSet,
@@ -60,7 +74,7 @@ pub(in crate::engine::replication) fn send_at_most_once_ack(
     send::send_notice_to_all(local, nodes.without(extended), id, Notice::DelJob, out);
 }
 
-/// A job is over of which this node has no record any more.
+/// Sends SETACK for an ended job of which this node no longer has a record.
 pub(in crate::engine::replication) fn send_end_of_removed_job(
     local: &mut Local,
     node: NodeIndex,
@@ -70,27 +84,28 @@ pub(in crate::engine::replication) fn send_end_of_removed_job(
     send::send_notice(local, node, id, Notice::SetAck { nodes_known: 0, digest: 0, done: false }, out);
 }
 
-/// The most likely reason for a SETACK.
+/// Infers the most likely reason for a SETACK.
 pub(crate) fn reason_of(store: &Store, id: &JobId, is_holder: bool, done: bool) -> Option<EndReason> {
     let job = store.jobs.by_id(id);
     let is_for_topic =
         job.is_some_and(|job| job.has_extras() && store.jobs.extras(job).get(TARGETS).is_some());
-    let goes_on = |why| store.remembers(&successor_of(id, why));
+    let has_successor = |why| store.remembers(&successor_of(id, why));
     Some(match done {
-        // A node that does not hold a job passes on any ACKJOB as done, which commits nothing.
+        // For a topic job, `done` means that it has fanned out. But a node that does not hold a job passes on any
+        // ACKJOB as done, which must not commit a prepared job.
         true if is_for_topic && (is_holder || job.is_some_and(|job| job.phase != Phase::Prepared)) => {
             EndReason::Distributed
         }
         true => EndReason::Acknowledged,
         false if store.tombstones.cancelled.contains(id, store.now) => EndReason::Cancelled,
-        false if goes_on(Derivation::DeadLetter) => EndReason::Dead,
-        false if goes_on(Derivation::Move) => EndReason::Moved,
+        false if has_successor(Derivation::DeadLetter) => EndReason::Dead,
+        false if has_successor(Derivation::Move) => EndReason::Moved,
         false => return None,
     })
 }
 
 impl Replicator {
-    /// ENDED.
+    /// Handles ENDED, which has the reason for a job's end.
     pub(super) fn reason_message(&mut self, local: &mut Local, id: JobId, why: EndReason, out: &mut Effects) {
         if why == EndReason::Acknowledged {
             return self.withdraw_dead_letter(local, &id, out);
@@ -103,28 +118,25 @@ impl Replicator {
         }
     }
 
-    /// SETACK. RC1 tells no digest, only how many holders it knows: the one that knows most collects.
+    /// Handles SETACK. RC1 sends no digest, only the number of holders that it knows. The node that knows the most
+    /// collects the confirmations.
     pub(super) fn set_ack(
         &mut self,
         local: &mut Local,
         sender: NodeIndex,
         id: JobId,
-        (nodes_known, digest): (u32, u32),
-        done: bool,
+        SetAck { nodes_known, digest, done }: SetAck,
         out: &mut Effects,
     ) {
         let is_holder = nodes_known > 0;
         let reason = reason_of(&local.store, &id, is_holder, done);
+        // A holder that sends no digest gets a stand-in, so that it does not count as a node without a replica.
         let end = End {
-            reason,
             digest: digest.max(is_holder.into()),
-            number: None,
-            has_successor: false,
             is_uncounted: done && !is_holder,
-            age: 0,
-            sent_at: None,
+            ..bare_end(reason)
         };
-        let Taken::Ended { index, is_news } = self.take_end(local, sender, id, end, out) else { return };
+        let Applied::Ended { index, is_news } = self.apply_end(local, sender, id, end, out) else { return };
         if is_news {
             collect::collect_later(local, index);
         }

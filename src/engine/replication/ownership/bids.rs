@@ -1,13 +1,17 @@
-//! Taking a job from its owner: a holder bids, and owns the job once all other holders have consented or stayed silent.
+//! Takes a job from its owner: a holder sends BID to the other holders, and owns the job once each has consented or
+//! stayed silent.
 //!
-//! A live owner refuses, unless the bid is for a command: then it hands the job over, so that each command runs at the owner.
+//! A live owner refuses the bid. If the bid is for a client's command, the owner transfers the job instead, so that
+//! each command runs at the owner. `takeover.rs` decides when to bid without a command, and `resume.rs` how the winner
+//! continues the job.
 
 use std::collections::{BTreeMap, VecDeque};
 
 use super::super::{Replicator, handoff, legacy, repair};
-use super::rules::{self, Answer, Rank};
-use super::{live_job, report_back, transfer};
-use crate::bus::Counts;
+use super::reports::{live_job, report_back};
+use super::resume::{NewDue, Resume, WonJob, resume};
+use super::rules::{self, Answer, Rank, ReceivedBid};
+use super::transfer;
 use crate::bus::internal::Bid;
 use crate::engine::api::Effects;
 use crate::engine::local::Local;
@@ -15,40 +19,54 @@ use crate::engine::replication::images::{ownership_of, report_of};
 use crate::engine::runtime::{Event, JobIndex};
 use crate::engine::store::{Phase, Store, Todo};
 use crate::types::extras::{FAN_OUT_DEFERRED, KEY, NO_FAN_OUT, TARGETS};
-use crate::types::ownership::Stage;
 use crate::types::{JobId, Millis, NodeIndex, NodeSet, UnixMillis};
 
 /// How long a bidder waits for objections. Must exceed a round trip.
-pub(super) const WARNING_TIME: Millis = Millis(500);
-/// How long a command waits for its job in all. Then it takes the job, whoever objects.
+pub(super) const BID_TIMEOUT: Millis = Millis(500);
+/// How long a command waits for its job in total. Then this node takes the job despite any objection.
 const COMMAND_TIMEOUT: Millis = Millis(2000);
-/// How long a holder that has consented leaves the job to the bidder.
-const DEFERENCE: Millis = Millis(1500);
-/// How long a hand-off waits after a takeover for its successor to show up.
+/// How long a holder that has consented to a bid waits before it bids itself.
+const DELAY_AFTER_CONSENT: Millis = Millis(1500);
+/// How long the new owner of a job that was being dead-lettered or moved waits for its successor to arrive.
 const HAND_OFF_GRACE: Millis = Millis(2000);
 
-/// Most open bids while the holders answer, so that a busy one is not taken for silent; and while one is silent.
-const WINDOW: usize = 2000;
-const WINDOW_IN_SILENCE: usize = 50_000;
-const TIMEOUTS_AT_ONCE: usize = 1000;
+/// The most open bids while the holders answer. More could keep a holder so busy that it appears silent.
+const MAX_OPEN_BIDS: usize = 2000;
+/// The most open bids while a holder is silent, so that each bid takes the whole timeout.
+const MAX_OPEN_BIDS_IF_SILENT: usize = 50_000;
+/// The most deadlines that one step handles.
+const TIMEOUTS_PER_STEP: usize = 1000;
 
+/// A bid that awaits answers.
 #[derive(Debug)]
 struct OpenBid {
+    /// Distinguishes this bid from earlier ones for the same job.
     number: u32,
+    /// The holders that have not answered yet.
     awaited: NodeSet,
-    /// The former owner has consented, so it had not delivered the job in silence.
-    owner_consents: bool,
+    /// Whether the former owner has consented, which proves that it has no unannounced lease.
+    owner_has_consented: bool,
+}
+
+/// An answer that lets a bid proceed.
+#[derive(Clone, Copy, Debug)]
+pub(super) enum Approval {
+    /// CONSENT to the bid with this number.
+    Consent(u32),
+    /// LACKJOBS: the node has no replica, so it cannot object to any bid.
+    NoReplica,
 }
 
 /// This node's bids.
 #[derive(Debug, Default)]
 pub(crate) struct Bids {
     open: BTreeMap<JobId, OpenBid>,
+    /// The deadline, job and number of each recent bid, oldest first. An entry outlasts a bid that ends early.
     deadlines: VecDeque<(UnixMillis, JobId, u32)>,
-    /// The jobs that commands wait for, and until when.
+    /// The jobs that commands wait for, each with the end of its [`COMMAND_TIMEOUT`].
     wanted: BTreeMap<JobId, UnixMillis>,
     last_number: u32,
-    /// Until then a holder is taken to be silent.
+    /// Until this time some holder counts as silent, because a bid has timed out.
     silent_until: UnixMillis,
 }
 
@@ -57,25 +75,27 @@ impl Bids {
         self.deadlines.front().map(|(at, ..)| *at)
     }
 
-    /// How many more bids may be opened.
+    /// Returns how many more bids may be opened.
     pub(super) fn free_window(&self, now: UnixMillis) -> usize {
-        (if now < self.silent_until { WINDOW_IN_SILENCE } else { WINDOW }).saturating_sub(self.open.len())
+        (if now < self.silent_until { MAX_OPEN_BIDS_IF_SILENT } else { MAX_OPEN_BIDS })
+            .saturating_sub(self.open.len())
     }
 
     pub(super) fn is_open(&self, id: &JobId) -> bool {
         !self.open.is_empty() && self.open.contains_key(id)
     }
 
+    /// Whether a command waits for the job.
     pub(in crate::engine::replication) fn is_wanted(&self, id: &JobId) -> bool {
         !self.wanted.is_empty() && self.wanted.contains_key(id)
     }
 
-    /// True if there was a bid.
+    /// Withdraws the bid for a job. Returns whether there was one. A waiting command keeps waiting.
     pub(in crate::engine::replication) fn withdraw(&mut self, id: &JobId) -> bool {
         self.open.remove(id).is_some()
     }
 
-    /// A job is this node's, or is over: commands may go on.
+    /// Closes the bid for a job that this node now owns, or that has ended, and resumes the commands that wait for it.
     #[inline]
     pub(in crate::engine::replication) fn settle(&mut self, store: &mut Store, id: &JobId) {
         if !self.deadlines.is_empty() {
@@ -86,7 +106,7 @@ impl Bids {
         }
     }
 
-    /// All jobs are gone.
+    /// Discards all bids and resumes all waiting commands, after all jobs were removed.
     pub(in crate::engine::replication) fn clear(&mut self, store: &mut Store) {
         std::mem::take(self).wanted.into_keys().for_each(|id| store.emit(Event::Acquired(id)));
     }
@@ -97,7 +117,8 @@ impl Bids {
 }
 
 impl Replicator {
-    /// Makes this node the owner of a job for a command. If that takes a moment it returns false, and `Event::Acquired` follows.
+    /// Makes this node the owner of a job for a command. Returns whether the command can run now. If not,
+    /// `Event::Acquired` follows.
     pub(crate) fn acquire(&mut self, local: &mut Local, index: JobIndex, out: &mut Effects) -> bool {
         let job = &local.store.jobs[index];
         if job.is_owned() || job.is_at_most_once() || matches!(job.phase, Phase::Ended | Phase::Replicating) {
@@ -111,41 +132,46 @@ impl Replicator {
         local.store.jobs[index].is_owned()
     }
 
-    /// Takes a job without asking, for a command on many jobs, if its owner is a legacy node or out of reach. True if it did.
+    /// Takes a job without a bid, for a bulk command whose job has a legacy or unreachable owner. Returns whether it
+    /// did.
     pub(crate) fn seize(&mut self, local: &mut Local, index: JobIndex) -> bool {
         let job = &local.store.jobs[index];
-        let is_possible = replica(&local.store, &job.id).is_some() && !job.is_at_most_once();
+        let is_possible = find_replica(&local.store, &job.id).is_some() && !job.is_at_most_once();
         if is_possible {
-            self.win(local, index);
+            self.take_over(local, index);
         }
         is_possible
     }
 
-    /// Bids for a replica, in place of any earlier bid.
+    /// Bids for a replica, replacing any earlier bid. Wins at once if no holder can answer.
     pub(super) fn open_bid(&mut self, local: &mut Local, index: JobIndex, out: &mut Effects) {
+        debug_assert!(!local.store.jobs[index].is_owned());
+        debug_assert!(!matches!(local.store.jobs[index].phase, Phase::Ended | Phase::Replicating));
         let (job, now) = (&local.store.jobs[index], local.store.now);
         let (id, number) = (job.id, self.bids.last_number.wrapping_add(1));
         let mut awaited = job.holders().without(NodeSet::only(NodeIndex::MYSELF));
         awaited.iter().for_each(|node| awaited.set(node, !local.nodes.is_gone(node, now)));
         if self.bids.is_wanted(&id) {
-            // They could only refuse. They hear of the command's effect.
+            // Legacy nodes could only object. They are notified of the command's effect instead.
             awaited = awaited.without(local.nodes.legacy());
         }
         self.bids.last_number = number;
-        self.bids.open.insert(id, OpenBid { number, awaited, owner_consents: false });
-        self.bids.deadlines.push_back((now + WARNING_TIME, id, number));
-        local.store.agenda.work_by(now + WARNING_TIME);
+        self.bids.open.insert(id, OpenBid { number, awaited, owner_has_consented: false });
+        self.bids.deadlines.push_back((now + BID_TIMEOUT, id, number));
+        local.store.agenda.work_by(now + BID_TIMEOUT);
         if awaited.is_empty() {
-            self.win(local, index);
+            self.take_over(local, index);
         } else if self.bids.is_wanted(&id) && local.nodes.unanswering(now).contains_all(awaited) {
-            // Their silence would count as consent, and a worker waits.
+            // These holders answer no pings and their silence would count as consent, so do not keep the client
+            // waiting.
             self.send_bid(local, index, awaited, out);
-            self.win(local, index);
+            self.take_over(local, index);
         } else {
             self.send_bid(local, index, awaited, out);
         }
     }
 
+    /// Sends the open bid for a job to `nodes`, each in its own protocol.
     fn send_bid(&mut self, local: &mut Local, index: JobIndex, nodes: NodeSet, out: &mut Effects) {
         let id = local.store.jobs[index].id;
         let Some(open) = self.bids.open.get(&id) else { return };
@@ -158,10 +184,10 @@ impl Replicator {
             .intersection(local.nodes.current())
             .iter()
             .for_each(|node| local.rt.outbox.bid(node, bid.clone()));
-        legacy::warn(local, nodes.intersection(local.nodes.legacy()), id, out);
+        legacy::send_bid(local, nodes.intersection(local.nodes.legacy()), id, out);
     }
 
-    /// A link to a node has come up, which open bids could not reach.
+    /// Sends the open bids that await a node again, because its link has just come up.
     pub(in crate::engine::replication) fn repeat_bids(
         &mut self,
         local: &mut Local,
@@ -169,15 +195,16 @@ impl Replicator {
         out: &mut Effects,
     ) {
         let open = self.bids.open.iter().filter(|(_, bid)| bid.awaited.contains(node));
-        for index in open.filter_map(|(id, _)| replica(&local.store, id)).collect::<Vec<_>>() {
+        for index in open.filter_map(|(id, _)| find_replica(&local.store, id)).collect::<Vec<_>>() {
             self.send_bid(local, index, NodeSet::only(node), out);
         }
     }
 
-    /// BID.
+    /// Handles one bid of a BID message: merges its report, and answers as [`rules::answer`] decides.
     pub(crate) fn bid_message(&mut self, local: &mut Local, sender: NodeIndex, bid: &Bid, out: &mut Effects) {
         let id = bid.report.job;
-        // Other bids come after the sender's probes, which have the same effect.
+        // A bid proves that its sender is running. Bids without a command follow the sender's probes, which have
+        // already proved that.
         if bid.is_for_command {
             local.nodes.note_running(sender);
         }
@@ -198,8 +225,9 @@ impl Replicator {
             .is_open(&id)
             .then(|| Rank::of(&id, local.nodes.me(), ownership_of(local, index).version.owner));
         let rank = Rank::of(&id, local.nodes.id(sender), bid.report.record.version.owner);
-        let can_hand_over = bid.is_for_command && local.nodes.current().contains(sender);
-        match rules::answer(job.is_owned(), merged, own_rank, rank, can_hand_over) {
+        let is_for_command = bid.is_for_command && local.nodes.current().contains(sender);
+        match rules::answer(ReceivedBid { is_owner: job.is_owned(), merged, own_rank, rank, is_for_command })
+        {
             Answer::HandOver => {
                 local.store.confirm_replicas(index, NodeSet::only(sender));
                 transfer::hand_over(local, index, sender, out);
@@ -214,49 +242,49 @@ impl Replicator {
                 self.bids.withdraw(&id);
                 local.store.jobs.contest(index);
                 local.store.jobs.marks(index).set_todo(Todo::Bid, false);
-                local.store.wake_by(index, local.store.now + DEFERENCE);
+                local.store.wake_by(index, local.store.now + DELAY_AFTER_CONSENT);
                 local.rt.outbox.consent(sender, id, bid.number);
             }
         }
     }
 
-    /// CONSENT.
+    /// Handles CONSENT, which lists jobs with the numbers of their bids.
     pub(crate) fn consent_message(&mut self, local: &mut Local, sender: NodeIndex, bids: &[(JobId, u32)]) {
         for (id, number) in bids {
-            if let Some(index) = replica(&local.store, id) {
-                self.count_answer(local, index, sender, Some(*number));
+            if let Some(index) = find_replica(&local.store, id) {
+                self.count_approval(local, index, sender, Approval::Consent(*number));
             }
         }
     }
 
-    /// A node consents to the bid with this number, or has no replica.
-    pub(super) fn count_answer(
+    /// Counts a node's answer to the open bid for a job, and takes the job if it was the last answer awaited.
+    pub(super) fn count_approval(
         &mut self,
         local: &mut Local,
         index: JobIndex,
         node: NodeIndex,
-        number: Option<u32>,
+        approval: Approval,
     ) {
         let job = &local.store.jobs[index];
-        let Some(bid) =
-            self.bids.open.get_mut(&job.id).filter(|bid| number.is_none_or(|number| number == bid.number))
-        else {
-            return;
-        };
-        bid.awaited.remove(node);
-        bid.owner_consents |= number.is_some() && job.owner() == Some(node);
-        if number.is_some() {
-            local.store.confirm_replicas(index, NodeSet::only(node));
+        let Some(bid) = self.bids.open.get_mut(&job.id) else { return };
+        match approval {
+            Approval::Consent(number) if number != bid.number => return,
+            Approval::Consent(_) => {
+                bid.owner_has_consented |= job.owner() == Some(node);
+                local.store.confirm_replicas(index, NodeSet::only(node));
+            }
+            Approval::NoReplica => {}
         }
+        bid.awaited.remove(node);
         if bid.awaited.is_empty() {
-            self.win(local, index);
+            self.take_over(local, index);
         }
     }
 
-    /// Silence counts as consent.
+    /// Wins the bids whose timeout has passed, since silence counts as consent.
     pub(in crate::engine::replication) fn time_out_bids(&mut self, local: &mut Local, out: &mut Effects) {
         let now = local.store.now;
-        for _ in 0..TIMEOUTS_AT_ONCE {
+        for _ in 0..TIMEOUTS_PER_STEP {
             let Some((at, id, number)) = self.bids.deadlines.pop_front_if(|(at, ..)| *at <= now) else {
                 return;
             };
@@ -264,82 +292,70 @@ impl Replicator {
             if open.is_some_and(|open| open != number) || open.is_none() && !self.bids.is_wanted(&id) {
                 continue;
             }
-            match replica(&local.store, &id) {
-                // `settle` looks only while there are deadlines.
+            match find_replica(&local.store, &id) {
+                // The job is no longer a replica. `Bids::settle` cannot be used, since it does nothing once the last
+                // deadline is gone.
                 None => {
                     self.bids.open.remove(&id);
-                    self.bids
-                        .wanted
-                        .remove(&id)
-                        .into_iter()
-                        .for_each(|_| local.store.emit(Event::Acquired(id)));
+                    if self.bids.wanted.remove(&id).is_some() {
+                        local.store.emit(Event::Acquired(id));
+                    }
                 }
-                // This node did not run, and may not have read the answers.
-                Some(index) if open.is_none() || now.since(at) > WARNING_TIME => {
+                // Either a command still waits after its bid was withdrawn, or this node has stalled and may not have
+                // read the answers.
+                Some(index) if open.is_none() || now.since(at) > BID_TIMEOUT => {
                     self.bid_again(local, index, out)
                 }
                 Some(index) => {
-                    self.bids.silent_until = now + Millis(2 * WARNING_TIME.0);
+                    self.bids.silent_until = now + Millis(2 * BID_TIMEOUT.0);
                     let awaited = self.bids.open.get(&id).map_or(NodeSet::EMPTY, |bid| bid.awaited);
                     reset_silent_confirmations(local, index, awaited);
                     if self.bids.is_wanted(&id) {
-                        local.nodes.note_timeout(awaited, at - WARNING_TIME, now);
+                        local.nodes.note_timeout(awaited, at - BID_TIMEOUT, now);
                     }
-                    self.win(local, index);
+                    self.take_over(local, index);
                 }
             }
         }
     }
 
-    /// A bid has ended without a result, and its reason may still hold.
+    /// Repeats a bid that has ended without a result. Takes the job at once if a command has waited too long for it.
     pub(super) fn bid_again(&mut self, local: &mut Local, index: JobIndex, out: &mut Effects) {
         let is_overdue =
             self.bids.wanted.get(&local.store.jobs[index].id).is_some_and(|until| *until <= local.store.now);
         self.open_bid(local, index, out);
         if is_overdue && !local.store.jobs[index].is_owned() {
-            self.win(local, index);
+            self.take_over(local, index);
         }
     }
 
-    fn win(&mut self, local: &mut Local, index: JobIndex) {
+    /// Makes this node the owner of a job for which it has won a bid, or which it takes without one.
+    fn take_over(&mut self, local: &mut Local, index: JobIndex) {
+        debug_assert_ne!(local.store.jobs[index].phase, Phase::Ended);
         let (job, now) = (&local.store.jobs[index], local.store.now);
-        let (id, term, is_for_command) =
-            (job.id, rules::term_after_bid(job.term()), self.bids.is_wanted(&job.id));
-        let consents = self.bids.open.remove(&id).is_some_and(|bid| bid.owner_consents);
-        let is_certain = job.has_announcing_owner()
-            && (consents
-                || job
-                    .owner()
-                    .is_some_and(|owner| owner == NodeIndex::MYSELF || local.nodes.has_stopped(owner)));
-        let (stage, is_due) = (job.stage(), job.requeue_at() <= now);
-        let may_be_running = !is_certain
-            && (stage == Stage::Waiting || is_due && matches!(stage, Stage::Delayed | Stage::BackingOff));
-        // The timer of a dead letter that waits in a topic looks for room to fan out.
-        let is_timed = stage == Stage::Dequeued
-            || !job.has_announcing_owner()
-            || local.store.jobs.extras(job).get(NO_FAN_OUT) == Some(FAN_OUT_DEFERRED);
-        let (stage, counts) = match stage {
-            _ if job.phase.is_parked() => (stage, Counts::NONE),
-            // The command may come from the worker that has the job.
-            _ if may_be_running && is_for_command => (Stage::Dequeued, Counts::NONE),
-            Stage::Dequeued if is_for_command || !is_due => (stage, Counts::NONE),
-            // The token of that worker must not be given out again. The timer then looks at the queue's pause.
-            _ if is_timed && (may_be_running || stage == Stage::Dequeued) => {
-                (Stage::BackingOff, Counts::DELIVERY)
-            }
-            Stage::BackingOff if may_be_running => (stage, Counts::DELIVERY),
-            _ if may_be_running => (Stage::Waiting, Counts::DELIVERY),
-            _ => (stage, Counts::NONE),
-        };
-        let is_for_topic = job.has_extras() && local.store.jobs.extras(job).get(TARGETS).is_some();
-        let mut job = local.store.jobs.marks(index);
-        // See `Job::may_have_fanned_out`.
-        job.set_counters(job.nacks().max((is_for_topic && !is_certain).into()), job.additional_deliveries());
+        let (id, term, extras) = (job.id, rules::term_after_bid(job.term()), local.store.jobs.extras(job));
+        let has_consented = self.bids.open.remove(&id).is_some_and(|bid| bid.owner_has_consented);
+        let has_stopped = |owner| owner == NodeIndex::MYSELF || local.nodes.has_stopped(owner);
+        let Resume { stage, counts, due, may_have_fanned_out } = resume(WonJob {
+            stage: job.stage(),
+            is_due: job.requeue_at() <= now,
+            is_parked: job.phase.is_parked(),
+            is_for_command: self.bids.is_wanted(&id),
+            has_announcing_owner: job.has_announcing_owner(),
+            owner_has_yielded: has_consented
+                || job.has_announcing_owner() && job.owner().is_some_and(has_stopped),
+            is_topic_job: extras.get(TARGETS).is_some(),
+            is_fan_out_deferred: extras.get(NO_FAN_OUT) == Some(FAN_OUT_DEFERRED),
+        });
+
+        if may_have_fanned_out {
+            local.store.jobs.marks(index).mark_possible_fan_out();
+        }
         local.store.count_attempt(index, counts);
-        if counts.delivery || may_be_running && local.store.jobs[index].has_announcing_owner() {
-            local.store.jobs.bring_forward(index, now);
-        } else if stage == Stage::HandingOff {
-            local.store.jobs.bring_forward(index, now + HAND_OFF_GRACE);
+        match due {
+            NewDue::Unchanged => {}
+            NewDue::Now => local.store.jobs.bring_forward(index, now),
+            NewDue::AfterHandOffGrace => local.store.jobs.bring_forward(index, now + HAND_OFF_GRACE),
         }
         if counts.delivery {
             local.store.clear_progress(index);
@@ -356,19 +372,20 @@ impl Replicator {
     }
 }
 
-/// Stops counting the replicas of the holders that have not answered a bid, so that repair asks them. A replica only lists the
-/// nodes that were asked to store the job. If its first owner was lost at that moment, they may never have received it.
+/// Discards the confirmations of the holders that have not answered a bid, so that repair asks them. A replica lists
+/// the nodes that were asked to store the job. If the first owner was lost at that moment, they may never have received
+/// it.
 fn reset_silent_confirmations(local: &mut Local, index: JobIndex, silent: NodeSet) {
     let job = &local.store.jobs[index];
-    if job.term() == 0 {
-        // The former owner has had the job, and legacy nodes answer a bid only to object.
+    if job.is_in_first_term() {
+        // The former owner certainly had the job, and legacy nodes answer a bid only to object.
         let exempt = job.owner().map_or(NodeSet::EMPTY, NodeSet::only).union(local.nodes.legacy());
         local.store.jobs.reset_confirmation(index, silent.without(exempt));
     }
 }
 
-/// A job that can be bid for.
-fn replica(store: &Store, id: &JobId) -> Option<JobIndex> {
+/// Returns a job if this node can bid for it: it is active, and another node may own it.
+fn find_replica(store: &Store, id: &JobId) -> Option<JobIndex> {
     store.jobs.find(id).filter(|index| {
         let job = &store.jobs[*index];
         !job.is_owned() && !matches!(job.phase, Phase::Ended | Phase::Replicating)

@@ -1,21 +1,23 @@
-//! A node that was removed from its cluster gives up the ownership of its shared jobs, since the other holders take them over.
+//! Makes a node that was removed from its cluster give up the ownership of its replicated jobs, since the other holders
+//! take them over.
 //!
-//! It keeps them as replicas, and bids for them if it becomes a member again or an operator makes it a cluster of its own.
+//! It keeps them as replicas, and bids for them if it becomes a member again or an operator makes it a cluster of its
+//! own.
 
 use super::super::Replicator;
 use crate::engine::local::Local;
 use crate::engine::store::{Job, JobScan, Phase, Store};
 use crate::types::{Millis, NodeIndex, NodeSet, UnixMillis};
 
-/// The pause between two passes. A command such as NACK makes this node the owner of a job again.
-const PASS_PAUSE: Millis = Millis(5000);
-const JOBS_AT_ONCE: usize = 1000;
+/// The pause between two scans. Scans repeat because a command such as NACK makes this node the owner of a job again.
+const SCAN_INTERVAL: Millis = Millis(5000);
+const JOBS_PER_BATCH: usize = 1000;
 
-/// The passes over the jobs of a removed node.
+/// The state of the scans over a removed node's jobs.
 #[derive(Debug, Default)]
 pub(crate) struct Resignation {
     scan: JobScan,
-    /// `None` while this node is a member.
+    /// When the scan continues, or `None` while this node is a member.
     next_at: Option<UnixMillis>,
 }
 
@@ -31,7 +33,7 @@ impl Resignation {
 }
 
 /// Whether this node owns a job that another holder can take over.
-fn is_to_resign(job: &Job) -> bool {
+fn must_resign(job: &Job) -> bool {
     let others = job.replicas().confirmed().without(NodeSet::only(NodeIndex::MYSELF));
     job.is_owned()
         && !matches!(job.phase, Phase::Ended | Phase::Replicating)
@@ -41,22 +43,22 @@ fn is_to_resign(job: &Job) -> bool {
 
 impl Replicator {
     pub(in crate::engine::replication) fn continue_resigning(&mut self, local: &mut Local) {
-        let (pass, now) = (&mut self.resignation, local.store.now);
-        if pass.next_at.is_none_or(|at| at > now) {
+        let (resignation, now) = (&mut self.resignation, local.store.now);
+        if resignation.next_at.is_none_or(|at| at > now) {
             return;
         }
         if !local.nodes.is_removed() {
-            pass.next_at = None;
+            resignation.next_at = None;
             return;
         }
-        let owned = pass.scan.next(
+        let owned = resignation.scan.next(
             &local.store.jobs,
             local.store.agenda.scan_slots.take(),
-            JOBS_AT_ONCE,
-            is_to_resign,
+            JOBS_PER_BATCH,
+            must_resign,
         );
-        if !pass.scan.is_running() {
-            *pass = Resignation { scan: JobScan::START, next_at: Some(now + PASS_PAUSE) };
+        if !resignation.scan.is_running() {
+            *resignation = Resignation { scan: JobScan::START, next_at: Some(now + SCAN_INTERVAL) };
         }
         for index in owned {
             let job = &local.store.jobs[index];

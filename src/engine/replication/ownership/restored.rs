@@ -1,11 +1,13 @@
-//! Corrects the record that an owner has restored from its AOF, if the other holders know more.
+//! Corrects the ownership record that an owner has restored from its AOF, if the other holders know more.
 //!
-//! The AOF does not store the steps of a term, so a restored record outranks all others of its term. But a power loss can take the
-//! end of the file. The record may then describe a lease or a backoff that ended long ago, and the job would wait for it again.
+//! The AOF does not store the steps within a term, so a restored record outranks all others of its term. But a power
+//! loss can cut off the end of the AOF. The record may then describe a lease or a backoff that ended long ago, and the
+//! job would wait for it again.
 
 use super::super::Replicator;
+use super::merge::follow;
+use super::reports::report_back;
 use super::rules::Merge;
-use super::{follow, report_back};
 use crate::bus::internal::JobReport;
 use crate::engine::local::Local;
 use crate::engine::replication::images::{ownership_of, report_of};
@@ -33,23 +35,25 @@ impl Replicator {
         local: &mut Local,
         sender: NodeIndex,
         index: JobIndex,
-        told: &JobReport,
+        received: &JobReport,
     ) -> Option<Merge> {
         let (job, own) = (&local.store.jobs[index], ownership_of(local, index));
         if job.is_owned() || job.is_at_most_once() {
             None
-        } else if is_outdated(&told.record, &own) {
-            let record = Ownership { version: told.record.version, ..own };
-            let corrected = JobReport { record, extras: report_of(local, index).extras, ..told.clone() };
+        } else if is_outdated(&received.record, &own) {
+            let record = Ownership { version: received.record.version, ..own };
+            let corrected = JobReport { record, extras: report_of(local, index).extras, ..received.clone() };
             let merged = self.merge_report(local, sender, index, &corrected);
             report_back(local, sender, index);
             Some(merged)
-        } else if is_outdated(&own, &told.record) {
-            let corrected =
-                JobReport { record: Ownership { version: own.version, ..told.record }, ..told.clone() };
+        } else if is_outdated(&own, &received.record) {
+            let corrected = JobReport {
+                record: Ownership { version: own.version, ..received.record },
+                ..received.clone()
+            };
             follow(local, index, &corrected);
             self.record_changed(local, sender, index);
-            Some(self.merge_report(local, sender, index, told))
+            Some(self.merge_report(local, sender, index, received))
         } else {
             None
         }

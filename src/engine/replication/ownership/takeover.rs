@@ -1,13 +1,19 @@
-//! When a holder bids for a job (docs/internals/protocol/jobs.md, "Takeover").
+//! Decides when this node bids for a replica, in order to take it over from its owner (docs/internals/protocol/jobs.md,
+//! "Takeover").
 //!
-//! Replicas run no timers while their owner answers pings. When it falls silent, a pass sets a timer for each of them. When it is
-//! gone, the pass lists them all at once. Bids go out from the oldest job of each queue in turn, while the pass is still running.
+//! Replicas run no timers while their owner answers pings. When the owner falls silent, a scan sets a timer for each of
+//! its jobs. When it is *gone* (stopped, refusing connections, silent for a majority or forgotten), the scan makes them
+//! all due at once. The bids start while the scan is still running, with the oldest job of each queue, and the queues
+//! take turns.
+//!
+//! The holders of a job are ranked by a hash. Only the one of the top rank bids at once, which divides the jobs among
+//! them.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BinaryHeap};
 
 use super::super::Replicator;
-use super::bids::WARNING_TIME;
+use super::bids::BID_TIMEOUT;
 use super::recheck::Recheck;
 use super::rules::Rank;
 use super::transfer;
@@ -19,48 +25,76 @@ use crate::engine::store::{Job, JobScan, Phase, Store, Todo};
 use crate::types::ownership::{Stage, Version};
 use crate::types::{Ctime, JobId, Millis, NodeIndex, NodeSet, UnixMillis};
 
-/// How often the owners are looked at.
-const TICK: Millis = Millis(100);
+/// How often the owners are checked.
+const CHECK_INTERVAL: Millis = Millis(100);
+/// How soon the stub of a transferred at-most-once job repeats its term, once it is watched (`transfer.rs`).
+const STUB_DELAY: Millis = Millis(100);
 /// The longest time between two pings to an owner.
 const PING_INTERVAL: Millis = Millis(1000);
-/// The shortest time for which a ping is unanswered before its node counts as silent.
-const SHORTEST_SILENCE: Millis = Millis(250);
-/// How long a ping is unanswered before its node loses the jobs that were sent to it after its last answer.
+/// The shortest time for which a ping must be unanswered before its node counts as silent.
+const MIN_SILENCE_TIMEOUT: Millis = Millis(250);
+/// How long a ping must be unanswered before its node loses the jobs that were transferred to it after its last answer.
 const RECALL_AFTER: Millis = Millis(2000);
-/// Widest addition to a timer, so that the holders of a job do not bid at the same instant.
-const JITTER: u64 = 500;
-/// How long a holder leaves a job to one that ranks higher.
-const PRECEDENCE: Millis = Millis(1000);
-/// How long after a start a holder that is not a member has to meet this node.
-const TIME_TO_MEET: Millis = Millis(3000);
-const BIDS_AT_ONCE: usize = 500;
+/// The most that is added to a replica's timer, so that the holders of a job do not bid at the same instant.
+const MAX_JITTER_MS: u64 = 500;
+/// How long a holder leaves a job to one of higher rank.
+const LOWER_RANK_DELAY: Millis = Millis(1000);
+/// How long after a start this node waits for holders that are not members to rejoin it.
+const NON_MEMBER_TIMEOUT: Millis = Millis(3000);
+const BIDS_PER_STEP: usize = 500;
 
 /// The owners of this node's replicas, and the replicas that wait for a bid.
 #[derive(Debug)]
 pub(crate) struct Takeovers {
-    /// Whether a node that is gone loses its jobs before their retry time.
+    /// Whether a node that is gone loses its jobs before their retry time (`cluster-fast-takeover`).
     pub(crate) is_fast: bool,
+    /// The nodes that may own replicas that this node holds.
     watched: NodeSet,
-    /// The shortest retry time among the replicas of each watched node.
+    /// The shortest retry time among the replicas of each watched node, indexed by its row in the node table.
     holder_timeouts: [Millis; NodeSet::CAPACITY as usize],
-    /// The watched nodes whose replicas have timers or are listed; and those among them that are gone.
+    /// The watched nodes that cannot be relied on, so that their replicas have timers or wait for a bid.
     absent: NodeSet,
+    /// The absent nodes that are gone.
     gone: NodeSet,
-    /// The watched nodes from which transfers are recalled.
+    /// The watched nodes that have been silent for [`RECALL_AFTER`].
     late: NodeSet,
-    look_at: UnixMillis,
+    /// When the owners are checked next.
+    check_at: UnixMillis,
     scan: JobScan,
+    /// Whether a scan of all replicas must start, after the running one if there is one.
     needs_scan: bool,
-    /// The replicas for which this node ranks highest, and the queue whose turn it was last.
-    first: BTreeMap<QueueId, BinaryHeap<Reverse<(Ctime, JobIndex)>>>,
+    /// The replicas to bid for at once, by queue and oldest first.
+    top_ranked: BTreeMap<QueueId, BinaryHeap<Reverse<(Ctime, JobIndex)>>>,
+    /// The queue that the last of those bids came from.
     last_queue: QueueId,
-    /// The others, and from when on. They go newest first, so that two holders meet in the middle.
-    second: Vec<JobIndex>,
-    second_at: UnixMillis,
+    /// The replicas for which another holder ranks higher. They are taken newest first, so that the two holders work
+    /// from opposite ends.
+    lower_ranked: Vec<JobIndex>,
+    /// When the bids for `lower_ranked` may begin.
+    lower_ranked_at: UnixMillis,
+    /// The earliest time at which the scan and the bids continue.
     continue_at: UnixMillis,
     recheck: Recheck,
-    /// Until then no restored job is resumed that a node outside the cluster holds too.
-    awaits_strangers_until: UnixMillis,
+    /// Until this time, this node does not bid for a restored job that a non-member holds too.
+    awaits_non_members_until: UnixMillis,
+}
+
+/// When a replica that is due for a bid gets it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum BidPriority {
+    /// As soon as possible.
+    Top,
+    /// After [`LOWER_RANK_DELAY`], in which a holder of higher rank can take the job.
+    Lower,
+}
+
+/// Why this node plans a bid.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum BidTrigger {
+    /// The replica or its owner has changed, which all holders notice at about the same time.
+    Change,
+    /// The replica's timer has fired. Its jitter has already separated the holders.
+    Timer,
 }
 
 impl Default for Takeovers {
@@ -72,50 +106,55 @@ impl Default for Takeovers {
             absent: NodeSet::EMPTY,
             gone: NodeSet::EMPTY,
             late: NodeSet::EMPTY,
-            look_at: UnixMillis(0),
+            check_at: UnixMillis(0),
             scan: JobScan::default(),
             needs_scan: false,
-            first: BTreeMap::new(),
+            top_ranked: BTreeMap::new(),
             last_queue: QueueId::NONE,
-            second: Vec::new(),
-            second_at: UnixMillis(0),
+            lower_ranked: Vec::new(),
+            lower_ranked_at: UnixMillis(0),
             continue_at: UnixMillis(0),
             recheck: Recheck::default(),
-            awaits_strangers_until: UnixMillis(0),
+            awaits_non_members_until: UnixMillis(0),
         }
     }
 }
 
 impl Takeovers {
     pub(in crate::engine::replication) fn next_deadline(&self) -> Option<UnixMillis> {
-        let is_busy = self.needs_scan || self.scan.is_running() || !self.first.is_empty();
-        let second = (!self.second.is_empty()).then_some(self.second_at.max(self.continue_at));
-        [(!self.watched.is_empty()).then_some(self.look_at), is_busy.then_some(self.continue_at), second]
-            .into_iter()
-            .flatten()
-            .min()
+        let is_busy = self.needs_scan || self.scan.is_running() || !self.top_ranked.is_empty();
+        let lower_ranked =
+            (!self.lower_ranked.is_empty()).then_some(self.lower_ranked_at.max(self.continue_at));
+        [
+            (!self.watched.is_empty()).then_some(self.check_at),
+            is_busy.then_some(self.continue_at),
+            lower_ranked,
+        ]
+        .into_iter()
+        .flatten()
+        .min()
     }
 
-    /// All jobs are gone.
+    /// Resets the state, after all jobs were removed.
     pub(in crate::engine::replication) fn clear(&mut self) {
         *self = Takeovers { is_fast: self.is_fast, ..Takeovers::default() };
     }
 
-    /// All replicas are looked at again.
+    /// Requests a scan that plans the bid of every replica again.
     pub(in crate::engine::replication) fn scan_all(&mut self, store: &mut Store) {
         self.needs_scan |= store.jobs.len() > 0;
         store.agenda.work_by(self.continue_at);
     }
 
-    /// The append-only file is loaded.
+    /// Plans the bids for the jobs that were loaded from the AOF.
     pub(in crate::engine::replication) fn restored(&mut self, store: &mut Store) {
-        self.awaits_strangers_until = store.now + TIME_TO_MEET;
+        self.awaits_non_members_until = store.now + NON_MEMBER_TIMEOUT;
         self.scan_all(store);
     }
 
-    /// Something has happened to a node.
-    pub(in crate::engine::replication) fn look_now(&mut self, store: &mut Store) {
-        self.look_at = store.now;
+    /// Checks the owners in the next step, because the state of a node has changed.
+    pub(in crate::engine::replication) fn check_owners_now(&mut self, store: &mut Store) {
+        self.check_at = store.now;
         store.agenda.work_by(store.now);
     }
 
@@ -124,6 +163,7 @@ impl Takeovers {
         self.scan_all(store);
     }
 
+    /// Watches `owner`, closely enough for a replica with this timeout.
     #[inline]
     fn note_owner(&mut self, store: &mut Store, owner: NodeIndex, holder_timeout: Millis) {
         self.recheck.seen.insert(owner);
@@ -131,35 +171,40 @@ impl Takeovers {
         if !self.watched.contains(owner) || holder_timeout < *known {
             *known = holder_timeout;
             self.watched.insert(owner);
-            store.agenda.work_by(self.look_at);
+            store.agenda.work_by(self.check_at);
         }
     }
 
+    /// Returns since when an owner has been silent, or has been ignoring this node, if that has lasted long enough to
+    /// matter for its replicas.
     fn silent_since(&self, local: &Local, node: NodeIndex) -> Option<UnixMillis> {
         let timeout =
-            self.holder_timeouts[usize::from(node.0)].0.saturating_sub(PING_INTERVAL.0 + WARNING_TIME.0);
-        let silent = local.nodes.silent_since(node, Millis(timeout).max(SHORTEST_SILENCE), local.store.now);
+            self.holder_timeouts[usize::from(node.0)].0.saturating_sub(PING_INTERVAL.0 + BID_TIMEOUT.0);
+        let silent =
+            local.nodes.silent_since(node, Millis(timeout).max(MIN_SILENCE_TIMEOUT), local.store.now);
         silent.or_else(|| local.nodes.ignoring_since(node, local.rt.settings.node_timeout.max(RECALL_AFTER)))
     }
 
+    /// Returns since when an owner has been silent, if its latest transfers are to be recalled.
     fn late_since(&self, local: &Local, node: NodeIndex) -> Option<UnixMillis> {
         local.nodes.silent_since(node, RECALL_AFTER, local.store.now).filter(|_| self.is_fast)
     }
 
-    /// Whether a job has gone to a node that has probably never read it.
+    /// Whether a job was transferred to a node that has probably never received it.
     fn is_recalled(&self, local: &Local, job: &Job, owner: NodeIndex) -> bool {
         self.late_since(local, owner).is_some_and(|since| job.transferred_at().is_some_and(|at| at >= since))
     }
 
-    /// When to bid for a replica; `None` while its owner can be relied on.
+    /// Returns when to bid for a replica, or `None` while its owner can be relied on.
     fn bid_time(&self, local: &Local, job: &Job) -> Option<UnixMillis> {
         let (now, is_reliable) =
             (local.store.now, |owner| local.nodes.members().without(local.nodes.legacy()).contains(owner));
+        // The time since which the owner has been silent. An owner that announces nothing counts as always silent.
         let since = match job.owner() {
             Some(NodeIndex::MYSELF) if job.holders().intersection(local.nodes.non_members()).is_empty() => {
                 return Some(now);
             }
-            Some(NodeIndex::MYSELF) => return Some(now.max(self.awaits_strangers_until)),
+            Some(NodeIndex::MYSELF) => return Some(now.max(self.awaits_non_members_until)),
             _ if !job.has_announcing_owner() => UnixMillis(0),
             None if self.is_fast => return Some(now),
             Some(owner) if self.is_fast && local.nodes.is_gone(owner, now) => return Some(now),
@@ -167,50 +212,54 @@ impl Takeovers {
             Some(owner) if is_reliable(owner) => self.silent_since(local, owner)?,
             _ => UnixMillis(0),
         };
-        // Late enough to hear that the owner has queued the job.
+        // Wait long enough after the due time to learn that the owner has queued the job.
         let grace = match job.stage() {
             Stage::Waiting | Stage::Dequeued => Millis(0),
             Stage::Leased | Stage::BackingOff | Stage::HandingOff => MIN_HOLDER_TIMEOUT,
             Stage::Delayed | Stage::Prepared => job.holder_timeout(),
         };
-        let jitter = (job.id.words()[1] ^ u64::from(u32::from_le_bytes(local.nodes.me().prefix()))) % JITTER;
+        let jitter =
+            (job.id.words()[1] ^ u64::from(u32::from_le_bytes(local.nodes.me().prefix()))) % MAX_JITTER_MS;
         let at = (job.requeue_at() + grace).max(since + job.holder_timeout());
-        Some(if at.is_never() { at } else { at + Millis(jitter) - WARNING_TIME })
+        // The bid starts one timeout early, so that it is won on time.
+        Some(if at.is_never() { at } else { at + Millis(jitter) - BID_TIMEOUT })
     }
 
-    fn list(&mut self, local: &mut Local, index: JobIndex, is_first: bool) {
+    /// Adds a replica to those that wait for a bid, unless it is among them.
+    fn enqueue_bid(&mut self, local: &mut Local, index: JobIndex, priority: BidPriority) {
         let mut job = local.store.jobs.marks(index);
         if job.set_todo(Todo::Bid, true) {
             return;
         }
-        if is_first {
-            self.first.entry(job.queue).or_default().push(Reverse((job.ctime, index)));
+        if priority == BidPriority::Top {
+            self.top_ranked.entry(job.queue).or_default().push(Reverse((job.ctime, index)));
         } else {
-            if self.second.is_empty() {
-                self.second_at = local.store.now + PRECEDENCE;
+            if self.lower_ranked.is_empty() {
+                self.lower_ranked_at = local.store.now + LOWER_RANK_DELAY;
             }
-            self.second.push(index);
+            self.lower_ranked.push(index);
         }
         local.store.agenda.work_by(self.continue_at);
     }
 
-    /// The next listed job: the queues take turns.
+    /// Returns the next replica to bid for. The queues take turns, and the replicas of lower rank come last.
     fn pop(&mut self, now: UnixMillis) -> Option<JobIndex> {
-        let later = self.first.range(QueueId(self.last_queue.0.saturating_add(1))..).next();
-        let Some((&queue, _)) = later.or(self.first.first_key_value()) else {
-            return (!self.scan.is_running() && self.second_at <= now).then(|| self.second.pop())?;
+        let later = self.top_ranked.range(QueueId(self.last_queue.0.saturating_add(1))..).next();
+        let Some((&queue, _)) = later.or(self.top_ranked.first_key_value()) else {
+            return (!self.scan.is_running() && self.lower_ranked_at <= now)
+                .then(|| self.lower_ranked.pop())?;
         };
         self.last_queue = queue;
-        let jobs = self.first.get_mut(&queue)?;
+        let jobs = self.top_ranked.get_mut(&queue)?;
         let Reverse((_, index)) = jobs.pop()?;
         if jobs.is_empty() {
-            self.first.remove(&queue);
+            self.top_ranked.remove(&queue);
         }
         Some(index)
     }
 
-    /// Starts a pass if an owner has fallen silent or is gone.
-    fn look_at_owners(&mut self, local: &mut Local) {
+    /// Updates the state of the owners, and requests a scan if one has become absent, gone or late.
+    fn check_owners(&mut self, local: &mut Local) {
         let (now, mut absent, mut gone) = (local.store.now, NodeSet::EMPTY, NodeSet::EMPTY);
         let shortest = self
             .watched
@@ -233,7 +282,7 @@ impl Takeovers {
         {
             self.scan_all(&mut local.store);
         }
-        (self.absent, self.gone, self.late, self.look_at) = (absent, gone, late, now + TICK);
+        (self.absent, self.gone, self.late, self.check_at) = (absent, gone, late, now + CHECK_INTERVAL);
         local.nodes.watch_closely(self.watched, PING_INTERVAL.min(Millis(shortest.0 / 10 * 6)));
     }
 }
@@ -248,19 +297,21 @@ fn ranks_first(local: &Local, job: &Job) -> bool {
     job.owner() == Some(NodeIndex::MYSELF) || rivals.all(|node| rank(node) < own && !local.nodes.is_leaving())
 }
 
+/// Whether a job is active, and another node may own it.
 fn is_replica(job: &Job) -> bool {
     !job.is_owned() && !matches!(job.phase, Phase::Ended | Phase::Replicating)
 }
 
 impl Replicator {
-    /// A replica is new or has a new record: sees to it that this node bids for it in time.
+    /// Ensures that this node bids for a replica in time. Call this when a replica is new or its record has changed.
     #[inline]
     pub(crate) fn watch(&mut self, local: &mut Local, index: JobIndex) {
         let job = &local.store.jobs[index];
         if job.is_at_most_once() {
-            return if job.is_stub() {
-                local.store.wake_by(index, local.store.now + TICK)
-            };
+            if job.is_stub() {
+                local.store.wake_by(index, local.store.now + STUB_DELAY);
+            }
+            return;
         }
         if let Some(owner) =
             job.owner().filter(|owner| job.has_announcing_owner() && *owner != NodeIndex::MYSELF)
@@ -272,48 +323,56 @@ impl Replicator {
                 return;
             }
         }
-        self.plan_bid(local, index, false);
+        self.plan_bid(local, index, BidTrigger::Change);
     }
 
+    /// Makes a replica wait for a bid if that is due, and otherwise sets its timer if it needs one.
     #[inline(never)]
-    fn plan_bid(&mut self, local: &mut Local, index: JobIndex, has_waited: bool) {
+    fn plan_bid(&mut self, local: &mut Local, index: JobIndex, trigger: BidTrigger) {
         let job = &local.store.jobs[index];
         match self.takeovers.bid_time(local, job) {
             _ if self.bids.is_open(&job.id) => {}
-            _ if self.bids.is_wanted(&job.id) => self.takeovers.list(local, index, true),
+            _ if self.bids.is_wanted(&job.id) => self.takeovers.enqueue_bid(local, index, BidPriority::Top),
             Some(at) if at <= local.store.now => {
-                self.takeovers.list(local, index, has_waited || ranks_first(local, job))
+                let is_top = trigger == BidTrigger::Timer || ranks_first(local, job);
+                self.takeovers.enqueue_bid(
+                    local,
+                    index,
+                    if is_top { BidPriority::Top } else { BidPriority::Lower },
+                )
             }
             Some(at) => local.store.wake_by(index, at),
             None => {}
         }
     }
 
-    /// The job is a replica now, unless it has changed again.
+    /// Watches a job that this node no longer owns, unless it has changed again since.
     pub(crate) fn became_replica(&mut self, local: &mut Local, id: &JobId) {
         if let Some(index) = local.store.jobs.find(id).filter(|index| is_replica(&local.store.jobs[*index])) {
             self.watch(local, index);
         }
     }
 
-    /// The timer of a replica has fired.
+    /// Handles the timer of a replica.
     pub(crate) fn on_replica_timer(&mut self, local: &mut Local, index: JobIndex, out: &mut Effects) {
+        debug_assert!(is_replica(&local.store.jobs[index]));
         let job = &local.store.jobs[index];
         if job.is_stub() {
             transfer::repeat_term(local, index, out);
         } else if !job.is_at_most_once() {
-            self.plan_bid(local, index, true);
+            self.plan_bid(local, index, BidTrigger::Timer);
         }
     }
 
+    /// Checks the owners, continues the scan, and opens the bids that are due.
     pub(in crate::engine::replication) fn continue_takeovers(
         &mut self,
         local: &mut Local,
         out: &mut Effects,
     ) {
         let now = local.store.now;
-        if !self.takeovers.watched.is_empty() && self.takeovers.look_at <= now {
-            self.takeovers.look_at_owners(local);
+        if !self.takeovers.watched.is_empty() && self.takeovers.check_at <= now {
+            self.takeovers.check_owners(local);
         }
         if self.takeovers.continue_at > now {
             return;
@@ -331,28 +390,31 @@ impl Replicator {
                 self.watch(local, index);
             }
         }
-        // Before the start barrier opens, the links on which objections would come may not be up.
+        // Do not bid while this node is joining or has just restarted: the links on which objections would arrive may
+        // not be up.
         let is_held_back = local.nodes.holds_back_shared_jobs();
-        let room = if local.rt.is_joining || is_held_back {
+        let free_bids = if local.rt.is_joining || is_held_back {
             0
         } else {
-            self.bids.free_window(now).min(BIDS_AT_ONCE)
+            self.bids.free_window(now).min(BIDS_PER_STEP)
         };
-        for _ in 0..room {
+        for _ in 0..free_bids {
             let Some(index) = self.takeovers.pop(now) else { break };
             self.bid_if_due(local, index, out);
         }
-        if room == 0 && !self.takeovers.scan.is_running() {
+        if free_bids == 0 && !self.takeovers.scan.is_running() {
             self.takeovers.continue_at =
-                now + if is_held_back && !local.rt.is_joining { TICK } else { Millis(1) };
+                now + if is_held_back && !local.rt.is_joining { CHECK_INTERVAL } else { Millis(1) };
         }
-        if self.takeovers.second.is_empty() {
-            self.takeovers.second = Vec::new();
+        // Free the list's memory.
+        if self.takeovers.lower_ranked.is_empty() {
+            self.takeovers.lower_ranked = Vec::new();
         }
     }
 
+    /// Bids for a replica that has waited for its turn, if the reason still holds.
     fn bid_if_due(&mut self, local: &mut Local, index: JobIndex, out: &mut Effects) {
-        // Another job may have the slot by now.
+        // Another job may have the slot by now. The flag shows whether the job in it waits for a bid.
         if !local.store.jobs.get(index).is_some_and(is_replica)
             || !local.store.jobs.marks(index).set_todo(Todo::Bid, false)
         {

@@ -1,49 +1,52 @@
-//! Counts the jobs that have fewer replicas than they should, for operators. No decision of the engine depends on it.
+//! Counts the jobs that have fewer replicas than requested, for monitoring. No decision of the engine depends on it.
 //!
-//! The count comes from a paced scan of the job table, so that jobs need no counter of their own. A scan runs after a node has
-//! come or gone, when repair meets such a job, and again for as long as there are any. A healthy cluster runs none.
+//! The count comes from a paced scan of the job table, so that jobs need no counter of their own. A scan runs after a
+//! node has come or gone, when repair finds such a job, and again for as long as there are any. A healthy cluster runs
+//! none.
 
-use super::acting::is_first_of;
+use super::responsibility::is_first_of;
 use crate::engine::local::Local;
 use crate::engine::runtime::JobIndex;
 use crate::engine::store::{Job, JobScan, Phase};
 use crate::types::{Millis, NodeIndex, NodeSet, UnixMillis};
 
-/// The pause between two steps of a scan. It limits a scan to a few percent of the time, and 800,000 jobs per second.
-const STEP_PAUSE: Millis = Millis(5);
+/// The pause between two batches of a scan. It limits a scan to a few percent of the time, and to 800,000 jobs per
+/// second.
+const BATCH_INTERVAL: Millis = Millis(5);
 
-/// The pause before a scan. It lets the answers to the last reports about jobs arrive.
-const SCAN_PAUSE: Millis = Millis(300);
+/// The delay before a scan, in which the answers to the latest reports about jobs can arrive.
+const SCAN_DELAY: Millis = Millis(300);
 
-/// For this long after a job's creation, a holder that has not confirmed it yet is expected to.
+/// For this long after a job's creation, a replica counts even if its holder has not confirmed it yet.
 const TIME_TO_CONFIRM: Millis = Millis(3000);
 
 /// The result of the last scan.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct ReplicaShortage {
-    /// The jobs of this node with too few replicas. Each job counts at one node, so the numbers of all nodes add up.
+    /// The number of this node's jobs with too few replicas. Each job counts at one node, so the numbers of all nodes
+    /// add up.
     pub jobs: u64,
-    /// A node has come or gone since, and `jobs` may be too low.
+    /// Whether a node has come or gone since the scan, so that `jobs` may be too low.
     pub is_outdated: bool,
 }
 
 /// The nodes against which replicas are counted.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-struct Nodes {
+struct CountedNodes {
     /// The nodes whose replicas count.
     live: NodeSet,
     /// How many nodes could hold a replica if all members were up. No job is expected to have more.
-    most: u32,
+    max_replicas: u32,
 }
 
-impl Nodes {
-    fn of(local: &Local) -> Nodes {
+impl CountedNodes {
+    fn of(local: &Local) -> CountedNodes {
         let cluster = &local.nodes;
         let staying = cluster.without_leaving(cluster.members()).without(cluster.replaced());
-        Nodes {
+        CountedNodes {
             live: cluster.trusted().without(cluster.exited(local.store.now)),
-            most: staying.len() + u32::from(!cluster.is_leaving()),
+            max_replicas: staying.len() + u32::from(!cluster.is_leaving()),
         }
     }
 
@@ -55,7 +58,7 @@ impl Nodes {
         let is_new = local.store.now.since(job.ctime.millis()) < TIME_TO_CONFIRM;
         let replicas =
             if is_new { job.holders() } else { job.replicas().confirmed() }.intersection(self.live);
-        replicas.len() < self.most.min(job.replicate().into())
+        replicas.len() < self.max_replicas.min(job.replicate().into())
             && match job.owner().filter(|owner| self.live.contains(*owner)) {
                 Some(owner) => owner == NodeIndex::MYSELF,
                 None => is_first_of(local, replicas, job.id),
@@ -63,39 +66,46 @@ impl Nodes {
     }
 }
 
+/// The state of the scan, and its last result.
 #[derive(Debug, Default)]
-pub(crate) struct Census {
+pub(crate) struct ShortageScan {
     last: ReplicaShortage,
-    nodes: Nodes,
+    nodes: CountedNodes,
     scan: JobScan,
+    /// The count of the running scan so far.
     found: u64,
     /// Whether another scan must follow the running one.
     is_requested: bool,
     next_at: Option<UnixMillis>,
 }
 
-impl Census {
+impl ShortageScan {
     pub(super) fn next_deadline(&self) -> Option<UnixMillis> {
         self.next_at
     }
 
+    /// Returns the result of the last scan.
     pub(crate) fn shortage(&self, local: &Local) -> ReplicaShortage {
         if local.store.jobs.len() == 0 || local.nodes.is_alone() {
             return ReplicaShortage::default();
         }
-        ReplicaShortage { is_outdated: self.last.is_outdated || self.nodes != Nodes::of(local), ..self.last }
+        ReplicaShortage {
+            is_outdated: self.last.is_outdated || self.nodes != CountedNodes::of(local),
+            ..self.last
+        }
     }
 
-    /// Does the next step if it is due. While the repair scan `is_resyncing`, holders may still turn out to lack their replicas.
+    /// Scans the next batch if it is due. While `is_resyncing`, holders may still turn out to lack their replicas
+    /// (`resync.rs`), so the scan starts again.
     pub(super) fn advance(&mut self, local: &mut Local, is_resyncing: bool) {
-        let (now, nodes) = (local.store.now, Nodes::of(local));
+        let (now, nodes) = (local.store.now, CountedNodes::of(local));
         if local.store.jobs.len() == 0 || local.nodes.is_alone() {
-            *self = Census { nodes, ..Census::default() };
+            *self = ShortageScan { nodes, ..ShortageScan::default() };
             return;
         }
         if nodes != self.nodes || is_resyncing {
             (self.nodes, self.last.is_outdated, self.scan) = (nodes, true, JobScan::default());
-            self.next_at = Some(now + SCAN_PAUSE);
+            self.next_at = Some(now + SCAN_DELAY);
         }
         if self.next_at.is_none_or(|at| at > now) {
             return;
@@ -109,18 +119,18 @@ impl Census {
             true
         });
         self.next_at = if self.scan.is_running() {
-            Some(now + STEP_PAUSE)
+            Some(now + BATCH_INTERVAL)
         } else {
             self.last = ReplicaShortage { jobs: self.found, is_outdated: false };
-            (self.found > 0 || self.is_requested).then_some(now + SCAN_PAUSE)
+            (self.found > 0 || self.is_requested).then_some(now + SCAN_DELAY)
         };
     }
 
-    /// Requests a scan if this job has too few replicas, and none is planned.
-    pub(super) fn notice(&mut self, local: &mut Local, index: JobIndex) {
-        if !self.is_requested && Nodes::of(local).counts(local, &local.store.jobs[index]) {
+    /// Requests a scan if this job has too few replicas and none is requested yet.
+    pub(super) fn request_if_short(&mut self, local: &mut Local, index: JobIndex) {
+        if !self.is_requested && CountedNodes::of(local).counts(local, &local.store.jobs[index]) {
             self.is_requested = true;
-            local.store.agenda.work_by(*self.next_at.get_or_insert(local.store.now + SCAN_PAUSE));
+            local.store.agenda.work_by(*self.next_at.get_or_insert(local.store.now + SCAN_DELAY));
         }
     }
 }

@@ -1,0 +1,357 @@
+//! Makes a new job wait until other nodes have confirmed its replicas (docs/internals/protocol/jobs.md, "Adding a job
+//! with copies").
+//!
+//! This node sends REPLJOB, and each receiver answers GOTJOB (`holders.rs`). While too few have answered, each attempt
+//! asks one more node. The wait ends in [`Replicator::on_replicated`], in [`Replicator::fail_replication`], or in
+//! [`Replicator::abandon`] if the producer has gone.
+//!
+//! A waiting job is in `Phase::Replicating`, and `pending.rs` has the terms of its wait. A job has only one timer, so
+//! its requeue time holds the time of the next attempt.
+
+mod rules;
+
+use super::ends::collect;
+use super::holders::become_holder;
+use super::pending::{ReplicaWait, Requester};
+use super::replica_sender::{Demand, Resend, replication_of, send_replicas};
+use super::{Replicator, create, offers, placement};
+use crate::engine::api::{Effects, Hold, Refusal, Replication};
+use crate::engine::local::Local;
+use crate::engine::runtime::{Event, JobIndex, WaitsFor};
+use crate::engine::store::{Draft, Due, JobFlags, Phase, Store};
+use crate::types::{Millis, NodeIndex, NodeSet, UnixMillis};
+use rules::{NextStep, WaitStatus};
+
+/// The lower limit of a producer's timeout. Disque 1.0-rc1 checks timeouts only this often, so its clients may rely on
+/// shorter ones being extended.
+const MIN_PRODUCER_TIMEOUT: Millis = Millis(100);
+
+/// How long a node that keeps no replica looks for other holders of an ASYNC job.
+const ASYNC_PLACEMENT_TIMEOUT: Millis = Millis(1000);
+
+/// How long a job waits for a silent node before its minimum of replicas suffices. The minimum is below the requested
+/// number only if ADDJOB has no REPLICATE.
+const REPLICA_TIMEOUT: Millis = Millis(1000);
+
+impl Replicator {
+    /// Starts the wait of a job that was just inserted, and whose producer waits for its replicas.
+    pub(super) fn wait_for_replicas(
+        &mut self,
+        local: &mut Local,
+        index: JobIndex,
+        wait: ReplicaWait,
+        replication: Replication,
+        out: &mut Effects,
+    ) {
+        debug_assert_ne!(replication, Replication::Async);
+        if replication == Replication::OnDisk {
+            local.store.jobs.marks(index).flags_mut().insert(JobFlags::ON_DISK);
+        }
+        self.begin_replication(local, index, wait, out);
+    }
+
+    /// Finds other holders for an ASYNC job that this node is not to keep. The job stays here until they have
+    /// confirmed. If none does, it stays permanently, because its producer already has the ID.
+    pub(super) fn place_elsewhere(&mut self, local: &mut Local, index: JobIndex, out: &mut Effects) {
+        debug_assert!(!local.store.jobs[index].holders().contains(NodeIndex::MYSELF));
+        let possible = if local.nodes.is_leaving() { local.nodes.members().len().max(1) } else { u32::MAX };
+        let (deadline, min_replicas) = (
+            local.store.now + ASYNC_PLACEMENT_TIMEOUT,
+            possible.min(local.store.jobs[index].replicate().into()),
+        );
+        let wait = ReplicaWait {
+            requester: Requester::Nobody,
+            deadline,
+            min_replicas,
+            min_suffices_at: deadline,
+            refused_by: NodeSet::EMPTY,
+            reserves_capacity: true,
+        };
+        self.begin_replication(local, index, wait, out);
+    }
+
+    /// Registers a job's wait and sends its first replicas. A job of an ordered group first waits for its sequence
+    /// number, and then comes here again.
+    pub(super) fn begin_replication(
+        &mut self,
+        local: &mut Local,
+        index: JobIndex,
+        wait: ReplicaWait,
+        out: &mut Effects,
+    ) {
+        debug_assert_ne!(local.store.jobs[index].phase, Phase::Ended);
+        local.store.await_replicas(index);
+        self.pending.insert(index, &local.store.jobs[index], wait);
+        if let Requester::Client(client) = wait.requester {
+            local.rt.blocked.insert(client, WaitsFor::Replicas(index));
+        }
+        if local.store.jobs.lacks_sequence_number(index) {
+            return self.wait_for_sequence_number(local, index, wait);
+        }
+        let job = &local.store.jobs[index];
+        let wanted = u32::from(job.replicate()).saturating_sub(job.holders().len());
+        // A job that derives from another job inherits that job's holders, which are asked first.
+        let resend = if job.is_shared() { Resend::Unconfirmed } else { Resend::No };
+        if resend == Resend::No && !placement::needs_capable_holders(&local.store, index) {
+            self.offer_by_replica(local, index);
+        }
+        let needed = needed_replicas(local, index, wait, local.store.jobs[index].holders());
+        send_replicas(local, index, Demand { wanted, needed }, resend, NodeSet::EMPTY, out);
+        if self.has_enough_replicas(local, index) {
+            self.on_replicated(local, index, out);
+        } else {
+            schedule_next_attempt(local, index, wait);
+        }
+    }
+
+    /// Unregisters a job's wait. Returns who must be notified of the result.
+    pub(super) fn end_wait(&mut self, local: &mut Local, index: JobIndex) -> Requester {
+        offers::settle_offer(&mut local.store, index);
+        let requester = self.pending.remove(index, &local.store.jobs[index]);
+        if let Requester::Client(client) = requester {
+            local.rt.blocked.remove(client);
+        }
+        requester
+    }
+
+    /// Whether a waiting job has the requested number of replicas, or else its minimum and all that it can get now.
+    pub(super) fn has_enough_replicas(&self, local: &Local, index: JobIndex) -> bool {
+        let job = &local.store.jobs[index];
+        let confirmed = job.replicas().confirmed().len();
+        if confirmed >= u32::from(job.replicate()) {
+            return true;
+        }
+        let silent = placement::candidates(local, replication_of(&local.store, index))
+            .without(job.replicas().confirmed().union(not_awaited(local, index)));
+        // Fast path: during the first attempt more confirmations are expected, so the wait need not be looked up.
+        if !silent.is_empty() && job.replication_attempts() <= 1 {
+            return false;
+        }
+        rules::accepts_fewer(&self.pending.of(index), confirmed, silent, local.store.now)
+    }
+
+    /// Records that a node has no capacity for a waiting job. A job that has its minimum of replicas stops waiting for
+    /// that node.
+    pub(super) fn on_replica_refused(
+        &mut self,
+        local: &mut Local,
+        sender: NodeIndex,
+        index: JobIndex,
+        out: &mut Effects,
+    ) {
+        debug_assert_eq!(local.store.jobs[index].phase, Phase::Replicating);
+        let wait = self.pending.of(index);
+        if local.store.jobs.lacks_sequence_number(index) {
+            return;
+        }
+        if let Requester::Batch(number) = wait.requester {
+            self.batch_refused_by(number, sender);
+        }
+        let refused_by = wait.refused_by.union(NodeSet::only(sender));
+        self.pending.insert(index, &local.store.jobs[index], ReplicaWait { refused_by, ..wait });
+        // Count a second attempt, so that `has_enough_replicas` skips its fast path and sees the refusal.
+        let mut job = local.store.jobs.marks(index);
+        let attempts = job.replication_attempts().max(2);
+        job.set_replication_attempts(attempts);
+        if self.has_enough_replicas(local, index) {
+            self.on_replicated(local, index, out);
+        }
+    }
+
+    /// Makes all waiting jobs try again at once, because a node has become reachable.
+    pub(super) fn retry_replication_now(&mut self, store: &mut Store) {
+        for index in self.pending.jobs() {
+            let mut job = store.jobs.marks(index);
+            job.set_replication_attempts(1);
+            store.set_due(index, Due::Attempt(store.now));
+        }
+    }
+
+    /// Sends the replicas of an active job whose producer does not wait. Repair checks them later.
+    pub(super) fn replicate_in_background(&mut self, local: &mut Local, index: JobIndex, out: &mut Effects) {
+        let wanted = u32::from(local.store.jobs[index].replicate())
+            .saturating_sub(local.store.jobs[index].holders().len());
+        send_replicas(
+            local,
+            index,
+            Demand { wanted, needed: wanted.min(1) },
+            Resend::No,
+            NodeSet::EMPTY,
+            out,
+        );
+        self.verify_replicas_later(local, index);
+    }
+
+    /// Handles the timer of a waiting job: asks more nodes, or ends the wait.
+    pub(crate) fn continue_replication(&mut self, local: &mut Local, index: JobIndex, out: &mut Effects) {
+        debug_assert_eq!(local.store.jobs[index].phase, Phase::Replicating);
+        if local.store.jobs[index].requeue_at() > local.store.now {
+            return;
+        }
+        let wait = self.pending.of(index);
+        if local.store.jobs.lacks_sequence_number(index) {
+            return self.continue_waiting_for_sequence_number(local, index, wait, out);
+        }
+        if let Requester::Batch(batch) = wait.requester {
+            self.retry_batch_now(local, batch);
+        }
+        keep_replica_if_stuck(local, index, wait, out);
+        note_slow_holders(local, index, wait);
+
+        let status = WaitStatus {
+            requester: wait.requester,
+            is_past_deadline: wait.deadline <= local.store.now,
+            has_min_replicas: local.store.jobs[index].replicas().confirmed().len() >= wait.min_replicas,
+            has_enough_replicas: self.has_enough_replicas(local, index),
+        };
+        match rules::next_step(status) {
+            NextStep::Activate => self.on_replicated(local, index, out),
+            NextStep::ActivateLate(key) => {
+                local.store.emit(Event::KeyedJobLate { key, job: local.store.jobs[index].id });
+                self.on_replicated(local, index, out);
+            }
+            NextStep::Fail => self.fail_replication(local, index, Refusal::NotReplicated, out),
+            NextStep::AskAgain => ask_again(local, index, wait, out),
+        }
+    }
+
+    /// Fails a waiting job: notifies its requester, and deletes it here and on the nodes that may have a replica.
+    pub(crate) fn fail_replication(
+        &mut self,
+        local: &mut Local,
+        index: JobIndex,
+        why: Refusal,
+        out: &mut Effects,
+    ) {
+        debug_assert_eq!(local.store.jobs[index].phase, Phase::Replicating);
+        let requester = self.end_wait(local, index);
+        self.notify_not_created(local, requester, why, out);
+        collect::delete_everywhere(local, index, out);
+    }
+
+    /// Deletes a waiting job without a reply, because its requester has gone and nobody will learn its ID.
+    pub(crate) fn abandon(&mut self, local: &mut Local, index: JobIndex, out: &mut Effects) {
+        self.end_wait(local, index);
+        collect::delete_everywhere(local, index, out);
+    }
+
+    /// Ends a job's wait successfully, and notifies its requester. If this node keeps no replica, `index` may be
+    /// invalid afterwards.
+    pub(crate) fn on_replicated(&mut self, local: &mut Local, index: JobIndex, out: &mut Effects) {
+        debug_assert_eq!(local.store.jobs[index].phase, Phase::Replicating);
+        if replication_of(&local.store, index) == Replication::OnDisk {
+            if !local.store.journal.has_file() {
+                return self.fail_replication(local, index, Refusal::NoFile, out);
+            }
+            local.store.journal.hold_replies(Hold::Disk);
+        }
+        let requester = self.end_wait(local, index);
+        if let Requester::Batch(batch) = requester {
+            return self.on_part_replicated(local, batch, index, out);
+        }
+        let id = local.store.jobs[index].id;
+        self.finish_replication(local, index, out);
+        create::notify_created(local, requester, id, out);
+    }
+
+    /// Makes a job deliverable: here, or at another holder if this node keeps no replica.
+    #[inline]
+    pub(super) fn finish_replication(&mut self, local: &mut Local, index: JobIndex, out: &mut Effects) {
+        let keeps = local.store.jobs[index].holders().contains(NodeIndex::MYSELF);
+        if !keeps {
+            if self.transfer_new_job(local, index, out) {
+                return;
+            }
+            // No other holder can take the job, so this node keeps it rather than lose it.
+            become_holder(local, index, out);
+        }
+        self.activate_new_job(local, index);
+    }
+}
+
+/// Returns the terms on which a job made from `draft` waits for its replicas.
+#[inline(always)]
+pub(super) fn new_wait(store: &Store, requester: Requester, draft: &Draft) -> ReplicaWait {
+    let min_suffices_at = store.now + REPLICA_TIMEOUT;
+    let (deadline, min_replicas) =
+        (replication_deadline(store, draft.timeout), u32::from(draft.replicate_min));
+    ReplicaWait {
+        requester,
+        deadline,
+        min_replicas,
+        min_suffices_at,
+        refused_by: NodeSet::EMPTY,
+        reserves_capacity: draft.reserves_capacity,
+    }
+}
+
+/// Returns when a producer with this timeout gets NOREPL. A timeout of 0 means never.
+pub(crate) fn replication_deadline(store: &Store, timeout: Millis) -> UnixMillis {
+    if timeout == Millis(0) { UnixMillis::NEVER } else { store.now + timeout.max(MIN_PRODUCER_TIMEOUT) }
+}
+
+/// Asks at least one more node for a replica, repeats the unconfirmed requests, and schedules the next attempt.
+fn ask_again(local: &mut Local, index: JobIndex, wait: ReplicaWait, out: &mut Effects) {
+    let job = &local.store.jobs[index];
+    let wanted = u32::from(job.replicate()).saturating_sub(job.holders().len()).max(1);
+    let needed = needed_replicas(local, index, wait, job.replicas().confirmed());
+    send_replicas(local, index, Demand { wanted, needed }, Resend::Unconfirmed, NodeSet::EMPTY, out);
+    schedule_next_attempt(local, index, wait);
+}
+
+/// Returns how many replicas a job needs, besides those at `counted`, before its producer can be answered.
+#[inline]
+fn needed_replicas(local: &Local, index: JobIndex, wait: ReplicaWait, counted: NodeSet) -> u32 {
+    let job = &local.store.jobs[index];
+    let min_replicas = if job.waits_for_disks() { job.replicate().into() } else { wait.min_replicas };
+    min_replicas.saturating_sub(counted.len())
+}
+
+/// Returns the slow and full nodes, for which a job that has its minimum of replicas does not wait. A job with SYNC
+/// waits for all nodes.
+#[inline]
+fn not_awaited(local: &Local, index: JobIndex) -> NodeSet {
+    if local.store.jobs[index].waits_for_disks() {
+        NodeSet::EMPTY
+    } else {
+        local.nodes.avoided().union(local.nodes.full())
+    }
+}
+
+/// Reports the holders that have neither confirmed nor refused in time, so that later jobs do not wait for them.
+fn note_slow_holders(local: &mut Local, index: JobIndex, wait: ReplicaWait) {
+    /// With fewer attempts, the job has spent its time on something else, such as getting its sequence number.
+    const MIN_ATTEMPTS: u8 = 4;
+    let (job, now) = (&local.store.jobs[index], local.store.now);
+    let has_timed_out = wait.min_suffices_at.min(wait.deadline) <= now;
+    if has_timed_out && job.replication_attempts() >= MIN_ATTEMPTS && !job.waits_for_disks() {
+        let slow = job.holders().without(job.replicas().confirmed()).without(wait.refused_by);
+        local.nodes.note_unconfirmed(slow, wait.min_suffices_at - REPLICA_TIMEOUT, now);
+    }
+}
+
+/// Counts an attempt, and sets the job's timer for the next one.
+pub(super) fn schedule_next_attempt(local: &mut Local, index: JobIndex, wait: ReplicaWait) {
+    let candidates = placement::candidates(local, replication_of(&local.store, index));
+    let mut job = local.store.jobs.marks(index);
+    let attempts = job.replication_attempts();
+    job.set_replication_attempts(attempts + 1);
+    let at = rules::next_attempt_at(&wait, attempts, candidates.without(job.holders()), local.store.now);
+    local.store.set_due(index, Due::Attempt(at));
+}
+
+/// Makes this node a holder of a job that could otherwise wait forever.
+///
+/// Only jobs that derive from others, such as transaction status checks, wait without a deadline and without a client.
+/// A node that was leaving or short of memory when it created one keeps no replica. It does keep one once that
+/// condition has ended, or if no other node is reachable.
+fn keep_replica_if_stuck(local: &mut Local, index: JobIndex, wait: ReplicaWait, out: &mut Effects) {
+    let job = &local.store.jobs[index];
+    let may_wait_for_ever = wait.deadline.is_never() && !matches!(wait.requester, Requester::Client(_));
+    if !may_wait_for_ever || job.holders().contains(NodeIndex::MYSELF) {
+        return;
+    }
+    if local.nodes.reachable().is_empty() || !create::keeps_no_replica(local, u16::from(job.replicate())) {
+        become_holder(local, index, out);
+    }
+}
