@@ -7,6 +7,9 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
+use foldhash::fast::FixedState;
+use hashbrown::HashMap;
+
 use super::super::{Replicator, handoff, legacy, repair};
 use super::reports::{live_job, report_back};
 use super::resume::{NewDue, Resume, WonJob, resume};
@@ -60,7 +63,7 @@ pub(super) enum Approval {
 /// This node's bids.
 #[derive(Debug, Default)]
 pub(crate) struct Bids {
-    open: BTreeMap<JobId, OpenBid>,
+    open: HashMap<JobId, OpenBid, FixedState>,
     /// The deadline, job and number of each recent bid, oldest first. An entry outlasts a bid that ends early.
     deadlines: VecDeque<(UnixMillis, JobId, u32)>,
     /// The jobs that commands wait for, each with the end of its [`COMMAND_TIMEOUT`].
@@ -195,8 +198,13 @@ impl Replicator {
         out: &mut Effects,
     ) {
         let open = self.bids.open.iter().filter(|(_, bid)| bid.awaited.contains(node));
-        for index in open.filter_map(|(id, _)| find_replica(&local.store, id)).collect::<Vec<_>>() {
-            self.send_bid(local, index, NodeSet::only(node), out);
+        let mut ids = Vec::from_iter(open.map(|(id, _)| *id));
+        // The order of a hash table differs between platforms, and the engine must be deterministic.
+        ids.sort_unstable();
+        for id in ids {
+            if let Some(index) = find_replica(&local.store, &id) {
+                self.send_bid(local, index, NodeSet::only(node), out);
+            }
         }
     }
 
@@ -286,6 +294,9 @@ impl Replicator {
         let now = local.store.now;
         for _ in 0..TIMEOUTS_PER_STEP {
             let Some((at, id, number)) = self.bids.deadlines.pop_front_if(|(at, ..)| *at <= now) else {
+                if self.bids.deadlines.is_empty() {
+                    self.bids.open.shrink_to_fit();
+                }
                 return;
             };
             let open = self.bids.open.get(&id).map(|bid| bid.number);
