@@ -8,6 +8,9 @@ use crate::engine::runtime::Event;
 use crate::engine::store::Phase;
 use crate::types::NodeIndex;
 
+/// How many jobs of a message are looked up together. In a takeover, nearly every lookup misses the cache.
+const PREFETCHED_JOBS: usize = 32;
+
 impl Replicator {
     /// Handles a message of the replication protocol. Returns any other message to the caller.
     pub(crate) fn message<'a>(
@@ -18,9 +21,24 @@ impl Replicator {
         out: &mut Effects,
     ) -> Option<Message<'a>> {
         match message {
-            Message::State { jobs } => self.state_message(local, sender, &jobs, out),
-            Message::Bids { bids } => bids.iter().for_each(|bid| self.bid_message(local, sender, bid, out)),
-            Message::Consent { bids } => self.consent_message(local, sender, &bids),
+            Message::State { jobs } => {
+                for reports in jobs.chunks(PREFETCHED_JOBS) {
+                    local.store.jobs.prefetch(reports.iter().map(|report| &report.job));
+                    self.state_message(local, sender, reports, out);
+                }
+            }
+            Message::Bids { bids } => {
+                for bids in bids.chunks(PREFETCHED_JOBS) {
+                    local.store.jobs.prefetch(bids.iter().map(|bid| &bid.report.job));
+                    bids.iter().for_each(|bid| self.bid_message(local, sender, bid, out));
+                }
+            }
+            Message::Consent { bids } => {
+                for bids in bids.chunks(PREFETCHED_JOBS) {
+                    local.store.jobs.prefetch(bids.iter().map(|(id, _)| id));
+                    self.consent_message(local, sender, bids);
+                }
+            }
             Message::LackJobs { jobs } => {
                 jobs.into_iter().for_each(|job| self.lack_message(local, sender, job, out))
             }

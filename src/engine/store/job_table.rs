@@ -193,6 +193,14 @@ impl JobTable {
         if self.index.is_empty() { None } else { self.index.find(id, &self.slab).map(JobIndex) }
     }
 
+    /// Loads these jobs into the processor's cache. Looking up many jobs in a row lets their cache misses overlap, which
+    /// they cannot if each job is processed before the next lookup.
+    pub(crate) fn prefetch<'a>(&self, ids: impl Iterator<Item = &'a JobId>) {
+        for id in ids {
+            std::hint::black_box(self.find(id));
+        }
+    }
+
     /// Removes a job. It must have left its queue and the timer wheel, because both refer to jobs by slot.
     pub(super) fn remove(&mut self, job: JobIndex) -> Job {
         let record = &self[job];
