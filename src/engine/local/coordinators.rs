@@ -26,6 +26,8 @@ pub(crate) struct FormerSide {
     /// The time by which the nodes that were lost have noticed the loss too, and use only their share of each
     /// limit.
     pub(crate) loss_is_mutual_at: UnixMillis,
+    /// Whether this node was unstable. A peer that is cut off just then does not learn that this has ended.
+    pub(crate) was_unstable: bool,
 }
 
 /// The nodes that are reachable, not silent and not leaving.
@@ -137,6 +139,7 @@ impl Local {
         let unstable = self.nodes.unstable_coordinators();
         if active != self.coordinators.active || unstable != self.coordinators.unstable {
             let (former_active, former_side) = (self.coordinators.active, self.coordinators.others_on_side());
+            let was_unstable = self.coordinators.unstable.contains(NodeIndex::MYSELF);
             // The crashes and restarts of a node that stays unstable do not change this node's side.
             let concerns_limits = unstable != self.coordinators.unstable
                 || former_active.peers.without(unstable) != active.peers.without(unstable)
@@ -145,7 +148,7 @@ impl Local {
             let peers = active.peers.intersection(self.nodes.members_with(Features::MATCHES));
             self.coordinators.eligible = ActiveNodes { peers, ..active };
             if concerns_limits {
-                self.record_former_side(former_side);
+                self.record_former_side(former_side, was_unstable);
             }
             self.store.emit(Event::Lifecycle(Lifecycle::CoordinatorsChanged));
         }
@@ -156,12 +159,12 @@ impl Local {
     }
 
     /// Records that `nodes` were the other nodes on this node's side until now. Call this after updating `active`.
-    fn record_former_side(&mut self, nodes: NodeSet) {
+    fn record_former_side(&mut self, nodes: NodeSet, was_unstable: bool) {
         let (now, node_timeout) = (self.store.now, self.rt.settings.node_timeout);
         let lost = nodes.without(self.coordinators.active.peers);
         let loss_is_mutual_at = self.nodes.loss_is_mutual_at(lost, now, node_timeout);
         let sides = &mut self.coordinators.former_sides;
         sides.retain(|side| now.since(side.until) < node_timeout);
-        sides.push(FormerSide { nodes, until: now, loss_is_mutual_at });
+        sides.push(FormerSide { nodes, until: now, loss_is_mutual_at, was_unstable });
     }
 }

@@ -8,6 +8,8 @@
 //!   leases of all nodes.
 //! * A coordinator whose side grows keeps its smaller share for [`SHARE_GROWTH_DELAY`], because the other side may still
 //!   have its own coordinator.
+//! * A node that was unstable keeps its share until it would have noticed a partition, because the node that stood in
+//!   for it may not have learned that it coordinates again.
 //! * A node that reaches two coordinators counts for the one that ranks higher for the queue, since it asks that one.
 //!
 //! [`allowance_of`] collects the inputs, and [`decide`] is a pure function of them.
@@ -107,7 +109,8 @@ fn decide(inputs: &Inputs<'_>, ranks_first_among: impl Fn(NodeSet) -> bool) -> A
     let mut share_nodes = inputs.represented.len();
     let mut wait_until = inputs.leases_unknown_at.map_or(UnixMillis(0), |at| at + REPORT_TIME);
     for former in inputs.former_sides {
-        if inputs.now.since(former.until) < SHARE_GROWTH_DELAY {
+        let may_have_stand_in = former.was_unstable && inputs.now < former.loss_is_mutual_at;
+        if inputs.now.since(former.until) < SHARE_GROWTH_DELAY || may_have_stand_in {
             share_nodes = share_nodes.min(former.nodes.len() + 1);
         }
         let has_lost_nodes = !inputs.accounted_for.contains_all(former.nodes);
