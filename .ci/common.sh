@@ -1,8 +1,5 @@
 # Settings and functions that .ci/run and .ci/release share. Both source this file in the root of the repository.
 
-# Users may run any of these commits. .ci/run checks against the latest, and .ci/release against the others.
-readonly LATEST_RELEASE=b4779a2d EARLIER_RELEASES=(3518359 b9bbd65 fe59a12)
-
 # A test that lacks a program fails instead of being skipped.
 export CI=true
 CARGO_TARGET_DIR=$(realpath -m "${CARGO_TARGET_DIR:-target}")
