@@ -13,6 +13,7 @@
 //! An example and not a bench: benches are built without `panic = "abort"`, which is not what is shipped.
 #![allow(missing_docs, reason = "a program has no public interface")]
 
+mod cluster;
 mod paths;
 mod sample;
 mod table;

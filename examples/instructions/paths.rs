@@ -5,13 +5,14 @@ use std::hint::black_box;
 use disque::aof::{JobRecord, Journal, Record};
 use disque::bus::{FrameReader, FrameWriter, MAX_FRAME_LEN, NodesConf, Notice, holders_digest};
 use disque::command::reply::ReplyContext;
-use disque::engine::{ClientId, EngineSettings, Seed};
+use disque::engine::{ClientId, EngineSettings, Persistence, Seed};
 use disque::internals::{
     self, CommandTable, Effect, Effects, Engine, Input, Message, Runs, decode, encode_reply,
 };
 use disque::resp::{Next, Output, Protocol, RequestReader, encode_request};
-use disque::types::{NodeId, UnixMillis};
+use disque::types::{Millis, NodeId, UnixMillis};
 
+use crate::cluster::Cluster;
 use crate::sample::{BODY, NOW, header, image, job_id, three_nodes};
 
 /// How many items a path may be asked for.
@@ -29,6 +30,9 @@ pub(crate) const ALL: &[Path] = &[
     ("node: GETJOB, bytes to bytes", get),
     ("node: ACKJOB, bytes to bytes", ack),
     ("node: a delayed job becomes due", timer),
+    ("job: plain, with an AOF", plain_jobs_with_aof),
+    ("job: typed task", |items| typed_tasks(items, 1, Persistence::Off)),
+    ("job: typed task, 3 nodes with an AOF", |items| typed_tasks(items, 3, Persistence::On)),
     ("bus: write REPLJOB", |items| write_bus(items, BusItem::Job)),
     ("bus: read REPLJOB", |items| read_bus(items, BusItem::Job)),
     ("bus: write SETACK", |items| write_bus(items, BusItem::SetAck)),
@@ -161,6 +165,36 @@ fn timer(items: u64) {
         node.effects.clear();
         node.engine.advance(node.now, &mut node.effects);
         black_box(&node.effects);
+    }
+}
+
+/// Adds, fetches and acknowledges each job.
+fn plain_jobs_with_aof(items: u64) {
+    let mut cluster = Cluster::new(1, Persistence::On);
+    let add = encode_request::<&[u8]>(&[b"ADDJOB", b"emails", &BODY, b"0"]);
+    let get = encode_request(&["GETJOB", "NOHANG", "FROM", "emails"]);
+    for _ in 0..items {
+        let ack = encode_request(&[b"ACKJOB", &cluster.ask(&add)[1..41]]);
+        assert!(cluster.ask(&get).len() > BODY.len(), "there is a job");
+        assert_eq!(cluster.ask(&ack), b":1\r\n");
+    }
+}
+
+/// Sends the commands of the task packages, for one task every millisecond. Each node holds a replica.
+fn typed_tasks(items: u64, nodes: usize, persistence: Persistence) {
+    let mut cluster = Cluster::new(nodes, persistence);
+    let replicas = nodes.to_string();
+    let options = ["REPLICATE", &replicas, "KEEP", "3600", "MAXDELIVERIES", "5"].map(str::as_bytes);
+    let add = encode_request(&[&[&b"ADDJOB"[..], b"emails", &BODY, b"0"][..], &options].concat());
+    let get = encode_request(&["GETJOB", "NOHANG", "WITHTOKEN", "FROM", "emails"]);
+    for _ in 0..items {
+        let id = cluster.ask(&add)[1..41].to_vec();
+        let job = cluster.ask(&get);
+        let token = job.rsplit(|byte| *byte == b':').next().expect("the token comes last").trim_ascii();
+        let ack =
+            encode_request::<&[u8]>(&[b"ACKJOB", &id, b"TOKEN", token, b"RESULT", br#"{"sent": true}"#]);
+        assert_eq!(cluster.ask(&ack), b":1\r\n");
+        cluster.pass(Millis(1));
     }
 }
 
