@@ -6,7 +6,7 @@ use crate::resp::split_quoted;
 
 /// Where the last word of `line` begins, and its possible completions.
 pub(super) fn candidates(docs: &Docs, line: &str) -> (usize, Vec<String>) {
-    let start = line.rfind(char::is_whitespace).map_or(0, |space| space + 1);
+    let start = line.trim_end_matches(|letter: char| !letter.is_whitespace()).len();
     let (before, begun) = line.split_at(start);
     // Offer nothing inside an open quote: the text is data, and the last space does not start a new word.
     let Ok(words) = split_quoted(before.as_bytes()) else {
