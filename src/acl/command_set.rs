@@ -10,9 +10,12 @@ use crate::command::internal::{COMMANDS, CommandSpec, lookup};
 pub(crate) struct Form {
     /// The name in rules, such as `config|get` or `config`.
     pub(crate) name: &'static str,
+    /// The command's entry in the command table.
     pub(super) spec: &'static CommandSpec,
+    /// `None` for the main form.
     pub(super) subcommand: Option<&'static str>,
     pub(super) categories: &'static [&'static str],
+    /// The form's bit in a `CommandSet`.
     bit: u128,
 }
 
@@ -30,6 +33,7 @@ static FORMS: LazyLock<Vec<Vec<Form>>> = LazyLock::new(|| {
         }
     }
     for (forms, spec) in table.iter_mut().zip(&COMMANDS) {
+        // `None` sorts first, which puts the main form at index 0.
         forms.sort_by_key(|form| form.subcommand);
         assert_eq!(forms.first().map(|form| form.name), Some(spec.name), "each command has categories");
     }
@@ -44,6 +48,7 @@ impl Form {
         FORMS.iter().flatten()
     }
 
+    /// Returns the forms of a command, the main form first.
     pub(super) fn all_of(spec: &CommandSpec) -> &'static [Form] {
         &FORMS[usize::from(spec.index)]
     }
@@ -65,7 +70,9 @@ impl Form {
     ) -> &'static Form {
         let forms = Form::all_of(spec);
         let word = match forms {
-            // STATE follows the queue's name. With further words, the request may change something.
+            // In PAUSE, MOVE and REPLAY, the only declared subcommand is STATE, which follows the queue's
+            // name. It counts only as the last word, because with further words the request may change
+            // something.
             [_, Form { subcommand: Some("state"), .. }] => words.nth(2).filter(|_| words.next().is_none()),
             _ => words.nth(1),
         };
@@ -96,10 +103,12 @@ impl CommandSet {
         self.0 & form.bit != 0
     }
 
+    /// Returns whether `other` is a subset of this set.
     pub(super) fn includes(self, other: CommandSet) -> bool {
         other.0 & !self.0 == 0
     }
 
+    /// Returns whether the set has at least one form of this command.
     pub(super) fn has_part_of(self, spec: &CommandSpec) -> bool {
         self.0 & CommandSet::of(spec).0 != 0
     }
@@ -108,6 +117,7 @@ impl CommandSet {
         self.0 & FUTURE_COMMANDS != 0
     }
 
+    /// Adds `forms` to the set if `allowed` is true, and removes them otherwise.
     pub(super) fn set(&mut self, forms: CommandSet, allowed: bool) {
         self.0 = if allowed { self.0 | forms.0 } else { self.0 & !forms.0 };
     }

@@ -19,6 +19,8 @@ mod upgrade;
 mod user;
 mod users;
 
+// The released versions of the functions in `internal`. Unit tests are built without them, so that server
+// code that uses one by mistake does not compile.
 #[cfg(not(test))]
 pub use crate::compat::acl::{commands_of, needs, shell_needs};
 pub use category::CATEGORIES;

@@ -1,7 +1,8 @@
 //! The ACL permissions that each request needs: which queues it reads or writes, or whether it needs an
 //! operator.
 //!
-//! `User::may` checks them. The *shell* is the network layer around the engine.
+//! `User::may` checks them. An *operator* is a user with all queues and CONFIG SET. The *shell* is the
+//! network layer around the engine, and runs the commands about connections and the server itself.
 
 use super::command_set::Form;
 use crate::command::internal::{ShellCommand, lookup};
@@ -35,7 +36,10 @@ pub enum Need<'a> {
     Operator,
 }
 
-/// Calls `see` with each permission that a request needs.
+/// Calls `see` with each permission that a request needs. A malformed job ID names no job, so it needs none.
+///
+/// `Fenced` is ACKJOB, NACK or WORKING with TOKEN, and `EndJob` is the acknowledgement in ACKJOB … THEN.
+/// `AskPiece`, `AskPages` and `FindQueues` are internal requests, for the dashboard and for permission checks.
 pub fn needs<'a>(request: &'a Request<'a>, see: &mut dyn FnMut(Need<'a>)) {
     let mut jobs = |ids: &crate::types::ArgList<'a>, right| {
         ids.iter().filter_map(|id| JobId::parse(id).ok()).for_each(|id| see(Need::Job(id, right)));
@@ -94,6 +98,7 @@ pub fn needs<'a>(request: &'a Request<'a>, see: &mut dyn FnMut(Need<'a>)) {
             (None, None) => {}
         },
         Request::QScan(_) => {}
+        // ENQUEUE IN and CANCEL IN, which change all matching jobs.
         Request::Order { search, .. } => {
             see(Need::Queue(search.queue.as_deref().unwrap_or(b"*"), Right::Both))
         }
@@ -106,6 +111,7 @@ pub fn needs<'a>(request: &'a Request<'a>, see: &mut dyn FnMut(Need<'a>)) {
     }
 }
 
+/// Calls `see` with each permission that a CRON request needs.
 pub(crate) fn needs_of_cron<'a>(request: &'a CronRequest<'a>, see: &mut dyn FnMut(Need<'a>)) {
     if let CronRequest::Set { schedule, .. } = request {
         see(Need::Queue(schedule.queue(), Right::Write));
@@ -128,7 +134,9 @@ pub(crate) fn schedule_of<'a>(request: &CronRequest<'a>) -> Option<(&'a [u8], Ri
     }
 }
 
+/// Calls `see` with each permission that a QCONF request needs.
 pub(crate) fn needs_of_qconf<'a>(request: &'a QConf<'a>, see: &mut dyn FnMut(Need<'a>)) {
+    // Only an operator may change the quotas of a tenant, which is a prefix of queue names.
     let of_tenant = |field: &PolicyField| PolicyField::OF_TENANTS.contains(field).then_some(Need::Operator);
     match request {
         // The shell filters the reply.
@@ -141,6 +149,7 @@ pub(crate) fn needs_of_qconf<'a>(request: &'a QConf<'a>, see: &mut dyn FnMut(Nee
         QConf::Set { queue, values } => {
             see(Need::Queue(queue, Right::Both));
             for (_, target) in values.iter().filter(|(field, _)| *field == PolicyField::DeadQueue) {
+                // `default` is no queue name: it stands for the queue's own name followed by `.dead`.
                 if **target != *b"default" {
                     see(Need::Queue(target, Right::Write));
                 }
@@ -150,9 +159,11 @@ pub(crate) fn needs_of_qconf<'a>(request: &'a QConf<'a>, see: &mut dyn FnMut(Nee
     }
 }
 
+/// Calls `see` with each permission that QBIND, QUNBIND or QBINDINGS needs.
 pub(crate) fn needs_of_topic<'a>(request: &TopicRequest<'a>, see: &mut dyn FnMut(Need<'a>)) {
     match request {
-        // A binding diverts the jobs that other users add from the topic's workers to the queue.
+        // Binding needs full rights on the topic, because it diverts other users' jobs from the topic's
+        // workers to the queue.
         TopicRequest::Bind { topic, queue, .. } | TopicRequest::Unbind { topic, queue } => {
             see(Need::Queue(topic, Right::Both));
             see(Need::Queue(queue, Right::Write));
@@ -176,6 +187,8 @@ pub(crate) fn need_of_move_target<'a>(what: &MoveJobs<'a>) -> Option<Need<'a>> {
 
 /// Returns the permission that a shell command needs in addition to the command itself, if any.
 pub fn shell_needs(command: ShellCommand, args: &Args<'_>) -> Option<Need<'static>> {
+    // The `@connection` subcommands, such as CLIENT SETNAME, are open to all users. The others need an
+    // operator.
     let unless_own = |name: &[u8]| {
         let is_own = lookup(name).is_some_and(|spec| Form::of_request(spec, args.iter()).is_in("connection"));
         (!is_own).then_some(Need::Operator)

@@ -18,6 +18,7 @@ const NAMES: &str = "\
 
 /// Whether a category, command or subcommand exists only in Redis.
 pub(super) fn is_only_in_redis(name: &[u8]) -> bool {
+    // A listed command also covers its subcommands: `script` covers `script|flush`.
     let command = name.split(|byte| *byte == b'|').next().unwrap_or_default();
     NAMES
         .split(' ')

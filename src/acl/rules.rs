@@ -14,6 +14,8 @@ impl User {
     /// mistyped password.
     pub(super) fn apply(&mut self, rule: &[u8]) -> Result<(), String> {
         let word = rule.to_ascii_lowercase();
+        // Keywords ignore case, so they match `word`. Passwords and patterns keep their case, so they match
+        // `rule`.
         match (word.as_slice(), rule) {
             (b"on", _) => self.is_on = true,
             (b"off", _) => self.is_on = false,
@@ -34,6 +36,7 @@ impl User {
                 | b"skip-sanitize-payload",
                 _,
             ) => {}
+            // A Redis channel pattern, which is ignored too.
             (_, [b'&', ..]) => {}
             (_, [b'>', password @ ..]) => self.add_password(hash(password)),
             (_, [b'<', password @ ..]) => self.remove_password(hash(password))?,
@@ -86,6 +89,7 @@ impl User {
         format!("{} {}", self.rules_without_commands(), self.command_rules())
     }
 
+    /// Returns the rules for the user's state (`on` or `off`), passwords and queues.
     pub(super) fn rules_without_commands(&self) -> String {
         let mut text = String::from(if self.is_on { "on" } else { "off" });
         if self.needs_no_password {
@@ -123,13 +127,15 @@ impl User {
     }
 
     /// Formats command rules: `+@all` or `-@all`, then each command that differs from that default, followed
-    /// by its forms that differ from the command.
+    /// by its forms (subcommands) that differ from the command. `is_allowed` decides whether a command as a
+    /// whole is written as allowed, and `name_of` spells a form.
     pub(super) fn write_commands(
         &self,
         is_allowed: impl Fn(&CommandSpec) -> bool,
         name_of: impl Fn(&Form) -> String,
     ) -> String {
         let sign = |allowed| if allowed { " +" } else { " -" };
+        // Only `+@all` allows the commands of future versions, so that bit shows how the rules began.
         let by_default = self.commands.has_future_commands();
         let mut text = String::from(if by_default { "+@all" } else { "-@all" });
         for spec in &COMMANDS {
@@ -162,6 +168,8 @@ pub(super) fn one_word(bytes: &[u8]) -> Result<&[u8], String> {
     Ok(bytes)
 }
 
+/// Returns the set that a name after `+` or `-` stands for: a category, a command with all its subcommands,
+/// or one subcommand. The set is empty for a name that only Redis has.
 fn commands_named(name: &[u8]) -> Result<CommandSet, &'static str> {
     let of_redis = || is_only_in_redis(name).then_some(CommandSet::NONE);
     if let Some(category) = name.strip_prefix(b"@") {
@@ -171,6 +179,7 @@ fn commands_named(name: &[u8]) -> Result<CommandSet, &'static str> {
     Form::named(name).map(forms).or_else(of_redis).ok_or("there is no such command or subcommand")
 }
 
+/// Parses a password hash in hexadecimal.
 fn read_hash(digits: &[u8]) -> Result<PasswordHash, String> {
     const EXPECTED: &str = "the hash of a password has 64 lower-case hexadecimal digits";
     let is_digit = |byte: &u8| byte.is_ascii_digit() || (b'a'..=b'f').contains(byte);

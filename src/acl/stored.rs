@@ -3,12 +3,16 @@
 //! The text is a list of rules with categories expanded. Nodes before 0.2.0 know no subcommands: they disable a user
 //! whose rules contain `|`, and skip unknown commands made of letters. So each command is first allowed or denied
 //! as a whole, and the exceptions follow in letters only: `+qconfXget`, or `-clientX` for the main form.
+//!
+//! A *form* is a subcommand, or a command's *main form*: all its uses without a subcommand
+//! (`command_set.rs`).
 
 use super::command_set::{CommandSet, Form};
 use super::user::User;
 use crate::command::internal::{CommandSpec, lookup};
 
 impl User {
+    /// Returns the user's rules as they are stored and sent to other nodes.
     pub(super) fn stored_rules(&self) -> String {
         let commands = self.write_commands(|spec| self.is_allowed_at_older_nodes(spec), stored_name);
         format!("{} {commands}", self.rules_without_commands())
@@ -35,20 +39,25 @@ impl User {
     /// Returns whether allowing the whole command grants no more than the user has. On every version, users
     /// without CONFIG can use only the `@connection` subcommands of CLIENT and ACL.
     fn is_allowed_at_older_nodes(&self, spec: &CommandSpec) -> bool {
+        // For such a user, only the `@connection` subcommands matter: an older node refuses the others
+        // anyway.
         let is_guarded = matches!(spec.name, "client" | "acl") && !self.is_operator();
         let mut usable = Form::all_of(spec).iter().filter(|form| !is_guarded || form.is_in("connection"));
         usable.all(|form| self.commands.contains(form))
     }
 }
 
+/// Spells a form in letters only: `qconf|get` becomes `qconfXget`.
 fn stored_name(form: &Form) -> String {
     form.spec.name.chars().chain(['X']).chain(letters_of(form).map(char::from)).collect()
 }
 
+/// Returns the subcommand's name without `-` and `_`. It is empty for a main form.
 fn letters_of(form: &Form) -> impl Iterator<Item = u8> {
     form.subcommand.unwrap_or_default().bytes().filter(|byte| !matches!(byte, b'-' | b'_'))
 }
 
+/// Finds the form that `stored_name` spells as `word`.
 fn stored_form(word: &[u8]) -> Option<&'static Form> {
     let spec = lookup(word.split(|byte| *byte == b'X').next()?)?;
     let subcommand = word.strip_prefix(spec.name.as_bytes())?.strip_prefix(b"X")?;

@@ -14,6 +14,7 @@ fn users(name: &str, rules: &str) -> Users {
     users
 }
 
+/// Returns whether a user with these rules has this right on the queue.
 fn may(rules: &str, queue: &str, right: Right) -> bool {
     let users = users("ann", rules);
     users.get(b"ann").expect("it was made").may(Need::Queue(queue.as_bytes(), right), |_| None).is_ok()
@@ -167,6 +168,7 @@ fn nodes_without_subcommands_get_no_more_than_the_user_has() {
     ] {
         let stored = users("ann", &format!("on ~* {rules}")).get(b"ann").expect("it was made").stored_rules();
         assert!(!stored.contains('|'), "{stored}");
+        // Acts like a node before 0.2.0, which skips the rules for subcommands, such as `+qconfXget`.
         let known: Vec<&str> = stored.split(' ').filter(|word| !word.contains('X')).collect();
         let user = User::of_stored_rules(b"ann", known.join(" ").as_bytes());
         assert_eq!(user.may_run_named(command).is_ok(), allowed, "{rules}");

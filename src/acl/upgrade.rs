@@ -12,31 +12,36 @@ use crate::command::Flags;
 use crate::command::internal::{COMMANDS, CommandSpec};
 use crate::engine::UserRules;
 
-/// Corrects `edits`, the lines of the ACL file `text` that differ from `last_read`. A line that differs only because
-/// its categories expand differently is no edit: it must not restore a deleted user or a revoked password. Its user
-/// just loses the commands that the categories no longer have.
+/// Corrects `edits`, the users whose lines in the ACL file `text` differ from `last_read`, the rules stored
+/// when the file was last read. A line that differs only because its categories now expand differently is no
+/// edit: it must not restore a deleted user or a revoked password. Its user, as found in `current`, just
+/// loses the commands that the categories no longer have.
 pub(crate) fn migrate_file_users(text: &[u8], last_read: &UserRules, current: &Users, edits: &mut UserRules) {
+    // The users that a version before 0.2.0 would have read from this file.
     let mut earlier = Users::default();
     let Ok(text) = plain_text(text) else { return };
     if earlier.load(&with_earlier_categories(&text)).is_err() {
         return;
     }
     edits.retain(|name, rules| {
+        // A line is a real edit, and stays as it is, unless its earlier meaning equals the stored rules.
         let stored = last_read.get(name).map(|rules| User::of_stored_rules(name, rules));
         let Some(stored) = stored.filter(|stored| earlier.get(name).is_some_and(|user| **user == *stored))
         else {
             return true;
         };
+        // The line is unchanged. If its user has been deleted since, the user stays deleted.
         let Some(mut user) = current.get(name).map(|user| User::clone(user)) else { return false };
         let line = User::of_stored_rules(name, rules);
-        // Rewriting a user could override a change that this node has missed, so permissions without effect
-        // stay.
+        // Only operators can use the administrative subcommands of CLIENT and ACL, so other users may keep
+        // them. That avoids rewriting such a user, which could override a change that this node has missed.
         let has_effect = |form: &Form| user.is_operator() || !matches!(form.spec.name, "client" | "acl");
         let dropped =
             Form::all().filter(|form| stored.commands.contains(form) && !line.commands.contains(form));
         let lost: CommandSet =
             dropped.filter(|form| user.commands.contains(form) && has_effect(form)).collect();
         user.commands.set(lost, false);
+        // The edit becomes the current user without the lost commands, and is dropped if none were lost.
         *rules = user.stored_rules().into_bytes().into();
         lost != CommandSet::NONE
     });
@@ -53,6 +58,7 @@ impl User {
     }
 }
 
+/// Returns the commands that a category had before 0.2.0.
 fn earlier_members(category: &[u8]) -> impl Iterator<Item = &'static CommandSpec> {
     let current = members(category).unwrap_or(CommandSet::NONE);
     COMMANDS.iter().filter(move |spec| match (category, spec.name) {
@@ -73,6 +79,7 @@ fn with_earlier_categories(text: &[u8]) -> Vec<u8> {
                 for spec in earlier_members(category) {
                     expanded.extend([&[*sign], spec.name.as_bytes(), b" "].concat());
                 }
+                // Keeps the whitespace after the word, which may end the line.
                 expanded.extend(&piece[word.len()..]);
             }
             _ => expanded.extend(piece),

@@ -1,5 +1,8 @@
 //! An ACL user, and the checks of its permissions for commands and queues. `rules.rs` parses and prints its
 //! rules.
+//!
+//! An *operator* is a user with all queues and CONFIG SET. A *form* is a subcommand, or a command without one
+//! (`command_set.rs`). A *tenant* is a prefix of queue names with shared quotas.
 
 use std::fmt;
 
@@ -15,6 +18,7 @@ use crate::types::{Args, JobId, glob};
 #[derive(Clone, PartialEq, Eq)]
 pub struct User {
     pub(super) name: Vec<u8>,
+    /// Whether the user is enabled (`on`).
     pub(super) is_on: bool,
     /// Whether any password is accepted (`nopass`).
     pub(super) needs_no_password: bool,
@@ -130,6 +134,7 @@ impl User {
             // `+config|get` must work without CONFIG SET, which is what makes an operator.
             Runs::InShell(ShellCommand::Config) if self.has_all_queues() => Ok(()),
             Runs::InShell(command) => {
+                // The commands that run outside the engine name no jobs, so there is no queue to look up.
                 shell_needs(command, args).map_or(Ok(()), |need| self.may(need, |_| None))
             }
             Runs::InEngine(_) => Ok(()),
@@ -140,6 +145,7 @@ impl User {
         if self.is_on && self.commands.contains(form) {
             return Ok(());
         }
+        // The error names the subcommand only if the user may run another part of the command.
         Err(Denied::Command(if self.commands.has_part_of(form.spec) { form.name } else { form.spec.name }))
     }
 
@@ -190,6 +196,7 @@ impl User {
         }
     }
 
+    /// Checks a right on a queue. Reading and writing may be granted by different rules.
     fn may_use(&self, queue: &[u8], right: Right) -> Result<(), Denied> {
         let has = |wanted| self.queues.iter().any(|rule| rule.gives(wanted) && rule.covers(queue));
         let may = match right {

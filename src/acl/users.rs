@@ -88,6 +88,7 @@ impl Users {
 
     /// Creates or changes a user. If any rule is invalid, nothing changes.
     pub fn set<'a>(&mut self, name: &[u8], rules: impl Iterator<Item = &'a [u8]>) -> Result<(), String> {
+        // Only new names are checked for unusual spaces, so that an existing user can still be changed.
         let is_new = !self.users.contains_key(name);
         if name.is_empty() || one_word(name).is_err() || (is_new && has_unusual_space(name)) {
             return Err("Usernames can't contain spaces or null characters".to_owned());
@@ -119,6 +120,7 @@ impl Users {
         let is_default = name == DEFAULT;
         let own = user.map_or(&[][..], |user| user.passwords.as_slice());
         let required = requirepass.filter(|_| is_default).map(hash);
+        // `fold` and `|` compare all passwords, so that timing does not reveal which one matched.
         let is_correct =
             own.iter().chain(&required).fold(false, |found, known| found | constant_time_eq(known, &given));
         // A client may read the same secret as the server does for DISQUE_REQUIREPASS, but with its newline.
@@ -130,6 +132,7 @@ impl Users {
         if is_correct {
             return Some(Verified::User(Arc::clone(user)));
         }
+        // A `nopass` user accepts any password, except for the default user while `requirepass` is set.
         match user.needs_no_password && required.is_none() {
             true if is_default => Some(Verified::Anybody),
             true => Some(Verified::User(Arc::clone(user))),
@@ -165,6 +168,8 @@ impl Users {
                             "user {shown} is defined twice; line {number} replaces line {earlier}"
                         ));
                     }
+                    // Warns of names such as `Default` or `"default"`, which leave the real default user
+                    // unrestricted.
                     if name != DEFAULT
                         && shown.trim_matches(|c: char| !c.is_alphabetic()).eq_ignore_ascii_case("default")
                     {
@@ -271,6 +276,7 @@ impl Users {
     }
 }
 
+/// Returns the stored rules of `users`, without the default user if it is unchanged.
 fn rules_of<'a>(users: impl Iterator<Item = &'a Arc<User>>) -> UserRules {
     let unchanged_default = User::default_user();
     let changed = users.filter(|user| ***user != unchanged_default);
