@@ -1,4 +1,6 @@
 //! Formats the lines of CLIENT LIST, and parses and applies the filters of CLIENT KILL.
+//!
+//! RC1 is Disque 1.0-rc1, the original server, whose replies clients may still expect.
 
 use std::fmt;
 use std::io::Write;
@@ -69,6 +71,7 @@ impl ClientLine<'_> {
     /// Appends the line with the connection's user as its last field.
     pub(crate) fn write_with_user(&self, user: &[u8], out: &mut Vec<u8>) {
         self.write(out);
+        // Removes the line feed.
         out.pop();
         writeln!(out, " user={}", String::from_utf8_lossy(user)).expect("a Vec takes everything");
     }
@@ -130,6 +133,7 @@ pub struct KillFilter<'a> {
     id: Option<u64>,
     addr: Option<&'a [u8]>,
     user: Option<&'a [u8]>,
+    /// Whether the client that sent the command is exempt (SKIPME).
     spare_caller: bool,
 }
 
@@ -202,6 +206,7 @@ impl<'a> Kill<'a> {
 }
 
 impl<'a> KillFilter<'a> {
+    /// Adds one filter, given as its name and value.
     fn read(&mut self, word: &[u8], value: &'a [u8]) -> Result<(), KillError<'a>> {
         match word.to_ascii_lowercase().as_slice() {
             b"id" => {

@@ -76,6 +76,7 @@ impl fmt::Display for CommandUse<'_> {
     }
 }
 
+/// Returns a command's position in `RC1_ORDER`. All other commands rank last.
 fn rank(name: &str) -> usize {
     RC1_ORDER.iter().position(|rc1| *rc1 == name).unwrap_or(RC1_ORDER.len())
 }

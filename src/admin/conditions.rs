@@ -93,6 +93,8 @@ impl Conditions {
 
     /// Replaces the list by what was `found` now, and logs each start and end. A condition that goes on keeps its start time.
     pub(crate) fn update(&mut self, mut found: Vec<Condition>, now: UnixMillis) {
+        // Treats all active conditions as ending now. The loop takes back those that are still found, and
+        // those that return before their end was logged.
         self.ending.extend(self.active.drain(..).map(|condition| (condition, now)));
         for condition in &mut found {
             match self.ending.iter().position(|(earlier, _)| earlier.code == condition.code) {

@@ -11,6 +11,7 @@ use crate::resp::Value;
 #[derive(Clone, Debug)]
 pub struct Histogram {
     counts: Box<[u64; BUCKETS]>,
+    /// The number of recorded durations.
     total: u64,
     sum: u64,
     max: u64,
@@ -56,6 +57,7 @@ impl Histogram {
     /// eighth too high, and never too low. Returns 0 if nothing was recorded.
     pub fn quantile(&self, per_mille: u32) -> u64 {
         let per_mille = u128::from(per_mille.min(1000));
+        // The position of the wanted value among all values in ascending order, counted from 1.
         let rank = ((u128::from(self.total) * per_mille).div_ceil(1000) as u64).max(1);
         let mut seen = 0;
         for (bucket, count) in self.counts.iter().enumerate() {
@@ -96,8 +98,11 @@ impl Default for Histogram {
 const CUT_BITS: u32 = 3;
 /// Durations from 2³⁶ µs (19 hours) on share the last bucket.
 const TOP_BIT: u32 = 35;
+/// One group of 8 buckets for the values 0 to 7, and one for each power of two from 2³ to 2³⁵.
 const BUCKETS: usize = ((TOP_BIT - CUT_BITS + 2) << CUT_BITS) as usize;
 
+/// Returns the index of a duration's bucket. The highest set bit selects a group of 8 buckets, and the three
+/// bits below it select the bucket within the group.
 fn bucket_of(micros: u64) -> usize {
     if micros < 1 << CUT_BITS {
         return micros as usize;
@@ -116,6 +121,7 @@ fn upper_bound(bucket: usize) -> u64 {
     if group == 0 {
         return within;
     }
+    // The buckets of this group are 2^(group - 1) wide. This is the start of the next bucket, minus 1.
     (((1 << CUT_BITS) + within + 1) << (group - 1)) - 1
 }
 

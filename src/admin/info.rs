@@ -547,6 +547,7 @@ fn human(bytes: u64) -> String {
     if bytes < 1024 {
         return format!("{bytes}B");
     }
+    // The power of 1024: 1 for K, up to 5 for P.
     let step = (bytes.ilog2() / 10).min(5);
     let unit = ["K", "M", "G", "T", "P"][step as usize - 1];
     format!("{:.2}{unit}", bytes as f64 / (1u64 << (10 * step)) as f64)

@@ -263,4 +263,5 @@ pub fn info_manual() -> String {
     text
 }
 
+/// Why writing to a `String` cannot fail.
 const ENDLESS: &str = "a String takes everything";

@@ -162,6 +162,7 @@ impl Latency {
         }
     }
 
+    /// Returns the events that have samples.
     fn recorded(&self) -> impl Iterator<Item = (LatencyEvent, &Series)> {
         let all = LatencyEvent::ALL.iter().copied().zip(&self.series);
         all.filter(|(_, series)| !series.samples.is_empty())

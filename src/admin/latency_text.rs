@@ -29,6 +29,8 @@ fn draw(band: &[Sample], low: u64, high: u64, now_secs: u64, text: &mut String) 
     let heights: Vec<usize> =
         band.iter().map(|sample| ((u128::from(sample.ms - low) * top + span / 2) / span) as usize).collect();
     for row in (0..ROWS).rev() {
+        // A cell is blank above the bar, shows the bar's tip in one of three heights, and is `|` below the
+        // tip.
         let cells = heights.iter().map(|height| match (height / 3).cmp(&row) {
             std::cmp::Ordering::Less => ' ',
             std::cmp::Ordering::Equal => ['_', 'o', '#'][height % 3],
@@ -37,6 +39,7 @@ fn draw(band: &[Sample], low: u64, high: u64, now_secs: u64, text: &mut String) 
         push_row(cells, text);
     }
     text.push('\n');
+    // The ages are written vertically, one character per row.
     let ages: Vec<String> = band.iter().map(|sample| age(now_secs.saturating_sub(sample.secs))).collect();
     for row in 0..ages.iter().map(String::len).max().unwrap_or(0) {
         push_row(ages.iter().map(|age| age.as_bytes().get(row).map_or(' ', |byte| char::from(*byte))), text);

@@ -22,6 +22,8 @@ mod slowlog;
 mod text;
 mod traffic;
 
+// The released versions of four items in `internal`, which keep their fields and signatures. Unit tests are
+// built without them, so that server code that uses one by mistake does not compile.
 #[cfg(not(test))]
 pub use crate::compat::admin::{InfoSource, MetricsSource, node_metrics, render};
 pub use bus_traffic::{BusTraffic, Cut, Dropped};

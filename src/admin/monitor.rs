@@ -7,8 +7,8 @@ use super::text::one_line;
 
 /// Appends the MONITOR line for one command: `+SECONDS.MICROS [0 PEER] "arg" "arg"…` and CRLF.
 ///
-/// The 0 stands for Redis's database number: clients read this form and not RC1's, which lacks it. Secrets are
-/// hidden. `command` is the built-in name, `args` begins with the name as it was sent, `peer` is `ip:port`
+/// The 0 stands for Redis's database number: clients read this form and not that of Disque 1.0-rc1, which lacks it.
+/// Secrets are hidden. `command` is the built-in name, `args` begins with the name as it was sent, `peer` is `ip:port`
 /// or `unix:PATH`. The caller writes the line to its monitors before the command runs.
 pub fn trace_line<'a>(
     unix_micros: u64,
@@ -27,12 +27,14 @@ pub fn trace_line<'a>(
     out.extend_from_slice(b"\r\n");
 }
 
+/// Appends a byte: as it is if it is printable, or else as an escape such as `\n` or `\x1f`.
 fn push_escaped(byte: u8, out: &mut Vec<u8>) {
     let letter = match byte {
         b'\\' | b'"' => byte,
         b'\n' => b'n',
         b'\r' => b'r',
         b'\t' => b't',
+        // The control characters bell and backspace.
         7 => b'a',
         8 => b'b',
         b' '..=b'~' => return out.push(byte),

@@ -22,6 +22,7 @@ where
         "acl" => Next::AclWord,
         _ => Next::Open,
     };
+    // `None` until the command name has passed, which is always shown.
     let mut next = None;
     args.map(move |arg| {
         let (visible, then) = next.map_or((true, after_name), |expected| classify(expected, arg));
@@ -30,13 +31,14 @@ where
     })
 }
 
-/// Whether nobody may see the value of this parameter. Parts of the name are enough, since it may be misspelled.
+/// Returns whether this parameter's value is secret. Parts of the name are enough, since it may be
+/// misspelled. A parameter that ends in `-file` holds only a path.
 fn names_secret(parameter: &[u8]) -> bool {
     let name = String::from_utf8_lossy(parameter).to_ascii_lowercase();
     !name.ends_with("-file") && (name.contains("pass") || name.contains("secret"))
 }
 
-/// The subcommands of ACL whose arguments are no secrets. Any other may be a misspelled SETUSER.
+/// The subcommands of ACL whose arguments may be shown. Any other may be a misspelled SETUSER.
 const OPEN_ACL_WORDS: [&[u8]; 5] = [b"getuser", b"deluser", b"cat", b"log", b"genpass"];
 
 fn is_among(arg: &[u8], words: &[&[u8]]) -> bool {
@@ -55,9 +57,13 @@ enum Next {
     HelloName,
     HelloUser,
     HelloPassword,
+    /// The subcommand of CONFIG.
     ConfigWord,
+    /// A parameter name or value of CONFIG SET.
     ConfigSetWord,
+    /// The subcommand of ACL.
     AclWord,
+    /// The user name of ACL SETUSER or DRYRUN.
     AclUser,
 }
 

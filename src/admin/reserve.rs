@@ -1,4 +1,5 @@
-//! What INFO and the metrics show of the disk reserve.
+//! What INFO and the metrics show of the disk reserve: the space that must stay free so that the node can
+//! finish its existing jobs.
 
 /// The last measurement of the disk that has the append-only file.
 #[derive(Clone, Copy, Debug, Default)]

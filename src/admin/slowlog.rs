@@ -111,6 +111,7 @@ impl KeptArgs {
     /// arguments.
     pub fn of<'a>(command: &str, args: impl ExactSizeIterator<Item = &'a [u8]>) -> KeptArgs {
         let count = args.len();
+        // If there are too many arguments, the last position is needed for the note about the omitted ones.
         let whole = if count > MAX_ARGS { MAX_ARGS - 1 } else { count };
         let mut kept: Vec<_> = redacted(command, args).take(whole).map(keep_arg).collect();
         if count > whole {
@@ -120,6 +121,7 @@ impl KeptArgs {
     }
 }
 
+/// Copies an argument. A long one is truncated, with a note of how many bytes are missing.
 fn keep_arg(arg: &[u8]) -> Box<[u8]> {
     match arg.get(..MAX_ARG_LEN) {
         Some(head) if arg.len() > MAX_ARG_LEN => {

@@ -124,17 +124,20 @@ impl Traffic {
             output: self.moving.output - self.slice_start.output,
         };
         self.past[place(self.slice)] = ended;
+        // After a long pause, clearing each of the 16 entries once is enough.
         let empty = self.slice + 1..next.min(self.slice + 1 + SLICES as u64);
         empty.for_each(|slice| self.past[place(slice)] = Moving::default());
         self.slice_start = self.moving;
         self.slice = next;
     }
 
+    /// Returns the average per second of one counter, over the past slices.
     fn rate(&self, of: impl Fn(&Moving) -> u64) -> f64 {
         self.past.iter().map(of).sum::<u64>() as f64 * 1000.0 / (SLICES as u64 * SLICE_MS) as f64
     }
 }
 
+/// Returns a slice's index in `Traffic::past`.
 fn place(slice: u64) -> usize {
     (slice % SLICES as u64) as usize
 }

@@ -24,10 +24,12 @@ impl Page {
         self.field(name, u8::from(value));
     }
 
+    /// Appends a field whose value is `ok` or `err`.
     pub(super) fn status(&mut self, name: &str, failed: bool) {
         self.field(name, if failed { "err" } else { "ok" });
     }
 
+    /// Appends a duration in seconds, or -1 if there is none.
     pub(super) fn secs(&mut self, name: &str, secs: Option<u64>) {
         match secs {
             Some(secs) => self.field(name, secs),

@@ -8,6 +8,8 @@ use crate::types::EndReason;
 const NOW: UnixMillis = UnixMillis(1_795_314_519_500);
 const RUN_ID: &str = "0123456789abcdef0123456789abcdef01234567";
 
+/// Renders INFO from fixed sample data, after `edit` has changed it. `section` has the arguments of INFO,
+/// separated by spaces.
 fn info(edit: impl FnOnce(&mut InfoSource<'_>), section: Option<&str>) -> String {
     let mut traffic = Traffic::new(UnixMillis(NOW.0 - 1000));
     traffic.count_connection();

@@ -32,6 +32,7 @@ pub(crate) fn duration_metrics(queues: &[(&str, &JobDurations)], rest: Option<&J
     text
 }
 
+/// Writes the samples of one histogram: its cumulative buckets, sum and count.
 fn histogram(durations: &Durations, label: (&str, &str), out: &mut Samples<'_>) {
     let seconds = |span: Millis| span.0 as f64 / 1e3;
     for (bound, count) in durations.cumulative() {

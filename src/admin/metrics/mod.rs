@@ -163,6 +163,7 @@ pub fn metrics_table() -> String {
     text
 }
 
+/// Appends the `HELP` and `TYPE` lines that precede a family's samples.
 fn head(metric: &Metric, text: &mut String) {
     let Metric { name, kind, help, .. } = metric;
     writeln!(text, "# HELP {name} {help}\n# TYPE {name} {}", kind.word()).expect("a String takes everything");
@@ -178,7 +179,8 @@ impl MetricKind {
     }
 }
 
-/// Builds one entry of a `FAMILIES` table.
+/// Builds one entry of a `FAMILIES` table from its kind, name, label names, help text, and the function that
+/// writes its samples.
 macro_rules! family {
     ($kind:ident $name:literal [$labels:literal] $help:literal, $samples:expr) => {
         Family {

@@ -6,6 +6,7 @@ use crate::admin::conditions::ConditionCode;
 use crate::admin::info::AofState;
 use crate::types::{SpillState, SpillStats};
 
+/// A metric, and the function that writes its samples.
 pub(super) struct Family {
     pub(super) metric: Metric,
     pub(super) samples: fn(&MetricsSource<'_>, &mut Samples<'_>),
@@ -294,6 +295,7 @@ fn jobs(source: &MetricsSource<'_>, out: &mut Samples<'_>) {
     states.iter().for_each(|(state, count)| out.labelled(&[("state", state)], count));
 }
 
+/// Writes the histogram of the durations of event-loop iterations.
 fn turns(source: &MetricsSource<'_>, out: &mut Samples<'_>) {
     let turns = source.info.loop_turns;
     for bits in TURN_BOUND_BITS {
@@ -305,6 +307,7 @@ fn turns(source: &MetricsSource<'_>, out: &mut Samples<'_>) {
     out.part("_count", &[], turns.total());
 }
 
+/// Writes the bus counter that has this field name in INFO.
 fn bus_total(source: &MetricsSource<'_>, field: &str, out: &mut Samples<'_>) {
     let total = source.info.bus.traffic.fields().find(|(name, _)| name == field);
     out.int(total.expect("the totals of the bus have this field").1);

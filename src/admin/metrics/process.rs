@@ -17,6 +17,7 @@ pub struct ProcessFacts {
     pub started_ms: u64,
 }
 
+/// A metric, and the function that returns its value. A metric without a value is left out.
 pub(super) struct Family {
     pub(super) metric: Metric,
     pub(super) value: fn(&ProcessFacts) -> Option<f64>,

@@ -1,4 +1,7 @@
 //! The per-queue metric families.
+//!
+//! Each family has one series per listed queue, labelled `queue`, and one labelled `rest` that combines all
+//! other queues.
 
 use super::text::Samples;
 use super::{Metric, MetricKind, family};
@@ -67,6 +70,8 @@ pub fn is_fit_for_label(name: &[u8]) -> Option<&str> {
     std::str::from_utf8(name).ok().filter(|name| !name.is_empty() && name.len() <= MAX_LABEL)
 }
 
+/// A metric, and the function that writes its samples for one queue. The pair is the name and value of the
+/// label that identifies the queue.
 pub(super) struct Family {
     pub(super) metric: Metric,
     pub(super) samples: fn(&QueueMetrics<'_>, (&str, &str), &mut Samples<'_>),

@@ -11,6 +11,7 @@ use crate::types::{Millis, UnixMillis};
 
 const NOW: UnixMillis = UnixMillis(1_795_314_519_500);
 
+/// Renders a scrape response in which every family has a sample.
 fn answer() -> String {
     let (traffic, bus, mut turns) = (Traffic::new(NOW), BusTraffic::default(), Histogram::new());
     [31, 32, 2_000_000].into_iter().for_each(|micros| turns.record(micros));
@@ -88,6 +89,7 @@ fn every_family_is_introduced_once_and_has_samples_of_its_own_labels() {
             .lines()
             .filter(|line| {
                 let sample = line.split(['{', ' ']).next().unwrap_or_default();
+                // `-` marks the sample of another family: it is neither empty nor a histogram's suffix.
                 let part = sample.strip_prefix(name).unwrap_or("-");
                 part.is_empty()
                     || (kind == MetricKind::Histogram && ["_bucket", "_sum", "_count"].contains(&part))
