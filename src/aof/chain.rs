@@ -115,6 +115,7 @@ impl Names {
     /// Selects the files of this AOF from a directory listing, in the order in which they must be moved. The
     /// base comes first, so that the remainder of an interrupted move is not mistaken for a complete AOF.
     pub fn all(&self, names: &[String]) -> Vec<String> {
+        // Each name has a sort key: a log's number, or 0 for the files that go before all logs.
         let mut found: Vec<(u64, String)> = Vec::new();
         for name in names {
             match self.parse(name) {
@@ -159,6 +160,7 @@ impl Names {
     /// Parses a file name into its number and its extension.
     fn parse<'a>(&self, name: &'a str) -> Option<(u64, &'a str)> {
         let (number, kind) = name.strip_prefix(&self.prefix)?.strip_prefix('.')?.split_once('.')?;
+        // Accepts only numbers as the server writes them: without a sign or a leading zero.
         let canonical = !number.starts_with('0') && number.bytes().all(|digit| digit.is_ascii_digit());
         // Rejects `u64::MAX`, so that the next number cannot overflow.
         Some((number.parse().ok().filter(|number| canonical && *number < u64::MAX)?, kind))
@@ -191,6 +193,7 @@ impl Names {
             }
         }
         let base = match newest {
+            // A rewrite creates log N before base N, so a base always has its log.
             Some(number) if logs.is_empty() => {
                 return Err(MissingFile { name: self.log(number), needed_by: self.base(number) });
             }

@@ -29,6 +29,10 @@
 //! never mistaken for a frame. The frame header has its own checksum for two reasons. The next frame can be
 //! found after a damaged payload, and the search for a valid frame after a damaged header costs only one
 //! short checksum per byte.
+//!
+//! A *base* is a snapshot, and a *log* has the changes since then. A *segment* is a file of job bodies that
+//! were moved out of memory (`segment.rs`). A *shared body* is stored once for several jobs
+//! (`shared_bodies.rs`).
 
 use std::fmt;
 
@@ -236,7 +240,7 @@ impl Framer {
     pub(super) fn frame_parts(&mut self, kind: u8, parts: &[&[u8]], out: &mut Vec<u8>) {
         let start = out.len();
         out.extend_from_slice(&[0; FRAME_HEADER_LEN]);
-        parts.iter().for_each(|array_at| out.extend_from_slice(array_at));
+        parts.iter().for_each(|part| out.extend_from_slice(part));
         let (header, payload) = out[start..].split_at_mut(FRAME_HEADER_LEN);
         header.copy_from_slice(
             &FrameHeader::of(self.salt, self.offset, kind, payload).encode(self.salt, self.offset),
@@ -289,6 +293,8 @@ impl FrameHeader {
     }
 }
 
+/// Computes the 24-bit checksum of a frame header. It uses the high half of the seed, and the payload's
+/// checksum uses the low half.
 fn check(salt: u64, offset: u64, bytes: &[u8]) -> [u8; 3] {
     let sum = crc32c::crc32c_append((seed(salt, offset) >> 32) as u32, bytes);
     let [a, b, c, _] = sum.to_le_bytes();

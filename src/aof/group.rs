@@ -7,11 +7,15 @@
 //!
 //! A power loss can persist later blocks of a file and leave zeros in earlier ones. A group with such a
 //! *hole* in place of a frame header was never synced, and is skipped entirely.
+//!
+//! A *torn tail* is the incomplete end of a file, which loading cuts off. `reader.rs` calls `group` at each
+//! valid frame, `is_hole` where it first finds no valid frame, and `rest_of_group` after a hole.
 
 use super::frame::{FRAME_HEADER_LEN, FrameHeader};
 use super::record::{END, Record, SLOTS};
 
-/// Distinguishes the mark from the end of a base and from the mark of an overlap.
+/// The bit in an `End` record's count that makes it a group mark. `End` also ends a base, and serves as the
+/// mark of `overlap.rs`.
 const FLAG: u64 = 1 << 63;
 /// How far after a hole the reader searches for the end of a group. It keeps those bytes in memory.
 const LOOK_AHEAD: usize = 64 << 20;
@@ -47,6 +51,7 @@ pub(super) struct Frames<'a> {
 }
 
 impl Frames<'_> {
+    /// Returns the header of the frame at `next`, if it is buffered and its checksum matches.
     fn header(self, next: usize) -> Option<FrameHeader> {
         FrameHeader::decode(self.salt, self.at + next as u64, self.bytes.get(next..)?.first_chunk()?)
     }
@@ -78,14 +83,19 @@ impl Frames<'_> {
         if header.kind == END { self.check_group(header) } else { Group::Load }
     }
 
+    /// Follows the frame headers from the mark to the end of its group, to see whether the group is complete.
     #[cold]
     fn check_group(self, header: FrameHeader) -> Group {
+        // Other `End` records, and the empty mark after a group, begin no group.
         let Some(records @ 1..) = self.mark(0, header) else { return Group::Load };
+        // Whether any valid frame begins at or after this index.
         let is_followed = |next: usize| (next..self.bytes.len()).any(|next| self.valid(next).is_some());
+        // The latest frame seen, and the one after it. The first is the mark, whose payload has 8 bytes.
         let (mut last, mut next) = (0, FRAME_HEADER_LEN + 8);
         for _ in 0..records {
             match self.header(next) {
-                // A release without marks has loaded part of the group, and then appended to the file.
+                // A server logs `Slots` when it starts logging. So a release without marks has loaded part of
+                // the group, and then appended to the file.
                 Some(header) if header.kind == SLOTS => return Group::Load,
                 Some(header) => (last, next) = (next, next + FRAME_HEADER_LEN + header.len as usize),
                 None if !is_followed(next) => return Group::Incomplete,
@@ -93,6 +103,7 @@ impl Frames<'_> {
                 None => return Group::Load,
             }
         }
+        // All headers are there, but the last payload may still be incomplete.
         match self.valid(last) {
             Some(_) => Group::Load,
             None if !is_followed(next) => Group::Incomplete,
@@ -107,7 +118,9 @@ impl Frames<'_> {
         let mut next = 0;
         while next < self.bytes.len() {
             match self.valid(next).map(|header| (header, self.mark(next, header))) {
+                // The empty mark ends a group, so the frames before it belong to that group.
                 Some((_, Some(0))) => return Some(next),
+                // A new group or a restart comes first, so no frame needs to be skipped.
                 Some((header, mark)) if mark.is_some() || header.kind == SLOTS => return Some(0),
                 Some((header, _)) => next += FRAME_HEADER_LEN + header.len as usize,
                 None => next += 1,

@@ -1,5 +1,8 @@
 //! The event loop's side of the AOF. It frames records into a buffer for the writer thread, and gives each
 //! record a position in the stream, which callers compare with the writer's progress.
+//!
+//! A *frame* is a record with its length and checksums, which depend on the file's random *salt* and on the
+//! frame's offset. A *stream position* (`Seq`) counts the bytes appended to all logs so far.
 
 use super::frame::{Framer, HEADER_LEN};
 use super::overlap::Overlap;
@@ -10,6 +13,7 @@ use super::writer::Seq;
 #[derive(Debug)]
 pub struct Journal {
     framer: Framer,
+    /// Set if the current log may store equal bodies only once (`shared_bodies.rs`).
     sharing: Option<Box<BodySharing>>,
     buffer: Vec<u8>,
     seq: Seq,
@@ -33,8 +37,8 @@ impl Journal {
         self.seq
     }
 
-    /// Frames the records of one engine step. Each is a kind and a payload in two parts, of which the second
-    /// is a job's body or empty.
+    /// Frames the records of one engine step, which handles one input such as a request or a message. Each
+    /// record is a kind and a payload in two parts, of which the second is a job's body or empty.
     #[inline]
     pub(crate) fn append_step<'a>(&mut self, records: impl Iterator<Item = (u8, &'a [u8], &'a [u8])>) {
         let mut last = None;
@@ -46,6 +50,8 @@ impl Journal {
         }
     }
 
+    /// Frames a job's record. `last` remembers the previous body of this step, so that a repeated body is
+    /// recognised without comparing its bytes.
     fn append_with_body<'a>(&mut self, kind: u8, parts: [&'a [u8]; 2], last: &mut Option<Framed<'a>>) {
         let before = self.framer.offset();
         match &mut self.sharing {
@@ -73,14 +79,16 @@ impl Journal {
         &mut self.buffer
     }
 
-    /// Directs further records to another log. The buffer must be empty.
+    /// Directs further records to another log, without shared bodies until `share_bodies` is called. The
+    /// buffer must be empty.
     pub fn switch(&mut self, salt: u64, offset: u64) {
         assert!(self.buffer.is_empty(), "frames of the log before were not taken");
         (self.framer, self.sharing) = (Framer::new(salt, offset), None);
     }
 
-    /// Like `switch`, for an empty log that may be written before the current one is durable. Pass the result
-    /// to the writer.
+    /// Like `switch`, for an empty log that may be written before the current one is durable. The new log
+    /// begins with a mark that holds the current log's length (`overlap.rs`). Pass the result to the writer,
+    /// which uses it to clear that mark.
     #[doc(hidden)]
     pub fn switch_with_overlap(&mut self, salt: u64) -> Overlap {
         let (kind, payload) = Overlap::mark(self.log_size());

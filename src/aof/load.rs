@@ -4,6 +4,10 @@
 //! The loader skips and counts damaged ranges, even a whole log. It truncates an incomplete record at the
 //! end, if that is allowed. It fails only where the result would be meaningless: a missing file, a base that
 //! is unreadable or in an unknown format, or an I/O error.
+//!
+//! The caller creates a `Loader`, calls `step` until it returns `Done`, and then calls `finish`. The *base*
+//! is a snapshot, and the *logs* have the changes since. A *torn tail* is an incomplete record at the end of
+//! a file. RC1 is Disque 1.0-rc1, whose file can serve as the base.
 
 use std::fmt;
 use std::io;
@@ -36,11 +40,14 @@ pub struct Loader<L: FileLayer> {
     summary: Summary,
 }
 
+/// The file that is being read.
 #[derive(Debug)]
 struct Current<F> {
     file: F,
     reader: Reader,
+    /// The offset of the next read.
     position: u64,
+    /// The number of intact records so far, unknown kinds included.
     records: u64,
     /// Whether the last record was the `End` that marks a base as complete.
     is_complete: bool,
@@ -258,9 +265,12 @@ impl<L: FileLayer> Loader<L> {
                 Err(error) => return Err(LoadError::Read { file: name.to_owned(), error }),
             };
             match next {
+                // An overlap mark: this log was begun before the previous one was durable, and `needed` is
+                // the length that the previous log must have.
                 Next::Record { at, record, .. }
                     if is_log && let Some(needed) = Overlap::needed_len(at, &record) =>
                 {
+                    // If the previous log has lost its end, all records of this log count as a torn tail.
                     if self.previous_end.is_some_and(|end| end < needed) {
                         let tail = size(&mut self.layer, name)? - at;
                         return self.end_of_file(name, at, tail).map(|()| true);
@@ -277,6 +287,7 @@ impl<L: FileLayer> Loader<L> {
                         restore(Entry::Record(record));
                     }
                 }
+                // The released `Record` has no variant for ownership records, so they arrive as unknown.
                 Next::Unknown { .. } => {
                     current.records += 1;
                     match current.reader.owner_record() {
@@ -308,6 +319,7 @@ impl<L: FileLayer> Loader<L> {
         Ok(true)
     }
 
+    /// Reads the next chunk of the current file into its reader, and returns the number of bytes.
     fn fill(&mut self, name: &str) -> Result<usize, LoadError> {
         let (layer, current) = (&mut self.layer, self.current.as_mut().expect("a file is being read"));
         let position = current.position;
@@ -319,6 +331,8 @@ impl<L: FileLayer> Loader<L> {
         Ok(read)
     }
 
+    /// Finishes the current file, whose records end at `at` and are followed by `tail` more bytes. Checks its
+    /// header, counts those bytes as damage or as a torn tail, and moves on to the next file.
     fn end_of_file(&mut self, name: &str, at: u64, tail: u64) -> Result<(), LoadError> {
         let current = self.current.take().expect("a file is being read");
         let rest = Damage { file: name.to_owned(), at, len: tail };
@@ -329,6 +343,7 @@ impl<L: FileLayer> Loader<L> {
                 }
                 self.summary.header = Some(header);
                 if damaged {
+                    // An empty range at offset 0 stands for a damaged copy of the header.
                     self.summary.add(Damage { file: name.to_owned(), at: 0, len: 0 });
                 }
                 // A base is synced before it is renamed, so a missing end is later damage, not a torn tail.
@@ -357,6 +372,7 @@ impl<L: FileLayer> Loader<L> {
         Ok(())
     }
 
+    /// Returns whether the file at `index` is a base in this server's own format.
     fn is_base(&self, index: usize) -> bool {
         index == 0 && matches!(self.chain.base, Some(Base::Framed(_)))
     }
@@ -365,6 +381,7 @@ impl<L: FileLayer> Loader<L> {
     fn expected(&self, index: usize) -> (FileKind, u64) {
         match self.chain.base {
             Some(Base::Framed(number)) if index == 0 => (FileKind::Base, number),
+            // An RC1 file counts as base 0.
             Some(_) if index == 0 => (FileKind::Base, 0),
             Some(_) => (FileKind::Log, self.chain.logs[index - 1]),
             None => (FileKind::Log, self.chain.logs[index]),
@@ -380,12 +397,14 @@ impl<L: FileLayer> Loader<L> {
         for tail in &self.summary.tails {
             truncate_tail(&mut self.layer, tail)?;
         }
+        // The last log is continued only if its header was read. Otherwise a new log is created below.
         let last = self.chain.logs.last().copied();
         let header =
             self.summary.header.filter(|header| header.kind == FileKind::Log && Some(header.number) == last);
         // A killed process can leave data that is in the page cache but not on disk. Clients and peers are
         // about to see that data, so it must be made durable first. Only then may older files be removed.
         sync_all(&mut self.layer, &self.files)?;
+        // All logs are durable now, so their overlap marks are no longer needed.
         for (name, overlap) in &self.overlaps {
             let file =
                 uninterrupted(|| self.layer.open(name)).map_err(|error| io_error(name, "open", &error))?;
@@ -450,6 +469,7 @@ fn truncate_tail<L: FileLayer>(layer: &mut L, tail: &Damage) -> Result<(), LoadE
         .map_err(|error| io_error(name, "truncate", &error))
 }
 
+/// Makes these files and their directory durable.
 fn sync_all<L: FileLayer>(layer: &mut L, files: &[String]) -> Result<(), LoadError> {
     for name in files {
         let file = uninterrupted(|| layer.open(name)).map_err(|error| io_error(name, "open", &error))?;

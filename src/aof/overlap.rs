@@ -2,9 +2,9 @@
 //! switching logs delays no client.
 //!
 //! During the overlap, a power loss can keep records of the new log and lose the end of the old one. Loading
-//! both could apply the end of a job without the record of its successor. The new log's first record
-//! therefore holds the length of the old log. If the old log is shorter, the loader treats the new log as a
-//! torn tail. Nothing in the new log was durable, because logs are synced in order.
+//! both could end a job without restoring the job that replaces it, such as its dead letter. The new
+//! log's first record therefore holds the length of the old log. If the old log is shorter, the loader cuts
+//! off the new log as incomplete. Nothing in the new log was durable, because logs are synced in order.
 //!
 //! Once the old log is durable, the length is overwritten with 0, so that later damage to the old log cannot cost the new one.
 //! The record is an `End`, which all releases skip in a log.
@@ -40,6 +40,8 @@ impl Overlap {
     /// mark.
     pub(super) fn needed_len(at: u64, record: &Record<'_>) -> Option<u64> {
         match record {
+            // The mark is a log's first record. A length of 0 means that it was cleared, and the marks of
+            // `group.rs` are `End` records too.
             Record::End { records }
                 if at == HEADER_LEN as u64 && *records > 0 && !group::is_mark(*records) =>
             {

@@ -1,5 +1,9 @@
 //! The AOF record that names the owner of a replicated job, kind 12. Versions before 0.4 skip it.
 //!
+//! Of the nodes that hold a replica, the *owner* is the one that may deliver the job. The *term* increases
+//! when the owner changes, and the *step* when the owner changes the job. The *stage* says what the job waits
+//! for, such as a worker or the end of its delay. A job *fans out* when a topic copies it to its queues.
+//!
 //! | offset | size | field                                                        |
 //! |--------|------|--------------------------------------------------------------|
 //! | 0      | 24   | job ID                                                       |
@@ -27,7 +31,8 @@ pub struct OwnerRecord {
     pub version: Version,
     /// The number of the job's stage or, if the job has ended, the code of the reason.
     pub stage: u8,
-    /// Whether the owner announces its leases.
+    /// Whether the owner announces its leases to the other nodes. False for an unknown owner or a legacy
+    /// node.
     pub announces: bool,
     /// This node has handed an at-most-once job over, and the new owner has not confirmed that.
     pub is_unconfirmed: bool,

@@ -3,8 +3,8 @@
 //!
 //! The format has no checksums, and a job body may contain bytes that look like a record. The reader
 //! therefore never resumes after malformed bytes. If anything that looks like a record follows them, the file
-//! is refused with the offset. Otherwise they are a torn tail. A well-framed LOADJOB whose job is
-//! inconsistent is skipped.
+//! is refused with the offset. Otherwise they are a torn tail, left by an interrupted write. A well-framed
+//! LOADJOB whose job is inconsistent is skipped.
 //!
 //! RC1 would run any command that it finds in the file. This reader accepts only the two that RC1 writes.
 
@@ -69,7 +69,8 @@ pub(super) struct Rc1 {
     flaw: Option<Rc1Error>,
 }
 
-/// The result of parsing the record at the start of some bytes.
+/// The result of parsing the record at the start of some bytes. `len` is the record's length, `payload` has
+/// the start and end of the encoded job, and `Cut` means that the bytes end within the record.
 enum Parsed {
     LoadJob { payload: (usize, usize), len: usize },
     DelJob { ids: Vec<Result<JobId, ()>>, len: usize },
@@ -78,6 +79,7 @@ enum Parsed {
 }
 
 impl Rc1 {
+    /// Consumes and returns the next item of the file. `window` holds the buffered bytes.
     pub(super) fn advance<'a>(&mut self, window: &'a mut Window) -> Result<Next<'a>, Rc1Error> {
         if let Some(id) = self.deleted.pop_front() {
             return Ok(Next::Record { at: self.at, end: self.end, record: Record::Forgotten { id } });
@@ -110,6 +112,7 @@ impl Rc1 {
             Parsed::Flawed(flaw) => flaw,
         };
         self.flaw = Some(Rc1Error { at, flaw });
+        // Skips the first byte of the malformed record, so that the search does not find it again.
         window.take(1);
         self.scan_after_flaw(window)
     }
@@ -173,11 +176,13 @@ fn parse(bytes: &[u8]) -> Parsed {
     }
 }
 
+/// Why parsing a command stopped: the bytes ran out, or they are malformed.
 enum Stop {
     Cut,
     Flaw(Flaw),
 }
 
+/// A cursor over the bytes of one command.
 struct Input<'a> {
     bytes: &'a [u8],
     at: usize,
@@ -232,6 +237,7 @@ impl Input<'_> {
             None if rest.len() < MAX_LINE => return Err(Stop::Cut),
             None => return Err(Stop::Flaw(Flaw::Framing)),
         };
+        // `line` excludes the sign and the line feed.
         self.at += line.len() + 2;
         let digits = line.strip_suffix(b"\r").unwrap_or(line);
         let number = std::str::from_utf8(digits).ok().filter(|text| !text.starts_with('+'));

@@ -111,12 +111,14 @@ pub struct Reader {
     damage: Option<u64>,
     /// Whether the frame boundary is lost, so that the reader is searching byte by byte.
     is_searching: bool,
-    /// Whether the current damaged range has a hole (`group.rs`).
+    /// Whether the current damaged range has a hole: zeros in place of a frame header, as a power loss leaves
+    /// them (`group.rs`).
     has_hole: bool,
     /// The node IDs of the current record. It is a field so that its allocation is reused.
     nodes: Vec<NodeId>,
+    /// The last record of an unknown kind, if it was an ownership record (`owner.rs`).
     owner: Option<OwnerRecord>,
-    /// `None` if the file shares no bodies.
+    /// The bodies to which later records may refer (`shared_bodies.rs`). `None` if the file shares no bodies.
     recent_bodies: Option<RecentBodies>,
 }
 
@@ -189,11 +191,15 @@ impl Reader {
         }
     }
 
+    /// Returns the next item of a file in this server's own format. Adjacent invalid bytes are reported as
+    /// one range, when the next valid frame is found.
     fn next_frame(&mut self, salt: u64, kind: FileKind) -> Next<'_> {
         loop {
             let at = self.window.offset();
             let frames = Frames { salt, at, bytes: self.window.rest() };
             match self.peek(salt) {
+                // The hole may have hit a group, whose records load all or none. Skips the rest of that
+                // group.
                 Peeked::Frame(_) if self.has_hole => {
                     let Some(len) = frames.rest_of_group().or(self.window.ended().then_some(0)) else {
                         return Next::NeedMore;
@@ -210,6 +216,7 @@ impl Reader {
                         Group::Load => return self.record(header),
                         Group::Incomplete if !self.window.ended() => return Next::NeedMore,
                         Group::Incomplete => return Next::End { at, tail: self.window.end_offset() - at },
+                        // Skips the group up to its hole. The next pass of the loop finds the hole.
                         Group::Torn(len) => {
                             self.damage = Some(at);
                             self.window.take(len);
@@ -223,6 +230,8 @@ impl Reader {
                     self.window.take(FRAME_HEADER_LEN + header.len as usize);
                 }
                 Peeked::Incomplete if !self.window.ended() => return Next::NeedMore,
+                // The file has ended. No valid frame followed the current damage, if any, so that is a torn
+                // tail.
                 _ if self.window.rest().is_empty() => {
                     let at = self.damage.unwrap_or(at);
                     return Next::End { at, tail: self.window.end_offset() - at };
@@ -237,6 +246,7 @@ impl Reader {
         }
     }
 
+    /// Checks the frame at the current offset without consuming it.
     fn peek(&self, salt: u64) -> Peeked {
         let (at, rest) = (self.window.offset(), self.window.rest());
         let Some((bytes, after)) = rest.split_first_chunk::<FRAME_HEADER_LEN>() else {
@@ -267,6 +277,8 @@ impl Reader {
         match decoded {
             Ok(Some(record)) => Next::Record { at, end: at + len as u64, record },
             Ok(None) => {
+                // `Record` is a released type and cannot gain variants, so an ownership record counts as
+                // unknown.
                 self.owner = OwnerRecord::decode(header.kind, payload);
                 Next::Unknown { at, kind: header.kind }
             }

@@ -7,6 +7,10 @@
 //! Except for `Forgotten` and `Flushed`, records describe a state instead of a change. Replaying part of the
 //! history on top of a later state therefore ends in that later state. The rewrite relies on this.
 //!
+//! A job's *holders* are the nodes that may have a replica of it. Its *extras* are its optional, tagged
+//! fields. A *retained* job has ended, but is kept with its body. A *spilled* body is on disk instead of in
+//! memory. A *base* is the snapshot that a rewrite produces.
+//!
 //! `Job`, kind 1:
 //!
 //! | offset     | size | field                                                                |
@@ -208,6 +212,7 @@ const JOB_WITH_EXTRAS: u8 = 10;
 const TRACE: u8 = 11;
 
 const NODE_LEN: usize = 20;
+/// The length of a `Job` record up to its queue name.
 const JOB_FIXED: usize = 72;
 const INPUT: u8 = 1;
 const OUTPUT: u8 = 2;
@@ -348,18 +353,22 @@ fn encode_job(job: &JobRecord<'_>, out: &mut Vec<u8>) {
     out.extend_from_slice(image.body.bytes());
 }
 
-/// Returns the body at the end of a payload, if the payload is a job whose ID may be derived from another
-/// job's.
+/// Returns the body at the end of a payload, if the payload is a job that may be derived from another one,
+/// such as a dead letter or a topic's copy. Only such jobs share bodies (`shared_bodies.rs`).
 pub(super) fn derived_body(kind: u8, mut payload: &[u8]) -> Option<&[u8]> {
     let number =
         |bytes: &[u8], at: usize| Some(u32::from_le_bytes(*bytes.get(at..)?.first_chunk()?) as usize);
     match kind {
         JOB => {}
+        // Skips the extras and their four-byte length.
         JOB_WITH_EXTRAS => payload = payload.get(4 + number(payload, 0)?..)?,
         _ => return None,
     }
-    let is_derived = JobId::from_bytes(*payload.first_chunk()?).ttl_minutes() | 1 == u16::MAX;
-    payload.get(JOB_FIXED + number(payload, 64)? + number(payload, 68)? * NODE_LEN..).filter(|_| is_derived)
+    // All derived IDs encode the maximum TTL. The comparison ignores its lowest bit.
+    let may_be_derived = JobId::from_bytes(*payload.first_chunk()?).ttl_minutes() | 1 == u16::MAX;
+    let queue_len = number(payload, 64)?;
+    let node_count = number(payload, 68)?;
+    payload.get(JOB_FIXED + queue_len + node_count * NODE_LEN..).filter(|_| may_be_derived)
 }
 
 fn decode_extras<'a>(input: &mut &'a [u8]) -> Result<Extras<'a>, RecordError> {
@@ -386,6 +395,7 @@ fn decode_job<'a>(
     let nacks = u16::from_le_bytes(array(input)?);
     let additional_deliveries = u16::from_le_bytes(array(input)?);
     let [flags, state] = array(input)?;
+    // Only validates the state.
     queued(state)?;
     let queue_len = u32::from_le_bytes(array(input)?) as usize;
     let node_count = u32::from_le_bytes(array(input)?);
@@ -436,6 +446,7 @@ fn decode_standing(input: &mut &[u8]) -> Result<Standing, RecordError> {
     Ok(Standing { id, requeue_at, nacks, additional_deliveries, flags, queued: queued(state)? })
 }
 
+/// Returns whether a state byte means queued. Fails for an unknown state.
 fn queued(state: u8) -> Result<bool, RecordError> {
     match state {
         JobRecord::ACTIVE => Ok(false),
@@ -444,6 +455,7 @@ fn queued(state: u8) -> Result<bool, RecordError> {
     }
 }
 
+/// Encodes the layout that `Holders` and `Acked` share.
 fn encode_nodes(
     id: JobId,
     expires_at: UnixMillis,
@@ -458,6 +470,7 @@ fn encode_nodes(
     holders.iter().chain(confirmed).for_each(|node| out.extend_from_slice(node.bytes()));
 }
 
+/// Decodes the layout that `Holders` and `Acked` share. Both lists borrow from `nodes`.
 fn decode_nodes<'a>(input: &mut &[u8], nodes: &'a mut Vec<NodeId>) -> Result<Acked<'a>, RecordError> {
     let id = JobId::from_bytes(array(input)?);
     let expires_at = UnixMillis(u64::from_le_bytes(array(input)?));
@@ -477,6 +490,7 @@ fn read_nodes(input: &mut &[u8], count: u32, nodes: &mut Vec<NodeId>) -> Result<
     Ok(())
 }
 
+/// Takes `N` bytes from the front of `input`.
 fn array<const N: usize>(input: &mut &[u8]) -> Result<[u8; N], RecordError> {
     let (head, rest) = input.split_first_chunk().ok_or(RecordError::Lengths)?;
     *input = rest;

@@ -47,12 +47,14 @@ pub struct Rewriter<L: FileLayer> {
     sync_interval_bytes: u64,
     /// Whether the current base is a file of Disque 1.0-rc1.
     replaces_rc1: bool,
-    /// Whether the records of new files may refer to segments.
+    /// Whether the records of new files may refer to segments, the files of bodies that were moved out of
+    /// memory.
     allows_references: bool,
-    /// Whether they may also share bodies.
+    /// Whether new files may also store equal bodies only once (`shared_bodies.rs`).
     shares_bodies: bool,
 }
 
+/// The base that is being written. `synced` is its size at the last sync.
 #[derive(Debug)]
 struct Unfinished<F> {
     file: F,
@@ -138,7 +140,7 @@ impl<L: FileLayer> Rewriter<L> {
         Ok(file)
     }
 
-    /// Appends frames to the base.
+    /// Appends frames to the base. Does nothing if no base is being written.
     pub fn write(&mut self, bytes: &[u8]) -> Result<(), Failure> {
         let Some(base) = &mut self.base else { return Ok(()) };
         write_all(&mut self.layer, &base.file, base.size, bytes)
@@ -178,8 +180,8 @@ impl<L: FileLayer> Rewriter<L> {
         let Ok(listed) = self.layer.list() else { return };
         let Ok(chain) = self.names.chain(&listed) else { return };
         self.remove_leftovers(&chain);
-        // Renames the RC1 file only if it was loaded. The base may lack the jobs of another file with that
-        // name.
+        // Sets the file of Disque 1.0-rc1 aside once a base has its jobs. A file of that name that was not
+        // loaded stays, because the base may lack its jobs.
         if matches!(chain.base, Some(Base::Framed(_))) && std::mem::take(&mut self.replaces_rc1) {
             let _ = self.layer.rename(&self.names.rc1(), &self.names.replaced_rc1());
         }
@@ -203,6 +205,7 @@ impl<L: FileLayer> Rewriter<L> {
         }
     }
 
+    /// Runs a file operation, and repeats it after an interruption. `what` names it in the error.
     fn call<T>(
         &mut self,
         what: &'static str,

@@ -14,6 +14,10 @@
 //! node with another ID can load the files.
 //!
 //! No record names a segment before it is durable, so a segment needs no temporary name.
+//!
+//! A body in a segment is *spilled*, and a `SpilledBody` is its location. The engine plans a segment with
+//! `NewSegment::add`, another thread calls `write`, and the engine then gets each location from `place_of`. A
+//! body's *head* is its first 256 bytes, which a search reads and verifies without the rest.
 
 use std::io;
 use std::sync::Arc;
@@ -30,7 +34,9 @@ const WRITE_BUFFER_LEN: usize = 256 << 10;
 /// A body that is to go into a segment.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum BodySource<'a> {
+    /// A body in memory, which the segment copies.
     Bytes(&'a [u8]),
+    /// A reference-counted body in memory, which needs no copy.
     Shared(&'a Arc<Vec<u8>>),
     /// A body that is moved from another segment.
     Spilled(SpilledBody),
@@ -46,6 +52,7 @@ impl BodySource<'_> {
     }
 }
 
+/// Where a planned segment gets the bytes of one body.
 #[derive(Debug)]
 enum Part {
     /// The body starts at this offset in `NewSegment::copied`.
@@ -61,6 +68,7 @@ pub struct NewSegment {
     number: u32,
     key: SegmentKey,
     size: u64,
+    /// Each body's location in the new segment, and its source.
     parts: Vec<(SpilledBody, Part)>,
     copied: Vec<u8>,
 }
@@ -114,7 +122,8 @@ impl NewSegment {
         self.parts.len() - 1
     }
 
-    /// Returns the location of the body with this index, if that body equals `source`.
+    /// Returns the location of the body with this index, if that body equals `source`. The caller passes the
+    /// job's current body, which may have changed while the segment was written.
     pub(crate) fn place_of(&self, index: usize, source: BodySource<'_>) -> Option<SpilledBody> {
         let (at, part) = &self.parts[index];
         let is_equal = match (part, source) {
@@ -156,6 +165,8 @@ impl NewSegment {
                 Part::Copied(start) => self.copy_at(*start, *at),
                 Part::Shared(bytes) => bytes,
                 Part::Spilled(old) => {
+                    // Zeros stand in for an unreadable body, so that the later bodies keep their planned
+                    // offsets.
                     moved = reader.read(layer, names, *old, old.len as usize).unwrap_or_else(|failure| {
                         unmoved.push((*old, failure));
                         vec![0; old.len as usize]
@@ -165,6 +176,8 @@ impl NewSegment {
             };
             let (head, whole) = checksums(*at, body);
             buffer.extend(head.into_iter().chain(whole));
+            // A small body goes into the buffer, and a large one is written directly. One of the two is
+            // empty.
             let (buffered, direct) =
                 body.split_at(if body.len() < WRITE_BUFFER_LEN { body.len() } else { 0 });
             buffer.extend_from_slice(buffered);
@@ -193,6 +206,7 @@ fn checksums(at: SpilledBody, body: &[u8]) -> ([u8; 4], [u8; 4]) {
 pub(crate) fn verify_body(at: SpilledBody, mut read: Vec<u8>) -> Result<Vec<u8>, ReadFailure> {
     let (stored, body) = read.split_at(SpilledBody::CHECKSUMS);
     let (head, whole) = checksums(at, body);
+    // The second checksum can be verified only if the whole body was read.
     if stored[..4] != head || (body.len() == at.len as usize && stored[4..] != whole) {
         return Err(ReadFailure::Corrupt);
     }
@@ -226,6 +240,8 @@ pub(crate) fn read_body_with_reason<L: FileLayer>(
             Err(error) => Err(unreadable(&Failure::new("read", &error).reason)),
         }
     };
+    // A wrong checksum counts as corruption only in the right, complete file. Otherwise the body counts as
+    // unreadable, because an operator may still restore the file.
     match read(layer) {
         Err((ReadFailure::Corrupt, _)) => match fault_of(layer, file, at) {
             // The first read may have seen another file, which was then overwritten with the right one.
@@ -279,6 +295,7 @@ impl<F> SegmentReader<F> {
         fault_of(layer, file, at).ok()?.filter(|_| read_body(layer, file, at, at.len as usize).is_err())
     }
 
+    /// Returns the file of a segment, and opens it unless it was the last one used.
     fn open<L: FileLayer<File = F>>(&mut self, layer: &mut L, names: &Names, segment: u32) -> io::Result<&F> {
         let file = match self.open.take() {
             Some((number, file)) if number == segment => file,

@@ -9,6 +9,8 @@
 //! | 12     | 4    | the number, little-endian                                      |
 //!
 //! A body that passes its checksums is valid whatever the header says. The header only explains a failure.
+//!
+//! The *key* is a 24-bit hash that distinguishes segments with the same number, such as those of two nodes.
 
 use std::io;
 
@@ -26,6 +28,7 @@ const MAGIC_EMPTIED: [u8; 8] = *b"DQAOFEND";
 /// Why a segment file lacks a body that a record refers to. An operator may still restore the right file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum SegmentFault {
+    /// The file ends before the body does.
     CutOff,
     /// Another node wrote the file, or this node did at another time.
     Foreign,
@@ -48,6 +51,7 @@ pub(crate) fn segment_key(node: NodeId, now: UnixMillis, jobs: impl Iterator<Ite
     SegmentKey(Some(key))
 }
 
+/// Encodes the header of a segment.
 pub(super) fn header(number: u32, key: SegmentKey) -> Header {
     let mut header = Header::default();
     header[..8].copy_from_slice(&MAGIC);
@@ -109,6 +113,7 @@ pub(crate) fn emptied<L: FileLayer>(layer: &mut L, name: &str, number: u32) -> i
     if found == header(number, SegmentKey::NONE) {
         return Ok(Some(Emptied::Unmarked));
     }
+    // Byte 8 is the version, and version 1 has no key.
     let key = SegmentKey((found[8] != 1).then_some([found[9], found[10], found[11]]));
     let is_marked = found[..8] == MAGIC_EMPTIED && found[8..] == header(number, key)[8..];
     Ok(is_marked.then_some(Emptied::Marked(key)))

@@ -8,6 +8,9 @@
 //!
 //! The writer and the reader keep the same sliding window of recent bodies of kind 64, so a file is still
 //! read in one pass. A record whose body was in a damaged frame counts as damaged.
+//!
+//! A *derived* job is one that the server creates from another job. `BodySharing` is the writer's side, and
+//! `RecentBodies::decode` the reader's.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -30,6 +33,7 @@ const MAX_USES: u32 = 64;
 #[derive(Clone, Debug, Default)]
 pub(super) struct RecentBodies {
     bodies: VecDeque<(u64, Box<[u8]>)>,
+    /// The total length of `bodies`.
     bytes: usize,
 }
 
@@ -39,6 +43,8 @@ impl RecentBodies {
         Some(&self.bodies[index].1)
     }
 
+    /// Adds a body, after evicting the oldest ones until it fits. Calls `on_evict` with the offset and bytes
+    /// of each.
     fn add(&mut self, offset: u64, body: &[u8], mut on_evict: impl FnMut(u64, &[u8])) {
         self.bytes += body.len();
         while self.bytes > WINDOW
@@ -93,10 +99,12 @@ pub(super) struct BodySharing {
 pub(super) struct Framed<'a> {
     body: &'a [u8],
     checksum: u32,
+    /// The offset of the frame that holds the body.
     source: u64,
 }
 
 impl BodySharing {
+    /// Frames a record whose payload is in one piece.
     #[inline(never)]
     pub(super) fn frame(&mut self, framer: &mut Framer, kind: u8, payload: &[u8], out: &mut Vec<u8>) {
         let Some(body) = derived_body(kind, payload) else { return framer.frame(kind, payload, out) };
@@ -118,9 +126,11 @@ impl BodySharing {
             framer.frame_parts(kind, &[head, body], out);
             return None;
         }
-        let (last, BodySharing { recent, by_checksum }) =
-            (last.filter(|last| std::ptr::eq(last.body, body)), self);
+        let last = last.filter(|last| std::ptr::eq(last.body, body));
+        let BodySharing { recent, by_checksum } = self;
         let checksum = last.map_or_else(|| crc32c::crc32c(body), |last| last.checksum);
+        // Whether the frame at `source` is still in the window and has this body. Different bodies can have
+        // one checksum, so the bytes are compared, unless `last` shows that they are the same.
         let has_body = |source| {
             recent
                 .get(source)
@@ -136,6 +146,7 @@ impl BodySharing {
         }
         let source = framer.offset();
         by_checksum.insert(checksum, (source, 1));
+        // Removes an evicted body from the index, unless a newer frame has taken over its checksum.
         recent.add(source, body, |offset, body| {
             let checksum = crc32c::crc32c(body);
             if by_checksum.get(&checksum).is_some_and(|(source, _)| *source == offset) {

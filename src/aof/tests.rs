@@ -1,4 +1,7 @@
 //! Tests of the AOF reader on intact, truncated and damaged files.
+//!
+//! A *torn tail* is an incomplete end of a file, and *damage* is an invalid range before a valid record. A
+//! *group* of records is loaded all or none: `mark(n)` announces its `n` records, and `mark(0)` follows them.
 
 use proptest::collection::vec;
 use proptest::prelude::*;
@@ -158,11 +161,15 @@ fn damage_in_a_group_loses_only_its_record() {
 
 #[test]
 fn a_group_with_a_block_that_a_power_loss_left_empty_is_skipped_whole() {
+    // Frame 0 is a job, 1 to 8 are the first group with its marks, 9 and 10 are jobs, and 11 to 18 are the
+    // second group.
     let group = [vec![group::mark(6)], jobs(6), vec![group::mark(0)]].concat();
     let (whole, offsets) = file(&[jobs(1), group.clone(), jobs(2), group].concat());
     for (from, to) in (1..7).flat_map(|from| (from + 1..9).map(move |to| (from, to))) {
         for (offset, chunk_len) in [(0, 100), (5, whole.len()), (20, 7)] {
             let mut bytes = whole.clone();
+            // The zeros begin at, within or after the 12-byte header of frame `from`, and end in the payload
+            // of frame `to`.
             bytes[offsets[from] as usize + offset..offsets[to] as usize + 15].fill(0);
             let kept = read(&bytes, chunk_len).unwrap().offsets();
             assert!(!kept.iter().any(|at| offsets[2..8].contains(at)), "{from}+{offset}..{to}: {kept:?}");
@@ -176,6 +183,7 @@ fn a_group_with_a_block_that_a_power_loss_left_empty_is_skipped_whole() {
 
 #[test]
 fn records_of_an_earlier_release_after_a_torn_group_are_kept() {
+    // A server logs `Slots` when it starts, so this group of nine was interrupted by a restart.
     let (bytes, offsets) =
         file(&[vec![group::mark(9)], jobs(1), vec![Record::Slots { key: [1, 2] }], jobs(1)].concat());
     assert_eq!(read_whole(&bytes).offsets(), offsets[..4]);
@@ -273,6 +281,7 @@ fn kinds_of_a_later_minor_version_are_skipped_and_counted() {
     let mut bytes = header.encode().to_vec();
     let mut framer = Framer::new(SALT, HEADER_LEN as u64);
     framer.frame(200, b"of the future", &mut bytes);
+    // Kind 7 is `Flushed`, which this version knows.
     framer.frame(7, b"", &mut bytes);
     let result = read_whole(&bytes);
     assert_eq!((result.unknown, result.records.len(), result.end.1), (vec![200], 1, 0));

@@ -21,6 +21,8 @@ pub(super) struct Window {
 impl Window {
     /// Calls `read` with a non-empty buffer, and returns its result. 0 means the end of the file.
     pub(super) fn fill(&mut self, read: impl FnOnce(&mut [u8]) -> io::Result<usize>) -> io::Result<usize> {
+        // Makes room by moving the unread bytes to the front, and grows the buffer only if that is not
+        // enough.
         if self.start > 0 && self.bytes.len() - self.end < CHUNK {
             self.bytes.copy_within(self.start..self.end, 0);
             self.end -= self.start;

@@ -12,6 +12,9 @@
 //!   until a rewrite has created a new log and a new base from memory.
 //! * The log is also lost if writes fail for so long that too many bytes are pending.
 //! * Logs are synced in order. The next log may be written earlier if it has an overlap mark (`overlap.rs`).
+//!
+//! A *log* is a file of changes, and a *base* is a snapshot that replaces all earlier logs. A rewrite calls
+//! `switch` to start a new log, and `anchored` when the base of that log is finished.
 
 use std::io;
 
@@ -93,6 +96,7 @@ pub struct Failure {
 impl Failure {
     pub(crate) fn new(call: &'static str, error: &io::Error) -> Failure {
         let text = error.to_string();
+        // Removes the suffix, such as ` (os error 28)`, that Rust adds to the message.
         let reason = text.split(" (os error").next().unwrap_or_default().to_owned();
         Failure { call, reason, code: error.raw_os_error() }
     }
@@ -118,6 +122,7 @@ pub struct LogFile<F> {
 pub struct SyncTask<F> {
     file: F,
     number: u64,
+    /// The position that is durable once the sync succeeds.
     up_to: Seq,
 }
 
@@ -157,7 +162,9 @@ pub struct Writer<L: FileLayer> {
     log: LogFile<L::File>,
     /// Bytes that are not written yet.
     waiting: Vec<u8>,
+    /// The log that follows `log`, from `switch` until the writer starts it.
     next: Option<NextLog<L::File>>,
+    /// The log before `log`, while it is still being synced.
     previous: Option<PreviousLog<L::File>>,
     /// Set while the current log begins with an overlap mark that must be cleared.
     overlap: Option<Overlap>,
@@ -167,6 +174,7 @@ pub struct Writer<L: FileLayer> {
     durable: Seq,
     /// The position up to which a sync was requested, whatever the policy.
     sync_wanted: Seq,
+    /// Whether the driver is performing a sync whose result is still awaited.
     syncing: bool,
     last_sync: Millis,
     delayed_syncs: u64,
@@ -174,6 +182,7 @@ pub struct Writer<L: FileLayer> {
     /// The `written` and `durable` positions at the time when the log was lost. They are published until the
     /// new log has its base.
     frozen: Option<(Seq, Seq)>,
+    /// The earliest time for the next write, after a failed one.
     retry_at: Millis,
     backoff: Millis,
 }
@@ -269,6 +278,7 @@ impl<L: FileLayer> Writer<L> {
     fn skip_to(&mut self, next: NextLog<L::File>) {
         self.release_previous();
         (self.log, self.waiting, self.overlap) = (next.log, next.waiting, next.overlap);
+        // If the skipped log was lost, `frozen` keeps these positions from being published too early.
         (self.written, self.durable) = (next.from, next.from);
         self.syncing = false;
         self.retry_at = Millis(0);
@@ -289,6 +299,8 @@ impl<L: FileLayer> Writer<L> {
         self.previous.is_some()
     }
 
+    /// Returns whether the next log may be started: all earlier bytes are durable, or they are written and
+    /// the next log has an overlap mark. At most two logs overlap.
     fn may_begin(&self, next: &NextLog<L::File>) -> bool {
         let is_written = self.written >= next.from && self.previous.is_none();
         self.durable >= next.from || (is_written && next.overlap.is_some())
@@ -365,6 +377,8 @@ impl<L: FileLayer> Writer<L> {
                 self.waiting.shrink_to(IDLE_CAPACITY);
                 self.backoff = FIRST_BACKOFF;
                 self.health = match std::mem::take(&mut self.health) {
+                    // Writing works again. If `frozen` is set, an earlier log was lost, and a base is still
+                    // needed.
                     Health::Failing(_) if self.frozen.is_none() => Health::Good,
                     Health::Failing(failure) => Health::Recovering(failure),
                     health => health,
@@ -388,6 +402,7 @@ impl<L: FileLayer> Writer<L> {
         }
     }
 
+    /// Gives up the current log: drops its pending bytes, and freezes the published positions.
     fn mark_lost(&mut self, failure: Failure) {
         self.frozen.get_or_insert((self.written, self.durable));
         self.release_previous();
@@ -399,6 +414,8 @@ impl<L: FileLayer> Writer<L> {
         }
     }
 
+    /// Starts a sync if there are unsynced bytes, and the policy, a switch of logs or a request calls for
+    /// one.
     fn due_sync(&mut self, now: Millis) -> Option<SyncTask<L::File>> {
         let nothing_new = self.durable >= self.written || matches!(self.health, Health::Lost(_));
         if nothing_new {
@@ -418,6 +435,7 @@ impl<L: FileLayer> Writer<L> {
         due.then(|| self.begin_sync(now))
     }
 
+    /// Starts a sync of the previous log if there is one, or else of the current log.
     fn begin_sync(&mut self, now: Millis) -> SyncTask<L::File> {
         self.syncing = true;
         self.last_sync = now;
@@ -430,16 +448,17 @@ impl<L: FileLayer> Writer<L> {
 
     /// Records the result of a sync. Ignores the result for a log that the writer has left meanwhile.
     pub fn synced(&mut self, task: &SyncTask<L::File>, result: io::Result<()>) {
-        let until = self.previous.as_ref().map(|previous| previous.until);
-        if task.number != self.previous.as_ref().map_or(&self.log, |previous| &previous.log).number {
+        let previous_end = self.previous.as_ref().map(|previous| previous.until);
+        let syncing_log = self.previous.as_ref().map_or(&self.log, |previous| &previous.log);
+        if task.number != syncing_log.number {
             return;
         }
         self.syncing = false;
         match result {
-            Ok(()) if until == Some(task.up_to) => self.release_previous(),
+            Ok(()) if previous_end == Some(task.up_to) => self.release_previous(),
             Ok(()) => self.durable = self.durable.max(task.up_to),
             // Only the previous log is lost. The current log is intact, but needs its base.
-            Err(error) if until.is_some() => {
+            Err(error) if previous_end.is_some() => {
                 self.frozen.get_or_insert((self.written, self.durable));
                 self.release_previous();
                 self.health = Health::Recovering(Failure::new("fsync", &error));

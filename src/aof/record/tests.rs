@@ -31,6 +31,7 @@ pub(crate) fn any_record() -> impl Strategy<Value = Record<'static>> {
             Record::Trace { id, until: UnixMillis(until), extras }
         }),
         1 => Just(Record::Flushed),
+        // Leaves the top bit clear, because it would make the record a group mark (`group.rs`).
         1 => (0..1_u64 << 63).prop_map(|records| Record::End { records }),
         1 => any::<[u64; 2]>().prop_map(|key| Record::Slots { key }),
     ]

@@ -11,11 +11,15 @@ use crate::types::extras::Tag;
 use crate::types::{JobId, UnixMillis};
 
 const SALT: u64 = 7;
+/// The position of the kind in a frame header.
+const KIND_AT: usize = 8;
 
-/// Builds a derived job. Every third one has extras.
+/// Builds a job that looks derived from another job, as a topic's copies are. Only such jobs share bodies.
+/// Every third one has extras (optional fields).
 fn derived(number: u32, body: Vec<u8>) -> Record<'static> {
     let Record::Job(mut job) = sample_job(number) else { unreachable!("it is a job") };
     let mut id = *job.image.id.bytes();
+    // The last two bytes of an ID are its TTL, and derived IDs have the maximum.
     id[22..].fill(0xff);
     (job.image.id, job.image.body) = (JobId::from_bytes(id), BodyArg::Owned(body));
     if number.is_multiple_of(3) {
@@ -29,6 +33,7 @@ fn mixed(seed: u64, count: u32) -> Vec<Record<'static>> {
     let mut rng = StdRng::seed_from_u64(seed);
     let record = |number| match rng.random_range(0..8) {
         0 => sample_job(number),
+        // 62 to 68 bytes. Sharing begins at 64.
         kind => derived(number, vec![kind; 61 + usize::from(kind)]),
     };
     (0..count).map(record).collect()
@@ -40,6 +45,7 @@ fn encoded(record: &Record<'_>) -> Vec<u8> {
     payload
 }
 
+/// An AOF log in memory, with the payloads from which it was built.
 struct File {
     bytes: Vec<u8>,
     /// Where each frame begins, and where the last one ends.
@@ -60,14 +66,16 @@ impl File {
         File { bytes, offsets, payloads: records.iter().map(encoded).collect() }
     }
 
+    /// Returns the kind of each frame.
     fn kinds(&self) -> Vec<u8> {
-        self.offsets[..self.payloads.len()].iter().map(|at| self.bytes[at + 8]).collect()
+        self.offsets[..self.payloads.len()].iter().map(|at| self.bytes[at + KIND_AT]).collect()
     }
 
     /// Returns whether the record with the index `record` depends on the frame with the index `frame`.
     fn needs(&self, record: usize, frame: usize) -> bool {
         let source = (self.offsets[frame] as u64).to_le_bytes();
-        let is_sharing = self.bytes[self.offsets[record] + 8] == WITHOUT_BODY;
+        let is_sharing = self.bytes[self.offsets[record] + KIND_AT] == WITHOUT_BODY;
+        // A frame without a body ends with the offset of the frame that has the body.
         record == frame || (is_sharing && self.bytes[..self.offsets[record + 1]].ends_with(&source))
     }
 }
@@ -115,6 +123,7 @@ fn a_body_is_stored_again_after_its_last_use() {
 
 #[test]
 fn writer_and_reader_forget_a_body_at_the_same_byte() {
+    // The first body has 100 bytes, so it stays in the window while the second has at most `WINDOW - 100`.
     for (between, kind) in [(WINDOW - 100, WITHOUT_BODY), (WINDOW - 99, WITH_BODY)] {
         let file =
             File::of(&[derived(1, vec![1; 100]), derived(2, vec![2; between]), derived(3, vec![1; 100])]);
@@ -162,11 +171,15 @@ fn a_flipped_bit_loses_its_record_and_those_that_use_its_body() {
 #[test]
 fn a_valid_frame_with_a_wrong_payload_is_damage() {
     let file = File::of(&[1, 2].map(|number| derived(number, vec![1; 100])));
-    let sharing = &file.bytes[file.offsets[1] + FRAME_HEADER_LEN..];
-    let other_source = [&sharing[..sharing.len() - 8], &5_u64.to_le_bytes()].concat();
-    let no_job = Record::End { records: 0 };
-    let no_job = [&[no_job.kind()], &encoded(&no_job)[..]].concat();
-    let cut = (0..sharing.len()).map(|len| (WITHOUT_BODY, sharing[..len].to_vec()));
+    // The valid payload of the second frame, which ends with the offset of the first.
+    let valid = &file.bytes[file.offsets[1] + FRAME_HEADER_LEN..];
+    // Refers to offset 5, where there is no frame.
+    let other_source = [&valid[..valid.len() - 8], &5_u64.to_le_bytes()].concat();
+    // Wraps a record that is not a job.
+    let end = Record::End { records: 0 };
+    let no_job = [&[end.kind()], &encoded(&end)[..]].concat();
+    // Every truncation of the valid payload.
+    let cut = (0..valid.len()).map(|len| (WITHOUT_BODY, valid[..len].to_vec()));
     for (kind, payload) in
         cut.chain([(WITHOUT_BODY, other_source), (WITH_BODY, no_job), (WITH_BODY, Vec::new())])
     {
