@@ -1,4 +1,8 @@
 //! The protocol adapter: encodes each step of a workload (ping, add, get, acknowledge) for each kind of server.
+//!
+//! A *peer* is the kind of server that is measured; `peer.rs` has a table of their commands. An *inbox* is
+//! the subject to which NATS sends a connection's replies, and other peers ignore it. beanstalkd and NATS are
+//! measured with a single queue, so their requests use `queues[0]`.
 
 mod beanstalkd;
 mod nats;
@@ -40,7 +44,8 @@ pub(super) struct Adapter {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Expected {
     pub(super) replies: u32,
-    /// How many consecutive replies form a group.
+    /// How many consecutive replies form a group, which answers one batch of jobs. It is 1, except that Redis
+    /// streams acknowledge with two commands.
     pub(super) group: u32,
     /// How many jobs each group of replies completes. The last group may complete fewer.
     pub(super) jobs: u32,
@@ -76,10 +81,12 @@ impl Adapter {
         let batches =
             |batch: u32, group: u32| Expected { replies: jobs.div_ceil(batch) * group, group, jobs: batch };
         match (self.peer, step) {
+            // The only reply is the PONG after all acknowledgements.
             (Peer::Nats, Step::Ack) => Expected { replies: 1, group: 1, jobs },
             // NATS sends each job as its own message, however many were requested.
             (Peer::Nats, _) => batches(1, 1),
             (_, Step::Get) => batches(self.get_batch, 1),
+            // One reply to XACK, and one to XDEL.
             (Peer::RedisStreams, Step::Ack) => batches(self.ack_batch, 2),
             (_, Step::Ack) => batches(self.ack_batch, 1),
             (_, Step::Ping | Step::Add) => batches(1, 1),
@@ -90,6 +97,7 @@ impl Adapter {
     pub(super) fn write_ping(&self, out: &mut Vec<u8>) {
         match self.peer.protocol() {
             Protocol::Resp => request(out, [b"PING"]),
+            // beanstalkd has no ping, so the connection selects its tube again.
             Protocol::Beanstalkd => beanstalkd::use_tube(out, &self.queues[0]),
             Protocol::Nats => out.extend_from_slice(b"PING\r\n"),
         }
@@ -118,7 +126,7 @@ impl Adapter {
         if self.peer == Peer::Nats { jobs } else { jobs.min(self.get_batch) }
     }
 
-    /// Writes the acknowledgement of one batch of jobs.
+    /// Writes the acknowledgement of one batch of jobs. For peers without batches, `ids` has one ID.
     pub(super) fn write_ack(&self, out: &mut Vec<u8>, queue: u32, ids: &[&[u8]]) {
         match self.peer.protocol() {
             Protocol::Resp => resp::ack(self, out, queue, ids),

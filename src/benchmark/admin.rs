@@ -20,6 +20,7 @@ const REPLY_TIMEOUT: Duration = Duration::from_secs(60);
 const ACK_WAIT: u64 = 36_000_000_000_000;
 /// How many NATS pull requests may wait at a time.
 const MAX_WAITING: u32 = 65_536;
+/// The subject to which NATS sends the replies for this connection.
 const INBOX: &str = "_INBOX.side";
 
 /// A blocking connection for administrative requests.
@@ -36,6 +37,7 @@ impl AdminConnection {
             Protocol::Beanstalkd => AdminConnection::Beanstalkd(Lines::open(address)?),
             Protocol::Nats => {
                 let mut lines = Lines::open(address)?;
+                // Skips the INFO line with which a NATS server greets.
                 lines.line()?;
                 lines.send(&hello(INBOX.as_bytes()))?;
                 AdminConnection::Nats(lines)
@@ -77,6 +79,7 @@ impl AdminConnection {
         }
     }
 
+    /// Creates the NATS stream that serves as the queue, and its consumer.
     fn create_stream(&mut self, stream: &str, adapter: &Adapter) -> Result<(), Fault> {
         let AdminConnection::Nats(lines) = self else { return Ok(()) };
         let config = json!({
@@ -171,6 +174,7 @@ impl Lines {
             .rsplit(' ')
             .next()
             .and_then(|digits| digits.parse().ok())
+            // A length of 16 MiB or more counts as malformed.
             .filter(|len| *len < 1 << 24)
             .ok_or_else(|| Fault::Malformed(line.to_string()))?;
         let mut data = vec![0; len + 2];
@@ -211,6 +215,7 @@ impl Lines {
     }
 }
 
+/// Turns a JetStream response that describes an error into a `Fault`.
 fn accepted(answer: &Value) -> Result<(), Fault> {
     match answer.get("error") {
         None => Ok(()),

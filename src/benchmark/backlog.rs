@@ -49,6 +49,7 @@ pub(super) fn run(target: &mut Target, jobs: u64) -> Result<Findings, Fault> {
                 "cpu_usec_per_operation": cost.cpu_per_operation(),
             }));
         }
+        // Keeps the first measurement, which is taken after the fill.
         resident_full = resident_full.or_else(|| meter.target.resident());
         totals.push((name, total));
     }
@@ -84,6 +85,7 @@ fn slice_text(name: &str, number: u64, cost: &Cost) -> String {
     format!("  {name:5} {:2}/{SLICES} {:12.0} op/s{cpu}\n", number + 1, cost.operations_per_second())
 }
 
+/// Asks the server for its event-loop statistics. They are empty for other kinds of server.
 fn loop_stats(target: &mut Target) -> Result<LoopStats, Fault> {
     let (Peer::Disque, AdminConnection::Resp(control)) = (target.adapter.peer, &mut target.admin) else {
         return Ok(LoopStats { max_micros: None, histogram: String::new() });

@@ -1,5 +1,7 @@
 //! The event loop of the baseline servers, and the null server, which answers +OK to every command. The null server
 //! shows the minimum cost of the protocol, the kernel and the load generator.
+//!
+//! The other baseline server is the bare FIFO in `fifo.rs`.
 
 use std::collections::BTreeMap;
 use std::io::{self, Read as _, Write as _};
@@ -86,6 +88,7 @@ impl Client {
     /// Reads all available input and answers it.
     fn answer(&mut self, service: &mut impl Service, scratch: &mut Vec<u8>) -> io::Result<()> {
         loop {
+            // Reads behind a gap, into which the start of an incomplete command is then copied.
             let kept = self.partial.len();
             if kept >= scratch.len() / 2 {
                 scratch.resize(scratch.len() * 2, 0);
@@ -108,6 +111,7 @@ impl Client {
         }
     }
 
+    /// Writes as much of the output as the socket accepts.
     fn send(&mut self) -> io::Result<()> {
         while !self.output.is_empty() {
             match self.stream.write(&self.output) {

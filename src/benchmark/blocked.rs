@@ -21,6 +21,7 @@ const POLL_PERIOD: Duration = Duration::from_millis(20);
 
 /// Blocks `clients` clients for the duration of the run.
 pub(super) fn run(target: &mut Target, clients: u32) -> Result<Findings, Fault> {
+    // Other clients may be blocked on the server already.
     let wanted = target.admin.waiting_clients(&target.adapter)? + u64::from(clients);
     let resident_before = target.resident();
     let mut streams = Vec::new();
@@ -51,6 +52,7 @@ pub(super) fn run(target: &mut Target, clients: u32) -> Result<Findings, Fault> 
         cost.elapsed.as_secs_f64(),
         bytes.map_or("unknown".to_string(), |bytes| format!("{bytes:.0}")),
     );
+    // The CPU usage in percent. A tick is the kernel's unit of CPU time, and 1e4 µs are 1 % of a second.
     let busy = ticks.map(|ticks| ticks as f64 * TICK_MICROS as f64 / 1e4 / cost.elapsed.as_secs_f64());
     findings.note("cpu_percent", json!(busy));
     findings.note("clients", json!(clients));

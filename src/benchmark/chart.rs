@@ -18,9 +18,13 @@ pub(super) struct Bar {
     pub(super) is_first: bool,
 }
 
+/// The width of the chart. All sizes are in pixels.
 const WIDTH: usize = 720;
+/// The height of the title and the metric's name.
 const HEAD: usize = 56;
+/// The distance from the top of one bar to the top of the next.
 const ROW: usize = 30;
+/// The height of a bar.
 const BAR: usize = 20;
 const MARGIN: usize = 16;
 /// An upper estimate of a character's width at the font size of 13 pixels.
@@ -48,9 +52,11 @@ impl Chart {
         let first = self.bars.iter().find(|bar| bar.is_first).map(|bar| bar.value);
         for (row, bar) in self.bars.iter().enumerate() {
             let top = HEAD + row * ROW;
+            // The baseline of the row's labels.
             let text = top + BAR - 5;
             let length = if most > 0.0 { bar.value / most * bar_space } else { 0.0 };
             let color = if bar.is_first { "#1f77b4" } else { "#b0b7bf" };
+            // The ratio to the reference server's value.
             let times = match first {
                 Some(own) if !bar.is_first && own > 0.0 => format!(" ({:.1}×)", bar.value / own),
                 _ => String::new(),

@@ -40,6 +40,7 @@ pub(super) fn run(before: &Path, after: &Path) -> Result<(), Fault> {
     Ok(())
 }
 
+/// Formats one row of the comparison, or returns `None` if either side lacks the metric.
 fn line(metric: &Metric, before: &Group, after: &Group) -> Option<String> {
     let (old, new) = (before.median(metric)?, after.median(metric)?);
     let name = format!("{}, {}", after.title, after.peer);
@@ -47,6 +48,7 @@ fn line(metric: &Metric, before: &Group, after: &Group) -> Option<String> {
     Some(format!("{name:<44} {:<22} {:>12} {:>12} {verdict:>9}", metric.name, number(old), number(new)))
 }
 
+/// Formats the change in percent, and labels a notable one as better or worse.
 fn verdict(better: Better, old: f64, new: f64) -> String {
     if old == 0.0 {
         return if new == 0.0 { "same" } else { "new" }.to_string();

@@ -24,6 +24,7 @@ pub(super) struct Connection {
     pub(super) stream: Stream<TcpStream>,
     /// The requests to send. The buffer is cleared only when all of it has been sent.
     pub(super) output: Vec<u8>,
+    /// How many bytes of `output` have been sent.
     sent: usize,
     /// The received part of an incomplete reply.
     partial: Vec<u8>,
@@ -72,6 +73,7 @@ impl Connection {
         scratch: &mut Scratch,
         mut on_reply: impl FnMut(ScannedReply<'_>) -> Result<(), Fault>,
     ) -> Result<bool, Fault> {
+        // Reads behind a gap, into which the start of an incomplete reply is then copied.
         let kept = self.partial.len();
         if kept >= scratch.bytes.len() / 2 {
             scratch.bytes.resize(scratch.bytes.len() * 2, 0);
@@ -91,6 +93,7 @@ impl Connection {
             let rest = &bytes[at..];
             let Some(Scanned { len, kind }) = adapter.scan(rest, &mut scratch.spans)? else { break };
             match kind {
+                // NATS sends pings and information of its own accord. They answer no request.
                 ReplyKind::ServerPing => self.output.extend_from_slice(b"PONG\r\n"),
                 ReplyKind::Info => {}
                 _ => on_reply(ScannedReply { kind, bytes: &rest[..len], jobs: &scratch.spans })?,
@@ -98,6 +101,7 @@ impl Connection {
             at += len;
         }
         self.partial.extend_from_slice(&bytes[at..]);
+        // A read that did not fill the buffer has drained the socket.
         Ok(bytes.len() == scratch.bytes.len())
     }
 }

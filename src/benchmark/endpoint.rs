@@ -30,6 +30,7 @@ pub(super) struct Endpoint {
 /// A connection, with or without TLS.
 pub(super) struct Stream<S = TcpStream> {
     pub(super) socket: S,
+    /// The TLS session, if there is one.
     pub(super) tunnel: Option<Box<Tunnel>>,
 }
 
@@ -43,6 +44,7 @@ impl Endpoint {
             identity: options.cert.clone().zip(options.key.clone()),
             ..Trust::default()
         };
+        // Any certificate option turns TLS on, as does a `disques://` URL.
         let encrypts = url.is_some_and(|url| url.is_encrypted) || trust != Trust::default();
         let tls = encrypts.then(|| trust.config().map(Arc::new)).transpose()?;
         let first =
@@ -69,6 +71,7 @@ impl Endpoint {
             let words: Vec<&[u8]> =
                 [Some(&b"AUTH"[..]), user.as_deref(), Some(password)].into_iter().flatten().collect();
             stream.write_all(&encode_request(&words))?;
+            // A line that begins with `-` is an error reply.
             if let [b'-', why @ ..] = read_until(&mut stream, b"\r\n")?.trim_ascii_end() {
                 return Err(Fault::Refused(String::from_utf8_lossy(why).into_owned()));
             }

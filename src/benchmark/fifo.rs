@@ -8,6 +8,7 @@ use std::io;
 use super::adapter::{NO_ID, length, word};
 use super::baseline::Service;
 
+/// The queue: the bytes of all bodies in one ring buffer, and the length of each body.
 #[derive(Default)]
 pub(super) struct Fifo {
     bodies: VecDeque<u8>,
@@ -44,6 +45,7 @@ impl Fifo {
         }
     }
 
+    /// Removes up to `count` jobs, and writes them as a GETJOB reply: the queue, ID and body of each.
     fn get(&mut self, queue: &[u8], count: usize, out: &mut Vec<u8>) {
         let count = count.min(self.lengths.len());
         if count == 0 {
@@ -55,6 +57,7 @@ impl Fifo {
             word(out, queue);
             word(out, NO_ID);
             length(out, b'$', len);
+            // A body may wrap around the end of the ring.
             let (front, back) = self.bodies.as_slices();
             let in_front = len.min(front.len());
             out.extend_from_slice(&front[..in_front]);
@@ -91,6 +94,7 @@ fn header(bytes: &[u8], kind: u8) -> io::Result<Option<(usize, &[u8])>> {
     .ok_or_else(|| io::ErrorKind::InvalidData.into())
 }
 
+/// Parses one to nine decimal digits.
 fn number(digits: &[u8]) -> Option<usize> {
     let add = |sum: usize, digit: &u8| digit.is_ascii_digit().then(|| sum * 10 + usize::from(digit - b'0'));
     (1..=9).contains(&digits.len()).then(|| digits.iter().try_fold(0, add))?

@@ -10,6 +10,7 @@ type Word = (String, Option<u64>);
 #[derive(Debug, Default)]
 pub(super) struct JobOptions {
     words: Vec<Word>,
+    /// The number of the next job.
     jobs: AtomicU64,
 }
 
@@ -17,6 +18,7 @@ impl JobOptions {
     pub(super) fn parse(text: &str) -> Result<JobOptions, String> {
         let word = |word: &str| match word.split_once('#') {
             None => Ok((word.to_string(), None)),
+            // A bare `#` has no modulus, and `u64::MAX` leaves the number unchanged.
             Some((head, "")) => Ok((head.to_string(), Some(u64::MAX))),
             Some((head, modulus)) => match modulus.parse() {
                 Ok(modulus @ 1..) => Ok((head.to_string(), Some(modulus))),

@@ -47,6 +47,8 @@ pub(super) fn run(target: &mut Target, rate: Rate) -> Result<Findings, Fault> {
     let resident_before = target.resident();
     let mut load = OpenLoad::connect(target, rate)?;
     let mut progress = Progress::new(target.display);
+    // The server's CPU time at the end of the warm-up. The inner `Option` is `None` if its process is
+    // unknown.
     let mut ticks = None;
     while !load.tally.is_complete() {
         if ticks.is_none() && load.tally.started.elapsed() >= WARM_UP {
@@ -75,7 +77,9 @@ pub(super) fn run(target: &mut Target, rate: Rate) -> Result<Findings, Fault> {
 /// One producer or consumer, with its connection.
 struct Client {
     connection: Connection,
+    /// The subject to which NATS sends this client's replies.
     inbox: Vec<u8>,
+    /// The queue on which a consumer waits.
     queue: u32,
     role: Role,
 }
@@ -96,6 +100,7 @@ struct OpenLoad {
     clients: Vec<Client>,
     producers: u64,
     scratch: Scratch,
+    /// The body of all jobs. Its timestamp is overwritten for each.
     body: Vec<u8>,
     may_sleep: bool,
     /// The pipeline depth, at saturation.
@@ -117,7 +122,9 @@ struct Tally {
     /// The number of replies to acknowledgements so far. Each acknowledgement gets `replies_per_ack` of them.
     acknowledged: u64,
     replies_per_ack: u64,
+    /// The times from when a job was due until a consumer had it.
     end_to_end: Histogram<u64>,
+    /// The times from when a job was due until the server confirmed adding it.
     confirmed: Histogram<u64>,
 }
 
@@ -129,6 +136,7 @@ impl OpenLoad {
         let producers = connections / 2;
         let mut clients = Vec::new();
         for number in 0..connections {
+            // With `--apart`, producers use the first node, and consumers the others.
             let adds = target.apart && number < producers;
             let address = if adds { &target.addresses[0] } else { target.consumer_address(number) };
             let mut connection = Connection::open(address, adapter, number)?;
@@ -183,6 +191,7 @@ impl OpenLoad {
         Ok(())
     }
 
+    /// Adds pipelines of jobs, for as long as at most one pipeline per producer stays undelivered.
     fn saturate(&mut self, adapter: &Adapter, pipeline_depth: u64) -> Result<(), Fault> {
         self.tally.end_if_due();
         while self.tally.sent < self.tally.total
@@ -228,6 +237,7 @@ impl Client {
             }),
             Role::Consumer { wanted, answer } => {
                 let more = connection.receive(adapter, scratch, |scanned_reply| {
+                    // A consumer waits without a timeout, so a reply without jobs answers an acknowledgement.
                     if scanned_reply.jobs.is_empty() {
                         tally.acknowledged += 1;
                     }
@@ -270,6 +280,7 @@ impl Tally {
             delivered: 0,
             acknowledged: 0,
             replies_per_ack: match target.adapter.peer {
+                // NATS does not confirm acknowledgements.
                 Peer::Nats => 0,
                 _ => u64::from(target.adapter.expected(Step::Ack, 1).replies),
             },
@@ -288,6 +299,7 @@ impl Tally {
         (number as f64 * self.interval) as u64
     }
 
+    /// At saturation, fixes `total` once the time is up, so that no more jobs are added.
     fn end_if_due(&mut self) {
         if self.now() >= self.end {
             self.total = self.sent;
@@ -314,6 +326,7 @@ impl Tally {
         }
     }
 
+    /// Counts a delivered job, and records its latency unless it was due during the warm-up.
     fn note_delivered(&mut self, body: &[u8]) -> Result<(), Fault> {
         let stamp = body.get(..STAMP_LEN).and_then(|stamp| std::str::from_utf8(stamp).ok());
         let due = stamp.and_then(|stamp| u64::from_str_radix(stamp, 16).ok());

@@ -1,7 +1,10 @@
 //! One client of the closed-loop load (see `load.rs`): its current step, the replies that it awaits, and the jobs
 //! that it holds.
 //!
-//! A client works in rounds. Each round takes up to one pipeline of jobs through all steps of the plan.
+//! A client works in rounds. Each round takes up to one pipeline (or *window*) of jobs through all steps of the
+//! plan, such as add, get and acknowledge. For each step, `load.rs` calls `prepare`, sends the requests, and
+//! calls `receive` until no reply is awaited. The `Adapter` speaks the protocol of the server under test, which
+//! may also be Redis, beanstalkd or NATS.
 
 use std::time::Instant;
 
@@ -18,6 +21,7 @@ pub(super) struct Link {
     /// With `--apart`, the connection to another node on which jobs are fetched and acknowledged.
     pub(super) remote: Option<Connection>,
     awaiting: Awaiting,
+    /// When the requests of the current step were sent.
     pub(super) sent_at: Instant,
     /// Which step of the plan is next.
     pub(super) next_step: usize,
@@ -31,7 +35,8 @@ pub(super) struct Link {
 /// The step whose replies are awaited.
 struct Awaiting {
     step: Step,
-    /// The replies that are still expected, and how they map to jobs.
+    /// The replies that are still expected. `expected.group` consecutive replies answer one batch of up to
+    /// `expected.jobs` jobs. A group is one reply, except that Redis streams acknowledge with two commands.
     expected: Expected,
     /// The number of jobs in this step.
     jobs: u32,
@@ -48,6 +53,7 @@ pub(super) struct Held {
     ids: Vec<u8>,
     /// For each job, the end offset of its ID in `ids`, and its queue.
     jobs: Vec<(usize, u32)>,
+    /// How many entries at the front of `jobs` have been removed.
     acknowledged: usize,
 }
 
@@ -130,6 +136,7 @@ impl Link {
             queues: adapter.queues.len() as u64,
             done: 0,
         };
+        // Nothing is sent, so not even the PONG that ends NATS acknowledgements is awaited.
         if jobs == 0 {
             self.awaiting.expected.replies = 0;
             return;
@@ -171,6 +178,7 @@ impl Link {
                 let at_once = left.min(adapter.ack_batch);
                 let ids: Vec<Vec<u8>> = (0..at_once).map(|_| self.held.pop().0.to_vec()).collect();
                 let ids: Vec<&[u8]> = ids.iter().map(Vec::as_slice).collect();
+                // The options allow batches only with a single queue.
                 adapter.write_ack(out, 0, &ids);
                 left -= at_once;
             }
@@ -192,6 +200,7 @@ impl Link {
     }
 }
 
+/// Chooses a step's connection: `remote`, if there is one, fetches and acknowledges.
 fn connection_for<'a>(
     step: Step,
     local: &'a mut Connection,
@@ -230,6 +239,7 @@ impl Awaiting {
             return Err(Fault::Malformed("a reply to nothing".to_string()));
         }
         let left = self.jobs - self.done;
+        // NATS ends a fetch early when it has no more jobs. The missing ones count as no-ops.
         if scanned_reply.kind == ReplyKind::End {
             self.expected.replies = 0;
             received.no_ops += left;
@@ -237,16 +247,17 @@ impl Awaiting {
             self.done = self.jobs;
             return Ok(());
         }
+        // The number of jobs in the batch that this reply answers.
         let wanted = left.min(self.expected.jobs);
         // A group of replies is counted when its last reply arrives.
         if (self.expected.replies - 1).is_multiple_of(self.expected.group) {
-            let had = match (self.step, scanned_reply.kind) {
+            let succeeded = match (self.step, scanned_reply.kind) {
                 (_, ReplyKind::Nothing) => 0,
                 (Step::Get, _) => self.hold(adapter, held, scanned_reply, wanted),
                 (Step::Ack, ReplyKind::Number(number)) => u32::try_from(number).unwrap_or(wanted).min(wanted),
                 _ => wanted,
             };
-            received.no_ops += wanted - had;
+            received.no_ops += wanted - succeeded;
             received.jobs += wanted;
             self.done += wanted;
         }
@@ -261,6 +272,7 @@ impl Awaiting {
             scanned_reply.jobs.iter().for_each(|job| held.push(&scanned_reply.bytes[job.id.clone()], queue));
             scanned_reply.jobs.len() as u32
         } else {
+            // The acknowledgement needs no ID, so empty ones only keep the count.
             (0..wanted).for_each(|_| held.push(b"", queue));
             wanted
         }

@@ -1,5 +1,8 @@
 //! The closed-loop load generator: an event loop in which every client sends a pipeline of requests, waits for all
 //! replies, and then sends the next step of the plan.
+//!
+//! A *step* is one kind of request, such as add or get. In a *round*, a client (`Link`) takes one pipeline of
+//! jobs through all steps.
 
 use std::time::{Duration, Instant};
 
@@ -42,9 +45,11 @@ pub(super) enum Limit {
 /// The totals of one run of a plan.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct PlanTotals {
+    /// The number of completed steps, counted once per job.
     pub(super) operations: u64,
     /// The number of jobs that were started.
     pub(super) jobs: u64,
+    /// How many operations had no effect, such as fetches that returned no job.
     pub(super) no_ops: u64,
     pub(super) elapsed: Duration,
 }
@@ -100,8 +105,10 @@ impl Load {
     ) -> Result<PlanTotals, Fault> {
         let started = Instant::now();
         let mut drive = Drive { adapter, plan, latency, started, begun: 0, operations: 0, no_ops: 0 };
+        // The number of clients that have not finished.
         let mut busy = 0;
         for link in &mut self.links {
+            // Marks the last round as complete, so that `send_next` begins a new one.
             link.next_step = plan.steps.len();
             busy += usize::from(drive.send_next(link, Instant::now())?);
         }
@@ -160,6 +167,8 @@ impl Drive<'_> {
         }
     }
 
+    /// Sends the client's next step, and begins a new round if necessary. Returns false if the client has
+    /// finished.
     fn send_next(&mut self, link: &mut Link, now: Instant) -> Result<bool, Fault> {
         // Skip empty steps, such as acknowledging when nothing was fetched. Every round has a step that is not
         // empty.
@@ -181,6 +190,7 @@ impl Drive<'_> {
         Ok(true)
     }
 
+    /// Returns the size of the client's next round, which is 0 once the limit is reached.
     fn jobs_of_next_round(&self, link: &Link, now: Instant) -> u32 {
         let pipeline_depth = self.plan.pipeline_depth;
         let at_most = |jobs: u64| jobs.min(u64::from(pipeline_depth)) as u32;

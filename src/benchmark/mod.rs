@@ -66,6 +66,7 @@ const FAILED: u8 = 1;
 pub fn run() -> ExitCode {
     let options = Options::parse();
     let wrong = |kind, text: &str| Options::command().error(kind, text).exit();
+    // `--null` and `--fifo` run a baseline server on their port, instead of a workload.
     let outcome = match (options.null.or(options.fifo), &options.action) {
         (Some(port), None) if options.fifo.is_some() => {
             baseline::serve(port, fifo::Fifo::default()).map_err(Fault::Io)

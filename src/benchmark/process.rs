@@ -67,6 +67,7 @@ pub(super) fn is_realtime() -> bool {
 /// Parses the scheduling policy, the 41st field of `/proc/<pid>/stat`.
 fn policy(stat: &str) -> Option<u32> {
     let (_, behind_name) = stat.rsplit_once(')')?;
+    // The fields after the program's name begin with the third.
     behind_name.split_whitespace().nth(38)?.parse().ok()
 }
 
@@ -78,6 +79,7 @@ fn is_local(ip: IpAddr) -> bool {
 /// Returns the addresses and inodes of the sockets that listen on `port`, from a table such as `/proc/net/tcp`.
 fn listeners(table: &str, port: u16) -> Vec<(IpAddr, u64)> {
     let listener = |line: &str| {
+        // The local address is the 2nd column, the state the 4th, and the inode the 10th.
         let mut fields = line.split_whitespace();
         let (address, local_port) = fields.nth(1)?.split_once(':')?;
         let state = fields.nth(1)?;
@@ -105,6 +107,7 @@ fn address_of(hex: &str) -> Option<IpAddr> {
 /// itself contain spaces and parentheses.
 fn ticks(stat: &str) -> Option<u64> {
     let (_, behind_name) = stat.rsplit_once(')')?;
+    // The fields after the name begin with the third, and `utime` is the 14th.
     let mut fields = behind_name.split_whitespace().skip(11);
     let user: u64 = fields.next()?.parse().ok()?;
     let system: u64 = fields.next()?.parse().ok()?;

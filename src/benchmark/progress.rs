@@ -35,6 +35,7 @@ impl Display {
 /// Prints rate-limited progress updates.
 pub(super) struct Progress {
     display: Display,
+    /// When the next update is due.
     next: Instant,
 }
 
@@ -59,6 +60,7 @@ impl Progress {
         let names: Vec<String> = steps.iter().map(|step| format!("{step:?}").to_lowercase()).collect();
         let rate = ratio(operations as f64, seconds);
         let text = format!("{}: {operations} operations, {seconds:.1} s, {rate:.0}/s", names.join("+"));
+        // `\r\x1b[K` returns to the start of the line and erases it.
         if self.display == Display::Terminal { eprint!("\r\x1b[K{text} ") } else { eprintln!("{text}") }
     }
 

@@ -1,4 +1,7 @@
 //! Collects the results of a run, and prints them as text, JSON or CSV.
+//!
+//! A *tick* is the kernel's unit of CPU time, 10 ms. *Resident* memory (`rss`) is that of the server process.
+//! The field `voids` counts no-ops: operations without effect, such as fetches that returned no job.
 
 use std::io::{self, Write as _};
 
@@ -166,6 +169,7 @@ impl Findings {
 /// Prints runs in the form that was asked for.
 pub(super) struct Reporter<'a> {
     options: &'a Options,
+    /// The costs of the runs so far.
     costs: Vec<Cost>,
 }
 
@@ -213,6 +217,7 @@ impl<'a> Reporter<'a> {
         writeln!(out)
     }
 
+    /// Returns the first line of a run's text output.
     fn head(&self, workload: Workload) -> String {
         let options = self.options;
         let (peer, name) = (options.peer.name(), workload.name());
@@ -245,6 +250,7 @@ impl<'a> Reporter<'a> {
         if !matches!(workload, Workload::Latency { rate: Rate::PerSecond(_) } | Workload::Blocked { .. }) {
             words.push_str(&format!(" window {}", options.window));
         }
+        // The title mentions the following options only if they differ from their defaults.
         let body = options.body.to_string();
         if body != "100" {
             words.push_str(&format!(" body {body}"));
@@ -270,6 +276,7 @@ impl<'a> Reporter<'a> {
         words
     }
 
+    /// Returns the options and results of a run as named fields, for JSON and CSV.
     fn row(&self, workload: Workload, findings: &Findings) -> Map<String, Value> {
         let options = self.options;
         let mut row = Map::new();

@@ -92,6 +92,7 @@ pub(super) fn read(files: &[&Path]) -> Result<Vec<Group>, Fault> {
     Ok(groups)
 }
 
+/// Adds a run to its group. The error is the name of a missing field.
 fn add(groups: &mut Vec<Group>, run: Map<String, Value>) -> Result<(), &'static str> {
     let text = |field: &'static str| match run.get(field) {
         Some(Value::String(text)) => Ok(text.clone()),

@@ -1,5 +1,7 @@
 //! The `stages` workload: measures adding, fetching and acknowledging separately. Each stage includes the CPU time
 //! that the servers spend on it after they have replied.
+//!
+//! A *tick* is the kernel's unit of CPU time, 10 ms.
 
 use std::thread;
 use std::time::{Duration, Instant};
@@ -25,10 +27,12 @@ const IDLE_TIMEOUT: Duration = Duration::from_secs(10);
 pub(super) fn run(target: &mut Target) -> Result<Findings, Fault> {
     let jobs = target.count.unwrap_or(JOBS);
     let mut meter = Meter::open(target)?;
+    // Nothing is measured yet, so this is a cost of zero from which each stage's total starts.
     let start = meter.total;
     let mut stages = [("add", Step::Add, start), ("get", Step::Get, start), ("ack", Step::Ack, start)];
     loop {
         for (_, step, total) in &mut stages {
+            // Each client fetches as many jobs as it added, and acknowledges those that it holds.
             let limit = match step {
                 Step::Get => Limit::Added,
                 Step::Ack => Limit::Held,
@@ -38,6 +42,7 @@ pub(super) fn run(target: &mut Target) -> Result<Findings, Fault> {
             let cost = meter.measure(&[*step], limit)?;
             wait_until_idle(meter.target);
             let ticks = meter.target.ticks().zip(before).map(|(after, before)| after - before);
+            // The CPU time used after the last reply, which `measure` has not counted.
             let late = ticks.zip(cost.ticks).map(|(all, counted)| all - counted);
             meter.total.add(&Cost { ticks: late, ..Cost::default() });
             total.add(&Cost { ticks, ..cost });
@@ -46,6 +51,7 @@ pub(super) fn run(target: &mut Target) -> Result<Findings, Fault> {
             break;
         }
     }
+    // The number of added jobs. The meter has counted each of them once per stage.
     let all = stages[0].2.operations;
     meter.total.jobs = all;
     let mut findings = meter.finish()?;

@@ -6,7 +6,7 @@ use hdrhistogram::Histogram;
 
 use super::process::TICK_MICROS;
 
-/// With fewer ticks than this, the CPU time may be off by more than one percent.
+/// With fewer ticks (units of 10 ms) than this, the CPU time may be off by more than one percent.
 pub(super) const ENOUGH_TICKS: u64 = 100;
 /// Significant digits of latencies.
 const LATENCY_DIGITS: u8 = 3;
@@ -16,6 +16,7 @@ const LONGEST_LATENCY: u64 = 60_000_000_000;
 /// An amount of work, with its elapsed time and its CPU time on the server.
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
 pub(super) struct Cost {
+    /// The number of pings, adds, fetches and acknowledgements, counted once per job.
     pub(super) operations: u64,
     /// How many jobs the operations were for.
     pub(super) jobs: u64,

@@ -1,5 +1,8 @@
 //! The `summary` subcommand: prints the medians by title and server as Markdown tables, and optionally writes SVG
 //! charts.
+//!
+//! A *title* names a workload with its options. A `Group` has the runs of one kind of server (*peer*) under
+//! one title, and `members` are the groups of one title.
 
 use std::fs;
 use std::io::{self, Write as _};
@@ -58,8 +61,8 @@ fn cell(metric: &Metric, group: &Group, first: &Group) -> String {
     }
 }
 
-/// Builds the chart of a title's most important metric, with one bar per server. For latencies that is the 99.9th
-/// percentile.
+/// Builds the chart of a title's most important metric, with one bar per server. That is the 99.9th
+/// percentile for latencies, the CPU time to drain for a backlog, and otherwise the first metric.
 fn chart(title: &str, members: &[&Group]) -> Chart {
     let metrics = metrics_of(members);
     let tail = metrics.iter().find(|metric| metric.field == "latency_p999_usec");

@@ -33,6 +33,7 @@ pub(super) struct Target {
     /// Whether jobs are added at the first address and fetched at the others.
     pub(super) apart: bool,
     pub(super) pipeline_depth: u32,
+    /// The number of jobs or pings to measure. If set, it replaces `duration`.
     pub(super) count: Option<u64>,
     pub(super) duration: Duration,
     /// The backlog: how many jobs wait in front of those of the cycle.
@@ -77,6 +78,7 @@ impl Target {
 
     /// Returns the address that consumer `number` connects to.
     pub(super) fn consumer_address(&self, number: u32) -> &Endpoint {
+        // With `--apart`, the first address is for producers only.
         let first = usize::from(self.apart);
         &self.addresses[first + number as usize % (self.addresses.len() - first)]
     }
@@ -90,8 +92,9 @@ impl Target {
         Ok(())
     }
 
-    /// Drains the jobs that moved to another node whose queue had run empty, and that no connection has fetched
-    /// there. Fetching makes jobs move again, so this repeats until none are found.
+    /// Drains the jobs that are left on any node. A cluster moves jobs to a node whose queue has run empty,
+    /// where the load may not have fetched them. Fetching makes jobs move again, so this repeats until none
+    /// are found.
     fn drain_nodes(&mut self) -> Result<(), Fault> {
         let mut controls: Vec<Control> = Vec::new();
         for address in &self.addresses {
@@ -120,6 +123,7 @@ impl Target {
         self.sum(Process::ticks)
     }
 
+    /// Adds up a statistic of all server processes. Returns `None` if none is known, or one cannot be read.
     fn sum(&self, of: fn(Process) -> Option<u64>) -> Option<u64> {
         let numbers = self.processes.iter().map(|process| of(*process)).collect::<Option<Vec<u64>>>()?;
         (!numbers.is_empty()).then(|| numbers.iter().sum())

@@ -36,6 +36,7 @@ impl Meter<'_> {
         let progress = Progress::new(target.display);
         let load = Load::open(target, progress)?;
         let resident_before = target.resident();
+        // The CPU time starts at 0 if the server's process is known, and otherwise stays `None`.
         let total = Cost { ticks: target.ticks().map(|_| 0), ..Cost::default() };
         Ok(Meter { target, load, total, latency: latencies(), no_ops: 0, resident_before })
     }
@@ -78,6 +79,8 @@ pub(super) fn run(target: &mut Target) -> Result<Findings, Fault> {
         Workload::Add => staged(&mut meter, Step::Add)?,
         Workload::Get => staged(&mut meter, Step::Get)?,
         Workload::Ack => staged(&mut meter, Step::Ack)?,
+        // `cycle` and `queues`, with a backlog of `--waiting` jobs. The other workloads have their own
+        // modules.
         _ => {
             let waiting = meter.target.waiting;
             meter.prepare(&[Step::Add], Limit::Jobs(waiting))?;
@@ -95,6 +98,7 @@ fn staged(meter: &mut Meter<'_>, measured: Step) -> Result<(), Fault> {
     let jobs = meter.target.count.unwrap_or(PREFILLED_JOBS);
     loop {
         for step in CYCLE {
+            // Each client fetches as many jobs as it added, and acknowledges those that it holds.
             let limit = match step {
                 Step::Get => Limit::Added,
                 Step::Ack => Limit::Held,

@@ -7,6 +7,7 @@ use super::super::connection::Greeting;
 /// Seconds after which a job that was reserved and not deleted is ready again: longer than any run.
 const TIME_TO_RUN: u32 = 36_000;
 
+/// Writes a request that adds a job with priority 0 and no delay.
 pub(super) fn put(out: &mut Vec<u8>, body: &[u8]) {
     write!(out, "put 0 0 {TIME_TO_RUN} {}\r\n", body.len()).expect("memory takes all that is written");
     out.extend_from_slice(body);

@@ -29,6 +29,7 @@ pub(super) fn publish(out: &mut Vec<u8>, subject: &[u8], inbox: &[u8], body: &[u
     out.extend_from_slice(b"\r\n");
 }
 
+/// Writes a pull request for up to `jobs` jobs, which the stream sends to `inbox`.
 pub(super) fn fetch(out: &mut Vec<u8>, stream: &[u8], inbox: &[u8], jobs: u32, timeout: FetchTimeout) {
     let options = match timeout {
         FetchTimeout::Short => format!(r#"{{"batch":{jobs},"expires":{SHORT_TIMEOUT_NANOS}}}"#),

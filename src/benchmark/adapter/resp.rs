@@ -1,5 +1,6 @@
 //! Encodes the RESP requests for this server, the baseline servers and Redis.
 //!
+//! On Redis lists, a fetch moves a job to a second list, `taken`, and an acknowledgement removes it with LREM.
 //! With identical bodies, LREM finds the oldest fetched job at once, which is the best case for Redis lists. With
 //! acknowledgements out of order it would scan all fetched jobs.
 
@@ -19,6 +20,7 @@ pub(super) fn add(adapter: &Adapter, out: &mut Vec<u8>, queue: u32, body: &[u8])
         (Peer::RedisLists, _) => request(out, [b"LPUSH", name, body]),
         (Peer::RedisStreams, _) => request(out, [b"XADD", name, b"*", b"b", body]),
         (_, replicas) => {
+            // ADDJOB with its queue, body and timeout, then `REPLICATE n` if requested, then the job options.
             length(out, b'*', 4 + 2 * usize::from(replicas.is_some()) + adapter.job_options.len());
             [b"ADDJOB", name, body, b"0"].into_iter().for_each(|text| word(out, text));
             if let Some(replicas) = replicas {
@@ -30,6 +32,7 @@ pub(super) fn add(adapter: &Adapter, out: &mut Vec<u8>, queue: u32, body: &[u8])
     }
 }
 
+/// Writes a request that fetches up to `jobs` jobs without blocking.
 pub(super) fn get(adapter: &Adapter, out: &mut Vec<u8>, queue: u32, jobs: u32) {
     let name = adapter.queues[queue as usize].as_slice();
     match adapter.peer {
@@ -56,6 +59,8 @@ pub(super) fn ack(adapter: &Adapter, out: &mut Vec<u8>, queue: u32, ids: &[&[u8]
     let name = adapter.queues[queue as usize].as_slice();
     match adapter.peer {
         Peer::RedisLists => {
+            // A job in a list has no ID, so its body serves as one. If all bodies are equal, they are not
+            // kept.
             let body = if adapter.needs_ids() { ids[0] } else { adapter.bodies.of(0) };
             request(out, [b"LREM", adapter.taken[queue as usize].as_slice(), b"-1", body]);
         }
@@ -72,6 +77,7 @@ pub(super) fn ack(adapter: &Adapter, out: &mut Vec<u8>, queue: u32, ids: &[&[u8]
     }
 }
 
+/// Writes a request that blocks until it can fetch one job.
 pub(super) fn wait(adapter: &Adapter, out: &mut Vec<u8>, queue: u32) {
     let name = adapter.queues[queue as usize].as_slice();
     match adapter.peer {
@@ -86,6 +92,7 @@ pub(super) fn wait(adapter: &Adapter, out: &mut Vec<u8>, queue: u32) {
     }
 }
 
+/// Writes a request for the queue's length, if the peer has one. Returns the number of requests written.
 pub(super) fn len(adapter: &Adapter, out: &mut Vec<u8>, queue: u32) -> usize {
     let name = adapter.queues[queue as usize].as_slice();
     match adapter.peer {
@@ -97,6 +104,8 @@ pub(super) fn len(adapter: &Adapter, out: &mut Vec<u8>, queue: u32) -> usize {
     1
 }
 
+/// Writes the requests that create a Redis stream and its consumer group. Returns the number of requests
+/// written.
 pub(super) fn create(adapter: &Adapter, out: &mut Vec<u8>, queue: u32) -> usize {
     if adapter.peer != Peer::RedisStreams {
         return 0;
@@ -107,6 +116,7 @@ pub(super) fn create(adapter: &Adapter, out: &mut Vec<u8>, queue: u32) -> usize 
     removals + 1
 }
 
+/// Writes a request that deletes what a run leaves in Redis. Returns the number of requests written.
 pub(super) fn remove(adapter: &Adapter, out: &mut Vec<u8>, queue: u32) -> usize {
     match adapter.peer {
         Peer::RedisLists => request(out, [b"DEL", adapter.taken[queue as usize].as_slice()]),
@@ -122,11 +132,13 @@ pub(in super::super) fn request<const N: usize>(out: &mut Vec<u8>, words: [&[u8]
     words.iter().for_each(|text| word(out, text));
 }
 
+/// Writes a request whose arguments are `head` followed by `rest`.
 fn words(out: &mut Vec<u8>, head: &[&[u8]], rest: &[&[u8]]) {
     length(out, b'*', head.len() + rest.len());
     head.iter().chain(rest).for_each(|text| word(out, text));
 }
 
+/// Writes one argument as a bulk string.
 pub(in super::super) fn word(out: &mut Vec<u8>, text: &[u8]) {
     length(out, b'$', text.len());
     out.extend_from_slice(text);

@@ -3,6 +3,8 @@
 use super::{JobSpan, ReplyKind, Scanned, line, malformed, number};
 use crate::benchmark::fault::Fault;
 
+/// Scans the reply at the start of `bytes`, and adds the position of a reserved job to `spans`. Returns
+/// `None` if the reply is incomplete.
 pub(super) fn reply(bytes: &[u8], spans: &mut Vec<JobSpan>) -> Result<Option<Scanned>, Fault> {
     let Some(line) = line(bytes)? else { return Ok(None) };
     let end = line.len() + 2;
@@ -11,16 +13,17 @@ pub(super) fn reply(bytes: &[u8], spans: &mut Vec<JobSpan>) -> Result<Option<Sca
     let kind = match first {
         b"INSERTED" | b"DELETED" | b"USING" | b"WATCHING" => ReplyKind::Done,
         b"TIMED_OUT" | b"DEADLINE_SOON" | b"NOT_FOUND" | b"NOT_IGNORED" => ReplyKind::Nothing,
+        // `RESERVED <id> <bytes>` is followed by a job's body, and `OK <bytes>` by statistics.
         b"RESERVED" | b"OK" => {
-            let id = if first == b"RESERVED" { words.next().unwrap_or_default().len() } else { 0 };
+            let id_len = if first == b"RESERVED" { words.next().unwrap_or_default().len() } else { 0 };
             let len = words.next().and_then(number).ok_or_else(|| malformed(bytes))?;
             let whole = end + len + 2;
             if bytes.len() < whole {
                 return Ok(None);
             }
-            if id > 0 {
+            if id_len > 0 {
                 let start = first.len() + 1;
-                spans.push(JobSpan { id: start..start + id, body: end..end + len });
+                spans.push(JobSpan { id: start..start + id_len, body: end..end + len });
             }
             return Ok(Some(Scanned { len: whole, kind: ReplyKind::Done }));
         }

@@ -12,6 +12,8 @@ const ACK_PREFIX: &[u8] = b"$JS.ACK.";
 /// the length of its headers before the total length.
 const MSG_WORDS: std::ops::RangeInclusive<usize> = 3..=5;
 
+/// Scans the message at the start of `bytes`, and adds the position of a job to `spans`. Returns `None` if
+/// the message is incomplete.
 pub(super) fn reply(bytes: &[u8], spans: &mut Vec<JobSpan>) -> Result<Option<Scanned>, Fault> {
     let Some(line) = line(bytes)? else { return Ok(None) };
     let end = line.len() + 2;
@@ -31,6 +33,8 @@ pub(super) fn reply(bytes: &[u8], spans: &mut Vec<JobSpan>) -> Result<Option<Sca
     Ok(Some(Scanned { len: end, kind }))
 }
 
+/// Scans a MSG, or an HMSG, whose payload begins with headers. `line` is its first line, and `start` is the
+/// offset after that line.
 fn message(
     bytes: &[u8],
     line: &[u8],
@@ -53,8 +57,10 @@ fn message(
         return Ok(None);
     }
     let payload = start + head..start + total;
+    // Without a reply subject this word is a length, which never has the prefix.
     let reply_subject = words[2];
     if reply_subject.starts_with(ACK_PREFIX) {
+        // The reply subject serves as the job's ID. It follows the verb, two words and their two spaces.
         let id_start = "MSG ".len() + usize::from(has_head) + words[0].len() + words[1].len() + 2;
         spans.push(JobSpan { id: id_start..id_start + reply_subject.len(), body: payload });
         return Ok(Some(Scanned { len, kind: ReplyKind::Done }));
@@ -63,6 +69,7 @@ fn message(
         return status(&bytes[start..start + head]).map(|kind| Some(Scanned { len, kind }));
     }
     let answer = &bytes[payload];
+    // Searches only the start of the JSON response for an error.
     if answer.windows(9).take(64).any(|part| part == br#"{"error":"#) || answer.starts_with(b"-ERR") {
         return Err(Fault::Refused(String::from_utf8_lossy(answer).into_owned()));
     }

@@ -28,6 +28,7 @@ pub(super) enum Form {
 /// Scans the reply at the start of `bytes`. Returns `None` if it is incomplete.
 pub(super) fn reply(bytes: &[u8], form: Form, spans: &mut Vec<JobSpan>) -> Result<Option<Scanned>, Fault> {
     let mut at = 0;
+    // The number of values still to be scanned. An array adds its elements, so nesting needs no recursion.
     let mut pending = 1;
     let mut bulks = 0;
     let mut kind = ReplyKind::Done;
@@ -43,6 +44,7 @@ pub(super) fn reply(bytes: &[u8], form: Form, spans: &mut Vec<JobSpan>) -> Resul
             b'-' => return Err(Fault::Refused(String::from_utf8_lossy(line).into_owned())),
             b'$' => {
                 let len = length(line, MAX_BULK_LEN).ok_or_else(|| malformed(&bytes[at..]))?;
+                // A length of -1 is a null string.
                 let Ok(len) = usize::try_from(len) else {
                     if outermost {
                         kind = ReplyKind::Nothing;
@@ -76,6 +78,9 @@ pub(super) fn reply(bytes: &[u8], form: Form, spans: &mut Vec<JobSpan>) -> Resul
 /// Records a string as a job's ID or body, depending on its position `number` among the reply's strings.
 fn note_string(spans: &mut Vec<JobSpan>, form: Form, number: u32, range: Range<usize>) {
     let place = number % STRINGS_PER_JOB;
+    // GETJOB has the ID at place 1 and the body at 2. XREADGROUP begins with the stream's key, so its ID is
+    // at 1, its field name at 2, and its body at the next 0. A span's body is a placeholder until the real
+    // one is seen.
     match (form, place) {
         (Form::Bare, _) | (Form::Job | Form::Entry, 1) => {
             spans.push(JobSpan { id: range.clone(), body: range })
@@ -89,6 +94,7 @@ fn note_string(spans: &mut Vec<JobSpan>, form: Form, number: u32, range: Range<u
     }
 }
 
+/// Interprets an integer reply. 0 means that the request had no effect.
 fn integer(digits: &[u8]) -> Option<ReplyKind> {
     let number: i64 = std::str::from_utf8(digits).ok()?.parse().ok()?;
     Some(if number == 0 { ReplyKind::Nothing } else { ReplyKind::Number(number) })
