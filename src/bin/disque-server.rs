@@ -24,6 +24,7 @@ fn main() -> ExitCode {
             eprintln!("disque-server: {error}");
             ExitCode::FAILURE
         }),
+        // `Invocation` is non-exhaustive, so this arm is required although it has no other variant.
         Ok(other) => unreachable!("the library of this package asks for {other:?}"),
         Err(error) => {
             eprintln!("{error}");
