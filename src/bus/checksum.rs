@@ -12,8 +12,8 @@
 //!
 //! A frame has a checksum if the marker is set or if the two fields are each other's complement. A 16-bit
 //! burst error cannot undo both. The checksum does not cover its own field, so the inverted copy is needed to
-//! detect a burst that spans the field and its neighbours. RC1 frames have zeros in all three fields. Other
-//! fill patterns in these reserved bytes do not count as a checksum either.
+//! detect a burst that spans the field and its neighbours. Disque 1.0-rc1 has zeros in all three fields.
+//! Other fill patterns in these reserved bytes do not count as a checksum either.
 
 use crc16::{CrcType, XMODEM};
 
@@ -36,6 +36,7 @@ pub(super) fn write(frame: &mut [u8]) {
 /// Checks the checksum of a frame, if it has one.
 pub(super) fn verify(head: &[u8; HEADER_LEN], body: &[u8]) -> Result<(), BusError> {
     let word = |at: usize| u16::from_be_bytes([head[at], head[at + 1]]);
+    // `said` is the checksum that the frame claims to have.
     let (said, inverted, has_marker) = (word(CHECKSUM_AT), word(INVERTED_AT), head[MARKER_AT] == MARKER);
     if !has_marker && said != !inverted {
         return Ok(());
@@ -62,18 +63,21 @@ const DEGREE: usize = 16;
 /// x^128, and a block may be replaced by adding it to those 4, 11 and 16 blocks further on.
 fn update(state: u16, bytes: &[u8]) -> u16 {
     let (groups, rest) = bytes.as_chunks::<{ DEGREE * BLOCK }>();
+    // Folding needs at least two groups of 16 blocks.
     let Some((last, early)) = groups.split_last().filter(|(_, early)| !early.is_empty()) else {
         return update_by_table(state, bytes);
     };
     // The initial state is treated as a block that precedes the input.
     let mut folded = [[0; BLOCK]; DEGREE];
     folded[DEGREE - 1][BLOCK - 2..].copy_from_slice(&state.to_be_bytes());
+    // `folded` is a ring of the latest 16 blocks, so `folded[at]` still holds the one 16 blocks back.
     for group in early {
         for (at, block) in group.as_chunks::<BLOCK>().0.iter().enumerate() {
             let carried = xor(folded[(at + DEGREE - 4) % DEGREE], folded[(at + DEGREE - 11) % DEGREE]);
             folded[at] = xor(xor(*block, folded[at]), carried);
         }
     }
+    // The last group only receives from earlier blocks, and is not folded any further.
     let mut remainder = [[0; BLOCK]; DEGREE];
     for (at, block) in last.as_chunks::<BLOCK>().0.iter().enumerate() {
         let carried = [4, 11, 16].into_iter().filter_map(|distance| folded.get(at + DEGREE - distance));

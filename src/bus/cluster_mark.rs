@@ -40,7 +40,8 @@ impl ClusterMark {
         (!name.is_empty()).then_some(ClusterMark(mark))
     }
 
-    /// Returns whether the frame carries a mark that differs from this one.
+    /// Returns whether the frame carries a mark that differs from this one. Six zeros mean that the sender
+    /// has no cluster name, which is no difference.
     pub fn differs_in(self, frame: &[u8]) -> bool {
         has_mark_field(frame)
             && ![self.0, [0; MARK_LEN]].iter().any(|mark| frame[MARK_AT..].starts_with(mark))
@@ -53,6 +54,7 @@ impl ClusterMark {
         }
         let theirs = if has_mark_field(frame) { &frame[MARK_AT..][..MARK_LEN] } else { &[0; MARK_LEN] };
         match own {
+            // An exclusive name also rejects senders without a name.
             Some(own) if own.0.starts_with(&EXCLUSIVE) => own.0 != theirs,
             Some(own) => own.differs_in(frame),
             None => theirs.starts_with(&EXCLUSIVE),
@@ -67,7 +69,8 @@ impl ClusterMark {
     }
 }
 
-/// Returns whether the frame has a feature announcement, and its address ends before the mark.
+/// Returns whether the frame can hold a mark: its address ends before the mark, and it has a feature
+/// announcement. That begins with `MARKER`, directly after the mark, and Disque 1.0-rc1 never sends it.
 fn has_mark_field(frame: &[u8]) -> bool {
     frame.len() >= HEADER_LEN && frame[MARK_AT - 1] == 0 && frame[MARK_AT + MARK_LEN..].starts_with(&MARKER)
 }

@@ -26,14 +26,15 @@ pub fn decode(frame: &[u8], now: UnixMillis) -> Result<(Header, Messages<'_>), B
         return Err(BusError::FrameTooShort { len: frame.len() as u32 });
     };
     let preamble = head.first_chunk().expect("the header has more than eight bytes");
-    let announced = frame_len(preamble, usize::MAX)?;
+    let stated_len = frame_len(preamble, usize::MAX)?;
     check_version(head)?;
-    if announced == frame.len() {
+    // A wrong length is reported below, once the header has given the message type for the error.
+    if stated_len == frame.len() {
         checksum::verify(head, bytes)?;
     }
     let (header, envelope) = Header::decode(head)?;
     let wrong_length = BusError::Length { message_type: envelope.message_type, len: frame.len() };
-    if announced != frame.len() {
+    if stated_len != frame.len() {
         return Err(wrong_length);
     }
     let messages = if envelope.message_type == kind::BATCH {
@@ -79,10 +80,13 @@ impl<'a> Iterator for Messages<'a> {
 
 /// The bytes after the header of a single-message frame, with the context that is needed to decode them.
 struct Payload<'a> {
+    /// The header's fields about the message: its type, flags and number of gossip entries.
     envelope: Envelope,
     bytes: &'a [u8],
+    /// The error to return if the payload does not have the expected length.
     wrong_length: BusError,
-    /// Whether the sender announced features. Only then do the fields that RC1 leaves unused have a meaning.
+    /// Whether the sender announced protocol features, as RC1 never does. Only then do the fields that RC1
+    /// leaves unused have a meaning.
     announced: bool,
 }
 
@@ -107,6 +111,7 @@ impl<'a> Payload<'a> {
         })
     }
 
+    /// Decodes a notice: a job ID and a 32-bit value, `aux`, whose meaning depends on the type.
     fn notice(&self) -> Result<Message<'a>, BusError> {
         let (text, aux) = self.exactly::<{ JobId::TEXT_LEN }, 4>()?;
         let (job, aux) = (JobId::parse(text).map_err(BusError::JobId)?, u32::from_be_bytes(*aux));
@@ -114,6 +119,7 @@ impl<'a> Payload<'a> {
             kind::GOTJOB => Notice::GotJob,
             kind::ENQUEUE => Notice::Enqueue { delay: Span32::new(Millis::from_secs(u64::from(aux))) },
             kind::QUEUED => Notice::Queued { counts: self.counts(), totals: None },
+            // This format has no room for `digest` and `done`.
             kind::SETACK => Notice::SetAck { nodes_known: aux, digest: 0, done: false },
             kind::WILLQUEUE => Notice::WillQueue,
             kind::GOTACK => Notice::GotAck { known: aux != 0 },
@@ -154,6 +160,7 @@ impl<'a> Payload<'a> {
         NodeId::parse(text).ok_or(BusError::NodeId)
     }
 
+    /// Decodes a 32-bit value, whose meaning depends on the type, and a queue's name.
     fn queue(&self) -> Result<(u32, Cow<'a, [u8]>), BusError> {
         let (aux, queue) = self.counted()?;
         // Clients cannot create a longer name, and this node could not encode one for other peers.
@@ -199,6 +206,9 @@ impl<'a> Payload<'a> {
     }
 }
 
+/// Decodes one gossip entry, the sender's view of another node. Its fields are the node ID (40 bytes), two
+/// times (4 each), the address (46), and the client port, flags and bus port (2 each). The bus port counts
+/// only if the sender `announced` features.
 fn decode_gossip(entry: &[u8; GOSSIP_LEN], announced: bool) -> Option<Gossip> {
     let word = |at: usize| u16::from_be_bytes([entry[at], entry[at + 1]]);
     let time = |at: usize| u32::from(word(at)) << 16 | u32::from(word(at + 2));

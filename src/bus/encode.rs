@@ -67,10 +67,13 @@ pub(super) fn count_flags(counts: Counts) -> u8 {
     (u8::from(counts.nack) * flag::INCR_NACKS) | (u8::from(counts.delivery) * flag::INCR_DELIV)
 }
 
+/// Returns the envelope of a message without flags or gossip.
 fn plain(message_type: u16) -> Envelope {
     Envelope { message_type, count: 0, message_flags: 0 }
 }
 
+/// Returns a message's envelope: the type, flags and number of gossip entries that go into the frame header.
+/// Returns `None` if the message exists only in batches.
 fn envelope(message: &Message<'_>) -> Option<Envelope> {
     Some(match message {
         Message::Ping { gossip } => heartbeat(kind::PING, gossip),
@@ -98,6 +101,7 @@ fn heartbeat(message_type: u16, gossip: &[Gossip]) -> Envelope {
 }
 
 impl Notice {
+    /// Returns the frame type of this notice, a short message about one job.
     pub(super) fn kind(self) -> u16 {
         match self {
             Notice::GotJob => kind::GOTJOB,
@@ -127,6 +131,7 @@ fn seconds(span: Span32) -> u32 {
     span.millis().secs_ceil().min(u64::from(JobImage::MAX_SPAN_SECS)) as u32
 }
 
+/// Appends one gossip entry, the sender's view of another node.
 fn encode_gossip(entry: &Gossip, recipient: Recipient, out: &mut Vec<u8>) {
     out.extend_from_slice(&entry.node.text());
     out.extend_from_slice(&entry.ping_sent.to_be_bytes());
@@ -137,6 +142,7 @@ fn encode_gossip(entry: &Gossip, recipient: Recipient, out: &mut Vec<u8>) {
     out.extend_from_slice(&entry.flags.bits().to_be_bytes());
     let bus_port = entry.bus_port.filter(|_| recipient == Recipient::HasFeatures);
     out.extend_from_slice(&bus_port.unwrap_or(0).to_be_bytes());
+    // Pads the entry to its 104 bytes.
     out.extend_from_slice(&[0; 4]);
 }
 
@@ -154,6 +160,7 @@ fn encode_job_id(job: JobId, aux: u32, out: &mut Vec<u8>) {
     out.extend_from_slice(&aux.to_be_bytes());
 }
 
+/// Appends the payload of NEEDJOBS or PAUSE. `aux` is the number of jobs or the pause bits.
 fn encode_queue(queue: &[u8], aux: u32, out: &mut Vec<u8>) {
     out.extend_from_slice(&aux.to_be_bytes());
     out.extend_from_slice(&(queue.len() as u32).to_be_bytes());

@@ -1,6 +1,10 @@
 //! The encoding of extension messages, which travel in a batch as the rows of a *carrier*: a KEPT message
 //! with the request ID 0, which no real request uses.
 //!
+//! KEPT normally returns a queue's retained jobs, one per row. An *extension* is a message without a kind of
+//! its own in a batch. *Extras* are a list of tagged values, as a job has for its optional fields. Extensions
+//! reuse some of those tags: `ENDED_IN` for any queue name, and `BATCH_PART` for a list of job IDs.
+//!
 //! Each row is a job ID, or zeros if the message concerns no job, followed by the fields below. A peer skips
 //! kinds that it does not know.
 //!
@@ -34,6 +38,8 @@ pub(crate) fn pack(message: &Message<'_>) -> Option<Message<'static>> {
     Some(Message::Kept { question: CARRIER, whole: message.durability() != Durability::Immediate, jobs })
 }
 
+/// Encodes an extension message as a row, or returns `None` for any other message. The first argument of
+/// `plain`, `with` and `row` is the kind, which must match `parse`.
 fn row_of(message: &Message<'_>) -> Option<(JobId, Vec<u8>)> {
     let plain = |kind: u8, number: u64| row(kind, number, &Extras::NONE);
     let with =
@@ -90,12 +96,14 @@ pub(crate) fn unpack<'a>(rows: &mut impl Iterator<Item = (JobId, &'a [u8])>) -> 
     rows.find_map(|(job, row)| parse(job, row))
 }
 
+/// Splits a row into its kind, its number and its extras.
 fn split(row: &[u8]) -> Option<(u8, u64, Extras<'_>)> {
     let (kind, rest) = row.split_first()?;
     let (number, rest) = rest.split_first_chunk()?;
     Some((*kind, u64::from_le_bytes(*number), Extras::parse(rest)?))
 }
 
+/// Decodes one row. Returns `None` if it is malformed or of an unknown kind.
 fn parse(job: JobId, row: &[u8]) -> Option<Message<'_>> {
     let (kind, number, extras) = split(row)?;
     let span = Millis(number.min(MAX_SPAN_MS));

@@ -13,6 +13,8 @@ use crate::types::limits::MAX_BULK_LEN;
 /// make the server reserve this much by announcing it, because the buffer grows only as bytes arrive.
 pub const MAX_FRAME_LEN: usize = 2 * MAX_BULK_LEN + 16 * 1024 * 1024;
 
+// The length must fit its 32-bit field, and the largest job must fit in a frame. That frame has 8 bytes for
+// the count and length of its jobs, and 40 per node ID.
 const _: () = assert!(MAX_FRAME_LEN < u32::MAX as usize);
 const _: () = assert!(
     HEADER_LEN + 8 + JobImage::MIN_LEN + 2 * MAX_BULK_LEN + 40 * JobImage::MAX_NODES <= MAX_FRAME_LEN
@@ -78,6 +80,7 @@ impl FrameReader {
         self.buffer.capacity()
     }
 
+    /// Drops the frames that were returned, and shrinks a buffer that a large frame has grown.
     fn discard_consumed(&mut self) {
         // The remaining bytes move at most once per frame, because `start` is 0 afterwards.
         self.buffer.drain(..self.start);

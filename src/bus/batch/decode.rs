@@ -1,6 +1,10 @@
 //! Decodes a single message of a batch frame.
 //!
 //! `entries.rs` finds the messages in a batch and calls these methods. `mod.rs` specifies the wire format.
+//!
+//! A *batch* packs several bus messages into one frame. In it, a *number* is a varint, a *span* is a duration
+//! in milliseconds, and a *name* is any length-prefixed byte string. `question` is a request ID that the
+//! reply repeats, `word` is a message's subtype, and *extras* are a job's optional fields.
 
 use std::borrow::Cow;
 
@@ -186,6 +190,7 @@ impl<'a> Input<'a> {
         Ok(Message::Figures { question, whole: whole != 0, queues })
     }
 
+    /// Decodes ASKKEPT, which requests the finished jobs that a queue retains.
     fn ask_kept(&mut self) -> Decoded<Message<'a>> {
         let question = self.number(u64::MAX)?;
         let (from, to) = (Ctime(self.number(u64::MAX)?), Ctime(self.number(u64::MAX)?));
@@ -194,6 +199,7 @@ impl<'a> Input<'a> {
         Ok(Message::AskKept { question, queue, from, to, count, filter })
     }
 
+    /// Decodes NAMES, the reply with the names of the queues that have a prefix.
     fn names(&mut self) -> Decoded<Message<'a>> {
         let (prefix, mut names) = (self.name("beginning of names")?.into(), Vec::new());
         while !self.rest.is_empty() {
@@ -227,6 +233,7 @@ impl<'a> Input<'a> {
         Ok(others)
     }
 
+    /// Decodes the statistics of one queue: its name, the number of values, and the values.
     fn queue_statistics(&mut self) -> Decoded<QueueFigures> {
         let (name, mut numbers) = (self.name("queue name")?.into(), [0; QueueFigures::NUMBERS]);
         // A newer node may send more statistics than this version knows, and an older node fewer.
@@ -239,19 +246,27 @@ impl<'a> Input<'a> {
         Ok(QueueFigures::new(name, numbers))
     }
 
+    /// Decodes the criteria of a job search. The flags say which optional fields follow.
     fn search(&mut self) -> Decoded<JobSearch<'a>> {
+        const HAS_QUEUE: u8 = 1;
+        const LATEST_FIRST: u8 = 2;
+        const HAS_AFTER: u8 = 4;
+        const HAS_BEFORE: u8 = 8;
+        const DEAD: u8 = 16;
         let [states, flags] = self.array()?;
         let most = self.number(u64::from(u32::MAX))? as u32;
         let text = self.name("text")?.into();
-        let queue = if flags & 1 != 0 { Some(self.name("queue name")?.into()) } else { None };
-        let after = if flags & 4 != 0 { Some((self.number(u64::MAX)?, self.job_id()?)) } else { None };
-        let before = if flags & 8 != 0 { Some((self.number(u64::MAX)?, self.job_id()?)) } else { None };
+        let queue = if flags & HAS_QUEUE != 0 { Some(self.name("queue name")?.into()) } else { None };
+        let after =
+            if flags & HAS_AFTER != 0 { Some((self.number(u64::MAX)?, self.job_id()?)) } else { None };
+        let before =
+            if flags & HAS_BEFORE != 0 { Some((self.number(u64::MAX)?, self.job_id()?)) } else { None };
         Ok(JobSearch {
             queue,
-            dead: flags & 16 != 0,
+            dead: flags & DEAD != 0,
             states,
             text,
-            latest_first: flags & 2 != 0,
+            latest_first: flags & LATEST_FIRST != 0,
             after,
             before,
             most,
@@ -272,6 +287,7 @@ impl<'a> Input<'a> {
         Ok(piece)
     }
 
+    /// Decodes one field of a queue's policy, with the time and the node of its last change.
     fn policy(&mut self) -> Decoded<PolicyRow> {
         let clock = HybridClock(u64::from_le_bytes(self.array()?));
         let stamp = Some(Stamp { clock, node: self.node()? });
@@ -281,7 +297,8 @@ impl<'a> Input<'a> {
         Ok(PolicyRow { queue, field, value: (has_value != 0).then(|| value.into()), stamp })
     }
 
-    /// Decodes the payload of MATCH. Returns `None` for an unknown subtype.
+    /// Decodes the payload of MATCH, a message to or from a queue's coordinator. Returns `None` for an
+    /// unknown subtype.
     fn matching(&mut self) -> Decoded<Option<Message<'a>>> {
         let [number, flags] = self.array()?;
         let jobs = self.number(u64::from(u32::MAX))? as u32;
@@ -322,6 +339,7 @@ impl<'a> Input<'a> {
         }))
     }
 
+    /// Decodes a notice: a short message about one job, which begins with the job's ID.
     pub(super) fn notice(&mut self, message_kind: u16, flags: u8) -> Decoded<(JobId, Notice)> {
         let job = self.job_id()?;
         let notice = match message_kind {
@@ -355,6 +373,7 @@ impl<'a> Input<'a> {
         })
     }
 
+    /// Decodes the jobs of YOURJOBS: their number, then each job.
     fn jobs(&mut self) -> Decoded<Vec<JobImage<'a>>> {
         let count = self.number(u64::MAX)?;
         if !(1..=u64::from(MAX_JOBS)).contains(&count) {
@@ -373,6 +392,7 @@ impl<'a> Input<'a> {
         let form = Form::Message { now: self.now };
         Ok(JobImage {
             id,
+            // The low four bits are the state. `HAS_EXTRAS` is the next one.
             state: state & 15,
             flags: form.flags(flags),
             replicate: u16::from_le_bytes(self.array()?),
@@ -439,6 +459,7 @@ impl<'a> Input<'a> {
         for shift in (0..u64::BITS).step_by(7) {
             let [byte] = self.array()?;
             let bits = u64::from(byte & 0x7f);
+            // The number has more than 64 bits.
             if bits << shift >> shift != bits {
                 return Err(BatchFault::Number);
             }

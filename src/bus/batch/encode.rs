@@ -1,6 +1,10 @@
 //! Encodes single messages into a batch frame.
 //!
 //! `FrameWriter` opens and closes the frame. `mod.rs` specifies the wire format.
+//!
+//! A *batch* packs several bus messages into one frame. In it, a *number* is a varint, and a *name* is any
+//! length-prefixed byte string. `encode` handles the frequent messages, and passes the others down a chain:
+//! `encode_rare`, `ownership::encode`, `encode_about_queues`, `encode_about_jobs`.
 
 use super::super::encode::{count_flags, pause_bits};
 use super::super::extension;
@@ -63,6 +67,7 @@ fn encode_rare(message: &Message<'_>, peer: Features, now: UnixMillis, out: &mut
         Message::Ping { .. } | Message::Pong { .. } | Message::Meet { .. } => {
             unreachable!("{} is not for batches", message.name())
         }
+        // The guard appends the message if it is about ownership.
         _ if ownership::encode(message, now, out) => {}
         _ => encode_about_queues(message, peer, now, out),
     }
@@ -124,7 +129,8 @@ fn encode_about_queues(message: &Message<'_>, peer: Features, now: UnixMillis, o
     }
 }
 
-/// Encodes the remaining length-prefixed messages, and packs extension messages into a KEPT carrier.
+/// Encodes the remaining length-prefixed messages. A message without a kind of its own is an *extension*, and
+/// is wrapped in a KEPT message (`bus/extension.rs`).
 fn encode_about_jobs(message: &Message<'_>, peer: Features, now: UnixMillis, out: &mut Vec<u8>) {
     match message {
         Message::HeldBack { job, pause, totals } => put_with_length(kind::HELDBACK, out, |out| {
@@ -195,6 +201,7 @@ pub(in crate::bus) fn put_with_length(kind: u16, out: &mut Vec<u8>, put: impl Fn
     debug_assert!(kind > u16::from(KIND_MASK));
     out.push(head(kind::WITH_LENGTH, 0));
     put_number(u64::from(kind), out);
+    // A placeholder for the length, which is filled in below.
     out.extend_from_slice(&[0; 4]);
     let start = out.len();
     put(out);
@@ -209,6 +216,7 @@ fn put_queue_statistics(queue: &QueueFigures, out: &mut Vec<u8>) {
     queue.numbers().into_iter().for_each(|number| put_number(number, out));
 }
 
+/// Appends the criteria of a job search. The flags are packed into one byte, the first in the lowest bit.
 fn put_search(search: &JobSearch<'_>, out: &mut Vec<u8>) {
     let flags = [
         search.queue.is_some(),
@@ -228,6 +236,8 @@ fn put_search(search: &JobSearch<'_>, out: &mut Vec<u8>) {
     }
 }
 
+/// Appends one field of a queue's policy. It must have a stamp (the time and node of its last change): a row
+/// without one is local to this node, and is never sent.
 fn put_policy(row: &PolicyRow, out: &mut Vec<u8>) {
     let (stamp, value) = (row.stamp.expect("what holds on one node only is told to nobody"), &row.value);
     out.extend_from_slice(&stamp.clock.0.to_le_bytes());
@@ -252,6 +262,8 @@ pub(in crate::bus) fn encode_your_jobs(
     jobs.iter().for_each(|job| encode_job(job, peer, now, out));
 }
 
+/// Appends the payload of MATCH, a message to or from a queue's coordinator. All subtypes have the same
+/// leading fields, which are zero where they are unused.
 fn encode_match(queue: &[u8], word: Matching, out: &mut Vec<u8>) {
     const NO_NODE: NodeId = NodeId::from_bytes([0; 20]);
     let (number, jobs, flag, node) = match word {
@@ -286,6 +298,7 @@ fn put_job_ids(kind: u16, jobs: &[JobId], out: &mut Vec<u8>) {
     put_with_length(kind, out, |out| jobs.iter().for_each(|job| out.extend_from_slice(job.bytes())));
 }
 
+/// Appends the payload of GROUP: a subtype byte, then its fields.
 fn put_group_message(word: &GroupWord, out: &mut Vec<u8>) {
     let mut begin = |word: u8, numbers: &[u64]| {
         out.push(word);
@@ -321,6 +334,7 @@ fn put_key_answer(answer: KeyAnswer, out: &mut Vec<u8>) {
     job.iter().for_each(|job| out.extend_from_slice(job.bytes()));
 }
 
+/// Appends a notice: a short message about one job.
 fn encode_notice(job: JobId, notice: Notice, out: &mut Vec<u8>) {
     let flags = match notice {
         Notice::Queued { counts, totals } => {
@@ -347,6 +361,7 @@ fn put_totals(totals: Totals, out: &mut Vec<u8>) {
     out.extend_from_slice(&totals.additional_deliveries.to_le_bytes());
 }
 
+/// Appends a job. Its extras (optional fields) are left out for a peer that cannot read them.
 fn encode_job(job: &JobImage<'_>, peer: Features, now: UnixMillis, out: &mut Vec<u8>) {
     let has_extras = !job.extras.is_empty() && peer.contains(Features::EXTRAS);
     assert!(job.state < 16, "a state of four bits, not {}", job.state);
@@ -377,6 +392,7 @@ pub(super) fn head(kind: u16, flags: u8) -> u8 {
     kind | flags << FLAG_SHIFT
 }
 
+/// Appends the first byte of a message, followed by a job ID.
 fn put_job_id(kind: u16, flags: u8, job: JobId, out: &mut Vec<u8>) {
     let mut bytes = [0; 25];
     bytes[0] = head(kind, flags);

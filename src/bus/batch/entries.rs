@@ -1,5 +1,7 @@
-//! Iterates over the messages of a batch frame, and unpacks the extension messages that travel inside KEPT
-//! carriers (see `bus/extension.rs`).
+//! Iterates over the messages of a batch, a bus frame that packs several messages (`mod.rs`).
+//!
+//! KEPT normally returns retained jobs, one per *row*. With the request ID `CARRIER` it is a *carrier*
+//! instead, whose rows are *extension* messages (`bus/extension.rs`). The iterator yields those one by one.
 
 use super::super::error::BusError;
 use super::super::extension::{self, CARRIER};
@@ -48,6 +50,7 @@ impl<'a> Iterator for Entries<'a> {
             // A `Message` is as large as its largest variant, so moving one costs more than decoding most
             // kinds. The frequent kinds are therefore built directly in the return value.
             let fault = match kind {
+                // The notices: short messages about one job.
                 kind::GOTJOB..=kind::DELJOB | kind::WORKING => match input.notice(kind, flags) {
                     Ok((job, notice)) => {
                         self.rest = input.rest;
@@ -101,6 +104,7 @@ impl<'a> Entries<'a> {
                 {
                     let message = extension::unpack(&mut rows);
                     self.rows = rows.0.rest;
+                    // Rewinds to the carrier, so that the next call yields its next row.
                     if !self.rows.is_empty() {
                         self.rest = entry;
                     }
@@ -115,6 +119,7 @@ impl<'a> Entries<'a> {
 
     /// Returns the unread rows of a KEPT message, if that message is a well-formed carrier.
     fn carried_rows(&self, mut kept: Input<'a>) -> Option<Rows<'a>> {
+        // Continues a carrier that an earlier call has checked.
         if !self.rows.is_empty() {
             return Some(Rows(Input { rest: self.rows, ..kept }));
         }
@@ -122,6 +127,7 @@ impl<'a> Entries<'a> {
         if question != CARRIER || !self.unpacks {
             return None;
         }
+        // Checks that all rows are complete before any is yielded.
         let mut rows = Rows(kept.clone());
         while !rows.0.rest.is_empty() {
             rows.next()?;

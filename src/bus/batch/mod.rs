@@ -6,8 +6,9 @@
 //! last. A *span* is a number of milliseconds. A *name* is a byte string, preceded by its length as a number.
 //! Node IDs have 20 bytes, and job IDs 24.
 //!
-//! The low five bits of a message's first byte are its kind, which equals its RC1 frame type if it has one.
-//! The top three bits are flags.
+//! The low five bits of a message's first byte are its kind, and the top three bits are flags. A message
+//! that Disque 1.0-rc1 (RC1) also has keeps its frame type as its kind. `bus/message/table.rs` says what each
+//! message means. *Extras* are a list of optional, tagged fields.
 //!
 //! | kind         | flags                        | what follows                                          |
 //! |--------------|------------------------------|-------------------------------------------------------|
@@ -119,8 +120,11 @@ const KIND_MASK: u8 = (1 << FLAG_SHIFT) - 1;
 
 /// Flags that exist only in batches. `message::flag` has those that standalone frames use too.
 mod flag {
+    /// In QUEUED: the job's counts of nacks and additional deliveries follow.
     pub(super) const TOTALS: u8 = 1;
+    /// In GOTACK: the sender knew the job.
     pub(super) const KNOWN: u8 = 1;
+    /// In SETACK: a worker has done the job.
     pub(super) const DONE: u8 = 1;
 }
 

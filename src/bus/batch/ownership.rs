@@ -1,6 +1,11 @@
 //! The batch encoding of the messages about job ownership and the end of a job. `mod.rs` defines the terms
 //! number, span and name.
 //!
+//! Of a job's *holders*, the nodes with a replica, the *owner* may deliver it. A holder *bids* to become the
+//! owner, and others *consent*. A *report* is the sender's state of a job. STORED and SETTLED refer to a range
+//! of numbered ENDs. A *fan-out* ends a topic's job by copying it to the bound queues. `bus/ownership.rs`
+//! explains the fields.
+//!
 //! | kind        | flags                               | what follows                                          |
 //! |-------------|-------------------------------------|-------------------------------------------------------|
 //! | 21 END      | 1 numbered, 2 successor, 4 uncounted | job ID, 1 byte reason, 4 bytes digest, 4 bytes number |
@@ -24,8 +29,11 @@ use super::encode::{head, put_name, put_nodes, put_number, put_with_length};
 use crate::types::ownership::{Ownership, Stage, Version};
 use crate::types::{EndReason, JobId, Millis, UnixMillis};
 
+/// The END has a sequence number, by which it is confirmed.
 const NUMBERED: u8 = 1;
+/// The sender holds the dead letter or the moved job that replaces the ended one.
 const SUCCESSOR: u8 = 2;
+/// No node has counted this end in its statistics yet.
 const UNCOUNTED: u8 = 4;
 
 /// The limit on a decoded duration, about 35,000 years, so that arithmetic on a due time cannot overflow.
@@ -98,12 +106,14 @@ impl JobReport {
         bytes
     }
 
+    /// Decodes what `to_bytes` wrote. Returns `None` if it is malformed.
     pub(crate) fn from_bytes(bytes: &[u8], now: UnixMillis) -> Option<JobReport> {
         Input { rest: bytes, now }.report().ok()
     }
 }
 
 impl<'a> Input<'a> {
+    /// Decodes an END, whose first byte had these flags.
     #[inline]
     pub(super) fn end(&mut self, flags: u8) -> Decoded<(JobId, End)> {
         let (job, [reason], digest, number) = (self.job_id()?, self.array()?, self.u32_le()?, self.u32_le()?);
@@ -114,6 +124,7 @@ impl<'a> Input<'a> {
             has_successor: flags & SUCCESSOR != 0,
             is_uncounted: flags & UNCOUNTED != 0,
             age: if flags & NUMBERED == 0 { number } else { 0 },
+            // Only a fan-out's END needs this time, from which its `age` counts.
             sent_at: (EndReason::from_code(reason) == Some(EndReason::Distributed)).then_some(self.now),
         };
         Ok((job, end))
@@ -148,6 +159,7 @@ impl<'a> Input<'a> {
 
     fn report(&mut self) -> Decoded<JobReport> {
         let (job, version, [stage]) = (self.job_id()?, Version::from_bytes(self.array()?), self.array()?);
+        // The time until the job is due is stored plus one, and 0 means never.
         let left = self.number(u64::MAX)?.min(MAX_SPAN_MS).checked_sub(1);
         let record = Ownership {
             version,
