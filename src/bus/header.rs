@@ -90,7 +90,7 @@ impl Features {
     pub const DISK: Features = Features(8);
     /// Skips unknown length-prefixed messages in a batch.
     pub const SKIPS: Features = Features(16);
-    /// Reads jobs with [`Extras`](crate::types::Extras).
+    /// Reads jobs with [`Extras`](crate::types::Extras), the optional fields of a job.
     pub const EXTRAS: Features = Features(32);
     /// Takes part in routing jobs to workers ([`Message::Match`](super::Message::Match)).
     pub const MATCHES: Features = Features(64);
@@ -123,7 +123,7 @@ impl Features {
         Features(1 | 2 | 4 | 16 | 32 | 64 | 128 | 1024 | 4096 | 1 << 16 | 1 << 20 | 1 << 23 | 1 << 24)
             .and(Features::CRITERIA)
             .and(Features::BATCH_POLLS);
-    /// [`Features::OURS`] and [`Features::DISK`].
+    /// The features of a node that has an append-only file: [`Features::OURS`] and [`Features::DISK`].
     pub const ALL: Features = Features(Features::OURS.0 | Features::DISK.0);
 
     /// Creates a set from its wire representation.
@@ -141,7 +141,7 @@ impl Features {
         self.0 & features.0 == features.0
     }
 
-    /// Returns the union of both sets.
+    /// Returns the union of both sets: the features of this set and those of `features`.
     pub const fn and(self, features: Features) -> Features {
         Features(self.0 | features.0)
     }
@@ -194,7 +194,7 @@ impl Header {
     /// Reads a header whose signature and length were checked.
     ///
     /// An unknown type is reported before an invalid sender ID, because a newer peer may legitimately send
-    /// one.
+    /// an unknown type.
     pub(super) fn decode(bytes: &[u8; HEADER_LEN]) -> Result<(Header, Envelope), BusError> {
         let word = |at: usize| u16::from_be_bytes([bytes[at], bytes[at + 1]]);
         let envelope = Envelope { message_type: word(12), count: word(14), message_flags: bytes[141] };
@@ -202,6 +202,7 @@ impl Header {
             return Err(BusError::UnknownType(envelope.message_type));
         }
         let features = read_features(&bytes[102..110]).filter(|_| envelope.announces());
+        // Without the marker, the frame is not a batch but merely has the same type number.
         if envelope.message_type == kind::BATCH && features.is_none() {
             return Err(BusError::UnknownType(kind::BATCH));
         }
@@ -264,6 +265,7 @@ fn put<const N: usize>(bytes: &mut [u8; HEADER_LEN], at: usize, field: [u8; N]) 
     bytes[at..at + N].copy_from_slice(&field);
 }
 
+/// Parses the marker and the feature bits after it. Returns `None` if the marker is absent.
 fn read_features(bytes: &[u8]) -> Option<Features> {
     let bits = bytes.strip_prefix(&MARKER)?.first_chunk()?;
     Some(Features(u32::from_be_bytes(*bits)))

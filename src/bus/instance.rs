@@ -9,6 +9,7 @@ use std::path::{Path, PathBuf};
 
 use super::header::is_announcing_heartbeat;
 
+/// The offset of the instance ID in the frame header.
 const INSTANCE_AT: usize = 87;
 
 /// The first 32 bits of the ID of a process that runs on a restored backup.
@@ -33,6 +34,7 @@ impl InstanceId {
 
     /// Marks the ID as that of a process that runs on a restored backup, by replacing its first 32 bits.
     pub(crate) fn restored(self) -> InstanceId {
+        // `NonZeroU64::MIN` sets the lowest bit, which makes the result a `NonZeroU64`.
         InstanceId(NonZeroU64::MIN | RESTORED | (self.0.get() & u64::from(u32::MAX)))
     }
 
@@ -40,6 +42,7 @@ impl InstanceId {
         self.0.get() >> 32 == RESTORED >> 32
     }
 
+    /// Writes the ID into a frame. Does nothing if the frame has no field for it.
     pub(super) fn put(self, frame: &mut [u8]) {
         if has_instance_field(frame) {
             frame[INSTANCE_AT..][..8].copy_from_slice(&self.0.get().to_be_bytes());

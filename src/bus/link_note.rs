@@ -23,6 +23,7 @@ pub(crate) enum LinkNote<'a> {
 impl<'a> LinkNote<'a> {
     /// Returns the note in a frame, if it holds one. The frame must have been decoded without an error.
     pub(crate) fn of(frame: &'a [u8]) -> Option<LinkNote<'a>> {
+        // The entry is the byte `WITH_LENGTH`, the kind, the payload's length in four bytes, and the payload.
         let [head, note_kind, a, b, c, d, rest @ ..] = frame.get(HEADER_LEN..)? else { return None };
         if message_type(frame) != kind::BATCH || u16::from(*head) != kind::WITH_LENGTH {
             return None;
@@ -37,6 +38,7 @@ impl<'a> LinkNote<'a> {
         }
     }
 
+    /// Appends the note as an entry of the open batch.
     pub(super) fn encode(self, out: &mut Vec<u8>) {
         match self {
             LinkNote::Hostname(name) => {

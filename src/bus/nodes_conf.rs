@@ -92,6 +92,7 @@ impl NodeFlags {
     /// It is leaving the cluster.
     pub const LEAVING: NodeFlags = NodeFlags(128);
 
+    /// The bits of all flags above.
     const NAMED: u16 = 0x9f;
 
     const WORDS: [(NodeFlags, &'static str); 6] = [
@@ -214,6 +215,7 @@ impl NodesConf {
         let text = std::str::from_utf8(&text).map_err(|_| NodesConfError::NotText)?;
         let mut conf = NodesConf::default();
         let mut bus_ports: Vec<(NodeId, u16)> = Vec::new();
+        // Becomes `Some` at the line `CHANGES_FOLLOW`. From there on, a crash may have torn a line.
         let mut changes: Option<Vec<PolicyRow>> = None;
         for (index, line) in text.lines().enumerate() {
             if let Some(changes) = changes.as_mut().filter(|_| is_change(line)) {
@@ -239,6 +241,7 @@ impl NodesConf {
                         }
                     }
                 }
+                // An appended change that was torn within its first word.
                 Some(word) if changes.is_some() && "vars".starts_with(word) => {}
                 Some(_) => conf.nodes.push(parse_line(index + 1, &words)?),
             }
@@ -265,6 +268,7 @@ fn parse_var<T: std::str::FromStr>(value: &str) -> Option<(NodeId, T)> {
     Some((NodeId::parse(id.as_bytes())?, about.parse().ok()?))
 }
 
+/// Parses the words of a node's line. `line` is its number, for errors.
 fn parse_line(line: usize, words: &[&str]) -> Result<NodeLine, NodesConfError> {
     let &[id, address, flags, ping_sent, pong_received, link] = words else {
         return Err(NodesConfError::WordCount { line, words: words.len() });

@@ -3,6 +3,9 @@
 //! The changes follow the line [`CHANGES_FOLLOW`], after which the parser skips lines that a crash has torn.
 //! Each change is a `vars` line with a marker at both ends. Earlier releases skip the markers and read the
 //! row, which is correct because the latest stamp wins in any order.
+//!
+//! A *row* is one field of one queue's policy. Its *stamp* says when and where it was set. A row without a
+//! stamp is local: it applies only to this node.
 
 use std::collections::BTreeMap;
 
@@ -44,9 +47,12 @@ pub fn apply_changes(rows: &mut Vec<PolicyRow>, changes: Vec<PolicyRow>) {
     rows.extend(changes);
     let key = |row: &PolicyRow| (row.queue.clone(), row.field.clone(), row.stamp.is_some());
     let last: BTreeMap<_, usize> = rows.iter().enumerate().map(|(at, row)| (key(row), at)).collect();
+    // Keeps the last row of each key, unless that row removes a local pause.
     let mut indexes = 0..;
     rows.retain(|row| {
-        indexes.next() == Some(last[&key(row)]) && (row.stamp.is_some() || row.value.is_some())
+        let is_last = indexes.next() == Some(last[&key(row)]);
+        let is_removal = row.stamp.is_none() && row.value.is_none();
+        is_last && !is_removal
     });
 }
 

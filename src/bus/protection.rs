@@ -23,6 +23,7 @@ impl Protection {
     /// Appends the answer with this node's nonce. The peer must have opened the link, and nothing may have
     /// been sent on it yet.
     pub(super) fn answer(nonce: &LinkNonce, encryptor: Box<Encryptor>, buffer: &mut Vec<u8>) -> Protection {
+        // Appends a frame without a payload, whose header will carry the nonce.
         let start = blank(buffer);
         session::answer(&mut buffer[start..], nonce);
         Protection::Agreed { encryptor, encrypted_until: buffer.len() }

@@ -156,6 +156,7 @@ impl Session {
                     Stage::Encrypted(Decryptor::new(&self.secrets, [&theirs, &self.nonce], FROM_INITIATOR));
                 return Ok(Admitted::Agreement);
             }
+            // The link is not encrypted. Refuses the frame if it must be, or if the frame is not plain.
             _ if self.required || mode != PLAIN => return Err(BusError::Distrusted(Distrust::NoSeal)),
             Stage::Opening => {
                 output.stay_plain();
@@ -184,6 +185,7 @@ impl Encryptor {
     pub(super) fn encrypt(&mut self, frame: &mut [u8]) {
         let (header, body) = frame.split_first_chunk_mut::<HEADER_LEN>().expect("it is a frame");
         header[MODE_AT] = ENCRYPTED;
+        // The field holds the low seven bytes of the number.
         header[SEQUENCE_AT..TAG_AT].copy_from_slice(&self.sequence.to_be_bytes()[1..]);
         header[TAG_AT..][..TAG_LEN].fill(0);
         let tag = self.key.seal_in_place_separate_tag(iv(self.sequence), Aad::from(&*header), body);
@@ -207,6 +209,7 @@ impl Decryptor {
         Decryptor { keys, sequence: 0 }
     }
 
+    /// Decrypts the next frame in place. The first frame also selects the key.
     fn decrypt(&mut self, frame: &mut [u8]) -> Result<(), Distrust> {
         if frame[MODE_AT] != ENCRYPTED {
             return Err(Distrust::NoSeal);

@@ -25,6 +25,8 @@ fn secrets(secrets: &[&str]) -> Option<std::sync::Arc<ClusterSecrets>> {
 }
 
 impl Endpoint {
+    /// Creates the end that opens the link. `known` are its secrets, and `nonce` fills all bytes of its
+    /// nonce.
     fn opening(known: &[&str], required: bool, nonce: u8) -> Endpoint {
         let mut output = FrameWriter::new();
         let session = secrets(known).map(|known| Session::opening(known, required, [nonce; 23], &mut output));
@@ -36,6 +38,7 @@ impl Endpoint {
         Endpoint { session, output: FrameWriter::new() }
     }
 
+    /// Queues a PING for `ping`, and otherwise a NEEDJOBS for the queue of this name.
     fn send(&mut self, queue: &str) {
         let message = match queue {
             "ping" => Message::Ping { gossip: Vec::new() },
@@ -246,6 +249,7 @@ fn a_secret_can_be_rotated_one_node_at_a_time() {
             b.receive(&a.take());
             a.receive(&b.take());
             let received = b.receive(&a.take());
+            // A direction works if the receiver knows the sender's first secret.
             let (there, back) = (other.contains(&one[0]), one.contains(&other[0]));
             let expected = if there { accepted(&["ping"]) } else { vec![Err(Distrust::Seal)] };
             assert_eq!(received, expected, "{one:?} {other:?}");
@@ -262,6 +266,7 @@ proptest! {
         bytes in prop::collection::vec(any::<u8>(), 136..300), mode in 0..5u8, stage in 0..4u8,
     ) {
         let mut frame = [b"DbuZ".as_slice(), &(bytes.len() as u32 + 8).to_be_bytes(), &bytes].concat();
+        // Sets the encryption mode in the header.
         frame[110] = mode;
         let mut end = match stage {
             0 => Endpoint::opening(&["s"], true, 1),
@@ -271,6 +276,7 @@ proptest! {
         };
         let taken = end.session.as_mut().unwrap().admit(&mut frame, &mut end.output);
         prop_assert!(taken != Ok(Admitted::Frame));
+        // The writer must not panic afterwards.
         end.output.bytes();
     }
 }

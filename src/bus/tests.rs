@@ -1,5 +1,9 @@
 //! Unit tests of individual rules of the bus codec. The integration tests check recorded frames, and the
 //! properties that hold for all messages. RC1 is Disque 1.0-rc1.
+//!
+//! The tests patch frames at fixed offsets. `header.rs` has those of the header (0 to 143). In a notice, the
+//! job ID is followed by one number, at offset 184. A gossip entry has 104 bytes, with the address at 48 and
+//! the bus port at 98.
 
 use std::borrow::Cow;
 use std::net::IpAddr;
@@ -65,6 +69,7 @@ fn notice(notice: Notice) -> Message<'static> {
     Message::Notice { job: job_id(), notice }
 }
 
+/// Encodes messages for a peer that has announced `features`.
 fn written(features: Option<Features>, header: &Header, messages: &[Message<'_>]) -> Vec<u8> {
     let mut writer = FrameWriter::new();
     writer.set_features(features);
@@ -72,10 +77,12 @@ fn written(features: Option<Features>, header: &Header, messages: &[Message<'_>]
     writer.bytes().to_vec()
 }
 
+/// Encodes a message for an RC1 peer.
 fn frame(message: &Message<'_>) -> Vec<u8> {
     written(None, &header(), std::slice::from_ref(message))
 }
 
+/// Decodes a frame that must hold exactly one message.
 fn message(frame: &[u8]) -> Message<'_> {
     let mut messages = decode(frame, NOW).unwrap_or_else(|error| panic!("{error}")).1;
     let message = messages.next().expect("a message").unwrap_or_else(|error| panic!("{error}"));
@@ -124,6 +131,7 @@ fn a_length_inside_that_disagrees_with_the_frame_is_a_wrong_length() {
     let repljob = frame(&Message::ReplJob { job: image(), no_reply: false });
     let needjobs = frame(&Message::NeedJobs { queue: Cow::Borrowed(b"queue"), count: 1 });
     for (good, message_type) in [(repljob, 4), (needjobs, 12)] {
+        // The inner length covers what follows the header and two 4-byte fields, which end at 152.
         let right = good.len() as u32 - 152;
         // The last value would pass a check that overflows in 32 bits.
         for wrong in [0, right - 1, right + 1, u32::MAX, right.wrapping_sub(8)] {
@@ -151,6 +159,7 @@ fn numbers_and_flags_that_mean_nothing_are_ignored() {
     put(&mut bytes, 184, 0x0100_0000);
     assert_eq!(message(&bytes), notice(Notice::GotAck { known: true }), "anything but 0 is yes");
     let mut bytes = frame(&notice(Notice::Queued { counts: Counts::NACK, totals: None }));
+    // Sets all message flags except the two that QUEUED reads.
     bytes[141] |= 0xf9;
     put(&mut bytes, 184, 77);
     assert_eq!(message(&bytes), notice(Notice::Queued { counts: Counts::NACK, totals: None }));
@@ -275,6 +284,7 @@ fn a_gossiped_bus_port_is_exchanged_only_between_nodes_with_features() {
 #[test]
 fn checks_run_in_the_order_version_checksum_type_sender() {
     let mut bytes = frame(&Message::Ping { gossip: Vec::new() });
+    // Breaks the sender, the type, the checksum and the version in turn. Each fault hides the earlier ones.
     bytes[16] = b'X';
     assert_eq!(refusal(&bytes), BusError::NodeId);
     bytes[13] = 17;

@@ -8,6 +8,7 @@ use super::header::{HEADER_LEN, MARKER};
 use super::message::kind;
 use crate::types::{Millis, UnixMillis};
 
+/// The offset of the send time in the frame header.
 const SENT_AT: usize = 87;
 
 /// The length of a generation of the filter. An offset counts for one or two generations. Only seconds in
@@ -22,7 +23,9 @@ const TOLERANCE: Millis = Millis(20);
 pub struct TransitClock {
     /// The smallest offset in the current generation and in the previous one, in milliseconds.
     min_offsets: [i64; 2],
+    /// How many seconds with a batch the current generation has had.
     seconds: u8,
+    /// The Unix second in which the last batch arrived.
     last_second: u64,
 }
 
@@ -36,11 +39,14 @@ impl TransitClock {
     /// Estimates when the frame was sent, by this node's clock. Returns `now` if the frame has no timestamp.
     pub fn sent_at(&mut self, frame: &[u8], now: UnixMillis) -> UnixMillis {
         let sent = has_time_field(frame).then(|| frame[SENT_AT..].first_chunk()).flatten();
+        // A sender without a timestamp leaves the field zero.
         let Some(sent) = sent.map(|bytes| i64::from_be_bytes(*bytes)).filter(|sent| *sent > 0) else {
             return now;
         };
         let offset = (now.0 as i64).saturating_sub(sent);
-        if std::mem::replace(&mut self.last_second, now.0 / 1000) != now.0 / 1000 {
+        let second = now.0 / 1000;
+        if second != self.last_second {
+            self.last_second = second;
             self.seconds = (self.seconds + 1) % SECONDS_PER_GENERATION;
             if self.seconds == 0 {
                 self.min_offsets = [i64::MAX, self.min_offsets[0]];

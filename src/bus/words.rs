@@ -1,5 +1,9 @@
 //! The structured fields of bus messages: jobs that were added together, answers about unique keys, votes on
 //! the order of job groups, and the messages to and from a queue's coordinator.
+//!
+//! Jobs of one *group* are delivered in order. Before a node delivers one, it asks other nodes to vote: it
+//! sends a `Motion`, and each answers with a `Ballot`. A *fencing token* is a number that grows with each
+//! delivery, so that an outdated worker can be refused.
 
 use std::borrow::Cow;
 
@@ -94,7 +98,8 @@ pub struct Motion {
     pub place: u64,
     /// The fencing token that the worker would get.
     pub token: u64,
-    /// How many jobs of the group workers may have at a time. Zero: the job is a barrier.
+    /// How many jobs of the group workers may have at a time. Zero means that the job is a barrier, which is
+    /// delivered only after all earlier jobs of its group have ended.
     pub in_flight: u16,
     /// How long a node that agrees must remember the sequence number and the token. Zero if the group's order
     /// is not strict.

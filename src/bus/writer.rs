@@ -1,4 +1,7 @@
 //! Encodes messages into the output buffer of one bus link, in the format that the peer understands.
+//!
+//! The caller appends messages with `push_message`, sends what `bytes` returns, and reports the sent length
+//! to `consume`. A *batch* is one frame that holds many messages.
 
 use super::batch;
 use super::checksum;
@@ -57,8 +60,11 @@ pub struct FrameWriter {
     start: usize,
     /// The open batch, which extends to the end of the buffer.
     batch: Option<Batch>,
+    /// The features that the peer has announced on this link, if any.
     peer: Option<Features>,
+    /// The frames started since `take_frames` was last called.
     frames: u64,
+    /// The hash of the cluster's name, for heartbeats.
     mark: Option<ClusterMark>,
     instance: Option<InstanceId>,
     /// The encryption state, or `None` if the link is not encrypted.
@@ -93,6 +99,7 @@ impl FrameWriter {
         let is_understood = self.both_have(header, Features::BATCH.and(Features::SKIPS));
         if is_understood {
             self.close_batch();
+            // A note has no durations, so its batch needs no send time. 0 means none.
             self.open_batch(header, UnixMillis(0));
             note.encode(&mut self.buffer);
             self.close_batch();
@@ -119,6 +126,7 @@ impl FrameWriter {
         // iteration.
         let is_frequent = match message {
             Message::Notice { .. } => true,
+            // An empty body may stand for a reference to another job's, which `push_any` must check.
             Message::ReplJob { job, .. } => !job.body.bytes().is_empty(),
             Message::End { .. } => self.peer_has(Features::OWNERSHIP),
             _ => false,
@@ -129,6 +137,7 @@ impl FrameWriter {
         self.push_any(header, message, now)
     }
 
+    /// Appends a message to the batch, which must be open. Always returns true.
     #[inline(always)]
     fn push_to_batch(&mut self, message: &Message<'_>, now: UnixMillis) -> bool {
         batch::encode(message, self.peer.unwrap_or_default(), now, &mut self.buffer);
@@ -136,6 +145,7 @@ impl FrameWriter {
         true
     }
 
+    /// The general path of `push_message`, which chooses the format for any message and peer.
     #[inline(never)]
     fn push_any(&mut self, header: &Header, message: &Message<'_>, now: UnixMillis) -> bool {
         match message {
@@ -147,6 +157,7 @@ impl FrameWriter {
                 self.push_jobs(header, jobs, now);
                 true
             }
+            // An older peer gets one REPLJOB for each job.
             Message::ReplJobs { first, others } if !self.peer_has(Features::BATCH.and(Features::SKIPS)) => {
                 self.push_message(header, &Message::ReplJob { job: (**first).clone(), no_reply: false }, now);
                 for job in others {
@@ -265,6 +276,7 @@ impl FrameWriter {
         self.peer.is_some_and(|features| features.contains(feature))
     }
 
+    /// Appends a message as a frame of its own. Returns false if it has no such form.
     fn push_frame(&mut self, header: &Header, message: &Message<'_>, now: UnixMillis) -> bool {
         let start = self.buffer.len();
         let recipient = if self.peer.is_some() { Recipient::HasFeatures } else { Recipient::MaybeRc1 };
@@ -282,17 +294,18 @@ impl FrameWriter {
         encoded
     }
 
+    /// Appends as many YOURJOBS messages as the jobs need.
     fn push_jobs(&mut self, header: &Header, jobs: &[JobImage<'_>], now: UnixMillis) {
         let mut rest = jobs;
         loop {
-            let (fitting, others) = rest.split_at(fitting(rest));
+            let (part, others) = rest.split_at(fitting(rest));
             if self.both_have(header, Features::BATCH) {
                 self.open_batch(header, now);
-                batch::encode_your_jobs(fitting, self.peer.unwrap_or_default(), now, &mut self.buffer);
+                batch::encode_your_jobs(part, self.peer.unwrap_or_default(), now, &mut self.buffer);
                 self.close_long_batch();
             } else {
                 let start = self.buffer.len();
-                encode_your_jobs(header, fitting, now, &mut self.buffer);
+                encode_your_jobs(header, part, now, &mut self.buffer);
                 self.frames += 1;
                 self.add_checksum(header, start);
             }

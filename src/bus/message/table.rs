@@ -3,6 +3,12 @@
 //! Each row gives a variant and its fields. After `=` follow its name in the protocol, the features that a
 //! peer needs to receive it, and what must be stored before it is sent. A field named `question` is a request
 //! ID.
+//!
+//! Terms: RC1 is Disque 1.0-rc1, the predecessor. A job's *holders* store its replicas, and one of them, the
+//! *owner*, queues and delivers it. Another holder *bids* to become the owner. *Extras* are the optional
+//! fields of a job. An *outcome*, or completion record, says how a job ended. A queue's *coordinator* is the
+//! node that matches its jobs with workers on other nodes, and grants *permits* to deliver them if the queue
+//! has a limit.
 
 use std::borrow::Cow;
 
@@ -17,6 +23,7 @@ use crate::types::{
     PolicyRow, QueueFigures,
 };
 
+// The values of the features column. `RC1` means that every peer understands the message.
 const RC1: Option<Features> = None;
 const BATCH: Option<Features> = Some(Features::BATCH);
 const DISK: Option<Features> = Some(Features::BATCH.and(Features::DISK));
@@ -461,7 +468,7 @@ messages! {
     OrderIncomplete {
         /// The ID of the bulk operation.
         request: u64,
-        /// Why.
+        /// Why, as the number of the engine's `Omission`.
         cause: u64,
     } = "ORDERINCOMPLETE", EXTENSIONS, Immediate;
     /// The coordinator of a queue has no more permits at the moment.
@@ -527,12 +534,12 @@ messages! {
     } = "END", OWNERSHIP, Immediate;
     /// The sender has stored these ends.
     Stored {
-        /// Their numbers.
+        /// The sequence numbers of the END messages.
         ends: EndRange,
     } = "STORED", OWNERSHIP, AfterLog;
     /// All holders have stored these ends, so the receiver may forget the jobs.
     Settled {
-        /// Their numbers.
+        /// The sequence numbers of the END messages.
         ends: EndRange,
     } = "SETTLED", OWNERSHIP, AfterLog;
     /// The sender has announced all its leases, and delivers nothing more.
@@ -561,9 +568,11 @@ impl Notice {
         }
     }
 
+    /// Returns what must be stored before this notice about `job` is sent.
     #[inline]
     pub(crate) fn durability(&self, job: &JobId) -> Durability {
         match self {
+            // This hands over an at-most-once job.
             Notice::Enqueue { .. } if !job.is_at_least_once() => AfterLog,
             Notice::GotJob | Notice::GotAck { .. } | Notice::DelJob => AfterLog,
             _ => Immediate,
