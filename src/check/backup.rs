@@ -6,7 +6,11 @@
 //! first is copied, so a rewrite that removes them meanwhile does no harm. The node table is replaced
 //! atomically and is opened after the AOF, so it has every policy and member that a copied job depends on.
 //!
-//! Segments never change, and a lock keeps the node from deleting any. Those that the copied records refer to are copied last.
+//! Segments never change, and a lock keeps the node from deleting any. The segments that the copied
+//! records refer to are copied last.
+//!
+//! The AOF consists of a *base* (a snapshot), the *logs* after it, and *segments*, which hold the job bodies
+//! that were moved out of memory. The *node table* is `nodes.conf`.
 
 use std::collections::BTreeSet;
 use std::fs::{File, Permissions};
@@ -40,7 +44,7 @@ pub(super) struct Locations {
 }
 
 impl Locations {
-    /// Returns the error message for an AOF without files.
+    /// Returns the error message for an AOF of which no file exists.
     fn not_found(&self, aof: &Path) -> String {
         let hint = if self.aof.is_none() { RELATIVE_DIR } else { "" };
         format!("Cannot open file: {}{hint}", path_text(aof))
@@ -116,6 +120,7 @@ pub(super) fn backup(locations: &Locations, to: &Path, terminal: &mut Terminal<'
             }
             std::fs::remove_file(target)?;
         }
+        // `u64::MAX` copies the whole file.
         sources.push((role, (split(&path).1, file, u64::MAX)));
     }
     let mut total = 0;
@@ -181,6 +186,7 @@ fn open(dir: &Path, names: &Names) -> io::Result<Result<Vec<Source>, String>> {
                 return Err(error);
             }
             Err(missing) if attempts == ATTEMPTS => return Ok(Err(missing.to_string())),
+            // A file is missing, perhaps because a rewrite has just removed it. Lists the files again.
             Ok(Err(_)) | Err(_) => {}
         }
     }

@@ -4,6 +4,9 @@
 //! The output has the jobs that a restart would load. The input is read twice: first for the final state of
 //! each job, then for the jobs themselves. Memory use is therefore a few hundred bytes per job, whatever the
 //! size of the bodies.
+//!
+//! A *segment* is a file of job bodies that were moved out of memory. A *base* is the snapshot with which an
+//! append-only file begins, and a *log* has the records after it.
 
 use std::io;
 use std::path::Path;
@@ -28,14 +31,18 @@ use crate::types::{JobId, NodeId, UnixMillis};
 struct FinalState {
     /// The ordinal number of the `Job` record that counts.
     record: u64,
+    /// The job's mutable state (counters, flags, due time), if a later record has changed it.
     standing: Option<Standing>,
+    /// The nodes with a replica, if a later record has changed them.
     holders: Option<Vec<NodeId>>,
     acked: bool,
 }
 
+/// The result of the first pass.
 #[derive(Debug)]
 struct FinalStates {
     jobs: HashMap<JobId, FinalState, FixedState>,
+    /// How many records have been applied.
     records: u64,
 }
 
@@ -52,6 +59,7 @@ impl FinalStates {
         match record {
             Record::Job(job) => match self.jobs.entry(job.image.id) {
                 // As in the server: an acknowledgement is final, and the first RC1 record of a job wins.
+                // RC1 records have no due time.
                 Entry::Occupied(known) if known.get().acked || job.requeue_at == JobRecord::DUE_UNKNOWN => {}
                 entry => drop(entry.insert(FinalState { record: self.records, ..FinalState::default() })),
             },
@@ -150,6 +158,7 @@ fn report_outcome(
     }
 }
 
+/// Writes the live jobs of `source` to the new file `output`, in RC1's format.
 pub(super) fn to_rc1(source: &Path, output: &Path, terminal: &mut Terminal<'_>) -> io::Result<u8> {
     let (dir, name) = split(output);
     files::create_dir_durably(&dir, 0o700)?;
@@ -179,6 +188,7 @@ pub(super) fn to_rc1(source: &Path, output: &Path, terminal: &mut Terminal<'_>) 
     report_outcome(outcome, output, terminal)
 }
 
+/// Writes the live jobs of the RC1 file `source` to a new append-only file named `output`.
 pub(super) fn from_rc1(source: &Path, output: &Path, terminal: &mut Terminal<'_>) -> io::Result<u8> {
     if !super::options::is_rc1(source)? {
         return print_line(terminal, &format!("{} is no append-only file of RC1", path_text(source)))
@@ -202,7 +212,7 @@ pub(super) fn inline(source: &Path, output: &Path, terminal: &mut Terminal<'_>) 
     let (jobs, lost) = (report.jobs.totals(report.now).jobs(), report.segments.lost.len() as u64);
     let mut inliner = Inliner::new(source)?;
     write_base(source, output, terminal, |terminal, write| {
-        // A record whose segment is gone is superseded by a later one, unless the check above has counted it.
+        // Skips a record whose body cannot be read. Either a later record supersedes it, or `lost` counts it.
         let read = files::records(source, terminal, |record| {
             inliner.inline(record).map_or(Ok(()), |record| write(&record))
         })?;
@@ -253,6 +263,7 @@ fn write_base(
     report_outcome(outcome, output, terminal)
 }
 
+/// Converts the failure of a file operation into an I/O error.
 pub(super) fn failed(failure: crate::aof::Failure) -> io::Error {
     io::Error::other(format!("{}: {}", failure.call, failure.reason))
 }

@@ -1,5 +1,8 @@
 //! `disque-check-aof --restore --extend-ttl`: gives the jobs of a backup the time to live that they had left
 //! when the backup was made.
+//!
+//! The records are copied into a new *base*, the snapshot with which an append-only file (AOF) begins,
+//! followed by an empty log. *Segments* are the files of job bodies that were moved out of memory.
 
 use std::io;
 use std::path::Path;
@@ -19,6 +22,8 @@ pub(super) fn extend_ttls(dir: &Path, aof_name: &str, extension: Millis) -> io::
     let mut loader = Loader::new(files.clone().read_only(), names.clone()).map_err(io::Error::other)?;
 
     let mut rewriter = Rewriter::new(files, names, &chain);
+    // Chooses the file format in which records may refer to segments and share bodies, as the copied ones
+    // may.
     rewriter.allow_references(true);
     rewriter.share_bodies(true);
     let base = origin()?;

@@ -3,6 +3,10 @@
 //!
 //! A repair truncates torn tails, and rewrites a file with damage in the middle without the damaged bytes.
 //! The rewritten file replaces the original by a rename once it is durable.
+//!
+//! An AOF consists of a *base* (a snapshot, closed by an `End` record), the *logs* after it, and *segments*
+//! (files of job bodies that were moved out of memory). A *tail* is an incomplete record at the end of a
+//! file, as a crash leaves it. Any other unreadable range is *damage*.
 
 use std::fs::{DirBuilder, File};
 use std::io::{self, Read as _};
@@ -28,6 +32,7 @@ pub(super) fn now() -> UnixMillis {
     UnixMillis(since.map_or(0, |since| since.as_millis() as u64))
 }
 
+/// Prints the report, repairs the files if `--fix` asks for it, and returns the exit status.
 pub(super) fn verify(options: &Options, terminal: &mut Terminal<'_>) -> io::Result<u8> {
     let report = match read(&options.file, terminal) {
         Ok(Some(report)) => report,
@@ -45,14 +50,15 @@ pub(super) fn verify(options: &Options, terminal: &mut Terminal<'_>) -> io::Resu
     if report.is_valid() {
         return Ok(VALID);
     }
+    // If reading ended early, the report does not list all that a repair would have to remove.
     if !options.fix || report.error.is_some() {
         return Ok(INVALID);
     }
     repair(&options.file, &report, terminal)
 }
 
-/// Returns whether `path` means one file, instead of the `appendfilename` of an AOF with further files. It
-/// can be both, because a file of Disque 1.0-rc1 (RC1) has that same name.
+/// Returns whether `path` means one file, instead of the `appendfilename` of an AOF with further files. The
+/// name alone does not tell, because the one file of Disque 1.0-rc1 (RC1) is named by its `appendfilename`.
 pub(super) fn is_single(path: &Path) -> bool {
     let (dir, name) = split(path);
     let names = Names::new(&name);
@@ -176,10 +182,14 @@ pub(super) fn create_dir_durably(dir: &Path, mode: u32) -> io::Result<()> {
 }
 
 fn error_report(error: String) -> Report {
+    Report { error: Some(error), ..empty_report() }
+}
+
+fn empty_report() -> Report {
     Report {
         files: Vec::new(),
         found: Summary::default(),
-        error: Some(error),
+        error: None,
         jobs: Jobs::new(),
         segments: Segments::default(),
         now: now(),
@@ -188,8 +198,7 @@ fn error_report(error: String) -> Report {
 
 /// Reads an AOF as the server would load it, without changing anything.
 fn read_chain(mut loader: Loader<OsFiles>, terminal: &mut Terminal<'_>) -> io::Result<Report> {
-    let mut report = error_report(String::new());
-    report.error = None;
+    let mut report = empty_report();
     let mut layer = loader.layer().clone();
     for file in loader.files() {
         let size = layer.open(file).and_then(|open| layer.size(&open)).unwrap_or(0);
@@ -213,8 +222,7 @@ fn read_chain(mut loader: Loader<OsFiles>, terminal: &mut Terminal<'_>) -> io::R
 fn read_file(path: &Path, terminal: &mut Terminal<'_>) -> io::Result<Report> {
     let name = split(path).1;
     let size = path.metadata()?.len();
-    let mut report = error_report(String::new());
-    report.error = None;
+    let mut report = empty_report();
     report.files.push((name.clone(), size));
     report.found.bytes = size;
     let (mut is_complete, mut owner_records) = (false, 0);
@@ -223,6 +231,7 @@ fn read_file(path: &Path, terminal: &mut Terminal<'_>) -> io::Result<Report> {
         progress.at(at);
         match item {
             Item::Record(record) => {
+                // A complete base ends with an `End` record that counts all records before it.
                 is_complete = record
                     == Record::End { records: report.found.records + report.found.unknown + owner_records };
                 report.found.records += 1;
@@ -240,6 +249,7 @@ fn read_file(path: &Path, terminal: &mut Terminal<'_>) -> io::Result<Report> {
     match header {
         Err(error) => report.error = Some(error),
         Ok(Some((header, damaged))) => {
+            // One of the header's copies is damaged.
             if damaged {
                 report.found.add(Damage { file: name.clone(), at: 0, len: 0 });
             }
@@ -255,7 +265,9 @@ fn read_file(path: &Path, terminal: &mut Terminal<'_>) -> io::Result<Report> {
 /// An item that `walk` finds in a file. `Damaged` and `Tail` hold a length in bytes.
 enum Item<'a> {
     Record(Record<'a>),
+    /// A record that names the node that owns a job.
     Owner(OwnerRecord),
+    /// A record of a later version.
     Unknown,
     Damaged(u64),
     Tail(u64),
@@ -290,6 +302,7 @@ fn walk(path: &Path, mut visit: impl FnMut(u64, Item<'_>) -> io::Result<()>) -> 
     }
 }
 
+/// Asks for confirmation, then removes damage and tails, and drops the jobs whose bodies are lost.
 fn repair(path: &Path, report: &Report, terminal: &mut Terminal<'_>) -> io::Result<u8> {
     let Summary { damaged_files, tails, .. } = &report.found;
     let damaged = damaged_files.iter().map(|(_, bytes)| bytes);
@@ -353,14 +366,15 @@ fn rewrite(path: &Path, (header, major): (FileHeader, u16)) -> io::Result<()> {
     let temp_name = format!("{name}.repaired");
     let file = layer.create(&temp_name)?;
     let mut bytes = Vec::new();
-    let (mut framer, mut payload) = (None, Vec::new());
+    let mut payload = Vec::new();
     let mut written = 0;
     let mut records = 0;
     let mut unknown = 0;
-    framer.replace(Framer::new(header.salt, HEADER_LEN as u64));
+    let mut framer = Framer::new(header.salt, HEADER_LEN as u64);
     bytes.extend_from_slice(&header.encode_as(major));
     let outcome = walk(path, |_, item| {
         let entry = match item {
+            // A new `End` record with the new count is written below.
             Item::Record(Record::End { .. }) => return Ok(()),
             Item::Record(record) => Entry::Record(record),
             Item::Owner(owner) => Entry::Owner(owner),
@@ -371,9 +385,9 @@ fn rewrite(path: &Path, (header, major): (FileHeader, u16)) -> io::Result<()> {
         };
         payload.clear();
         let kind = entry.encode(&mut payload);
-        framer.as_mut().expect("it was just put there").frame(kind, &payload, &mut bytes);
+        framer.frame(kind, &payload, &mut bytes);
         records += 1;
-        if bytes.len() > 1 << 20 {
+        if bytes.len() > super::convert::BATCH_BYTES {
             written = append(&mut layer, &file, written, &mut bytes)?;
         }
         Ok(())
@@ -388,7 +402,7 @@ fn rewrite(path: &Path, (header, major): (FileHeader, u16)) -> io::Result<()> {
         payload.clear();
         let end = Record::End { records };
         end.encode(&mut payload);
-        framer.as_mut().expect("it was just put there").frame(end.kind(), &payload, &mut bytes);
+        framer.frame(end.kind(), &payload, &mut bytes);
     }
     append(&mut layer, &file, written, &mut bytes)?;
     layer.sync(&file)?;

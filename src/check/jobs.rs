@@ -1,5 +1,8 @@
 //! Replays the records of an append-only file for `disque-check-aof`, to find out which jobs exist, in which
 //! state and in which queue. It keeps no bodies.
+//!
+//! A *spilled* body was moved from memory to a segment file, and its record holds only its location. A
+//! *retained outcome* is the record of an ended job whose body is kept for replay.
 
 use std::collections::BTreeMap;
 use std::hash::BuildHasher as _;
@@ -15,6 +18,7 @@ use crate::types::{JobId, SpilledBody, UnixMillis};
 #[derive(Debug)]
 pub(super) struct Jobs {
     known: Table,
+    /// The index of each queue in `names`.
     queues: HashMap<Vec<u8>, u32, FixedState>,
     names: Vec<Vec<u8>>,
     paused: u64,
@@ -55,6 +59,7 @@ impl Table {
         };
         let (row, _) = entry.remove();
         self.rows.swap_remove(row as usize);
+        // The last row has moved into the gap, so its index entry must follow.
         if let Some((moved, _)) = self.rows.get(row as usize) {
             let last = self.rows.len() as u32;
             *self.index.find_mut(hash(moved), |row| *row == last).expect("every row is in the index") = row;
@@ -70,7 +75,9 @@ impl Table {
 struct JobSummary {
     state: State,
     delivered: bool,
+    /// The queue's index in `Jobs::names`, or `NO_QUEUE`.
     queue: u32,
+    /// The length of the body.
     body: u32,
     spilled: Option<SpilledBody>,
     created: UnixMillis,
@@ -112,7 +119,10 @@ impl Counts {
         match job.state {
             State::Active => self.active += 1,
             State::Queued => self.queued += 1,
-            State::Acked => return self.acked += 1,
+            State::Acked => {
+                self.acked += 1;
+                return;
+            }
         }
         self.delivered += u64::from(job.delivered);
         self.body_bytes += u64::from(job.body);
@@ -139,6 +149,7 @@ impl Jobs {
     pub(super) fn apply(&mut self, record: &Record<'_>) {
         match record {
             Record::Job(job) => self.put(job),
+            // A change of the job's mutable state.
             Record::Standing(Standing { id, queued, flags, .. }) => {
                 if let Some(known) = self.known.get_mut(id).filter(|known| known.state != State::Acked) {
                     known.state = if *queued { State::Queued } else { State::Active };
@@ -167,6 +178,7 @@ impl Jobs {
                 self.retained.clear();
                 self.paused = 0;
             }
+            // The outcome of an ended job.
             Record::Trace { id, until, extras } => match SpilledBody::of(extras) {
                 Some(at) => _ = self.retained.insert(*id, (at, *until)),
                 None => _ = self.retained.remove(id),
@@ -175,9 +187,11 @@ impl Jobs {
         }
     }
 
+    /// Applies the record that holds a whole job.
     fn put(&mut self, job: &JobRecord<'_>) {
         let image = &job.image;
         // As in the server: an acknowledgement is final, and the first record of a job in an RC1 file wins.
+        // Such a file of Disque 1.0-rc1 has no due times.
         if let Some(known) = self.known.get_mut(&image.id)
             && (known.state == State::Acked || job.requeue_at == JobRecord::DUE_UNKNOWN)
         {

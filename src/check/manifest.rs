@@ -12,6 +12,7 @@ use super::path_text;
 use crate::types::{UnixMillis, text};
 
 pub(super) const MANIFEST: &str = "backup.json";
+/// The version of the manifest's format. A higher one is refused.
 const FORMAT: u64 = 1;
 
 /// What a file of a backup is.
@@ -85,6 +86,7 @@ impl Manifest {
         self.files.iter().find(|entry| entry.role == role).map(|entry| entry.name.as_str())
     }
 
+    /// Creates the manifest in `dir`, and makes the file and its name durable.
     pub(super) fn write(&self, dir: &Path) -> io::Result<()> {
         let entry = |entry: &Entry| {
             let role = ROLES.iter().find(|(role, _)| *role == entry.role).map(|(_, name)| name);

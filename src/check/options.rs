@@ -13,6 +13,7 @@ use super::restore::Changes;
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct Options {
     pub(super) action: Action,
+    /// The file or `appendfilename` to read. For `--restore`, the target directory.
     pub(super) file: PathBuf,
     pub(super) fix: bool,
     pub(super) json: bool,
@@ -59,28 +60,28 @@ pub(super) fn parse(arguments: impl IntoIterator<Item = OsString>) -> Result<Opt
     let program = program.unwrap_or_else(|| "disque-check-aof".to_owned());
     let mut options = Options { action: Action::Verify, file: PathBuf::new(), fix: false, json: false };
     let mut files = Vec::new();
-    let (mut count, mut locations, mut changes) = (0, Locations::default(), Changes::default());
+    let (mut argument_count, mut locations, mut changes) = (0, Locations::default(), Changes::default());
     while let Some(argument) = arguments.next() {
-        count += 1;
-        let mut output = || arguments.next().map(PathBuf::from).ok_or(usage(&program));
+        argument_count += 1;
+        let mut next_path = || arguments.next().map(PathBuf::from).ok_or(usage(&program));
         match argument.to_str() {
             Some("--fix") => options.fix = true,
             Some("--json") => options.json = true,
             Some("--backup") => {
-                options.action = Action::Backup { output: output()?, locations: Locations::default() }
+                options.action = Action::Backup { output: next_path()?, locations: Locations::default() }
             }
-            Some("--config") => locations.config = Some(output()?),
-            Some("--nodes") => locations.nodes = Some(output()?),
-            Some("--aclfile") => locations.acl = Some(output()?),
+            Some("--config") => locations.config = Some(next_path()?),
+            Some("--nodes") => locations.nodes = Some(next_path()?),
+            Some("--aclfile") => locations.acl = Some(next_path()?),
             Some("--verify") => options.action = Action::VerifyBackups(Vec::new()),
             Some("--restore") => {
-                options.action = Action::Restore { backup: output()?, changes: Changes::default() }
+                options.action = Action::Restore { backup: next_path()?, changes: Changes::default() }
             }
-            Some("--separate") => changes.separate = Some(cluster_name(&output()?)?),
+            Some("--separate") => changes.separate = Some(cluster_name(&next_path()?)?),
             Some("--extend-ttl") => changes.extends_ttl = true,
-            Some("--to-rc1") => options.action = Action::ToRc1 { output: output()? },
-            Some("--from-rc1") => options.action = Action::FromRc1 { output: output()? },
-            Some("--inline") => options.action = Action::Inline { output: output()? },
+            Some("--to-rc1") => options.action = Action::ToRc1 { output: next_path()? },
+            Some("--from-rc1") => options.action = Action::FromRc1 { output: next_path()? },
+            Some("--inline") => options.action = Action::Inline { output: next_path()? },
             Some("--help" | "-h") => options.action = Action::Help(HELP.to_owned()),
             Some("--version" | "-V") => {
                 options.action = Action::Help(format!("disque-check-aof {}", env!("CARGO_PKG_VERSION")));
@@ -90,6 +91,7 @@ pub(super) fn parse(arguments: impl IntoIterator<Item = OsString>) -> Result<Opt
         }
     }
     let has_locations = locations != Locations::default();
+    // Moves the collected options into their action, and refuses those that belong to another action.
     let needs_file = match &mut options.action {
         Action::Help(_) => return Ok(options),
         Action::Backup { locations: known, .. } if changes == Changes::default() => {
@@ -112,7 +114,8 @@ pub(super) fn parse(arguments: impl IntoIterator<Item = OsString>) -> Result<Opt
     match <[PathBuf; 1]>::try_from(files) {
         _ if !needs_file => {}
         Ok([file]) => options.file = file,
-        Err(files) if count == 2 && files.len() == 2 => {
+        // As in RC1, the first of exactly two arguments must be `--fix`.
+        Err(files) if argument_count == 2 && files.len() == 2 => {
             return Err(format!("Invalid argument: {}", files[0].display()));
         }
         Err(files) if files.len() > 1 => return Err("Invalid arguments".to_owned()),
@@ -153,7 +156,8 @@ pub(super) fn is_rc1(path: &Path) -> io::Result<bool> {
     let Ok(file) = File::open(path) else { return Ok(false) };
     let mut magic = Vec::new();
     file.take(5).read_to_end(&mut magic)?;
-    Ok(magic != b"DQAOF" && !magic.iter().all(|byte| *byte == 0) || magic.is_empty())
+    let is_ours = magic == b"DQAOF" || magic.iter().all(|byte| *byte == 0);
+    Ok(magic.is_empty() || !is_ours)
 }
 
 #[cfg(test)]

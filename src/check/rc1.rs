@@ -70,17 +70,20 @@ fn contents(options: &Options, terminal: &mut Terminal<'_>) -> io::Result<u8> {
     Ok(code)
 }
 
+/// Prints the report of `--json`, and returns the exit status.
 fn report(options: &Options, terminal: &mut Terminal<'_>) -> io::Result<u8> {
     let report = files::read_one(&options.file, terminal)?;
     print_line(terminal, &report.json().to_string())?;
     Ok(if report.is_valid() { VALID } else { INVALID })
 }
 
+/// Reads the RESP framing of a file. `at` is the offset of the next byte.
 struct Scan<'a> {
     input: BufReader<&'a File>,
     at: u64,
 }
 
+/// A framing error, with its offset.
 struct Flaw {
     at: u64,
     what: String,
@@ -129,6 +132,7 @@ impl Scan<'_> {
             Part::Missing => return Ok(Part::Missing),
         };
         let at = self.at;
+        // The bytes of the argument, and the CRLF after them.
         let wanted = len.saturating_add(2);
         let mut bytes = (&mut self.input).take(len);
         let mut got = io::copy(&mut bytes, &mut io::sink())?;

@@ -11,11 +11,14 @@ use crate::types::{UnixMillis, counted};
 /// The files, damage and jobs that a check found.
 #[derive(Debug)]
 pub(super) struct Report {
+    /// The name and size of each file.
     pub(super) files: Vec<(String, u64)>,
+    /// The counts of records, the damaged ranges, and the tails (incomplete records at the end of a file).
     pub(super) found: Summary,
     /// Why reading ended early.
     pub(super) error: Option<String>,
     pub(super) jobs: Jobs,
+    /// The state of the files that hold spilled job bodies.
     pub(super) segments: Segments,
     pub(super) now: UnixMillis,
 }

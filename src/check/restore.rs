@@ -62,6 +62,7 @@ pub(super) fn restore(
         write(&staging.join(&backup.nodes_name), &without_addresses(&backup.nodes).to_string())?;
         write(&staging.join(&name_file), &format!("{name}\n"))?;
     } else if backup.nodes.nodes.len() > 1 {
+        // Marks the node as restored from a backup, until its cluster has accepted it.
         write(&restored_file(&staging.join(&backup.nodes_name)), "")?;
     }
     let age = super::files::now().since(backup.manifest.created);
@@ -96,6 +97,7 @@ fn check_unused(from: &Path, to: &Path, backup: &Backup, name_file: &str) -> io:
     let listed = OsFiles::new(to)?.list()?;
     let mut used = Names::new(&backup.manifest.aof_name).all(&listed);
     let is_same = |name: &str| fs::read(from.join(name)).ok() == fs::read(to.join(name)).ok();
+    // The name of the ACL file, unless the target already has the same file.
     let acl = backup.manifest.file(Role::Acl).filter(|name| !is_same(name));
     used.extend(
         listed
@@ -111,6 +113,7 @@ fn check_unused(from: &Path, to: &Path, backup: &Backup, name_file: &str) -> io:
     }
 }
 
+/// Returns the node table without any address, so that the node cannot contact the original cluster.
 fn without_addresses(nodes: &NodesConf) -> NodesConf {
     let mut nodes = nodes.clone();
     for line in &mut nodes.nodes {
@@ -120,6 +123,7 @@ fn without_addresses(nodes: &NodesConf) -> NodesConf {
     nodes
 }
 
+/// Replaces a file with one that only its owner can read, and syncs it.
 fn write(path: &Path, text: &str) -> io::Result<()> {
     let _ = fs::remove_file(path);
     let mut file = File::options().write(true).create_new(true).mode(0o600).open(path)?;
@@ -143,6 +147,7 @@ fn install(staging: &Path, to: &Path, nodes_name: &str) -> io::Result<()> {
     fs::remove_dir(staging)
 }
 
+/// Returns the closing message, which says how to start the restored node.
 fn advice(backup: &Backup, to: &Path, cluster_name: Option<&str>) -> String {
     let word = |text: &str| crate::types::quoting::shell_word(text.as_bytes()).into_owned();
     let mut options = format!("--dir {} --appendonly yes", word(&path_text(to)));

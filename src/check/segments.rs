@@ -1,5 +1,8 @@
 //! The segments (files of spilled job bodies) in `disque-check-aof`: verifies them, drops the jobs whose
 //! bodies are lost, and reads bodies back into their records.
+//!
+//! A body is *spilled* if it was moved from memory to a segment, so that its record holds only its location.
+//! A *retained outcome* is the record of an ended job whose body is kept for replay.
 
 use std::collections::BTreeMap;
 use std::fs::File;
@@ -63,6 +66,8 @@ pub(super) fn verify(
     while let Some(number) = all.peek().map(|first| first.at.segment) {
         let references = Vec::from_iter(std::iter::from_fn(|| all.next_if(|next| next.at.segment == number)));
         let size = sizes.get(&number).copied();
+        // A segment that was deliberately emptied to free a full disk is not damaged: its jobs count as
+        // ended.
         if size.is_some()
             && let Ok(Some(Emptied::Marked(key))) = emptied(&mut layer, &names.segment(number), number)
             && references.iter().all(|reference| reference.at.key == key)
@@ -105,6 +110,7 @@ pub(super) fn drop_lost_jobs(dir: &Path, names: &Names, lost: &[Reference]) -> i
         (Framer::new(origin.salt, HEADER_LEN as u64), Vec::new(), Vec::new());
     for &Reference { id, is_retained, .. } in lost {
         let record = match is_retained {
+            // A record without an expiry time and without extras replaces the outcome.
             true => Record::Trace { id, until: UnixMillis(0), extras: Extras::NONE },
             false => Record::Forgotten { id },
         };

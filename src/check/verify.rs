@@ -54,6 +54,7 @@ pub(super) fn read_nodes(path: &Path) -> io::Result<NodesConf> {
 
 /// Summarizes a node table in one line.
 pub(super) fn summary(nodes: &NodesConf) -> String {
+    // The rows also hold pauses, schedules, bindings, users and purges. A row without a value is deleted.
     let rows = || nodes.policies.iter().filter(|row| row.value.is_some());
     let count = |is: fn(&PolicyRow) -> bool| rows().filter(|row| is(row)).count();
     let is_policy = |row: &PolicyRow| {
