@@ -66,6 +66,7 @@ pub(super) fn lines(session: &mut Session, printer: &Printer, input: impl Read) 
     let (mut exit, mut docs) = (Exit::Success, None);
     let (mut input, mut lines) = (Input::new(input), Vec::new().into_iter());
     for number in 1_u64.. {
+        // One read can yield several command lines.
         if lines.len() == 0 {
             lines = input.lines()?.into_iter();
         }
@@ -96,6 +97,8 @@ pub(super) fn lines(session: &mut Session, printer: &Printer, input: impl Read) 
     Ok(exit)
 }
 
+/// Sends one command and prints its reply. `docs` caches the server's command documentation, which is loaded
+/// when a hint first needs it.
 fn ask(
     session: &mut Session,
     docs: &mut Option<Docs>,

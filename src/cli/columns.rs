@@ -52,6 +52,8 @@ pub(super) struct Fit {
 }
 
 impl Fit {
+    /// Drops the `dispensable` columns in order until the table fits into `width`, and then narrows the first
+    /// column as far as necessary.
     pub(super) fn new(
         header: &[String],
         rows: &[Vec<String>],
@@ -63,6 +65,7 @@ impl Fit {
             let cells = rows.iter().map(|row| &row[column]).chain([&header[column]]);
             cells.map(|cell| cell.chars().count()).max().unwrap_or(0)
         };
+        // The index and the width of each remaining column.
         let mut widths: Vec<(usize, usize)> = (0..header.len()).map(|at| (at, widest(at))).collect();
         // The total width of all columns but the first.
         let others =

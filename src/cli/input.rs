@@ -12,6 +12,7 @@ const PIECE: usize = 64 * 1024;
 struct Decoded<R> {
     source: R,
     decoder: Decoder,
+    /// The converted bytes that have not been read yet.
     text: io::Cursor<Vec<u8>>,
     has_ended: bool,
 }
@@ -19,6 +20,7 @@ struct Decoded<R> {
 impl<R: Read> Read for Decoded<R> {
     fn read(&mut self, into: &mut [u8]) -> io::Result<usize> {
         while self.text.fill_buf()?.is_empty() && !self.has_ended && !into.is_empty() {
+            // Uses `into` as scratch space for the unconverted bytes.
             let len = self.source.read(into)?;
             let mut text = Vec::new();
             self.decoder.push(&into[..len], &mut text)?;
@@ -62,6 +64,7 @@ impl<R: Read> Input<R> {
                     .iter()
                     .for_each(|line| requests.extend([line, &b"\n"[..]].into_iter().flatten()));
             }
+            // Returns what there is, instead of blocking on another read.
             if self.reader.buffer().is_empty() || requests.len() >= PIECE {
                 break;
             }

@@ -25,8 +25,11 @@ pub(crate) struct Interrupts {
 
 #[derive(Default)]
 struct Shared {
+    /// Closes the current connection.
     watched: Mutex<Option<Interrupter>>,
+    /// Whether a connection attempt is in progress.
     connecting: AtomicBool,
+    /// Whether there was an interrupt since the last `take`.
     fired: AtomicBool,
 }
 

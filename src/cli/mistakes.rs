@@ -38,7 +38,9 @@ pub(super) fn cluster_action(command: &[Vec<u8>]) -> Option<String> {
     is_action.then(|| format!("Did you mean: {}", shell_words(&words.collect::<Vec<_>>())))
 }
 
-/// Names the dead letter of a job that SHOW has not found alive, because a worker's log has only the job's earlier ID.
+/// Prints the current ID of a job that SHOW has not found alive, if the job was dead-lettered. Dead-lettering
+/// and redriving each give a job a new ID, derived from the old one, while a worker's log has only the old
+/// one.
 pub(super) fn point_to_dead_letter(session: &mut Session, command: &[Vec<u8>], reply: &Reply) {
     let Some(id) = command.get(1).filter(|_| is(command, "show")).and_then(|id| JobId::parse(id).ok()) else {
         return;

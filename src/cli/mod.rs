@@ -61,6 +61,7 @@ pub fn run() -> ExitCode {
     ExitCode::from(exit as u8)
 }
 
+/// Selects what to do from the options, and does it.
 fn start(options: Options) -> io::Result<Exit> {
     if let Some(document) = options.generate {
         return options::generate(document).map(|()| Exit::Success);
@@ -93,6 +94,7 @@ fn start(options: Options) -> io::Result<Exit> {
         true => Format::Terminal(colour),
         false => Format::Raw { delimiter: b"\n".to_vec() },
     });
+    // `--no-raw` selects the terminal format without knowing whether colour is possible.
     let format = if let Format::Terminal(_) = format { Format::Terminal(colour) } else { format };
     let printer = Printer::new(format);
     let mut session = Session::new(target);

@@ -1,4 +1,4 @@
-//! The command line.
+//! The command line of `disque`. The doc comments on the fields of `Options` are the text of `--help`.
 
 use std::ffi::OsString;
 use std::io::{self, Write};
@@ -277,6 +277,7 @@ impl Options {
 
     /// Returns the number, interval and format of a mode's reports.
     pub(super) fn report_options(&self) -> ReportOptions {
+        // -1 fails the conversion and becomes `None`, which repeats forever.
         let times = self.repeat.and_then(|times| u64::try_from(times).ok());
         let interval = self.interval.map(|interval| interval.max(SHORTEST_LOOK));
         ReportOptions { times, interval, json: self.json }
@@ -333,6 +334,7 @@ pub(super) fn print_help() -> io::Result<()> {
     Options::command().print_help()
 }
 
+/// Parses a duration with a unit, or a number of seconds, which may have a fraction.
 fn seconds(text: &str) -> Result<Duration, String> {
     if let Ok(span) = crate::types::parse_duration_with_unit(text.as_bytes()) {
         return Ok(Duration::from_millis(span.0));

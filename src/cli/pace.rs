@@ -14,6 +14,7 @@ const NOTICE: Duration = Duration::from_millis(20);
 /// An interval timer with an optional tick limit, which a signal can stop.
 pub(super) struct Pace {
     interval: Duration,
+    /// The remaining ticks; `None` means no limit.
     left: Option<u64>,
     next: Instant,
     stopped: Arc<AtomicBool>,
@@ -25,6 +26,8 @@ impl Pace {
     pub(super) fn start(interval: Duration, times: Option<u64>) -> io::Result<Pace> {
         let stopped = Arc::new(AtomicBool::new(false));
         for signal in [SIGINT, SIGTERM] {
+            // Registered first, so that it exits only if an earlier signal has set the flag. Shells report
+            // Ctrl-C as 130.
             flag::register_conditional_shutdown(signal, 130, Arc::clone(&stopped))?;
             flag::register(signal, Arc::clone(&stopped))?;
         }

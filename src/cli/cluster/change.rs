@@ -44,6 +44,7 @@ pub(super) fn add(cluster: &Cluster, new: &String, existing: &String) -> Result<
     Ok(Exit::Success)
 }
 
+/// Fails if the node knows a node that is not in `ids`, because meeting it would merge two clusters.
 fn knows_no_others(node: &Node, ids: &[String]) -> Result<(), Fault> {
     match node.others().find(|member| !ids.contains(&member.id)) {
         None => Ok(()),
@@ -94,6 +95,7 @@ fn wait_for_agreement(
     })
 }
 
+/// Sends each node a CLUSTER MEET for each of `nodes` that it does not list.
 fn meet_unknown_nodes(nodes: &mut [Node]) {
     let meet_commands: Vec<_> =
         nodes.iter().filter_map(|node| Some((node.id.clone(), node.meet_command().ok()?))).collect();

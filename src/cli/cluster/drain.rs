@@ -32,6 +32,7 @@ pub(super) fn drain(cluster: &Cluster, address: Option<&String>) -> Result<Exit,
 /// Drains a node if it can be reached, and makes all others forget it.
 pub(super) fn remove(cluster: &Cluster, which: &str) -> Result<Exit, Fault> {
     let is_id = which.len() == ID_LEN && which.bytes().all(|byte| byte.is_ascii_hexdigit());
+    // An ID says nothing about where to connect, so the connection options choose the first node.
     let first = cluster.node((!is_id).then(|| which.to_string()).as_ref()).map_err(|fault| match fault {
         Fault::Unreachable(text) if !is_id => Fault::Unreachable(format!(
             "{text}\nA node that is gone is removed by its ID, which --cluster check of another node tells"
@@ -45,8 +46,9 @@ pub(super) fn remove(cluster: &Cluster, which: &str) -> Result<Exit, Fault> {
     if at.is_none() && !is_missing {
         return Err(Fault::Refused(format!("no node of the cluster of {} is {id}", nodes[0].address())));
     }
-    // Skip other failed nodes, which cannot be sent FORGET. Otherwise two failed nodes would block each other's
-    // removal. A suspicion is enough, because without a majority no node is ever marked as failed.
+    // Every other member must be reachable to be sent FORGET, unless it has failed. Without that exception, two
+    // failed nodes would block each other's removal. A suspicion counts as a failure, because without a
+    // majority no node is ever marked as failed.
     let is_lost = |member: &Member| member.is_failing() || member.has("noaddr");
     if let Some((member, reason)) = missing.iter().find(|(member, _)| member.id != id && !is_lost(member)) {
         return Err(Fault::Unreachable(format!(
@@ -101,6 +103,7 @@ fn drain_node(cluster: &Cluster, node: &mut Node, again: &str) -> Result<(), Fau
     })
 }
 
+/// Waits until the node has no jobs, and has received none in the `IN_TRANSIT` after that.
 fn wait_until_empty(cluster: &Cluster, node: &mut Node) -> Result<(), Fault> {
     loop {
         let mut departure = Departure { fewest: u64::MAX, since: Instant::now() };

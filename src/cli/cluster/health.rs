@@ -1,4 +1,7 @@
 //! What a node says about its own health in INFO: its conditions, and its jobs with too few replicas.
+//!
+//! Each condition is one line of INFO: `condition_CODE:` followed by `since=`, `cause=` and `remedy=`,
+//! separated by commas.
 
 use serde_json::{Value, json};
 

@@ -39,6 +39,7 @@ pub(super) fn info(cluster: &Cluster, address: Option<&String>) -> Result<Exit, 
     Ok(if missing.is_empty() { Exit::Success } else { Exit::Refused })
 }
 
+/// Returns the table row of a node. `nodes` is the size of the cluster.
 fn row(node: &Node, nodes: usize) -> Vec<String> {
     let flags = node.own().map_or(Vec::new(), |own| own.flags.clone());
     let flags: Vec<_> = flags.into_iter().filter(|flag| flag != "myself").collect();

@@ -1,4 +1,8 @@
 //! `check`: compares the nodes' views of each other, and reports every problem with its remedy.
+//!
+//! A *fault* is a problem that makes the check fail, and a *note* is only printed. (The type `Fault` is
+//! something else: an error that ends the check early.) A *condition* is a problem that a node reports about
+//! itself in INFO. `missing` lists the members that could not be reached, each with the reason.
 
 use std::collections::BTreeMap;
 use std::io::{self, Write};
@@ -71,6 +75,7 @@ pub(super) fn check(cluster: &Cluster, address: Option<&String>) -> Result<Exit,
     Ok(Exit::Refused)
 }
 
+/// Returns the text of each fault, with its remedy.
 fn find_faults(nodes: &mut [Node], missing: &[(Member, String)]) -> Result<Vec<String>, Fault> {
     await_replica_counts(nodes)?;
     let mut faults =
@@ -176,8 +181,10 @@ fn disk_trouble(node: &Node) -> Option<String> {
     Some(format!("{} takes no jobs, since {why}. {remedy}", node.name()))
 }
 
+/// Whether the node has a `maxmemory` and uses about 75% of it or more, at which point it takes no replicas.
 fn is_full(node: &Node) -> bool {
-    (1..=node.number("used_memory") / 3 * 4).contains(&node.number("maxmemory"))
+    let limit = node.number("maxmemory");
+    limit > 0 && limit <= node.number("used_memory") / 3 * 4
 }
 
 /// Reports the nodes older than 0.6 that are too full to take replicas, unless all nodes are.
@@ -226,12 +233,14 @@ fn translated(nodes: &[Node]) -> Option<String> {
     ))
 }
 
+/// Adds a fault for each node whose clock differs too much from the first node's, beyond the margins of
+/// error.
 fn clocks(nodes: &mut [Node], faults: &mut Vec<String>) -> Result<(), Fault> {
     let mut first: Option<(String, i64, i64)> = None;
     for node in nodes {
-        let (ahead, exact) = node.clock_ahead()?;
-        let (name, base, base_exact) = first.get_or_insert_with(|| (node.name(), ahead, exact));
-        let apart = (ahead - *base).abs() - exact - *base_exact;
+        let (ahead, margin) = node.clock_ahead()?;
+        let (name, base_ahead, base_margin) = first.get_or_insert_with(|| (node.name(), ahead, margin));
+        let apart = (ahead - *base_ahead).abs() - margin - *base_margin;
         if apart > CLOCKS_APART_MAX_MS {
             faults.push(format!(
                 "the clocks of {name} and {} are {apart} ms apart at least. Let both follow a time server (NTP)",
@@ -242,6 +251,7 @@ fn clocks(nodes: &mut [Node], faults: &mut Vec<String>) -> Result<(), Fault> {
     Ok(())
 }
 
+/// Returns a note if the nodes run different versions.
 fn versions(nodes: &[Node]) -> Option<String> {
     let mut versions: BTreeMap<&str, usize> = BTreeMap::new();
     for node in nodes {

@@ -78,6 +78,7 @@ pub(super) enum Fault {
     Late(String),
     /// Somebody pressed Ctrl-C.
     Interrupted(String),
+    /// Reading or writing the standard streams failed, or another call to the operating system.
     Output(io::Error),
 }
 
@@ -204,6 +205,7 @@ impl Cluster {
     }
 }
 
+/// Parses a node's address, given as `host:port` or as a URL without credentials.
 fn parse(text: &str) -> Result<Address, Fault> {
     let url = if text.contains("://") { text.to_string() } else { format!("disque://{text}") };
     let url: ServerUrl =

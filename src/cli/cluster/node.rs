@@ -20,6 +20,7 @@ pub(in crate::cli) struct Node {
     pub(in crate::cli) id: String,
     /// All rows of its CLUSTER NODES, including its own.
     pub(in crate::cli) members: Vec<Member>,
+    /// Its reply to INFO.
     info: String,
     announced: Announced,
 }
@@ -126,6 +127,7 @@ impl Node {
     fn take_hostnames(&mut self) {
         let Ok(hello) = self.request(&["HELLO"]) else { return };
         for row in hello.elements().unwrap_or_default().iter().filter_map(Reply::elements) {
+            // A row of HELLO is the ID, the host, the port and the priority.
             let word = |at: usize| std::str::from_utf8(row.get(at)?.bytes()?).ok();
             if let Some(member) = self.members.iter_mut().find(|member| word(0) == Some(&member.id)) {
                 member.hostname = word(1)
@@ -238,6 +240,7 @@ impl Node {
             Some(ip) => ip.clone(),
             None => resolve_host(host, *port)?.to_string(),
         };
+        // If this connection uses a separate TLS port, other nodes must get the plain one.
         let plain_port = self.own().filter(|own| own.tls_port.is_some()).and_then(Member::port);
         let port = self.announced.port.or(plain_port.filter(|port| *port > 0)).unwrap_or(*port);
         let mut words = vec!["CLUSTER".to_string(), "MEET".into(), ip, port.to_string()];
@@ -336,6 +339,7 @@ pub(in crate::cli) fn short(id: &str) -> &str {
     id.get(..8).unwrap_or(id)
 }
 
+/// Parses a line of CLUSTER NODES.
 fn member(line: &str) -> Option<Member> {
     let fields: Vec<_> = line.split(' ').collect();
     let [id, address, flags, _, _, link] = *fields else { return None };

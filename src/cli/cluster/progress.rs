@@ -46,6 +46,7 @@ pub(super) fn wait(
     }
 }
 
+/// The progress line, with the text that it last showed.
 struct Line {
     is_terminal: bool,
     shown: String,
@@ -59,6 +60,7 @@ impl Line {
         self.shown = text.to_string();
         let mut stdout = io::stdout().lock();
         match self.is_terminal {
+            // Returns to the start of the line and erases it.
             true => write!(stdout, "\r\x1b[K{text}")?,
             false => writeln!(stdout, "{text}")?,
         }

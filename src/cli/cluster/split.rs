@@ -89,7 +89,7 @@ fn announce(first: &[Node], second: &[Node]) -> Result<bool, Fault> {
 /// Makes `side` forget `others`. Returns how many nodes of `side` do not yet know exactly their own side.
 fn forget_other_side(side: &mut [Node], others: &mut [Node]) -> Result<usize, Fault> {
     let ids: Vec<String> = side.iter().map(|node| node.id.clone()).collect();
-    let mut open = 0;
+    let mut unsettled = 0;
     for node in side {
         node.refresh()?;
         for other in others.iter() {
@@ -97,7 +97,7 @@ fn forget_other_side(side: &mut [Node], others: &mut [Node]) -> Result<usize, Fa
                 node.request(&["CLUSTER", "FORGET", &other.id])?;
             }
         }
-        open += usize::from(!node.agrees(&ids));
+        unsettled += usize::from(!node.agrees(&ids));
     }
-    Ok(open)
+    Ok(unsettled)
 }

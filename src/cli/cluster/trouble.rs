@@ -1,4 +1,7 @@
 //! `stuck` and `failed`: lists the stuck jobs and queues, and the dead letters, of all nodes.
+//!
+//! A *dead letter* is a job that was set aside in another queue after failing, and to *redrive* it is to send
+//! it back. Both actions exit with code 1 if a node cannot be reached.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, Write};
@@ -77,6 +80,7 @@ pub(super) fn failed(cluster: &Cluster, address: Option<&String>) -> Result<Exit
                 Reply::Integer(len @ 1..) => *counts.entry(queue.clone()).or_default() += len.unsigned_abs(),
                 _ => continue,
             }
+            // A negative count peeks at the newest jobs. 20 is `LETTERS_SHOWN`.
             let newest = node.request(&[b"QPEEK".as_slice(), &queue, b"-20"])?;
             for row in newest.elements().unwrap_or_default() {
                 let Some(id) = row.elements().and_then(|row| row.get(1)?.bytes()) else { continue };
@@ -116,6 +120,7 @@ pub(super) fn failed(cluster: &Cluster, address: Option<&String>) -> Result<Exit
 pub(super) fn failed_job(cluster: &Cluster, address: Option<&String>, id: JobId) -> Result<Exit, Fault> {
     let (mut nodes, missing) = node::all(cluster, cluster.node(address)?);
     let mut letter = None;
+    // A dead letter gets a new ID, derived from the job's, and so does each redriven job.
     'search: for id in [id].into_iter().chain(id.later_ids()) {
         for node in &mut nodes {
             let shown = show_with_history(node, &id.text())?;
@@ -159,8 +164,8 @@ fn dead_queues(nodes: &mut [Node]) -> Result<BTreeSet<Vec<u8>>, Fault> {
     for node in nodes {
         queues.extend(node.queue_names(MOST_QUEUES)?.into_iter().filter(|name| name.ends_with(b".dead")));
         // Old servers have no policies.
-        let Ok(told) = node.request(&["QCONF", "LIST"]) else { continue };
-        for row in told.elements().unwrap_or_default() {
+        let Ok(policies) = node.request(&["QCONF", "LIST"]) else { continue };
+        for row in policies.elements().unwrap_or_default() {
             let words: Vec<&[u8]> =
                 row.elements().unwrap_or_default().iter().filter_map(Reply::bytes).collect();
             if let [_, b"dead-queue", name] = words[..] {
@@ -168,6 +173,7 @@ fn dead_queues(nodes: &mut [Node]) -> Result<BTreeSet<Vec<u8>>, Fault> {
             }
         }
     }
+    // The value `default` is not a name: it stands for the queue's own name with `.dead`.
     queues.remove(b"default".as_slice());
     Ok(queues)
 }
@@ -176,11 +182,16 @@ fn dead_queues(nodes: &mut [Node]) -> Result<BTreeSet<Vec<u8>>, Fault> {
 #[derive(Default)]
 struct Sum {
     jobs: u64,
+    /// The age of the oldest waiting job, in seconds.
     oldest: u64,
+    /// The workers that are blocked on the queue.
     waiting: u64,
+    /// The jobs that workers have.
     in_flight: u64,
     paused: bool,
+    /// Whether jobs wait for earlier jobs of their groups.
     is_held_by_groups: bool,
+    /// Whether jobs wait because of the queue's `rate` or `in-flight` limit.
     is_held_by_limits: bool,
 }
 
@@ -248,6 +259,7 @@ struct Tally {
     error: Option<String>,
 }
 
+/// Collects the jobs in `state` from all nodes, by queue.
 fn tally(nodes: &mut [Node], state: &str) -> Result<BTreeMap<String, Tally>, Fault> {
     let mut queues: BTreeMap<String, Tally> = BTreeMap::new();
     for node in nodes {
@@ -336,35 +348,36 @@ fn scan(node: &mut Node, state: &str, mut see: impl FnMut(&Reply)) -> Result<(),
 }
 
 fn dead_letter_row(letter: &Reply) -> Vec<String> {
-    let story = field(letter, "dead-letter");
-    let told = |name| story.map_or(String::new(), |story| text(story, name));
+    let metadata = field(letter, "dead-letter");
+    let metadata_text = |name| metadata.map_or(String::new(), |metadata| text(metadata, name));
     vec![
-        told("from"),
+        metadata_text("from"),
         span(age(letter)),
-        told("deliveries"),
-        told("reason"),
+        metadata_text("deliveries"),
+        metadata_text("reason"),
         text(letter, "id"),
         error_summary(letter),
     ]
 }
 
 fn dead_letter_object(letter: &Reply) -> Value {
-    let story = field(letter, "dead-letter");
-    let told = |name| story.map_or(String::new(), |story| text(story, name));
+    let metadata = field(letter, "dead-letter");
+    let metadata_text = |name| metadata.map_or(String::new(), |metadata| text(metadata, name));
     let first_failure = field(letter, "history").and_then(|history| history.elements()?.first());
     json!({
         "id": text(letter, "id"),
-        "from": told("from"),
+        "from": metadata_text("from"),
         "seconds_ago": age(letter),
         "first_failed_seconds_ago": first_failure.map(|failure| seconds_since(number(failure, "failed-at"))),
-        "deliveries": told("deliveries").parse::<u64>().ok(),
-        "reason": told("reason"),
+        "deliveries": metadata_text("deliveries").parse::<u64>().ok(),
+        "reason": metadata_text("reason"),
         "error": String::from_utf8_lossy(bytes(letter, "last-error")),
     })
 }
 
 /// Seconds since a job was made.
 fn age(job: &Reply) -> u64 {
+    // `ctime` is in nanoseconds.
     seconds_since(number(job, "ctime") / 1_000_000)
 }
 
@@ -381,6 +394,7 @@ fn field<'a>(reply: &'a Reply, name: &str) -> Option<&'a Reply> {
 /// whereas the queue's own name overrides any other pause.
 fn paused_name(nodes: &mut [Node], queue: &[u8]) -> Vec<u8> {
     let reply = nodes[0].request(&[b"QCONF", &b"GET"[..], queue, b"pause"]);
+    // The reply's row is field, value and source. The source of a timed pause is `paused until TIME: NAME`.
     let source =
         reply.ok().and_then(|reply| Some(reply.elements()?.first()?.elements()?.get(2)?.bytes()?.to_vec()));
     let timed = source.as_deref().and_then(|source| source.strip_prefix(b"paused until "));

@@ -93,6 +93,8 @@ fn obstacle(nodes: &[Node], missing: &[(Member, String)]) -> Option<String> {
 /// Whether the cluster has stopped counting on a member that cannot be reached, and has enough nodes without it.
 fn is_written_off(member: &Member, nodes: &[Node]) -> bool {
     let rows = || nodes.iter().flat_map(Node::others).filter(|row| row.id == member.id);
+    // Enough nodes remain if they can hold the default number of replicas. A member without an address does
+    // not count in any case.
     rows().all(Member::is_failing)
         && (nodes.len() >= DEFAULT_REPLICATE_MAX.into() || rows().all(|row| row.has("noaddr")))
 }

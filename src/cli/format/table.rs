@@ -13,6 +13,7 @@ pub(super) fn write(out: &mut Vec<u8>, pairs: &[(&Reply, &Reply)], colour: Colou
     for (name, (_, value)) in names.iter().zip(pairs) {
         let gap = width - name.len() + 1;
         out.extend_from_slice(format!("{}{:gap$}", colour.cyan(name), "").as_bytes());
+        // These two fields may take several lines.
         let lines = match name.as_str() {
             "last-error:" => value.bytes().filter(|text| text.contains(&b'\n')).map(<[u8]>::to_vec),
             "history:" => {
@@ -28,7 +29,8 @@ pub(super) fn write(out: &mut Vec<u8>, pairs: &[(&Reply, &Reply)], colour: Colou
     }
 }
 
-/// A line for each failed attempt of SHOW … HISTORY. `now` is in Unix seconds.
+/// Formats a line for each failed attempt of SHOW … HISTORY. `now` is in Unix seconds. Returns `None` if
+/// there are none, or if the reply has another form.
 fn history_lines(history: &Reply, now: u64) -> Option<Vec<u8>> {
     let Reply::Array(entries) = history else { return None };
     let line = |entry: &Reply| {

@@ -64,6 +64,7 @@ fn numbered(out: &mut Vec<u8>, elements: &[Reply], mark: char, indent: usize, co
     let width = elements.len().to_string().len();
     for (n, element) in elements.iter().enumerate() {
         start_line(out, n, width, mark, indent);
+        // The 2 is for the mark and the space after the number.
         write(out, element, indent + width + 2, colour);
     }
 }
@@ -77,9 +78,10 @@ fn numbered_pairs(out: &mut Vec<u8>, pairs: &[(Reply, Reply)], indent: usize, co
         // Remove the newline after the name, so that the value follows on the same line.
         out.pop();
         out.extend_from_slice(b" => ");
-        let filled = matches!(value, Reply::Map(pairs) if !pairs.is_empty())
+        let is_nested = matches!(value, Reply::Map(pairs) if !pairs.is_empty())
             || value.elements().is_some_and(|elements| !elements.is_empty());
-        if filled {
+        // A nested value starts on its own line, which replaces the space after the arrow.
+        if is_nested {
             out.pop();
             out.push(b'\n');
             out.resize(out.len() + inner, b' ');

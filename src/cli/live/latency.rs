@@ -24,6 +24,7 @@ pub(super) fn run(target: Target, pace: &mut Pace, as_json: bool) -> Result<Exit
     let mut session = Session::new(target);
     session.connect(None).map_err(|error| Fault::Unreachable(error.to_string()))?;
     let longest = PING_TIMEOUT.as_micros() as u64;
+    // Records microseconds, with three significant digits.
     let mut all = Histogram::<u64>::new_with_bounds(1, longest, 3).expect("the bounds are in order");
     let live = io::stdout().is_terminal() && !as_json;
     let mut next_report = Instant::now() + pace.interval();
@@ -88,6 +89,7 @@ fn report(all: &Histogram<u64>, live: bool, as_json: bool) -> io::Result<()> {
 
 /// Draws the histogram with one line per power of two, from the lowest to the highest non-empty bucket.
 fn bars(all: &Histogram<u64>) -> Vec<String> {
+    // The exclusive upper bound of each line, and its number of PINGs.
     let mut counts: Vec<(u64, u64)> = Vec::new();
     for bucket in all.iter_recorded() {
         let bound = (bucket.value_iterated_to() + 1).next_power_of_two();

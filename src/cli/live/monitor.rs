@@ -48,6 +48,7 @@ pub(super) fn run(target: Target, pace: &Pace) -> Result<Exit, Fault> {
     }
 }
 
+/// Why the stream ended. `has_begun` says whether the server had accepted MONITOR, which resets the backoff.
 enum Ended {
     Stopped,
     Refused(String),

@@ -1,4 +1,6 @@
 //! `--pipe`: bulk loading. Pipelines the commands on standard input, as text lines or RESP, and counts the replies.
+//!
+//! A second thread sends the input while this one reads the replies.
 
 use std::io::{self, IsTerminal as _, Write as _};
 use std::sync::Arc;
@@ -44,26 +46,28 @@ pub(super) fn run(target: Target, timeout: Option<Duration>) -> Result<Exit, Fau
     let sent = Arc::new(Sent::default());
     // A final ECHO of this unique marker identifies the last reply.
     let mark = format!("end of pipe {} {:?}", std::process::id(), Instant::now());
-    let (theirs, last) = (Arc::clone(&sent), encode_request(&["ECHO", &mark]));
+    let (sent_by_thread, last) = (Arc::clone(&sent), encode_request(&["ECHO", &mark]));
     let sending = std::thread::Builder::new().name("pipe".to_string());
-    let sender = sending.spawn(move || send_all(writer, &theirs, &last)).map_err(Fault::Output)?;
+    let sender = sending.spawn(move || send_all(writer, &sent_by_thread, &last)).map_err(Fault::Output)?;
     let begin = Instant::now();
     let mut progress = Progress::new(begin);
-    let (mut counts, mut heard) = (Counts::default(), begin);
+    let (mut counts, mut last_reply_at) = (Counts::default(), begin);
     loop {
         match session.next_reply_within(NOTICE) {
             Ok(reply) if reply.bytes() == Some(mark.as_bytes()) && !reply.is_error() => break,
             Ok(reply) => {
-                heard = Instant::now();
+                last_reply_at = Instant::now();
                 counts.take(&reply);
             }
             Err(Lost::TimedOut) => {
-                let waits =
-                    sent.is_done.load(Ordering::SeqCst) && timeout.is_some_and(|most| heard.elapsed() > most);
-                if waits {
+                let has_timed_out = sent.is_done.load(Ordering::SeqCst)
+                    && timeout.is_some_and(|most| last_reply_at.elapsed() > most);
+                if has_timed_out {
                     progress.end(&counts, &sent)?;
-                    let text =
-                        format!("No reply for {:.1} seconds (--pipe-timeout)", heard.elapsed().as_secs_f64());
+                    let text = format!(
+                        "No reply for {:.1} seconds (--pipe-timeout)",
+                        last_reply_at.elapsed().as_secs_f64()
+                    );
                     return Err(Fault::Late(text));
                 }
             }
@@ -97,6 +101,7 @@ fn send_all(mut writer: Writer, sent: &Sent, last: &[u8]) -> io::Result<()> {
         ends_line = piece.ends_with(b"\n");
         sent.bytes.fetch_add(piece.len() as u64, Ordering::SeqCst);
     };
+    // Ends an unfinished last line, so that the marker is a command of its own.
     let end: &[u8] = if ends_line { b"" } else { b"\n" };
     let _ = writer.send(&[end, last].concat());
     sent.is_done.store(true, Ordering::SeqCst);

@@ -43,6 +43,7 @@ impl Queue {
                 b"len" => queue.jobs = number,
                 b"jobs-in" => queue.jobs_in = number,
                 b"jobs-out" => queue.jobs_out = number,
+                // The transfers from and to other nodes.
                 b"jobs-came" => came = number,
                 b"jobs-went" => went = number,
                 b"blocked" => queue.waiting = number,
@@ -72,8 +73,9 @@ pub(super) struct Total {
     pub(super) jobs: u64,
     /// The sum over the nodes that report it; `None` if none does.
     pub(super) in_flight: Option<u64>,
-    /// Jobs per second; `None` until the second poll.
+    /// Jobs that entered the queue per second; `None` until the second poll.
     pub(super) into: Option<f64>,
+    /// Jobs that left the queue per second; `None` until the second poll.
     pub(super) out: Option<f64>,
     pub(super) waiting: u64,
     /// Dead-lettered jobs.
@@ -89,7 +91,7 @@ pub(super) struct Total {
     pub(super) held_by: Option<&'static str>,
 }
 
-/// All queues by their names.
+/// Sums the last poll of all nodes by queue name. Rates compare that poll with the one before.
 pub(super) fn totals(places: &[Place]) -> BTreeMap<Vec<u8>, Total> {
     let mut totals: BTreeMap<Vec<u8>, Total> = BTreeMap::new();
     for place in places {

@@ -1,4 +1,7 @@
 //! `--stat`: periodically prints the rates of each node and queue.
+//!
+//! A `Place` is one node with its last two polls, and a `Total` is one queue summed over all nodes. `--top`
+//! and `--watch` reuse the formatting functions.
 
 use std::io::{self, IsTerminal as _, Write as _};
 
@@ -41,6 +44,7 @@ pub(super) fn run(cluster: Cluster, pace: &mut Pace, as_json: bool) -> Result<Ex
     Ok(if view.all_reachable() { Exit::Success } else { Exit::Refused })
 }
 
+/// Formats one report. With `clear`, it begins by clearing the screen.
 fn tables(view: &View, clear: bool, width: Option<usize>) -> String {
     let mut text = lines(&NODES, &view.places.iter().map(node_row).collect::<Vec<_>>(), width);
     text.push(String::new());
@@ -83,6 +87,7 @@ fn node_row(place: &Place) -> Vec<String> {
     ]
 }
 
+/// Returns the node's problems and flags, separated by commas, or `ok` if it has none.
 pub(super) fn state(place: &Place) -> String {
     let Some(last) = &place.last else { return "unreachable".to_string() };
     let loading = last.number("loading") > 0;

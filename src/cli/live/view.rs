@@ -29,6 +29,7 @@ pub(super) struct View {
 pub(super) struct Place {
     pub(super) address: Address,
     pub(super) id: String,
+    /// The connection, or `None` until the next poll opens one.
     node: Option<Node>,
     /// Why the node could not be polled, if it could not.
     pub(super) fault: Option<String>,

@@ -35,6 +35,7 @@ fn possible_words(docs: &Docs, before: &[Vec<u8>]) -> Vec<String> {
         [help, inner @ ..] if help.eq_ignore_ascii_case(b"help") => {
             docs.find(inner).map_or_else(Vec::new, |(command, _)| subcommand_names(command))
         }
+        // `find` also returns how many words name the command: 1, or 2 for a subcommand.
         words => match docs.find(words) {
             Some((command, 1)) if words.len() == 1 && !command.subcommands.is_empty() => {
                 subcommand_names(command)

@@ -44,8 +44,11 @@ pub(crate) struct Argument {
 pub(crate) enum Kind {
     #[default]
     Value,
+    /// A keyword without a value.
     PureToken,
+    /// Exactly one of the argument's parts.
     OneOf,
+    /// All of the argument's parts, in order.
     Block,
 }
 
@@ -156,6 +159,7 @@ impl Argument {
         self.token.as_deref().into_iter().chain(nested).collect()
     }
 
+    /// Returns the syntax of the value alone, without a keyword before it.
     fn core(&self) -> String {
         let parts = |between: &str| self.parts.iter().map(Argument::syntax).collect::<Vec<_>>().join(between);
         match (self.kind, &self.token) {
@@ -182,6 +186,7 @@ fn command_docs(reply: &Reply, depth: usize) -> Option<Vec<CommandDoc>> {
 
 fn command_doc(name: &Reply, doc: &Reply, depth: usize) -> Option<CommandDoc> {
     let full_name = upper_case(name)?;
+    // The server names a subcommand `parent|child`.
     let own_name = full_name.rsplit('|').next().unwrap_or_default().to_string();
     let mut command = CommandDoc { name: own_name, ..CommandDoc::default() };
     for (field, value) in doc.pairs()? {
@@ -205,6 +210,7 @@ fn argument(entry: &Reply, depth: usize) -> Option<Argument> {
     let mut argument = Argument::default();
     for (field, value) in entry.pairs()? {
         match field.bytes()? {
+            // `display_text` takes precedence, in whichever order the two fields come.
             b"name" if argument.name.is_empty() => argument.name = plain_text(value)?,
             b"display_text" => argument.name = plain_text(value)?,
             b"summary" => argument.summary = plain_text(value)?,

@@ -54,6 +54,7 @@ fn groups(docs: &Docs) -> String {
     if names.is_empty() { String::new() } else { format!(" Groups: {}", names.join(" ")) }
 }
 
+/// Returns the command's name in upper case: the first `named_by` words, which include any subcommand.
 fn name_in_full(topic: &[Vec<u8>], named_by: usize) -> String {
     let words: Vec<_> =
         topic[..named_by].iter().map(|word| String::from_utf8_lossy(word).to_uppercase()).collect();
@@ -64,6 +65,7 @@ fn summary_line(command: &CommandDoc, colour: Colour) -> String {
     format!("{}  {}\n", colour.cyan(&format!("{:<14}", command.name)), command.summary)
 }
 
+/// Formats the full help of one command.
 fn entry(name: &str, command: &CommandDoc, colour: Colour) -> String {
     let mut text = format!("\n  {} {}\n", colour.cyan(name), colour.grey(&command.syntax().join(" ")));
     for (field, value) in

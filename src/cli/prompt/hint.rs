@@ -1,4 +1,7 @@
 //! Inline hints: the grey text after the cursor, which shows the command's remaining arguments.
+//!
+//! The same matching of typed words against the server's documentation also explains a refused command
+//! (`advice`).
 
 use super::docs::{Argument, CommandDoc, Docs};
 use super::strip_repeat_count;
@@ -32,6 +35,7 @@ pub(in crate::cli) fn advice(docs: &Docs, words: &[Vec<u8>]) -> Option<String> {
             Some(format!("{} is not expected there.{} {takes}", shown(word), meant.unwrap_or_default()))
         }
         Ok(rest) => {
+            // The syntax of an optional argument starts with a bracket.
             let missing = rest.first().filter(|argument| !argument.starts_with('['))?;
             Some(format!("{} must be followed by {missing}. {takes}", shown(words.last()?)))
         }
@@ -45,6 +49,7 @@ fn remaining(command: &CommandDoc, typed: &[Vec<u8>]) -> Result<Vec<String>, usi
     if command.arguments.is_empty() {
         return if typed.is_empty() { Ok(command.syntax()) } else { Err(0) };
     }
+    // The arguments that no typed word has matched yet.
     let mut open: Vec<&Argument> = command.arguments.iter().collect();
     // `awaited` holds the values that the current option still needs; `repeatable` is the argument that may repeat.
     let mut awaited: Vec<String> = Vec::new();
@@ -63,6 +68,7 @@ fn remaining(command: &CommandDoc, typed: &[Vec<u8>]) -> Result<Vec<String>, usi
                 awaited = values;
                 repeatable = argument.multiple.then(|| argument.more());
             }
+            // Another value of the repeatable argument.
             _ if repeatable.is_some() => {}
             _ => match open.iter().position(|argument| is_positional(argument)) {
                 Some(n) => {

@@ -181,6 +181,8 @@ impl Prompt {
         Ok(Flow::On)
     }
 
+    /// Adds a line to the history, unless it holds a password. `words` is `None` if its quotes are
+    /// unbalanced.
     fn remember(&mut self, line: &str, words: Option<&[Vec<u8>]>) {
         let loose_words = || line.split_whitespace().map(|word| word.as_bytes().to_vec()).collect();
         let words = words.map_or_else(loose_words, <[_]>::to_vec);
@@ -206,6 +208,7 @@ impl Prompt {
             return Ok(());
         };
         warn_of_misplaced_option(command);
+        // Discards any Ctrl-C from before this command.
         self.interrupts.take();
         for _ in 0..times {
             let repetition = self.command(command)?;
@@ -217,6 +220,7 @@ impl Prompt {
         Ok(())
     }
 
+    /// Sends a command once, reconnecting if necessary, and prints the reply.
     fn command(&mut self, command: &[Vec<u8>]) -> io::Result<Repetition> {
         if (!self.session.is_connected() || self.session.was_closed_meanwhile())
             && !self.reconnect_before(command)
@@ -327,6 +331,7 @@ impl Prompt {
         Ok(true)
     }
 
+    /// Handles `connect HOST [PORT]` and `connect HOST:PORT`.
     fn connect_elsewhere(&mut self, place: &[Vec<u8>]) {
         let texts: Vec<_> = place.iter().map(|word| String::from_utf8_lossy(word).into_owned()).collect();
         let texts = match texts.first().and_then(|place| split_port(place)) {
@@ -358,9 +363,11 @@ impl Prompt {
             return true;
         }
         self.load_docs();
+        // The server may have closed the connection on the request for documentation.
         self.session.is_connected() || self.connect_only()
     }
 
+    /// Connects without loading the documentation.
     fn connect_only(&mut self) -> bool {
         let outcome = self.session.connect(Some(&self.interrupts));
         if let Err(error) = &outcome {
@@ -408,6 +415,7 @@ pub(super) fn warn_of_misplaced_option(command: &[Vec<u8>]) {
     if !is(command, "getjob") {
         return;
     }
+    // Skips FROM and the first queue.
     let mut queues = command.iter().skip_while(|word| !word.eq_ignore_ascii_case(b"from")).skip(2);
     let option_named =
         |word: &Vec<u8>| OPTIONS.into_iter().find(|option| word.eq_ignore_ascii_case(option.as_bytes()));

@@ -1,4 +1,5 @@
-//! What is drawn, and what keys do.
+//! The screen of `--top`: draws the latest snapshot of the cluster (a `Picture`), and handles the keys that
+//! sort, filter, scroll and freeze it.
 
 use std::cmp::Ordering;
 
@@ -28,6 +29,7 @@ enum Sort {
     Dead,
 }
 
+/// The sort keys, in the order of the first columns of `QUEUE_HEADER`.
 const SORTS: [Sort; 8] =
     [Sort::Name, Sort::Jobs, Sort::InFlight, Sort::In, Sort::Out, Sort::Oldest, Sort::Waiting, Sort::Dead];
 const QUEUE_HEADER: [&str; 11] =
@@ -51,6 +53,7 @@ pub(super) struct Screen {
     sort: Sort,
     is_reversed: bool,
     filter: String,
+    /// Whether keys currently edit the filter.
     is_typing: bool,
     /// Whether the user has frozen the display.
     is_held: bool,
@@ -110,6 +113,7 @@ impl Screen {
         self.top = 0;
     }
 
+    /// Moves the sort key `steps` columns to the right, wrapping around.
     fn sort_by(&mut self, steps: usize) {
         let at = SORTS.iter().position(|sort| *sort == self.sort).unwrap_or(0);
         self.sort = SORTS[(at + steps) % SORTS.len()];
@@ -186,6 +190,7 @@ impl Screen {
         let header = std::array::from_fn::<_, { QUEUE_HEADER.len() }, _>(|at| {
             let name = QUEUE_HEADER[at];
             let sorted = SORTS.get(at) == Some(&self.sort);
+            // Names ascend and numbers descend, unless the order is reversed.
             let falls = (self.sort == Sort::Name) == self.is_reversed;
             let mark = if falls { "▼" } else { "▲" };
             if sorted { format!("{name}{mark}") } else { name.to_string() }
@@ -224,6 +229,7 @@ fn table(
 
 /// Compares two queues: names in ascending order, numbers in descending order.
 fn order(sort: Sort, a: &QueueRow, b: &QueueRow) -> Ordering {
+    // An unknown rate sorts below zero.
     let rate = |part: Option<f64>| part.unwrap_or(-1.0);
     let (a_total, b_total) = (&a.total, &b.total);
     match sort {
