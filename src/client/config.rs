@@ -22,6 +22,7 @@ use super::url::{ServerUrl, without_secrets};
 /// for a node that does not answer.
 #[derive(Clone, Debug)]
 pub struct Config {
+    /// The addresses that the user gave. The other nodes are discovered through them.
     pub(super) seeds: Vec<Address>,
     credentials: Option<Credentials>,
     tls: Option<Trust>,
@@ -31,6 +32,7 @@ pub struct Config {
     pub(super) backoff_min: Duration,
     pub(super) backoff_max: Duration,
     pub(super) refresh: Duration,
+    /// What is known about the cluster, shared by all clones.
     pub(super) topology: Arc<Topology>,
     /// For CLIENT SETNAME.
     pub(super) name: Option<String>,
@@ -120,6 +122,7 @@ impl Config {
         Config { name: Some(format!("{host}:{}", std::process::id())), ..self }
     }
 
+    /// Returns the settings for a connection to `address`.
     pub(super) fn target(&self, address: Address) -> Target {
         Target {
             address,

@@ -170,6 +170,7 @@ impl Connection {
             }
             self.limit_reads(Some(left))?;
             match self.read_more() {
+                // The read timed out. The next round checks the deadline.
                 Err(Lost::Failed(error)) if error.kind() == io::ErrorKind::WouldBlock => {}
                 outcome => outcome?,
             }

@@ -62,6 +62,7 @@ impl Signal {
         self.lock().reason.get_or_insert(reason);
     }
 
+    /// Records that the lease ends after `left`, unless it is renewed again.
     pub(super) fn set_lease(&self, left: Duration) {
         self.lock().lease_end = Instant::now().checked_add(left);
     }
@@ -70,6 +71,7 @@ impl Signal {
         self.lock().time_limit = deadline;
     }
 
+    /// Returns why the handler should stop: an explicit abort, else an expired lease, else the time limit.
     pub(super) fn reason(&self) -> Option<Aborted> {
         let state = self.lock();
         let has_passed =
@@ -97,7 +99,8 @@ pub struct JobContext {
     grace: Duration,
     result: Option<Vec<u8>>,
     successor: Option<Successor>,
-    /// Whether [`JobContext::check`] has returned [`Aborted::Shutdown`]. Boxed, so that the type stays `Freeze`.
+    /// Whether [`JobContext::check`] has returned [`Aborted::Shutdown`]. Boxed, because an inline atomic
+    /// would make this public type lose the auto trait `Freeze` (no interior mutability).
     was_interrupted: Box<AtomicBool>,
 }
 
@@ -161,6 +164,7 @@ impl JobContext {
         self.was_interrupted.load(Ordering::Relaxed)
     }
 
+    /// Returns the result and the successor that the handler has set.
     pub(super) fn into_outcome(self) -> (Option<Vec<u8>>, Option<Successor>) {
         (self.result, self.successor)
     }

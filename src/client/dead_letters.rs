@@ -1,4 +1,6 @@
 //! Lists dead letters and sends them back to their original queue.
+//!
+//! A *dead letter* is a job that was moved to a dead-letter queue after failing.
 
 use std::cmp::Reverse;
 use std::time::{Duration, SystemTime};
@@ -58,12 +60,14 @@ impl Client {
             Some(name) if name != "default" => name.into_bytes(),
             _ => [queue, b".dead"].concat(),
         };
+        // Connects, which also discovers the other nodes.
         self.session()?;
         let own = self.current.as_ref().expect("`session` has connected").peer();
         let mut letters = Vec::new();
         for node in self.config.topology.nodes_from(&own) {
             match self.dead_letters_at(&node, queue, &dead_queue, count) {
                 Ok(found) => letters.extend(found),
+                // Skips another node that is temporarily unavailable.
                 Err(error) if error.is_passing() && node.id != own.id => {}
                 Err(error) => return Err(error),
             }
@@ -85,6 +89,7 @@ impl Client {
     ) -> Result<Vec<DeadLetter>, Error> {
         let (mut found, mut seen, mut depth) = (Vec::new(), 0, count.min(100));
         while found.len() < count {
+            // A negative count peeks at the newest jobs.
             let peek = words(&[b"QPEEK", dead_queue, format!("-{depth}").as_bytes()]);
             let reply = self.run_at(node, &peek)?;
             let newest = jobs(&reply).ok_or_else(|| unexpected(&peek, &reply))?;

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use super::{Error, JobId, words};
 
+/// The most causes of an error that a reason lists.
 const MAX_CAUSES: usize = 16;
 
 /// The error that a worker's handler returns for a failed job. Every error converts into it, so `?` is enough.
@@ -25,7 +26,9 @@ const MAX_CAUSES: usize = 16;
 pub struct Failure {
     reason: String,
     delay: Option<Duration>,
+    /// Whether the job is dead-lettered instead of retried.
     pub(super) for_good: bool,
+    /// Whether the failure counts towards the job's `max-deliveries`.
     counts: bool,
 }
 
@@ -66,8 +69,9 @@ impl Failure {
         Failure { delay: Some(delay), ..self }
     }
 
-    /// Reports this failure with NACK, and falls back to fewer options if the server does not know them. A `token`
-    /// of 0 means no fencing token.
+    /// Reports this failure with NACK. A `token` of 0 means no fencing token. For older servers, it tries up
+    /// to three forms: with all options, without NOCOUNT, and with the job ID alone. A server that does not
+    /// know an option answers ERR, or BADID if it reads the option as another job ID.
     pub(super) fn nack<T>(
         &self,
         id: &JobId,
@@ -86,11 +90,13 @@ impl Failure {
             command.push(b"DEAD".to_vec());
         } else if !self.counts {
             match send(&[&command[..], &words(&[b"NOCOUNT"])].concat()) {
+                // Falls through to the form without NOCOUNT.
                 Err(error) if matches!(error.code(), Some("ERR" | "BADID")) => {}
                 outcome => return outcome,
             }
         }
         match send(&command) {
+            // Sends only `NACK id`.
             Err(error) if error.code() == Some("BADID") => send(&command[..2]),
             outcome => outcome,
         }

@@ -1,4 +1,4 @@
-//! Fetches the attempt history of a job. Only the job's holders know it, so every node is asked.
+//! Fetches the attempt history of a job. Only the nodes with a replica know it, so every node is asked.
 
 use std::time::{Duration, SystemTime};
 
@@ -46,6 +46,7 @@ impl Client {
                 Ok(shown) => histories.push(history_in(&shown).ok_or_else(|| unexpected(&command, &shown))?),
                 // A node of an earlier release refuses HISTORY, and may hold the job.
                 Err(error) if error.code() == Some("ERR") => refusal = Some(error),
+                // Skips another node that is temporarily unavailable.
                 Err(error) if error.is_passing() && node.id != own.id => {}
                 Err(error) => return Err(error),
             }

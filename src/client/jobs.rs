@@ -1,4 +1,7 @@
 //! The typed methods of [`Client`] for the commands on jobs and queues, and the types that they return.
+//!
+//! Each method builds the words of a command and passes them to `Client::run`, with a `Resend` that says
+//! whether the command may be sent again after its reply was lost.
 
 use std::time::Duration;
 
@@ -248,6 +251,7 @@ impl Client {
         let options = AddOptions::new().keep(timeout.saturating_add(Duration::from_secs(60)));
         let id = self.add_job_with(queue, body, &options)?;
         match self.wait(&[id], timeout)?.pop() {
+            // A job that was added to a topic ends as `distributed`.
             Some(End::Done { reason, result }) if matches!(&*reason, "acknowledged" | "distributed") => {
                 Ok(result)
             }
@@ -331,12 +335,14 @@ impl Client {
         jobs(&reply).ok_or_else(|| unexpected(&words, &reply))
     }
 
+    /// Runs a command whose arguments are job IDs, and whose reply is a count.
     fn on_jobs(&mut self, command: &str, ids: &[JobId], resend: Resend) -> Result<u64, Error> {
         let mut words = vec![command.as_bytes().to_vec()];
         words.extend(ids.iter().map(|id| id.text().to_vec()));
         self.number(&words, resend)
     }
 
+    /// Runs a command whose reply is a non-negative integer.
     pub(super) fn number(&mut self, words: &[Vec<u8>], resend: Resend) -> Result<u64, Error> {
         match self.run(words, resend, Duration::ZERO)? {
             Reply::Integer(number) if number >= 0 => Ok(number.unsigned_abs()),
@@ -368,6 +374,7 @@ pub(super) fn unexpected(words: &[Vec<u8>], reply: &Reply) -> Error {
     Error::Unexpected { command: name_of(words), reply: format!("{reply:?}") }
 }
 
+/// Parses a reply to GETJOB or QPEEK. A null means no jobs.
 pub(super) fn jobs(reply: &Reply) -> Option<Vec<Job>> {
     if reply.is_nil() {
         return Some(Vec::new());
@@ -379,6 +386,7 @@ pub(super) fn job_id(reply: &Reply) -> Option<JobId> {
     JobId::parse(reply.bytes()?).ok()
 }
 
+/// Parses one row of a reply to WAITJOB.
 fn end(reply: &Reply) -> Option<End> {
     let [_, state, reason, result] = reply.elements()? else { return None };
     match state.bytes()? {
@@ -391,6 +399,7 @@ fn end(reply: &Reply) -> Option<End> {
     }
 }
 
+/// Parses one job: its queue, ID and body, followed by pairs of names and values.
 fn job(reply: &Reply) -> Option<Job> {
     let [queue, id, body, fields @ ..] = reply.elements()? else { return None };
     let field = |name: &str| {

@@ -1,4 +1,7 @@
 //! A worker's lease on one job: renews it, or returns the job, on a node that has a replica.
+//!
+//! The *lease* is the time for which the worker has the job to itself. The worker's renewal thread calls
+//! `renew`, which sends WORKING. If the lease is lost, the handler learns of it through `signal`.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -33,6 +36,7 @@ pub(super) struct Lease {
     /// Whether plain WORKING has been refused, as happens after half of the job's TTL. Renewals must then state the
     /// length with FOR.
     is_late: bool,
+    /// Whether `renew` has been called before.
     was_tried: bool,
 }
 
@@ -74,13 +78,16 @@ impl Lease {
                 Some("CANCELLED") => return self.end(Aborted::Cancelled),
                 Some("ACKED") => return self.end(Aborted::LeaseLost),
                 Some("TOOLATE") => return Renewed::No(self.interval()),
+                // This node has no replica, but another may.
                 Some("NOJOB") => {}
                 _ => have_all_answered = false,
             }
         }
+        // The lease is lost only if every node has said that it lacks the job.
         if have_all_answered { self.end(Aborted::LeaseLost) } else { Renewed::No(RETRY_DELAY) }
     }
 
+    /// Renews the lease on one node, with plain WORKING or, once that is refused, with WORKING … FOR.
     fn renew_at(&mut self, client: &mut Client, node: &Peer) -> Result<(), Error> {
         let mut command = words(&[b"WORKING", &self.id.text()]);
         if !self.is_late {
@@ -135,6 +142,8 @@ impl Lease {
             .map_or(MAX_RENEWAL_INTERVAL, |length| MAX_RENEWAL_INTERVAL.min(length / 3))
     }
 
+    /// Sets when the handler is told that the lease is lost. An at-most-once job is never delivered again, so
+    /// its lease does not expire.
     fn expire_in(&self, left: Duration) {
         if self.id.is_at_least_once() {
             self.signal.set_lease(left);
@@ -176,6 +185,7 @@ impl Lease {
         if is_elsewhere && !client.config.topology.has_failed(&self.node.address) {
             match client.run_at(&self.node, command) {
                 Ok(_) => return Ok(()),
+                // After a lost connection the command may have run, so it is not sent to a second node.
                 Err(error) if matches!(error, Error::Lost { .. }) || !error.is_passing() => {
                     return Err(error);
                 }

@@ -106,6 +106,7 @@ pub struct Client {
 struct Current {
     session: Session,
     greeting: HelloReply,
+    /// When `greeting` was received.
     greeted: Instant,
 }
 
@@ -177,6 +178,8 @@ impl Client {
         unreachable!("the last sending returns")
     }
 
+    /// Builds the error for a lost connection. After a timeout it also marks the node as failed, so that the
+    /// node is tried last.
     fn lost(&self, node: &Address, words: &[Vec<u8>], lost: &Lost) -> Error {
         let would_block =
             matches!(lost, Lost::Failed(error) if error.kind() == std::io::ErrorKind::WouldBlock);
@@ -190,6 +193,8 @@ impl Client {
     /// failed, or a refreshed HELLO names a better node.
     fn session(&mut self) -> Result<&mut Session, Error> {
         self.current.take_if(|current| {
+            // Another client of the same `Config` may have seen the node fail. Leaving it helps only if there
+            // are other nodes.
             let has_failed =
                 self.config.topology.has_failed_since(current.session.address(), current.greeted);
             (has_failed && !self.known.is_empty()) || current.session.was_closed_meanwhile()
@@ -272,10 +277,13 @@ impl Client {
 
 /// Why one node cannot be used.
 enum AttemptError {
+    /// Another node may work.
     Failed(String),
+    /// The login was refused, so no other node is tried.
     Denied(String),
 }
 
+/// Connects to one address, logs in, and sends HELLO.
 fn open(config: &Config, address: Address) -> Result<Current, AttemptError> {
     let mut session = Session::new(config.target(address));
     session.connect(None).map_err(|error| match error {
@@ -296,6 +304,7 @@ fn open(config: &Config, address: Address) -> Result<Current, AttemptError> {
     Ok(Current { session, greeting, greeted: Instant::now() })
 }
 
+/// Sends HELLO, and records the node list or the failure in the shared topology.
 fn greet(session: &mut Session, config: &Config) -> Result<HelloReply, AttemptError> {
     let reason = match session.request_within(&["HELLO"], config.connect_timeout) {
         Ok(Reply::Error(text)) if text.starts_with(b"NOAUTH") => {
@@ -316,6 +325,7 @@ fn greet(session: &mut Session, config: &Config) -> Result<HelloReply, AttemptEr
     Err(AttemptError::Failed(reason))
 }
 
+/// Converts an error reply into an `Error`.
 fn refusal(node: String, text: &[u8]) -> Error {
     let text = lossy(text);
     let code = text.split(' ').next().unwrap_or_default().to_string();

@@ -6,8 +6,11 @@ use std::time::{Duration, SystemTime};
 #[derive(Clone, Debug, Default)]
 pub struct AddOptions {
     pub(super) timeout: Duration,
+    /// The options as arguments of the command.
     pub(super) words: Vec<Vec<u8>>,
+    /// Whether DEDUP is set, which makes the command safe to resend.
     pub(super) has_key: bool,
+    /// Whether DELAY or AT is set.
     pub(super) is_delayed: bool,
 }
 
@@ -196,7 +199,7 @@ pub(super) fn duration(duration: Duration) -> String {
     }
 }
 
-/// Converts a duration to milliseconds. A shorter one counts as one millisecond, since zero often means "never".
+/// Converts a duration to milliseconds. A non-zero duration gives at least 1, since zero often means "never".
 pub(super) fn millis(duration: Duration) -> u128 {
     bounded(duration).as_millis().max(u128::from(!duration.is_zero()))
 }

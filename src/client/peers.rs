@@ -1,4 +1,6 @@
 //! Sends commands to one particular node, which may be reachable only through a load balancer.
+//!
+//! `Current` is an open connection with the node's reply to HELLO, which tells which node has answered.
 
 use std::time::Instant;
 
@@ -23,6 +25,7 @@ impl Current {
         Peer { address: self.session.address().clone(), id }
     }
 
+    /// Whether this connection leads to `peer`. Compares IDs, or addresses if the peer has no ID.
     pub(super) fn is(&self, peer: &Peer) -> bool {
         peer.id.as_ref().map_or(*self.session.address() == peer.address, |id| *id == self.greeting.id)
     }
@@ -31,6 +34,7 @@ impl Current {
 impl Client {
     /// Sends a non-blocking command to exactly this node, without retries.
     pub(super) fn run_at(&mut self, node: &Peer, words: &[Vec<u8>]) -> Result<Reply, Error> {
+        // Reuses the connection of the previous call, if it leads to this node and is still open.
         let mut cached = self.direct.take().filter(|direct| direct.is(node));
         cached.take_if(|direct| direct.session.was_closed_meanwhile());
         let mut direct = cached.map_or_else(|| reach(&self.config, node), Ok)?;
@@ -79,6 +83,7 @@ fn probe(config: &Config, address: &Address, node: &Peer) -> Result<Current, Att
         match open(config, address.clone()) {
             Ok(current) if current.is(node) => return Ok(current),
             Ok(_) => {}
+            // The balancer may pick a working node next time.
             Err(AttemptError::Failed(why)) if topology.is_balancer(address) => reason = why,
             Err(attempt) => return Err(attempt),
         }

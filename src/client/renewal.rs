@@ -1,5 +1,8 @@
 //! The worker's background thread, which renews the leases of its jobs, enforces their time limit, and repeats
 //! NACKs during an outage.
+//!
+//! The worker calls `hold` for the jobs that it has fetched, and `begin` before it runs each one. It then
+//! calls `forget` if the job is done, or `release` if it may have to return the job to its queue.
 
 use std::collections::VecDeque;
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
@@ -21,6 +24,7 @@ const REPORT_RETRY: Duration = Duration::from_millis(250);
 pub(super) struct Renewal {
     shared: Arc<Shared>,
     thread: Option<JoinHandle<()>>,
+    /// The time from fetching a job to its first renewal.
     first: Duration,
 }
 
@@ -54,7 +58,11 @@ impl Held {
     /// Moves the next renewal forward to send a progress report. Returns whether its time changed.
     fn expedite(&mut self) -> bool {
         let soon = Instant::now() + PROGRESS_DELAY;
-        self.due.as_mut().filter(|due| **due > soon).map(|due| *due = soon).is_some()
+        let is_later = self.due.is_some_and(|due| due > soon);
+        if is_later {
+            self.due = Some(soon);
+        }
+        is_later
     }
 }
 
@@ -158,6 +166,7 @@ impl Shared {
             let now = Instant::now();
             if let Some((running, _)) = state.time_limit.take_if(|(_, deadline)| *deadline <= now) {
                 // The handler may never return, so the jobs that wait behind it go back too.
+                // At-most-once jobs stay, because they cannot be requeued.
                 let leases = state.held.extract_if(.., |held| held.lease.id.is_at_least_once());
                 let leases: Vec<_> = leases.map(|held| held.lease).collect();
                 drop(state);
@@ -176,6 +185,7 @@ impl Shared {
                     state = self.report_next(client, state);
                     continue;
                 }
+                // Nothing is due. Sleeps until the next renewal, NACK or time limit.
                 let times = next
                     .map(|(due, _)| due)
                     .into_iter()
@@ -195,6 +205,7 @@ impl Shared {
         }
     }
 
+    /// Repeats the oldest unconfirmed NACK, and releases the lock meanwhile.
     fn report_next<'a>(
         &'a self,
         client: &mut Client,
@@ -208,7 +219,8 @@ impl Shared {
         self.lock()
     }
 
-    /// Gives a job back after the `running` one has exceeded its time limit.
+    /// Gives a job back after the `running` one has exceeded its time limit. Only the running job counts as
+    /// failed. A job that was cancelled or whose lease is lost is left alone.
     fn abandon(&self, client: &mut Client, lease: Lease, running: JobId) {
         if matches!(lease.signal.reason(), None | Some(Aborted::TimeLimit)) {
             lease.signal.abort(Aborted::TimeLimit);
@@ -231,6 +243,7 @@ impl State {
         Some(self.held.remove(at).lease)
     }
 
+    /// Stores the lease after a renewal, and schedules the next one.
     fn record(&mut self, lease: Lease, outcome: &Renewed) {
         self.renewed += u64::from(matches!(outcome, Renewed::Yes(_)));
         let due = match outcome {

@@ -1,4 +1,7 @@
 //! Certificate verification for nodes that are announced by IP address.
+//!
+//! A *seed* is an address that the user configured. Nodes announce IP addresses by default, while many
+//! certificates carry only DNS names, so a seed's name is accepted for such a node.
 
 use std::io;
 use std::sync::Arc;

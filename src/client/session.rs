@@ -84,6 +84,7 @@ pub(crate) enum ConnectError {
     NoResp3(String),
 }
 
+/// The advice for a local address at which no server answers.
 const START: &str = "Is a server running there? This starts one: disque-server";
 
 /// Whether the name or address surely means this machine.
@@ -343,6 +344,7 @@ impl Session {
         }
     }
 
+    /// Sends AUTH if there are credentials.
     fn authenticate(&mut self) -> Result<(), ConnectError> {
         let Some(Credentials { user, password }) = self.target.credentials.clone() else {
             return Ok(());

@@ -6,6 +6,7 @@ use std::time::{Duration, Instant};
 /// Stops a [`Worker`](super::Worker) from another thread. Clones stop the same worker.
 #[derive(Clone, Default)]
 pub struct Stop {
+    /// When `stop` was first called, and the condition variable that wakes `sleep`.
     shared: Arc<(Mutex<Option<Instant>>, Condvar)>,
 }
 

@@ -30,6 +30,7 @@ impl Client {
         self.ack_then(id, None, &Successor::new(queue.as_ref(), body.as_ref(), options))
     }
 
+    /// Like `chain`, and also stores the result of the acknowledged job, if there is one.
     pub(super) fn ack_then(
         &mut self,
         id: &JobId,

@@ -80,6 +80,7 @@ impl TlsStream {
         Ok(())
     }
 
+    /// Writes the pending TLS records to the socket.
     fn flush(&mut self) -> io::Result<()> {
         let mut shared = self.lock();
         while shared.tls.wants_write() {
@@ -127,6 +128,7 @@ impl Trust {
         let builder = ClientConfig::builder_with_provider(Trust::provider());
         let builder = builder.with_safe_default_protocol_versions().map_err(io::Error::other)?;
         let verifier = SeedNameVerifier::new(self.roots()?, Trust::provider(), &self.seed_names)?;
+        // The verifier makes all standard checks, and also accepts a configured host name for an IP address.
         let builder = builder.dangerous().with_custom_certificate_verifier(Arc::new(verifier));
         let Some((certificate, key)) = &self.identity else { return Ok(builder.with_no_client_auth()) };
         let key_read =
@@ -134,6 +136,7 @@ impl Trust {
         builder.with_client_auth_cert(certificates(certificate)?, key_read).map_err(io::Error::other)
     }
 
+    /// Loads the trusted certificate authorities, from the configured file or else from the system.
     fn roots(&self) -> io::Result<RootCertStore> {
         let mut roots = RootCertStore::empty();
         let found = match &self.authorities {

@@ -1,5 +1,9 @@
 //! The cluster state that all clients of one `Config` share: the members, their recent failures, and which
 //! addresses are load balancers.
+//!
+//! A *seed* is an address that the user configured, and a *member* is a node that a reply to HELLO lists,
+//! with the address that it announces. A *probe* is a connection that is opened to see whether a particular
+//! node answers (`peers.rs`).
 
 use std::collections::{HashMap, HashSet};
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -21,6 +25,7 @@ struct State {
     members: Vec<Node>,
     /// A seed and an announced address can be the same node. This maps the first to the second.
     announced: HashMap<Address, Address>,
+    /// When each address last failed.
     failures: HashMap<Address, Instant>,
     /// The ID of the node that last answered at each address.
     answered: HashMap<Address, String>,
@@ -31,6 +36,7 @@ struct State {
 }
 
 impl State {
+    /// Returns the address that the node at `address` announces, or else `address` itself.
     fn canonical<'a>(&'a self, address: &'a Address) -> &'a Address {
         self.announced.get(address).unwrap_or(address)
     }
@@ -59,6 +65,7 @@ impl Topology {
         state.members =
             nodes.iter().filter(|_| greeting.nodes.len() > 1).map(|node| (*node).clone()).collect();
         let before = state.answered.insert(address.clone(), greeting.id.clone());
+        // If two members have answered at an address that no member announces, it is a load balancer.
         let was_another =
             before.is_some_and(|id| id != greeting.id && nodes.iter().any(|node| node.id == id));
         if was_another && !state.is_member(address) {
@@ -80,6 +87,7 @@ impl Topology {
         state.failures.insert(canonical, Instant::now());
     }
 
+    /// Whether the address has failed within the last `FAILURE_PENALTY`.
     pub(super) fn has_failed(&self, address: &Address) -> bool {
         self.lock().failed_at(address).is_some_and(|at| at.elapsed() < FAILURE_PENALTY)
     }
@@ -98,6 +106,7 @@ impl Topology {
         self.lock().balancers.contains(address)
     }
 
+    /// Whether reconnecting to the address is expected to reach the same node again.
     pub(super) fn leads_to_one_node(&self, address: &Address) -> bool {
         let state = self.lock();
         !state.balancers.contains(address) && (state.is_member(address) || state.probed.contains(address))
@@ -119,12 +128,15 @@ impl Topology {
     pub(super) fn routes_to(&self, peer: &Peer, seeds: &[Address]) -> Vec<Address> {
         let state = self.lock();
         let mut routes = vec![peer.address.clone()];
+        // A seed that no member announces may be a load balancer. Only a node with an ID can be recognized
+        // behind one.
         let seeds = seeds.iter().filter(|seed| peer.id.is_some() && !state.is_member(seed)).cloned();
         for address in state.address_of(peer).into_iter().chain(seeds) {
             if !routes.contains(&address) {
                 routes.push(address);
             }
         }
+        // Load balancers first.
         routes.sort_by_key(|address| !state.balancers.contains(address));
         routes
     }

@@ -1,4 +1,8 @@
 //! The worker loop: fetches jobs, runs the handler, acknowledges the jobs, and recovers from lost nodes.
+//!
+//! A job is *held* from its fetch until its handler ends. Meanwhile a background thread (`Renewal`) renews
+//! its *lease*, the time for which this worker has the job to itself. A *successor* is a job that the handler
+//! adds together with the acknowledgement.
 
 use std::any::Any;
 use std::collections::{HashSet, VecDeque};
@@ -184,6 +188,7 @@ impl Run<'_> {
         let options = GetOptions::new().count(self.worker.count).timeout(FETCH_TIMEOUT);
         let jobs =
             match self.client.get_jobs(&queues, if self.has_tokens { options.tokens() } else { options }) {
+                // An older server refuses WITHTOKEN.
                 Err(error) if self.has_tokens && error.code() == Some("ERR") => {
                     self.has_tokens = false;
                     self.client.get_jobs(&queues, options)
@@ -197,6 +202,7 @@ impl Run<'_> {
         Ok(jobs)
     }
 
+    /// Runs the handler on one job, and acknowledges or returns the job.
     fn handle<Fault: Into<Failure>>(
         &mut self,
         job: &Job,
@@ -225,11 +231,13 @@ impl Run<'_> {
 
     fn done(&mut self, id: JobId, context: JobContext) {
         let (result, successor) = context.into_outcome();
+        // Keeps the lease, to return the job if the successor is refused.
         let successor = successor.map(|successor| (successor, self.renewal.release(&id)));
         self.renewal.forget(&id);
         self.failing.clear();
         self.report.done += 1;
         self.unacknowledged.push_back(Done { id, result, successor });
+        // The job stays in `unacknowledged`, and the main loop tries again.
         if self.acknowledge().is_err() {
             self.back_off();
         }
@@ -246,7 +254,8 @@ impl Run<'_> {
             self.recent_failures.clear();
             self.recent_since = Instant::now();
         }
-        if !self.recent_failures.insert(job.id) && job.nacks > 1 {
+        let has_just_failed = !self.recent_failures.insert(job.id);
+        if has_just_failed && job.nacks > 1 {
             self.worker.stop.sleep(BACKOFF_MIN);
         }
     }
@@ -257,6 +266,8 @@ impl Run<'_> {
         }
     }
 
+    /// Returns a job to its queue, as failed if `failure` is given. An unconfirmed NACK is left to the
+    /// renewal thread to repeat.
     fn return_lease(&mut self, lease: Lease, failure: Option<&Failure>) {
         // After a lost lease, this would queue a job that another worker is running.
         let is_ours = matches!(lease.signal.reason(), None | Some(Aborted::TimeLimit));
@@ -268,6 +279,7 @@ impl Run<'_> {
         }
     }
 
+    /// Acknowledges the finished jobs in order. After an error, the remaining ones stay for the next call.
     fn acknowledge(&mut self) -> Result<(), Error> {
         while let Some(Done { id, result, successor }) = self.unacknowledged.front() {
             if let Some((successor, lease)) = successor {
