@@ -1,5 +1,8 @@
 //! The specifications and parsers of the commands that end jobs or wait for their end: ACKJOB, FASTACK,
 //! CANCEL and WAITJOB.
+//!
+//! A *fencing token* is a number that grows with each delivery of a job, so that an outdated worker can be
+//! refused. A *successor* is the job that ACKJOB … THEN adds. Argument 0 is the command's name.
 
 use super::arguments;
 use super::bulk::{self, IN_FORM};
@@ -102,6 +105,7 @@ pub(super) const FASTACK: CommandSpec = CommandSpec {
     ..CommandSpec::BASE
 };
 
+/// Parses the three forms of CANCEL: by key, by search (IN), and by IDs.
 fn parse_cancel(args: Args<'_>) -> Result<Request<'_>, CommandError> {
     if is_key_form(&args) {
         let (queue, key) = queue_and_key(args);
@@ -133,6 +137,8 @@ fn parse_ack_then(args: Args<'_>, then: usize) -> Result<Request<'_>, CommandErr
     let mut next = match parse_addjob(args.from(then + 1))? {
         Request::AddUnique(next) => next,
         Request::AddJob(job) => {
+            // A successor without a key gets one from the acknowledged job's ID, so that repeating the
+            // command adds no second successor.
             let key = format!("{THEN_KEY_PREFIX}{id}").into_bytes().into();
             let unique = Unique { key, window: Some(THEN_REPEATABLE), is_cause: true, ..Unique::default() };
             Box::new(AddUnique { job, unique })
@@ -151,6 +157,7 @@ fn parse_ack_then(args: Args<'_>, then: usize) -> Result<Request<'_>, CommandErr
 /// shape.
 fn parse_ackjob(args: Args<'_>) -> Result<Request<'_>, CommandError> {
     let is_word = |at: usize, word: &[u8]| args.get(at).is_some_and(|arg| arg.eq_ignore_ascii_case(word));
+    // Finds where THEN would be: after the ID, and at most one RESULT and one TOKEN with their values.
     let mut then = 2;
     while then < 6
         && (is_word(then, b"RESULT") || is_word(then, b"TOKEN"))
@@ -161,9 +168,11 @@ fn parse_ackjob(args: Args<'_>) -> Result<Request<'_>, CommandError> {
     if is_word(then, b"THEN") {
         return parse_ack_then(args, then);
     }
+    // THEN anywhere else is a mistake, unless it is the value of RESULT.
     if (2..args.len()).any(|at| is_word(at, b"THEN") && !is_word(at - 1, b"RESULT")) {
         return Err(CommandError::ThenForm);
     }
+    // `ACKJOB id RESULT data TOKEN token`.
     if then == 6 && args.len() == 6 && is_word(2, b"RESULT") {
         if args.at(3).len() > MAX_RESULT {
             return Err(CommandError::ResultTooLong);
@@ -176,6 +185,7 @@ fn parse_ackjob(args: Args<'_>) -> Result<Request<'_>, CommandError> {
             Attempt::Counted,
         );
     }
+    // The remaining forms are `ACKJOB id… [RESULT data]` and `ACKJOB id TOKEN token [RESULT data]`.
     let count = args.len();
     let has_result = count >= 3 && args.at(count - 2).eq_ignore_ascii_case(b"RESULT");
     let list = args.list_from(1);

@@ -50,6 +50,7 @@ pub(super) fn duration(text: &[u8], error: CommandError) -> Result<Millis, Comma
     match parse_duration(text) {
         Ok(span) => Ok(span.min(Span32::MAX)),
         Err(DurationError::TooLong) => {
+            // Caps the duration, provided that the number before its unit fits in 64 bits.
             let unit = text.iter().position(u8::is_ascii_alphabetic).unwrap_or(text.len());
             signed(&text[..unit]).map(|_| Span32::MAX).ok_or(error)
         }
@@ -57,12 +58,15 @@ pub(super) fn duration(text: &[u8], error: CommandError) -> Result<Millis, Comma
     }
 }
 
-/// Refuses a name that looks like a pattern of another message broker. It would match only a queue with exactly that name.
+/// Refuses a name that looks like a pattern of another message broker, such as `a.#`, `a.>` or `a.*.b`. It
+/// would match only a queue with exactly that name. The only wildcard here is one `*` at the end.
 pub(super) fn name_or_prefix(name: &[u8]) -> Result<(), CommandError> {
     let mut segments = name.split(|byte| b".:/".contains(byte)).rev();
     let last = segments.next().unwrap_or_default();
     let is_wildcard = |segment: &[u8]| matches!(segment, b"#" | b">" | b"**");
-    let has_wildcard = (is_wildcard(last) && last != name) || name.starts_with(b"*") && name.len() > 1;
+    let ends_with_wildcard = is_wildcard(last) && last != name;
+    let starts_with_star = name.starts_with(b"*") && name.len() > 1;
+    let has_wildcard = ends_with_wildcard || starts_with_star;
     if has_wildcard || segments.any(|segment| is_wildcard(segment) || segment.ends_with(b"*")) {
         return Err(CommandError::Wildcard);
     }

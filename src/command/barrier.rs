@@ -1,4 +1,7 @@
 //! Detects an ADDJOB whose BARRIER option was parsed as the name of an attribute by mistake.
+//!
+//! In `GROUP g ATTR a 1 BARRIER TTL 60`, the list of attributes takes `BARRIER TTL` as a name and a value.
+//! `extras` are the job's parsed optional fields, and `first` is the index of the first option.
 
 use super::error::CommandError;
 use super::job::job_option_arity;

@@ -25,7 +25,9 @@ pub(super) const IN_FORM: ArgDoc = ArgDoc {
 #[derive(Default)]
 struct InOptions {
     states: JobStates,
+    /// Whether STATE is `dead`, which selects the queue's dead letters instead of `states`.
     dead: bool,
+    /// The index of the argument after FIND.
     text: Option<usize>,
     contains: Vec<u8>,
     filter: Vec<u8>,
@@ -69,7 +71,8 @@ static OPTIONS: [OptionRow<InOptions>; 5] = [
     ),
 ];
 
-/// Parses the IN form of a command. Returns `None` if the first argument is not IN, which cannot be a job ID.
+/// Parses the IN form of a command. `order` says whether to queue or to end the jobs. Returns `None` if the
+/// first argument is not IN, a word that cannot be mistaken for a job ID.
 pub(super) fn parse<'a>(args: &Args<'a>, order: Order) -> Result<Option<Request<'a>>, CommandError> {
     if !args.get(1).is_some_and(|word| word.eq_ignore_ascii_case(b"IN")) {
         return Ok(None);

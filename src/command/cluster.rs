@@ -30,6 +30,7 @@ pub(super) const HELLO_INDEX: u8 = 13;
 
 pub(super) const HELLO: CommandSpec = CommandSpec { with_arguments: Some(&HELLO_HANDSHAKE), ..HELLO_NODES };
 
+/// HELLO without arguments.
 const HELLO_NODES: CommandSpec = CommandSpec {
     name: "hello",
     arity: Arity::AtLeast(1),
@@ -51,6 +52,7 @@ const HELLO_NODES: CommandSpec = CommandSpec {
     ..CommandSpec::BASE
 };
 
+/// HELLO with arguments. It concerns the connection, so it runs in the shell (the event loop in `net`).
 static HELLO_HANDSHAKE: CommandSpec = CommandSpec {
     flags: Flags::READONLY
         .and(Flags::LOADING)
@@ -82,6 +84,7 @@ fn parse_cluster(args: Args<'_>) -> Result<Request<'_>, CommandError> {
     Ok(Request::Cluster(request))
 }
 
+/// Returns true for HARD, and false for SOFT.
 fn parse_reset_mode(word: &[u8]) -> Result<bool, CommandError> {
     if word.eq_ignore_ascii_case(b"hard") {
         Ok(true)
@@ -113,7 +116,7 @@ fn forget(args: Args<'_>) -> Result<Request<'_>, CommandError> {
 }
 
 /// Parses `CLUSTER MEET ip port [bus-port]`. The client port plus the default offset must be a valid port
-/// even if a bus port is given, because RC1 nodes that learn of the new node refuse it otherwise.
+/// even if a bus port is given, because Disque 1.0-rc1 nodes that learn of the new node refuse it otherwise.
 fn meet(args: Args<'_>) -> Result<ClusterRequest, CommandError> {
     let (ip, port) = (args.at(2), args.at(3));
     let number = arguments::integer(port).map_err(|_| CommandError::BadPort(port.to_vec()))?;

@@ -85,6 +85,7 @@ const OWN_OPTIONS: [&[u8]; 4] = [b"TZ", b"QUEUE", b"BODY", b"MISSED"];
 fn split_options(args: &Args<'_>, mut at: usize) -> ([Option<usize>; 4], Vec<Vec<u8>>) {
     let (mut own, mut job_options, mut in_attributes) = ([None; 4], Vec::new(), false);
     while let Some(word) = args.get(at) {
+        // MISSED as the last option is recognized in any case, even after attributes.
         let is_last_missed = at + 2 == args.len() && word.eq_ignore_ascii_case(b"MISSED");
         // Attributes may be called `queue` or `tz`, so only an upper-case option name ends an attribute list.
         let matches_option = |index: &usize| match in_attributes && !is_last_missed {
@@ -95,9 +96,12 @@ fn split_options(args: &Args<'_>, mut at: usize) -> ([Option<usize>; 4], Vec<Vec
             (own[index], at, in_attributes) = (Some(at + 1), at + 2, false);
             continue;
         }
+        // The word belongs to ADDJOB. Among attributes, a word with a value after it may be an attribute's
+        // name.
         let is_name = in_attributes && at + 1 < args.len();
         let follows =
             job_option_arity(word).filter(|follows| !is_name || *follows != Follows::NothingOutsidePairs);
+        // How many arguments to pass on: a flag, ATTR with its first pair, or a word and its value.
         let words = match follows {
             Some(Follows::Nothing | Follows::NothingOutsidePairs) => 1,
             Some(Follows::Pairs) => 3,
@@ -125,6 +129,7 @@ fn parse_set(args: Args<'_>) -> Result<Request<'_>, CommandError> {
     let missed = missed.map_or(Ok(Missed::default()), |at| parse_missed(args.at(at)))?;
     let (Some(queue), Some(body)) = (queue, body) else { return Err(FORM) };
     let zone = zone.map(text).unwrap_or_default();
+    // Presents the collected words as an argument list, for the parser of ADDJOB.
     let spans: Vec<Span> = (0..job_options.len() as u32).map(Span::Large).collect();
     let (mut job, unique) = parse_job_options(&Args::new(&spans, &[], &mut job_options), 0)?;
     if job.at.is_some() {

@@ -238,6 +238,7 @@ impl CommandError {
         }
     }
 
+    /// Returns the text of an error that has no variable part. The list continues in `other_fixed_text`.
     fn fixed_text(&self) -> &'static str {
         match self {
             CommandError::NoAuth => "NOAUTH Authentication required.",
