@@ -1,4 +1,8 @@
 //! The specifications and parsers of ADDJOB, ADDJOBS, SHOW, DELJOB and LOADJOB.
+//!
+//! Each command is a `CommandSpec`, a row of the command table. Its parser turns the arguments, of which
+//! number 0 is the command's name, into a request for the engine. Options that the job itself carries are
+//! stored in its *extras*, a list of optional fields.
 
 use std::num::{NonZeroU16, NonZeroU64};
 
@@ -150,7 +154,9 @@ struct AddJobOptions {
     is_async: bool,
     on_disk: bool,
     extras: Extras<'static>,
+    /// DEDUP and the options that go with it.
     unique: Option<Box<Unique>>,
+    /// For ADDJOBS: the index of the first argument after BODIES, or 0 if there is no BODIES.
     first_body: usize,
 }
 
@@ -398,11 +404,12 @@ fn policy_error(field: PolicyField, value: &[u8], error: ValueError) -> CommandE
 }
 
 static ADDJOB_DOCS: [ArgDoc; ADDJOB_OPTION_COUNT] = options::first_docs(&ADDJOB_OPTIONS);
-/// The options of ADDJOBS. It refuses those about a key.
+/// The options of ADDJOBS: those of ADDJOB plus BODIES, without the four about a key, which it refuses.
 static ADDJOBS_DOCS: [ArgDoc; ADDJOB_OPTION_COUNT - 3] =
     options::docs_without(&ADDJOB_OPTIONS, &["DEDUP", "WINDOW", "REPLACE", "WITHSTATE"]);
 
 pub(super) fn parse_addjob(args: Args<'_>) -> Result<Request<'_>, CommandError> {
+    // The options start at argument 4, after `ADDJOB queue body ms-timeout`.
     if args.len() == 4 {
         return addjob_request(args, AddJobOptions::NONE);
     }
@@ -424,6 +431,7 @@ fn addjob_request(args: Args<'_>, options: AddJobOptions) -> Result<Request<'_>,
     let job = AddJob { queue, body, timeout, replicate, ttl, retry, delay, maxlen, replication, at, extras };
     match unique {
         None => Ok(Request::AddJob(job)),
+        // WINDOW, REPLACE or WITHSTATE without DEDUP.
         Some(unique) if unique.key.is_empty() => Err(CommandError::KeyMissing),
         Some(unique) => Ok(Request::AddUnique(Box::new(AddUnique { job, unique: *unique }))),
     }
@@ -434,6 +442,7 @@ const MAX_BATCH_JOBS: usize = 10_000;
 
 fn parse_addjobs(args: Args<'_>) -> Result<Request<'_>, CommandError> {
     let mut options = AddJobOptions::NONE;
+    // The options start at argument 3, after `ADDJOBS queue ms-timeout`.
     options::parse(&ADDJOB_OPTIONS, &args, 3, &mut options, options::refuse)?;
     check_barrier(&args, 3, &options.extras)?;
     let first = options.first_body;
@@ -491,6 +500,7 @@ mod tests {
     const DEFAULTS: &str = "AddJob { queue: \"q\", body: \"b\", timeout: 0, replicate: None, ttl: None, \
                             retry: None, delay: 0, maxlen: None, replication: Sync }";
 
+    /// Returns `DEFAULTS` with another value for one field.
     fn with(field: &str, value: &str) -> String {
         let (head, tail) = DEFAULTS.split_once(field).expect("a field of ADDJOB");
         let end = tail.find([',', '}']).expect("a field has an end");

@@ -45,6 +45,7 @@ impl CommandSpec {
         !is_shared && !SELF_EXPLANATORY.contains(&argument.summary)
     }
 
+    /// Returns the sentences that can follow the complexity, each with whether it applies to this command.
     fn remarks(&self) -> [(bool, &'static str); 7] {
         [
             (self.flags.has(Flags::BLOCKING), "May block."),

@@ -41,6 +41,8 @@ mod tests;
 mod topics;
 mod transaction;
 
+// The public API has frozen copies of the types in `internal`. Unit tests are built without them, so that
+// server code that uses one by mistake does not compile.
 #[cfg(not(test))]
 pub use crate::compat::command::{
     COMMANDS, CommandError, CommandSpec, CommandTable, Parser, Runs, ShellCommand, command_count,

@@ -10,6 +10,7 @@ pub(super) struct OptionRow<T> {
     token: &'static str,
     doc: ArgDoc,
     takes: Takes<T>,
+    /// Whether this token ends a preceding list of name-value pairs, instead of being the next name in it.
     ends_pairs: bool,
 }
 
@@ -120,7 +121,8 @@ pub(super) const fn first_docs<T, const N: usize>(rows: &[OptionRow<T>]) -> [Arg
     docs
 }
 
-/// Returns the documentation of the rows, except for those with these tokens.
+/// Returns the documentation of the rows, except for those with these tokens. `tokens` must be in the order
+/// of the rows, and `N` is the number of rows that remain.
 pub(super) const fn docs_without<T, const N: usize>(
     mut rows: &[OptionRow<T>],
     mut tokens: &[&str],
@@ -129,7 +131,10 @@ pub(super) const fn docs_without<T, const N: usize>(
     while let [row, later_rows @ ..] = rows {
         match tokens {
             [token, later @ ..] if token.eq_ignore_ascii_case(row.token) => tokens = later,
-            _ => (docs[count], count) = (row.doc, count + 1),
+            _ => {
+                docs[count] = row.doc;
+                count += 1;
+            }
         }
         rows = later_rows;
     }

@@ -57,8 +57,10 @@ fn parse_pause(args: Args<'_>) -> Result<Request<'_>, CommandError> {
         } else {
             return Err(CommandError::Syntax);
         }
+        // Only the four keywords that name a state get here.
         changes = true;
     }
+    // Ends the borrow of `args`, which `into_arg` consumes.
     drop(words);
     let queue = args.into_arg(1);
     match span {

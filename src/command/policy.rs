@@ -85,9 +85,12 @@ fn parse_qpurge(args: Args<'_>) -> Result<Request<'_>, CommandError> {
     Ok(Request::QPurge { queue: args.into_arg(1), filter })
 }
 
+/// Parses `MOVE queue STATE`, `MOVE queue STOP`, and `MOVE queue [to]` followed by pairs of option and value.
+/// The restriction is left empty, for the permission check to fill in.
 fn parse_move(args: Args<'_>) -> Result<Request<'_>, CommandError> {
     let is = |at: usize, word: &str| args.at(at).eq_ignore_ascii_case(word.as_bytes());
     let number = |at: usize| {
+        // A rate may be written as `100/s`.
         let digits = args.at(at).strip_suffix(b"/s").unwrap_or(args.at(at));
         let number = arguments::integer(digits).ok().and_then(|number| u64::try_from(number).ok());
         number.filter(|number| *number > 0).ok_or(CommandError::MoveForm)
@@ -98,12 +101,13 @@ fn parse_move(args: Args<'_>) -> Result<Request<'_>, CommandError> {
         return Ok(Request::Move { from: args.into_arg(1), what, restriction: None });
     }
     let names_target = len > 2 && !is(2, "count") && !is(2, "rate") && !is(2, "where");
+    // By default all jobs move, and a rate of 0 selects the engine's default.
     let (mut count, mut rate, mut filter) = (u64::MAX, 0, None);
-    let options = if names_target { 3 } else { 2 };
-    if !(len - options).is_multiple_of(2) || (names_target && args.at(1) == args.at(2)) {
+    let first_option = if names_target { 3 } else { 2 };
+    if !(len - first_option).is_multiple_of(2) || (names_target && args.at(1) == args.at(2)) {
         return Err(CommandError::MoveForm);
     }
-    for at in (options..len).step_by(2) {
+    for at in (first_option..len).step_by(2) {
         match () {
             () if is(at, "count") => count = number(at + 1)?,
             () if is(at, "rate") => rate = number(at + 1)?,
@@ -129,7 +133,9 @@ fn parse_qconf(args: Args<'_>) -> Result<Request<'_>, CommandError> {
             let fields = args.iter().skip(3).map(field).collect::<Result<_, _>>()?;
             QConf::Del { queue: args.into_arg(2), fields }
         }
+        // `QCONF SET queue`, followed by at least one pair of field and value.
         len @ 5.. if is("set") && len % 2 == 1 => {
+            // Refuses the wildcards of other message brokers, such as `a.#`.
             super::arguments::name_or_prefix(args.at(2))?;
             let mut values: Vec<(PolicyField, Box<[u8]>)> = Vec::new();
             for at in (3..len).step_by(2) {

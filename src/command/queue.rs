@@ -20,7 +20,7 @@ const GLOBAL: ArgDoc = ArgDoc {
     ..ArgDoc::required("global", ArgType::Flag, "sum over all nodes instead of this one").optional()
 };
 
-/// Whether GLOBAL follows the queue name. Any other argument is an arity error, as in RC1.
+/// Whether GLOBAL follows the queue name. Any other argument is an arity error, as in Disque 1.0-rc1.
 fn is_global(command: &'static str, args: &Args<'_>) -> Result<bool, CommandError> {
     match args.len() {
         2 => Ok(false),
@@ -74,6 +74,7 @@ pub(super) const DEQUEUE: CommandSpec = CommandSpec {
     ..ID_LIST_BASE
 };
 
+/// The common fields of the commands that take a list of job IDs.
 const ID_LIST_BASE: CommandSpec = CommandSpec {
     arity: Arity::AtLeast(1),
     group: Group::Queues,
@@ -152,6 +153,7 @@ struct GetJobOptions {
     count: u64,
     with: With,
     lease: Option<Millis>,
+    /// The index of the first argument after FROM.
     first_queue: Option<usize>,
 }
 
@@ -228,6 +230,7 @@ fn parse_getjob(args: Args<'_>) -> Result<Request<'_>, CommandError> {
         (false, Millis(0)) => Wait::Forever,
         (false, timeout) => Wait::For(timeout),
     };
+    // `FROM PATTERN prefix*`. With any other number of arguments, PATTERN is the name of a queue.
     if args.len() == first_queue + 2 && args.at(first_queue).eq_ignore_ascii_case(b"PATTERN") {
         let (count, with, lease) = (options.count, options.with, options.lease);
         let pattern = args.into_arg(first_queue + 1);
@@ -308,6 +311,7 @@ fn parse_working(args: Args<'_>) -> Result<Request<'_>, CommandError> {
     options::parse(&WORKING_OPTIONS, &args, 2, &mut options, options::refuse)?;
     let WorkingOptions { lease, token, progress } = options;
     let Some(token) = token else { return Ok(Request::Working { id, lease, progress }) };
+    // `None` is an ID of the right shape that no job can have. Only the form without TOKEN accepts it.
     let id = id.ok_or(CommandError::BadJobId)?;
     Ok(Request::Fenced(
         Box::new(Fenced { id, token, act: FencedAct::Working { lease } }),
@@ -320,6 +324,7 @@ fn parse_working(args: Args<'_>) -> Result<Request<'_>, CommandError> {
 #[derive(Default)]
 struct NackOptions {
     delay: Option<Millis>,
+    /// The index of the argument after REASON.
     reason: Option<usize>,
     dead: bool,
     attempt: Attempt,
@@ -362,6 +367,7 @@ fn parse_nack(args: Args<'_>) -> Result<Request<'_>, CommandError> {
     let is_option = |word: &[u8]| {
         NACK_DOCS.iter().filter_map(|doc| doc.token).any(|token| token.as_bytes().eq_ignore_ascii_case(word))
     };
+    // The IDs are the arguments from 1 up to `end`, the index of the first option.
     let end = args.iter().skip(1).position(is_option).map_or(args.len(), |ids| ids + 1);
     let mut options = NackOptions::default();
     options::parse(&NACK_OPTIONS, &args, end, &mut options, options::refuse)?;
@@ -374,10 +380,12 @@ fn parse_nack(args: Args<'_>) -> Result<Request<'_>, CommandError> {
     if options.dead && attempt == Attempt::Uncounted {
         return Err(CommandError::Syntax);
     }
+    // `words` starts at argument 1.
     let reason = options.reason.and_then(|at| words.iter().nth(at - 1));
     let failure = Failure { delay: options.delay, reason, dead: options.dead };
     match (options.token, ids.iter().next()) {
         (None, _) => Ok(Request::Nack { ids, failure, attempt }),
+        // A token belongs to one delivery, so it needs exactly one ID.
         (Some(token), Some(id)) if end == 2 => fenced(id, token, FencedAct::Nack(failure), attempt),
         (Some(_), _) => Err(CommandError::TokenForm),
     }

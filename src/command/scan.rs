@@ -50,6 +50,7 @@ struct Paging {
 impl Paging {
     const START: Paging = Paging { cursor: None, count: DEFAULT_COUNT, busy_loop: false };
 
+    /// Takes an argument that is not an option as the cursor, which may stand anywhere among the options.
     fn set_cursor(&mut self, word: &[u8]) -> Result<(), CommandError> {
         // A second argument that is not an option is an error, even if it is a number.
         if self.cursor.is_some() {
@@ -148,6 +149,7 @@ fn parse_qscan(args: Args<'_>) -> Result<Request<'_>, CommandError> {
 /// The options of JSCAN.
 struct JScanOptions {
     paging: Paging,
+    /// The index of the argument after QUEUE.
     queue: Option<usize>,
     states: JobStates,
     reply: JScanReply,

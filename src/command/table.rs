@@ -72,6 +72,7 @@ const ROWS: [CommandSpec; COUNT] = numbered([
     server::ACL,
 ]);
 
+/// Sets the `index` of each row to its position.
 const fn numbered(mut rows: [CommandSpec; COUNT]) -> [CommandSpec; COUNT] {
     let mut i = 0;
     while i < COUNT {
@@ -81,6 +82,7 @@ const fn numbered(mut rows: [CommandSpec; COUNT]) -> [CommandSpec; COUNT] {
     rows
 }
 
+// HELLO has a second row for its form with arguments. `numbered` does not reach it, so check its index here.
 const _: () = assert!(
     matches!(ROWS[cluster::HELLO_INDEX as usize].with_arguments, Some(row) if row.index == cluster::HELLO_INDEX)
 );
@@ -140,6 +142,7 @@ const fn fingerprint(name: &[u8]) -> Option<u64> {
     }
 }
 
+// `fingerprint` is exact only for letters, so check that names have nothing else.
 const _: () = {
     let mut i = 0;
     while i < COUNT {
@@ -186,6 +189,7 @@ pub fn lookup(name: &[u8]) -> Option<&'static CommandSpec> {
 pub struct CommandTable {
     /// One bit for each command whose built-in name is disabled.
     hidden: u64,
+    /// The new names of renamed commands. A command that is hidden and not listed here is disabled.
     renamed: Vec<(Box<[u8]>, &'static CommandSpec)>,
 }
 

@@ -5,7 +5,7 @@ use crate::engine::internal::Request;
 use crate::engine::{AddUnique, Failure, GetJob, Global, JScan, JobStates, MoveJobs, QConf, TopicRequest};
 use crate::types::{ArgList, Args, Span};
 
-/// A job ID that the reference server made.
+/// A job ID that Disque 1.0-rc1 made.
 pub(super) const ID: &str = "D-da584d4c-nITAwKSg4Lm+fvdj4/V9fZLS-05a1";
 /// An ID of the right shape, with invalid digits.
 pub(super) const UNKNOWABLE_ID: &str = "D-XXXXXXXX-XXXXXXXXXXXXXXXXXXXXXXXX-XXXX";

@@ -9,7 +9,8 @@ use super::testing::{BAD_ID, ID, outcome, with_args};
 use super::*;
 use crate::resp::{Protocol, Value};
 
-/// RC1's table, with the arities that the handshakes of Redis clients widen; in the order of RC1's INFO commandstats.
+/// The name, arity and flags of each command of Disque 1.0-rc1 (RC1, the reference server), in the order of
+/// its INFO commandstats. Some arities are wider than RC1's, for the handshakes of Redis clients.
 const PUBLISHED: &str = "
     auth -2 readonly loading fast
     ping -1 readonly fast
@@ -44,6 +45,7 @@ const PUBLISHED: &str = "
     working 2 write fast
     pause -3 readonly fast";
 
+/// Encodes a reply, with `|` in place of CRLF.
 fn encoded(value: &Value, protocol: Protocol) -> String {
     let mut bytes = Vec::new();
     value.encode(protocol, &mut bytes);
@@ -91,6 +93,7 @@ fn every_row_is_complete() {
             assert!(!doc.summary.ends_with('.'), "{name}: {doc:?}");
             assert!(doc.kind != ArgType::Flag || doc.token.is_some(), "{name}: {doc:?}");
         }
+        // A required option takes two arguments: its token and its value.
         let documented = spec.arguments().filter(|doc| !doc.optional).map(|doc| match doc.token {
             Some(_) => 2,
             None => 1,

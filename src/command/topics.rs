@@ -1,5 +1,11 @@
 //! The specifications and parsers of the commands on topics (QBIND, QUNBIND, QBINDINGS) and on retained jobs
 //! (QREAD, REPLAY).
+//!
+//! A *topic* passes each of its jobs on to the queues that are bound to it. *Retained* jobs are ended jobs
+//! whose bodies a queue with `keep-body` still stores. A *ctime* is a job's exact creation time.
+//!
+//! The parsers do not know the user, so they assume full permissions (`Binder::Owner`, no restriction). The
+//! permission check in `net` corrects that afterwards.
 
 use super::arguments;
 use super::error::CommandError;
@@ -75,6 +81,7 @@ fn parse_qbind(args: Args<'_>) -> Result<Request<'_>, CommandError> {
         5 if args.at(3).eq_ignore_ascii_case(b"WHERE") => Some(arguments::filter(args.at(4))?),
         _ => return Err(CommandError::Syntax),
     };
+    // Refuses the wildcards of other message brokers, such as `a.#`.
     arguments::name_or_prefix(args.at(1))?;
     if args.at(1) == args.at(2) {
         return Err(CommandError::BoundToItself);
@@ -90,7 +97,9 @@ struct RangeOptions {
     from: Ctime,
     to: Ctime,
     filter: Option<Filter>,
+    /// The index of the argument after INTO.
     into: Option<usize>,
+    /// The index of the argument after NAME.
     name: Option<usize>,
 }
 

@@ -2,6 +2,9 @@
 //!
 //! The order of fields is frozen, because some libraries read them by position. Add new fields only at the
 //! end.
+//!
+//! *Extras* are a job's optional fields. A *spilled* body is on disk, and is not part of the job's details:
+//! the engine's `Effects` hold the read that will provide it.
 
 use crate::engine::internal::Effects;
 use crate::engine::{GlobalAbout, GlobalFigures, JobDetails, QueueDetails, ScheduleDetails};
@@ -50,6 +53,7 @@ pub(crate) fn job_and_worker_with(
     job_with(job, &fields, effects, protocol, out);
 }
 
+/// Encodes the fixed fields, the body, the extras, the fields in `more`, and the history if the job has one.
 fn job_with(
     job: &JobDetails,
     more: &[(&str, Value)],
@@ -64,13 +68,17 @@ fn job_with(
         .map(|history| ("history", Value::Array(attempts::entries(history).map(failed_attempt).collect())));
     let more = more.iter().chain(&history);
     let bytes = out.bytes_mut();
-    write::array(bytes, 2 * (fields.len() + 1 + job.extras.known().count() + more.clone().count()));
+    // The 1 is the body.
+    let pairs = fields.len() + 1 + job.extras.known().count() + more.clone().count();
+    write::array(bytes, 2 * pairs);
     for (name, value) in fields {
         write::bulk(bytes, name.as_bytes());
         value.encode(protocol, bytes);
     }
     write::bulk(bytes, b"body");
     match &job.body {
+        // A spilled body. Details without a queue are of a job that has ended or is not known here, and show
+        // none.
         None if let Some(body) = effects.shown_body(&job.id).filter(|_| job.queue.is_some()) => {
             super::encoding::spilled_bulk(body, out)
         }
@@ -128,6 +136,7 @@ fn typed_value(kind: ExtraKind, value: &[u8]) -> Value {
             Value::Array(Pairs::new(value).flat_map(|(name, value)| [bulk(name), bulk(value)]).collect())
         }
         ExtraKind::Text => bulk(value),
+        // A deduplication key, which is shown without the hash that precedes it.
         ExtraKind::Marked => bulk(value.get(extras::KEY_MARK_LEN..).unwrap_or_default()),
         ExtraKind::Integer => {
             value.try_into().map_or(Value::NullBulk, |value| Value::Int(i64::from_le_bytes(value)))
@@ -158,7 +167,7 @@ fn job_fields(job: &JobDetails) -> [(&'static str, Value); 14] {
     ]
 }
 
-/// Builds the reply to QSTAT: the 10 pairs of Disque 1.0-rc1, then the newer ones.
+/// Builds the reply to QSTAT: the 10 pairs of Disque 1.0-rc1, then the newer ones. Times are in seconds.
 pub(super) fn queue(queue: &QueueDetails) -> Value {
     let fields = [
         ("name", bulk(&queue.name)),
@@ -177,18 +186,19 @@ pub(super) fn queue(queue: &QueueDetails) -> Value {
         ("jobs-went", count(queue.moved.went)),
     ];
     let ended = queue.ended.iter().map(|(reason, jobs)| (reason.word(), count(jobs)));
-    let comings = [
+    let arrivals = [
         ("added", count(queue.comings.added)),
         ("nacked", count(queue.comings.nacked)),
         ("timed-out", count(queue.comings.timed_out)),
     ];
-    let holdups = [("held-by", bulk(queue.held_by.as_bytes())), ("groups", count(queue.groups))];
-    let fields = fields.into_iter().chain(ended).chain(comings).chain(holdups);
+    let obstacles = [("held-by", bulk(queue.held_by.as_bytes())), ("groups", count(queue.groups))];
+    let fields = fields.into_iter().chain(ended).chain(arrivals).chain(obstacles);
     Value::Array(fields.flat_map(|(name, value)| [bulk(name.as_bytes()), value]).collect())
 }
 
 /// Builds the reply to QLEN, QSTAT or QSCAN with GLOBAL.
 pub(super) fn global(found: &GlobalFigures) -> Value {
+    // Where the statistics come from. Unlike a queue's age in QSTAT, their age is in milliseconds.
     let source =
         [("nodes", count(found.nodes)), ("silent", count(found.silent)), ("age", count(found.age.0))];
     let delayed = |queue: &QueueFigures| [("delayed", count(queue.delayed))];
@@ -241,6 +251,7 @@ fn nodes(ids: &[NodeId]) -> Value {
     Value::Array(ids.iter().map(|id| bulk(&id.text())).collect())
 }
 
+/// Converts the time until an event to milliseconds, or to null if the event never happens.
 fn within(span: Option<Millis>) -> Value {
     span.map_or(Value::NullBulk, |span| count(span.0))
 }

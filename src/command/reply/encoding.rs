@@ -1,4 +1,7 @@
 //! Encodes each variant of the engine's [`Reply`] as RESP.
+//!
+//! `Effects` is the output of one call of the engine, and holds the jobs (*rows*) to which a reply refers.
+//! *Extras* are a job's optional fields, and a *spilled* body is one that must be read from disk.
 
 use super::refusal::refusal_text;
 use super::{ReplyContext, details, job_and_worker_with};
@@ -47,6 +50,7 @@ pub fn encode_reply(reply: &Reply, effects: &Effects, ctx: &ReplyContext, out: &
         }
         Reply::Leaving(leaving) => write::status(bytes, if *leaving { b"yes" } else { b"no" }),
         Reply::Job(job) => details::job(job, effects, protocol, out),
+        // The engine does not know connections. A caller that knows the worker encodes this reply itself.
         Reply::JobAndWorker(job) => job_and_worker_with(job, None, effects, protocol, out),
         Reply::Queue(queue) => details::queue(queue).encode(protocol, bytes),
         // These replies are for the server itself, and are never sent to a client.
@@ -106,6 +110,7 @@ fn jobs<const WITH_ATTEMPT: bool>(
             let extras = if with.extras { details::extras_for_workers().count() } else { 0 };
             let numbers =
                 2 * usize::from(with.counters) + usize::from(with.token) + usize::from(WITH_ATTEMPT);
+            // Queue, ID and body, and then a name and a value for each further field.
             write::array(bytes, 3 + 2 * (numbers + extras));
         }
         write::bulk(bytes, effects.queue(row));
@@ -128,6 +133,8 @@ fn jobs<const WITH_ATTEMPT: bool>(
         if with.token {
             write::bulk(out.bytes_mut(), b"token");
             let extras = effects.extras(row);
+            // A grouped job carries its token. For other jobs the token is the number of the delivery,
+            // including the deliveries that overflowed the two 16-bit counters (`MORE_ATTEMPTS`).
             let counted = 1 + i64::from(row.nacks) + i64::from(row.additional_deliveries);
             let attempt = extras.integer(MORE_ATTEMPTS).unwrap_or(0).saturating_add(counted);
             let token = extras.integer(TOKEN).filter(|_| extras.get(GROUP).is_some());
@@ -135,9 +142,9 @@ fn jobs<const WITH_ATTEMPT: bool>(
         }
         if with.extras {
             let extras = effects.extras(row);
-            for row in details::extras_for_workers() {
-                write::bulk(out.bytes_mut(), row.name.as_bytes());
-                details::extra(row, extras.get(row.tag).unwrap_or_default())
+            for field in details::extras_for_workers() {
+                write::bulk(out.bytes_mut(), field.name.as_bytes());
+                details::extra(field, extras.get(field.tag).unwrap_or_default())
                     .encode(protocol, out.bytes_mut());
             }
         }
@@ -195,6 +202,7 @@ pub(super) fn shared_bulk(body: &std::sync::Arc<Vec<u8>>, out: &mut Output) {
 /// Appends a bulk string whose bytes may still be being read from disk.
 #[inline(never)]
 pub(super) fn spilled_bulk(body: &PendingBody, out: &mut Output) {
+    // A short body that has been read already is copied, like one in memory.
     if let Some(bytes) = body.bytes().filter(|bytes| bytes.len() < Body::SHARED_FROM) {
         return write::bulk(out.bytes_mut(), bytes);
     }
@@ -212,12 +220,15 @@ fn scan_head(cursor: u64, len: usize, out: &mut Vec<u8>) {
 
 /// Builds the reply to HELLO. Each node must have exactly four bulk strings, because client libraries check
 /// that.
+///
+/// `hostname` returns the name that a node announces, which replaces its address.
 pub(crate) fn hello<'a>(
     me: &NodeId,
     nodes: &[HelloNode],
     hostname: &dyn Fn(&NodeId) -> Option<&'a str>,
     ctx: &ReplyContext,
 ) -> Value {
+    // The 1 is the version of the reply's format.
     let mut items = vec![Value::Int(1), node_id(me)];
     items.extend(nodes.iter().map(|node| {
         // If this node does not know its own address, use the one that the client connected to. Another node

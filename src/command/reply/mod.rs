@@ -12,6 +12,7 @@ pub(super) mod refusal;
 
 use std::net::IpAddr;
 
+// The public API. Unit tests are built without it, so that server code cannot use it by mistake.
 #[cfg(not(test))]
 pub use crate::compat::command::{encode, refusal_text};
 pub(crate) use details::job_and_worker_with;

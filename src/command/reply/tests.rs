@@ -1,4 +1,7 @@
 //! Checks the exact bytes of encoded replies, in RESP2 and RESP3.
+//!
+//! The expected texts write CRLF as `|`. The *reference server* is Disque 1.0-rc1, and *published* types and
+//! texts are those that clients of that server rely on.
 
 use std::io::IoSlice;
 
@@ -26,6 +29,7 @@ fn context(protocol: Protocol) -> ReplyContext {
     ReplyContext { protocol, local_ip: None, port: 7711 }
 }
 
+/// Returns the bytes that the output would write to a socket.
 fn sent(out: &Output) -> Vec<u8> {
     let mut slices = [IoSlice::new(&[]); 64];
     let used = out.slices(&mut slices);
