@@ -1,5 +1,8 @@
 //! The released API of `admin` (INFO and metrics), as a facade over the server's internal types (see
 //! `compat/mod.rs`).
+//!
+//! Programs construct the released structs, so these cannot gain fields. `to_core` converts one to the
+//! server's own struct, and leaves the later fields empty.
 
 use crate::admin::{
     AofFacts, BusFacts, ClientFacts, ClusterFacts, CommandUse, CpuFacts, Histogram, HttpFacts, JobCounts,

@@ -1,9 +1,12 @@
 //! The released API of `bus`, as a facade over the server's internal types, the *core* (see `compat/mod.rs`).
 //!
-//! A message that only the core knows appears here as KEPT with the request ID 0. Extension messages already
-//! have that form on the wire. Any other is wrapped in a KEPT with one row: the byte `WRAPPED`, which is no
-//! kind on the wire, followed by the message's batch encoding. Programs that use the released engine and
-//! codec can therefore pass on every later message.
+//! The released `Message` cannot gain variants, but programs that use the released engine and codec must be
+//! able to pass on every later message. So such a message appears here inside a *carrier*: a KEPT with the
+//! request ID 0, whose list of jobs holds encoded messages (*rows*) instead.
+//!
+//! Extension messages (`bus/extension.rs`) already have that form on the wire. Any other is *wrapped* in a
+//! carrier with one row: the byte `WRAPPED`, which is not the kind of any real row, followed by the message's
+//! batch encoding.
 
 use std::borrow::Cow;
 
@@ -127,9 +130,11 @@ const WRAPPED: u8 = u8::MAX;
 /// The time against which the deadlines in a wrapped message are encoded as durations.
 const EPOCH: UnixMillis = UnixMillis(0);
 
+/// Wraps a message that has no released variant in a carrier.
 fn wrap(message: &CoreMessage<'_>) -> Message<'static> {
     let mut row = vec![WRAPPED];
     batch::encode(message, Features::ALL, EPOCH, &mut row);
+    // In a carrier, `whole` says that the message must wait for the AOF.
     let whole = message.durability() != Durability::Immediate;
     Message::Kept { question: CARRIER, whole, jobs: vec![(JobId::from_bytes([0; 24]), row)] }
 }
@@ -169,6 +174,7 @@ impl Message<'_> {
     /// Copies the bytes of completed reads into the jobs that they belong to. `reads` must be in the order of
     /// the message's jobs.
     pub fn fill_bodies(&mut self, reads: &[PendingBody]) {
+        // `LostJobs` is only a placeholder, chosen because it has no fields.
         let mut message = std::mem::replace(self, Message::LostJobs).into_wire();
         message.fill_bodies(reads);
         *self = message.convert();

@@ -30,6 +30,10 @@ impl<T> Convert<T> for T {
 ///
 /// After `;` follow the values of the fields that the core has added to a variant. `from_core` adds the
 /// opposite conversion, with match arms for the variants that only the core has.
+///
+/// A tuple variant names its field, as in `Int(value: i64)`, so that the conversions can bind it. The first
+/// rule is the entry point. It calls `@declare` for the enum and the conversion to the core, and `@from_core`
+/// for the way back, which generates nothing without a `from_core` block.
 macro_rules! released_enum {
     (
         $(#[$meta:meta])* pub enum $name:ident $(<$life:lifetime>)? = $core:ident $rows:tt

@@ -91,6 +91,8 @@ pub fn resume(engine: &mut Engine, now: UnixMillis, fetch: Fetch, out: &mut Effe
     step(engine, now, SpillInput::Resume(Box::new(fetch)), out);
 }
 
+/// Passes one input to the internal engine, and returns the effects for which the released `Effect` has no
+/// variant.
 fn step(engine: &mut Engine, now: UnixMillis, input: SpillInput<'_>, out: &mut Effects) -> Worked {
     let mut worked = Worked { to_write: None, corrupt: 0 };
     for effect in out.record(|out| engine.core.step(now, Input::Spill(input), out)) {

@@ -1,4 +1,7 @@
 //! The released `CommandError`, a frozen copy of the server's internal enum (see `compat/mod.rs`).
+//!
+//! Programs may match the enum exhaustively, so it cannot gain variants. `released_enum!` declares it and
+//! converts it to the internal enum. The `from_core` block converts the errors that were added later.
 
 use std::borrow::Cow;
 use std::fmt;
@@ -149,6 +152,7 @@ released_enum! {
         NotInsideMulti(value: &'static str),
     }
     from_core -> CommandError {
+        // `Cron` can hold any constant text. An error with a computed text has to become `Syntax`.
         later => match later.text() {
             Cow::Borrowed(text) => str::from_utf8(text).map_or(CommandError::Syntax, CommandError::Cron),
             Cow::Owned(_) => CommandError::Syntax,

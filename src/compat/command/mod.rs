@@ -1,4 +1,8 @@
 //! The released API of `command`, as a facade over the server's internal types (see `compat/mod.rs`).
+//!
+//! Released types cannot gain variants or fields, so they are frozen copies. Each function here calls its
+//! namesake in `command::internal`, and converts the result. `CommandSpec::released` finds the copy of a
+//! command's row, and leaves out commands that were added later.
 
 mod error;
 mod spec;
@@ -53,6 +57,7 @@ pub fn resolve(table: &CommandTable, args: &Args<'_>) -> Result<&'static Command
     let spec = internal::resolve(&table.core, args).map_err(Convert::<CommandError>::convert)?;
     let spec =
         CommandSpec::released(spec).ok_or_else(|| CommandError::UnknownCommand(args.at(0).to_vec()))?;
+    // Both rows of HELLO have one index, so `released` has returned the one without arguments. Choose again.
     Ok(spec.with_arguments.filter(|_| args.len() > 1).unwrap_or(spec))
 }
 

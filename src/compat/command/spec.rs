@@ -1,5 +1,8 @@
 //! The released command table, whose rows are derived at compile time from the server's internal table, the
 //! *core* (see `compat/mod.rs`).
+//!
+//! Programs may construct and match these types, so they cannot gain fields or variants. The methods convert
+//! a row back with `to_core`, and call the core's method.
 
 use super::CommandError;
 use crate::command::{ArgDoc, Arity, Flags, Group, internal};
@@ -127,6 +130,8 @@ shell_commands! {
     Readwrite,
 }
 
+/// Builds the row for each index. The index is a const parameter, because a `Parser` is a plain function and
+/// cannot capture it.
 macro_rules! rows {
     ($($index:literal)+) => { [$(row::<$index>()),+] };
 }
@@ -137,8 +142,10 @@ pub static COMMANDS: [CommandSpec; 56] = rows!(
     28 29 30 31 32 33 34 35 36 37 38 39 40 41 42 43 44 45 46 47 48 49 50 51 52 53 54 55
 );
 
+// The released rows are found by index, so the last of them must still be in its place.
 const _: () = assert!(matches!(internal::COMMANDS[55].name.as_bytes(), b"acl"), "new commands go at the end");
 
+/// The index of HELLO in the table.
 const HELLO: usize = 13;
 static HELLO_WITH_ARGUMENTS: CommandSpec =
     CommandSpec::of(internal::COMMANDS[HELLO].with_arguments.expect("HELLO is two commands"), parse::<HELLO>);
@@ -158,6 +165,7 @@ fn parse<const INDEX: usize>(args: Args<'_>) -> Result<Request<'_>, CommandError
 }
 
 impl CommandSpec {
+    /// Copies a core row. `parser` replaces the core's parser, if the command has one.
     const fn of(spec: &internal::CommandSpec, parser: Parser) -> CommandSpec {
         let internal::CommandSpec {
             name,

@@ -1,5 +1,9 @@
 //! The released types for the engine's output, as a facade over the server's internal types, the *core* (see
 //! `compat/mod.rs`). The *driver* is the program that steps the engine and performs its effects.
+//!
+//! Released enums cannot gain variants, so they are frozen copies, which `released_enum!` declares together
+//! with their conversions. A `from_core` block converts the variants that only the core has. `Effects` keeps
+//! the core's effects, and beside them a converted list for the driver to read.
 
 use std::borrow::Cow;
 use std::net::SocketAddr;
@@ -74,9 +78,12 @@ impl Convert<Box<Message<'static>>> for Box<CoreMessage<'static>> {
 
 impl Outgoing {
     /// Returns whether the message must wait until the step's records are as durable as the configuration
-    /// requires. That applies if it confirms that something is stored here, lets the receiver forget
-    /// something that is stored here, hands over something that must no longer be here, or makes the receiver
-    /// a holder that this node must remember.
+    /// requires. That applies to a message that:
+    ///
+    /// * confirms that something is stored here;
+    /// * lets the receiver forget something that is stored here;
+    /// * hands over something that must no longer be here; or
+    /// * gives the receiver a replica, which this node must remember.
     pub fn is_promise(&self) -> bool {
         match self {
             Outgoing::Other(message) => matches!(
@@ -84,6 +91,7 @@ impl Outgoing {
                 Message::KeyIs { .. }
                     | Message::GotJobs { .. }
                     | Message::Group(_)
+                    // A carrier of a later message that must wait (see `compat/bus.rs`).
                     | Message::Kept { question: 0, whole: true, .. }
             ),
             _ => self.to_core().is_promise(),
@@ -140,6 +148,7 @@ impl Effects {
     /// Returns the core's form of a reply. A released reply lacks the fields that the core has added, so a
     /// reply inside `list` is recognized by its address, and its original is returned.
     pub(in crate::compat) fn core_reply(&self, reply: &Reply) -> Cow<'_, internal::Reply> {
+        // For a reply outside `list`, this yields an index that is out of range, and the reply is converted.
         let offset = std::ptr::from_ref(reply).addr().wrapping_sub(self.list.as_ptr().addr());
         match self
             .core_indexes

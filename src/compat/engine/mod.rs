@@ -1,5 +1,9 @@
 //! The released `Engine`, a facade that converts inputs and effects for the server's internal engine (see
 //! `compat/mod.rs`). The *driver* is the program that steps the engine and performs its effects.
+//!
+//! Each method calls its namesake in the internal engine (`core`). The engine performs no I/O: a *step* takes
+//! one input, and returns the replies, messages and AOF records as *effects*. A *slot* is a position in the
+//! table of jobs or queues, and an *outcome* is the record that remains of an ended job.
 
 mod effect;
 mod input;
@@ -38,6 +42,7 @@ impl Engine {
     /// Processes one input, and appends its effects to `out`.
     pub fn step(&mut self, now: UnixMillis, input: Input<'_>, out: &mut Effects) {
         out.record(|out| match input {
+            // One released message can carry several internal ones.
             Input::Message { via, header, message } => message.for_each_core(|message| {
                 self.core.step(now, internal::Input::Message { via, header, message }, out);
             }),

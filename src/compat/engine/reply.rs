@@ -1,5 +1,8 @@
 //! The released `Reply` and `Refusal` of the engine, which are frozen copies of the server's internal enums
 //! (see `compat/mod.rs`).
+//!
+//! Programs may match these enums exhaustively, so they cannot gain variants. `released_enum!` declares each
+//! with its conversions, and the `from_core` block converts the variants that were added later.
 
 use crate::bus::NodesConf;
 use crate::compat::{Convert, released_enum};
