@@ -1,4 +1,4 @@
-//! CONFIG GET and CONFIG SET.
+//! CONFIG GET and CONFIG SET. RC1 is Disque 1.0-rc1, whose behaviour they keep.
 
 use super::error::SetError;
 use super::{Change, Configuration, Setting};
@@ -109,6 +109,7 @@ impl Configuration {
         found
     }
 
+    /// Like `show`, but with a placeholder for the password and the cluster secret if they are set.
     fn show_publicly(&self, parameter: Setting) -> Vec<u8> {
         match parameter {
             Setting::RequirePass if self.requirepass.bytes().is_some() => PASSWORD_HIDDEN.to_vec(),

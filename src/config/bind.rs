@@ -1,4 +1,5 @@
-//! The addresses to listen on.
+//! The addresses to listen on, as the value of `bind` and `http-bind`. `Value::show` formats them for CONFIG
+//! GET, and `Value::write` for a configuration file.
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 

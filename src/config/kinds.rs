@@ -1,4 +1,7 @@
 //! The types of parameters that are more than a number: addresses, paths, passwords, choices.
+//!
+//! Each implements `Value`: `parse` reads the words after the parameter's name, `show` formats the value for
+//! CONFIG GET, and `write` formats it for a file, or returns `None` to omit the line. RC1 is Disque 1.0-rc1.
 
 use std::ffi::OsString;
 use std::fmt;
@@ -148,6 +151,7 @@ impl Value for FileMode {
     fn parse(words: &[&[u8]]) -> Result<Self, ValueError> {
         const EXPECTED: &str = "octal permissions from 0 to 777";
         let word = one(words, EXPECTED)?;
+        // `from_str_radix` alone would accept a leading plus.
         let octal = !word.is_empty() && word.iter().all(|byte| (b'0'..=b'7').contains(byte));
         let mode = std::str::from_utf8(word).ok().and_then(|word| u32::from_str_radix(word, 8).ok());
         mode.filter(|mode| octal && *mode <= 0o777).map(FileMode).ok_or(ValueError::Expected(EXPECTED))
@@ -223,6 +227,7 @@ impl Value for Directory {
     }
 
     fn replace(&mut self, new: Directory) {
+        // `join` appends a relative path, and replaces the old one with an absolute path.
         *self = Directory::new(&self.0.join(new.0));
     }
 }
@@ -356,6 +361,7 @@ impl Value for OutputLimit {
         const EXPECTED: ValueError =
             ValueError::Expected("'normal', a hard limit, a soft limit and a number of seconds");
         let (groups, []) = words.as_chunks::<4>() else { return Err(EXPECTED) };
+        // Stays an error if there is no group.
         let mut last = Err(EXPECTED);
         for [class, hard, soft, seconds] in groups {
             if !class.eq_ignore_ascii_case(b"normal") {

@@ -184,6 +184,7 @@ impl<'a, 'r> Loader<'a, 'r> {
         })
     }
 
+    /// Applies all lines of a file. `depth` is the number of includes that led to it.
     fn text(&mut self, source: &Source, text: &[u8], depth: usize) -> Result<(), ConfigError> {
         for (index, line) in command_lines(text).enumerate() {
             self.line(Place { source: source.clone(), line: index + 1 }, &normalize_spaces(line), depth)?;
@@ -191,11 +192,13 @@ impl<'a, 'r> Loader<'a, 'r> {
         Ok(())
     }
 
+    /// Applies one line: an `include`, a `rename-command` or a parameter.
     fn line(&mut self, place: Place, line: &[u8], depth: usize) -> Result<(), ConfigError> {
         let line = line.trim_ascii();
         if line.is_empty() || line.starts_with(b"#") {
             return Ok(());
         }
+        // If a bad line has a comment after its value, report that as the likely cause.
         let bad_line = |place: Place, problem| {
             let problem = match problem {
                 Problem::BadValue { .. } | Problem::UnbalancedQuotes | Problem::WrongWords(_)
@@ -247,12 +250,15 @@ impl<'a, 'r> Loader<'a, 'r> {
         self.text(&source, &text, depth + 1)
     }
 
+    /// Sets a parameter, or accepts a retired directive: one of Disque 1.0-rc1 (RC1) that has no effect here.
+    /// Any other name is an error that suggests the most similar one.
     fn parameter(&mut self, name: &[u8], values: &[&[u8]], depth: usize) -> Result<(), Problem> {
         if let Some(parameter) = Setting::named(name) {
             let config = &mut self.loaded.config;
             let bad_value = |error| Problem::BadValue { name: parameter.name(), error };
             config.assign(parameter, values).map_err(bad_value)?;
             (self.check)(config, parameter).map_err(bad_value)?;
+            // CONFIG REWRITE must write such a parameter below the `include`.
             if depth > 0 {
                 config.set_by_includes.insert(parameter);
             }
@@ -272,6 +278,7 @@ impl<'a, 'r> Loader<'a, 'r> {
         }
         let names = Setting::ALL.iter().map(|parameter| parameter.name());
         let nearest = nearest(name, names.chain(retired::DIRECTIVES.iter().copied()));
+        // A name such as `requirepass=x` may contain a secret, which `shown` hides.
         let shown_name = if first_word(name) == name { truncate(name) } else { shown(name) };
         Err(Problem::UnknownDirective { name: shown_name, nearest })
     }
@@ -317,6 +324,7 @@ fn shown(line: &[u8]) -> String {
     // Exclude a known parameter name from the search: `cluster-auth` contains "auth", but its value is not secret.
     let is_known = Setting::named(name).is_some() && line.starts_with(name);
     let rest = if is_known { &lower[name.len()..] } else { &lower };
+    // `nearest` also catches a misspelt name of a secret.
     if nearest(name, secrets.into_iter()).is_some() || SECRET_HINTS.iter().any(|hint| rest.contains(hint)) {
         return format!("{} (not shown)", truncate(name));
     }

@@ -13,8 +13,8 @@
 //! * A value printed by CONFIG GET or written to a file parses back to the same value.
 //! * No input, whatever its bytes, causes a panic.
 //!
-//! Where it differs from RC1: numbers and units are strict (RC1 reads `timeout abc` as 0 and `5tb` as 5
-//! bytes); the file and CONFIG SET take the same values; `maxmemory 0` means no limit;
+//! Where it differs from Disque 1.0-rc1 (RC1): numbers and units are strict (RC1 reads `timeout abc` as 0 and
+//! `5tb` as 5 bytes); the file and CONFIG SET take the same values; `maxmemory 0` means no limit;
 //! `tcp-keepalive` is a number of seconds everywhere; patterns of CONFIG GET ignore case.
 
 mod access;

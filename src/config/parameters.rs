@@ -3,6 +3,9 @@
 //! The file, the command line, CONFIG GET, SET and REWRITE, `--help` and `disque.conf` all come from these
 //! rows. To add a parameter, add a row anywhere and read its field of [`Configuration`]. Then regenerate `disque.conf`
 //! and the reference: `UPDATE_GOLDEN=1 cargo test --lib --test docs`.
+//!
+//! A row has the form `Variant = "name", field: Type = default, when it may change`, optionally followed by a
+//! range and a check. `table.rs` has the macro. The comment of a row is its text in the manual.
 
 use std::path::{Path, PathBuf};
 
@@ -23,7 +26,7 @@ use crate::types::limits::{
 };
 use crate::types::value::{ByteSize, Seconds, Value, ValueError, check_range};
 
-/// The largest value of plain numbers: what RC1 held in its integers.
+/// The largest value of plain numbers: what Disque 1.0-rc1 held in its integers.
 const MAX_INTEGER: u64 = i32::MAX as u64;
 
 parameters! {
@@ -337,7 +340,7 @@ parameters! {
     }
 }
 
-/// A set of parameters is 128 bits.
+/// `SettingSet` has one bit for each parameter, in a `u128`.
 const _: () = assert!(Setting::ALL.len() <= 128);
 
 impl Setting {

@@ -220,6 +220,7 @@ impl Default for Config {
 }
 
 impl Config {
+    /// Converts to the server's `Configuration`, in which later parameters have their defaults.
     fn current(&self) -> Configuration {
         self.clone().into()
     }
@@ -277,6 +278,7 @@ impl Config {
     }
 }
 
+/// Whether the parameter was added after release 0.2, so that `Config` has no field for it.
 fn is_later(setting: Setting) -> bool {
     Parameter::ALL.iter().all(|parameter| parameter.setting() != setting)
 }

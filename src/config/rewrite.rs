@@ -38,9 +38,10 @@ impl Configuration {
         for (index, line) in lines.iter().enumerate() {
             match read_line(line) {
                 Line::Mention(parameter) if changed.contains(parameter) => {
-                    let hidden = self.set_by_includes.contains(parameter)
+                    // An included file further down would override this line, so drop it and append one later.
+                    let is_overridden = self.set_by_includes.contains(parameter)
                         && last_include.is_some_and(|last| index < last);
-                    if !hidden && !written.contains(parameter) {
+                    if !is_overridden && !written.contains(parameter) {
                         written.insert(parameter);
                         push(&mut text, &self.line(parameter));
                     }
@@ -53,13 +54,14 @@ impl Configuration {
                 }
             }
         }
-        let mut signed = lines.contains(&SIGNATURE);
+        let mut has_signature = lines.contains(&SIGNATURE);
         for parameter in Setting::ALL.iter().copied() {
             let line = self.line(parameter);
             if written.contains(parameter) || !changed.contains(parameter) || line.is_empty() {
                 continue;
             }
-            if !std::mem::replace(&mut signed, true) {
+            if !has_signature {
+                has_signature = true;
                 push(&mut text, SIGNATURE);
             }
             push(&mut text, &line);

@@ -53,6 +53,7 @@ fn sample_section(section: &Group) -> String {
             Change::AtStart => "# Requires a restart.\n",
             Change::AtRunTime => "# Can be changed with CONFIG SET.\n",
         };
+        // A default that is written by omitting the line, such as no password, is commented out.
         let comment = if Configuration::default().write(*parameter).is_none() { "#" } else { "" };
         text += &format!("{comment}{} {}\n", parameter.name(), default_text(*parameter));
     }

@@ -7,6 +7,8 @@ use crate::types::text::{normalize, with_plain_spaces};
 use crate::types::value::{Value, ValueError, one};
 
 /// The shared secret of a cluster, or two secrets during a rotation. `Debug` hides them, to keep them out of logs.
+///
+/// It holds the text as it was configured, with a comma between two secrets.
 #[derive(Clone, Default, PartialEq, Eq)]
 pub struct ClusterSecret(Vec<u8>);
 

@@ -30,8 +30,10 @@ impl Seeds {
 }
 
 impl Seed {
+    /// Parses `HOST:PORT`, where an IPv6 address is in brackets.
     fn parse(word: &[u8]) -> Option<Seed> {
         let (host, port) = std::str::from_utf8(word).ok()?.rsplit_once(':')?;
+        // `parse` alone would accept a leading plus.
         let digits = !port.is_empty() && port.bytes().all(|byte| byte.is_ascii_digit());
         let port = port.parse().ok().filter(|port| digits && *port != 0)?;
         let host = match host.strip_prefix('[').and_then(|host| host.strip_suffix(']')) {

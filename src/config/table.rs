@@ -1,4 +1,7 @@
 //! The macro that turns the table of parameters into the typed configuration and its description.
+//!
+//! The table itself is in `parameters.rs`. A `Setting` names one parameter, and the type of each parameter
+//! implements `Value`, which parses and formats it.
 
 use std::fmt;
 
@@ -32,7 +35,7 @@ impl SettingSet {
 
     /// Whether `parameter` is in the set.
     pub fn contains(self, parameter: super::Setting) -> bool {
-        self.0 & 1 << parameter as u32 != 0
+        self.0 & (1 << parameter as u32) != 0
     }
 }
 

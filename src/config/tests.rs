@@ -1,4 +1,6 @@
 //! Tests of files, command lines and rewriting, using in-memory files.
+//!
+//! RC1, also called the reference, is Disque 1.0-rc1. The server starts in the directory `/start`.
 
 use std::collections::BTreeMap;
 use std::ffi::OsString;

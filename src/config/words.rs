@@ -20,6 +20,7 @@ pub(super) fn has_typographic_quotes(line: &[u8]) -> bool {
 
 /// Returns whether an unquoted word after the line's first value begins with `#`. A first value may begin with one.
 pub(super) fn has_trailing_comment(line: &[u8]) -> bool {
+    // Replace each quoted part by `_`, so that a `#` or a space in it does not count.
     let with_quoted =
         |(unquoted, quoted): (&[u8], &[u8])| [unquoted, if quoted.is_empty() { b"" } else { b"_" }].concat();
     let plain: Vec<u8> = parts(line).flat_map(with_quoted).collect();
@@ -34,8 +35,11 @@ pub(super) fn has_trailing_comment(line: &[u8]) -> bool {
 fn parts(mut rest: &[u8]) -> impl Iterator<Item = (&[u8], &[u8])> {
     std::iter::from_fn(move || {
         let start = rest.iter().position(|byte| b"\"'".contains(byte)).unwrap_or(rest.len());
+        // `start` is the opening quote. Advance `end` to the closing one, or beyond the line if there is
+        // none.
         let mut end = start + 1;
         while rest.get(end).is_some_and(|byte| *byte != rest[start]) {
+            // In double quotes a backslash escapes any byte, and in single quotes only a single quote.
             let escapes = rest[end] == b'\\' && (rest[start] == b'"' || rest.get(end + 1) == Some(&b'\''));
             end += 1 + usize::from(escapes);
         }

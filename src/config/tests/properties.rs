@@ -1,4 +1,6 @@
 //! Properties of the parameter table: printed values can be read back, and no text makes it panic.
+//!
+//! The helpers that load files come from `tests.rs`.
 
 use super::*;
 
@@ -79,6 +81,7 @@ fn value(parameter: Setting) -> BoxedStrategy<String> {
         P::Dir | P::ClusterConfigFile => quoted("[^\0]{1,20}"),
         P::AppendFileName => quoted("[^\0/.]{1,20}"),
         P::ClusterAnnounceHostname => quoted("[a-z0-9.-]{0,20}"),
+        // A parameter without a generator of its own is tested with its default.
         other => Just(super::super::reference::default_text(other)).boxed(),
     }
 }
@@ -93,6 +96,8 @@ fn line() -> impl Strategy<Value = String> {
     line_of(Setting::ALL)
 }
 
+/// Generates a valid line: usually one that sets one of `parameters`, otherwise a comment or another
+/// directive.
 fn line_of(parameters: &'static [Setting]) -> impl Strategy<Value = String> {
     let assignment = prop::sample::select(parameters)
         .prop_flat_map(|parameter| value(parameter).prop_map(move |value| (parameter, value)))
