@@ -1,5 +1,5 @@
-//! The Unix permissions of new AOF files. A new file is no more accessible than the files that it joins or
-//! replaces.
+//! The Unix permissions of new files of the append-only file (AOF), which consists of *bases* (snapshots) and
+//! *logs* (the changes since). A new file is no more accessible than the files that it joins or replaces.
 
 use std::fs::{self, File, Permissions};
 use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _, fchown};
@@ -35,7 +35,9 @@ impl Access {
         let has_group = fchown(file, Some(self.owner), Some(self.group))
             .or_else(|_| fchown(file, None, Some(self.group)))
             .is_ok();
-        let mode = if has_group { self.mode } else { self.mode & !0o060 | (self.mode & 0o006) << 3 };
+        let others_as_group = (self.mode & 0o006) << 3;
+        let mode = if has_group { self.mode } else { (self.mode & !0o060) | others_as_group };
+        // The owner can always read and write the file.
         let _ = file.set_permissions(Permissions::from_mode(mode | 0o600));
     }
 }

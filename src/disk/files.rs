@@ -57,7 +57,7 @@ impl OsFiles {
         File::open(&self.dir)
     }
 
-    /// Returns the capacity of the directory's file system, or `None` if that does not report it.
+    /// Returns the capacity of the directory's file system, or `None` if the file system reports none.
     pub(crate) fn capacity(&self) -> Option<Capacity> {
         let stats = rustix::fs::statvfs(&self.dir).ok().filter(|stats| stats.f_blocks > 0)?;
         let bytes = |blocks: u64| blocks.saturating_mul(stats.f_frsize);
@@ -70,6 +70,7 @@ impl FileLayer for OsFiles {
 
     fn create(&mut self, name: &str) -> io::Result<Arc<File>> {
         let access = self.access.or_else(|| Access::of_log(&self.dir, &Names::of_file(name)?));
+        // Keep the file private until `grant` sets its permissions. Without any to copy, the umask decides.
         let mode = if access.is_some() { 0o600 } else { 0o666 };
         let file = OpenOptions::new()
             .read(true)

@@ -3,6 +3,11 @@
 //!
 //! One thread performs the background syncs of the log, and the other writes the files of a rewrite. They are
 //! separate so that a sync never waits until a large base is written or its predecessor is removed.
+//!
+//! The append-only file (AOF) consists of a *base*, which is a snapshot, and the *logs* of later changes.
+//! Both hold *frames*, which are records with checksums. A *rewrite* replaces them with a new pair that has
+//! the next number: the event loop sends `Begin`, then the frames of the snapshot as `Base`, and then
+//! `Finish`. An `Origin` holds the header fields of a new file, and a *segment* is a file of job bodies.
 
 use std::sync::Arc;
 use std::sync::mpsc::Receiver;
@@ -52,6 +57,7 @@ pub(super) fn run<L: FileLayer>(
                 rewriter.share_bodies(shares_bodies);
             }
             HelperTask::Base(bytes) => {
+                // Take the bytes off the backlog, whether or not they can be written.
                 shared.base_written(bytes.len());
                 if failed {
                     continue;
@@ -66,6 +72,7 @@ pub(super) fn run<L: FileLayer>(
             HelperTask::Finish if failed => {}
             HelperTask::Finish => match rewriter.finish() {
                 Ok(finished) => {
+                    // Tell the writer thread that the log with this number now has its base.
                     shared.anchored(finished.number);
                     shared.report(Event::Finished(finished));
                 }
@@ -73,6 +80,7 @@ pub(super) fn run<L: FileLayer>(
             },
         }
     }
+    // Abandon a rewrite that is unfinished at shutdown.
     rewriter.give_up();
 }
 

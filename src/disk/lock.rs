@@ -52,6 +52,9 @@ impl Lock {
     }
 
     /// Reserves disk space in the lock file, whose length stays 0. Returns false if the system cannot.
+    ///
+    /// The server frees this space with `deallocate` when the disk is nearly full, so that it can still
+    /// write.
     pub(crate) fn allocate(&self, bytes: u64) -> bool {
         #[cfg(target_os = "linux")]
         let is_allocated =

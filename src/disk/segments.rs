@@ -1,5 +1,9 @@
 //! The threads that write, read and delete segments, the files of job bodies that do not fit in memory. The
 //! event loop queues work for them, and is woken when there is a result.
+//!
+//! One writer thread performs the `SegmentTask`s in order, and a pool of reader threads completes reads. A
+//! segment is identified by its number. A `PendingBody` is a shared handle to one read, and is *abandoned*
+//! when nothing waits for it any more.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::fs::{File, TryLockError};
@@ -91,9 +95,12 @@ struct Shared {
     files: OsFiles,
     names: Names,
     queues: Mutex<Queues>,
+    /// Wakes a reader thread when `queues` has changed.
     filled: Condvar,
     open: Mutex<OpenFiles>,
+    /// The reads that the reader threads have processed, until the event loop takes them.
     finished: Mutex<Vec<PendingBody>>,
+    /// The results of the writer thread, until the event loop takes them.
     reports: Mutex<Vec<SegmentResult>>,
     wake: Wake,
 }
@@ -142,7 +149,9 @@ impl SegmentDisk {
         let file =
             if body.wanted() <= MAX_CACHED_READ { self.shared.open.lock().get(at.segment) } else { None };
         let bytes = file.and_then(|file| read_without_waiting(&file, at, body.wanted()));
-        bytes.and_then(|bytes| verify_body(at, bytes).ok()).map(|bytes| body.complete(Ok(bytes))).is_some()
+        let Some(verified) = bytes.and_then(|bytes| verify_body(at, bytes).ok()) else { return false };
+        body.complete(Ok(verified));
+        true
     }
 
     /// Queues reads for the reader threads. [`SegmentDisk::finished_reads`] returns them.
@@ -165,6 +174,7 @@ impl Drop for SegmentDisk {
     }
 }
 
+/// Reads a body with its checksums, or returns `None` unless all of it is in the page cache.
 #[cfg(target_os = "linux")]
 fn read_without_waiting(file: &File, at: SpilledBody, wanted: usize) -> Option<Vec<u8>> {
     use rustix::io::{ReadWriteFlags, preadv2};
@@ -203,11 +213,14 @@ impl Shared {
         }
     }
 
+    /// Waits for reads, and takes a batch from the most urgent queue that has any. Returns `None` at
+    /// shutdown.
     fn next_reads(&self) -> Option<Vec<PendingBody>> {
         let mut queues = self.queues.lock();
         while !queues.is_closed {
             if let Some(queue) = queues.waiting.iter_mut().find(|queue| !queue.is_empty()) {
                 let bodies = queue.drain(..READ_BATCH_LEN.min(queue.len())).collect();
+                // `read` wakes only one thread, so pass the remaining work on to another.
                 if queues.waiting.iter().any(|queue| !queue.is_empty()) {
                     self.filled.notify_one();
                 }
@@ -218,12 +231,14 @@ impl Shared {
         None
     }
 
+    /// Returns a segment's file from the cache, or opens and caches it.
     fn open(&self, files: &mut OsFiles, number: u32) -> io::Result<Arc<File>> {
         let known = self.open.lock().get(number);
         if let Some(file) = known {
             return Ok(file);
         }
         let file = files.open(&self.names.segment(number))?;
+        // The binding keeps an evicted file open until the lock is released.
         let _replaced = self.open.lock().insert(number, Arc::clone(&file));
         Ok(file)
     }
@@ -253,6 +268,8 @@ impl Shared {
 
     /// Empties segments if `size`, their remaining size, is given, and otherwise deletes them. Does nothing
     /// while a backup or a check holds the directory's lock.
+    ///
+    /// Returns the segments for which that succeeded, each with `size`.
     fn free(&self, files: &mut OsFiles, numbers: Vec<u32>, size: Option<u64>) -> Vec<(u32, Option<u64>)> {
         let directory = files.open_directory();
         if directory

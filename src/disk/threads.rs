@@ -4,6 +4,12 @@
 //! The event loop puts the records of each iteration into a shared inbox, and continues. The writer thread
 //! takes everything that has accumulated since it last looked, so its batches grow with the load (group
 //! commit).
+//!
+//! The AOF consists of a *base*, which is a snapshot, and the *logs* of later changes. Both hold *frames*,
+//! which are records with checksums. A position (`Seq`) counts the bytes appended to all logs.
+//!
+//! A *rewrite* replaces these files. The event loop calls `begin_rewrite`, and on `Event::Begun` it
+//! *switches* to the new log. It then passes the snapshot to `write_base`, and calls `finish_rewrite`.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
@@ -63,8 +69,11 @@ pub struct DiskStatus {
 /// The state that the event loop, the writer thread and its helpers share.
 pub(super) struct Shared<L: FileLayer> {
     inbox: Mutex<Inbox<L>>,
+    /// Wakes the writer thread when the inbox has work.
     filled: Condvar,
+    /// The position up to which the log is written.
     written: AtomicU64,
+    /// The position up to which the log is synced.
     durable: AtomicU64,
     /// Set if the event loop wants to be woken when `written` or `durable` next advances.
     awaited: AtomicBool,
@@ -75,6 +84,7 @@ pub(super) struct Shared<L: FileLayer> {
     /// The number of the last log that is in use and whose predecessor needs no more syncs.
     settled_log: AtomicU64,
     events: Mutex<Vec<Event<L::File>>>,
+    /// The bytes of the base that are queued for the rewrite thread.
     base_backlog: AtomicUsize,
     wake: Wake,
 }
@@ -85,10 +95,14 @@ struct Inbox<L: FileLayer> {
     switch: Option<(LogFile<L::File>, Option<Overlap>)>,
     /// The frames for the log in `switch`. `bytes` holds those for the log before it.
     bytes_after_switch: Vec<u8>,
+    /// The position up to which a sync was requested, or 0 if none was.
     want_sync: Seq,
     policy: Option<SyncPolicy>,
+    /// The number of a base that has just been finished.
     anchored: Option<u64>,
+    /// A sync that the sync thread has performed, with its result.
     synced: Option<(SyncTask<L::File>, io::Result<()>)>,
+    /// Whether the writer thread sleeps, and must be woken for new work.
     idle: bool,
     stop: bool,
 }
@@ -136,6 +150,8 @@ impl<L: FileLayer> Shared<L> {
         self.update_inbox(|inbox| inbox.synced = Some((task, result)));
     }
 
+    /// Tells the writer thread that the base with this number is finished, so that earlier logs are not
+    /// needed.
     pub(super) fn anchored(&self, number: u64) {
         self.update_inbox(|inbox| inbox.anchored = Some(number));
     }
@@ -226,7 +242,8 @@ where
         self.switch_with(log, None);
     }
 
-    /// Like `switch`, but with an overlap mark, writes do not wait until the old log is synced.
+    /// Like `switch`. With an `overlap`, writes to the new log do not wait until the old one is synced (see
+    /// `aof/overlap.rs`).
     #[doc(hidden)]
     pub fn switch_with(&self, log: LogFile<L::File>, overlap: Option<Overlap>) {
         self.shared.newest_log.store(log.number, Ordering::Relaxed);
@@ -406,6 +423,7 @@ where
         if let Some(number) = taken.anchored.take() {
             self.writer.anchored(number);
         }
+        // The task may hold the last handle of an old log. Closing that can take long, so the helper does it.
         if let Some(task) = synced.filter(|task| task.number() != self.writer.log().number) {
             let _ = self.helper_tasks.send(HelperTask::Close(Box::new(task)));
         }
@@ -434,6 +452,8 @@ where
         self.publish();
     }
 
+    /// Shares the writer's progress with the event loop. Wakes the event loop if the health has changed, or
+    /// if a position has advanced while it awaits that.
     fn publish(&mut self) {
         let progress = self.writer.progress();
         let shared = &self.shared;
