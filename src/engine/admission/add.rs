@@ -1,4 +1,9 @@
 //! Executes ADDJOB and ADDJOBS: admits the jobs, creates them, and starts their replication.
+//!
+//! Admission (`admit.rs`) turns a request into a *draft*, the complete description of a job that may be
+//! created. The jobs of a batch differ only in their bodies, so a batch is admitted once, as a *model* job
+//! without a body. A *topic* is a queue that passes each job on to the queues that are bound to it; a job for
+//! a topic lists those queues in its *extras*, its optional fields.
 
 use super::admit::{self, Spec};
 use super::costs::check_memory_for;
@@ -25,7 +30,7 @@ pub(crate) fn add_job(
     add(local, replicator, Spec::of(job), Origin::Client, Requester::Client(client), out);
 }
 
-/// Creates a job if it is admitted. `then` says who is notified of the new job or of the refusal.
+/// Creates a job if it is admitted. `requester` says who is notified of the new job or of the refusal.
 #[inline(always)]
 pub(crate) fn add(
     local: &mut Local,
@@ -60,6 +65,7 @@ pub(crate) fn add_jobs(
         return out.reply(client, Reply::Refused(Refusal::RecordsTooLarge));
     }
     let (batch, queue) = (Some(usage), model.queue);
+    // If the filters of a topic read bodies, the jobs of one batch can go to different queues.
     let routes_by_body = targets::routes_by_body(&local.store, queue);
     let routes = routes_by_body.then(|| Routes::find(&local.store, queue, &model.extras, &bodies));
     let spec = Spec { batch, queues_per_job: routes.as_ref().map(Routes::queues_per_job), ..Spec::of(model) };
@@ -67,6 +73,7 @@ pub(crate) fn add_jobs(
         Ok(draft) => draft,
         Err(refusal) => return out.reply(client, Reply::Refused(refusal)),
     };
+    // Count the batch as work, although it is only one request.
     local.store.agenda.effort.add_jobs(bodies.len());
     let own_extras = routes.map(|routes| {
         let all = routes.extras(&draft.extras);
@@ -76,6 +83,7 @@ pub(crate) fn add_jobs(
     });
     let mut own_extras = own_extras.into_iter().flatten();
     let make = |(number, body): (u64, BodyArg<'_>)| {
+        // If admission has assigned a creation time, it has reserved consecutive ones for the whole batch.
         let ctime = draft.ctime.map(|first| Ctime(first.0 + number));
 
         let mut draft = Draft { body: body.into(), ctime, ..draft.clone() };
@@ -91,6 +99,7 @@ pub(crate) fn add_jobs(
         let bytes = if routes_by_body { usize::MAX } else { bytes };
         return replicator.wait_for_batch(local, client, jobs, &draft, bytes, out);
     }
+    // No other node is waited for. With SYNC, the reply must still wait until this node has synced its AOF.
     if draft.replication == Replication::OnDisk {
         local.store.journal.hold_replies(Hold::Disk);
     }

@@ -1,9 +1,14 @@
-//! [`admit`] decides whether a job may be created, and with which TTL, retry time and replication. Nothing
-//! else makes a [`Draft`].
+//! `admit` decides whether a job may be created, and with which TTL, retry time and replication (its
+//! *terms*). Nothing else makes a [`Draft`], the description from which a job is then created.
 //!
-//! Each of these terms comes from the job's options, else from its queue's policy, else from the defaults. A
-//! derived job has at least the replicas of its source, and the same delivery guarantee. The checks run in
-//! the documented order of Disque 1.0-rc1 (RC1).
+//! Each term comes from the job's options, else from its queue's policy, else from the defaults. The checks
+//! run in the documented order of Disque 1.0-rc1 (RC1).
+//!
+//! * A *derived* job, such as a dead letter or a moved job, is made from another job, its *source*. It has at
+//!   least the replicas of its source, and the same delivery guarantee.
+//! * A *topic* is a queue whose jobs *fan out*: each queue that is bound to the topic gets a derived job.
+//! * A *tenant* is a set of queues with common quotas.
+//! * *Extras* are a job's optional fields, and a *spilled* body is one that is on disk instead of in memory.
 
 use std::num::NonZeroU16;
 
@@ -59,6 +64,15 @@ pub(crate) struct Terms {
 /// holds a reference to the interned queue name, which would leak otherwise.
 ///
 /// Inlined, so that ADDJOB pays nothing for the other origins and the large draft is not moved.
+///
+/// Notes on the steps:
+///
+/// * A node that is leaving or short of memory normally places all replicas on other nodes. It still keeps a
+///   job that replaces its source and, unless it is leaving, the successor from ACKJOB … THEN.
+/// * `stored` is the size of a spilled body or of a batch, for which `job.body` is empty.
+/// * `policy.says_more` is set only for a queue that has `keep`, is a topic, or belongs to a tenant.
+/// * A derived job inherits the holders of its source (`parent`), unless it is delivered at most once.
+/// * `later` is a creation time after the last purge of the bound queues, if the clock is not past it yet.
 #[inline(always)]
 pub(crate) fn admit(
     local: &mut Local,
@@ -140,6 +154,8 @@ fn charge(
     (batch, queues_per_job): (Option<Usage>, Option<usize>),
 ) -> Result<(), Refusal> {
     if origin.obeys_limits() {
+        // The model of a batch that is routed by body lists every queue that any body could reach. Charge for
+        // the average number of queues instead.
         let average = queues_per_job.map(|count| {
             AddJob::plain(job.queue, BodyArg::Borrowed(b""), routes::with_first_targets(&job.extras, count))
         });
@@ -154,6 +170,7 @@ fn charge(
     Ok(())
 }
 
+/// Converts the time of AT into a delay, and saves the delay of a prepared job in its extras.
 #[inline(always)]
 fn resolve_delay(store: &Store, job: &mut AddJob<'_>) {
     if let Some(at) = job.at {
@@ -167,6 +184,7 @@ fn resolve_delay(store: &Store, job: &mut AddJob<'_>) {
     }
 }
 
+/// Returns `batch` if it is given, and otherwise the usage of this one job.
 fn usage_of(job: &AddJob<'_>, batch: Option<Usage>) -> Usage {
     batch.unwrap_or(Usage { jobs: 1, bytes: job.body.len() as u64 })
 }
@@ -182,6 +200,7 @@ pub(crate) fn validate(local: &Local, job: &AddJob<'_>) -> Result<(), Refusal> {
 /// Whether a job with the default replication would be refused, at once or by its timeout, for lack of nodes that take a replica.
 pub(crate) fn lacks_nodes(local: &Local) -> bool {
     let (nodes, minimum) = (&local.nodes, local.rt.settings.default_replicate_min);
+    // `Features::FULL` is announced by a node that is out of space.
     let unable = nodes.exited(local.store.now).union(nodes.members_with(Features::FULL));
     let replicas = nodes.reachable().without(unable).len() + u32::from(!nodes.is_leaving());
     replicas < u32::from(nodes.default_replicate().min(minimum))
@@ -207,6 +226,7 @@ pub(crate) fn derived_job<'a>(
     )
 }
 
+/// Computes a job's TTL, retry time and number of replicas. A retry time of zero means at most once.
 #[inline(always)]
 fn terms(local: &Local, job: &AddJob<'_>, policy: &Policy, source: Option<JobIndex>) -> Terms {
     let base_ttl = job.ttl.unwrap_or_else(|| default_ttl(job, policy));
@@ -256,12 +276,15 @@ pub(super) fn default_ttl(job: &AddJob<'_>, policy: &Policy) -> Millis {
     if is_barrier(job) { Span32::new(Millis(2 * ttl.0)).millis() } else { ttl }
 }
 
+/// Adjusts the terms of a derived job to the delivery guarantee and the replicas of its source.
 #[cold]
 fn derived_terms(store: &Store, job: &AddJob<'_>, terms: Terms, policy: &Policy, source: JobIndex) -> Terms {
     let source = &store.jobs[source];
     // The delivery guarantee must match the derived ID, which inherits it from the source's ID.
-    let is_at_most_once = source.is_at_most_once() && source.phase != Phase::Prepared
-        || source.phase == Phase::AwaitingFanOut && job.retry == Some(Span32::ZERO);
+    // There are two exceptions: the status check of a prepared job is delivered at least once, and a topic
+    // can give a bound queue an at-most-once job.
+    let is_at_most_once = (source.is_at_most_once() && source.phase != Phase::Prepared)
+        || (source.phase == Phase::AwaitingFanOut && job.retry == Some(Span32::ZERO));
     let (retry, replicate) = match is_at_most_once {
         true => (Span32::ZERO, 1),
         false => {
@@ -279,11 +302,13 @@ fn derived_ctime(store: &mut Store, source: JobIndex, queue: QueueId, origin: Or
     let (ctime, from) = (store.jobs[source].ctime, store.jobs[source].queue);
     match origin {
         Origin::FanOut => ctime,
+        // The source's queue dates its jobs ahead of the clock, as after a purge. Do not pass that lead on.
         _ if store.creation.is_dated_ahead(&store.queues, from) => store.new_ctime(queue),
         _ => store.new_ctime(queue).max(Ctime(ctime.0.saturating_add(1))),
     }
 }
 
+/// Checks that this node is an accepted member, and reaches enough nodes for the job's replicas.
 #[inline(always)]
 fn check_cluster(
     local: &Local,
@@ -324,8 +349,9 @@ fn check_replicas(
     match needed <= reachable {
         true if on_disk && needed > u64::from(disks()) => Err(Refusal::NotEnoughDisks),
         true => Ok(()),
-        false if !external || needed - 1 != reachable => Err(Refusal::NotEnoughNodes),
-        false => Err(Refusal::NotEnoughNodesLeaving),
+        // Only this node's own replica is missing.
+        false if external && needed - 1 == reachable => Err(Refusal::NotEnoughNodesLeaving),
+        false => Err(Refusal::NotEnoughNodes),
     }
 }
 
@@ -345,6 +371,8 @@ fn check_queue(
     if let Some(queue) = name.and_then(|name| store.queues.queue(name)) {
         let may_be_held =
             policy.pause.output || policy.in_flight > 0 || policy.rate != Rate::NONE || is_grouped(job);
+        // `line` holds the blocked workers. Each takes one job, unless a pause, a limit or a group holds it
+        // back.
         let taken = if queue.is_empty() && !may_be_held { u64::from(queue.line.len()) } else { 0 };
         used = Usage {
             jobs: used.jobs.saturating_sub(taken) + queue.len() as u64,
@@ -393,6 +421,7 @@ fn check_barrier(local: &Local, job: &AddJob<'_>) -> Result<(), Refusal> {
     }
 }
 
+/// Whether the job is a barrier, which waits until all earlier jobs of its group have ended.
 #[inline(always)]
 fn is_barrier(job: &AddJob<'_>) -> bool {
     !job.extras.is_empty() && job.extras.get(BARRIER).is_some()
@@ -403,6 +432,7 @@ fn is_grouped(job: &AddJob<'_>) -> bool {
     !job.extras.is_empty() && job.extras.get(GROUP).is_some()
 }
 
+/// Whether the job has a group, in a queue with `group-order strict`.
 #[inline(always)]
 pub(super) fn is_strictly_ordered(job: &AddJob<'_>, policy: &Policy) -> bool {
     !job.extras.is_empty() && policy.group_order == GroupOrder::Strict && is_grouped(job)

@@ -1,5 +1,9 @@
 //! The capacity check for moved and replayed jobs. They wait at a full queue, so that they never make it drop
 //! a job.
+//!
+//! A queue's `overflow` policy can drop jobs to make space for a new one. `admit` calls this check first for
+//! a job from MOVE or REPLAY, whose task tries again after a refusal. If the destination is a *topic*, the
+//! job will *fan out* to the queues that are bound to it, so those queues are checked instead.
 
 use crate::engine::api::policy::values::Overflow;
 use crate::engine::api::{AddJob, Refusal};
@@ -24,12 +28,14 @@ pub(super) fn check_queue_capacity(
     job: &AddJob<'_>,
     bytes: u64,
 ) -> Result<bool, Refusal> {
+    // Only a job for a topic has `TARGETS`, the list of its bound queues.
     let bound = job.extras.get(TARGETS);
     let own = bound.is_none().then_some(job.queue);
     let (mut is_limited, mut from_topic) = (false, None);
     for name in Pairs::new(bound.unwrap_or_default()).map(|(name, _)| name).chain(own) {
         let id = store.queues.find(name);
         let capacity = Capacity::of(&store.queues.policy_by_name(id, name));
+        // Such a queue never drops a job.
         if capacity.overflow == Overflow::Reject {
             continue;
         }
@@ -37,6 +43,7 @@ pub(super) fn check_queue_capacity(
             return Err(NEVER_FITS);
         }
         is_limited = true;
+        // Start from the topic's jobs that have not reached the bound queues yet. They are summed only once.
         let mut used = *from_topic.get_or_insert_with(|| {
             let topic = bound.and_then(|_| store.queues.find(job.queue));
             topic.map_or(Usage::default(), |topic| about_to_fan_out(store, replicator, topic))

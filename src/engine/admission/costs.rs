@@ -1,5 +1,15 @@
-//! Checks the memory and disk space that new jobs need beyond their bodies: their records, outcomes and
-//! fan-out. Both the node's limits and the tenants' quotas apply.
+//! Checks the memory and disk space that new jobs need beyond their bodies. Both the node's limits and the
+//! quotas of *tenants* (sets of queues) apply. `admit.rs` and `targets.rs` make these checks during
+//! admission.
+//!
+//! A job needs space for:
+//!
+//! * its *record*, the entry in the job table, with its *extras* (optional fields);
+//! * its *outcome*, which remains after its end if the job has KEEP or a deduplication WINDOW;
+//! * its *fan-out* if it enters a topic: one more job for each queue that is bound to the topic.
+//!
+//! A *successor* is the job that ACKJOB … THEN adds while it acknowledges the *predecessor*. The *source* of
+//! a job is the one from which it is derived, as by MOVE.
 
 use super::origin::Origin;
 use crate::engine::api::{AddJob, Policy, Refusal};
@@ -50,6 +60,7 @@ fn check_full_node(
         return Err(Refusal::DiskFails);
     }
     let is_successor = matches!(origin, Origin::Successor(_));
+    // A successor may use the reserve of the disk, and is charged for two copies of its data.
     if store.disk.budget.is_low
         && !(is_successor && store.disk.take_for_successor(2 * bytes + SUCCESSOR_RECORD_BYTES))
     {
@@ -64,6 +75,7 @@ fn freed_by_end(store: &Store, index: JobIndex) -> usize {
     // Eviction may just have removed the job, if it is delivered at most once.
     let Some(job) = store.jobs.get(index) else { return 0 };
     let extras = store.jobs.extras_at(index);
+    // A window does not count if its key is the one that THEN makes from the ID of the predecessor.
     let keeps_key = extras.get(WINDOW).is_some() && predecessor_of(extras).is_none();
     if keeps_key || store.queues.policy(job.queue).keep_body {
         return 0;
@@ -91,6 +103,7 @@ pub(super) fn purpose_for_tenants(store: &Store, policy: &Policy, origin: Origin
 #[inline(never)]
 pub(super) fn check_memory_for(store: &Store, extras: &Extras<'_>, added: Usage) -> Result<(), Refusal> {
     let (jobs, max) = (added.jobs as usize, store.memory.limit);
+    // A limit of 0 means none. For a single job without fan-out, `check_node` is enough.
     if max == 0 || (jobs <= 1 && extras.get(TARGETS).is_none()) {
         return Ok(());
     }
@@ -120,14 +133,16 @@ pub(super) fn check_tenants_for_records(
     if policy.tenants.is_empty() {
         return Ok(());
     }
-    let (jobs, before) = (added.jobs as usize, source.map(|source| store.policy_of(source)));
+    let jobs = added.jobs as usize;
+    let source_policy = source.map(|source| store.policy_of(source));
     let has_outcome = [KEEP, WINDOW].into_iter().any(|tag| job.extras.get(tag).is_some());
     let outcome = if has_outcome { growth_at_end(job.queue, &job.extras, None) } else { 0 };
     let queue = store.queues.find(job.queue).map_or(Cost::queue(job.queue), |_| Cost::NONE);
     let record = record_bytes(&job.extras) + outcome;
     check_with_fan_out(store, &job.extras, added, |fan_out| {
         policy.tenants.iter().try_for_each(|tenant| {
-            let cost = match before.as_ref().is_some_and(|before| before.tenants.contains(tenant)) {
+            let has_source = source_policy.as_ref().is_some_and(|policy| policy.tenants.contains(tenant));
+            let cost = match has_source {
                 true => Cost::records(jobs * fan_out),
                 false => Cost { queues: queue.queues, ..Cost::records(jobs * (record + fan_out)) },
             };
@@ -145,14 +160,17 @@ pub(crate) fn check_fan_out_capacity(store: &Store, topic: &[u8], source: JobInd
         return Ok(());
     }
     let (job, extras) = (&store.jobs[source], store.jobs.extras_at(source));
-    let (body, record) =
-        (job.body().bytes().map_or(0, <[u8]>::len), Job::FIXED_BYTES + inherited_bytes(extras));
+    // A body that is spilled to disk takes no memory.
+    let body_len = job.body().bytes().map_or(0, <[u8]>::len);
+    let record = Job::FIXED_BYTES + inherited_bytes(extras);
     if !store.disk.allows_successor(logged_by_fan_out(store, topic, source)) {
         return Err(Refusal::DiskLow);
     }
-    let records =
-        Cost::records(copies * (record + if body < MIN_SHARED_LEN { block_bytes(body) } else { 0 }));
-    // A tenant pays for each bound job's body and attributes, but only once that job exists.
+    // The bound jobs share a long body, but each gets its own copy of a short one.
+    let copied_body = if body_len < MIN_SHARED_LEN { block_bytes(body_len) } else { 0 };
+    let records = Cost::records(copies * (record + copied_body));
+    // A tenant pays for each bound job's body and attributes, but only once that job exists. So this asks
+    // only for one job and one byte, which fails if the tenant is already at its limit.
     let cost = Cost { jobs: 1, payload: 1, ..records };
     store.check_capacity(Purpose::Note, &store.queues.policy_named(topic), cost)
 }
@@ -163,6 +181,7 @@ pub(super) fn logged_by_fan_out(store: &Store, topic: &[u8], source: JobIndex) -
     3 * bindings_of(store, topic) * store.record_len(source)
 }
 
+/// Counts the bindings of a topic, whatever their filters.
 fn bindings_of(store: &Store, topic: &[u8]) -> usize {
     store.queues.policies.bindings(topic).map(Bindings::count).sum()
 }
@@ -176,5 +195,6 @@ fn check_with_fan_out(
     check: impl Fn(usize) -> Result<(), Refusal>,
 ) -> Result<(), Refusal> {
     let body = (added.bytes / added.jobs.max(1)) as usize;
+    // `Some(true)` assumes the worst for each bound queue: that it keeps outcomes, and bodies with them.
     check(fan_out_bytes(extras, body, |_| Some(true))).or_else(|_| check(store.fan_out_bytes(extras, body)))
 }

@@ -1,4 +1,7 @@
 //! Where a new job comes from, and which rules of admission hold for it.
+//!
+//! `admit` asks the methods of `Origin` which limits to check. A *binding* subscribes a queue to a *topic*,
+//! so that the queue gets a job for each job that is added to the topic (*fan-out*).
 
 use crate::engine::api::policy::binding::Binding;
 use crate::engine::runtime::JobIndex;
@@ -13,9 +16,11 @@ pub(crate) enum Origin {
     Successor(JobIndex),
     /// An add with REPLACE that does not increase the length of its queue.
     Replacement,
+    /// REPLAY, which adds a retained job again.
     Replay,
     /// MOVE or a redrive.
     Move,
+    /// A job that has failed for good, on its way to a dead-letter queue.
     DeadLetter,
     /// The transaction status check of a prepared job.
     StatusCheck,
@@ -83,6 +88,8 @@ impl Origin {
             Origin::Client | Origin::Successor(_) | Origin::Replacement | Origin::Replay | Origin::Move => {
                 true
             }
+            // A wildcard binding does not catch these jobs in queues whose names end with `.dead` or
+            // `.check`.
             Origin::DeadLetter | Origin::StatusCheck => binding.is_exact || derived_suffix(queue).is_none(),
             // Never fan out twice, because bindings may form a cycle.
             Origin::FanOut => false,

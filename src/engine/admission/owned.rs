@@ -1,5 +1,6 @@
-//! Owned copies of add requests. A request that outlives its step cannot keep borrowing from the connection's
-//! read buffer.
+//! Owned copies of add requests. A request borrows from the connection's read buffer, which is valid only for
+//! one call of the engine. So a request that has to wait is copied: while the node joins its cluster, or
+//! while the fencing token of an ACKJOB … THEN is checked.
 
 use crate::engine::api::request::AddJobs;
 use crate::engine::api::{AddJob, AddUnique, Request, Unique};
@@ -14,6 +15,7 @@ pub(crate) struct OwnedAdd {
     form: Form,
 }
 
+/// Which command the request came from, with the arguments that only that command has.
 #[derive(Debug)]
 enum Form {
     Plain,

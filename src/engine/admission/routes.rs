@@ -1,7 +1,12 @@
 //! Routes the jobs of one ADDJOBS to a topic whose filters read bodies.
 //!
-//! The batch is admitted as one model job, which lists every queue that some body could reach. Each job then lists only its own
-//! queues, and the batch is charged for those.
+//! A topic passes each job on to the queues that are bound to it, if the job passes the filter of the
+//! binding. The job lists these queues in two of its extras (optional fields): `TARGETS` has each queue with
+//! its retry time, and `TARGET_TTLS` those with their own TTL.
+//!
+//! The batch is admitted as one *model* job, which lists every queue that some body could reach. Each job
+//! then lists only its own queues, and the batch is charged for those. `add_jobs` calls `Routes::find` before
+//! admission, and `Routes::extras` after it.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -57,6 +62,7 @@ impl<'a> TargetLists<'a> {
         TargetLists { retries: list(TARGETS), ttls: list(TARGET_TTLS).unwrap_or_default(), others }
     }
 
+    /// Rebuilds the model's extras, with only these queues in the two lists.
     fn narrowed_to<'q>(&self, queues: impl Iterator<Item = &'q [u8]>) -> Extras<'static> {
         let Some(all_retries) = &self.retries else { return self.others.clone() };
         let (mut retries, mut ttls) = (Vec::new(), Vec::new());

@@ -1,5 +1,11 @@
-//! Computes the bound queues of a job that enters a topic. The list is stored in the job's extras, so that
-//! every holder fans it out in the same way.
+//! Computes the bound queues of a job that enters a topic. `admit` calls `add_targets` for that.
+//!
+//! A *topic* is a queue whose jobs *fan out*: each queue with a *binding* to the topic gets its own job, if
+//! the binding's filter matches. The list of these queues is stored in the job's *extras* (optional fields),
+//! so that every *holder* (node with a replica) fans the job out in the same way.
+//!
+//! Some jobs are made from a *source* job, whose body may be *spilled* to disk: moved jobs, dead letters, and
+//! the *status checks* that ask whether a prepared job should be committed.
 
 use std::collections::BTreeSet;
 
@@ -22,6 +28,7 @@ const FAN_OUT_TIMEOUT: Millis = Millis(2000);
 /// Where to find the body of a new job, for the filters of bindings.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Content {
+    /// In the request itself.
     Own,
     /// In this source job, whose body may be spilled.
     Source(JobIndex),
@@ -36,10 +43,10 @@ impl Content {
 }
 
 /// If the job's queue is a topic, records the bound queues in the job's extras, and raises its terms to what
-/// their policies require.
+/// their policies require. Each queue is listed with its retry time, and also with its TTL if it has its own.
 ///
-/// Returns the time of their last purge. The job must be created after it, because the bound jobs inherit its
-/// creation time.
+/// Returns the time of the last purge of any bound queue. The job must be created after that time, because
+/// the bound jobs inherit its creation time.
 #[cold]
 #[inline(never)]
 pub(super) fn add_targets(
@@ -113,6 +120,8 @@ pub(super) fn add_targets(
     Ok(purged_until)
 }
 
+/// Stores the two lists in the job's extras. The job itself goes to no worker, so its retry time becomes the
+/// time after which another holder fans it out.
 fn set_targets(job: &mut AddJob<'_>, targets: &[u8], ttls: &[u8], terms: &mut Terms) {
     job.extras.set(TARGETS, targets);
     if !ttls.is_empty() {
@@ -123,9 +132,11 @@ fn set_targets(job: &mut AddJob<'_>, targets: &[u8], ttls: &[u8], terms: &mut Te
     }
 }
 
-/// Checks that a moved job or a dead letter has capacity to fan out. Without it, a moved job is refused and
-/// waits at its source. A dead letter cannot be refused, so it is marked to wait in the topic, and the result
-/// is false.
+/// Checks that the node has capacity for the fan-out of a moved job or a dead letter, and charges the disk
+/// budget for it. Returns true if the job may fan out now, which jobs of other origins always may.
+///
+/// Without capacity, a moved job is refused and waits at its source. A dead letter cannot be refused, so it
+/// is marked to wait in the topic, and the result is false.
 fn may_fan_out(
     store: &mut Store,
     job: &mut AddJob<'_>,
@@ -141,8 +152,8 @@ fn may_fan_out(
             job.delay = Span32::new(FAN_OUT_TIMEOUT);
             Ok(false)
         }
-        room => {
-            room?;
+        capacity => {
+            capacity?;
             store.disk.take_for_successor(logged_by_fan_out(store, job.queue, source));
             Ok(true)
         }
@@ -196,6 +207,7 @@ fn followed_bindings<'a>(
     origin: Origin,
 ) -> impl Iterator<Item = &'a Bindings> {
     let bindings = store.queues.policies.bindings(topic);
+    // The bindings of one set are all exact or all from one pattern, so any one of them decides for the set.
     bindings.filter(move |all| all.any().is_some_and(|one| origin.follows(one, topic)))
 }
 
@@ -228,9 +240,12 @@ pub(super) fn routes_by_body(store: &Store, topic: &[u8]) -> bool {
 
 /// Whether every member can read a job whose target lists take `bytes` bytes in addition to its other extras.
 fn can_all_read_targets(local: &Local, bytes: usize) -> bool {
-    bytes <= 180 * 1024 || (bytes <= 3 * MAX_TARGETS && !has_earlier_releases(local))
+    // Earlier releases read at most 256 KiB of extras, which must hold the job's other extras too.
+    const EARLIER_RELEASES_MAX_BYTES: usize = 180 * 1024;
+    bytes <= EARLIER_RELEASES_MAX_BYTES || (bytes <= 3 * MAX_TARGETS && !has_earlier_releases(local))
 }
 
+/// Whether some member runs a release that cannot read large extras.
 pub(crate) fn has_earlier_releases(local: &Local) -> bool {
     !local.nodes.members_known_without(Features::LARGE_POLICIES).is_empty()
 }

@@ -1,5 +1,10 @@
 //! The ASKKEY and KEYIS exchange of a key search, and the tie-break between nodes that want to add a job with
 //! the same key. `mod.rs` describes the algorithm.
+//!
+//! A *search* asks the other nodes whether a job has a deduplication key, on behalf of the first request that
+//! waits for that key (its first *waiter*). The searching node runs `ask_next_nodes`, each asked node answers
+//! in `ask_key`, and `key_is` handles the answers. A node is *lagging* if it has let a request time out: it
+//! is still asked, but not waited for.
 
 use rand::Rng as _;
 
@@ -42,6 +47,7 @@ impl Searches {
         let others =
             local.nodes.reachable().union(answering).intersection(local.nodes.members_maybe_with(KEYS));
         let rest = others.without(search.asked);
+        // The nodes that can be asked now: they have a link, and have announced that they support keys.
         let able = rest.intersection(local.nodes.linked()).intersection(local.nodes.holders_of_keys());
         if able.is_empty() {
             // Wait for missing links, because a node that has just started connects to the others shortly.
@@ -53,6 +59,7 @@ impl Searches {
             return self.key_is_free(local, replicator, key, out);
         }
         let rendezvous_key = RendezvousKey::within_queue(&search.queue, &search.key);
+        // The first round asks the likeliest nodes to hold the job, and the second all the others.
         let asked = if search.asked.is_empty() {
             local.nodes.top_ranked(rendezvous_key, able, FIRST_ASKED)
         } else {
@@ -68,6 +75,7 @@ impl Searches {
         let job = search.derived_id.unwrap_or(NO_JOB);
         let message = Message::AskKey { key, question: search.question, job, adds };
         local.nodes.send_all(asked, &message, out);
+        // All nodes of this round are lagging, so there is no answer to wait for.
         if is_answered {
             return self.ask_next_nodes(local, replicator, key, out);
         }
@@ -75,6 +83,9 @@ impl Searches {
     }
 
     /// Handles ASKKEY: answers another node's search for a key.
+    ///
+    /// `question` is the request ID. `job` is the ID that the sender's new job must have, or `NO_JOB`. `adds`
+    /// says that the sender wants to give the key to a job, and not only to show or cancel one.
     pub(crate) fn ask_key(
         &self,
         local: &mut Local,
@@ -114,6 +125,8 @@ impl Searches {
             SearchStage::Ready | SearchStage::Yielding => false,
             SearchStage::Asking if !adds => false,
             SearchStage::Asking => {
+                // This node wins if `other` has already answered its request. Otherwise the higher rank for
+                // the key wins.
                 let has_answered = search.asked.contains(other) && !search.silent.contains(other);
                 let both = NodeSet::only(other).union(NodeSet::only(NodeIndex::MYSELF));
                 let rendezvous_key = RendezvousKey::within_queue(&search.queue, &search.key);
@@ -135,6 +148,7 @@ impl Searches {
     ) {
         local.nodes.note_answer(sender);
         let Some(search) = self.by_key.get_mut(&key) else { return };
+        // Ignore an answer that is late, repeated, or from a node that was not waited for.
         if search.stage != SearchStage::Asking
             || search.question != question
             || !search.silent.contains(sender)
@@ -157,6 +171,7 @@ impl Searches {
                     return self.key_is_known(local, replicator, key, known, job, out);
                 }
             }
+            // The sender reports a job as unfinished, but this node knows that it has ended.
             KeyAnswer::Known(id, _) => search.note_other_job(id),
         }
         if self.by_key[&key].silent.is_empty() {

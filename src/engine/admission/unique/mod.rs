@@ -10,6 +10,19 @@
 //! The job gets a random ID like any other, so the end of an earlier job with the same key cannot be mistaken
 //! for its end. Only a job from THEN or REPLAY has an ID that is derived from its cause, so that it is added
 //! once.
+//!
+//! Terms:
+//!
+//! * A *waiter* is a request in the queue of a search. A search always works for its first waiter.
+//! * The *window* of a key keeps it reserved after its job has ended, through the job's *outcome* (the record
+//!   that remains of an ended job).
+//! * ACKJOB … THEN acknowledges a job, the *predecessor*, and adds a *successor*.
+//! * A key is a *cause* (`Unique::is_cause`) if the server made it to name one event, such as a THEN or a run
+//!   of a schedule, and no client chose it.
+//! * A *prepared* job waits for its commit, and takes its key only then.
+//!
+//! `add_unique`, `ask_about_key` and `claim_key` queue a waiter. The router calls `start_ready_searches` at
+//! the end of the same step. `asking.rs` then asks the other nodes, and `resolve.rs` acts on the result.
 
 pub(crate) mod asking;
 mod repeats;
@@ -60,6 +73,7 @@ pub(super) struct AddRequest {
     /// The job, with an empty queue name. The search holds the name.
     job: AddJob<'static>,
     unique: Unique,
+    /// When the producer's timeout ends, or `NEVER`.
     deadline: UnixMillis,
     /// For THEN: the fencing token of the worker that acknowledges the predecessor.
     token: Option<u64>,
@@ -74,8 +88,8 @@ impl AddRequest {
         }
     }
 
-    /// Returns the deterministic ID of a job from THEN or REPLAY. If the client chose the key, the
-    /// predecessor's ID is hashed too.
+    /// Returns the deterministic ID of a job from THEN or REPLAY, and `None` for a job that gets a random
+    /// one. If the client chose the key, the predecessor's ID is hashed too.
     fn derived_id(&self, local: &Local, queue: &[u8]) -> Option<JobId> {
         let cause = match self.unique.once_added {
             Some(OnceAdded::ScheduleRan { .. }) => return None,
@@ -102,6 +116,7 @@ impl AddRequest {
 pub(super) struct Waiter {
     client: Option<ClientId>,
     operation: KeyOperation,
+    /// The memory that is accounted for the request while it waits.
     reservation: Reservation,
 }
 
@@ -128,6 +143,7 @@ pub(super) struct Search {
     stage: SearchStage,
     /// The request ID, which distinguishes current answers from late ones to an earlier round.
     question: u64,
+    /// The nodes that were asked since the search last started.
     asked: NodeSet,
     /// The asked nodes that timed out, or were not waited for because they lag.
     timed_out: NodeSet,
@@ -145,13 +161,17 @@ pub(super) struct Search {
     /// For THEN: an ended job whose window still covers the key. It satisfies the request unless the
     /// predecessor has the key and passes it on (`is_inherited`).
     ended: Option<Known>,
+    /// Whether the predecessor of the THEN was found to have the key.
     is_inherited: bool,
+    /// When the search last started to ask.
     began: UnixMillis,
+    /// When `continue_due_searches` continues the search, or `NEVER`.
     deadline: UnixMillis,
 }
 
 impl Search {
-    /// Records that a node has reported a job that does not resolve the search.
+    /// Records that a node has reported a job that does not resolve the search. If that job has the ID that
+    /// the new one would get, the ID is used.
     fn note_other_job(&mut self, id: JobId) {
         self.is_used |= self.derived_id == Some(id);
     }
@@ -162,6 +182,7 @@ impl Search {
 pub(crate) struct Searches {
     by_key: BTreeMap<KeyMark, Search>,
     deadlines: BTreeSet<(UnixMillis, KeyMark)>,
+    /// The keys whose searches `start_ready_searches` will start.
     ready: Vec<KeyMark>,
     last_request_id: u64,
 
@@ -244,9 +265,11 @@ impl Searches {
     ) {
         let AddUnique { mut job, unique } = request;
         let key = KeyMark::new(job.queue, &unique.key);
+        // A repeated THEN that found its key taken gets the same reply as the first time.
         if let Some(id) = repeats::earlier_reply(&local.store, key, &unique) {
             return self.answer_known(local, replicator, client, id, &unique, out);
         }
+        // Fast path: a plain request needs no search if this node has the job, or if there is no node to ask.
         let is_plain = !unique.replace && unique.once_added.is_none() && job.extras.get(PREPARED).is_none();
         let mut is_free = false;
         if is_plain && !self.by_key.contains_key(&key) {
@@ -257,6 +280,7 @@ impl Searches {
                 known => is_free = known.is_none() && local.nodes.is_alone() && !unique.is_cause,
             }
         }
+        // The fencing token of a THEN travels in the extras of the request, but is no part of the new job.
         let token = job.extras.number(TOKEN);
         if token.is_some() {
             job.extras.remove(TOKEN);
@@ -266,6 +290,7 @@ impl Searches {
         if let Some(window) = unique.window {
             job.extras.set(WINDOW, &window.0.to_le_bytes());
         }
+        // The client may repeat the THEN, so the ID of its job must be remembered after that job has ended.
         if !unique.is_cause && matches!(unique.once_added, Some(OnceAdded::EndJob { .. })) {
             job.extras.set(REPEATABLE, &limits::THEN_REPEATABLE.0.to_le_bytes());
         }
@@ -302,6 +327,7 @@ impl Searches {
     pub(crate) fn claim_key(&mut self, local: &mut Local, index: JobIndex, client: Option<ClientId>) -> bool {
         let job = &local.store.jobs[index];
         let extras = local.store.jobs.extras(job);
+        // The value of `KEY` is the key's 16-byte hash (its mark), followed by the key itself.
         let marked = extras.get(KEY).and_then(<[u8]>::split_first_chunk).filter(|_| !local.nodes.is_alone());
         let Some((mark, name)) = marked else { return false };
         let (key, name, queue) = (KeyMark(*mark), name.to_vec(), local.store.queues.name(job.queue).to_vec());
@@ -317,6 +343,8 @@ impl Searches {
         local.store.agenda.work_by(at);
     }
 
+    /// Appends `waiter` to the search for a key, and creates the search if there is none. `key` is the hash
+    /// of `queue` and `name`, and `name` is the key as the client wrote it.
     fn search(&mut self, local: &mut Local, key: KeyMark, queue: &[u8], name: &[u8], mut waiter: Waiter) {
         let bytes = waiter.bytes();
         local.store.memory.extend(&mut waiter.reservation, bytes);
@@ -390,6 +418,8 @@ impl Searches {
         }
     }
 
+    /// Starts or restarts a search for its first waiter. It looks at this node's jobs first, and asks the
+    /// other nodes only if they do not settle the request. Does nothing if the search is already under way.
     fn begin_search(
         &mut self,
         local: &mut Local,
@@ -424,12 +454,14 @@ impl Searches {
         (search.question, search.stage, search.began) = (question, SearchStage::Asking, local.store.now);
         (search.ended, search.is_inherited, search.suspension) = (None, false, None);
         match known.filter(|known| self.resolves(key, *known)) {
+            // The job has existed before. `key_is_free` replies with its ID, and adds nothing.
             _ if is_used => self.key_is_free(local, replicator, key, out),
             Some(known) => self.key_is_known(local, replicator, key, known, None, out),
             None => self.ask_next_nodes(local, replicator, key, out),
         }
     }
 
+    /// Drops all searches when the node's jobs are flushed.
     pub(crate) fn on_lifecycle(&mut self, event: &Lifecycle) {
         match *event {
             Lifecycle::Flushed => self.clear(),
@@ -467,6 +499,7 @@ pub(super) fn find_key(store: &Store, key: KeyMark) -> Option<Known> {
             is_prepared: false,
         })
     };
+    // Prefer a committed job, then an ended job whose window still reserves the key, then a prepared job.
     alive.filter(|known| !known.is_prepared).or_else(ended).or(alive)
 }
 
@@ -476,5 +509,6 @@ fn is_id_used(store: &Store, id: &JobId) -> bool {
     // Look up all IDs before testing any, so that the cache misses overlap.
     ids.map(|id| store.was_removed(&id)).contains(&true)
         || ids.iter().any(|id| store.jobs.find(id).is_some() || store.outcomes.get(id).is_some())
+        // This node has recently dropped a replica of the job, or denied having one.
         || store.tombstones.disowned.contains(id, store.now)
 }

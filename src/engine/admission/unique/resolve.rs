@@ -1,5 +1,14 @@
 //! Completes a key search: the waiting requests get the job that has the key, or a new job is created for the
 //! first of them. `mod.rs` describes the algorithm.
+//!
+//! A search for a deduplication key ends in `key_is_known` or `key_is_free`. If the key is free,
+//! `create_for_key` creates the job, and the router reports the result to `on_job_created`, `key_refused` or
+//! `on_replication_timeout`. With REPLACE, the old job's *owner*, the node that delivers it, is first asked
+//! to *suspend* it, so that no worker gets it meanwhile.
+//!
+//! ACKJOB … THEN acknowledges a *predecessor* and adds a *successor*, whose ID is *derived* from the
+//! predecessor's so that a repetition adds no second job. A *prepared* job waits for its commit, and takes
+//! its key only then. `KeyStage::Over` is an ended job whose *window* still reserves the key.
 
 use super::{
     AddRequest, KeyOperation, Known, Search, SearchStage, Searches, Waiter, find_key, repeats, show,
@@ -33,6 +42,8 @@ impl Searches {
             Some(KeyOperation::Commit { is_successor, .. }) => return blocks_commit(known, *is_successor),
             Some(KeyOperation::Show | KeyOperation::Cancel) | None => return true,
         };
+        // A successor may take the key over from its predecessor, although an ended job still reserves it. So
+        // remember the ended job, and keep searching for the predecessor.
         let may_inherit = addition.predecessor().is_some() && !addition.unique.is_cause;
         if may_inherit && known.stage == KeyStage::Over && Some(known.id) != addition.predecessor() {
             search.ended = Some(known);
@@ -46,6 +57,10 @@ impl Searches {
 
     /// Answers the waiting requests with the job that has the key. A request to replace that job first has to
     /// ask all nodes.
+    ///
+    /// `job` is the copy that another node has sent for SHOW KEY. The stage is `Ready` from the second
+    /// request on, because `pop_front` sets it. The loop stops after a CANCEL, since the job no longer has
+    /// the key then.
     pub(super) fn key_is_known(
         &mut self,
         local: &mut Local,
@@ -78,8 +93,9 @@ impl Searches {
                 }
                 return;
             }
-            let (is_last, is_own) =
-                (matches!(waiter.operation, KeyOperation::Cancel), search.derived_id == Some(id));
+            let is_cancel = matches!(waiter.operation, KeyOperation::Cancel);
+            // Whether an earlier attempt of the same request added this job.
+            let is_own = search.derived_id == Some(id);
             let (client, operation) = self.pop_front(local, key);
             match operation {
                 KeyOperation::Add(addition) => {
@@ -109,7 +125,7 @@ impl Searches {
                     answer_key(client, Reply::Int(i64::from(stage != KeyStage::Over)), out);
                 }
             }
-            if is_last {
+            if is_cancel {
                 return;
             }
         }
@@ -140,6 +156,7 @@ impl Searches {
             return self.key_is_known(local, replicator, key, known, None, out);
         }
         let search = &self.by_key[&key];
+        // An ended job still reserves the key, and the predecessor has no key to pass on.
         if let Some(known) = search.ended.filter(|_| !search.is_inherited) {
             return self.key_is_known(local, replicator, key, known, None, out);
         }
@@ -157,8 +174,9 @@ impl Searches {
             return self.create_for_key(local, replicator, key, out);
         }
         let may_hold_it = local.nodes.members().intersection(local.nodes.members_maybe_with(KEYS));
-        let (silent, replaced) =
-            (may_hold_it.without(search.asked.without(search.timed_out)).len(), search.replaced);
+        let answered = search.asked.without(search.timed_out);
+        let silent = may_hold_it.without(answered).len();
+        let replaced = search.replaced;
         match self.pop_front(local, key) {
             (_, KeyOperation::Commit { job, client, .. }) => {
                 if let Some(old) = replaced.filter(|_| is_prepared(&local.store, &job)) {
@@ -167,6 +185,7 @@ impl Searches {
                 local.store.emit(Event::KeyClaimed { job, client, holder: None });
             }
             (client, KeyOperation::Show) => answer_key(client, Reply::NoSuchJob, out),
+            // CANCEL KEY. A node that has not answered may have the job.
             (Some(client), _) if silent > 0 => {
                 let cause = PartialCause::Unanswered(silent);
                 out.reply(client, Reply::Refused(Refusal::Partial { jobs: 0, cause }));
@@ -188,6 +207,7 @@ impl Searches {
             |search: &&mut Search| search.stage == SearchStage::Suspending && search.replaced == Some(id);
         let Some(search) = self.by_key.get_mut(&key).filter(is_awaited) else { return };
         (search.stage, search.suspension) = (SearchStage::Asking, Some(result));
+        // A worker has got the old job meanwhile, so it keeps the key and is not replaced.
         if result == Suspension::Running {
             search.replaced = None;
             let known = Known { id, stage: KeyStage::Working, is_prepared: false };
@@ -198,6 +218,10 @@ impl Searches {
     }
 
     /// Creates the job of the first waiting request.
+    ///
+    /// The job is admitted as a `Replacement`, which skips the length limits, if it does not lengthen the
+    /// queue: the old job was taken out of the queue, or the new one is delayed. Its timeout is what is left
+    /// of the producer's, but at least 1 ms, because 0 means none.
     pub(super) fn create_for_key(
         &mut self,
         local: &mut Local,
@@ -394,6 +418,7 @@ impl Searches {
         (waiter.client.filter(|client| local.rt.blocked.remove(*client).is_some()), waiter.operation)
     }
 
+    /// Answers a request to add a job with the ID of the existing one, and performs its `OnceAdded` action.
     pub(super) fn answer_known(
         &mut self,
         local: &mut Local,
@@ -419,8 +444,10 @@ fn key_reply(unique: &Unique, id: JobId, is_new: bool) -> Reply {
 pub(crate) const UNVERIFIED_TOKEN: u64 = u64::MAX;
 
 /// Checks that THEN may add its job: the predecessor was not cancelled, and was not delivered to another
-/// worker. A request that is repeated after its success finds the predecessor ended. That is an error only if
-/// the successor `is_new`.
+/// worker.
+///
+/// A request that is repeated after its success finds the predecessor ended. So a token for an ended
+/// predecessor is stale only if `is_new`, which means that the successor is about to be created.
 pub(super) fn check_predecessor(store: &Store, addition: &AddRequest, is_new: bool) -> Result<(), Refusal> {
     let Some(id) = addition.predecessor() else { return Ok(()) };
     if store.tombstones.cancelled.contains(&id, store.now) {
@@ -435,8 +462,10 @@ pub(super) fn check_predecessor(store: &Store, addition: &AddRequest, is_new: bo
     if is_stale { Err(why) } else { Ok(()) }
 }
 
+/// Whether `known` keeps a prepared job from taking the key at its commit. Another prepared job does not, and
+/// an ended job does not block a successor.
 fn blocks_commit(known: Known, is_successor: bool) -> bool {
-    !(known.is_prepared || is_successor && known.stage == KeyStage::Over)
+    !(known.is_prepared || (is_successor && known.stage == KeyStage::Over))
 }
 
 /// Whether this node holds the job, and it waits for its commit.
@@ -455,12 +484,15 @@ pub(crate) fn claim_key_here(
 ) -> bool {
     let extras = local.store.jobs.extras_at(index);
     let Some(key) = mark_of(extras) else { return true };
+    // Only the successor from a THEN has `REPEATABLE`.
     let other =
         find_key(&local.store, key).filter(|known| blocks_commit(*known, extras.get(REPEATABLE).is_some()));
+    // Without REPLACE, the job is needed only if the key is free.
     let Some(replaced) = extras.get(REPLACES) else { return other.is_none() };
     let replaced = match other {
         Some(Known { id, stage: KeyStage::Waits, .. }) => Some(id),
         Some(_) => return false,
+        // No job here has the key, so cancel the one that had it when this job was prepared.
         None => JobId::parse(replaced).ok().filter(|id| !local.store.has_ended(id)),
     };
     if let Some(id) = replaced {

@@ -1,4 +1,9 @@
 //! Converts between job details and job images, so that SHOW KEY works on a node that does not hold the job.
+//!
+//! *Details* are the fields of the reply to SHOW, and an *image* is the form in which a job travels between
+//! nodes. The node that has the job calls `image_for_show` for its answer to the key search, and the node of
+//! the client calls `details_of_image`. Of an ended job only the *outcome* is left, which has no queue and no
+//! body.
 
 use crate::engine::api::reply::JobDetails;
 use crate::engine::api::{Effects, JobState, Reply};
@@ -10,6 +15,7 @@ use crate::types::{Body, BodyArg, JobId, JobImage, Span32};
 /// Builds the image of a job or its outcome, for a client of another node.
 pub(super) fn image_for_show(local: &Local, id: JobId, out: &mut Effects) -> Option<JobImage<'static>> {
     let Reply::Job(details) = local.show(Some(id)) else { return None };
+    // If the body is on disk, the message waits until it has been read.
     local.store.jobs.request_body_for_details(&details, out);
     Some(JobImage {
         id,
