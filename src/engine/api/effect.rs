@@ -1,5 +1,11 @@
 //! The engine's output. The engine performs no I/O, so each step fills an [`Effects`] list with the replies,
 //! messages and AOF records that its driver must send or write.
+//!
+//! A *step* is one call of the engine, and the *driver* is the code that makes it: the event loop, or a
+//! simulator. The driver reads the effects, and then calls `Effects::clear`. To avoid allocations, an effect
+//! refers to its jobs by handles into the buffers of `Effects`: a *row* is a job in a reply, and an *image*
+//! is a job in a message to another node. A *spilled* body is on disk, and is read before the reply or
+//! message is sent.
 
 mod appended;
 mod limit;
@@ -140,6 +146,7 @@ impl Outgoing {
             | Outgoing::ReplJob { .. }
             | Outgoing::SyncJob { .. }
             | Outgoing::ReplJobs { .. } => Durability::Immediate,
+            // The rule depends only on the kind of message, so an empty one will do.
             Outgoing::YourJobs { .. } => Message::YourJobs { jobs: Vec::new() }.durability(),
             Outgoing::Other(message) => message.durability(),
         }
@@ -186,6 +193,7 @@ pub(crate) struct ImageFields {
     pub(crate) additional_deliveries: u16,
 }
 
+/// A job image whose variable-size fields are in the buffers of `Effects`.
 #[derive(Debug)]
 struct StoredImage {
     fields: ImageFields,
@@ -204,9 +212,13 @@ pub struct Effects {
     rows: Vec<JobRow>,
     images: Vec<StoredImage>,
     siblings: Vec<(JobId, Ctime, RowBody)>,
+    /// The nodes that hold a replica, for all images.
     nodes: Vec<NodeId>,
+    /// The queue names, short bodies and extras (optional fields) that rows and images refer to.
     bytes: Vec<u8>,
+    /// The AOF records of the step.
     appended: Appended,
+    /// See `Effects::with_whole_tables`.
     has_whole_tables: bool,
     reply_size: limit::ReplySize,
     /// `None` unless the step needs to read spilled bodies.
@@ -227,6 +239,7 @@ pub struct JobRow {
     extras: Range,
 }
 
+/// A part of one of the buffers of `Effects`.
 #[derive(Clone, Copy, Debug)]
 struct Range {
     start: u32,
@@ -294,6 +307,7 @@ impl Effects {
         Effects { has_whole_tables: true, ..Effects::default() }
     }
 
+    /// Whether `Effect::SaveNodes` may carry only the policy rows that have changed.
     pub(crate) fn appends_policies(&self) -> bool {
         !self.has_whole_tables
     }
@@ -430,6 +444,7 @@ impl Effects {
     }
 
     pub(crate) fn reply(&mut self, client: ClientId, reply: Reply) {
+        // The rows that are added from now on belong to the next reply.
         self.reply_size.reset();
         self.list.push(Effect::Reply { client, reply });
     }
@@ -444,6 +459,7 @@ impl Effects {
         Rows { first: mark, len: self.rows.len() as u32 - mark }
     }
 
+    /// Adds a job for the next reply, and counts it towards that reply's size.
     pub(crate) fn add_row(
         &mut self,
         id: JobId,

@@ -78,7 +78,7 @@ pub enum Reply {
     Ends(Vec<(JobId, JobEnd)>),
     /// PAUSE: the resulting state.
     Pause(PauseState),
-    /// QCONF GET and LIST: rows of words.
+    /// QCONF GET and LIST: rows of strings.
     Words(Vec<Vec<Vec<u8>>>),
     /// QLEN, QSTAT and QSCAN with GLOBAL.
     Global(Box<GlobalFigures>),
@@ -250,7 +250,7 @@ pub struct QueueDetails {
     pub in_flight: u64,
     /// How many of its jobs have ended on this node, and why.
     pub ended: Ended,
-    /// How many jobs were added, nacked and timed out.
+    /// How often jobs entered the queue, by cause: added, returned by NACK, or timed out.
     pub comings: Comings,
     /// How many jobs were transferred from and to other nodes, to reach waiting workers.
     pub moved: Moved,
@@ -294,7 +294,7 @@ pub struct QueueFacts {
     pub pause: PauseState,
     /// How many of its jobs have ended on this node, and why.
     pub ended: Ended,
-    /// How many jobs were added, nacked and timed out.
+    /// How often jobs entered the queue, by cause: added, returned by NACK, or timed out.
     pub comings: Comings,
     /// What keeps its jobs from workers.
     pub holdups: Holdups,

@@ -1,5 +1,9 @@
 //! The typed requests that the command parsers pass to the engine. Their syntax has been checked, but not
 //! whether they can be carried out.
+//!
+//! Requests are often moved, so those with large arguments are boxed. A *well-shaped* ID has the length and
+//! the prefix of a job ID, but may have characters that no real ID has. *Retained* jobs are ended jobs whose
+//! bodies a queue with `keep-body` still stores.
 
 pub(crate) mod fenced;
 pub(crate) mod pages;
@@ -283,8 +287,8 @@ pub struct Unique {
     pub replace: bool,
     /// Whether the reply says if the job is new.
     pub with_state: bool,
-    /// Whether the key identifies an event that happens only once, so that its job is never created a second
-    /// time.
+    /// Whether the server made the key to identify an event that happens only once: an ACKJOB … THEN, the
+    /// replay of one job, or one run of a schedule. The job for such a key is never created a second time.
     pub is_cause: bool,
     /// The action to take once the job exists.
     pub once_added: Option<OnceAdded>,

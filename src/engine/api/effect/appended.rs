@@ -1,4 +1,8 @@
-//! The AOF records that a step produces, and how durable they must be before the step's output is sent.
+//! The records for the append-only file (AOF) that one step (call) of the engine produces, and how durable
+//! they must be before the step's output is sent. That requirement is the `Hold`.
+//!
+//! The store collects records in its own `Appended`. `Effects::append` moves them into the step's effects,
+//! from which the event loop takes them and writes them.
 
 use std::sync::{Arc, OnceLock};
 
@@ -8,6 +12,7 @@ use crate::aof::{OwnerRecord, Record, group};
 /// A buffer of encoded AOF records.
 #[derive(Debug, Default)]
 pub(crate) struct Appended {
+    /// The kind of each record, and its length in `bytes`.
     records: Vec<(u8, u32)>,
     pub(super) bytes: Vec<u8>,
     /// The shared bodies with which records end, by record index. Without this, a fan-out would copy the body
@@ -16,6 +21,7 @@ pub(crate) struct Appended {
     /// Those records joined with their bodies, built on demand for callers that need contiguous bytes. The
     /// box keeps `Effects` free of interior mutability.
     joined: Option<Box<OnceLock<Vec<Vec<u8>>>>>,
+    /// The strictest requirement of any record or reply so far.
     pub(super) hold: Hold,
     /// The worst consequence of losing any of the records that the output waits for.
     pub(super) loss_impact: LossImpact,
@@ -42,6 +48,7 @@ impl Appended {
         self.bodies.push((self.records.len() - 1, body));
     }
 
+    /// Adds a record of which node owns a job, and so may deliver it.
     pub(crate) fn add_owner(&mut self, record: &OwnerRecord, hold: Hold) {
         let before = self.bytes.len();
         record.encode(&mut self.bytes);
@@ -51,11 +58,14 @@ impl Appended {
 
     /// Begins an atomic group. The records up to `end_group` are loaded either all or not at all.
     pub(crate) fn begin_group(&mut self) -> GroupStart {
+        // A mark with the number of records precedes the group. This one is a placeholder for `end_group`.
         let at = self.bytes.len();
         self.add(&group::mark(0), Hold::No);
         GroupStart { at, records: self.records.len() }
     }
 
+    /// Writes the number of records into the group's first mark. An empty mark follows the group, so that
+    /// damage to its last record is not mistaken for an incomplete write (see `aof/group.rs`).
     pub(crate) fn end_group(&mut self, start: GroupStart) {
         let mut mark = Vec::new();
         group::mark(self.records.len() - start.records).encode(&mut mark);
@@ -63,6 +73,7 @@ impl Appended {
         self.add(&group::mark(0), Hold::No);
     }
 
+    /// Raises the requirement to at least `hold`.
     pub(crate) fn hold(&mut self, hold: Hold) {
         self.hold = self.hold.max(hold);
     }
@@ -100,6 +111,7 @@ impl LossImpact {
     fn of_record(record: &Record<'_>, hold: Hold) -> LossImpact {
         match record {
             Record::Acked(_) | Record::Forgotten { .. } => LossImpact::Redelivery,
+            // A job, or a change of its state, breaks a guarantee only if some output confirms it.
             Record::Job(_) | Record::Standing(_) if hold != Hold::No => LossImpact::BrokenGuarantee,
             _ => LossImpact::None,
         }
@@ -150,6 +162,7 @@ impl Effects {
                 .extend(log.bodies.drain(..).map(|(record_index, body)| (earlier + record_index, body)));
             own.joined = Some(Box::default());
         }
+        // Swap the buffers if there is nothing to append to, which avoids the copy.
         if earlier == 0 {
             std::mem::swap(&mut own.records, &mut log.records);
             std::mem::swap(&mut own.bytes, &mut log.bytes);

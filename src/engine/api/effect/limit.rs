@@ -9,7 +9,8 @@ use crate::engine::api::reply::{Refusal, Reply};
 /// The lower bound of the limit. Socket buffers hold a few megabytes, so smaller replies can be sent whatever
 /// `maxmemory-clients` is.
 const MIN_LIMIT: u64 = 16 << 20;
-/// The upper bound of the limit, because rows address a step's buffer with 32 bits.
+/// The upper bound of the limit, because the jobs of a reply have 32-bit offsets into the buffer of
+/// `Effects`.
 const MAX_LIMIT: u64 = 2 << 30;
 /// The approximate size of a job's ID and RESP framing in a reply.
 const ROW_BYTES: usize = 64;
@@ -18,7 +19,9 @@ const ROW_BYTES: usize = 64;
 #[derive(Debug)]
 pub(super) struct ReplySize {
     limit: usize,
+    /// The bytes of all jobs that were added since the last reply.
     rows: usize,
+    /// The bytes of the job that was added last.
     last_row: usize,
 }
 

@@ -1,5 +1,8 @@
-//! Tracks the spilled bodies that a step's effects refer to. The driver reads them from disk, and holds back
-//! the replies and messages that need them until then.
+//! Tracks the *spilled* bodies, which are on disk instead of in memory, that the effects of one engine step
+//! refer to. The engine performs no I/O, so its *driver* (the event loop) reads them.
+//!
+//! There are two kinds of reads. A `PendingBody` belongs to a reply or a message, which the driver holds back
+//! until the read is complete. A `Fetch` is for the engine itself, and is passed back to it as an input.
 
 use std::collections::BTreeMap;
 
@@ -85,6 +88,7 @@ impl Effects {
         copy
     }
 
+    /// Returns the read for the job in a KEYIS, the answer to SHOW KEY. No other prebuilt message has one.
     fn shown_in(&self, message: &Message<'_>) -> Option<&PendingBody> {
         match message {
             Message::KeyIs { job: Some(job), .. } => self.shown_body(&job.id),
@@ -106,6 +110,7 @@ impl Effects {
         self.pending_bodies()[index as usize].bytes().unwrap_or_default()
     }
 
+    /// Requests a body, and returns the index of the read in `pending_bodies`.
     #[cold]
     #[inline(never)]
     pub(super) fn add_read(&mut self, id: &JobId, at: SpilledBody) -> u32 {

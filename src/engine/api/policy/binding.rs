@@ -1,4 +1,7 @@
 //! Bindings of queues to topics, as the policy of a topic stores them.
+//!
+//! A topic passes each of its jobs on to the queues that are bound to it. A policy is a set of named fields
+//! that all nodes share, and each binding is one such field.
 
 use crate::types::Filter;
 

@@ -3,6 +3,10 @@
 //! QCONF, the reference page and [`Policy`] are generated from its rows. After adding a row, read the field
 //! through `Store::policy_of` where it applies, and regenerate the page: `UPDATE_GOLDEN=1 cargo test --test
 //! docs`.
+//!
+//! A *policy* holds the settings of a queue, which all nodes share. The two macros come first, and the table
+//! is the call of `fields!` below them. `Policy` is generated twice: for the server, and in `released` for
+//! the public API, whose enums cannot gain variants.
 
 pub(crate) mod binding;
 pub(crate) mod purge;
@@ -308,7 +312,8 @@ impl Policy {
         self.max_length > 0 || self.max_bytes.0 > 0
     }
 
-    /// Whether a job with these extras is dead-lettered when it expires, even if it has never failed.
+    /// Whether a job with these extras is dead-lettered when it expires, even if it has never failed. A
+    /// barrier, which waits for the earlier jobs of its group, always is.
     pub(crate) fn dead_letters_expired(&self, extras: &Extras<'_>) -> bool {
         self.dead_expired || extras.get(BARRIER).is_some()
     }

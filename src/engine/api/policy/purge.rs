@@ -1,4 +1,7 @@
 //! Purges, as the policy of a queue stores them: a time, and for `QPURGE … WHERE` a filter.
+//!
+//! QPURGE records that the jobs created up to a time are deleted. The policy reaches all nodes, so each of
+//! them can apply the purge, also to a job that arrives later.
 
 use std::sync::Arc;
 
@@ -39,6 +42,7 @@ impl Purge {
             Some(text) => Filter::parse(text).ok()?.with_numbers_unquoted(),
             None => Filter::parse(field.strip_prefix(PURGED_WHERE_TEXT)?).ok()?,
         };
+        // QPURGE refuses such a filter, because a purge is applied where a body on disk cannot be waited for.
         if filter.reads_body() {
             return None;
         }
@@ -51,6 +55,7 @@ impl Purge {
 }
 
 impl Policy {
+    /// Adds filtered purges, and keeps the list sorted by time, as `has_purged` and `last_purge` need it.
     pub(crate) fn add_purges(&mut self, purges: impl Iterator<Item = Purge>) {
         self.purges.extend(purges);
         self.purges.sort_by_key(Purge::until);

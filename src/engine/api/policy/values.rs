@@ -96,6 +96,7 @@ pub(crate) mod released {
     impl Value for Overflow {
         fn parse(words: &[&[u8]]) -> Result<Self, ValueError> {
             let all = [Overflow::Reject, Overflow::DropOldest, Overflow::DropNewest, Overflow::Dead];
+            // Both enums list their variants in the same order, so a later variant has an index beyond `all`.
             let found = all.get(super::Overflow::parse(words)? as usize);
             found.copied().ok_or(ValueError::Expected(super::Overflow::EXPECTED))
         }
@@ -135,10 +136,11 @@ impl Value for Rate {
         const EXPECTED: &str = "a number of jobs per s, m, h or d, as in 100/s, or 0 for no limit";
         let word = one(words, EXPECTED)?;
         let slash = word.iter().position(|byte| *byte == b'/');
-        let (number, unit) = slash.map_or((word, &b"s"[..]), |at| (&word[..at], &word[at + 1..]));
-        let period = duration_unit(unit);
+        let (number, unit_name) = slash.map_or((word, &b"s"[..]), |at| (&word[..at], &word[at + 1..]));
+        let period = duration_unit(unit_name);
         let unit = Rate::UNITS.iter().find(|(_, per)| period == Some(Millis::from_secs(u64::from(*per))));
         match (u32::parse(&[number]), unit) {
+            // Only zero may be written without a unit.
             (Ok(0), _) => Ok(Rate::NONE),
             (Ok(jobs), Some((_, per))) if slash.is_some() => Ok(Rate { jobs, per: *per }),
             _ => Err(ValueError::Expected(EXPECTED)),

@@ -1,5 +1,5 @@
-//! The driver's own requests to other nodes: pages for the dashboard, and queue lookups for permission
-//! checks.
+//! The requests that the server itself makes to other nodes, without a client's command: pages of jobs or
+//! queues for the dashboard, and queue lookups for permission checks.
 
 use std::collections::{BTreeMap, BTreeSet};
 

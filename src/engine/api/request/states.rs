@@ -47,6 +47,7 @@ pub enum ActiveJob {
 pub struct JobStates(u8);
 
 impl JobStates {
+    /// The bit of `done`. Bits 0 to 6 are the numbers of `JobState` and `ActiveJob`.
     const DONE: u8 = 1 << 7;
 
     /// The names that JSCAN's STATE accepts, with their bits: four states, three substates, `done`, and two
@@ -67,10 +68,9 @@ impl JobStates {
     /// Adds the state with this name, in any case. Returns false if the name is unknown.
     pub fn insert(&mut self, word: &[u8]) -> bool {
         let found = JobStates::WORDS.iter().find(|(name, _)| name.as_bytes().eq_ignore_ascii_case(word));
-        found.is_some_and(|(_, bit)| {
-            self.0 |= bit;
-            true
-        })
+        let Some((_, bit)) = found else { return false };
+        self.0 |= bit;
+        true
     }
 
     /// Returns the set as a bit mask.
@@ -90,12 +90,15 @@ impl JobStates {
 
     /// Returns the name of each state in the set.
     pub fn words(self) -> impl Iterator<Item = &'static str> {
+        // The first eight names leave out the aliases.
         JobStates::WORDS.into_iter().take(8).filter(move |(_, bit)| self.0 & bit != 0).map(|(word, _)| word)
     }
 
     /// Whether a job in this state matches. The empty set matches every job.
     pub fn admits(self, state: JobState, active: Option<ActiveJob>) -> bool {
-        let bits = 1 << state as u8 | active.map_or(0, |active| 1 << active as u8);
+        let state_bit: u8 = 1 << state as u8;
+        let substate_bit: u8 = active.map_or(0, |active| 1 << active as u8);
+        let bits = state_bit | substate_bit;
         self.0 == 0 || self.0 & bits != 0
     }
 }

@@ -1,8 +1,8 @@
-//! The stored definition of a schedule: its timing, its queue and its job. Every node keeps it as one value
-//! in the policy map.
+//! The stored definition of a schedule (CRON SET): its timing, its queue and its job. Every node keeps it as
+//! one value in the *policy map*, the settings that all nodes share.
 //!
-//! The value uses the tag-length-value encoding of job extras. Tags below 1000 are extras that the schedule's
-//! jobs get.
+//! The value uses the tag-length-value encoding of *extras*, the optional fields of a job. Tags below 1000
+//! are real extras, which the schedule's jobs get. The tags from 1000 on are defined here.
 
 use std::num::{NonZeroU16, NonZeroU64};
 
@@ -108,6 +108,8 @@ impl Schedule {
         if let Some(maxlen) = job.maxlen {
             set(MAXLEN, maxlen.to_string().as_bytes());
         }
+        // The stored word is ADDJOB's option. SYNC waits for the disks, and `Replication::Sync` is the
+        // default.
         match job.replication {
             Replication::Sync => {}
             Replication::Async => set(REPLICATION, b"async"),
@@ -187,7 +189,7 @@ impl Schedule {
         ROWS.iter().filter_map(|(tag, name, kind)| Some((*name, *kind, self.0.get(*tag)?)))
     }
 
-    /// The extras of its jobs.
+    /// The whole list: the extras of its jobs, and the schedule's own tags, which `Extras::known` skips.
     pub fn extras(&self) -> &Extras<'static> {
         &self.0
     }

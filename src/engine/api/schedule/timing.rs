@@ -17,6 +17,8 @@ use crate::types::{Millis, Span32, UnixMillis, parse_duration};
 const MIN_INTERVAL: Millis = Millis(1000);
 
 /// The beginning of the year 4900.
+///
+/// `parse` searches from here to find out whether any date matches an expression.
 const YEAR_4900: UnixMillis = UnixMillis(92_460_268_800_000);
 
 /// Intervals up to this length ignore daylight saving changes. Longer ones keep their local time of day.
@@ -122,6 +124,7 @@ impl Timing {
             {
                 format!("{} {}", first.trim_start_matches('@'), with_single_unit(&interval.join(" ")))
             }
+            // A cron expression with a step, such as `0/15`.
             (_, [_, _, _, _, _]) if text.contains('/') => {
                 let plain: Vec<String> =
                     words.iter().enumerate().map(with_full_ranges).collect::<Result<_, _>>()?;
@@ -180,6 +183,8 @@ impl Timing {
         // Look back over growing spans, in seconds. The first span with any run time has few, so the loop
         // below is short.
         const SPANS: [u64; 5] = [600, 36_000, 86_400, 7 * 86_400, 400 * 86_400];
+        // For EVERY, first try one interval back, and then two more days in case the zone's offset has
+        // changed.
         let interval = if let Timing::Every(distance, _) = self { Some(now - *distance) } else { None };
         let starts = interval.into_iter().chain(interval.map(|start| start - TWO_DAYS));
         let starts = starts.chain(SPANS.into_iter().map(|secs| now - Millis::from_secs(secs)));
@@ -226,10 +231,12 @@ fn with_full_ranges((at, word): (usize, &&str)) -> Result<String, TimingError> {
 /// Returns the first instant after `time` at which the zone's local time is a multiple of `distance`.
 fn next_interval(distance: Millis, zone: &TimeZone, time: UnixMillis) -> Option<UnixMillis> {
     let (step, after) = (i64::try_from(distance.0).ok()?, i64::try_from(time.0).ok()?);
+    // A long interval follows the zone's current offset, and a short one a fixed offset: see `HOUR`.
     let aligned_at =
         Timestamp::from_millisecond(if distance > HOUR { after } else { REFERENCE.0.cast_signed() });
     let offset = i64::from(zone.to_offset(aligned_at.ok()?).seconds()) * 1000;
     let passed = after.checked_add(offset)?.div_euclid(step);
+    // Converts the multiple with this number from local time to Unix milliseconds.
     let instant = |number: i64| {
         let local = number.checked_mul(step)?;
         if distance <= HOUR {
@@ -240,6 +247,8 @@ fn next_interval(distance: Millis, zone: &TimeZone, time: UnixMillis) -> Option<
         let local = Offset::UTC.to_datetime(Timestamp::from_millisecond(local).ok()?);
         Some(zone.to_timestamp(local).ok()?.as_millisecond())
     };
+    // The next multiple is normally `passed + 1`, but a change of the offset can shift it, so try its
+    // neighbours.
     let next = (passed - 1..=passed + 3).filter_map(instant).filter(|instant| *instant > after).min()?;
     Some(UnixMillis(next.cast_unsigned()))
 }
