@@ -81,6 +81,7 @@ impl Cluster {
         self.review_hold(step);
     }
 
+    /// Updates `is_removed` from the members' answers, and reports the event when this node becomes removed.
     fn review_removal(&mut self) {
         let (mut rejecting, mut accepting) = (0, 0);
         for row in self.table.members().iter().map(|node| &self.table[node]) {
@@ -89,11 +90,13 @@ impl Cluster {
             accepting += u32::from(!row.has_forgotten_me && row.answers());
         }
         let is_removed = rejecting > accepting;
-        if is_removed != std::mem::replace(&mut self.acceptance.is_removed, is_removed) && is_removed {
+        let was_removed = std::mem::replace(&mut self.acceptance.is_removed, is_removed);
+        if is_removed && !was_removed {
             self.events.push(Event::Removed);
         }
     }
 
+    /// Ends the restart hold if a member has connected back, if this node is alone, or if the hold has timed out.
     fn review_hold(&mut self, step: &StepContext<'_>) {
         let Some(hold) = &mut self.acceptance.hold else { return };
         let rows = || self.table.members().iter().map(|node| &self.table[node]);
@@ -122,6 +125,7 @@ impl Cluster {
             return;
         }
         self.acceptance.hold = None;
+        // During the hold, this node has only searched the seeds for its members (`seeds.rs`). Now it may meet them.
         self.seeds.retry_soon(step.now);
     }
 }

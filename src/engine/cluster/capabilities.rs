@@ -1,5 +1,9 @@
 //! Selects members by the protocol features that they have announced, so that no node is sent a message it cannot
 //! read.
+//!
+//! Each heartbeat announces its sender's `Features`. `BATCH` is a compact frame format that Disque 1.0-rc1 lacks,
+//! `SKIPS` says that the node skips messages it does not know, and `EXTRAS` that it stores the optional fields of
+//! jobs.
 
 use super::Cluster;
 use crate::bus::Features;

@@ -26,6 +26,7 @@ impl Cluster {
             sender: self.me(),
             ip: announce_ip,
             port,
+            // The default bus port is left out, since the receiver derives it from the client port.
             bus_port: Some(bus_port).filter(|_| usual != Some(bus_port)),
             leaving: self.leaving,
             features: Some(features),
@@ -66,6 +67,7 @@ impl Cluster {
         NodesConf { nodes, ..NodesConf::default() }
     }
 
+    /// Returns this node's line for `nodes.conf` and CLUSTER NODES.
     fn own_line(&self, settings: &EngineSettings) -> NodeLine {
         let mut flags = NodeFlags::MYSELF;
         flags.set(NodeFlags::LEAVING, self.leaving);

@@ -65,10 +65,11 @@ impl Cluster {
         if ping_age.is_none() {
             let (watched, interval) = self.watched;
             let interval = if watched.contains(node) { interval } else { self.ping_interval() };
-            let quiet = row.pong_received.is_none_or(|pong| step.now.since(pong) > Millis(timeout.0 / 2))
-                || row.last_exchange().is_none_or(|at| step.now.since(at) >= interval)
-                || self.lag.wants_ping(node);
-            if quiet {
+            let is_ping_due =
+                row.pong_received.is_none_or(|pong| step.now.since(pong) > Millis(timeout.0 / 2))
+                    || row.last_exchange().is_none_or(|at| step.now.since(at) >= interval)
+                    || self.lag.wants_ping(node);
+            if is_ping_due {
                 self.ping(node, step);
             }
             return;
@@ -77,16 +78,17 @@ impl Cluster {
             && ping_age > Some(probe_timeout(step))
             && row.link.is_some_and(|link| step.now.since(link.opened) > probe_timeout(step))
         {
+            // The node was seen at another address, and is silent at this one.
             return self.move_node(node, alternate_address, step);
         }
         // A node that has lost its address to another one will not restart there, so nothing is gained by waiting for it.
         let is_replaced = row.address.is_none() && row.absence.has_exited(step.now);
-        let suspect = (ping_age > Some(timeout) || is_replaced) && !row.pfail && !row.fail;
+        let is_newly_suspected = (ping_age > Some(timeout) || is_replaced) && !row.pfail && !row.fail;
         if self.should_close_link(node, step) {
             self.close_link(node, step);
         }
 
-        if suspect {
+        if is_newly_suspected {
             self.table.update(node, |row| row.pfail = true);
             self.mark_away(node, step.now);
             let row = &self.table[node];
@@ -184,6 +186,7 @@ impl Cluster {
         for _ in 0..PING_DRAWS {
             let Some(node) = self.nth_member(step.rng.next_u64() % total) else { continue };
             let row = &self.table[node];
+            // Skip the members that cannot be pinged, have a ping outstanding, or are pinged often anyway.
             if row.link_up().is_none() || row.ping_sent.is_some() || self.watched.0.contains(node) {
                 continue;
             }
@@ -211,20 +214,22 @@ impl Cluster {
     pub(super) fn pong(&mut self, node: NodeIndex, step: &mut StepContext<'_>) {
         let now = step.now;
         let is_late = self.measure_round_trip(node, now);
-        let (first, pfail, fail) = self.table.update(node, |row| {
-            let before = (row.link.is_some_and(|link| !link.answered), row.pfail, row.fail);
+        let (is_first_on_link, was_suspected, had_failed) = self.table.update(node, |row| {
+            let is_first_on_link = row.link.is_some_and(|link| !link.answered);
+            let before = (is_first_on_link, row.pfail, row.fail);
             row.pong_received = Some(now);
             row.ping_sent = None;
             row.pfail = false;
             row.fail = false;
             row.dial.failures = 0;
-            row.absence.note_pong(before.0, now);
+            row.absence.note_pong(is_first_on_link, now);
             if let Some(link) = &mut row.link {
                 link.answered = true;
             }
             before
         });
-        self.unsaved |= fail;
+        // `nodes.conf` stores FAIL, but not PFAIL.
+        self.unsaved |= had_failed;
         if let Some(since) = self.table.update(node, |row| row.away_since.take()) {
             tracing::info!(
                 "node {} answers again after {}",
@@ -232,7 +237,7 @@ impl Cluster {
                 seconds(now.since(since))
             );
         }
-        if first || pfail || fail {
+        if is_first_on_link || was_suspected || had_failed {
             self.events.push(Event::Back(node));
         }
         if self.lagging().contains(node) {
@@ -282,6 +287,7 @@ impl Cluster {
         let counts = |(reporter, at): &&(NodeIndex, UnixMillis)| {
             step.now.since(*at) <= lifetime && !self.table[*reporter].fail
         };
+        // The 1 is this node's own vote.
         let votes = 1 + row.reports.iter().filter(counts).count() as u32;
         if votes <= self.alive().len() / 2 {
             return;
@@ -295,6 +301,7 @@ impl Cluster {
         self.send_all(self.table.linked(), &Message::Fail { node: id }, step.out);
     }
 
+    /// Turns a member's state to FAIL, and reports the event.
     fn set_fail(&mut self, node: NodeIndex) {
         self.table.update(node, |row| {
             row.pfail = false;

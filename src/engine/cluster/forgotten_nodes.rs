@@ -33,6 +33,7 @@ impl Forgotten {
         self.add(id, now + BAN_DURATION, now);
     }
 
+    /// Bans a node until `until`, replacing its earlier ban. Also drops the bans that have expired.
     fn add(&mut self, id: NodeId, until: UnixMillis, now: UnixMillis) {
         self.nodes.retain(|(other, until)| *other != id && *until > now);
         if until <= now {

@@ -4,6 +4,9 @@
 //! A non-member only gets a PONG, and only its MEET starts a handshake. Gossip is accepted only from members, so
 //! that a stray PING from another cluster does not merge the two. A deliberate MEET does merge them, as in Disque
 //! 1.0-rc1 (RC1). Gossip in a frame that carries this node's own ID is ignored, whoever sent it.
+//!
+//! Two members are connected by two *links*, one opened by each. A node sends its pings on its own link (`Via::Own`),
+//! and gets the PONGs there. The other node's pings arrive on the peer's link (`Via::Peer`).
 
 use rand::Rng as _;
 use std::net::IpAddr;
@@ -52,6 +55,7 @@ impl Cluster {
         let owner = match via {
             Via::Peer { .. } => None,
             Via::Own(link) => match self.owner(link) {
+                // This node has closed the link meanwhile.
                 None => return,
                 owner => owner,
             },
@@ -63,6 +67,7 @@ impl Cluster {
             self.answer(via, header, heartbeat, step);
         }
         match owner {
+            // If the handshake makes the sender a member, the heartbeat is handled below like any member's.
             Some(Owner::Handshake(at)) if !self.complete_handshake(at, header, step) => return,
             Some(Owner::Node(node)) if self.table.id(node) != header.sender => {
                 return self.on_answer_from_other_node(node, header, step);
@@ -75,7 +80,7 @@ impl Cluster {
             }
             return;
         };
-        let answers_first =
+        let is_first_pong =
             heartbeat == Heartbeat::Pong && self.table[sender].link.is_some_and(|link| !link.answered);
         match via {
             Via::Peer { from, .. } if heartbeat != Heartbeat::Pong => {
@@ -91,7 +96,7 @@ impl Cluster {
             self.events.push(Event::MeetsAgain(sender));
         }
         self.learn_from_header(sender, header, step);
-        if answers_first && matches!(via, Via::Own(_)) {
+        if is_first_pong && matches!(via, Via::Own(_)) {
             self.events.push(Event::Answers(sender));
         }
         self.review_acceptance(step);
@@ -185,6 +190,7 @@ impl Cluster {
             }
         };
         let mut gossip = self.gossip(step);
+        // Tell the sender if it was forgotten here. A sender without features runs RC1, and gets no such notice.
         gossip.extend(header.features.and_then(|_| self.removal_notice(header.sender, step.now)));
         self.send_heartbeat(to, Heartbeat::Pong, gossip, header.features, step);
     }
@@ -388,6 +394,8 @@ impl Cluster {
         self.learn_features(node, header.features, step);
     }
 
+    /// Stores the features that a member announces, and passes a change on to the event loop, which encodes the link's
+    /// frames.
     fn learn_features(&mut self, node: NodeIndex, features: Option<Features>, step: &mut StepContext<'_>) {
         if self.table[node].features == features {
             return;
@@ -418,6 +426,7 @@ impl Cluster {
                     self.record_report(source, node, failing, step);
                     self.search_at_gossiped_address(node, about, address, step);
                 }
+                // Do not meet a node that is no member at the sender either, or that was forgotten here.
                 (None, _)
                     if about.flags.has(NodeFlags::HANDSHAKE)
                         || self.forgotten.contains(&about.node, step.now) => {}
@@ -468,6 +477,7 @@ impl Cluster {
         let mut chosen = NodeSet::EMPTY;
         self.suspected_or_failed().take(MAX_SUSPECTS).for_each(|node| chosen.insert(node));
         let total = self.known();
+        // As in RC1, two nodes are not worth mentioning: this one and the receiver.
         let mut available = total.saturating_sub(2);
         let wanted = MIN_GOSSIP.max(total / 10).min(available);
         let mut drawn = 0;
@@ -483,6 +493,7 @@ impl Cluster {
             };
             let row = &self.table[node];
             let failing = row.pfail || row.fail;
+            // The first draws accept only failing nodes, which favours them.
             if draw + 1 < wanted && !failing {
                 continue;
             }

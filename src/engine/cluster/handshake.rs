@@ -195,10 +195,10 @@ impl Cluster {
     /// Makes the peer of a handshake a member. Returns false if the node table is full.
     fn admit(&mut self, at: usize, id: NodeId, step: &mut StepContext<'_>) -> bool {
         let now = step.now;
-        let row = match self.table.find(&id) {
-            Some(row) => row,
+        let index = match self.table.find(&id) {
+            Some(index) => index,
             None => match self.table.insert(Node::new(id, Standing::NonMember, None, now)) {
-                Some(row) => row,
+                Some(index) => index,
                 None => {
                     tracing::warn!(node = %id, "the node table is full; another node cannot join");
                     self.drop_handshake(at, step);
@@ -212,11 +212,11 @@ impl Cluster {
         let mut member = Node::new(id, Standing::Member, Some(handshake.address), now);
         member.needs_meet = handshake.greeting() == Heartbeat::Meet && !handshake.is_mutual;
         member.link = handshake.link;
-        self.table.update(row, |node| *node = member);
+        self.table.update(index, |node| *node = member);
         self.forgotten.unban(&id);
         self.unmet.remove(id);
         self.unsaved = true;
-        tracing::info!("node {} is a member now", self.table[row].name());
+        tracing::info!("node {} is a member now", self.table[index].name());
         true
     }
 }

@@ -13,6 +13,9 @@
 //! replica also lasts for a set time. The other states end when the member answers a ping in time, with one exception:
 //! a node with a hung disk still answers pings. So a member that let another kind of request time out keeps lagging
 //! until it answers such a request, or until some seconds have passed.
+//!
+//! A *coordinator* is the node that matches a queue's jobs with workers and enforces its limits. A *takeover* is
+//! another node with a replica queueing the jobs of a lost node. `review_lag` recomputes the states on every tick.
 
 use super::links::TICK;
 use super::{Cluster, StepContext};
@@ -79,6 +82,7 @@ pub(super) struct Lag {
     takeover_timeout: Millis,
     lagging: NodeSet,
     avoided: NodeSet,
+    /// The members that announce that they accept no replicas.
     full: NodeSet,
     silent: NodeSet,
     down: NodeSet,
@@ -245,6 +249,7 @@ impl Cluster {
     /// Records that `nodes` have not answered a request sent at `asked_at`. Those that are overdue start to lag.
     pub(in crate::engine) fn note_timeout(&mut self, nodes: NodeSet, asked_at: UnixMillis, now: UnixMillis) {
         for node in self.overdue(nodes, asked_at, now).iter() {
+            // A linked member may answer pings although its disk hangs, so its PONGs do not end the lag for a while.
             let until = if self.linked().contains(node) { now + AVOIDANCE_TIME.delay(0u8) } else { now };
             let (_, lag) = self.table.lag_mut(node);
             if !std::mem::replace(&mut lag.is_lagging, true) {
@@ -275,6 +280,7 @@ impl Cluster {
         for node in self.overdue(nodes.intersection(self.linked()), asked_at, now).iter() {
             self.table.update(node, |row| {
                 let lag = &mut row.lag;
+                // A replica that was sent before the last avoidance ended does not start another one.
                 if lag.avoided_until <= asked_at {
                     let is_relapse = asked_at.since(lag.avoided_until) < AVOIDANCE_TIME.delay(lag.relapses);
                     lag.relapses = if is_relapse { lag.relapses.saturating_add(1) } else { 0 };
@@ -317,8 +323,9 @@ impl Cluster {
     pub(super) fn measure_round_trip(&mut self, node: NodeIndex, now: UnixMillis) -> bool {
         self.table.update(node, |row| {
             let Some(sent) = row.ping_sent else { return false };
-            let (lag, round_trip) =
-                (&mut row.lag, now.since(row.link.map_or(sent, |link| link.opened.max(sent))));
+            // `ping_sent` may date from an earlier link. The time without a link is no part of the round trip.
+            let round_trip = now.since(row.link.map_or(sent, |link| link.opened.max(sent)));
+            let lag = &mut row.lag;
             lag.round_trips = [round_trip, lag.round_trips[0]];
             if lag.is_lagging && round_trip < PING_TIMEOUT && lag.ping_ignored_until <= now {
                 (lag.is_lagging, lag.recovered_at) = (false, now);
@@ -371,6 +378,7 @@ impl Cluster {
         self.review_probation(now);
     }
 
+    /// Starts or ends this node's probation. At the end, pings all members, so that they learn of it at once.
     fn review_probation(&mut self, now: UnixMillis) {
         match self.lag.probation {
             Probation::BeforeFirstTick => self.lag.probation = Probation::Until(now + PROBATION_TIME),
@@ -387,6 +395,7 @@ impl Cluster {
     fn find_down_members(&mut self, timeout: Millis, now: UnixMillis) {
         let down = self.lag.silent.filter(|node| {
             let voters = self.alive();
+            // The 1 is this node's own vote.
             let votes = 1 + self.reporters_of_silence(node).intersection(voters).len();
             let row = &self.table[node];
             let last_message_at = row.lag.last_message_at.max(row.ping_received.unwrap_or_default());

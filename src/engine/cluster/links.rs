@@ -43,6 +43,7 @@ pub(super) enum Owner {
 }
 
 impl Cluster {
+    /// Finds the member or handshake that an outgoing link belongs to. Returns `None` if the link was closed here.
     pub(super) fn owner(&self, link: LinkId) -> Option<Owner> {
         if let Some(node) = self.table.find_link(link) {
             return Some(Owner::Node(node));
@@ -52,6 +53,7 @@ impl Cluster {
         Some(Owner::Handshake(at))
     }
 
+    /// Asks the event loop to connect to `address`, and returns the link, which is not up yet.
     fn new_link(&mut self, address: Address, step: &mut StepContext<'_>) -> Link {
         let id = LinkId(self.next_link);
         self.next_link += 1;
@@ -61,6 +63,7 @@ impl Cluster {
 }
 
 impl Cluster {
+    /// Handles a link that has connected: sends its first heartbeat.
     pub(in crate::engine) fn link_opened(&mut self, link: LinkId, step: &mut StepContext<'_>) {
         match self.owner(link) {
             None => {}
@@ -82,6 +85,7 @@ impl Cluster {
         }
     }
 
+    /// Handles a link that has broken or could not connect: schedules the next attempt.
     pub(in crate::engine) fn link_closed(&mut self, link: LinkId, step: &mut StepContext<'_>) {
         match self.owner(link) {
             None => {}
@@ -117,6 +121,7 @@ impl Cluster {
         self.tick_at = step.now + TICK;
     }
 
+    /// Opens a link for each member and handshake that has none, if its backoff is over.
     fn open_links(&mut self, step: &mut StepContext<'_>) {
         let now = step.now;
         for node in self.table.members().iter() {
@@ -141,6 +146,8 @@ impl Cluster {
         }
     }
 
+    /// Repeats the heartbeat of each unanswered handshake, and closes the links of handshakes that take too long to
+    /// connect.
     fn repeat_greetings(&mut self, step: &mut StepContext<'_>) {
         for at in 0..self.handshakes.len() {
             let handshake = &self.handshakes[at];

@@ -7,6 +7,10 @@
 //! `router/membership.rs` connects the two, and `tests/architecture/layers.rs` enforces the direction of the dependency.
 //!
 //! "RC1" in this folder means Disque 1.0-rc1, whose bus protocol this server also speaks.
+//!
+//! A *member* is a node of this cluster. A *holder* is a node with a replica of a job. Jobs name their holders by
+//! *row*, the index in the node table, so a holder that is no member has a row too. A *link* is a connection to
+//! another node, and a *tick* is one run of the periodic checks in `links.rs`.
 
 mod acceptance;
 pub(super) mod capabilities;
@@ -142,6 +146,7 @@ impl WarningThrottle {
 }
 
 impl Cluster {
+    /// Restores the cluster state from `nodes.conf`. `seed` seeds the hash map of node IDs.
     pub(in crate::engine) fn new(conf: &NodesConf, seed: u64, now: UnixMillis) -> Cluster {
         let myself = conf.myself().expect("a node table names its owner");
         let mut table = NodeTable::new(myself.id, seed);
@@ -373,6 +378,7 @@ impl Cluster {
     /// Makes the next tick due now, for work that should not wait.
     pub(in crate::engine) fn wake(&mut self, now: UnixMillis) {
         let others = !self.table.is_alone() || !self.handshakes.is_empty();
+        // Without other nodes no ticks run, so `tick_at` may be long past. Keeping it would look like a stall.
         self.tick_at = if others { self.tick_at.min(now) } else { now };
     }
 }

@@ -6,6 +6,9 @@
 //!
 //! Invariants: row 0 is this node; a node ID has at most one row; the cached sets agree with the rows; a link is
 //! owned by one row or one handshake.
+//!
+//! A *holder* is a node with a replica of a job. In the *ownership protocol*, which RC1 and versions before 0.4 lack,
+//! one holder at a time is the job's owner and alone queues it.
 
 use std::net::{IpAddr, SocketAddr};
 
@@ -259,6 +262,7 @@ impl Node {
         if self.has_announced_features() { !self.knows(Features::BATCH) } else { self.spoke_rc1 }
     }
 
+    /// Whether the node has announced all of `features` on its current link.
     fn knows(&self, features: Features) -> bool {
         self.features.is_some_and(|known| known.contains(features))
     }
@@ -276,6 +280,7 @@ pub(super) struct NodeTable {
     members: NodeSet,
     /// The number of members, including this node. Cached because ADDJOB reads it.
     size: u16,
+    /// This set and the following ones are described at the methods of the same names.
     linked: NodeSet,
     mutual_members: NodeSet,
     reachable: NodeSet,
@@ -379,6 +384,7 @@ impl NodeTable {
 
     /// Whether all rows are in use.
     pub(super) fn is_full(&self) -> bool {
+        // The 1 is this node, which is not in `by_id`.
         self.by_id.len() + 1 >= usize::from(NodeSet::CAPACITY)
     }
 

@@ -1,8 +1,8 @@
 //! Rendezvous hashing, which selects the node that coordinates a queue, key, group or schedule.
 //!
 //! Every node ranks the nodes in the same order, computed only from the name and the node IDs. The first reachable
-//! node is the name's coordinator (its "home" in the method names). Nodes therefore agree on it without exchanging
-//! messages, and when a node joins or leaves, only the names for which it ranks first move.
+//! node is the name's coordinator. Nodes therefore agree on it without exchanging messages, and when a node joins or
+//! leaves, only the names for which it ranks first move.
 
 use super::Cluster;
 use crate::types::{NodeId, NodeIndex, NodeSet};
@@ -65,6 +65,7 @@ impl Cluster {
         nearest
     }
 
+    /// Returns a node's sort key for `name`. The ID breaks a tie between equal weights.
     fn rank(&self, name: RendezvousKey, node: NodeIndex) -> (u64, NodeId) {
         let id = self.id(node);
         (name.weight(id), id)

@@ -1,5 +1,8 @@
 //! Tracks whether each member's process is answering, silent or gone. The holders of a member's jobs use this to
 //! decide when to take them over.
+//!
+//! A *holder* is a node with a replica of a job, and a *lease* is the time for which a worker has a job to itself. A
+//! node that shuts down gracefully sends STOPPING.
 
 use super::links::Owner;
 use super::{Cluster, StepContext};
@@ -35,6 +38,8 @@ impl Absence {
         self.refused_since.get_or_insert(now);
     }
 
+    /// Clears the evidence after a PONG. STOPPING stays on record if the PONG may still come from the stopping
+    /// process.
     pub(super) fn note_pong(&mut self, is_new_link: bool, now: UnixMillis) {
         self.refused_since = None;
         self.stopped_at.take_if(|at| is_new_link || now.since(*at) > LATE_PONG_GRACE);

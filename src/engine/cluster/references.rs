@@ -1,5 +1,9 @@
 //! Garbage collection of node table rows. A non-member keeps its row while any job names it as a holder. Each pass
 //! of the repair scan marks the rows that jobs refer to, and then frees the unmarked non-member rows.
+//!
+//! A *row* is a node's entry in the table, and a *holder* is a node with a replica of a job. The repair scan visits
+//! all jobs to restore missing replicas. For each pass it calls `begin_pass`, then `note` for the jobs, and then
+//! `release_unused_rows`.
 
 use super::Cluster;
 use crate::types::{Millis, NodeId, NodeIndex, NodeSet, UnixMillis};
@@ -35,6 +39,7 @@ impl NodeReferences {
         (self.referred, self.removing) = (NodeSet::EMPTY, forgotten);
     }
 
+    /// Records that `nodes` may not have received the message that this node lacks a replica.
     pub(crate) fn note_unanswered(&mut self, nodes: NodeSet) {
         self.unanswered = self.unanswered.union(nodes);
     }
@@ -55,6 +60,8 @@ impl NodeReferences {
     ///
     /// The new job may get a slot that the running pass has already visited, so this applies the pass to it at
     /// once.
+    ///
+    /// A derived job is one that is made from another, such as a dead letter.
     pub(crate) fn inherit(&mut self, nodes: NodeSet) -> NodeSet {
         self.note(nodes);
         nodes.without(self.removing)

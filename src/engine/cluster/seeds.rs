@@ -37,6 +37,7 @@ pub(super) struct Seeds {
     /// This node's own address in its previous run.
     former: Option<Seed>,
     next_try: UnixMillis,
+    /// The number of attempts since the backoff was last reset.
     tries: u32,
     /// The host names that have not been resolved yet.
     unresolved: UnresolvedSeeds,
@@ -74,6 +75,7 @@ impl Seeds {
         (self.is_new, self.unmet) = (false, 0);
     }
 
+    /// Recomputes `unmet`. Each unresolved host name counts as one seed.
     fn count_unmet(&mut self) {
         // A host name may resolve to both an IPv4 and an IPv6 address, while its node listens on only one. Once
         // seeds of just one family have answered, the other family is not counted.
@@ -123,6 +125,7 @@ impl Cluster {
             };
             let before = self.seeds.list.iter().find(|old| old.address == address);
             let member = self.table.members().iter().find(|node| self.table[*node].address == Some(address));
+            // Keep what is known of the address: the node that answered there earlier, or else the member that has it.
             let met = before.and_then(|old| old.met).or(member.map(|node| self.table.id(node)));
             if list.len() < MAX_SEEDS && !list.iter().any(|other| other.address == address) {
                 list.push(Seed { address, met });
@@ -155,12 +158,14 @@ impl Cluster {
         if self.seeds.next_try > step.now {
             return;
         }
-        let is_open = |seed: &&Seed| !self.is_settled(seed, step.now);
-        let open: Vec<Address> = self.seeds.list.iter().filter(is_open).map(|seed| seed.address).collect();
-        let misses = self.misses_members();
-        let former = self.seeds.former.iter().filter(|seed| misses && self.ip != Some(seed.address.ip));
-        let former: Vec<Address> = former.filter(is_open).map(|seed| seed.address).collect();
-        if open.is_empty() && former.is_empty() {
+        let needs_handshake = |seed: &&Seed| !self.is_settled(seed, step.now);
+        let unsettled: Vec<Address> =
+            self.seeds.list.iter().filter(needs_handshake).map(|seed| seed.address).collect();
+        let misses_members = self.misses_members();
+        let former =
+            self.seeds.former.iter().filter(|seed| misses_members && self.ip != Some(seed.address.ip));
+        let former: Vec<Address> = former.filter(needs_handshake).map(|seed| seed.address).collect();
+        if unsettled.is_empty() && former.is_empty() {
             self.seeds.next_try = UnixMillis::NEVER;
             return;
         }
@@ -169,7 +174,7 @@ impl Cluster {
         // to a new node, which would accept it as a member.
         let origin =
             if self.table.is_full() || self.holds_back_shared_jobs() { Origin::Search } else { Origin::Seed };
-        for address in open {
+        for address in unsettled {
             let _ = self.begin_handshake(address, origin, step);
         }
         for address in former {

@@ -60,6 +60,7 @@ impl Unmet {
 }
 
 impl Cluster {
+    /// Returns the mentions that have not expired, except those of forgotten nodes.
     fn unmet_members(&self, now: UnixMillis) -> impl Iterator<Item = &Mention> {
         self.unmet
             .0
