@@ -10,6 +10,10 @@
 //! 6. `getjob/claims.rs`: the memory that a blocked client reserves.
 //!
 //! Every job passes through this file, so the rare cases are in functions that are marked as cold or never inlined.
+//!
+//! A *step* is one call of the engine. A queue with a `rate` or `in-flight` limit needs a *permit* from its
+//! *coordinator*, one node of the cluster, for each delivery. To *pull* is to ask other nodes for jobs while no client
+//! is blocked.
 
 mod batches;
 mod blocking;
@@ -41,12 +45,14 @@ impl Delivery {
         let mut queues = std::mem::take(&mut self.queue_buffer);
         queues.clear();
         queues.extend(request.queues.iter().filter_map(|name| local.store.queues.find(name)));
+        // The order of the queues is a priority, so the client must not skip a queue whose job only lacks a permit.
         if request.queues.len() > 1
             && request.wait != Wait::No
             && let Some(queue_id) = first_awaiting_permit(local, &queues)
         {
             self.wait_for_permit(local, client, queue_id, request, out);
         } else {
+            // Each delivered job is appended to `out` as a row, and the reply refers to the rows after this mark.
             let mark = out.rows_mark();
             self.take_round_robin(local, &queues, request.count, request.lease, out);
             let rows = out.rows_since(mark);
@@ -175,6 +181,7 @@ impl Delivery {
         } else if is_pull_due {
             self.pull(local, queue_id, out);
         }
+        // Have the queue's supply and demand re-evaluated at the end of the step.
         local.store.agenda.ready.push(queue_id);
     }
 }

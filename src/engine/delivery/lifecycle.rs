@@ -1,5 +1,8 @@
 //! Connects delivery to the rest of the engine: handles changes of the cluster and of this node, runs the background work,
 //! and audits the blocked clients.
+//!
+//! The *start barrier* (`features/joining.rs`) holds deliveries back while a node that has just started or stalled
+//! catches up. A queue's *line* is its list of blocked clients.
 
 use super::Delivery;
 use super::getjob::waiters::Waiters;
@@ -39,6 +42,7 @@ impl Delivery {
             | Lifecycle::Restored => {}
         }
         if event.may_follow_lost_messages() && !local.nodes.is_alone() {
+            // Repeat the messages about permits for all queues, from the first slot of the queue table.
             self.limits_scan = Some(0);
             self.grouping.expect_lost_messages(&mut local.store);
         }

@@ -9,6 +9,9 @@
 //! matching queues of other nodes.
 //!
 //! Invariant: the workers that are listed under a prefix are all blocked.
+//!
+//! A queue is *held* if its next job waits for a permit of its limit (`limits.rs`) or for the vote of its group
+//! (`groups/`). The *sweep* is the background work that applies a changed wildcard policy to the matching queues.
 
 mod names;
 pub(super) mod prefixes;
@@ -86,6 +89,7 @@ impl Delivery {
     ) {
         let deadline = match request.wait {
             Wait::No => local.store.now,
+            // `Moment` is NOHANG, which waits only for the answers of other nodes.
             Wait::Moment if !local.coordinators.can_poll(&local.nodes) => local.store.now,
             Wait::Moment => local.store.now + NOHANG_TIMEOUT,
             Wait::Forever => UnixMillis::NEVER,
@@ -122,6 +126,7 @@ impl Delivery {
             local.store.queues.want_prefix(&wait.prefix, now);
         }
         if !pattern.is_indexed {
+            // Wait in no line, only for the deadline, at which the client fetches again.
             self.wait_in_lines(local, client, Vec::new(), now + INDEX_RETRY_DELAY, wait, out);
             return;
         }
@@ -146,6 +151,7 @@ impl Delivery {
             WhenEmpty::NoJob => out.reply(client, Reply::NoJob),
             WhenEmpty::Refuse(refusal) => out.reply(client, Reply::Refused(refusal)),
             WhenEmpty::Block => {
+                // A blocked pattern worker is woken with one job, whatever its COUNT.
                 self.wait_by_pattern(local, client, PatternWait { count: 1, ..wait }, held, out)
             }
         }

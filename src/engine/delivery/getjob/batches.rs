@@ -3,6 +3,9 @@
 //! A node requests as many jobs as its blocked clients take. The jobs that arrive in one message are shared among those
 //! clients, and no client waits for a later message. A job that is added on this node wakes one client with one job, as
 //! in Disque 1.0-rc1.
+//!
+//! A queue's *line* is its list of blocked clients, and a job is *imported* when it arrives from another node's queue.
+//! A `NOHANG` client asks other nodes with *polls* (`routing/polls.rs`).
 
 use super::waiters::Waiters;
 use crate::engine::store::Queue;

@@ -2,6 +2,10 @@
 //!
 //! A blocked client is a *waiter*, and is in the *line* of each of its queues (`waiters.rs`). Each line is served first
 //! come, first served.
+//!
+//! A *pattern worker* is a client in `GETJOB … FROM PATTERN` (`patterns.rs`). A *continuation* is what a request does
+//! after a wait that ends without a job. A queue that is pushed to `agenda.ready` is served and re-evaluated at the
+//! end of the engine's current step.
 
 use super::batches;
 use super::claims::{LINE_ENTRY_BYTES, claim_for, reserve_lines};
@@ -39,6 +43,7 @@ impl Delivery {
     ) {
         let deadline = match wait {
             Wait::No => return out.reply(client, Reply::NoJob),
+            // `Moment` is NOHANG: the client waits only while other nodes are polled for a job.
             Wait::Moment if !local.coordinators.can_poll(&local.nodes) => {
                 return out.reply(client, Reply::NoJob);
             }
@@ -119,6 +124,7 @@ impl Delivery {
             return false;
         }
         queue.line.join(key, false);
+        // Insert the queue so that the list stays sorted.
         let (before, after) =
             waiter.queues.split_at(waiter.queues.partition_point(|other| *other < queue_id));
         waiter.queues = [before, &[queue_id], after].concat().into();
@@ -177,6 +183,7 @@ impl Delivery {
                 }
                 return;
             };
+            // Skip the entry of a client that has already left the line.
             if !self.waiters.is_live(key) {
                 continue;
             }

@@ -3,6 +3,9 @@
 //!
 //! A [`Claim`] is an amount that has yet to be checked against the limits of the node and of tenants. Granting it gives
 //! a [`Reservation`].
+//!
+//! A *tenant* is the queues with one name prefix, which share quotas. A *continuation* is the rest of a request, which
+//! runs if its wait ends without a job.
 
 use super::waiters::{Continuation, Slot};
 use crate::engine::api::{ClientId, Refusal};
@@ -30,6 +33,7 @@ pub(super) fn reserve_lines<'a>(
     let (mut ids, mut missing, mut claim) = (Vec::new(), Vec::new(), Claim::default());
     for (at, name) in names.enumerate() {
         claim.add(store, Some(name), Cost::wait(LINE_ENTRY_BYTES + if at == 0 { WAITER_BYTES } else { 0 }));
+        // A missing queue gets a placeholder, which is replaced below once the claim is granted.
         ids.push(store.queues.find(name).unwrap_or_else(|| {
             claim.add(store, Some(name), Cost::queue(name));
             missing.push((at, name));

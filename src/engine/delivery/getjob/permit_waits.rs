@@ -52,6 +52,8 @@ impl Delivery {
         self.join_line_for_permit(local, client, queue_id, with, lease, Continuation::Pattern(wait), out);
     }
 
+    /// Blocks a client in the line (the list of blocked clients) of one queue. `continuation` runs if it gets no job
+    /// there.
     fn join_line_for_permit(
         &mut self,
         local: &mut Local,
@@ -104,6 +106,7 @@ pub(super) fn first_awaiting_permit(local: &Local, queues: &[QueueId]) -> Option
         queues.iter().filter_map(|queue_id| Some((*queue_id, local.store.queues.queue(*queue_id)?)));
     let is_rate_used_up =
         |queue: &Queue| queue.limiter().is_some_and(|limiter| limiter.rests_until(local.store.now).is_some());
+    // Stop at the first queue that could deliver. If its job is deliverable already, there is nothing to wait for.
     let (queue_id, _) =
         queues.find(|(_, queue)| queue.has_next() || queue.lacks_permit() && !is_rate_used_up(queue))?;
     awaits_permit(local, queue_id).then_some(queue_id)

@@ -27,12 +27,14 @@ pub(crate) fn is_token_current(store: &Store, index: JobIndex, token: u64, usage
     let (job, renews) = (&store.jobs[index], usage == TokenUse::Renewal);
     if store.jobs.member(index).is_some() {
         let last = last_token_of(store, index);
+        // A higher token comes from a vote that this node has missed, so it is current too.
         return last < token || last == token && !(renews && was_nacked(store, index));
     }
     // While the job waits here, the worker of the previous attempt is still its last worker, but has no lease to renew.
     let accepts_previous_attempt =
         !renews && matches!(job.stage(), Stage::Waiting | Stage::BackingOff | Stage::HandingOff);
     // Versions before 0.3 gave the token 0 to all jobs outside groups.
+    // Otherwise the token must be the number of the current attempt, or of the previous one if that is accepted.
     token == 0 || token.saturating_add(accepts_previous_attempt.into()) > store.jobs.earlier_attempts(index)
 }
 
@@ -46,6 +48,7 @@ pub(super) fn last_token_of(store: &Store, index: JobIndex) -> u64 {
     let Some(group) = extras.get(GROUP).filter(|_| has_group_record) else { return job_token };
     // The token in the job does not survive a restart, but the one in the group's record (`voter.rs`) does.
     let last = store.outcomes.last_turn(&group_record_id(store.queues.name(job.queue), group));
+    // The record's token counts only if the record is about this job. `PLACE` is the job's sequence number.
     if extras.number(PLACE) == Some(last.sequence_number) { job_token.max(last.token) } else { job_token }
 }
 

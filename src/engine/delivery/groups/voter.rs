@@ -4,6 +4,10 @@
 //! keeps a *group record* of the last job that it has agreed to, so that a node which has missed an acknowledgement cannot
 //! deliver an old job after a later one. The record is stored as an outcome (`store/outcomes.rs`), and so survives a
 //! restart.
+//!
+//! The answer is a *ballot*. A vote's number is its *token*, and `Motion::place` is the job's sequence number in its
+//! group. A *strict* group needs a majority for each vote. A *barrier* is a job that waits for all earlier jobs of its
+//! group.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -203,6 +207,7 @@ pub(super) fn is_overtaken_here(store: &Store, index: JobIndex) -> bool {
 /// job's latest token, and in the group record if the queue is strict.
 fn try_to_agree(store: &mut Store, motion: &Motion) -> Verdict {
     let index = store.jobs.find(&motion.job);
+    // Only the motions of a strict queue ask to be remembered.
     let record_id = (motion.remember > Millis(0)).then(|| group_record_id(&motion.queue, &motion.group));
     let last = record_id.map_or(LastTurn::default(), |id| store.outcomes.last_turn(&id));
     let job_token = index.and_then(|index| store.jobs.extras_at(index).number(TOKEN));
@@ -222,6 +227,7 @@ fn try_to_agree(store: &mut Store, motion: &Motion) -> Verdict {
         extras.set(PLACE, &last.sequence_number.max(motion.place).to_le_bytes());
         extras.set(TOKEN, &motion.token.to_le_bytes());
         store.put_outcome(id, last.until.max(store.now + motion.remember), extras);
+        // Do not send the ballot before the record is as durable as the AOF policy requires.
         store.journal.hold_replies(Hold::Policy);
     }
     verdict

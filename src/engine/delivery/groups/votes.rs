@@ -9,6 +9,10 @@
 //! | `Asked` | a quorum has answered | as [`rules::decide`] says |
 //! | `Granted` | the grant expires | `Asked`, up to [`MAX_RENEWALS`] times, and then `Ready` |
 //! | `Asked`, `Refused` | the vote or its retry delay expires, or ASKAGAIN arrives | `Ready` |
+//!
+//! The *head* is the first waiting job of a group on this node. The caller sends a *motion* to all nodes, and each
+//! answers with a *ballot*. A vote's number is its *token*. A *strict* queue needs a majority of the nodes, and a
+//! *soft* one does not.
 
 use std::collections::BTreeSet;
 
@@ -149,6 +153,7 @@ impl Delivery {
         local.nodes.note_answer(voter);
         let Some((mut vote, head)) = self.take_vote(&mut local.store, token) else { return };
         if head.stage != Stage::Asked(token) {
+            // The vote is already granted or refused. Put it back unchanged.
             let due = vote.due;
             return self.keep_vote(local, token, vote, due);
         }
@@ -195,6 +200,7 @@ impl Delivery {
         }
         quorum::note_timeouts(local, vote.answered, vote.asked_at);
         if !quorum::is_quorum(local, vote.answered, vote.attempt.started_at, order) {
+            // Wait until the quorum timeout, and after that until the vote expires.
             let due = if vote.due > local.store.now { vote.due } else { expires_at };
             return self.keep_vote(local, token, vote, due);
         }
@@ -280,6 +286,7 @@ fn send_motion(local: &mut Local, motion: Motion, out: &mut Effects) {
     quorum::send_group_message(local, voters, &GroupWord::AskTurn(motion), out);
 }
 
+/// Starts an attempt. It asks for long retention from the start if some member cannot vote.
 fn new_attempt(local: &Local, renewals: u8) -> Attempt {
     Attempt {
         started_at: local.store.now,

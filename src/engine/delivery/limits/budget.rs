@@ -13,6 +13,9 @@
 //! * A node that reaches two coordinators counts for the one that ranks higher for the queue, since it asks that one.
 //!
 //! [`allowance_of`] collects the inputs, and [`decide`] is a pure function of them.
+//!
+//! A *permit* allows one delivery. A node's *side* is the nodes that it can reach, and an *unstable* node is one in a
+//! crash loop. The *pace* is the time until which the permits granted so far use up the rate (`pace.rs`).
 
 use super::pace;
 use crate::engine::cluster::placement::RendezvousKey;
@@ -81,6 +84,7 @@ pub(super) fn allowance_of(local: &Local, queue_id: QueueId) -> Allowance {
     let inputs = Inputs {
         now,
         limits,
+        // All members and this node, without the retired ones that are neither on this side nor suspected.
         sharing_nodes: members.len() + 1 - retired.without(side).without(suspected).len(),
         represented,
         others_on_side: local.coordinators.others_on_side(),
@@ -111,6 +115,7 @@ fn decide(inputs: &Inputs<'_>, ranks_first_among: impl Fn(NodeSet) -> bool) -> A
     for former in inputs.former_sides {
         let may_have_stand_in = former.was_unstable && inputs.now < former.loss_is_mutual_at;
         if inputs.now.since(former.until) < SHARE_GROWTH_DELAY || may_have_stand_in {
+            // `former.nodes` does not include this node.
             share_nodes = share_nodes.min(former.nodes.len() + 1);
         }
         let has_lost_nodes = !inputs.accounted_for.contains_all(former.nodes);

@@ -1,4 +1,9 @@
-//! Grants the permits of a limited queue, on the node that is its coordinator. `limits.rs` defines the terms.
+//! Grants the permits of a limited queue, on the node that is its coordinator.
+//!
+//! A *permit* allows one delivery from a queue with a `rate` or `in-flight` limit (`limits.rs`). The queue's
+//! *allocator* keeps an *account* of each node's requests and grants. During a network partition, each *side* grants
+//! only its *share* of the limits (`budget.rs`). The *pace* is the time until which the permits granted so far use up
+//! the rate (`pace.rs`).
 
 use super::budget::{self, Allowance, SHARE_GROWTH_DELAY};
 use super::{pace, requests};
@@ -41,6 +46,7 @@ impl Delivery {
             .and_then(Queue::limiter)
             .is_some_and(|limiter| limiter.allocator.has_demand_from(from));
         // Report an unmet request, so that the sender's workers can go on to their other queues at once.
+        // A name that is too long for the message is not reported.
         if is_unmet
             && let Some(node) = local.nodes.find_member(&from)
             && store.queues.name(queue_id).len() <= extras::MAX_ENDED_IN
@@ -75,6 +81,7 @@ impl Delivery {
         };
         let (allowance, pace_id) =
             (budget::allowance_of(local, queue_id), pace::record_id(&local.store, queue_id));
+        // A share of one node in one is the undivided limit.
         let has_whole_limit =
             allowance == Allowance::Grant(Limits::of(&local.store.queues.policy(queue_id)).share(1, 1));
         let side_changed_at = last_side_change(local);

@@ -2,6 +2,10 @@
 //!
 //! The record is stored like a job's outcome, on disk and on all nodes. It therefore survives a restart and a change of
 //! the queue's coordinator, either of which would otherwise allow the next permit too early.
+//!
+//! A *permit* allows one delivery, and the queue's *coordinator* is the node that grants them. An *outcome* is the
+//! record that stays after a job has ended; outcomes are stored under job IDs, so a pace record has an ID of that
+//! type.
 
 use crate::bus::internal::Message;
 use crate::engine::api::Effects;
@@ -15,6 +19,9 @@ use crate::types::{Extras, JobId, NodeSet, UnixMillis};
 /// A rate is slow if its permits are at least this far apart. Forgetting its pace would then let noticeably more jobs
 /// through.
 const SLOW_RATE_NANOS: u64 = 1_000_000_000;
+/// A record's ID is derived like that of a job with a deduplication key. This takes the place of the number that
+/// distinguishes successive jobs with the same key.
+const RECORD_NUMBER: u64 = u64::MAX - 2;
 
 /// Returns the ID of a queue's pace record, or `None` if the queue has no slow rate. Each rate has its own ID.
 pub(super) fn record_id(store: &Store, queue_id: QueueId) -> Option<JobId> {
@@ -24,7 +31,7 @@ pub(super) fn record_id(store: &Store, queue_id: QueueId) -> Option<JobId> {
         .limiter()?
         .rate()
         .filter(|rate| rate.nanos_for(1) >= SLOW_RATE_NANOS)?;
-    Some(JobId::with_key(store.queues.name(queue_id), &rate.show(), u64::MAX - 2, true))
+    Some(JobId::with_key(store.queues.name(queue_id), &rate.show(), RECORD_NUMBER, true))
 }
 
 /// Stores that the rate is used up until `until`, and sends that record to all members.

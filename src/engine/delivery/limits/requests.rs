@@ -1,6 +1,9 @@
 //! Requests permits from the coordinator of a limited queue, and receives them. `limits.rs` defines the terms.
 //!
 //! Each request also reports how many jobs this node's workers have, which the coordinator counts against `in-flight`.
+//!
+//! A *permit* allows one delivery from a queue with a `rate` or `in-flight` limit, and the *coordinator* is the one
+//! node that grants them. A *lease* is the time for which a worker has a job.
 
 use super::{grants, pace};
 use crate::bus::Matching;
@@ -33,6 +36,7 @@ impl Delivery {
         let coordinator = local.coordinator(queue_id).unwrap_or(me);
         let in_flight = local.store.queues.in_flight(queue_id);
         let Some(queue) = local.store.queues.queue_mut(queue_id) else { return };
+        // A permit is useful only if there is both a job and a client for it.
         let wanted = (queue.transferable_count() as u32).min(queue.line.len() + extra_clients);
         let Some(limiter) = queue.limiter_mut() else { return };
         // A transferred lease counts here until its new owner has had time to report it.

@@ -126,6 +126,7 @@ impl Patterns {
         pattern.waiters.remove(&wait.ticket);
         pattern.used_at = store.now;
         if pattern.waiters.is_empty() {
+            // The last worker has left, so the prefix was wanted until now. `idle-delete` goes by that time.
             store.queues.want_prefix(&wait.prefix, store.now);
         }
     }

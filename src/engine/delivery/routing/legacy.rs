@@ -4,6 +4,10 @@
 //! Legacy nodes request jobs directly with NEEDJOBS, and this node asks them in the same way. It asks all of them
 //! rarely, and asks the *providers*, which have recently sent jobs, often. A node of version 0.1.0 whose request found
 //! no job is remembered as an *asker*, and gets HAVEJOBS when there are jobs.
+//!
+//! A *coordinator* is the node through which newer nodes match a queue's jobs with workers. A queue's *line* is its
+//! list of blocked clients, and its `traffic` holds its providers, its askers and the two backoffs (`all` and
+//! `providers_asked`).
 
 use super::rules;
 use crate::bus::internal::Message;
@@ -162,6 +166,7 @@ impl Delivery {
         let supports_have_jobs =
             local.nodes.extended().intersection(local.coordinators.old_members()).contains(sender);
         let found = local.store.queues.find_queue(name).map(|(queue_id, _)| queue_id);
+        // Create an unknown queue only if the sender is to be remembered as its asker.
         let Some(queue_id) = found.or_else(|| supports_have_jobs.then(|| local.store.queues.intern(name)))
         else {
             return;

@@ -8,6 +8,9 @@
 //!
 //! The coordinator is not elected, so each side of a network partition has its own. Nodes repeat their reports when the
 //! coordinator changes, and periodically in any case (`reviews.rs`). Older nodes do not take part (`legacy.rs`).
+//!
+//! *Demand* is workers without a job, and *supply* is jobs without a local worker. The coordinator records both in the
+//! queue's *directory*. A *poll* is the one-time demand of a `GETJOB NOHANG` (`polls.rs`).
 
 use super::MessageToSelf;
 use super::rules::{self, Call, Receiver};
@@ -155,6 +158,7 @@ impl Delivery {
                 return self.on_call(local, queue_id, Call { from, node, jobs, is_poll }, out);
             }
             Matching::Missing { node, jobs, is_poll } => {
+                // The supplier has run out. Drop its offer, and put the unmet demand back.
                 directory.offer(from, 0, now);
                 if is_poll {
                     return self.call_for_poll(local, node, queue_id, jobs, out);
@@ -236,5 +240,6 @@ impl Delivery {
 fn fallback_coordinator(local: &Local, queue_id: QueueId, repetition: usize) -> Option<NodeId> {
     let nodes = Some(local.coordinators.candidates()).filter(|nodes| repetition > 0 && nodes.len() > 1)?;
     let ranked = local.nodes.ranked(RendezvousKey::of_queue(local.store.queues.name(queue_id)), nodes);
+    // Index 0 is the coordinator itself.
     Some(local.nodes.id(ranked[1 + (repetition - 1) % (ranked.len() - 1)]))
 }

@@ -86,6 +86,7 @@ impl Routing {
 
     /// Adds the time that a requested job took to arrive to the moving average.
     fn note_fetch(&mut self, duration: Millis) {
+        // The new sample has a weight of a quarter.
         self.fetch_time = Millis((3 * self.fetch_time.0 + duration.0) / 4);
     }
 

@@ -108,6 +108,7 @@ impl Delivery {
                 return;
             }
             let queue = local.store.queues.queue_mut(queue_id).expect("it was found above");
+            // The supplier is unreachable. Drop its offer, and try the next one.
             queue.traffic_mut(now).demand.directory.offer(supplier, 0, now);
         }
         self.send_match(local, node, queue_id, Matching::Nothing, out);

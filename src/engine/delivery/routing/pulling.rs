@@ -29,6 +29,7 @@ impl Delivery {
         self.pull_among(local, local.coordinators.peers(), queue_id, out);
     }
 
+    /// Sends NEEDJOBS to those of `nodes` that speak the current protocol, unless this node cannot use more jobs.
     fn pull_among(&mut self, local: &mut Local, nodes: NodeSet, queue_id: QueueId, out: &mut Effects) {
         let (now, nodes) = (local.store.now, nodes.intersection(local.nodes.current()));
         let queue = local.store.queues.open(queue_id, now);

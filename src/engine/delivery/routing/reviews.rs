@@ -3,6 +3,9 @@
 //! * Each queue can have one *review* timer, which routing and limits share.
 //! * The *coordinator scan* visits all queues after the set of possible coordinators has changed.
 //! * The *reminder scan* visits all queues after members have become reachable.
+//!
+//! A queue's *coordinator* is the node that matches its *supply* (jobs without a local worker) with its *demand*
+//! (workers without a job). `Traffic` is the routing state of one queue, and `balance` sends the reports.
 
 use super::ReminderScan;
 use crate::engine::api::Effects;
@@ -75,6 +78,7 @@ impl Delivery {
         self.routing.coordinator_scan = (end < local.store.queues.slots()).then_some(end);
     }
 
+    /// Repeats a queue's request for permits. Also repeats its supply and demand if its coordinator has changed.
     fn report_to_new_coordinator(&mut self, local: &mut Local, queue_id: QueueId, out: &mut Effects) {
         if local.store.queues.queue(queue_id).is_some_and(|queue| queue.limiter().is_some()) {
             if let Some(limiter) = local.store.queues.queue_mut(queue_id).and_then(Queue::limiter_mut) {

@@ -1,4 +1,8 @@
-//! The decisions of routing, as pure functions. `mod.rs` defines the terms.
+//! The decisions of routing, as pure functions.
+//!
+//! A queue's *coordinator* sends a *call* to a *supplier*, a node with spare jobs, to have it send jobs to a node
+//! whose workers wait. A *poll* is the one-time request of a `GETJOB NOHANG`. A *pull* is a direct request for
+//! workers that never block. A *legacy* node is one that knows no coordinators.
 
 use crate::bus::MAX_JOBS;
 use crate::engine::store::queue::demand::DeferredCall;
